@@ -19,6 +19,7 @@ pub(crate) fn unary(function: Unary, of: Type, a: u64) -> u64 {
         Unary::Negate => a.wrapping_neg(),
         Unary::Absolute => (a as i64).wrapping_abs() as u64,
         Unary::CountOnes => a.count_ones().into(),
+        Unary::ReverseBits => a.reverse_bits() >> (64 - of.bits),
         Unary::LeadingZeros => u64::from(a.leading_zeros() - (64 - of.bits)),
     }
 }
@@ -132,6 +133,7 @@ mod tests {
         assert_eq!(binary(Binary::MultiplyWide, of("u32"), 1 << 31, 4), 1 << 33);
         assert_eq!(binary(Binary::MultiplyHigh, of("u64"), 1 << 63, 4), 2);
         assert_eq!((s32(Binary::Divide, -7, 2), s32(Binary::Remainder, -7, 2)), (-3, -1));
+        assert_eq!(unary(Unary::ReverseBits, of("b32"), 0b1101), 0xb000_0000);
         assert_eq!(unary(Unary::LeadingZeros, of("b32"), 1), 31);
         assert_eq!(unary(Unary::LeadingZeros, of("b64"), 0), 64);
         assert_eq!(unary(Unary::CountOnes, of("b32"), u64::MAX), 32);

@@ -85,6 +85,7 @@ pub(crate) enum Unary {
     Absolute,
     CountOnes,
     LeadingZeros,
+    ReverseBits,
 }
 
 /// Functions of two operands.

@@ -212,6 +212,7 @@ impl<'t> Names<'t> {
                 "neg" => Operation::Unary(Unary::Negate, of?, target(0)?, source(1)?),
                 "abs" => Operation::Unary(Unary::Absolute, of?, target(0)?, source(1)?),
                 "popc" => Operation::Unary(Unary::CountOnes, of?, target(0)?, source(1)?),
+                "brev" => Operation::Unary(Unary::ReverseBits, of?, target(0)?, source(1)?),
                 "clz" => Operation::Unary(Unary::LeadingZeros, of?, target(0)?, source(1)?),
                 "mad" => Operation::MultiplyAdd(target(0)?, [source(1)?, source(2)?, source(3)?]),
                 "bfe" => Operation::ExtractBits(of?, target(0)?, [source(1)?, source(2)?, source(3)?]),
