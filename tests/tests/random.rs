@@ -1,7 +1,7 @@
 //! Random requests over random keys: at least ten thousand per key type.
 
 use cluster_topk_tests::each_key_type;
-use cluster_topk_tests::generators::{case, with_mapped_indices};
+use cluster_topk_tests::generators::{case, short_segments, with_mapped_indices};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::runner::cpu::CpuRunner;
@@ -21,11 +21,24 @@ fn agree<K: TestKey>() {
     }
 }
 
+/// Batches of short segments, which are searched 16 at a time, with sizes on both sides of each limit of that method.
+fn short_segments_agree<K: TestKey>() {
+    let runner = CpuRunner::default();
+    for seed in 0..1260 {
+        // The lists have coprime lengths, so all combinations occur.
+        let of = |list: &[usize]| list[seed as usize % list.len()];
+        let (count, longest) = (of(&[15, 16, 17, 47, 150]), of(&[17, 33, 65, 129, 256, 257, 500]));
+        let case = short_segments::<K>(seed, count, longest, of(&[3, 16, 64, 65]));
+        run(&runner, &with_mapped_indices(case.request, case.keys.len()), &case.keys);
+    }
+}
+
 macro_rules! agrees {
     ($name:ident, $t:ty) => {
         #[test]
         fn $name() {
             agree::<$t>();
+            short_segments_agree::<$t>();
         }
     };
 }

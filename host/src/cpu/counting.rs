@@ -35,11 +35,11 @@ pub(super) fn select<K: Key>(
 }
 
 /// The work of [`select`], for up to `KEYS` keys.
-pub(super) struct Counting<'s, 'r, 'o, K: Key, const KEYS: usize> {
-    pub(super) ranks: Ranks<'s, K>,
-    pub(super) k: usize,
-    pub(super) rules: Rules,
-    pub(super) sink: &'s mut RowSink<'r, 'o, K>,
+struct Counting<'s, 'r, 'o, K: Key, const KEYS: usize> {
+    ranks: Ranks<'s, K>,
+    k: usize,
+    rules: Rules,
+    sink: &'s mut RowSink<'r, 'o, K>,
 }
 
 impl<K: Key, const KEYS: usize> NullaryFnOnce for Counting<'_, '_, '_, K, KEYS> {

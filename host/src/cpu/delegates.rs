@@ -209,8 +209,9 @@ impl<R: Ranked> NullaryFnOnce for Kth<'_, R> {
     }
 }
 
+/// The number of delegates that pass a test.
 #[inline(always)]
-fn count<R: Ranked>(delegates: &[R], test: impl Fn(R) -> bool) -> usize {
+pub(super) fn count<R: Ranked>(delegates: &[R], test: impl Fn(R) -> bool) -> usize {
     let mut count = 0u32;
     for &delegate in delegates {
         count += u32::from(test(delegate));

@@ -2,6 +2,7 @@
 //!
 //! A call is resolved to segments ([`validate`](crate::validate)), the segments are shared between threads
 //! ([`rows`]), and each is searched ([`select`]). Few items of a short segment are found without scratch memory ([`few`], [`short`]).
+//! Many short segments are searched 16 at a time ([`transposed`]).
 //! Sorted segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by [`delegates`] for a small k
 //! and by a [`sample`] for a large one, so that few keys are left to select from.
 //! The engine is deterministic whatever the request says; weaker requirements save the final sort.
@@ -24,6 +25,7 @@ mod sample;
 mod scratch;
 mod select;
 mod short;
+mod transposed;
 
 use crate::call::{Call, Spec};
 use crate::error::Error;

@@ -1,11 +1,14 @@
 //! The output rows, and how selected items are written to them.
 
 use super::ranks::Order;
+use super::transposed::{LANES, Vector};
 use crate::call::{Fill, KthOut, PayloadOut};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
+use crate::validate::HostSegment;
 use bytemuck::NoUninit;
+use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 
 /// Elements from an output row to the next.
@@ -139,6 +142,33 @@ impl<K: Key> RowsOut<'_, K> {
         }
     }
 
+    /// Writes the rows of `segments`, from the current row on. `indices[offset][s]` is the index of an item of segment `s`.
+    ///
+    /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
+    pub(super) fn write_batch(
+        &mut self,
+        pitches: Pitches,
+        segments: &[HostSegment],
+        indices: &[Vector<K::Ordered>],
+        keys: &[K],
+        values: &[u8],
+    ) {
+        if let Some(out) = self.keys.as_deref_mut() {
+            let items = BatchItems { segments, indices, first: self.row.keys, pitch: pitches.keys };
+            items.for_each(|to, start, index| out[to] = keys[start + index]);
+        }
+        let items = BatchItems { segments, indices, first: self.row.payload, pitch: pitches.payload };
+        match &mut self.payload {
+            RowPayload::None => {}
+            RowPayload::U32(out) => items.for_each(|to, _, index| out[to] = index as u32),
+            RowPayload::I32(out) => items.for_each(|to, _, index| out[to] = index as i32),
+            RowPayload::I64(out) => items.for_each(|to, _, index| out[to] = index as i64),
+            RowPayload::Values { width, bytes } => items.for_each(|to, start, index| {
+                bytes[to * *width..][..*width].copy_from_slice(&values[(start + index) * *width..][..*width]);
+            }),
+        }
+    }
+
     /// Replaces the first `selected` indices by what `map` makes of them, cut to the type of the output.
     pub(super) fn map_indices(&mut self, selected: usize, map: impl Fn(i64) -> i64) {
         let selected = self.row.payload..self.row.payload + selected;
@@ -168,6 +198,27 @@ impl<K: Key> RowsOut<'_, K> {
                 for value in bytes[offsets.start * *width..offsets.end * *width].chunks_exact_mut(*width) {
                     value.copy_from_slice(&fill.value[..*width]);
                 }
+            }
+        }
+    }
+}
+
+/// The selected items of a batch of segments, and their rows in one output.
+struct BatchItems<'b, R> {
+    segments: &'b [HostSegment],
+    indices: &'b [Vector<R>],
+    /// The element at which the first row starts.
+    first: usize,
+    pitch: usize,
+}
+
+impl<R: KeyBits> BatchItems<'_, R> {
+    /// Calls `write` for each item with its element of the output, the start of its segment, and its index.
+    #[inline(always)]
+    fn for_each(self, mut write: impl FnMut(usize, usize, usize)) {
+        for (row, &HostSegment { start, len, k }) in (0..LANES).zip(self.segments) {
+            for (to, indices) in (self.first + row * self.pitch..).zip(&self.indices[..k.min(len)]) {
+                write(to, start, indices[row].to_u64() as usize);
             }
         }
     }

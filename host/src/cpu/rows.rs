@@ -1,6 +1,5 @@
 //! The outputs row by row, and the sharing of rows between threads.
 
-use super::counting::Counting;
 use super::eligible::{EligibleRanks, Kth, Selected};
 use super::filter::STRIPE;
 use super::indices::select_indices;
@@ -9,6 +8,7 @@ use super::parallel::Pool;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::select::{Rules, select, select_with_scratch, select_without_scratch};
+use super::transposed::{self, Batch, LANES};
 use super::{MIN_KEYS_PER_TASK, Workers, parallel};
 use crate::call::{Call, Fill, IndexMap, KthOut, PageTable};
 use crate::key::{Key, KeyType};
@@ -113,8 +113,9 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     }
 
     fn serial(&self, segments: Range<usize>, mut out: RowsOut<'_, K>) {
-        if self.short_segments(segments.clone(), &mut out) {
-            return;
+        let in_order = self.rules.selects_in_output_order() && !self.rules.by_index;
+        if in_order && self.chosen.is_none() && self.stride == 1 && transposed::suits(self.shape) {
+            return self.in_batches(segments, out);
         }
         let mut gathered = Vec::new();
         for (row, segment) in segments.enumerate() {
@@ -125,32 +126,25 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
                 None => self.rearranged(found, &mut gathered, &mut out),
                 Some(chosen) => self.chosen(chosen, segment, found, &mut out),
             };
-            if let Some(fill) = &self.fill {
-                out.fill(items..found.k.max(items), fill);
-            }
-            if !self.index_map.is_none() {
-                out.map_indices(items, |index| self.mapped(segment, index));
-            }
+            self.finish_row(segment, items, found.k, &mut out);
         }
     }
 
-    /// Selects from very short segments whose keys lie side by side, if there is nothing else to do. Returns false, and writes nothing, otherwise.
-    ///
-    /// The loop is compiled for the vector unit as a whole: with so few keys, choosing the code for each segment takes as long as selecting.
-    fn short_segments(&self, segments: Range<usize>, out: &mut RowsOut<'_, K>) -> bool {
-        let is_plain = self.chosen.is_none() && self.fill.is_none() && self.index_map.is_none();
-        let in_order = self.rules.selects_in_output_order() && !self.rules.by_index;
-        if !is_plain || !in_order || self.stride != 1 {
-            return false;
+    /// Selects from short segments, [several at once](transposed). It is not inlined, so that other calls do not reserve its stack.
+    #[inline(never)]
+    fn in_batches(&self, segments: Range<usize>, out: RowsOut<'_, K>) {
+        Arch::new().dispatch(InBatches { context: self, segments, out });
+    }
+
+    /// Fills the row of segment `segment` from its `items` items up to `k`, and maps its indices, if the call asks for these.
+    #[inline(always)]
+    fn finish_row(&self, segment: usize, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
+        if let Some(fill) = &self.fill {
+            out.fill(items..k.max(items), fill);
         }
-        let arch = Arch::new();
-        match self.shape.max_size {
-            0..=8 => arch.dispatch(ShortSegments::<_, 8> { context: self, segments, out }),
-            9..=16 => arch.dispatch(ShortSegments::<_, 16> { context: self, segments, out }),
-            17..=32 => arch.dispatch(ShortSegments::<_, 32> { context: self, segments, out }),
-            _ => return false,
+        if !self.index_map.is_none() {
+            out.map_indices(items, |index| self.mapped(segment, index));
         }
-        true
     }
 
     /// What becomes of an index of segment `segment`.
@@ -250,27 +244,35 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     }
 }
 
-/// The work of [`Context::short_segments`], for up to `KEYS` keys each.
-struct ShortSegments<'r, 'c, 'a, 'o, K: Key<Ordered: Pooled>, const KEYS: usize> {
+/// The work of [`Context::in_batches`].
+///
+/// The loop is compiled for the vector unit as a whole: with so few keys, choosing the code for each segment takes as long as selecting.
+struct InBatches<'r, 'c, 'a, 'o, K: Key<Ordered: Pooled>> {
     context: &'r Context<'c, 'a, K>,
     segments: Range<usize>,
-    out: &'r mut RowsOut<'o, K>,
+    out: RowsOut<'o, K>,
 }
 
-impl<K: Key<Ordered: Pooled>, const KEYS: usize> NullaryFnOnce for ShortSegments<'_, '_, '_, '_, K, KEYS> {
+impl<K: Key<Ordered: Pooled>> NullaryFnOnce for InBatches<'_, '_, '_, '_, K> {
     type Output = ();
 
     #[inline(always)]
     fn call(self) {
-        let Self { context, segments, out } = self;
-        let Context { order, rules, values, keys, .. } = *context;
-        for (row, segment) in segments.enumerate() {
-            let HostSegment { start, len, k } = context.shape.segment(segment);
-            if len > 0 && k > 0 {
-                out.row = Row::of(row, context.pitches);
-                let keys = &keys[start..start + len];
-                let sink = &mut RowSink { out, keys, values, start, stride: 1, order };
-                Counting::<_, KEYS> { ranks: Ranks::new(keys, order), k, rules, sink }.call();
+        let Self { context, segments, mut out } = self;
+        let Context { order, rules, values, keys, pitches, .. } = *context;
+        let mut batch = Batch::new();
+        let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
+        for first in segments.clone().step_by(LANES) {
+            let lanes = &mut lanes[..LANES.min(segments.end - first)];
+            context.shape.segments(first, lanes);
+            let indices = batch.select(keys, lanes, order, rules.ties);
+            out.row = Row::of(first - segments.start, pitches);
+            out.write_batch(pitches, lanes, indices, keys, values);
+            if context.fill.is_some() || !context.index_map.is_none() {
+                for (number, segment) in (first..).zip(lanes) {
+                    out.row = Row::of(number - segments.start, pitches);
+                    context.finish_row(number, segment.len.min(segment.k), segment.k, &mut out);
+                }
             }
         }
     }

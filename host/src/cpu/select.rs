@@ -165,7 +165,10 @@ fn select_with<K: Key<Ordered: Pooled>>(
     mut sink: RowSink<'_, '_, K>,
 ) {
     let len = ranks.len();
+    // Delegates bound up to a vector of sorted keys as tightly as others. In long segments they take less time than the test for a run.
+    let is_bounded_tightly = k <= delegates::lanes::<K::Ordered>() && len / k >= 1024;
     if k < len
+        && !is_bounded_tightly
         && let Some(run) = Run::of(ranks)
     {
         if run == Run::Rising && sink.ranks_suffice(ranks.rank(len - k)) {

@@ -3,8 +3,8 @@
 //! The groups are those of [`delegates`](super::delegates), but there are always 32.
 
 use super::Ties;
-use super::delegates::Maxima;
-use super::filter::{BLOCK, bits};
+use super::delegates::{self, Maxima};
+use super::filter::{BLOCK, bits, equal_to};
 use super::output::RowSink;
 use super::ranks::Ranks;
 use super::select::Rules;
@@ -48,16 +48,30 @@ impl<K: Key> NullaryFnOnce for Short<'_, '_, '_, K> {
     #[inline(always)]
     fn call(self) -> bool {
         let Self { ranks, k, rules, sink } = self;
-        let bound = kth(&maxima(ranks), k);
+        let maxima = maxima(ranks);
+        let bound = kth(&maxima, k);
+        // If maxima tie at the bound, many keys may. Then only larger keys are candidates, and ties fill the row.
+        let has_ties = delegates::count(&maxima, |rank| rank >= bound) > k;
+        let (least, mut start) = if !has_ties {
+            (bound, 0)
+        } else if bound == K::Ordered::ONES {
+            (bound, ranks.len())
+        } else {
+            // If no maximum is larger, only a key that belongs to no group can be.
+            let is_largest = delegates::count(&maxima, |rank| rank > bound) == 0;
+            (
+                K::Ordered::from_u64(bound.to_u64() + 1),
+                if is_largest { ranks.len() / GROUPS * GROUPS } else { 0 },
+            )
+        };
         let mut candidates = [<K::Ordered as Ranked>::Packed::default(); CANDIDATES];
         let mut count = 0;
-        let mut start = 0;
         while start < ranks.len() {
             // The last block overlaps the one before; what that has seen is left out.
             let at = start.min(ranks.len() - BLOCK);
             let mut reached = [0; BLOCK];
             for (reached, rank) in reached.iter_mut().zip(ranks.block::<BLOCK>(at)) {
-                *reached = u8::from(rank >= bound);
+                *reached = u8::from(rank >= least);
             }
             let mut reached = bits(&reached) >> (start - at) << (start - at);
             if count + reached.count_ones() as usize > CANDIDATES {
@@ -81,6 +95,12 @@ impl<K: Key> NullaryFnOnce for Short<'_, '_, '_, K> {
                 let index = <K::Ordered as Ranked>::index(candidate);
                 sink.item(place, if rules.ties == Ties::First { !index } else { index } as usize);
             }
+        }
+        if count < k {
+            equal_to(ranks, 0..ranks.len(), bound, k - count, rules.ties, |index| {
+                sink.item(count, index);
+                count += 1;
+            });
         }
         true
     }

@@ -75,7 +75,7 @@ pub struct CpuPlan {
     pub scratch_bytes_per_worker: u64,
 }
 
-/// How the CPU engine searches a segment, unless a shortcut applies: for few items of a short segment, or for sorted keys.
+/// How the CPU engine searches a segment, unless a shortcut applies: for many short segments, for few items of one, or for sorted keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CpuStrategy {
