@@ -9,7 +9,7 @@ use crate::agents::cluster::{self, DefaultTuning, LargeK, Streaming};
 use crate::agents::{block_pipeline, cluster_filter, cluster_tile};
 use crate::agents::{
     block_select, collect, grid, grid_tile, group_order, kth, map_indices, nearest, order, place_candidates,
-    probe, route, warp_select, write_items,
+    probe, route, subwarp_select, warp_select, write_items,
 };
 use crate::params::{NearestParams, ProbeParams};
 use cluster_topk_abi::params::{
@@ -95,6 +95,24 @@ kernels! {
     /// The k-th least of a segment's 32-bit keys, by a cluster of blocks of 256 threads that stage them in shared
     /// memory.
     cluster / "probe-cluster-32", threads 256, blocks 2: probe_cluster_u32(ProbeParams) = probe::cluster::<u32, 256>;
+    /// 4 lanes per segment of up to 64 keys of 8 bits.
+    any / "subwarp-8", threads 128, blocks 6: subwarp_8x64(KernelParams) = subwarp_select::run::<u8, 16, 4>;
+    /// 4 lanes per segment of up to 128 keys of 8 bits.
+    any / "subwarp-8", threads 128, blocks 5: subwarp_8x128(KernelParams) = subwarp_select::run::<u8, 32, 4>;
+    /// 8 lanes per segment of up to 256 keys of 8 bits.
+    any / "subwarp-8", threads 128, blocks 5: subwarp_8x256(KernelParams) = subwarp_select::run::<u8, 32, 8>;
+    /// 4 lanes per segment of up to 64 keys of 16 bits.
+    any / "subwarp-16", threads 128, blocks 6: subwarp_16x64(KernelParams) = subwarp_select::run::<u16, 16, 4>;
+    /// 4 lanes per segment of up to 128 keys of 16 bits.
+    any / "subwarp-16", threads 128, blocks 5: subwarp_16x128(KernelParams) = subwarp_select::run::<u16, 32, 4>;
+    /// 8 lanes per segment of up to 256 keys of 16 bits.
+    any / "subwarp-16", threads 128, blocks 6: subwarp_16x256(KernelParams) = subwarp_select::run::<u16, 32, 8>;
+    /// 4 lanes per segment of up to 64 keys of 32 bits.
+    any / "subwarp-32", threads 128, blocks 6: subwarp_32x64(KernelParams) = subwarp_select::run::<u32, 16, 4>;
+    /// 4 lanes per segment of up to 128 keys of 32 bits.
+    any / "subwarp-32", threads 128, blocks 6: subwarp_32x128(KernelParams) = subwarp_select::run::<u32, 32, 4>;
+    /// 8 lanes per segment of up to 256 keys of 32 bits.
+    any / "subwarp-32", threads 128, blocks 6: subwarp_32x256(KernelParams) = subwarp_select::run::<u32, 32, 8>;
     /// A warp per segment of up to 64 keys of 8 bits.
     any / "warp-8", threads 128, blocks 5: warp_8x2(KernelParams) = warp_select::run::<u8, 2, 4>;
     /// A warp per segment of up to 128 keys of 8 bits.

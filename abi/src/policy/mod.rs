@@ -16,6 +16,7 @@ mod grid_tile;
 mod order;
 mod register_tile;
 mod stage;
+mod subwarp;
 
 pub use baseline::{
     BASELINE_TILES, BaselineTile, WARP_PER_SEGMENT_MAX_K, WARP_PER_SEGMENT_MAX_SIZE, baseline_tile_for,
@@ -31,3 +32,4 @@ pub use grid_tile::{GridTileWorkspace, SegmentLines};
 pub use order::{CLUSTER_SORTS_UP_TO, OrderMemory, OrderPolicy, SortedBy, Workspace};
 pub use register_tile::RegisterTile;
 pub use stage::StageMemory;
+pub use subwarp::SubwarpTile;

@@ -1,8 +1,9 @@
-//! The agents (as in CUB): the code of the kernels. The first eight select the k best keys of each segment; most others prepare or finish
+//! The agents (as in CUB): the code of the kernels. The first nine select the k best keys of each segment; most others prepare or finish
 //! their work.
 //!
 //! | module | threads per segment | used for |
 //! | --- | --- | --- |
+//! | [`subwarp_select`] | 4 or 8 lanes of a warp | k up to 8 of many segments of up to 256 keys |
 //! | [`warp_select`] | a warp | up to 1,024 keys |
 //! | [`block_select`] | a thread block | up to 16,384 keys |
 //! | `block_pipeline` | a thread block | the same, for many segments (sm_90) |
@@ -61,6 +62,7 @@ pub mod probe;
 pub mod route;
 mod select_candidates;
 mod selected_row;
+pub mod subwarp_select;
 pub mod warp_bound;
 pub mod warp_select;
 mod warp_tile;

@@ -6,7 +6,7 @@
 //! | a segment | [`segment`], [`output`] |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`bucket_sort`], [`radix_sort`] |
-//! | sums, searches and loops | the functions of this module, [`extremes`], [`set`] |
+//! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`] |
 //!
 //! Each function says who must call it. Those of a block take scratch in shared memory, which they may be using until
 //! the next block barrier after they return; before that, nobody may write it.
@@ -26,12 +26,13 @@ pub mod segment;
 pub mod set;
 pub mod sort;
 mod strided;
+pub mod subwarp;
 pub mod ties;
 pub mod warp_sort;
 
 pub use bucket::{Bucket, clear_result, find_bucket, find_bucket_scratch};
 pub use clear::clear;
-pub use reduce::{block_reduce_add, block_reduce_scratch, warp_reduce, warps};
+pub use reduce::{block_reduce_add, block_reduce_scratch, subwarp_reduce, warp_reduce, warps};
 pub use scan::{
     block_exclusive_sum, block_scan_scratch, block_sum_before, warp_exclusive_sum, warp_inclusive_sum,
 };

@@ -18,8 +18,19 @@ pub const fn warps(threads: u32) -> u32 {
 ///
 /// All 32 lanes call it together.
 #[inline(always)]
-pub unsafe fn warp_reduce<T: Shuffle>(mut value: T, op: impl Fn(T, T) -> T) -> T {
-    let mut lanes = WARP / 2;
+pub unsafe fn warp_reduce<T: Shuffle>(value: T, op: impl Fn(T, T) -> T) -> T {
+    // SAFETY: the caller's promise.
+    unsafe { subwarp_reduce::<T, WARP>(value, op) }
+}
+
+/// [`warp_reduce`] within each [subwarp](super::subwarp) of `LANES` lanes.
+///
+/// # Safety
+///
+/// All 32 lanes call it together.
+#[inline(always)]
+pub unsafe fn subwarp_reduce<T: Shuffle, const LANES: u32>(mut value: T, op: impl Fn(T, T) -> T) -> T {
+    let mut lanes = LANES / 2;
     while lanes > 0 {
         // SAFETY: all 32 lanes are here, by the caller's promise, and the trip count is a constant.
         let other = unsafe { warp::shuffle_xor(warp::ALL, value, lanes) };

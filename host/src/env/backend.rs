@@ -38,7 +38,7 @@ impl BackendChoice for BackendOverride {
     }
 }
 
-/// Forces the baseline: a warp or a thread block per segment.
+/// Forces the baseline: at most a thread block per segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForceBaseline;
 impl BackendChoice for ForceBaseline {

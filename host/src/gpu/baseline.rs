@@ -5,8 +5,8 @@ use super::kernel_names::{KernelName, kernel_for};
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads};
 use cluster_topk_abi::policy::{
-    BaselineTile, BlockMemory, StageMemory, WARP_PER_SEGMENT_MAX_K, WARP_PER_SEGMENT_MAX_SIZE, WarpMemory,
-    baseline_tile_for, word_bytes,
+    BaselineTile, BlockMemory, StageMemory, SubwarpTile, WARP_PER_SEGMENT_MAX_K, WARP_PER_SEGMENT_MAX_SIZE,
+    WarpMemory, baseline_tile_for, word_bytes,
 };
 
 /// A kernel and the shape of its launch.
@@ -27,6 +27,9 @@ pub(crate) struct Launch {
 pub(crate) fn launch(demand: &Demand, overlaps: bool, limits: &ClusterLimits) -> Option<Launch> {
     let Demand { key_width: width, max_segment_size: max_size, max_k, sorts, .. } = *demand;
     let segments = u32::try_from(demand.num_segments).ok()?;
+    if let Some(launch) = by_subwarps(demand, segments, limits) {
+        return Some(launch);
+    }
     let tile = baseline_tile_for(max_size)?;
     let are_few = tile.has_a_block_each(segments, limits.multiprocessors);
     let selects_many = max_k.min(max_size) > WARP_PER_SEGMENT_MAX_K && (max_k < max_size || sorts);
@@ -69,6 +72,27 @@ pub(crate) fn launch(demand: &Demand, overlaps: bool, limits: &ClusterLimits) ->
     let shape = LaunchShape { blocks: segments, threads, shared_bytes, cluster_width: 1 };
     let (tile, worker) = (tile.capacity.into(), "a thread block per segment");
     Some(Launch { kernel, shape, selecting_bytes: 0, tile, worker })
+}
+
+/// The launch of several segments per warp; `None` unless there are many short segments of contiguous keys, and k is small.
+fn by_subwarps(demand: &Demand, segments: u32, limits: &ClusterLimits) -> Option<Launch> {
+    let are_many = segments / SubwarpTile::MIN_SEGMENTS_PER_MULTIPROCESSOR >= limits.multiprocessors;
+    if !are_many || demand.loads != Loads::Bulk {
+        return None;
+    }
+    let tile = SubwarpTile::of(demand.key_width, demand.max_segment_size, demand.max_k)?;
+    Some(Launch {
+        kernel: subwarp_kernel(demand.key_width, tile.capacity)?,
+        shape: LaunchShape {
+            blocks: segments.div_ceil(tile.segments()),
+            threads: SubwarpTile::THREADS,
+            shared_bytes: tile.shared_bytes(),
+            cluster_width: 1,
+        },
+        selecting_bytes: 0,
+        tile: tile.capacity.into(),
+        worker: "a part of a warp per segment",
+    })
 }
 
 /// Shared memory with which a block of `threads` threads selects up to `selected` items, to be sorted or not.
@@ -114,6 +138,7 @@ macro_rules! kernels {
 // By the keys of a lane.
 kernels! { warp_kernel: "warp" [2 4 8 16 32] }
 // By the longest segment.
+kernels! { subwarp_kernel: "subwarp" [64 128 256] }
 kernels! { block_kernel: "block" [1024 2048 4096 8192 16384] }
 kernels! { wide_kernel: "wide" [1024 2048 4096 8192 16384] }
 kernels! { pipeline_kernel: "pipeline" [8192 16384] }
@@ -146,6 +171,8 @@ mod tests {
                         assert!(shared_bytes <= BlockMemory::SORTING_BYTES);
                         let workers = if launch.kernel.entry.starts_with("warp") {
                             launch.shape.threads / 32
+                        } else if launch.kernel.entry.starts_with("subwarp") {
+                            SubwarpTile::of(width, size, size).unwrap().segments()
                         } else {
                             1
                         };
@@ -172,15 +199,20 @@ mod tests {
         let mut used = std::collections::HashSet::new();
         for width in KeyWidth::ALL {
             for size in 0..=16_384 {
-                for (segments, k, overlaps) in
-                    [(1, 2, false), (1, 200, false), (1000, 2, false), (1000, 200, false), (1000, 2, true)]
-                {
+                for (segments, k, overlaps) in [
+                    (1, 2, false),
+                    (1, 200, false),
+                    (1000, 2, false),
+                    (1000, 200, false),
+                    (1000, 2, true),
+                    (10_000, 8, false),
+                ] {
                     let launch = launch(&demand(width, segments, size, k), overlaps, &ClusterLimits::H200);
                     used.extend(launch.map(|launch| launch.kernel.entry));
                 }
             }
         }
-        let families = ["warp", "block", "wide", "pipeline"];
+        let families = ["subwarp", "warp", "block", "wide", "pipeline"];
         let of_baseline = |kernel: &&Kernel| families.iter().any(|family| kernel.entry.starts_with(family));
         for kernel in KERNELS.iter().filter(of_baseline) {
             assert!(used.contains(kernel.entry), "{}", kernel.entry);
@@ -205,6 +237,30 @@ mod tests {
         assert!(!reads_ahead(&Demand { max_segment_size: 4096, ..many }, true, &ClusterLimits::H200));
         let small = ClusterLimits { smem_per_block_optin_bytes: 99 << 10, ..ClusterLimits::H200 };
         assert!(!reads_ahead(&many, true, &small));
+    }
+
+    #[test]
+    fn many_short_segments_with_small_k_share_warps() {
+        let of = |demand| launch(&demand, false, &ClusterLimits::H200).unwrap();
+        let many = demand(KeyWidth::W32, 8448, 256, 8);
+        for (demand, entry) in [
+            (many, "subwarp_32x256"),
+            (Demand { max_segment_size: 129, ..many }, "subwarp_32x256"),
+            (Demand { max_segment_size: 128, ..many }, "subwarp_32x128"),
+            (Demand { max_segment_size: 8, max_k: 100, ..many }, "subwarp_32x64"),
+            (Demand { max_segment_size: 257, ..many }, "warp_32x16"),
+            (Demand { num_segments: 8447, ..many }, "warp_32x8"),
+            (Demand { max_k: 6, ..many }, "subwarp_32x256"),
+            (Demand { max_k: 5, ..many }, "warp_32x8"),
+            (Demand { max_segment_size: 128, max_k: 1, ..many }, "subwarp_32x128"),
+            (Demand { key_width: KeyWidth::W64, ..many }, "warp_64x8"),
+            (Demand { max_k: 9, ..many }, "warp_32x8"),
+            (Demand { loads: Loads::Plain, ..many }, "warp_32x8"),
+        ] {
+            assert_eq!(of(demand).kernel.entry, entry, "{demand:?}");
+        }
+        let shape = LaunchShape { blocks: 529, threads: 128, shared_bytes: 1792, cluster_width: 1 };
+        assert_eq!(of(Demand { num_segments: 8449, ..many }).shape, shape);
     }
 
     /// One warp takes long to select many items, or to sort them. To copy all keys it does not.

@@ -1,9 +1,9 @@
-//! A warp or a block per segment, by key width and tile.
+//! A subwarp, a warp or a block per segment, by key width and tile.
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::{BlockMemory, WarpMemory, word_bytes};
-use cluster_topk_device::agents::{block_pipeline, block_select, warp_select};
+use cluster_topk_abi::policy::{BlockMemory, SubwarpTile, WarpMemory, word_bytes};
+use cluster_topk_device::agents::{block_pipeline, block_select, subwarp_select, warp_select};
 
 /// An agent with its compile-time parameters, and how it is launched.
 #[derive(Clone, Copy, Debug)]
@@ -102,3 +102,27 @@ pub static PIPELINES: &[Agent] = &[
     block_agent!(block_pipeline: W32 u32, 16 / 2 x 64),
     block_agent!(block_pipeline: W64 u64, 4 / 2 x 64),
 ];
+
+macro_rules! subwarps {
+    ($($width:ident $key:ident: $($tile:literal)*;)*) => {
+        /// Agents with several segments per warp. They select up to [`SubwarpTile::MAX_K`] items, and only from contiguous keys.
+        pub static SUBWARPS: &[Agent] = &[$($({
+            const TILE: SubwarpTile = SubwarpTile::ALL[$tile];
+            Agent {
+                name: concat!("subwarp_select::run::<", stringify!($key), "> with tile ", $tile),
+                width: KeyWidth::$width,
+                capacity: TILE.capacity,
+                threads: SubwarpTile::THREADS,
+                segments: TILE.segments(),
+                shared_bytes: |_, _| TILE.shared_bytes(),
+                run: subwarp_select::run::<$key, { (TILE.capacity / TILE.lanes) as usize }, { TILE.lanes }>,
+            }
+        },)*)*];
+    };
+}
+
+subwarps! {
+    W8 u8: 0 1 2;
+    W16 u16: 0 1 2;
+    W32 u32: 0 1 2;
+}

@@ -3,7 +3,7 @@
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_emulate::Launch;
-pub(crate) use cluster_topk_test_kernels::baseline::{AGENTS, Agent};
+pub(crate) use cluster_topk_test_kernels::baseline::{AGENTS, Agent, SUBWARPS};
 
 /// The launch of an agent for up to `selected` items a segment, which the parameters are told of.
 pub(crate) fn configure(agent: &Agent, params: &mut KernelParams, selected: u32) -> Launch {

@@ -8,11 +8,11 @@ use crate::cluster::{self, Emulated, Family, PAIRS, Shape};
 use crate::params::{Prepared, output_widths, prepare};
 use crate::register_tile::Holder;
 use crate::times;
-use crate::{cluster_filter, cluster_tile, grid, grid_tile, ordered};
+use crate::{cluster_filter, cluster_tile, grid, grid_tile, ordered, subwarp};
 use cluster_topk_abi::params::{Flags, KernelParams, OrderParams};
-use cluster_topk_abi::policy::{OrderMemory, Workspace};
+use cluster_topk_abi::policy::{OrderMemory, SubwarpTile, Workspace};
 use cluster_topk_emulate::{Launch, Memory, Options, Schedule, Use, launch};
-use cluster_topk_tests::generators::{Case, Distribution, case, keys, pick, rng};
+use cluster_topk_tests::generators::{Case, Distribution, case, keys, pick, rng, short_segments};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::Layout;
 use cluster_topk_tests::oracle;
@@ -285,4 +285,18 @@ fn clusters_for_large_k() {
     by_clusters::<u8>(Family::LargeK, 0..60 * times());
     by_clusters::<f32>(Family::LargeK, 0..120 * times());
     by_clusters::<i64>(Family::LargeK, 0..60 * times());
+}
+
+#[test]
+fn subwarps() {
+    for agent in subwarp::agents::<f32>() {
+        for seed in 0..60 * times() {
+            let case = short_segments::<f32>(seed, 9, agent.capacity as usize, 8);
+            let (mut prepared, out) = prepared(&mut rng(seed), &case);
+            let mut params = prepared.params;
+            let shape = configure(agent, &mut params, SubwarpTile::MAX_K);
+            run(&mut prepared.memory, shape, options(seed), agent.run, params, &(agent.name, &case.request));
+            check_rows(&case, &prepared, &out);
+        }
+    }
 }

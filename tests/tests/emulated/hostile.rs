@@ -1,7 +1,8 @@
 //! Numbers in device memory that are wrong: the answer may be wrong for their segments, but no access leaves a buffer.
 
-use crate::agents::{agents, configure};
+use crate::agents::{Agent, agents, configure};
 use crate::params::{Prepared, prepare};
+use crate::subwarp;
 use cluster_topk::Key as _;
 use cluster_topk_abi::params::{ScalarType, SegmentForm};
 use cluster_topk_emulate::{Schedule, Use, launch};
@@ -27,6 +28,16 @@ fn junk(rng: &mut StdRng) -> i64 {
 
 #[test]
 fn wrong_sizes_offsets_and_ks() {
+    let small = agents(f32::TYPE.width(), LONGEST as usize).filter(|agent| agent.threads <= 128);
+    wrong_numbers(&small.collect::<Vec<_>>(), 12, &[1, 1, 3]);
+}
+
+#[test]
+fn wrong_numbers_for_subwarps() {
+    wrong_numbers(&subwarp::agents::<f32>().collect::<Vec<_>>(), 8, &[1]);
+}
+
+fn wrong_numbers(agents: &[&Agent], max_k: usize, strides: &[usize]) {
     for seed in 0..150 {
         let rng = &mut rng(seed);
         let ks = (0..SEGMENTS).map(|_| junk(rng).into()).collect();
@@ -48,21 +59,22 @@ fn wrong_sizes_offsets_and_ks() {
         let request = Request {
             seed,
             form,
-            stride: pick(rng, &[1, 1, 3]),
-            k: Number::Sequence(ks, Int::I64, Bound::Runtime(0, 12)),
-            output_pitch: Some(12 + rng.random_range(0..3)),
+            stride: pick(rng, strides),
+            k: Number::Sequence(ks, Int::I64, Bound::Runtime(0, max_k as i64)),
+            output_pitch: Some(max_k + rng.random_range(0..3)),
             written: pick(rng, &[Written::Pairs(3), Written::KeysAndIndices(IndexType::I64)]),
             fill: rng.random(),
             requirement: pick(rng, &Requirement::meanings().collect::<Vec<_>>()),
             ..Request::single(0)
         };
         let keys: Vec<f32> = keys(rng, Distribution::Bits, 150 * request.stride);
-        let elements = Layout::of(&Request { k: Number::plain(12), ..request.clone() }, keys.len()).elements;
+        let elements =
+            Layout::of(&Request { k: Number::plain(max_k), ..request.clone() }, keys.len()).elements;
         let out = Outputs::canaries(&request, elements);
         let values = values_for(&request, keys.len());
         let [junk, more_junk]: [Vec<u8>; 2] =
             core::array::from_fn(|_| (0..=SEGMENTS).flat_map(|_| junk(rng).to_le_bytes()).collect());
-        for agent in agents(f32::TYPE.width(), LONGEST as usize).filter(|agent| agent.threads <= 128) {
+        for agent in agents {
             let Prepared { mut params, mut memory, .. } =
                 prepare(&request, Inputs { keys: &keys, values: &values }, &out);
             if params.segment_form != SegmentForm::Strided {
@@ -73,7 +85,7 @@ fn wrong_sizes_offsets_and_ks() {
                 let ends = memory.add("wrong ends", Use::Input, &more_junk);
                 (params.size.address, params.size.scalar) = (memory.address(ends), ScalarType::I64);
             }
-            let shape = configure(agent, &mut params, 12);
+            let shape = configure(agent, &mut params, max_k as u32);
             let kernel = agent.run;
             // SAFETY: the launch has the agent's shape, and the parameters describe buffers that live as long.
             let done = launch(&mut memory, shape, Schedule::nth(seed), move || unsafe { kernel(&params) });

@@ -27,6 +27,7 @@ mod runner;
 mod soak;
 mod stages;
 mod stream;
+mod subwarp;
 mod top_k;
 mod warp_sort;
 

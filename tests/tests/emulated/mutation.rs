@@ -9,10 +9,10 @@ use crate::register_tile::largest_in_one_block;
 use crate::runner::judge;
 use crate::{
     bucket_sort, cluster, cluster_filter, cluster_tile, grid, grid_tile, group_order, ordered, pipeline,
-    probe, runner,
+    probe, runner, subwarp,
 };
 use cluster_topk_emulate::{Mutation, Options, Report, Schedule, Site};
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
 use cluster_topk_tests::request::{Form, Number, Order, Pair, Request, Requirement};
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -61,6 +61,21 @@ fn survivors(run: impl Fn(u64, Option<Mutation>) -> Result<Report, String>) -> (
 
 fn agent(name: &str) -> &'static Agent {
     AGENTS.iter().find(|agent| agent.name.contains(name)).expect("an agent of that name")
+}
+
+#[test]
+fn subwarp_selection() {
+    for agent in subwarp::agents::<f32>() {
+        let (count, unnoticed) = survivors(|seed, mutation| {
+            let case = short_segments::<f32>(seed, 5, agent.capacity as usize, 8);
+            let options = Options { mutation, ..Schedule::nth(seed).into() };
+            judge(&case.request, &case.keys, |inputs, out| {
+                runner::run(agent, options, &case.request, inputs, out)
+            })
+        });
+        assert_eq!(unnoticed, []);
+        assert!(count >= 2, "{count} sites");
+    }
 }
 
 #[test]

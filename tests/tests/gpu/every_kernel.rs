@@ -7,8 +7,9 @@ use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_M
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
+use cluster_topk_abi::policy::SubwarpTile;
 use cluster_topk_device::KERNELS;
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Form, IndexType, Int, Number, Request, Requirement, Written};
@@ -17,7 +18,8 @@ use half::f16;
 use std::collections::BTreeSet;
 
 /// The families of kernels, by how their names begin.
-const FAMILIES: [&str; 16] = [
+const FAMILIES: [&str; 17] = [
+    "subwarp",
     "warp",
     "block",
     "wide",
@@ -38,6 +40,33 @@ const FAMILIES: [&str; 16] = [
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("few::every_kernel", every_kernel);
+    // The sanitizers run the tests of the module `quick` only.
+    tests.add_skippable("quick::every_family_of_kernels", every_kernel);
+    tests.add("few::many_short_segments", |device| {
+        many_short_segments::<i8>(device);
+        many_short_segments::<f16>(device);
+        many_short_segments::<f32>(device);
+    });
+}
+
+fn multiprocessors(device: &Device) -> usize {
+    device.stream().context().attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT).expect("it is known")
+        as usize
+}
+
+/// So many segments that short ones share warps. The last warp has one.
+fn enough_for_subwarps(device: &Device) -> usize {
+    SubwarpTile::MIN_SEGMENTS_PER_MULTIPROCESSOR as usize * multiprocessors(device) + 1
+}
+
+/// The kernels of subwarps with aligned and other keys, and with random contracts and outputs.
+fn many_short_segments<K: TestKey>(device: &Device) {
+    for tile in SubwarpTile::ALL {
+        for seed in (u64::from(tile.capacity * K::BITS)..).take(20) {
+            let case = short_segments::<K>(seed, enough_for_subwarps(device), tile.capacity as usize, 8);
+            run(&device.runner, &case.request, &case.keys);
+        }
+    }
 }
 
 fn every_kernel(device: &'static Device) -> Outcome {
@@ -60,9 +89,7 @@ fn every_kernel(device: &'static Device) -> Outcome {
 
 fn of<K: TestKey>(device: &Device) {
     let runner = &device.runner;
-    let context = device.stream().context();
-    let multiprocessors =
-        context.attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT).expect("it is known") as usize;
+    let multiprocessors = multiprocessors(device);
     // The baseline, by the longest segment that there could be. Few segments get more threads each: as long as all blocks run at once, which is
     // at most four on a multiprocessor.
     for tile in [64, 128, 256, 512, 1024, 2048, 4096, 8192, 16_384] {
@@ -70,6 +97,9 @@ fn of<K: TestKey>(device: &Device) {
         if tile >= 2048 {
             select::<K>(runner, (1, tile), 40, Requirement::DEFAULT);
         }
+    }
+    for tile in SubwarpTile::ALL {
+        select::<K>(runner, (enough_for_subwarps(device), tile.capacity as usize), 8, Requirement::DEFAULT);
     }
     // More items of a short segment than a warp selects fast.
     for count in [1, 4 * multiprocessors + 1] {
