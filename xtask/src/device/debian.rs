@@ -15,8 +15,13 @@ use std::process::{Command, Stdio};
 const SUITES: &[&str] = &["trixie-backports", "forky", "sid"];
 
 /// The `library` directory of Debian's `rust-src` of version `wanted` (major and minor).
+///
+/// All checkouts share it, under cargo's home. Its path is part of the hash of every crate that depends on `core`, and with other hashes the
+/// compiler may order instructions differently. With a copy in each checkout, `device check` could fail in a clone.
 pub(crate) fn library(wanted: &str) -> Result<PathBuf> {
-    let at = workspace::device_dir().join("rust-src").join(wanted);
+    let home = std::env::var_os("CARGO_HOME").context("CARGO_HOME is not set: run this as `cargo xtask`")?;
+    let cache = Path::new(&home).join("cluster-topk/rust-src");
+    let at = cache.join(wanted);
     let library = at.join("library");
     if library.join("core/src/lib.rs").exists() {
         return Ok(library);
@@ -35,7 +40,7 @@ pub(crate) fn library(wanted: &str) -> Result<PathBuf> {
         bail!("no suite of {SUITES:?} has rust-src {wanted}");
     };
 
-    let unpacking = workspace::device_dir().join("rust-src").join(format!("{wanted}.part"));
+    let unpacking = cache.join(format!("{wanted}.{}.part", std::process::id()));
     if unpacking.exists() {
         fs::remove_dir_all(&unpacking)?;
     }
