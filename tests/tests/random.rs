@@ -31,6 +31,13 @@ fn short_segments_agree<K: TestKey>() {
         let case = short_segments::<K>(seed, count, longest, of(&[3, 16, 64, 65]));
         run(&runner, &with_mapped_indices(case.request, case.keys.len()), &case.keys);
     }
+    // Around the lengths at which the trees of a batch get larger nodes.
+    for seed in 0..210 {
+        let of = |list: &[usize]| list[seed as usize % list.len()];
+        let longest = of(&[512, 513, 1024, 1025, 2100, 4096, 4097]);
+        let case = short_segments::<K>(seed, of(&[16, 21]), longest, of(&[3, 16, 32]));
+        run(&runner, &with_mapped_indices(case.request, case.keys.len()), &case.keys);
+    }
 }
 
 macro_rules! agrees {

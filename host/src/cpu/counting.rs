@@ -5,9 +5,9 @@ use super::filter::bits;
 use super::output::RowSink;
 use super::ranks::Ranks;
 use super::select::Rules;
+use super::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
-use pulp::{Arch, NullaryFnOnce};
 
 /// The most keys of a segment: a bit of a word for each.
 const MOST: usize = 64;
@@ -23,12 +23,11 @@ pub(super) fn select<K: Key>(
     if !rules.selects_in_output_order() {
         return false;
     }
-    let arch = Arch::new();
     match ranks.len() {
-        0..=8 => arch.dispatch(Counting::<_, 8> { ranks, k, rules, sink }),
-        9..=16 => arch.dispatch(Counting::<_, 16> { ranks, k, rules, sink }),
-        17..=32 => arch.dispatch(Counting::<_, 32> { ranks, k, rules, sink }),
-        33..=MOST => arch.dispatch(Counting::<_, MOST> { ranks, k, rules, sink }),
+        0..=8 => dispatch(Counting::<_, 8> { ranks, k, rules, sink }),
+        9..=16 => dispatch(Counting::<_, 16> { ranks, k, rules, sink }),
+        17..=32 => dispatch(Counting::<_, 32> { ranks, k, rules, sink }),
+        33..=MOST => dispatch(Counting::<_, MOST> { ranks, k, rules, sink }),
         _ => return false,
     }
     true
@@ -42,11 +41,11 @@ struct Counting<'s, 'r, 'o, K: Key, const KEYS: usize> {
     sink: &'s mut RowSink<'r, 'o, K>,
 }
 
-impl<K: Key, const KEYS: usize> NullaryFnOnce for Counting<'_, '_, '_, K, KEYS> {
+impl<K: Key, const KEYS: usize> Vectorized for Counting<'_, '_, '_, K, KEYS> {
     type Output = ();
 
     #[inline(always)]
-    fn call(self) {
+    fn call<S: Simd>(self, _simd: S) {
         let Self { ranks, k, rules, sink } = self;
         let len = ranks.len().min(KEYS);
         let mut all = [K::Ordered::ZERO; KEYS];

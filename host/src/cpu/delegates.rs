@@ -13,12 +13,12 @@ use super::filter::{BLOCK, bits, equal_to};
 use super::ranks::Ranks;
 use super::scratch::Pooled;
 use super::select::{Candidate, Rules};
+use super::simd::{Simd, Vectorized, dispatch};
 use super::{Ties, Workers, parallel};
 use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
 use core::iter::StepBy;
 use core::ops::Range;
-use pulp::{Arch, NullaryFnOnce};
 
 /// Keys that one vector step takes: 64 bytes of them.
 pub(super) const fn lanes<R: Ranked>() -> usize {
@@ -116,19 +116,18 @@ fn collect_by<K: Key, const W: usize>(
     out.clear();
     out.resize(layout.in_chunks() + layout.in_short_chunk(), K::Ordered::ZERO);
     let (whole, short) = out.split_at_mut(layout.in_chunks());
-    let arch = Arch::new();
     if workers == Workers::Pool {
         // Stripes of about 2^16 keys: long enough to be worth a task, short enough to balance.
         let chunks_per_stripe = ((1 << 16) / (group * W)).max(1);
         parallel::for_each_chunk(whole, chunks_per_stripe * W, |stripe, out| {
             let start = stripe * chunks_per_stripe * group * W;
-            arch.dispatch(Maxima::<K, W> { ranks, rows: group, start, out });
+            dispatch(Maxima::<K, W> { ranks, rows: group, start, out });
         });
     } else {
-        arch.dispatch(Maxima::<K, W> { ranks, rows: group, start: 0, out: whole });
+        dispatch(Maxima::<K, W> { ranks, rows: group, start: 0, out: whole });
     }
     let (rows, start) = (layout.short_rows, layout.chunked());
-    arch.dispatch(Maxima::<K, W> { ranks, rows, start, out: short });
+    dispatch(Maxima::<K, W> { ranks, rows, start, out: short });
     out.extend((ranks.len() - ranks.len() % W..ranks.len()).map(|i| ranks.rank(i)));
 }
 
@@ -145,11 +144,11 @@ pub(super) struct Maxima<'a, K: Key, const W: usize> {
     pub(super) out: &'a mut [K::Ordered],
 }
 
-impl<K: Key, const W: usize> NullaryFnOnce for Maxima<'_, K, W> {
+impl<K: Key, const W: usize> Vectorized for Maxima<'_, K, W> {
     type Output = ();
 
     #[inline(always)]
-    fn call(self) {
+    fn call<S: Simd>(self, _simd: S) {
         let Self { ranks, rows, mut start, out } = self;
         let ahead = ranks.len().min(AHEAD);
         for out in out.chunks_exact_mut(W) {
@@ -171,7 +170,7 @@ impl<K: Key, const W: usize> NullaryFnOnce for Maxima<'_, K, W> {
 
 /// A bound for the k-th key: at least `k` delegates reach it, and few more unless they are equal. Whether more than `k` are equal to it.
 pub(super) fn kth<R: Ranked>(delegates: &[R], k: usize) -> (R, bool) {
-    Arch::new().dispatch(Kth { delegates, k })
+    dispatch(Kth { delegates, k })
 }
 
 /// The work of [`kth`]: halves the interval that holds the k-th delegate. Each step counts, which takes one vector instruction for several delegates.
@@ -180,11 +179,11 @@ struct Kth<'d, R> {
     k: usize,
 }
 
-impl<R: Ranked> NullaryFnOnce for Kth<'_, R> {
+impl<R: Ranked> Vectorized for Kth<'_, R> {
     type Output = (R, bool);
 
     #[inline(always)]
-    fn call(self) -> (R, bool) {
+    fn call<S: Simd>(self, _simd: S) -> (R, bool) {
         let Self { delegates, k } = self;
         let (mut least, mut greatest) = (R::ONES, R::ZERO);
         for &delegate in delegates {
@@ -228,7 +227,7 @@ pub(super) fn at_least<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     rules: Rules,
     out: &mut Vec<W>,
 ) {
-    Arch::new().dispatch(AtLeast { ranks, group, delegates, bound, rules, out });
+    dispatch(AtLeast { ranks, group, delegates, bound, rules, out });
 }
 
 /// The work of [`at_least`]: if a delegate is below the bound, so is its whole group.
@@ -241,11 +240,11 @@ struct AtLeast<'a, K: Key, W> {
     out: &'a mut Vec<W>,
 }
 
-impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> NullaryFnOnce for AtLeast<'_, K, W> {
+impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for AtLeast<'_, K, W> {
     type Output = ();
 
     #[inline(always)]
-    fn call(self) {
+    fn call<S: Simd>(self, _simd: S) {
         let Self { ranks, group, delegates, bound, rules, out } = self;
         let layout = Layout::of::<K::Ordered>(ranks.len(), group);
         for (block, delegates) in delegates.chunks(BLOCK).enumerate() {

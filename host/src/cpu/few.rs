@@ -8,9 +8,9 @@ use super::filter::BLOCK;
 use super::output::RowSink;
 use super::ranks::Ranks;
 use super::select::Rules;
+use super::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
-use pulp::{Arch, NullaryFnOnce};
 
 /// The most keys of a segment, in blocks.
 const MOST_BLOCKS: usize = 4;
@@ -33,11 +33,10 @@ pub(super) fn select<K: Key>(
     {
         return false;
     }
-    let arch = Arch::new();
     match blocks {
-        1 => arch.dispatch(Few::<_, BLOCK> { ranks, k, rules, sink }),
-        2 => arch.dispatch(Few::<_, { 2 * BLOCK }> { ranks, k, rules, sink }),
-        3..=MOST_BLOCKS => arch.dispatch(Few::<_, { MOST_BLOCKS * BLOCK }> { ranks, k, rules, sink }),
+        1 => dispatch(Few::<_, BLOCK> { ranks, k, rules, sink }),
+        2 => dispatch(Few::<_, { 2 * BLOCK }> { ranks, k, rules, sink }),
+        3..=MOST_BLOCKS => dispatch(Few::<_, { MOST_BLOCKS * BLOCK }> { ranks, k, rules, sink }),
         _ => false,
     }
 }
@@ -50,11 +49,11 @@ struct Few<'s, 'r, 'o, K: Key, const KEYS: usize> {
     sink: &'s mut RowSink<'r, 'o, K>,
 }
 
-impl<K: Key, const KEYS: usize> NullaryFnOnce for Few<'_, '_, '_, K, KEYS> {
+impl<K: Key, const KEYS: usize> Vectorized for Few<'_, '_, '_, K, KEYS> {
     type Output = bool;
 
     #[inline(always)]
-    fn call(self) -> bool {
+    fn call<S: Simd>(self, _simd: S) -> bool {
         let Self { ranks, k, rules, sink } = self;
         let mut left = if ranks.len() == KEYS { ranks.block::<KEYS>(0) } else { padded(ranks) };
         for place in 0..k {

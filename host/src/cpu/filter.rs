@@ -3,10 +3,10 @@
 use super::ranks::Ranks;
 use super::scratch::Pooled;
 use super::select::{Candidate, Rules};
+use super::simd::{Simd, Vectorized, dispatch};
 use super::{Ties, Workers, parallel};
 use crate::key::Key;
 use core::ops::Range;
-use pulp::{Arch, NullaryFnOnce};
 
 /// Keys that are compared at once: one bit each of a word says which passed.
 pub(super) const BLOCK: usize = 64;
@@ -21,14 +21,13 @@ pub(super) fn above<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     workers: Workers,
     out: &mut Vec<W>,
 ) {
-    let arch = Arch::new();
     if workers == Workers::One {
-        return arch.dispatch(Above { ranks, keys: 0..ranks.len(), bound, rules, out });
+        return dispatch(Above { ranks, keys: 0..ranks.len(), bound, rules, out });
     }
     let stripes: Vec<Vec<W>> = parallel::map(ranks.len().div_ceil(STRIPE), |stripe| {
         let mut out = Vec::new();
         let keys = stripe * STRIPE..ranks.len().min((stripe + 1) * STRIPE);
-        arch.dispatch(Above { ranks, keys, bound, rules, out: &mut out });
+        dispatch(Above { ranks, keys, bound, rules, out: &mut out });
         out
     });
     stripes.iter().for_each(|stripe| out.extend_from_slice(stripe));
@@ -43,11 +42,11 @@ struct Above<'a, K: Key, W> {
     out: &'a mut Vec<W>,
 }
 
-impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> NullaryFnOnce for Above<'_, K, W> {
+impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_, K, W> {
     type Output = ();
 
     #[inline(always)]
-    fn call(self) {
+    fn call<S: Simd>(self, _simd: S) {
         let Self { ranks, keys, bound, rules, out } = self;
         let mut start = keys.start;
         while start + BLOCK <= keys.end {
@@ -96,7 +95,7 @@ pub(super) fn equal_to<K: Key>(
     ties: Ties,
     found: impl FnMut(usize),
 ) -> usize {
-    Arch::new().dispatch(EqualTo { ranks, keys, bound, wanted, ties, found })
+    dispatch(EqualTo { ranks, keys, bound, wanted, ties, found })
 }
 
 /// The work of [`equal_to`].
@@ -109,11 +108,11 @@ struct EqualTo<'a, K: Key, F> {
     found: F,
 }
 
-impl<K: Key, F: FnMut(usize)> NullaryFnOnce for EqualTo<'_, K, F> {
+impl<K: Key, F: FnMut(usize)> Vectorized for EqualTo<'_, K, F> {
     type Output = usize;
 
     #[inline(always)]
-    fn call(self) -> usize {
+    fn call<S: Simd>(self, _simd: S) -> usize {
         let Self { ranks, keys, bound, wanted, ties, mut found } = self;
         let mut left = wanted;
         let blocks = keys.len().div_ceil(BLOCK);

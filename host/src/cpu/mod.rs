@@ -2,12 +2,13 @@
 //!
 //! A call is resolved to segments ([`validate`](crate::validate)), the segments are shared between threads
 //! ([`rows`]), and each is searched ([`select`]). Few items of a short segment are found without scratch memory ([`few`], [`short`]).
-//! Many short segments are searched 16 at a time ([`transposed`]).
+//! Many short segments are searched 16 at a time ([`batch`]): one per vector lane ([`transposed`]), or with a tree each ([`tournament`]).
 //! Sorted segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by [`delegates`] for a small k
 //! and by a [`sample`] for a large one, so that few keys are left to select from.
 //! The engine is deterministic whatever the request says; weaker requirements save the final sort.
 
 mod axis;
+mod batch;
 mod counting;
 mod delegates;
 mod eligible;
@@ -25,6 +26,8 @@ mod sample;
 mod scratch;
 mod select;
 mod short;
+mod simd;
+mod tournament;
 mod transposed;
 
 use crate::call::{Call, Spec};
@@ -166,11 +169,13 @@ pub(crate) fn plan<K: Key>(
         None => CpuStrategy::Direct,
         Some(group) => CpuStrategy::Delegates { group },
     };
+    let has_trees = batch::Method::of::<K>(&shape) == Some(batch::Method::Tournament);
+    let trees = if has_trees { tournament::scratch_bytes::<K::Ordered>() as u64 } else { 0 };
     let engine = EnginePlan::Cpu(CpuPlan {
         threads: cpu.threads(),
         splits_segments: Workers::of(size, shape.total_keys, cpu.threads()) == Workers::Pool,
         strategy,
-        scratch_bytes_per_worker: copied_bytes(call, size) + scratch_bytes::<K>(strategy, size, k),
+        scratch_bytes_per_worker: copied_bytes(call, size) + scratch_bytes::<K>(strategy, size, k).max(trees),
     });
     Ok(Plan {
         contract: spec.contract,

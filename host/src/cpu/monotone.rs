@@ -2,9 +2,9 @@
 
 use super::Ties;
 use super::ranks::Ranks;
+use super::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use core::ops::Range;
-use pulp::{Arch, NullaryFnOnce};
 
 /// The direction in which a segment's ranks run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,10 +23,9 @@ impl Run {
         let head = 1..ranks.len().min(PEEK);
         let rises = head.clone().any(|i| ranks.rank(i) > ranks.rank(i - 1));
         let falls = head.clone().any(|i| ranks.rank(i) < ranks.rank(i - 1));
-        let arch = Arch::new();
-        if !rises && arch.dispatch(Holds { ranks, pair: |before, after| after <= before }) {
+        if !rises && dispatch(Holds { ranks, pair: |before, after| after <= before }) {
             Some(Self::Falling)
-        } else if !falls && arch.dispatch(Holds { ranks, pair: |before, after| after >= before }) {
+        } else if !falls && dispatch(Holds { ranks, pair: |before, after| after >= before }) {
             Some(Self::Rising)
         } else {
             None
@@ -93,11 +92,11 @@ struct Holds<'a, K: Key, P> {
     pair: P,
 }
 
-impl<K: Key, P: Fn(K::Ordered, K::Ordered) -> bool> NullaryFnOnce for Holds<'_, K, P> {
+impl<K: Key, P: Fn(K::Ordered, K::Ordered) -> bool> Vectorized for Holds<'_, K, P> {
     type Output = bool;
 
     #[inline(always)]
-    fn call(self) -> bool {
+    fn call<S: Simd>(self, _simd: S) -> bool {
         const BLOCK: usize = 64;
         let Self { ranks, pair } = self;
         let mut start = 0;

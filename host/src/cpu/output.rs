@@ -1,14 +1,13 @@
 //! The output rows, and how selected items are written to them.
 
+use super::batch::{LANES, PerSegment};
 use super::ranks::Order;
-use super::transposed::{LANES, Vector};
 use crate::call::{Fill, KthOut, PayloadOut};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
 use crate::validate::HostSegment;
 use bytemuck::NoUninit;
-use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 
 /// Elements from an output row to the next.
@@ -149,7 +148,7 @@ impl<K: Key> RowsOut<'_, K> {
         &mut self,
         pitches: Pitches,
         segments: &[HostSegment],
-        indices: &[Vector<K::Ordered>],
+        indices: &[PerSegment<u16>],
         keys: &[K],
         values: &[u8],
     ) {
@@ -204,21 +203,33 @@ impl<K: Key> RowsOut<'_, K> {
 }
 
 /// The selected items of a batch of segments, and their rows in one output.
-struct BatchItems<'b, R> {
+struct BatchItems<'b> {
     segments: &'b [HostSegment],
-    indices: &'b [Vector<R>],
+    indices: &'b [PerSegment<u16>],
     /// The element at which the first row starts.
     first: usize,
     pitch: usize,
 }
 
-impl<R: KeyBits> BatchItems<'_, R> {
+impl BatchItems<'_> {
     /// Calls `write` for each item with its element of the output, the start of its segment, and its index.
     #[inline(always)]
     fn for_each(self, mut write: impl FnMut(usize, usize, usize)) {
-        for (row, &HostSegment { start, len, k }) in (0..LANES).zip(self.segments) {
+        let rows = (0..LANES).zip(self.segments);
+        // An inner loop over one or two items would take longer than writing them.
+        if self.indices.len() <= 2 {
+            for (offset, indices) in self.indices.iter().enumerate() {
+                for (row, &HostSegment { start, len, k }) in rows.clone() {
+                    if offset < k.min(len) {
+                        write(self.first + row * self.pitch + offset, start, indices[row].into());
+                    }
+                }
+            }
+            return;
+        }
+        for (row, &HostSegment { start, len, k }) in rows {
             for (to, indices) in (self.first + row * self.pitch..).zip(&self.indices[..k.min(len)]) {
-                write(to, start, indices[row].to_u64() as usize);
+                write(to, start, indices[row].into());
             }
         }
     }

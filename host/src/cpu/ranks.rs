@@ -52,12 +52,20 @@ impl<R: Ranked> Order<R> {
 #[derive(Clone, Copy)]
 pub(super) struct Ranks<'a, K: Key> {
     keys: &'a [K],
+    /// The last index that is prefetched: that of the buffer's last key.
+    last: usize,
     order: Order<K::Ordered>,
 }
 
 impl<'a, K: Key> Ranks<'a, K> {
     pub(super) const fn new(keys: &'a [K], order: Order<K::Ordered>) -> Self {
-        Self { keys, order }
+        Self { keys, last: keys.len().saturating_sub(1), order }
+    }
+
+    /// The ranks of the first `len` keys. The others can still be prefetched.
+    #[inline(always)]
+    pub(super) fn prefix(self, len: usize) -> Self {
+        Self { keys: &self.keys[..len], ..self }
     }
 
     /// The number of keys.
@@ -72,7 +80,9 @@ impl<'a, K: Key> Ranks<'a, K> {
         self.order.rank(self.keys[i].ordered())
     }
 
-    /// Has the processor load the cache line with key `i` ahead. That may lie behind the segment.
+    /// Has the processor load the cache line with key `i` ahead. That may lie beyond the segment.
+    ///
+    /// Prefetching stops at the end of the buffer, since each prefetch from an unmapped page walks the page table.
     #[inline(always)]
     pub(super) fn prefetch(self, i: usize) {
         #[cfg(target_arch = "x86_64")]
@@ -80,7 +90,7 @@ impl<'a, K: Key> Ranks<'a, K> {
         // SAFETY: this reads nothing that the program sees, and an address that is not mapped is ignored.
         unsafe {
             use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-            _mm_prefetch::<_MM_HINT_T0>(self.keys.as_ptr().wrapping_add(i).cast());
+            _mm_prefetch::<_MM_HINT_T0>(self.keys.as_ptr().wrapping_add(i.min(self.last)).cast());
         }
         #[cfg(not(target_arch = "x86_64"))]
         let _ = i;

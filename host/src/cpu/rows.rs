@@ -1,5 +1,6 @@
 //! The outputs row by row, and the sharing of rows between threads.
 
+use super::batch::{self, Batch, Extremes, LANES, Method};
 use super::eligible::{EligibleRanks, Kth, Selected};
 use super::filter::STRIPE;
 use super::indices::select_indices;
@@ -8,8 +9,9 @@ use super::parallel::Pool;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::select::{Rules, select, select_with_scratch, select_without_scratch};
-use super::transposed::{self, Batch, LANES};
-use super::{MIN_KEYS_PER_TASK, Workers, parallel};
+use super::simd::{Simd, Vectorized, dispatch};
+use super::transposed::Transposed;
+use super::{MIN_KEYS_PER_TASK, Workers, parallel, tournament};
 use crate::call::{Call, Fill, IndexMap, KthOut, PageTable};
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
@@ -17,7 +19,6 @@ use crate::requirement::Contract;
 use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::params as abi;
 use core::ops::Range;
-use pulp::{Arch, NullaryFnOnce};
 use std::sync::{Mutex, PoisonError};
 
 /// Everything the rows of a call share.
@@ -113,9 +114,11 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     }
 
     fn serial(&self, segments: Range<usize>, mut out: RowsOut<'_, K>) {
-        let in_order = self.rules.selects_in_output_order() && !self.rules.by_index;
-        if in_order && self.chosen.is_none() && self.stride == 1 && transposed::suits(self.shape) {
-            return self.in_batches(segments, out);
+        if self.chosen.is_none()
+            && self.stride == 1
+            && let Some(method) = Method::of::<K>(self.shape)
+        {
+            return self.in_batches(method, segments, out);
         }
         let mut gathered = Vec::new();
         for (row, segment) in segments.enumerate() {
@@ -130,10 +133,10 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
     }
 
-    /// Selects from short segments, [several at once](transposed). It is not inlined, so that other calls do not reserve its stack.
+    /// Selects from short segments, [several at once](batch). It is not inlined, so that other calls do not reserve its stack.
     #[inline(never)]
-    fn in_batches(&self, segments: Range<usize>, out: RowsOut<'_, K>) {
-        Arch::new().dispatch(InBatches { context: self, segments, out });
+    fn in_batches(&self, method: Method, segments: Range<usize>, out: RowsOut<'_, K>) {
+        dispatch(InBatches { context: self, method, segments, out });
     }
 
     /// Fills the row of segment `segment` from its `items` items up to `k`, and maps its indices, if the call asks for these.
@@ -197,7 +200,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         if len > 0 && k > 0 {
             let keys = &self.keys[start..start + len];
             let Self { order, rules, values, .. } = *self;
-            let (ranks, workers) = (Ranks::new(keys, order), self.workers(len));
+            let (ranks, workers) = (Ranks::new(&self.keys[start..], order).prefix(len), self.workers(len));
             let mut sink = RowSink { out, keys, values, start, stride: 1, order };
             if !select_without_scratch(ranks, k, rules, &mut sink) {
                 self.on(workers, || select_with_scratch(ranks, k, rules, workers, sink));
@@ -249,23 +252,37 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
 /// The loop is compiled for the vector unit as a whole: with so few keys, choosing the code for each segment takes as long as selecting.
 struct InBatches<'r, 'c, 'a, 'o, K: Key<Ordered: Pooled>> {
     context: &'r Context<'c, 'a, K>,
+    method: Method,
     segments: Range<usize>,
     out: RowsOut<'o, K>,
 }
 
-impl<K: Key<Ordered: Pooled>> NullaryFnOnce for InBatches<'_, '_, '_, '_, K> {
+impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
     type Output = ();
 
     #[inline(always)]
-    fn call(self) {
-        let Self { context, segments, mut out } = self;
+    fn call<S: Simd>(self, simd: S) {
+        let Self { context, method, segments, mut out } = self;
         let Context { order, rules, values, keys, pitches, .. } = *context;
-        let mut batch = Batch::new();
+        let (mut transposed, mut indices) = (Transposed::new(), [[0; LANES]; batch::MAX_K]);
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
         for first in segments.clone().step_by(LANES) {
             let lanes = &mut lanes[..LANES.min(segments.end - first)];
-            context.shape.segments(first, lanes);
-            let indices = batch.select(keys, lanes, order, rules.ties);
+            let are_alike = context.shape.segments(first, lanes);
+            let Extremes { shortest, longest, most_items } =
+                Extremes::of(if are_alike { &lanes[..1] } else { lanes });
+            let batch = Batch { keys, segments: lanes, shortest, longest, order, ties: rules.ties };
+            let indices = &mut indices[..most_items];
+            let found = match method {
+                Method::Transposed => transposed.select(simd, batch, indices),
+                Method::Tournament => tournament::select(batch, indices),
+            };
+            if found != [most_items as u16; LANES] {
+                batch.select_zeros(found, indices);
+            }
+            if rules.by_index || !rules.selects_in_output_order() {
+                batch.reorder(rules.by_index, indices);
+            }
             out.row = Row::of(first - segments.start, pitches);
             out.write_batch(pitches, lanes, indices, keys, values);
             if context.fill.is_some() || !context.index_map.is_none() {

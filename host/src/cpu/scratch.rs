@@ -1,6 +1,7 @@
 //! Scratch memory, kept by the worker thread that used it last.
 
 use super::select::{Indexed, KeyOnly};
+use super::simd::Lane;
 use crate::key::{Key, Ranked};
 use core::cell::Cell;
 
@@ -8,6 +9,8 @@ use core::cell::Cell;
 pub(super) struct Scratch<R: Ranked> {
     /// The largest rank of each group.
     pub(super) delegates: Vec<R>,
+    /// The trees of a [`tournament`](super::tournament).
+    pub(super) trees: Vec<R>,
     /// A sample of the keys.
     pub(super) sample: Vec<R>,
     /// The candidates, and in the end the selected items.
@@ -21,11 +24,21 @@ const KEPT_BYTES: usize = 4 << 20;
 
 impl<R: Ranked> Scratch<R> {
     const fn new() -> Self {
-        Self { delegates: Vec::new(), sample: Vec::new(), indexed: Vec::new(), key_only: Vec::new() }
+        Self {
+            delegates: Vec::new(),
+            trees: Vec::new(),
+            sample: Vec::new(),
+            indexed: Vec::new(),
+            key_only: Vec::new(),
+        }
     }
 
     fn bytes(&self) -> usize {
-        (self.delegates.capacity() + self.sample.capacity() + self.key_only.capacity()) * size_of::<R>()
+        (self.delegates.capacity()
+            + self.trees.capacity()
+            + self.sample.capacity()
+            + self.key_only.capacity())
+            * size_of::<R>()
             + self.indexed.capacity() * size_of::<R::Packed>()
     }
 }
@@ -37,7 +50,7 @@ impl<R: Ranked> core::fmt::Debug for Scratch<R> {
 }
 
 /// Widths of rank that a thread keeps scratch memory for.
-pub(super) trait Pooled: Ranked + Key<Ordered = Self> {
+pub(super) trait Pooled: Lane + Key<Ordered = Self> {
     /// Lends this thread's scratch memory to `f`.
     ///
     /// It is taken out, not borrowed: while `f` waits for other threads, this one may work on another segment, which then

@@ -8,9 +8,9 @@ use super::filter::{BLOCK, bits, equal_to};
 use super::output::RowSink;
 use super::ranks::Ranks;
 use super::select::Rules;
+use super::simd::{Simd, Vectorized, dispatch};
 use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
-use pulp::{Arch, NullaryFnOnce};
 
 const GROUPS: usize = 32;
 /// The lengths for which it is faster: with fewer keys the maxima say little.
@@ -31,7 +31,7 @@ pub(super) fn select<K: Key>(
     k <= MOST_ITEMS
         && LENGTHS.contains(&ranks.len())
         && rules.selects_in_output_order()
-        && Arch::new().dispatch(Short { ranks, k, rules, sink })
+        && dispatch(Short { ranks, k, rules, sink })
 }
 
 /// The work of [`select`].
@@ -42,13 +42,13 @@ struct Short<'s, 'r, 'o, K: Key> {
     sink: &'s mut RowSink<'r, 'o, K>,
 }
 
-impl<K: Key> NullaryFnOnce for Short<'_, '_, '_, K> {
+impl<K: Key> Vectorized for Short<'_, '_, '_, K> {
     type Output = bool;
 
     #[inline(always)]
-    fn call(self) -> bool {
+    fn call<S: Simd>(self, simd: S) -> bool {
         let Self { ranks, k, rules, sink } = self;
-        let maxima = maxima(ranks);
+        let maxima = maxima(simd, ranks);
         let bound = kth(&maxima, k);
         // If maxima tie at the bound, many keys may. Then only larger keys are candidates, and ties fill the row.
         let has_ties = delegates::count(&maxima, |rank| rank >= bound) > k;
@@ -108,13 +108,13 @@ impl<K: Key> NullaryFnOnce for Short<'_, '_, '_, K> {
 
 /// The largest key of each group. The keys behind the last whole group are left out, which only lowers the bound.
 #[inline(always)]
-fn maxima<K: Key>(ranks: Ranks<'_, K>) -> [K::Ordered; GROUPS] {
+fn maxima<K: Key>(simd: impl Simd, ranks: Ranks<'_, K>) -> [K::Ordered; GROUPS] {
     let mut out = [K::Ordered::ZERO; GROUPS];
     let (rows, start) = (ranks.len() / GROUPS, 0);
     match size_of::<K::Ordered>() {
-        4 => Maxima::<K, 16> { ranks, rows, start, out: &mut out }.call(),
-        8 => Maxima::<K, 8> { ranks, rows, start, out: &mut out }.call(),
-        _ => Maxima::<K, 32> { ranks, rows, start, out: &mut out }.call(),
+        4 => Maxima::<K, 16> { ranks, rows, start, out: &mut out }.call(simd),
+        8 => Maxima::<K, 8> { ranks, rows, start, out: &mut out }.call(simd),
+        _ => Maxima::<K, 32> { ranks, rows, start, out: &mut out }.call(simd),
     }
     out
 }

@@ -1,156 +1,95 @@
-//! Many short segments: each lane of a vector selects from a segment of its own.
+//! Many very short segments: each lane of a vector selects from a segment of its own.
 //!
-//! The keys of [`LANES`] segments are transposed, so that one vector holds the same position of all. A *sweep* over these vectors finds the best
-//! remaining key of every segment, which is then removed. In longer segments one sweep finds the best group of keys by its maximum, and a second one
-//! the best key of that group. Sweeps have no branch that depends on the keys, and no reduction across lanes.
+//! The keys of a batch are transposed, so that one vector holds the same position of all segments. A *sweep* over these vectors finds the best
+//! remaining key of every segment, which is then removed. Sweeps have no branch that depends on the keys, and no reduction across lanes.
 
 use super::Ties;
-use super::filter::{BLOCK, equal_to};
-use super::ranks::{Order, Ranks};
+use super::batch::{Batch, LANES, MAX_K, PerSegment};
+use super::ranks::Ranks;
 use super::scratch::Pooled;
+use super::simd::{Lane, Simd};
 use crate::key::{Key, Ranked};
-use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::key_order::KeyBits;
-use core::ops::Range;
+use fearless_simd::SimdBase;
 
-/// The segments of a batch.
-pub(super) const LANES: usize = 16;
-/// The longest segment. An index is as wide as a key, so it must fit 8 bits.
-const MAX_LEN: usize = 256;
-/// The most items of a segment.
-const MAX_K: usize = 64;
-/// The adjacent keys of a group.
-const GROUP: usize = 8;
-/// Segments of up to so many bytes are swept whole: that takes less time than gathering a group.
-const UNGROUPED_BYTES: usize = 256;
+/// The longest segment. All its keys may be selected.
+pub(super) const MAX_LEN: usize = MAX_K;
 
-/// A value for each segment of a batch.
-pub(super) type Vector<R> = [R; LANES];
-
-/// Whether this is the fastest method for the segments of a call.
-pub(super) fn suits(shape: &HostShape<'_>) -> bool {
-    let (len, k) = (shape.max_size as usize, shape.max_k.min(shape.max_size) as usize);
-    // Every segment takes as long as the longest of its batch.
-    let is_mostly_padding = len > BLOCK && 4 * shape.total_keys < len as u128 * shape.num_segments as u128;
-    // The module `few` finds one or two keys in less time than transposing takes.
-    let selects_few = len >= BLOCK && k <= 2;
-    len <= MAX_LEN && k <= MAX_K && shape.num_segments >= LANES && !is_mostly_padding && !selects_few
-}
-
-/// The memory for selecting from up to [`LANES`] segments: at most 45 KiB.
+/// The ranks of a batch by index. Rank zero also stands for removed keys, and for those beyond a segment's end.
 #[repr(align(64))]
-pub(super) struct Batch<R> {
-    /// The ranks by index. Zero also stands for removed keys, and for those beyond a segment's end.
-    ranks: [Vector<R>; MAX_LEN],
-    /// The largest rank of each group.
-    maxima: [Vector<R>; MAX_LEN / GROUP],
-    /// The indices of the selected keys by output offset.
-    indices: [Vector<R>; MAX_K],
-}
+pub(super) struct Transposed<R>([PerSegment<R>; MAX_LEN]);
 
-impl<R: Pooled> Batch<R> {
+impl<R: Pooled> Transposed<R> {
     #[inline(always)]
     pub(super) const fn new() -> Self {
-        let zeros = [R::ZERO; LANES];
-        Self { ranks: [zeros; _], maxima: [zeros; _], indices: [zeros; _] }
+        Self([[R::ZERO; LANES]; _])
     }
 
-    /// Selects from segments of contiguous keys, of a call that this method [`suits`]. Returns the indices of the selected keys by output
-    /// offset, best first.
+    /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
+    ///
+    /// Returns how many of them belong to keys with a rank above zero. The others are meaningless.
     #[inline(always)]
     pub(super) fn select<K: Key<Ordered = R>>(
         &mut self,
-        keys: &[K],
-        segments: &[HostSegment],
-        order: Order<R>,
-        ties: Ties,
-    ) -> &[Vector<R>] {
-        let (mut len, mut k) = (0, 0);
-        for segment in segments {
-            len = segment.len.max(len);
-            k = segment.k.max(k);
-        }
-        transpose(keys, segments, order, &mut self.ranks[..len]);
-        let groups = if len * size_of::<R>() > UNGROUPED_BYTES { len.div_ceil(GROUP) } else { 0 };
-        let ranks = &mut self.ranks[..len.max(groups * GROUP)];
-        ranks[len..].fill([R::ZERO; LANES]);
-        let maxima = &mut self.maxima[..groups];
-        for (maximum, group) in maxima.iter_mut().zip(ranks.as_chunks().0) {
-            *maximum = largest_two(group).0;
-        }
-        // How many selected keys have a rank above zero.
-        let mut found = [R::ZERO; LANES];
-        for indices in &mut self.indices[..k.min(len)] {
-            let best;
-            (best, *indices) = if groups == 0 {
-                sweep(ranks, ties)
-            } else {
-                sweep_groups(ranks.as_chunks().0, maxima, ties)
-            };
-            for (found, &best) in found.iter_mut().zip(&best) {
-                *found = R::from_u64(found.to_u64() + u64::from(best != R::ZERO));
+        simd: impl Simd,
+        batch: Batch<'_, K>,
+        indices: &mut [PerSegment<u16>],
+    ) -> PerSegment<u16> {
+        transpose(simd, batch, &mut self.0[..batch.longest]);
+        let mut found = [0; LANES];
+        let k = indices.len();
+        for (offset, indices) in indices.iter_mut().enumerate() {
+            // Otherwise LLVM narrows the positions to 16 bits within the sweep, which takes up to twice as long.
+            let (best, positions) = core::hint::black_box(sweep(&self.0[..batch.longest], batch.ties));
+            for lane in 0..LANES {
+                found[lane] += u16::from(best[lane] != R::ZERO);
+                indices[lane] = positions[lane].to_u64() as u16;
             }
-            for (lane, index) in indices.iter().enumerate() {
-                ranks[index.to_u64() as usize][lane] = R::ZERO;
+            if offset + 1 < k {
+                for (lane, position) in positions.iter().enumerate() {
+                    self.0[position.to_u64() as usize % MAX_LEN][lane] = R::ZERO;
+                }
             }
         }
-        for (lane, (segment, found)) in segments.iter().zip(&found).enumerate() {
-            let missing = found.to_u64() as usize..segment.k.min(segment.len);
-            if !missing.is_empty() {
-                self.select_zeros(
-                    lane,
-                    Ranks::new(&keys[segment.start..][..segment.len], order),
-                    missing,
-                    ties,
-                );
-            }
-        }
-        &self.indices[..k.min(len)]
-    }
-
-    /// Selects keys of rank zero for the output `offsets` of segment `lane`. A sweep cannot tell such keys from removed ones.
-    fn select_zeros<K: Key<Ordered = R>>(
-        &mut self,
-        lane: usize,
-        ranks: Ranks<'_, K>,
-        offsets: Range<usize>,
-        ties: Ties,
-    ) {
-        let mut offset = offsets.start;
-        equal_to(ranks, 0..ranks.len(), R::ZERO, offsets.len(), ties, |index| {
-            self.indices[offset][lane] = R::from_u64(index as u64);
-            offset += 1;
-        });
+        found
     }
 }
 
 /// Stores the rank of key `i` of segment `s` in `ranks[i][s]`, and zero beyond the end of a segment.
 #[inline(always)]
-fn transpose<K: Key<Ordered: Pooled>>(
-    keys: &[K],
-    segments: &[HostSegment],
-    order: Order<K::Ordered>,
-    ranks: &mut [Vector<K::Ordered>],
+fn transpose<S: Simd, K: Key<Ordered: Pooled>>(
+    simd: S,
+    batch: Batch<'_, K>,
+    ranks: &mut [PerSegment<K::Ordered>],
 ) {
-    // The keys are moved one by one as they are, and then mapped to ranks by whole vectors.
-    let shortest = segments.iter().fold(ranks.len(), |shortest, segment| segment.len.min(shortest));
-    let (common, rest) = ranks.split_at_mut(shortest / GROUP * GROUP);
-    for (number, group) in common.as_chunks_mut::<GROUP>().0.iter_mut().enumerate() {
-        for (lane, segment) in (0..LANES).zip(segments) {
-            let keys = &keys[segment.start + number * GROUP..][..GROUP];
-            // Where the next batch has these keys, if segments are adjacent.
-            Ranks::new(keys, order).prefetch(LANES * shortest);
-            for (to, &key) in group.iter_mut().zip(keys) {
-                to[lane] = bytemuck::cast(key);
+    let Batch { segments, order, shortest, .. } = batch;
+    // The positions that all segments have are transposed by square tiles, and the others key by key.
+    let side = Block::<S, K::Ordered>::LEN;
+    let (common, rest) =
+        ranks.split_at_mut(if shortest >= side && segments.len() == LANES { shortest } else { 0 });
+    if !common.is_empty() {
+        let len = common.len();
+        for (number, segments) in segments[..LANES].chunks_exact(side).enumerate() {
+            let mut rows: [&[K::Ordered]; LANES] = [&[]; LANES];
+            for (row, segment) in rows.iter_mut().zip(segments) {
+                *row = &bytemuck::cast_slice(batch.keys)[segment.start..segment.start + len];
+            }
+            for tile in 0..len.div_ceil(side) {
+                // The last tile overlaps the one before.
+                let start = (tile * side).min(len - side);
+                // Where the next batch has its keys, if segments are adjacent.
+                Ranks::new(batch.keys, order).prefetch(segments[0].start + LANES * len + start * side);
+                let columns = transpose_tile(simd, &rows, start);
+                for (to, column) in common[start..][..side].iter_mut().zip(&columns) {
+                    column.store_slice(&mut to[number * side..][..side]);
+                }
             }
         }
     }
     if !rest.is_empty() {
         rest.fill([bytemuck::cast(order.key::<K>(K::Ordered::ZERO)); LANES]);
         for (lane, segment) in (0..LANES).zip(segments) {
-            // An empty segment may start beyond the buffer.
-            let keys = keys.get(segment.start..).unwrap_or_default();
-            for (to, &key) in rest.iter_mut().zip(&keys[common.len()..segment.len]) {
+            for (to, &key) in rest.iter_mut().zip(&batch.keys_from(segment)[common.len()..segment.len]) {
                 to[lane] = bytemuck::cast(key);
             }
         }
@@ -160,47 +99,30 @@ fn transpose<K: Key<Ordered: Pooled>>(
     }
 }
 
-/// Like [`sweep`], by the `maxima` of the groups. It updates these for the removal of the keys that it returns.
-#[inline(always)]
-fn sweep_groups<R: Ranked>(
-    groups: &[[Vector<R>; GROUP]],
-    maxima: &mut [Vector<R>],
-    ties: Ties,
-) -> (Vector<R>, Vector<R>) {
-    let (best, numbers) = sweep(maxima, ties);
-    let mut gathered = [[R::ZERO; LANES]; GROUP];
-    for (lane, number) in numbers.iter().enumerate() {
-        for (to, from) in gathered.iter_mut().zip(&groups[number.to_u64() as usize]) {
-            to[lane] = from[lane];
-        }
-    }
-    let (_, mut indices) = sweep(&gathered, ties);
-    for (index, number) in indices.iter_mut().zip(&numbers) {
-        *index = R::from_u64(number.to_u64() * GROUP as u64 + index.to_u64());
-    }
-    let (_, second) = largest_two(&gathered);
-    for (lane, number) in numbers.iter().enumerate() {
-        maxima[number.to_u64() as usize][lane] = second[lane];
-    }
-    (best, indices)
-}
+/// A vector of 16 bytes.
+type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
 
-/// The largest rank of each lane, and the largest of the others.
+/// The columns of the square tile that starts at column `start` of `rows`. Its side is the length of a [`Block`]; further elements are unused.
 #[inline(always)]
-fn largest_two<R: Ranked>(group: &[Vector<R>; GROUP]) -> (Vector<R>, Vector<R>) {
-    let (mut first, mut second) = ([R::ZERO; LANES], [R::ZERO; LANES]);
-    for ranks in group {
-        for lane in 0..LANES {
-            second[lane] = second[lane].larger(first[lane].min(ranks[lane]));
-            first[lane] = first[lane].larger(ranks[lane]);
+fn transpose_tile<S: Simd, R: Lane>(simd: S, rows: &[&[R]; LANES], start: usize) -> [Block<S, R>; LANES] {
+    let side = Block::<S, R>::LEN;
+    let mut tile = [Block::<S, R>::splat(simd, R::ZERO); LANES];
+    for row in 0..side {
+        tile[row] = SimdBase::from_slice(simd, &rows[row][start..start + side]);
+    }
+    // A perfect shuffle rotates the bits of (row, column) by one.
+    for _ in 0..side.ilog2() {
+        let before = tile;
+        for row in 0..side / 2 {
+            (tile[2 * row], tile[2 * row + 1]) = before[row].interleave(before[row + side / 2]);
         }
     }
-    (first, second)
+    tile
 }
 
 /// The largest rank of each lane, and its index.
 #[inline(always)]
-fn sweep<R: Ranked>(ranks: &[Vector<R>], ties: Ties) -> (Vector<R>, Vector<R>) {
+fn sweep<R: Ranked>(ranks: &[PerSegment<R>], ties: Ties) -> (PerSegment<R>, PerSegment<R>) {
     match ties {
         Ties::First => sweep_in_order(ranks, (0..ranks.len()).rev()),
         Ties::Last => sweep_in_order(ranks, 0..ranks.len()),
@@ -210,9 +132,9 @@ fn sweep<R: Ranked>(ranks: &[Vector<R>], ties: Ties) -> (Vector<R>, Vector<R>) {
 /// A [`sweep`] that visits the indices in the given order. Of equal ranks it keeps the last one.
 #[inline(always)]
 fn sweep_in_order<R: Ranked>(
-    ranks: &[Vector<R>],
+    ranks: &[PerSegment<R>],
     order: impl Iterator<Item = usize>,
-) -> (Vector<R>, Vector<R>) {
+) -> (PerSegment<R>, PerSegment<R>) {
     let (mut best, mut indices) = ([R::ZERO; LANES], [R::ZERO; LANES]);
     for index in order {
         let (ranks, index) = (ranks[index], R::from_u64(index as u64));

@@ -288,14 +288,18 @@ impl<'a> HostShape<'a> {
     }
 
     /// Fills `out` with the segments from number `first` on.
-    pub(crate) fn segments(&self, first: usize, out: &mut [HostSegment]) {
+    /// Returns true if they are known to have the same length and the same `k`.
+    #[inline]
+    pub(crate) fn segments(&self, first: usize, out: &mut [HostSegment]) -> bool {
         let numbered = (first..).zip(out);
         // Rows of a few keys take as long to look up one by one as to select from.
         if let (&Layout::Rows { pitch, size: Values::Same(len) }, &Values::Same(k)) = (&self.layout, &self.k)
         {
             numbered.for_each(|(i, out)| *out = HostSegment { start: i.saturating_mul(pitch), len, k });
+            true
         } else {
             numbered.for_each(|(i, out)| *out = self.segment(i));
+            false
         }
     }
 

@@ -1,0 +1,177 @@
+//! Short segments are selected in batches: their steps do not depend on each other, so they can share vectors or overlap in time.
+
+use super::Ties;
+use super::filter::equal_to;
+use super::ranks::{Order, Ranks};
+use super::{tournament, transposed};
+use crate::key::Key;
+use crate::validate::{HostSegment, HostShape};
+use cluster_topk_abi::key_order::KeyBits;
+
+/// The most segments of a batch.
+pub(super) const LANES: usize = 16;
+/// The most items of a segment.
+pub(super) const MAX_K: usize = 64;
+
+/// A value for each segment of a batch.
+pub(super) type PerSegment<T> = [T; LANES];
+
+/// How the batches of a call are selected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Method {
+    /// See [`transposed`].
+    Transposed,
+    /// See [`tournament`].
+    Tournament,
+}
+
+impl Method {
+    /// The fastest method for a call, unless it is faster to select from one segment at a time.
+    pub(super) fn of<K: Key>(shape: &HostShape<'_>) -> Option<Self> {
+        let (len, k) = (shape.max_size as usize, shape.max_k.min(shape.max_size) as usize);
+        if shape.num_segments < LANES || len > tournament::MAX_LEN {
+            return None;
+        }
+        if len <= transposed::MAX_LEN {
+            return Some(Self::Transposed);
+        }
+        // For more items a tournament gains less, and loses much if the keys are sorted. The figures are in `docs/cpu-performance.md`.
+        let max_k = match (len, size_of::<K>()) {
+            (..=256, _) => MAX_K,
+            (_, ..=4) => 32,
+            _ => 16,
+        };
+        // The longest segment of a batch decides the size of all nodes.
+        let is_mostly_padding = 4 * shape.total_keys < len as u128 * shape.num_segments as u128;
+        (k <= max_k && !is_mostly_padding).then_some(Self::Tournament)
+    }
+}
+
+/// The range of the lengths in a batch, and the largest number of selected items.
+pub(super) struct Extremes {
+    pub(super) shortest: usize,
+    pub(super) longest: usize,
+    pub(super) most_items: usize,
+}
+
+impl Extremes {
+    #[inline(always)]
+    pub(super) fn of(segments: &[HostSegment]) -> Self {
+        let lengths = || segments.iter().map(|segment| segment.len);
+        let items = segments.iter().map(|segment| segment.k.min(segment.len));
+        Self {
+            shortest: lengths().min().unwrap_or(0),
+            longest: lengths().max().unwrap_or(0),
+            most_items: items.max().unwrap_or(0),
+        }
+    }
+}
+
+/// Up to [`LANES`] segments of contiguous keys, and how their keys compare.
+#[derive(Clone, Copy)]
+pub(super) struct Batch<'b, K: Key> {
+    pub(super) keys: &'b [K],
+    pub(super) segments: &'b [HostSegment],
+    /// The length of the shortest segment.
+    pub(super) shortest: usize,
+    /// The length of the longest segment.
+    pub(super) longest: usize,
+    pub(super) order: Order<K::Ordered>,
+    pub(super) ties: Ties,
+}
+
+impl<'b, K: Key> Batch<'b, K> {
+    /// The keys from the start of a segment to the end of the buffer.
+    #[inline(always)]
+    pub(super) fn keys_from(self, segment: &HostSegment) -> &'b [K] {
+        // An empty segment may start beyond the buffer.
+        self.keys.get(segment.start..).unwrap_or_default()
+    }
+
+    /// The ranks of one of the segments.
+    #[inline(always)]
+    pub(super) fn ranks(self, segment: &HostSegment) -> Ranks<'b, K> {
+        Ranks::new(self.keys_from(segment), self.order).prefix(segment.len)
+    }
+
+    /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key and then by the smaller index.
+    #[inline(never)]
+    pub(super) fn reorder(self, by_index: bool, indices: &mut [PerSegment<u16>]) {
+        let mut row = [0; MAX_K];
+        for (lane, segment) in self.segments.iter().enumerate() {
+            let (row, ranks) = (&mut row[..segment.k.min(segment.len)], self.ranks(segment));
+            row.iter_mut().zip(&*indices).for_each(|(to, from)| *to = from[lane]);
+            if by_index {
+                row.sort_unstable();
+            } else {
+                row.chunk_by_mut(|&a, &b| ranks.rank(a.into()) == ranks.rank(b.into()))
+                    .for_each(<[u16]>::reverse);
+            }
+            indices.iter_mut().zip(&*row).for_each(|(to, &from)| to[lane] = from);
+        }
+    }
+
+    /// Completes `indices` with keys of rank zero, where a segment has `found` too few others.
+    ///
+    /// Both methods remove a key by setting its rank to zero, so they cannot find these keys.
+    #[inline(never)]
+    pub(super) fn select_zeros(self, found: PerSegment<u16>, indices: &mut [PerSegment<u16>]) {
+        for (lane, (segment, found)) in self.segments.iter().zip(found).enumerate() {
+            let mut offset = usize::from(found);
+            let missing = segment.k.min(segment.len).saturating_sub(offset);
+            if missing > 0 {
+                equal_to(
+                    self.ranks(segment),
+                    0..segment.len,
+                    K::Ordered::ZERO,
+                    missing,
+                    self.ties,
+                    |index| {
+                        indices[offset][lane] = index as u16;
+                        offset += 1;
+                    },
+                );
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
+    use crate::{Env, Segments, max_indices};
+
+    /// Long rows come first and leave large ranks in the scratch memory. The short ones that follow must also select keys of rank zero.
+    #[test]
+    fn items_are_in_the_order_of_the_contract() {
+        const K: usize = 9;
+        for longest in [40, 300, 1100] {
+            let mut offsets = vec![0u32];
+            (0..35).for_each(|row| offsets.push(offsets[row] + if row <= 16 { longest } else { 10 }));
+            let keys: Vec<u32> = (0..offsets[35]).map(|i| i * i % 11 % 3).collect();
+            for (tie_break, mirror) in
+                [(TieBreak::PreferSmallerIndex, 0), (TieBreak::PreferLargerIndex, u32::MAX)]
+            {
+                for ordering in [OutputOrdering::StableSorted, OutputOrdering::SortedByIndex] {
+                    let contract = Contract { determinism: Determinism::GpuToGpu, tie_break, ordering };
+                    let env = Env::cpu().require_contract(contract).expect("it is legal");
+                    let mut found = [0u32; 35 * K];
+                    max_indices(Segments::ragged(&keys, &offsets), K, &mut found)
+                        .run(&env)
+                        .expect("it is served");
+                    for (ends, found) in offsets.windows(2).zip(found.chunks(K)) {
+                        let descending = |index: u32| !keys[(ends[0] + index) as usize];
+                        let mut expected: Vec<u32> = (0..ends[1] - ends[0]).collect();
+                        expected.sort_by_key(|&index| (descending(index), index ^ mirror));
+                        expected.truncate(K);
+                        expected.sort_unstable();
+                        if ordering == OutputOrdering::StableSorted {
+                            expected.sort_by_key(|&index| descending(index));
+                        }
+                        assert_eq!(found, expected, "{ends:?}, {contract:?}");
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Vector types, and the choice of the instruction set at run time.
+
+use crate::key::Ranked;
+pub(super) use fearless_simd::Simd;
+use fearless_simd::{Level, SimdBase, u8x16, u16x16, u32x16, u64x8};
+
+/// Work that is compiled for each instruction set.
+pub(super) trait Vectorized {
+    type Output;
+
+    /// Does the work. This function and all that it calls must be inlined, or they are compiled for the baseline instruction set.
+    fn call<S: Simd>(self, simd: S) -> Self::Output;
+}
+
+/// Does `work` with the best instruction set of this processor.
+#[inline(always)]
+pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
+    let level = Level::new();
+    #[cfg(test)]
+    let level = tests::LEVEL.get().unwrap_or(level);
+    fearless_simd::dispatch!(level, simd => work.call(simd))
+}
+
+/// A rank that has a vector type.
+pub(super) trait Lane: Ranked {
+    /// It has 8 or 16 lanes, whatever the instruction set: what is tested on one processor takes the same steps on all.
+    type Vector<S: Simd>: SimdBase<S, Element = Self>;
+}
+
+macro_rules! lanes {
+    ($($rank:ty => $vector:ident),*) => {$(
+        impl Lane for $rank {
+            type Vector<S: Simd> = $vector<S>;
+        }
+    )*};
+}
+lanes!(u8 => u8x16, u16 => u16x16, u32 => u32x16, u64 => u64x8);
+
+#[cfg(test)]
+mod tests {
+    use crate::{Env, Key, Segments, max_indices};
+    use core::cell::Cell;
+    use fearless_simd::Level;
+
+    thread_local! {
+        /// The instruction set of this thread, if not the best.
+        pub(super) static LEVEL: Cell<Option<Level>> = const { Cell::new(None) };
+    }
+
+    /// The calls are so small that the calling thread does all the work.
+    fn agrees_with_a_sort<K: Key>(key: impl Fn(u8) -> K) {
+        for (rows, len, k) in
+            [(17, 5, 2), (17, 61, 9), (17, 200, 8), (17, 1000, 5), (16, 2001, 7), (1, 200, 8), (1, 9000, 40)]
+        {
+            let numbers: Vec<u8> = (0..rows * len).map(|i: usize| (i * i % 251) as u8).collect();
+            let keys: Vec<K> = numbers.iter().map(|&number| key(number)).collect();
+            let mut found = vec![0u32; rows * k];
+            max_indices(Segments::rows(&keys, rows, len), k, &mut found)
+                .run(&Env::cpu())
+                .expect("it is served");
+            for (row, found) in numbers.chunks(len).zip(found.chunks(k)) {
+                let mut expected: Vec<u32> = (0..len as u32).collect();
+                expected.sort_by_key(|&index| !row[index as usize]);
+                assert_eq!(found, &expected[..k], "{k} of {len}, {:?}, {:?}", K::TYPE, LEVEL.get());
+            }
+        }
+    }
+
+    #[test]
+    fn every_instruction_set_of_this_processor_selects_the_same() {
+        let best = Level::new();
+        let levels = [
+            Some(Level::baseline()),
+            #[cfg(target_arch = "x86_64")]
+            best.as_sse4_2().map(Level::Sse4_2),
+            #[cfg(target_arch = "x86_64")]
+            best.as_avx2().map(Level::Avx2),
+            Some(best),
+        ];
+        for level in levels {
+            LEVEL.set(level);
+            agrees_with_a_sort(|number| number);
+            agrees_with_a_sort(|number| i16::from(number) - 200);
+            agrees_with_a_sort(|number| f32::from(number) - 200.0);
+            agrees_with_a_sort(|number| f64::from(number) - 200.0);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Few items of short segments: tree selection (Knuth, *The Art of Computer Programming*, vol. 3, §5.2.3) with two levels of wide nodes.
+//!
+//! A leaf holds the ranks of adjacent keys, and the root the maximum of each leaf. A *round* finds the best leaf in the root and the best key in that
+//! leaf, removes the key, and updates the root. Each step is a few vector instructions, and no branch depends on the keys.
+//!
+//! Each step needs the result of the one before. It is therefore taken for several segments in a row, which the processor overlaps.
+
+use super::Ties;
+use super::batch::{Batch, LANES, PerSegment};
+use super::ranks::Ranks;
+use super::scratch::Pooled;
+use super::simd::{Lane, Simd, Vectorized, dispatch};
+use crate::key::Key;
+use fearless_simd::{SimdBase, SimdMask};
+
+/// The longest segment.
+pub(super) const MAX_LEN: usize = 4096;
+/// The most bytes of leaves in a [`Forest`].
+const LEAF_BYTES: usize = 32 << 10;
+/// The bytes of a cache line.
+const LINE: usize = 64;
+/// How far ahead keys are prefetched, in bytes.
+const AHEAD: usize = 4096;
+
+/// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
+///
+/// Returns how many of them belong to keys with a rank above zero. The others are meaningless.
+#[inline(never)]
+pub(super) fn select<K: Key<Ordered: Pooled>>(
+    batch: Batch<'_, K>,
+    indices: &mut [PerSegment<u16>],
+) -> PerSegment<u16> {
+    K::Ordered::with_scratch(|scratch| {
+        let memory = &mut scratch.trees;
+        match batch.longest {
+            ..=512 => dispatch(Tournament::<_, 16, 32> { batch, memory, indices }),
+            513..=1024 => dispatch(Tournament::<_, 32, 32> { batch, memory, indices }),
+            _ => dispatch(Tournament::<_, 64, 64> { batch, memory, indices }),
+        }
+    })
+}
+
+/// An upper bound of the scratch memory for ranks of type `R`.
+pub(super) const fn scratch_bytes<R>() -> usize {
+    LEAF_BYTES + LANES * 64 * size_of::<R>() + LINE
+}
+
+/// The work of [`select`], with up to `ROOT` leaves of `LEAF` keys for each segment.
+struct Tournament<'t, K: Key, const ROOT: usize, const LEAF: usize> {
+    batch: Batch<'t, K>,
+    memory: &'t mut Vec<K::Ordered>,
+    indices: &'t mut [PerSegment<u16>],
+}
+
+impl<K: Key<Ordered: Lane>, const ROOT: usize, const LEAF: usize> Vectorized
+    for Tournament<'_, K, ROOT, LEAF>
+{
+    type Output = PerSegment<u16>;
+
+    #[inline(always)]
+    fn call<S: Simd>(self, simd: S) -> PerSegment<u16> {
+        let Self { batch, memory, indices } = self;
+        let pitch = batch.longest.div_ceil(LEAF).max(1);
+        let trees = LEAF_BYTES / (pitch.next_power_of_two() * LEAF * size_of::<K>());
+        let (mut found, rounds) = ([0; LANES], indices.len());
+        for (part, segments) in batch.segments.chunks(trees).enumerate() {
+            let lanes = part * trees..part * trees + segments.len();
+            let mut forest = Forest::<_, ROOT, LEAF>::new(memory, segments.len(), pitch);
+            for (tree, segment) in segments.iter().enumerate() {
+                forest.build(simd, tree, batch.ranks(segment));
+            }
+            for (round, indices) in indices.iter_mut().enumerate() {
+                let (indices, found) = (&mut indices[lanes.clone()], &mut found[lanes.clone()]);
+                match batch.ties {
+                    Ties::First => forest.find_best(simd, Ties::First, indices, found),
+                    Ties::Last => forest.find_best(simd, Ties::Last, indices, found),
+                }
+                if round + 1 < rounds {
+                    forest.remove(simd, indices);
+                }
+            }
+        }
+        found
+    }
+}
+
+/// The trees of up to [`LANES`] segments. Rank zero also stands for removed keys, and for padding.
+struct Forest<'m, R, const ROOT: usize, const LEAF: usize> {
+    roots: &'m mut [[R; ROOT]],
+    leaves: &'m mut [[R; LEAF]],
+    /// Leaves from one tree to the next.
+    pitch: usize,
+}
+
+impl<'m, R: Lane, const ROOT: usize, const LEAF: usize> Forest<'m, R, ROOT, LEAF> {
+    /// Places the trees in `memory`, from the start of a cache line on. They still have to be built.
+    #[inline(always)]
+    fn new(memory: &'m mut Vec<R>, trees: usize, pitch: usize) -> Self {
+        let (len, spare) = (trees * (pitch * LEAF + ROOT), LINE / size_of::<R>());
+        if memory.len() < len + spare {
+            *memory = vec![R::ZERO; len + spare];
+        }
+        let start = memory.as_ptr().align_offset(LINE).min(spare);
+        let (leaves, roots) = memory[start..][..len].split_at_mut(trees * pitch * LEAF);
+        Self { roots: roots.as_chunks_mut().0, leaves: leaves.as_chunks_mut().0, pitch }
+    }
+
+    /// Builds the tree of a segment. Leaves beyond its end keep old ranks, but the root has zeros for them.
+    #[inline(always)]
+    fn build<K: Key<Ordered = R>>(&mut self, simd: impl Simd, tree: usize, ranks: Ranks<'_, K>) {
+        let (root, leaves) = (&mut self.roots[tree], &mut self.leaves[tree * self.pitch..][..self.pitch]);
+        let (len, whole) = (ranks.len(), ranks.len() / LEAF);
+        *root = [R::ZERO; ROOT];
+        // A partial leaf comes first, so that its unaligned stores have completed when it is loaded.
+        if len % LEAF != 0 {
+            leaves[whole] = [R::ZERO; LEAF];
+            match len.checked_sub(LEAF) {
+                Some(start) => {
+                    leaves.as_flattened_mut()[start..][..LEAF].copy_from_slice(&ranks.block::<LEAF>(start))
+                }
+                None => (0..len).for_each(|index| leaves[0][index] = ranks.rank(index)),
+            }
+        }
+        for (number, (leaf, largest)) in leaves[..whole].iter_mut().zip(&mut *root).enumerate() {
+            for line in (0..LEAF).step_by(LINE / size_of::<K>()) {
+                ranks.prefetch(number * LEAF + line + AHEAD / size_of::<K>());
+            }
+            *leaf = ranks.block(number * LEAF);
+            *largest = maximum(simd, leaf);
+        }
+        if len % LEAF != 0 {
+            root[whole] = maximum(simd, &leaves[whole]);
+        }
+    }
+
+    /// Stores the index of each tree's best key, and counts it in `found` if its rank is above zero.
+    #[inline(always)]
+    fn find_best(&self, simd: impl Simd, ties: Ties, indices: &mut [u16], found: &mut [u16]) {
+        let mut best = [R::ZERO; LANES];
+        for ((root, best), number) in self.roots.iter().zip(&mut best).zip(&mut *indices) {
+            *best = maximum(simd, root);
+            *number = position(simd, root, *best, ties) as u16;
+        }
+        for (tree, ((index, found), &best)) in indices.iter_mut().zip(found).zip(&best).enumerate() {
+            // If the best rank is zero, the position may be in the root's padding.
+            let number = usize::from(*index).min(self.pitch - 1);
+            *index =
+                (number * LEAF + position(simd, &self.leaves[tree * self.pitch + number], best, ties)) as u16;
+            *found += u16::from(best != R::ZERO);
+        }
+    }
+
+    /// Removes a key from each tree.
+    #[inline(always)]
+    fn remove(&mut self, simd: impl Simd, indices: &[u16]) {
+        // A load of a vector waits until an earlier store to a part of it has completed. Two loops put other work between them.
+        for (tree, &index) in indices.iter().enumerate() {
+            self.leaves.as_flattened_mut()[tree * self.pitch * LEAF + usize::from(index)] = R::ZERO;
+        }
+        for (tree, (root, &index)) in self.roots.iter_mut().zip(indices).enumerate() {
+            let number = usize::from(index) / LEAF;
+            // In an exhausted tree this may be a leaf with old ranks. Its zero in the root must stay.
+            root[number] = root[number].min(maximum(simd, &self.leaves[tree * self.pitch + number]));
+        }
+    }
+}
+
+/// The largest rank of a node.
+#[inline(always)]
+fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, node: &[R; N]) -> R {
+    let mut largest = R::Vector::<S>::splat(simd, R::ZERO);
+    for ranks in node.chunks_exact(R::Vector::<S>::LEN) {
+        largest = largest.max(R::Vector::<S>::from_slice(simd, ranks));
+    }
+    largest.reduce_max()
+}
+
+/// The preferred position of `rank` in a node; any position if it is not there. `N` is a power of two, at most 64.
+#[inline(always)]
+fn position<S: Simd, R: Lane, const N: usize>(simd: S, node: &[R; N], rank: R, ties: Ties) -> usize {
+    let (rank, lanes) = (R::Vector::<S>::splat(simd, rank), R::Vector::<S>::LEN);
+    let mut equal = 0;
+    for (number, ranks) in node.chunks_exact(lanes).enumerate() {
+        equal |= R::Vector::<S>::from_slice(simd, ranks).simd_eq(rank).to_bitmask() << (number * lanes);
+    }
+    let position = match ties {
+        Ties::First => equal.trailing_zeros(),
+        Ties::Last => 63u32.wrapping_sub(equal.leading_zeros()),
+    };
+    position as usize % N
+}
