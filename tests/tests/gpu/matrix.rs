@@ -95,7 +95,12 @@ fn cases(
 /// Few and many segments of every tile size: a bound far above the lengths chooses the kernel.
 fn tiles<K: TestKey>(device: &Device) {
     for (seed, tile) in (0..).zip([64, 128, 256, 512, 1024, 2048, 4096, 8192, 16_384]) {
-        for (seed, count) in [(2 * seed, 3), (2 * seed + 1, 600)] {
+        let mut cases = vec![(2 * seed, 3), (2 * seed + 1, 600)];
+        if tile == 1024 {
+            // Blocks take the place of warps only for a large k, which these seeds choose.
+            cases.extend([(19, 3), (22, 600)]);
+        }
+        for (seed, count) in cases {
             let rng = &mut rng(seed);
             let longest = if count > 3 { tile / 64 + 2 } else { tile };
             let mut offsets = vec![0i128];
