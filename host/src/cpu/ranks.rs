@@ -85,12 +85,13 @@ impl<'a, K: Key> Ranks<'a, K> {
     /// Prefetching stops at the end of the buffer, since each prefetch from an unmapped page walks the page table.
     #[inline(always)]
     pub(super) fn prefetch(self, i: usize) {
+        let i = i.min(self.last);
         #[cfg(target_arch = "x86_64")]
         #[allow(unsafe_code, reason = "there is no safe function for it")]
         // SAFETY: this reads nothing that the program sees, and an address that is not mapped is ignored.
         unsafe {
             use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-            _mm_prefetch::<_MM_HINT_T0>(self.keys.as_ptr().wrapping_add(i.min(self.last)).cast());
+            _mm_prefetch::<_MM_HINT_T0>(self.keys.as_ptr().wrapping_add(i).cast());
         }
         #[cfg(not(target_arch = "x86_64"))]
         let _ = i;

@@ -71,6 +71,7 @@ impl<K: Key<Ordered: Lane>, const ROOT: usize, const LEAF: usize> Vectorized
             }
             for (round, indices) in indices.iter_mut().enumerate() {
                 let (indices, found) = (&mut indices[lanes.clone()], &mut found[lanes.clone()]);
+                // With a constant rule, the loops compute the position for that rule only.
                 match batch.ties {
                     Ties::First => forest.find_best(simd, Ties::First, indices, found),
                     Ties::Last => forest.find_best(simd, Ties::Last, indices, found),
