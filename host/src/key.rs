@@ -76,7 +76,7 @@ keys! {
 
 /// Ordered bits, and the word that holds them together with an index.
 #[doc(hidden)]
-pub trait Ranked: KeyBits + core::ops::BitXor<Output = Self> {
+pub trait Ranked: KeyBits + bytemuck::Pod + core::ops::BitXor<Output = Self> {
     /// Holds `rank << 32 | index`, so that it compares by rank first and index second.
     type Packed: Copy + Default + Ord + Send + Sync;
     fn pack(self, index: u32) -> Self::Packed;
@@ -86,6 +86,10 @@ pub trait Ranked: KeyBits + core::ops::BitXor<Output = Self> {
     fn flip_index(packed: Self::Packed) -> Self::Packed;
     /// The larger of two; written out so that it compiles to a vector instruction where there is one.
     fn larger(self, other: Self) -> Self;
+    /// Converts sign and magnitude to offset binary, in which −0 and +0 are one number. No result is zero.
+    fn to_offset_binary(self) -> Self;
+    /// The inverse of [`to_offset_binary`](Self::to_offset_binary); it gives +0 for both zeros.
+    fn to_sign_magnitude(self) -> Self;
 }
 
 macro_rules! ranked {
@@ -107,6 +111,14 @@ macro_rules! ranked {
             #[inline(always)]
             fn larger(self, other: Self) -> Self {
                 if self > other { self } else { other }
+            }
+            #[inline(always)]
+            fn to_offset_binary(self) -> Self {
+                self.cast_signed().unsigned_abs() ^ (!self & 1 << (Self::BITS - 1))
+            }
+            #[inline(always)]
+            fn to_sign_magnitude(self) -> Self {
+                self.checked_sub(1 << (Self::BITS - 1)).unwrap_or(self.wrapping_neg())
             }
         }
     )*};

@@ -47,10 +47,12 @@ impl Method {
     }
 }
 
-/// The range of the lengths in a batch, and the largest number of selected items.
+/// The ranges of the lengths in a batch, and of the numbers of selected items.
+#[derive(Clone, Copy, Default)]
 pub(super) struct Extremes {
     pub(super) shortest: usize,
     pub(super) longest: usize,
+    pub(super) fewest_items: usize,
     pub(super) most_items: usize,
 }
 
@@ -62,6 +64,7 @@ impl Extremes {
         Self {
             shortest: lengths().min().unwrap_or(0),
             longest: lengths().max().unwrap_or(0),
+            fewest_items: items.clone().min().unwrap_or(0),
             most_items: items.max().unwrap_or(0),
         }
     }

@@ -73,7 +73,7 @@ impl<'a, R: Pooled> EligibleRanks<'a, R> {
         let (mut ranks, mut indices) = (Vec::with_capacity(most), Vec::with_capacity(most));
         self.each_index(segment, first, len - last, |index| {
             let shifted = key(index).ordered().to_u64().wrapping_add(self.shift.to_u64());
-            ranks.push(order.rank(R::from_u64(shifted)));
+            ranks.push(order.directed(R::from_u64(shifted)));
             indices.push(index as u32);
         });
         let at_front = first.min(k);

@@ -7,7 +7,6 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
 use crate::validate::HostSegment;
-use bytemuck::NoUninit;
 use core::ops::Range;
 
 /// Elements from an output row to the next.
@@ -141,31 +140,20 @@ impl<K: Key> RowsOut<'_, K> {
         }
     }
 
-    /// Writes the rows of `segments`, from the current row on. `indices[offset][s]` is the index of an item of segment `s`.
+    /// Writes the rows of a batch, from the current row on. The payload of `keys[0]` is the `skipped`-th of `values`.
     ///
     /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
     pub(super) fn write_batch(
         &mut self,
         pitches: Pitches,
-        segments: &[HostSegment],
-        indices: &[PerSegment<u16>],
+        items: BatchItems<'_>,
         keys: &[K],
-        values: &[u8],
+        (values, skipped): (&[u8], usize),
     ) {
         if let Some(out) = self.keys.as_deref_mut() {
-            let items = BatchItems { segments, indices, first: self.row.keys, pitch: pitches.keys };
-            items.for_each(|to, start, index| out[to] = keys[start + index]);
+            items.write(out, self.row.keys, pitches.keys, |start, index| keys[start + usize::from(index)]);
         }
-        let items = BatchItems { segments, indices, first: self.row.payload, pitch: pitches.payload };
-        match &mut self.payload {
-            RowPayload::None => {}
-            RowPayload::U32(out) => items.for_each(|to, _, index| out[to] = index as u32),
-            RowPayload::I32(out) => items.for_each(|to, _, index| out[to] = index as i32),
-            RowPayload::I64(out) => items.for_each(|to, _, index| out[to] = index as i64),
-            RowPayload::Values { width, bytes } => items.for_each(|to, start, index| {
-                bytes[to * *width..][..*width].copy_from_slice(&values[(start + index) * *width..][..*width]);
-            }),
-        }
+        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, (values, skipped));
     }
 
     /// Replaces the first `selected` indices by what `map` makes of them, cut to the type of the output.
@@ -202,34 +190,82 @@ impl<K: Key> RowsOut<'_, K> {
     }
 }
 
-/// The selected items of a batch of segments, and their rows in one output.
-struct BatchItems<'b> {
-    segments: &'b [HostSegment],
-    indices: &'b [PerSegment<u16>],
-    /// The element at which the first row starts.
-    first: usize,
-    pitch: usize,
+/// The selected items of a batch of segments.
+#[derive(Clone, Copy)]
+pub(super) struct BatchItems<'b> {
+    pub(super) segments: &'b [HostSegment],
+    /// `indices[offset][s]` is the index of an item of segment `s`.
+    pub(super) indices: &'b [PerSegment<u16>],
+    /// Every segment has at least this many.
+    pub(super) fewest_items: usize,
 }
 
 impl BatchItems<'_> {
+    /// Writes indices or values to the rows that start at element `first` of `out`.
+    fn write_payload(
+        self,
+        out: &mut RowPayload<'_>,
+        first: usize,
+        pitch: usize,
+        (values, skipped): (&[u8], usize),
+    ) {
+        match out {
+            RowPayload::None => {}
+            RowPayload::U32(out) => self.write(out, first, pitch, |_, index| index.into()),
+            RowPayload::I32(out) => self.write(out, first, pitch, |_, index| index.into()),
+            RowPayload::I64(out) => self.write(out, first, pitch, |_, index| index.into()),
+            RowPayload::Values { width, bytes } => self.for_each(first, pitch, |to, start, index| {
+                let from = skipped + start + usize::from(index);
+                bytes[to * *width..][..*width].copy_from_slice(&values[from * *width..][..*width]);
+            }),
+        }
+    }
+
+    /// Writes the rows that start at element `first` of `out`. `item` gets the start of an item's segment, and its index.
+    #[inline(always)]
+    fn write<T>(self, out: &mut [T], first: usize, pitch: usize, item: impl Fn(usize, u16) -> T) {
+        let is_dense = self.segments.len() == LANES && self.fewest_items == pitch;
+        // For few items, a loop of unknown length takes longer than writing them.
+        match (is_dense, pitch) {
+            (true, 1) => self.write_dense::<T, 1>(&mut out[first..], item),
+            (true, 2) => self.write_dense::<T, 2>(&mut out[first..], item),
+            (true, 4) => self.write_dense::<T, 4>(&mut out[first..], item),
+            (true, 8) => self.write_dense::<T, 8>(&mut out[first..], item),
+            _ => self.for_each(first, pitch, |to, start, index| out[to] = item(start, index)),
+        }
+    }
+
+    /// Writes [`LANES`] rows of `K` items, without gaps.
+    #[inline(always)]
+    fn write_dense<T, const K: usize>(self, out: &mut [T], item: impl Fn(usize, u16) -> T) {
+        let (rows, segments) = (&mut out.as_chunks_mut::<K>().0[..LANES], &self.segments[..LANES]);
+        let indices = self.indices.as_chunks::<K>().0[0];
+        for lane in 0..LANES {
+            let start = segments[lane].start;
+            for (to, indices) in rows[lane].iter_mut().zip(&indices) {
+                *to = item(start, indices[lane]);
+            }
+        }
+    }
+
     /// Calls `write` for each item with its element of the output, the start of its segment, and its index.
     #[inline(always)]
-    fn for_each(self, mut write: impl FnMut(usize, usize, usize)) {
+    fn for_each(self, first: usize, pitch: usize, mut write: impl FnMut(usize, usize, u16)) {
         let rows = (0..LANES).zip(self.segments);
         // An inner loop over one or two items would take longer than writing them.
         if self.indices.len() <= 2 {
             for (offset, indices) in self.indices.iter().enumerate() {
                 for (row, &HostSegment { start, len, k }) in rows.clone() {
                     if offset < k.min(len) {
-                        write(self.first + row * self.pitch + offset, start, indices[row].into());
+                        write(first + row * pitch + offset, start, indices[row]);
                     }
                 }
             }
             return;
         }
         for (row, &HostSegment { start, len, k }) in rows {
-            for (to, indices) in (self.first + row * self.pitch..).zip(&self.indices[..k.min(len)]) {
-                write(to, start, indices[row].into());
+            for (to, indices) in (first + row * pitch..).zip(&self.indices[..k.min(len)]) {
+                write(to, start, indices[row]);
             }
         }
     }
@@ -282,10 +318,7 @@ impl<K: Key> RowSink<'_, '_, K> {
 
     /// Writes the key of this rank. Only where ranks suffice.
     #[inline(always)]
-    pub(super) fn rank(&mut self, offset: usize, rank: K::Ordered)
-    where
-        K::Ordered: NoUninit,
-    {
+    pub(super) fn rank(&mut self, offset: usize, rank: K::Ordered) {
         if let Some(keys) = &mut self.out.keys {
             keys[self.out.row.keys + offset] = self.order.key(rank);
         }

@@ -1,8 +1,9 @@
 //! Keys as ranks: unsigned bits of the key's width, larger meaning preferred.
 
+use super::simd::{Lane, Simd};
 use crate::key::{Direction, Key, KeyType, Ranked};
-use bytemuck::NoUninit;
 use cluster_topk_abi::key_order::{KeyBits, KeyKind};
+use fearless_simd::SimdInt;
 
 /// How ranks come from keys, and keys from ranks.
 #[derive(Clone, Copy, Debug)]
@@ -26,26 +27,58 @@ impl<R: Ranked> Order<R> {
         Self { flip: sign ^ reversed }
     }
 
-    /// The rank of a key whose ordered bits these are.
+    /// Applies the direction to bits that compare as keys do.
     #[inline(always)]
-    pub(super) fn rank(self, ordered: R) -> R {
+    pub(super) fn directed(self, ordered: R) -> R {
         ordered ^ self.flip
+    }
+
+    /// The rank of a key.
+    ///
+    /// Floats compare as by [`Key::key_cmp`]. Offset binary needs no test for −0.0, and so takes four vector instructions instead of six.
+    #[inline(always)]
+    fn rank<K: Key<Ordered = R>>(self, key: K) -> R {
+        self.directed(if is_float::<K>() {
+            bytemuck::cast::<K, R>(key).to_offset_binary()
+        } else {
+            key.ordered()
+        })
+    }
+
+    /// [`rank`](Self::rank) for the bits of a vector of keys.
+    #[inline(always)]
+    pub(super) fn ranks<K: Key<Ordered = R>, S: Simd>(self, bits: R::Vector<S>) -> R::Vector<S>
+    where
+        R: Lane,
+    {
+        // The sign bit for floats and signed integers, otherwise zero.
+        let sign = K::zeroed().ordered();
+        let converted =
+            if is_float::<K>() { bits.cast_signed().unsigned_abs() ^ (bits & sign) } else { bits };
+        converted ^ self.directed(sign)
     }
 
     /// The key of a rank, unless the zeros of a float share it.
     #[inline(always)]
-    pub(super) fn key<K: Key<Ordered = R>>(self, rank: R) -> K
-    where
-        R: NoUninit,
-    {
+    pub(super) fn key<K: Key<Ordered = R>>(self, rank: R) -> K {
         let masks = R::narrow_masks(K::TYPE.masks());
-        bytemuck::cast(R::from_ordered(rank ^ self.flip, masks))
+        let ordered = rank ^ self.flip;
+        bytemuck::cast(if is_float::<K>() {
+            ordered.to_sign_magnitude()
+        } else {
+            R::from_ordered(ordered, masks)
+        })
     }
 
     /// Whether each rank above `rank`, and `rank` itself, belongs to one bit pattern of `K` only.
     pub(super) fn names_keys<K: Key<Ordered = R>>(self, rank: R) -> bool {
-        K::TYPE.kind() != KeyKind::Float || rank > K::zeroed().ordered() ^ self.flip
+        !is_float::<K>() || rank > self.rank(K::zeroed())
     }
+}
+
+#[inline(always)]
+const fn is_float<K: Key>() -> bool {
+    const { matches!(K::TYPE.kind(), KeyKind::Float) }
 }
 
 /// The ranks of one segment, by position. Its keys lie side by side.
@@ -77,7 +110,7 @@ impl<'a, K: Key> Ranks<'a, K> {
     /// The rank of key `i`, `i` < [`len`](Self::len).
     #[inline(always)]
     pub(super) fn rank(self, i: usize) -> K::Ordered {
-        self.order.rank(self.keys[i].ordered())
+        self.order.rank(self.keys[i])
     }
 
     /// Has the processor load the cache line with key `i` ahead. That may lie beyond the segment.
@@ -103,7 +136,7 @@ impl<'a, K: Key> Ranks<'a, K> {
         // A loop, not `from_fn`: that one is not always inlined, and then not compiled for the vector unit.
         let mut ranks = [K::Ordered::ZERO; W];
         for (rank, key) in ranks.iter_mut().zip(&self.keys[start..start + W]) {
-            *rank = self.order.rank(key.ordered());
+            *rank = self.order.rank(*key);
         }
         ranks
     }

@@ -4,7 +4,7 @@ use super::batch::{self, Batch, Extremes, LANES, Method};
 use super::eligible::{EligibleRanks, Kth, Selected};
 use super::filter::STRIPE;
 use super::indices::select_indices;
-use super::output::{Pitches, Row, RowPayload, RowSink, RowsOut};
+use super::output::{BatchItems, Pitches, Row, RowPayload, RowSink, RowsOut};
 use super::parallel::Pool;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
@@ -263,19 +263,27 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { context, method, segments, mut out } = self;
-        let Context { order, rules, values, keys, pitches, .. } = *context;
-        let (mut transposed, mut indices) = (Transposed::new(), [[0; LANES]; batch::MAX_K]);
+        let Context { order, rules, pitches, shape, .. } = *context;
+        let mut transposed = (method == Method::Transposed).then(|| Transposed::new(context.keys));
+        let mut indices = [[0; LANES]; batch::MAX_K];
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
+        let (pitch, mut extremes) = (shape.uniform_pitch(), Extremes::default());
         for first in segments.clone().step_by(LANES) {
             let lanes = &mut lanes[..LANES.min(segments.end - first)];
-            let are_alike = context.shape.segments(first, lanes);
-            let Extremes { shortest, longest, most_items } =
-                Extremes::of(if are_alike { &lanes[..1] } else { lanes });
+            // Looking up a short row takes as long as selecting from it. Uniform batches are all like the first, with the buffers advanced.
+            let (like, skipped) = pitch.map_or((first, 0), |pitch| (0, first.saturating_mul(pitch)));
+            if pitch.is_none() || first == segments.start {
+                (like..).zip(&mut *lanes).for_each(|(number, lane)| *lane = shape.segment(number));
+                extremes = Extremes::of(lanes);
+            }
+            // Empty rows may start beyond the buffer.
+            let keys = context.keys.get(skipped..).unwrap_or_default();
+            let Extremes { shortest, longest, fewest_items, most_items } = extremes;
             let batch = Batch { keys, segments: lanes, shortest, longest, order, ties: rules.ties };
             let indices = &mut indices[..most_items];
-            let found = match method {
-                Method::Transposed => transposed.select(simd, batch, indices),
-                Method::Tournament => tournament::select(batch, indices),
+            let found = match &mut transposed {
+                Some(transposed) => transposed.select(simd, batch, indices),
+                None => tournament::select(batch, indices),
             };
             if found != [most_items as u16; LANES] {
                 batch.select_zeros(found, indices);
@@ -284,7 +292,8 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
                 batch.reorder(rules.by_index, indices);
             }
             out.row = Row::of(first - segments.start, pitches);
-            out.write_batch(pitches, lanes, indices, keys, values);
+            let items = BatchItems { segments: lanes, indices, fewest_items };
+            out.write_batch(pitches, items, keys, (context.values, skipped));
             if context.fill.is_some() || !context.index_map.is_none() {
                 for (number, segment) in (first..).zip(lanes) {
                     out.row = Row::of(number - segments.start, pitches);

@@ -2,7 +2,7 @@
 
 use crate::key::Ranked;
 pub(super) use fearless_simd::Simd;
-use fearless_simd::{Level, SimdBase, u8x16, u16x16, u32x16, u64x8};
+use fearless_simd::{Level, SimdBase, SimdCombine, SimdInt, SimdIntElement, u8x16, u16x16, u32x16, u64x8};
 
 /// Work that is compiled for each instruction set.
 pub(super) trait Vectorized {
@@ -22,19 +22,35 @@ pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
 }
 
 /// A rank that has a vector type.
-pub(super) trait Lane: Ranked {
+pub(super) trait Lane: Ranked + SimdIntElement {
     /// It has 8 or 16 lanes, whatever the instruction set: what is tested on one processor takes the same steps on all.
-    type Vector<S: Simd>: SimdBase<S, Element = Self>;
+    type Vector<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Vector<S>>;
+
+    /// Concatenates as many of `blocks` as a vector holds.
+    fn concat<S: Simd>(blocks: [Block<S, Self>; 4]) -> Self::Vector<S>;
 }
 
+/// A vector of 16 bytes.
+pub(super) type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
+
 macro_rules! lanes {
-    ($($rank:ty => $vector:ident),*) => {$(
+    ($($rank:ty, $vector:ident, $blocks:pat => $concat:expr;)*) => {$(
         impl Lane for $rank {
             type Vector<S: Simd> = $vector<S>;
+
+            #[inline(always)]
+            fn concat<S: Simd>($blocks: [Block<S, Self>; 4]) -> $vector<S> {
+                $concat
+            }
         }
     )*};
 }
-lanes!(u8 => u8x16, u16 => u16x16, u32 => u32x16, u64 => u64x8);
+lanes! {
+    u8, u8x16, [a, ..] => a;
+    u16, u16x16, [a, b, ..] => a.combine(b);
+    u32, u32x16, [a, b, c, d] => a.combine(b).combine(c.combine(d));
+    u64, u64x8, [a, b, c, d] => a.combine(b).combine(c.combine(d));
+}
 
 #[cfg(test)]
 mod tests {

@@ -7,22 +7,30 @@ use super::Ties;
 use super::batch::{Batch, LANES, MAX_K, PerSegment};
 use super::ranks::Ranks;
 use super::scratch::Pooled;
-use super::simd::{Lane, Simd};
-use crate::key::{Key, Ranked};
-use cluster_topk_abi::key_order::KeyBits;
-use fearless_simd::SimdBase;
+use super::simd::{Block, Lane, Simd};
+use crate::key::Key;
+use fearless_simd::{Select, SimdBase, SimdInt};
 
 /// The longest segment. All its keys may be selected.
 pub(super) const MAX_LEN: usize = MAX_K;
 
-/// The ranks of a batch by index. Rank zero also stands for removed keys, and for those beyond a segment's end.
-#[repr(align(64))]
-pub(super) struct Transposed<R>([PerSegment<R>; MAX_LEN]);
+/// The memory for selecting from batches of one key buffer.
+#[repr(C, align(64))]
+pub(super) struct Transposed<R> {
+    /// The ranks of a batch by index. Rank zero also stands for removed keys, and for those beyond a segment's end.
+    ranks: [PerSegment<R>; MAX_LEN],
+    /// The bits of the buffer's last keys, which end at [`MAX_LEN`], and padding. With it, whole vectors can be loaded from every segment.
+    tail: [R; 2 * MAX_LEN],
+}
 
 impl<R: Pooled> Transposed<R> {
+    /// The keys of every batch must end where `keys` ends.
     #[inline(always)]
-    pub(super) const fn new() -> Self {
-        Self([[R::ZERO; LANES]; _])
+    pub(super) fn new<K: Key<Ordered = R>>(keys: &[K]) -> Self {
+        let last = &keys[keys.len().saturating_sub(MAX_LEN)..];
+        let mut tail = [R::ZERO; _];
+        tail[MAX_LEN - last.len()..MAX_LEN].copy_from_slice(bytemuck::cast_slice(last));
+        Self { ranks: [[R::ZERO; LANES]; _], tail }
     }
 
     /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
@@ -35,76 +43,77 @@ impl<R: Pooled> Transposed<R> {
         batch: Batch<'_, K>,
         indices: &mut [PerSegment<u16>],
     ) -> PerSegment<u16> {
-        transpose(simd, batch, &mut self.0[..batch.longest]);
+        self.transpose(simd, batch);
         let mut found = [0; LANES];
         let k = indices.len();
         for (offset, indices) in indices.iter_mut().enumerate() {
-            // Otherwise LLVM narrows the positions to 16 bits within the sweep, which takes up to twice as long.
-            let (best, positions) = core::hint::black_box(sweep(&self.0[..batch.longest], batch.ties));
+            let (best, positions) = sweep(simd, &self.ranks[..batch.longest], batch.ties);
             for lane in 0..LANES {
                 found[lane] += u16::from(best[lane] != R::ZERO);
                 indices[lane] = positions[lane].to_u64() as u16;
             }
             if offset + 1 < k {
                 for (lane, position) in positions.iter().enumerate() {
-                    self.0[position.to_u64() as usize % MAX_LEN][lane] = R::ZERO;
+                    self.ranks[position.to_u64() as usize % MAX_LEN][lane] = R::ZERO;
                 }
             }
         }
         found
     }
-}
 
-/// Stores the rank of key `i` of segment `s` in `ranks[i][s]`, and zero beyond the end of a segment.
-#[inline(always)]
-fn transpose<S: Simd, K: Key<Ordered: Pooled>>(
-    simd: S,
-    batch: Batch<'_, K>,
-    ranks: &mut [PerSegment<K::Ordered>],
-) {
-    let Batch { segments, order, shortest, .. } = batch;
-    // The positions that all segments have are transposed by square tiles, and the others key by key.
-    let side = Block::<S, K::Ordered>::LEN;
-    let (common, rest) =
-        ranks.split_at_mut(if shortest >= side && segments.len() == LANES { shortest } else { 0 });
-    if !common.is_empty() {
-        let len = common.len();
-        for (number, segments) in segments[..LANES].chunks_exact(side).enumerate() {
-            let mut rows: [&[K::Ordered]; LANES] = [&[]; LANES];
-            for (row, segment) in rows.iter_mut().zip(segments) {
-                *row = &bytemuck::cast_slice(batch.keys)[segment.start..segment.start + len];
+    /// Stores the rank of key `i` of segment `s` in `ranks[i][s]`, and zero from the end of a segment to that of the longest.
+    #[inline(always)]
+    fn transpose<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
+        let Batch { keys, segments, order, shortest, longest, .. } = batch;
+        let bits: &[R] = bytemuck::cast_slice(keys);
+        let in_tail = |keys_left| self.tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
+        let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); LANES];
+        for lane in 0..LANES {
+            let rest = segments.get(lane).and_then(|segment| bits.get(segment.start..)).unwrap_or_default();
+            rows[lane] = rest.first_chunk().unwrap_or_else(|| {
+                core::hint::cold_path();
+                in_tail(rest.len())
+            });
+        }
+        let (side, lanes) = (Block::<S, R>::LEN, R::Vector::<S>::LEN);
+        // Where the next batch has its keys, if segments are adjacent.
+        let next = Ranks::new(batch.keys_from(&segments[segments.len() - 1]), order);
+        for start in (0..longest.min(MAX_LEN).div_ceil(side)).map(|tile| tile * side) {
+            for line in (0..LANES * side).step_by(64 / size_of::<R>()) {
+                next.prefetch(start * LANES + line);
             }
-            for tile in 0..len.div_ceil(side) {
-                // The last tile overlaps the one before.
-                let start = (tile * side).min(len - side);
-                // Where the next batch has its keys, if segments are adjacent.
-                Ranks::new(batch.keys, order).prefetch(segments[0].start + LANES * len + start * side);
-                let columns = transpose_tile(simd, &rows, start);
-                for (to, column) in common[start..][..side].iter_mut().zip(&columns) {
-                    column.store_slice(&mut to[number * side..][..side]);
+            for (number, rows) in rows.chunks_exact(lanes).enumerate() {
+                let mut tiles = [[Block::<S, R>::splat(simd, R::ZERO); LANES]; 4];
+                for tile in 0..lanes / side {
+                    tiles[tile] = transpose_tile(simd, &rows[tile * side..], start);
+                }
+                let [a, b, c, d] = &tiles;
+                for (i, ranks) in self.ranks[start..][..side].iter_mut().enumerate() {
+                    let column = R::concat::<S>([a[i], b[i], c[i], d[i]]);
+                    order.ranks::<K, S>(column).store_slice(&mut ranks[number * lanes..][..lanes]);
                 }
             }
         }
-    }
-    if !rest.is_empty() {
-        rest.fill([bytemuck::cast(order.key::<K>(K::Ordered::ZERO)); LANES]);
-        for (lane, segment) in (0..LANES).zip(segments) {
-            for (to, &key) in rest.iter_mut().zip(&batch.keys_from(segment)[common.len()..segment.len]) {
-                to[lane] = bytemuck::cast(key);
+        if shortest < longest {
+            let mut lengths = [R::ZERO; LANES];
+            for (length, segment) in lengths.iter_mut().zip(segments) {
+                *length = R::from_u64(segment.len as u64);
+            }
+            for index in shortest..longest {
+                let (ranks, index) = (&mut self.ranks[index], R::from_u64(index as u64));
+                for lane in 0..LANES {
+                    ranks[lane] = ranks[lane].min(if index < lengths[lane] { R::ONES } else { R::ZERO });
+                }
+                // Otherwise LLVM makes vectors of several ranks of one lane, which it has to gather one by one.
+                core::hint::black_box(());
             }
         }
     }
-    for rank in ranks.as_flattened_mut() {
-        *rank = order.rank(bytemuck::cast::<_, K>(*rank).ordered());
-    }
 }
-
-/// A vector of 16 bytes.
-type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
 
 /// The columns of the square tile that starts at column `start` of `rows`. Its side is the length of a [`Block`]; further elements are unused.
 #[inline(always)]
-fn transpose_tile<S: Simd, R: Lane>(simd: S, rows: &[&[R]; LANES], start: usize) -> [Block<S, R>; LANES] {
+fn transpose_tile<S: Simd, R: Lane>(simd: S, rows: &[&[R; MAX_LEN]], start: usize) -> [Block<S, R>; LANES] {
     let side = Block::<S, R>::LEN;
     let mut tile = [Block::<S, R>::splat(simd, R::ZERO); LANES];
     for row in 0..side {
@@ -120,30 +129,43 @@ fn transpose_tile<S: Simd, R: Lane>(simd: S, rows: &[&[R]; LANES], start: usize)
     tile
 }
 
-/// The largest rank of each lane, and its index.
+/// The largest rank of each lane, and its index. There is at least one rank.
 #[inline(always)]
-fn sweep<R: Ranked>(ranks: &[PerSegment<R>], ties: Ties) -> (PerSegment<R>, PerSegment<R>) {
-    match ties {
-        Ties::First => sweep_in_order(ranks, (0..ranks.len()).rev()),
-        Ties::Last => sweep_in_order(ranks, 0..ranks.len()),
+fn sweep<S: Simd, R: Lane>(simd: S, ranks: &[PerSegment<R>], ties: Ties) -> (PerSegment<R>, PerSegment<R>) {
+    let lanes = R::Vector::<S>::LEN;
+    let mut out = ([R::ZERO; LANES], [R::ZERO; LANES]);
+    for first in (0..LANES / lanes).map(|number| number * lanes) {
+        let vectors = ranks.iter().map(|ranks| &ranks[first..][..lanes]);
+        let (best, index) = match ties {
+            Ties::First => last_maximum(simd, vectors.rev()),
+            Ties::Last => {
+                let (best, following) = last_maximum(simd, vectors);
+                (best, R::Vector::<S>::splat(simd, R::from_u64(ranks.len() as u64 - 1)) - following)
+            }
+        };
+        best.store_slice(&mut out.0[first..][..lanes]);
+        index.store_slice(&mut out.1[first..][..lanes]);
     }
+    out
 }
 
-/// A [`sweep`] that visits the indices in the given order. Of equal ranks it keeps the last one.
+/// The largest rank of each lane, and how many ranks follow its last occurrence.
 #[inline(always)]
-fn sweep_in_order<R: Ranked>(
-    ranks: &[PerSegment<R>],
-    order: impl Iterator<Item = usize>,
-) -> (PerSegment<R>, PerSegment<R>) {
-    let (mut best, mut indices) = ([R::ZERO; LANES], [R::ZERO; LANES]);
-    for index in order {
-        let (ranks, index) = (ranks[index], R::from_u64(index as u64));
-        for lane in 0..LANES {
-            indices[lane] = if ranks[lane] >= best[lane] { index } else { indices[lane] };
-            best[lane] = best[lane].larger(ranks[lane]);
-        }
-        // Otherwise LLVM makes vectors of several ranks of one lane, which it has to gather one by one.
-        core::hint::black_box(());
+fn last_maximum<'r, S: Simd, R: Lane>(
+    simd: S,
+    vectors: impl Iterator<Item = &'r [R]>,
+) -> (R::Vector<S>, R::Vector<S>) {
+    let zero = R::Vector::<S>::splat(simd, R::ZERO);
+    // AVX2 compares only signed integers of 64 bits, and has no maximum for them. The bias keeps the conversion out of the chain of maxima.
+    let is_wide = size_of::<R>() == 8;
+    let bias = R::from_u64(if is_wide { 1 << 63 } else { 0 });
+    let (mut best, mut following) = (zero ^ bias, zero);
+    for ranks in vectors {
+        let ranks = R::Vector::<S>::from_slice(simd, ranks) ^ bias;
+        let is_best =
+            if is_wide { ranks.cast_signed().simd_ge(best.cast_signed()) } else { ranks.simd_ge(best) };
+        following = is_best.select(zero, following + R::from_u64(1));
+        best = if is_wide { is_best.select(ranks, best) } else { best.max(ranks) };
     }
-    (best, indices)
+    (best ^ bias, following)
 }

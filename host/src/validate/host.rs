@@ -287,19 +287,11 @@ impl<'a> HostShape<'a> {
         }
     }
 
-    /// Fills `out` with the segments from number `first` on.
-    /// Returns true if they are known to have the same length and the same `k`.
-    #[inline]
-    pub(crate) fn segments(&self, first: usize, out: &mut [HostSegment]) -> bool {
-        let numbered = (first..).zip(out);
-        // Rows of a few keys take as long to look up one by one as to select from.
-        if let (&Layout::Rows { pitch, size: Values::Same(len) }, &Values::Same(k)) = (&self.layout, &self.k)
-        {
-            numbered.for_each(|(i, out)| *out = HostSegment { start: i.saturating_mul(pitch), len, k });
-            true
-        } else {
-            numbered.for_each(|(i, out)| *out = self.segment(i));
-            false
+    /// The elements from one segment to the next, if they are rows of the same length with the same `k`.
+    pub(crate) const fn uniform_pitch(&self) -> Option<usize> {
+        match (&self.layout, &self.k) {
+            (Layout::Rows { pitch, size: Values::Same(_) }, Values::Same(_)) => Some(*pitch),
+            _ => None,
         }
     }
 
