@@ -3,6 +3,7 @@
 use super::Ties;
 use super::filter::equal_to;
 use super::ranks::{Order, Ranks};
+use super::scratch::Pooled;
 use super::{tournament, transposed};
 use crate::key::Key;
 use crate::validate::{HostSegment, HostShape};
@@ -83,7 +84,7 @@ pub(super) struct Batch<'b, K: Key> {
     pub(super) ties: Ties,
 }
 
-impl<'b, K: Key> Batch<'b, K> {
+impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
     /// The keys from the start of a segment to the end of the buffer.
     #[inline(always)]
     pub(super) fn keys_from(self, segment: &HostSegment) -> &'b [K] {

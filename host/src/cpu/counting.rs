@@ -1,11 +1,10 @@
 //! Items of a very short segment: the place of a key is the number of larger ones. No bound is computed, and nothing is sorted.
 
 use super::Ties;
-use super::filter::bits;
 use super::output::RowSink;
 use super::ranks::Ranks;
 use super::select::Rules;
-use super::simd::{Simd, Vectorized, dispatch};
+use super::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 
@@ -45,7 +44,7 @@ impl<K: Key, const KEYS: usize> Vectorized for Counting<'_, '_, '_, K, KEYS> {
     type Output = ();
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) {
+    fn call<S: Simd>(self, simd: S) {
         let Self { ranks, k, rules, sink } = self;
         let len = ranks.len().min(KEYS);
         let mut all = [K::Ordered::ZERO; KEYS];
@@ -62,11 +61,10 @@ impl<K: Key, const KEYS: usize> Vectorized for Counting<'_, '_, '_, K, KEYS> {
             // Otherwise LLVM sums up the comparisons of one key after the other, and not those of all keys at once.
             core::hint::black_box(());
         }
-        let mut wins = [0; KEYS];
-        for (wins, &larger) in wins.iter_mut().zip(&larger) {
-            *wins = u8::from(larger < k as u32);
-        }
-        let mut selected = bits(&wins) & u64::MAX >> (MOST - len);
+        let mut padded = [0; MOST];
+        padded[..KEYS].copy_from_slice(&larger);
+        let mut selected =
+            !Predicate::AtLeast(k.min(len) as u32).bitmask(simd, &padded) & u64::MAX >> (MOST - len);
         // Equal keys have the same number of larger ones: they take the places from there on, in the order in which they are preferred.
         let mut taken = 0u64;
         while selected != 0 {

@@ -9,15 +9,14 @@
 //! maxima is plain vector arithmetic. The blocks behind the last whole chunk are a chunk of fewer rows, and the keys behind
 //! the last whole block stand for themselves.
 
-use super::filter::{BLOCK, bits, equal_to};
-use super::ranks::Ranks;
+use super::filter::equal_to;
+use super::ranks::{BLOCK, Order, Ranks};
 use super::scratch::Pooled;
 use super::select::{Candidate, Rules};
-use super::simd::{Simd, Vectorized, dispatch};
+use super::simd::{Predicate, Simd, Vectorized, dispatch};
 use super::{Ties, Workers, parallel};
 use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
-use core::iter::StepBy;
 use core::ops::Range;
 
 /// Keys that one vector step takes: 64 bytes of them.
@@ -75,18 +74,17 @@ impl Layout {
         self.chunks * self.group * self.lanes
     }
 
-    /// The keys that delegate `d` stands for.
+    /// The first key that delegate `d` stands for, and their number. They are [`lanes`] apart.
     #[inline(always)]
-    fn group(self, d: usize) -> StepBy<Range<usize>> {
+    fn group(self, d: usize) -> (usize, usize) {
         let Self { len, lanes, group, .. } = self;
-        let (first, rows) = if d < self.in_chunks() {
+        if d < self.in_chunks() {
             (d / lanes * group * lanes + d % lanes, group)
         } else if d < self.in_chunks() + self.in_short_chunk() {
             (self.chunked() + d - self.in_chunks(), self.short_rows)
         } else {
             (len - (self.count() - d), 1)
-        };
-        (first..first + rows * lanes).step_by(lanes)
+        }
     }
 }
 
@@ -244,20 +242,25 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for AtLeast<'
     type Output = ();
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) {
+    fn call<S: Simd>(self, simd: S) {
         let Self { ranks, group, delegates, bound, rules, out } = self;
         let layout = Layout::of::<K::Ordered>(ranks.len(), group);
-        for (block, delegates) in delegates.chunks(BLOCK).enumerate() {
-            let mut reached = [0; BLOCK];
-            for (reached, &delegate) in reached.iter_mut().zip(delegates) {
-                *reached = u8::from(delegate >= bound);
-            }
-            let mut reached = bits(&reached);
+        let delegates = Ranks::new(delegates, Order::PLAIN);
+        for block in (0..delegates.len()).step_by(BLOCK) {
+            let mut reached = delegates.bitmask(simd, block, Predicate::AtLeast(bound));
             while reached != 0 {
-                for i in layout.group(block * BLOCK + reached.trailing_zeros() as usize) {
-                    let rank = ranks.rank(i);
-                    if rank >= bound {
-                        out.push(W::new(rules, rank, i));
+                let (first, rows) = layout.group(block + reached.trailing_zeros() as usize);
+                let index = |row| first + row * lanes::<K::Ordered>();
+                // Usually one key of a group passes. The processor predicts that, but would not predict which.
+                for start in (0..rows).step_by(BLOCK) {
+                    let mut passed = 0u64;
+                    for row in (start..rows.min(start + BLOCK)).rev() {
+                        passed = passed << 1 | u64::from(ranks.rank(index(row)) >= bound);
+                    }
+                    while passed != 0 {
+                        let i = index(start + passed.trailing_zeros() as usize);
+                        out.push(W::new(rules, ranks.rank(i), i));
+                        passed &= passed - 1;
                     }
                 }
                 reached &= reached - 1;
@@ -267,7 +270,7 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for AtLeast<'
 }
 
 /// Calls `found` with `wanted` of the keys equal to `bound`, as `ties` says.
-pub(super) fn ties<K: Key>(
+pub(super) fn ties<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     group: usize,
     delegates: &[K::Ordered],

@@ -4,13 +4,14 @@
 //! a few such sweeps.
 
 use super::Ties;
-use super::filter::BLOCK;
 use super::output::RowSink;
-use super::ranks::Ranks;
+use super::ranks::{BLOCK, Ranks};
+use super::scratch::Pooled;
 use super::select::Rules;
-use super::simd::{Simd, Vectorized, dispatch};
+use super::simd::{Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
+use core::hint::select_unpredictable;
 
 /// The most keys of a segment, in blocks.
 const MOST_BLOCKS: usize = 4;
@@ -19,7 +20,7 @@ const MOST_VISITS: usize = 512;
 
 /// Selects `k` items, best first. Returns false if this method does not apply; the caller selects again and overwrites the row.
 #[inline]
-pub(super) fn select<K: Key>(
+pub(super) fn select<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     k: usize,
     rules: Rules,
@@ -49,31 +50,27 @@ struct Few<'s, 'r, 'o, K: Key, const KEYS: usize> {
     sink: &'s mut RowSink<'r, 'o, K>,
 }
 
-impl<K: Key, const KEYS: usize> Vectorized for Few<'_, '_, '_, K, KEYS> {
+impl<K: Key<Ordered: Pooled>, const KEYS: usize> Vectorized for Few<'_, '_, '_, K, KEYS> {
     type Output = bool;
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> bool {
+    fn call<S: Simd>(self, simd: S) -> bool {
         let Self { ranks, k, rules, sink } = self;
         let mut left = if ranks.len() == KEYS { ranks.block::<KEYS>(0) } else { padded(ranks) };
         for place in 0..k {
-            let mut best = K::Ordered::ZERO;
-            for &rank in &left {
-                best = if rank > best { rank } else { best };
-            }
+            let best = maximum(simd, &left);
             if best == K::Ordered::ZERO {
                 // This could be a key of rank 0, or the place of one that was taken out.
                 return false;
             }
-            // The distance of the nearest maximum: from the start for `Ties::First`, from the end for `Ties::Last`.
-            let mut nearest = u32::MAX;
-            for (index, &rank) in left.iter().enumerate() {
-                let distance = if rules.ties == Ties::First { index } else { KEYS - 1 - index } as u32;
-                let distance = if rank == best { distance } else { u32::MAX };
-                nearest = if distance < nearest { distance } else { nearest };
+            let (mut first, mut last) = (KEYS, 0);
+            for (number, block) in left.as_chunks::<BLOCK>().0.iter().enumerate() {
+                let equal = Predicate::Equal(best).bitmask(simd, block);
+                let (low, high) = (equal.trailing_zeros() as usize, (equal | 1).ilog2() as usize);
+                first = first.min(select_unpredictable(equal != 0, number * BLOCK + low, KEYS));
+                last = select_unpredictable(equal != 0, number * BLOCK + high, last);
             }
-            let nearest = nearest as usize;
-            let index = if rules.ties == Ties::First { nearest } else { KEYS - 1 - nearest };
+            let index = if rules.ties == Ties::First { first } else { last };
             left[index] = K::Ordered::ZERO;
             sink.item(place, index);
         }

@@ -1,17 +1,19 @@
 //! Passes over all keys of a segment that keep few of them.
 
-use super::ranks::Ranks;
+use super::ranks::{BLOCK, Ranks};
 use super::scratch::Pooled;
 use super::select::{Candidate, Rules};
-use super::simd::{Simd, Vectorized, dispatch};
+use super::simd::{Predicate, Simd, Vectorized, dispatch};
 use super::{Ties, Workers, parallel};
 use crate::key::Key;
 use core::ops::Range;
 
-/// Keys that are compared at once: one bit each of a word says which passed.
-pub(super) const BLOCK: usize = 64;
 /// Keys that one thread takes at a time.
 pub(super) const STRIPE: usize = 1 << 16;
+/// Keys whose indices are collected before they become candidates.
+const TILE: usize = 16 * BLOCK;
+/// How far ahead keys are prefetched, in bytes.
+const AHEAD: usize = 4096;
 
 /// Appends every key above `bound`.
 pub(super) fn above<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
@@ -46,48 +48,41 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
     type Output = ();
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) {
+    fn call<S: Simd>(self, simd: S) {
         let Self { ranks, keys, bound, rules, out } = self;
-        let mut start = keys.start;
-        while start + BLOCK <= keys.end {
-            let block = ranks.block::<BLOCK>(start);
-            let mut passed = [0; BLOCK];
-            for (passed, rank) in passed.iter_mut().zip(block) {
-                *passed = u8::from(rank > bound);
+        const UNROLLED: usize = 4;
+        let ranks = ranks.prefix(keys.end);
+        let mut offsets = [0u16; TILE + UNROLLED];
+        for tile in keys.step_by(TILE) {
+            let mut count = 0;
+            for block in (0..TILE.min(ranks.len() - tile)).step_by(BLOCK) {
+                for line in 0..size_of::<K>() {
+                    ranks.prefetch(tile + block + (AHEAD + 64 * line) / size_of::<K>());
+                }
+                let mut passed = ranks.bitmask(simd, tile + block, Predicate::Above(bound));
+                let end = count + passed.count_ones() as usize;
+                // A branch for each set bit would often be mispredicted. Offsets beyond `end` are overwritten or ignored.
+                loop {
+                    for offset in &mut offsets[count..][..UNROLLED] {
+                        *offset = block as u16 + passed.trailing_zeros() as u16;
+                        passed &= passed.wrapping_sub(1);
+                    }
+                    count += UNROLLED;
+                    if count >= end {
+                        break;
+                    }
+                }
+                count = end;
             }
-            let mut passed = bits(&passed);
-            while passed != 0 {
-                let i = start + passed.trailing_zeros() as usize;
-                out.push(W::new(rules, ranks.rank(i), i));
-                passed &= passed - 1;
-            }
-            start += BLOCK;
+            let indices = offsets[..count].iter().map(|&offset| tile + usize::from(offset));
+            out.extend(indices.map(|i| W::new(rules, ranks.rank(i), i)));
         }
-        for i in start..keys.end {
-            if ranks.rank(i) > bound {
-                out.push(W::new(rules, ranks.rank(i), i));
-            }
-        }
     }
-}
-
-/// Bit i is flag i; flags are 0 or 1. There are up to 64, a multiple of 8.
-#[inline(always)]
-pub(super) fn bits<const FLAGS: usize>(flags: &[u8; FLAGS]) -> u64 {
-    if flags.iter().fold(0, |any, flag| any | flag) == 0 {
-        return 0;
-    }
-    let mut bits = 0;
-    for eight in flags.as_chunks::<8>().0.iter().rev() {
-        // The product moves bit 8i of the word to bit 56 + i, and no two bits of it meet.
-        bits = bits << 8 | u64::from_le_bytes(*eight).wrapping_mul(0x0102_0408_1020_4080) >> 56;
-    }
-    bits
 }
 
 /// Calls `found` with up to `wanted` of the keys that are equal to `bound`, as `ties` says: the first ones in index order, or the last
 /// ones from the end. Returns how many there were.
-pub(super) fn equal_to<K: Key>(
+pub(super) fn equal_to<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     keys: Range<usize>,
     bound: K::Ordered,
@@ -108,11 +103,11 @@ struct EqualTo<'a, K: Key, F> {
     found: F,
 }
 
-impl<K: Key, F: FnMut(usize)> Vectorized for EqualTo<'_, K, F> {
+impl<K: Key<Ordered: Pooled>, F: FnMut(usize)> Vectorized for EqualTo<'_, K, F> {
     type Output = usize;
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> usize {
+    fn call<S: Simd>(self, simd: S) -> usize {
         let Self { ranks, keys, bound, wanted, ties, mut found } = self;
         let mut left = wanted;
         let blocks = keys.len().div_ceil(BLOCK);
@@ -125,17 +120,7 @@ impl<K: Key, F: FnMut(usize)> Vectorized for EqualTo<'_, K, F> {
                 Ties::Last => blocks - 1 - step,
             };
             let start = keys.start + block * BLOCK;
-            let mut equal = [0; BLOCK];
-            if start + BLOCK <= keys.end {
-                for (equal, rank) in equal.iter_mut().zip(ranks.block::<BLOCK>(start)) {
-                    *equal = u8::from(rank == bound);
-                }
-            } else {
-                for (equal, i) in equal.iter_mut().zip(start..keys.end) {
-                    *equal = u8::from(ranks.rank(i) == bound);
-                }
-            }
-            let mut equal = bits(&equal);
+            let mut equal = ranks.prefix(keys.end).bitmask(simd, start, Predicate::Equal(bound));
             while equal != 0 && left > 0 {
                 let bit = match ties {
                     Ties::First => equal.trailing_zeros(),

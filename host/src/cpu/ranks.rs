@@ -1,9 +1,12 @@
 //! Keys as ranks: unsigned bits of the key's width, larger meaning preferred.
 
-use super::simd::{Lane, Simd};
+use super::simd::{Lane, Predicate, Simd};
 use crate::key::{Direction, Key, KeyType, Ranked};
 use cluster_topk_abi::key_order::{KeyBits, KeyKind};
 use fearless_simd::SimdInt;
+
+/// Keys that are compared at once: one for each bit of a bitmask.
+pub(super) const BLOCK: usize = 64;
 
 /// How ranks come from keys, and keys from ranks.
 #[derive(Clone, Copy, Debug)]
@@ -128,6 +131,20 @@ impl<'a, K: Key> Ranks<'a, K> {
         }
         #[cfg(not(target_arch = "x86_64"))]
         let _ = i;
+    }
+
+    /// Bit `i` says whether `predicate` holds for key `start + i`. Bits beyond the segment are zero; `start` is within it.
+    #[inline(always)]
+    pub(super) fn bitmask(self, simd: impl Simd, start: usize, predicate: Predicate<K::Ordered>) -> u64
+    where
+        K::Ordered: Lane,
+    {
+        if let Some(last) = self.len().checked_sub(BLOCK) {
+            // The last block overlaps the one before.
+            let first = start.min(last);
+            return predicate.bitmask(simd, &self.block::<BLOCK>(first)) >> (start - first);
+        }
+        (start..self.len()).rev().fold(0, |bits, i| bits << 1 | u64::from(predicate.holds(self.rank(i))))
     }
 
     /// The ranks of `W` neighbouring keys from `start`, all within the segment.

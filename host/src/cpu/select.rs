@@ -130,7 +130,7 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
 
 /// Selects few items, or all. Returns false if no method for these applies; the caller selects again and overwrites the row.
 #[inline(always)]
-pub(super) fn select_without_scratch<K: Key>(
+pub(super) fn select_without_scratch<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     k: usize,
     rules: Rules,

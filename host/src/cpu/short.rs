@@ -4,11 +4,12 @@
 
 use super::Ties;
 use super::delegates::{self, Maxima};
-use super::filter::{BLOCK, bits, equal_to};
+use super::filter::equal_to;
 use super::output::RowSink;
-use super::ranks::Ranks;
+use super::ranks::{BLOCK, Ranks};
+use super::scratch::Pooled;
 use super::select::Rules;
-use super::simd::{Simd, Vectorized, dispatch};
+use super::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
 
@@ -22,7 +23,7 @@ const CANDIDATES: usize = 64;
 
 /// Selects `k` items, best first. Returns false, and writes nothing, if this method does not apply.
 #[inline]
-pub(super) fn select<K: Key>(
+pub(super) fn select<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     k: usize,
     rules: Rules,
@@ -42,7 +43,7 @@ struct Short<'s, 'r, 'o, K: Key> {
     sink: &'s mut RowSink<'r, 'o, K>,
 }
 
-impl<K: Key> Vectorized for Short<'_, '_, '_, K> {
+impl<K: Key<Ordered: Pooled>> Vectorized for Short<'_, '_, '_, K> {
     type Output = bool;
 
     #[inline(always)]
@@ -67,18 +68,12 @@ impl<K: Key> Vectorized for Short<'_, '_, '_, K> {
         let mut candidates = [<K::Ordered as Ranked>::Packed::default(); CANDIDATES];
         let mut count = 0;
         while start < ranks.len() {
-            // The last block overlaps the one before; what that has seen is left out.
-            let at = start.min(ranks.len() - BLOCK);
-            let mut reached = [0; BLOCK];
-            for (reached, rank) in reached.iter_mut().zip(ranks.block::<BLOCK>(at)) {
-                *reached = u8::from(rank >= least);
-            }
-            let mut reached = bits(&reached) >> (start - at) << (start - at);
+            let mut reached = ranks.bitmask(simd, start, Predicate::AtLeast(least));
             if count + reached.count_ones() as usize > CANDIDATES {
                 return false;
             }
             while reached != 0 {
-                let index = at + reached.trailing_zeros() as usize;
+                let index = start + reached.trailing_zeros() as usize;
                 candidates[count] = ranks.rank(index).pack(match rules.ties {
                     Ties::First => !(index as u32),
                     Ties::Last => index as u32,

@@ -2,7 +2,9 @@
 
 use crate::key::Ranked;
 pub(super) use fearless_simd::Simd;
-use fearless_simd::{Level, SimdBase, SimdCombine, SimdInt, SimdIntElement, u8x16, u16x16, u32x16, u64x8};
+use fearless_simd::{
+    Level, SimdBase, SimdCombine, SimdInt, SimdIntElement, SimdMask, u8x16, u16x16, u32x16, u64x8,
+};
 
 /// Work that is compiled for each instruction set.
 pub(super) trait Vectorized {
@@ -50,6 +52,53 @@ lanes! {
     u16, u16x16, [a, b, ..] => a.combine(b);
     u32, u32x16, [a, b, c, d] => a.combine(b).combine(c.combine(d));
     u64, u64x8, [a, b, c, d] => a.combine(b).combine(c.combine(d));
+}
+
+/// The largest of `ranks`. `N` is a multiple of 16.
+#[inline(always)]
+pub(super) fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, ranks: &[R; N]) -> R {
+    const { assert!(N.is_multiple_of(16)) };
+    let mut largest = R::Vector::<S>::splat(simd, R::ZERO);
+    for ranks in ranks.chunks_exact(R::Vector::<S>::LEN) {
+        largest = largest.max(R::Vector::<S>::from_slice(simd, ranks));
+    }
+    largest.reduce_max()
+}
+
+/// A comparison of ranks with a bound.
+#[derive(Clone, Copy)]
+pub(super) enum Predicate<R> {
+    Equal(R),
+    AtLeast(R),
+    Above(R),
+}
+
+impl<R: Lane> Predicate<R> {
+    #[inline(always)]
+    pub(super) fn holds(self, rank: R) -> bool {
+        match self {
+            Self::Equal(bound) => rank == bound,
+            Self::AtLeast(bound) => rank >= bound,
+            Self::Above(bound) => rank > bound,
+        }
+    }
+
+    /// Bit `i` says whether it holds for `ranks[i]`. `N` is a multiple of 16, at most 64.
+    #[inline(always)]
+    pub(super) fn bitmask<S: Simd, const N: usize>(self, simd: S, ranks: &[R; N]) -> u64 {
+        const { assert!(N.is_multiple_of(16) && N <= 64) };
+        let (lanes, mut bits) = (R::Vector::<S>::LEN, 0);
+        for (number, ranks) in ranks.chunks_exact(lanes).enumerate() {
+            let ranks = R::Vector::<S>::from_slice(simd, ranks);
+            let holds = match self {
+                Self::Equal(bound) => ranks.simd_eq(bound),
+                Self::AtLeast(bound) => ranks.simd_ge(bound),
+                Self::Above(bound) => ranks.simd_gt(bound),
+            };
+            bits |= holds.to_bitmask() << (number * lanes);
+        }
+        bits
+    }
 }
 
 #[cfg(test)]

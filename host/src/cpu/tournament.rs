@@ -9,9 +9,8 @@ use super::Ties;
 use super::batch::{Batch, LANES, PerSegment};
 use super::ranks::Ranks;
 use super::scratch::Pooled;
-use super::simd::{Lane, Simd, Vectorized, dispatch};
+use super::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
-use fearless_simd::{SimdBase, SimdMask};
 
 /// The longest segment.
 pub(super) const MAX_LEN: usize = 4096;
@@ -52,7 +51,7 @@ struct Tournament<'t, K: Key, const ROOT: usize, const LEAF: usize> {
     indices: &'t mut [PerSegment<u16>],
 }
 
-impl<K: Key<Ordered: Lane>, const ROOT: usize, const LEAF: usize> Vectorized
+impl<K: Key<Ordered: Pooled>, const ROOT: usize, const LEAF: usize> Vectorized
     for Tournament<'_, K, ROOT, LEAF>
 {
     type Output = PerSegment<u16>;
@@ -166,24 +165,10 @@ impl<'m, R: Lane, const ROOT: usize, const LEAF: usize> Forest<'m, R, ROOT, LEAF
     }
 }
 
-/// The largest rank of a node.
-#[inline(always)]
-fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, node: &[R; N]) -> R {
-    let mut largest = R::Vector::<S>::splat(simd, R::ZERO);
-    for ranks in node.chunks_exact(R::Vector::<S>::LEN) {
-        largest = largest.max(R::Vector::<S>::from_slice(simd, ranks));
-    }
-    largest.reduce_max()
-}
-
 /// The preferred position of `rank` in a node; any position if it is not there. `N` is a power of two, at most 64.
 #[inline(always)]
 fn position<S: Simd, R: Lane, const N: usize>(simd: S, node: &[R; N], rank: R, ties: Ties) -> usize {
-    let (rank, lanes) = (R::Vector::<S>::splat(simd, rank), R::Vector::<S>::LEN);
-    let mut equal = 0;
-    for (number, ranks) in node.chunks_exact(lanes).enumerate() {
-        equal |= R::Vector::<S>::from_slice(simd, ranks).simd_eq(rank).to_bitmask() << (number * lanes);
-    }
+    let equal = Predicate::Equal(rank).bitmask(simd, node);
     let position = match ties {
         Ties::First => equal.trailing_zeros(),
         Ties::Last => 63u32.wrapping_sub(equal.leading_zeros()),
