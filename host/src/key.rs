@@ -80,6 +80,8 @@ pub trait Ranked: KeyBits + bytemuck::Pod + core::ops::BitXor<Output = Self> {
     /// Holds `rank << 32 | index`, so that it compares by rank first and index second.
     type Packed: Copy + Default + Ord + Send + Sync;
     fn pack(self, index: u32) -> Self::Packed;
+    /// The rank half of a packed word.
+    fn rank(packed: Self::Packed) -> Self;
     /// The index half of a packed word.
     fn index(packed: Self::Packed) -> u32;
     /// A packed word with the index half inverted.
@@ -101,6 +103,10 @@ macro_rules! ranked {
                 <$packed>::from(self) << 32 | <$packed>::from(index)
             }
             #[inline(always)]
+            fn rank(packed: $packed) -> Self {
+ (packed >> 32) as Self
+}
+#[inline(always)]
             fn index(packed: $packed) -> u32 {
                 packed as u32
             }

@@ -27,6 +27,7 @@ mod scratch;
 mod select;
 mod short;
 mod simd;
+mod sort;
 mod tournament;
 mod transposed;
 
@@ -207,16 +208,18 @@ fn copied_bytes<K: Key>(call: &Call<'_, '_, K, HostMemory>, size: usize) -> u64 
 fn scratch_bytes<K: Key>(strategy: CpuStrategy, size: usize, k: usize) -> u64 {
     let rank = size_of::<K::Ordered>() as u64;
     let packed = size_of::<<K::Ordered as Ranked>::Packed>() as u64;
+    let sorted = select::most_sorted(k.min(size)).min(size);
+    let copy = if sort::uses_radix_sort::<K::Ordered>(sorted) { sorted as u64 * packed } else { 0 };
     let (size, k) = (size as u64, k as u64);
     match strategy {
         CpuStrategy::Nothing => 0,
-        CpuStrategy::SelectAll => size * packed,
-        CpuStrategy::Direct => size * (rank + packed),
+        CpuStrategy::SelectAll => size * packed + copy,
+        CpuStrategy::Direct => size * (rank + packed) + copy,
         CpuStrategy::Delegates { group } => {
             let delegates = delegates::Layout::of::<K::Ordered>(size as usize, group).count() as u64;
             // Fewer than k groups have a delegate above the k-th delegate, and at most k more are equal to it.
             let survivors = (2 * k * group as u64).min(size);
-            delegates * rank + survivors * packed
+            delegates * rank + survivors * packed + copy
         }
     }
 }

@@ -50,7 +50,7 @@ impl<R: Ranked> core::fmt::Debug for Scratch<R> {
 }
 
 /// Widths of rank that a thread keeps scratch memory for.
-pub(super) trait Pooled: Lane + Key<Ordered = Self> {
+pub(super) trait Pooled: Lane + Key<Ordered = Self> + radsort::Key {
     /// Lends this thread's scratch memory to `f`.
     ///
     /// It is taken out, not borrowed: while `f` waits for other threads, this one may work on another segment, which then

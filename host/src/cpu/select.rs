@@ -6,14 +6,13 @@ use super::monotone::Run;
 use super::output::RowSink;
 use super::ranks::Ranks;
 use super::scratch::{Pooled, Scratch};
-use super::{Ties, Workers, counting, delegates, few, filter, parallel, sample, short};
+use super::sort::sort_descending;
+use super::{Ties, Workers, counting, delegates, few, filter, sample, short};
 use crate::key::{Key, Ranked};
 use crate::requirement::{Contract, TieBreak};
 use cluster_topk_abi::key_order::KeyBits;
 use core::mem;
 
-/// Items from here on are sorted by several threads.
-const PARALLEL_SORT: usize = 1 << 16;
 /// In segments up to this length every key is a candidate: no bound is computed.
 const SHORT: usize = 64;
 
@@ -49,6 +48,7 @@ impl Rules {
 /// What is kept of a key that may be selected. Compares as keys are preferred.
 pub(super) trait Candidate<R: Pooled>: Copy + Ord + Send + Sync {
     fn new(rules: Rules, rank: R, index: usize) -> Self;
+    fn rank(self) -> R;
     /// Changes the order from that of the selection to that of the output.
     fn reorder(candidates: &mut [Self], rules: Rules);
     fn write<K: Key<Ordered = R>>(self, rules: Rules, offset: usize, sink: &mut RowSink<'_, '_, K>);
@@ -68,6 +68,10 @@ impl<R: Pooled> Candidate<R> for KeyOnly<R> {
     fn new(_rules: Rules, rank: R, _index: usize) -> Self {
         Self(rank)
     }
+    #[inline(always)]
+    fn rank(self) -> R {
+        self.0
+    }
     fn reorder(_candidates: &mut [Self], _rules: Rules) {}
     #[inline(always)]
     fn write<K: Key<Ordered = R>>(self, _rules: Rules, offset: usize, sink: &mut RowSink<'_, '_, K>) {
@@ -86,6 +90,10 @@ impl<R: Pooled> Candidate<R> for Indexed<R> {
             Ties::First => !index,
             Ties::Last => index,
         }))
+    }
+    #[inline(always)]
+    fn rank(self) -> R {
+        R::rank(self.0)
     }
     fn reorder(candidates: &mut [Self], rules: Rules) {
         if rules.ties == Ties::Last {
@@ -249,8 +257,7 @@ fn gather_and_write<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     gather(ranks, k, rules, workers, bound, &scratch.delegates, &mut candidates);
     let enough = candidates.len() >= wanted;
     if enough {
-        // A few too many are sorted along; more are dropped first.
-        if candidates.len() > wanted && (!rules.ordered || candidates.len() > wanted + wanted / 4) {
+        if candidates.len() > wanted && (!rules.ordered || candidates.len() > most_sorted(wanted)) {
             candidates.select_nth_unstable_by(wanted, |a, b| b.cmp(a));
             candidates.truncate(wanted);
         }
@@ -266,6 +273,11 @@ fn gather_and_write<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     }
     *W::kept(scratch) = candidates;
     enough
+}
+
+/// The most candidates that are sorted for `wanted` items. If there are more, the surplus is dropped first.
+pub(super) const fn most_sorted(wanted: usize) -> usize {
+    wanted + wanted / 4
 }
 
 /// Appends the candidates: all keys above the bound, and at least as many of those equal to it as are missing. Without a bound, all keys.
@@ -301,13 +313,5 @@ fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
                 candidates.push(W::new(rules, bound, i));
             });
         }
-    }
-}
-
-fn sort_descending<P: Copy + Ord + Send>(items: &mut [P], workers: Workers) {
-    if workers == Workers::Pool && items.len() >= PARALLEL_SORT {
-        parallel::sort_descending(items);
-    } else {
-        items.sort_unstable_by(|a, b| b.cmp(a));
     }
 }

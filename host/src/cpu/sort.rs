@@ -1,0 +1,37 @@
+//! The sort of a segment's candidates.
+
+use super::scratch::Pooled;
+use super::select::Candidate;
+use super::{Workers, parallel};
+
+/// Items from here on are sorted by several threads.
+const PARALLEL_SORT: usize = 1 << 16;
+
+/// Whether one thread sorts this many items with ranks of type `R` by a radix sort. That allocates a copy of the items.
+pub(super) const fn uses_radix_sort<R>(items: usize) -> bool {
+    size_of::<R>() <= 4 && items >= 2048
+}
+
+/// Sorts the best item to the front.
+pub(super) fn sort_descending<R: Pooled, W: Candidate<R>>(items: &mut [W], workers: Workers) {
+    let by_comparison = |items: &mut [W]| items.sort_unstable_by(|a, b| b.cmp(a));
+    if workers == Workers::Pool && items.len() >= PARALLEL_SORT {
+        return parallel::sort_descending(items);
+    }
+    // The comparison sort only has to reverse ascending items.
+    if !uses_radix_sort::<R>(items.len()) || items.is_sorted() {
+        return by_comparison(items);
+    }
+    let is_descending = |items: &[W]| items.is_sorted_by(|a, b| a >= b);
+    if is_descending(items) {
+        return;
+    }
+    // The indices would double the number of passes. The sort is stable, and equal ranks are usually gathered in the right order.
+    let key = |item: &W| item.rank() ^ R::ONES;
+    if !items.is_sorted_by_key(key) {
+        radsort::sort_by_key(items, key);
+    }
+    if !is_descending(items) {
+        items.chunk_by_mut(|a, b| a.rank() == b.rank()).for_each(by_comparison);
+    }
+}
