@@ -2,6 +2,7 @@
 
 use super::Ties;
 use super::filter::equal_to;
+use super::monotone::Run;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::{tournament, transposed};
@@ -12,7 +13,7 @@ use cluster_topk_abi::key_order::KeyBits;
 /// The most segments of a batch.
 pub(super) const LANES: usize = 16;
 /// The most items of a segment.
-pub(super) const MAX_K: usize = 64;
+pub(super) const MAX_K: usize = 128;
 
 /// A value for each segment of a batch.
 pub(super) type PerSegment<T> = [T; LANES];
@@ -36,9 +37,11 @@ impl Method {
         if len <= transposed::MAX_LEN {
             return Some(Self::Transposed);
         }
-        // For more items a tournament gains less, and loses much if the keys are sorted. The figures are in `docs/cpu-performance.md`.
+        // For more items a tournament gains little, and loses if keys tie. The figures are in `docs/cpu-performance.md`. Segments that differ
+        // have a lower limit, because all of a batch take as many rounds as the one with the most items.
         let max_k = match (len, size_of::<K>()) {
-            (..=256, _) => MAX_K,
+            (_, ..=4) if shape.uniform_pitch().is_some() => (len / 2).clamp(64, MAX_K),
+            (..=256, _) => 64,
             (_, ..=4) => 32,
             _ => 16,
         };
@@ -96,6 +99,28 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
     #[inline(always)]
     pub(super) fn ranks(self, segment: &HostSegment) -> Ranks<'b, K> {
         Ranks::new(self.keys_from(segment), self.order).prefix(segment.len)
+    }
+
+    /// Stores the indices of the best keys in the order of the selection, if every segment is sorted. Otherwise it returns false.
+    #[inline(never)]
+    pub(super) fn select_sorted(self, indices: &mut [PerSegment<u16>]) -> bool {
+        for (lane, segment) in (0..LANES).zip(self.segments) {
+            let (ranks, k) = (self.ranks(segment), segment.k.min(segment.len));
+            if k > 0 {
+                let Some(run) = Run::of(ranks) else { return false };
+                let mut offset = 0;
+                run.select(ranks, k, self.ties, |found| {
+                    let rows = &mut indices[offset..][..found.len()];
+                    offset += found.len();
+                    rows.iter_mut().zip(found).for_each(|(to, index)| to[lane] = index as u16);
+                });
+            }
+        }
+        if self.ties == Ties::Last {
+            // This reverses equal keys, which a run yields by ascending index.
+            self.reorder(false, indices);
+        }
+        true
     }
 
     /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key and then by the smaller index.

@@ -1,7 +1,7 @@
 //! Segments that are sorted already, all-equal ones among them: nothing is left to search.
 
 use super::Ties;
-use super::ranks::Ranks;
+use super::ranks::{BLOCK, Ranks};
 use super::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use core::ops::Range;
@@ -16,23 +16,15 @@ pub(super) enum Run {
 }
 
 impl Run {
-    /// The direction of a segment of at least one key that has one. Looks no further than the first key that breaks the run,
+    /// The direction of a segment of at least one key that has one. Stops at the first block of keys that breaks the run,
     /// so that other segments pay for a few keys only.
     pub(super) fn of<K: Key>(ranks: Ranks<'_, K>) -> Option<Self> {
-        const PEEK: usize = 16;
-        let head = 1..ranks.len().min(PEEK);
-        let rises = head.clone().any(|i| ranks.rank(i) > ranks.rank(i - 1));
-        let falls = head.clone().any(|i| ranks.rank(i) < ranks.rank(i - 1));
-        if !rises && dispatch(Holds { ranks, pair: |before, after| after <= before }) {
-            Some(Self::Falling)
-        } else if !falls && dispatch(Holds { ranks, pair: |before, after| after >= before }) {
-            Some(Self::Rising)
-        } else {
-            None
-        }
+        // The first and the last key leave one possible direction.
+        let run = if ranks.rank(0) >= ranks.rank(ranks.len() - 1) { Self::Falling } else { Self::Rising };
+        dispatch(Holds { ranks, run }).then_some(run)
     }
 
-    /// Calls `found` with the k selected keys as runs of neighbours, 1 ≤ k < len, best first, equal ones by ascending index.
+    /// Calls `found` with the k selected keys as runs of neighbours, 1 ≤ k ≤ len, best first, equal ones by ascending index.
     pub(super) fn select<K: Key>(
         self,
         ranks: Ranks<'_, K>,
@@ -86,31 +78,37 @@ fn first(mut range: Range<usize>, holds: impl Fn(usize) -> bool) -> usize {
     range.start
 }
 
-/// Tells whether every two neighbours satisfy `pair`.
-struct Holds<'a, K: Key, P> {
+/// Tells whether the ranks have the direction `run`.
+struct Holds<'a, K: Key> {
     ranks: Ranks<'a, K>,
-    pair: P,
+    run: Run,
 }
 
-impl<K: Key, P: Fn(K::Ordered, K::Ordered) -> bool> Vectorized for Holds<'_, K, P> {
+impl<K: Key> Vectorized for Holds<'_, K> {
     type Output = bool;
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> bool {
-        const BLOCK: usize = 64;
-        let Self { ranks, pair } = self;
-        let mut start = 0;
-        while start + BLOCK < ranks.len() {
-            let (before, after) = (ranks.block::<BLOCK>(start), ranks.block::<BLOCK>(start + 1));
+        let Self { ranks, run } = self;
+        // The places of the larger and the smaller rank in a pair of neighbours.
+        let (larger, smaller) = if run == Run::Falling { (0, 1) } else { (1, 0) };
+        let pairs = ranks.len() - 1;
+        if pairs < BLOCK {
+            return (0..pairs).all(|i| ranks.rank(i + larger) >= ranks.rank(i + smaller));
+        }
+        for start in (0..pairs).step_by(BLOCK) {
+            // The last block overlaps the one before.
+            let start = start.min(pairs - BLOCK);
+            let (larger, smaller) =
+                (ranks.block::<BLOCK>(start + larger), ranks.block::<BLOCK>(start + smaller));
             let mut all = true;
-            for (before, after) in before.into_iter().zip(after) {
-                all &= pair(before, after);
+            for (larger, smaller) in larger.into_iter().zip(smaller) {
+                all &= larger >= smaller;
             }
             if !all {
                 return false;
             }
-            start += BLOCK;
         }
-        (start + 1..ranks.len()).all(|i| pair(ranks.rank(i - 1), ranks.rank(i)))
+        true
     }
 }

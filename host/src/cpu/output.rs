@@ -68,6 +68,16 @@ impl<'o> RowPayload<'o> {
             PayloadOut::Values { width, input, output } => (input, Self::Values { width, bytes: output }),
         }
     }
+
+    /// Writes consecutive indices from element `first` on, if this is an output of indices.
+    fn write_indices(&mut self, first: usize, indices: Range<usize>) {
+        match self {
+            Self::None | Self::Values { .. } => {}
+            Self::U32(out) => out[first..].iter_mut().zip(indices).for_each(|(to, i)| *to = i as u32),
+            Self::I32(out) => out[first..].iter_mut().zip(indices).for_each(|(to, i)| *to = i as i32),
+            Self::I64(out) => out[first..].iter_mut().zip(indices).for_each(|(to, i)| *to = i as i64),
+        }
+    }
 }
 
 impl<K: Key> RowsOut<'_, K> {
@@ -300,11 +310,13 @@ impl<K: Key> RowSink<'_, '_, K> {
     #[inline(always)]
     pub(super) fn items(&mut self, first_offset: usize, indices: Range<usize>) {
         let offsets = first_offset..first_offset + indices.len();
-        if let (RowPayload::None, Some(keys)) = (&self.out.payload, &mut self.out.keys) {
-            keys[self.out.row.keys..][offsets].copy_from_slice(&self.keys[indices]);
-        } else {
-            offsets.zip(indices).for_each(|(offset, index)| self.item(offset, index));
+        if indices.len() < 8 || matches!(self.out.payload, RowPayload::Values { .. }) {
+            return offsets.zip(indices).for_each(|(offset, index)| self.item(offset, index));
         }
+        if let Some(keys) = &mut self.out.keys {
+            keys[self.out.row.keys..][offsets].copy_from_slice(&self.keys[indices.clone()]);
+        }
+        self.out.payload.write_indices(self.out.row.payload + first_offset, indices);
     }
 
     /// Writes neighbouring keys from the last to the first, from offset 0 on. Only where ranks suffice.

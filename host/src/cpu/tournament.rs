@@ -16,6 +16,8 @@ use crate::key::Key;
 pub(super) const MAX_LEN: usize = 4096;
 /// The most bytes of leaves in a [`Forest`].
 const LEAF_BYTES: usize = 32 << 10;
+/// From this many rounds on, sorted segments are selected faster without trees.
+const MANY_ROUNDS: usize = 12;
 /// The bytes of a cache line.
 const LINE: usize = 64;
 /// How far ahead keys are prefetched, in bytes.
@@ -23,12 +25,15 @@ const AHEAD: usize = 4096;
 
 /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
 ///
-/// Returns how many of them belong to keys with a rank above zero. The others are meaningless.
+/// Returns how many of them are valid. The keys that are missing have rank zero.
 #[inline(never)]
 pub(super) fn select<K: Key<Ordered: Pooled>>(
     batch: Batch<'_, K>,
     indices: &mut [PerSegment<u16>],
 ) -> PerSegment<u16> {
+    if indices.len() >= MANY_ROUNDS && batch.select_sorted(indices) {
+        return [indices.len() as u16; LANES];
+    }
     K::Ordered::with_scratch(|scratch| {
         let memory = &mut scratch.trees;
         match batch.longest {

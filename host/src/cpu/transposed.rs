@@ -4,7 +4,7 @@
 //! remaining key of every segment, which is then removed. Sweeps have no branch that depends on the keys, and no reduction across lanes.
 
 use super::Ties;
-use super::batch::{Batch, LANES, MAX_K, PerSegment};
+use super::batch::{Batch, LANES, PerSegment};
 use super::ranks::Ranks;
 use super::scratch::Pooled;
 use super::simd::{Block, Lane, Simd};
@@ -12,7 +12,7 @@ use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt};
 
 /// The longest segment. All its keys may be selected.
-pub(super) const MAX_LEN: usize = MAX_K;
+pub(super) const MAX_LEN: usize = 64;
 
 /// The memory for selecting from batches of one key buffer.
 #[repr(C, align(64))]
