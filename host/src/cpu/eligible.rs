@@ -5,7 +5,7 @@
 
 use super::Workers;
 use super::indices::select_indices;
-use super::ranks::Order;
+use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::select::Rules;
 use crate::call::Eligible;
@@ -82,7 +82,7 @@ impl<'a, R: Pooled> EligibleRanks<'a, R> {
         let others = (k - out.len()).min(ranks.len());
         let mut kth = None;
         if others > 0 {
-            let places = select_indices(&ranks, others, Order::PLAIN, rules, workers);
+            let places = select_indices(Ranks::new(&ranks, Order::PLAIN), others, rules, workers);
             if self.tells_kth {
                 let worst = places.iter().map(|&place| (ranks[place as usize], place)).min();
                 kth = worst.map(|(rank, place)| Kth {

@@ -2,7 +2,7 @@
 
 use super::Workers;
 use super::output::{Row, RowPayload, RowSink, RowsOut};
-use super::ranks::{Order, Ranks};
+use super::ranks::Ranks;
 use super::scratch::Pooled;
 use super::select::{Rules, select};
 use crate::call::KthOut;
@@ -10,16 +10,16 @@ use crate::key::Key;
 
 /// The indices of min(k, len) selected keys, best first if `rules` orders them.
 pub(super) fn select_indices<K: Key<Ordered: Pooled>>(
-    keys: &[K],
+    ranks: Ranks<'_, K>,
     k: usize,
-    order: Order<K::Ordered>,
     rules: Rules,
     workers: Workers,
 ) -> Vec<u32> {
-    let mut indices = vec![0; k.min(keys.len())];
+    let Ranks { keys, order, .. } = ranks;
+    let mut indices = vec![0; k.min(ranks.len())];
     let mut out =
         RowsOut { keys: None, payload: RowPayload::U32(&mut indices), kth: KthOut::NONE, row: Row::FIRST };
     let sink = RowSink { out: &mut out, keys, values: &[], start: 0, stride: 1, order };
-    select(Ranks::new(keys, order), k, rules, workers, sink);
+    select(ranks, k, rules, workers, sink);
     indices
 }

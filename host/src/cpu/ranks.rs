@@ -87,10 +87,10 @@ const fn is_float<K: Key>() -> bool {
 /// The ranks of one segment, by position. Its keys lie side by side.
 #[derive(Clone, Copy)]
 pub(super) struct Ranks<'a, K: Key> {
-    keys: &'a [K],
+    pub(super) keys: &'a [K],
     /// The last index that is prefetched: that of the buffer's last key.
     last: usize,
-    order: Order<K::Ordered>,
+    pub(super) order: Order<K::Ordered>,
 }
 
 impl<'a, K: Key> Ranks<'a, K> {

@@ -218,16 +218,17 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     ) -> usize {
         if len > 0 && k > 0 {
             let Self { order, rules, stride, values, .. } = *self;
-            let (keys, workers) = (&self.keys[start..start + (len - 1) * stride + 1], self.workers(len));
+            let (keys, workers) = (&self.keys[start..], self.workers(len));
             self.on(workers, || {
                 let keys = if stride == 1 { keys } else { gather(keys, stride, len, workers, gathered) };
-                let mut sink = RowSink { out, keys, values, start, stride, order };
+                let ranks = Ranks::new(keys, order).prefix(len);
+                let mut sink = RowSink { out, keys: ranks.keys, values, start, stride, order };
                 if rules.by_index {
-                    let mut indices = select_indices(keys, k, order, rules, workers);
+                    let mut indices = select_indices(ranks, k, rules, workers);
                     indices.sort_unstable();
                     indices.iter().enumerate().for_each(|(offset, &index)| sink.item(offset, index as usize));
                 } else {
-                    select(Ranks::new(keys, order), k, rules, workers, sink);
+                    select(ranks, k, rules, workers, sink);
                 }
             });
         }
@@ -312,6 +313,7 @@ fn gather<'g, K: Key>(
     workers: Workers,
     gathered: &'g mut Vec<K>,
 ) -> &'g [K] {
+    let keys = &keys[..(len - 1) * stride + 1];
     gathered.clear();
     if workers == Workers::One {
         gathered.extend(keys.iter().step_by(stride));
