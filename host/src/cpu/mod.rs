@@ -9,6 +9,7 @@
 
 mod axis;
 mod batch;
+mod batch_items;
 mod counting;
 mod delegates;
 mod eligible;

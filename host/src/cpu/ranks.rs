@@ -158,3 +158,40 @@ impl<'a, K: Key> Ranks<'a, K> {
         ranks
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use fearless_simd::{Level, SimdBase, u16x16};
+    use half::f16;
+
+    fn vector_rank<S: Simd>(simd: S, order: Order<u16>, key: f16) -> u16 {
+        order.ranks::<f16, S>(u16x16::splat(simd, key.to_bits()))[0]
+    }
+
+    #[test]
+    fn ranks_of_all_half_floats_follow_the_total_order_and_zeros_tie() {
+        let mut keys: Vec<f16> = (0..=u16::MAX).map(f16::from_bits).collect();
+        keys.sort_by(f16::total_cmp);
+        for direction in [Direction::Largest, Direction::Smallest] {
+            let order = Order::of::<f16>(KeyType::F16, direction);
+            for &[worse, better] in keys.array_windows() {
+                let are_zeros = worse == f16::ZERO && better == f16::ZERO;
+                assert_eq!(order.rank(worse) == order.rank(better), are_zeros);
+                assert!(order.rank(worse) <= order.rank(better), "{worse}, {better}");
+            }
+            for &key in &keys {
+                let rank = order.rank(key);
+                assert_eq!(
+                    fearless_simd::dispatch!(Level::new(), simd => vector_rank(simd, order, key)),
+                    rank
+                );
+                assert_eq!(
+                    order.key::<f16>(rank).to_bits(),
+                    if key == f16::ZERO { 0 } else { key.to_bits() }
+                );
+            }
+            keys.reverse();
+        }
+    }
+}

@@ -1,10 +1,11 @@
 //! The outputs row by row, and the sharing of rows between threads.
 
 use super::batch::{self, Batch, Extremes, LANES, Method};
+use super::batch_items::BatchItems;
 use super::eligible::{EligibleRanks, Kth, Selected};
 use super::filter::STRIPE;
 use super::indices::select_indices;
-use super::output::{BatchItems, Pitches, Row, RowPayload, RowSink, RowsOut};
+use super::output::{Pitches, Row, RowPayload, RowSink, RowsOut};
 use super::parallel::Pool;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;

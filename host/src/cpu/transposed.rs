@@ -68,9 +68,9 @@ impl<R: Pooled> Transposed<R> {
         let bits: &[R] = bytemuck::cast_slice(keys);
         let in_tail = |keys_left| self.tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
         let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); LANES];
-        for lane in 0..LANES {
+        for (lane, row) in rows.iter_mut().enumerate() {
             let rest = segments.get(lane).and_then(|segment| bits.get(segment.start..)).unwrap_or_default();
-            rows[lane] = rest.first_chunk().unwrap_or_else(|| {
+            *row = rest.first_chunk().unwrap_or_else(|| {
                 core::hint::cold_path();
                 in_tail(rest.len())
             });

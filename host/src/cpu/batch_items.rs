@@ -1,0 +1,86 @@
+//! Writes the selected items of a batch to their output rows.
+
+use super::batch::{LANES, PerSegment};
+use super::output::RowPayload;
+use crate::validate::HostSegment;
+
+/// The selected items of a batch of segments.
+#[derive(Clone, Copy)]
+pub(super) struct BatchItems<'b> {
+    pub(super) segments: &'b [HostSegment],
+    /// `indices[offset][s]` is the index of an item of segment `s`.
+    pub(super) indices: &'b [PerSegment<u16>],
+    /// Every segment has at least this many.
+    pub(super) fewest_items: usize,
+}
+
+impl BatchItems<'_> {
+    /// Writes indices or values to the rows that start at element `first` of `out`.
+    pub(super) fn write_payload(
+        self,
+        out: &mut RowPayload<'_>,
+        first: usize,
+        pitch: usize,
+        (values, skipped): (&[u8], usize),
+    ) {
+        match out {
+            RowPayload::None => {}
+            RowPayload::U32(out) => self.write(out, first, pitch, |_, index| index.into()),
+            RowPayload::I32(out) => self.write(out, first, pitch, |_, index| index.into()),
+            RowPayload::I64(out) => self.write(out, first, pitch, |_, index| index.into()),
+            RowPayload::Values { width, bytes } => self.for_each(first, pitch, |to, start, index| {
+                let from = skipped + start + usize::from(index);
+                bytes[to * *width..][..*width].copy_from_slice(&values[from * *width..][..*width]);
+            }),
+        }
+    }
+
+    /// Writes the rows that start at element `first` of `out`. `item` gets the start of an item's segment, and its index.
+    #[inline(always)]
+    pub(super) fn write<T>(self, out: &mut [T], first: usize, pitch: usize, item: impl Fn(usize, u16) -> T) {
+        let is_dense = self.segments.len() == LANES && self.fewest_items == pitch;
+        // For few items, a loop of unknown length takes longer than writing them.
+        match (is_dense, pitch) {
+            (true, 1) => self.write_dense::<T, 1>(&mut out[first..], item),
+            (true, 2) => self.write_dense::<T, 2>(&mut out[first..], item),
+            (true, 4) => self.write_dense::<T, 4>(&mut out[first..], item),
+            (true, 8) => self.write_dense::<T, 8>(&mut out[first..], item),
+            _ => self.for_each(first, pitch, |to, start, index| out[to] = item(start, index)),
+        }
+    }
+
+    /// Writes [`LANES`] rows of `K` items, without gaps.
+    #[inline(always)]
+    fn write_dense<T, const K: usize>(self, out: &mut [T], item: impl Fn(usize, u16) -> T) {
+        let (rows, segments) = (&mut out.as_chunks_mut::<K>().0[..LANES], &self.segments[..LANES]);
+        let indices = self.indices.as_chunks::<K>().0[0];
+        for lane in 0..LANES {
+            let start = segments[lane].start;
+            for (to, indices) in rows[lane].iter_mut().zip(&indices) {
+                *to = item(start, indices[lane]);
+            }
+        }
+    }
+
+    /// Calls `write` for each item with its element of the output, the start of its segment, and its index.
+    #[inline(always)]
+    fn for_each(self, first: usize, pitch: usize, mut write: impl FnMut(usize, usize, u16)) {
+        let rows = (0..LANES).zip(self.segments);
+        // An inner loop over one or two items would take longer than writing them.
+        if self.indices.len() <= 2 {
+            for (offset, indices) in self.indices.iter().enumerate() {
+                for (row, &HostSegment { start, len, k }) in rows.clone() {
+                    if offset < k.min(len) {
+                        write(first + row * pitch + offset, start, indices[row]);
+                    }
+                }
+            }
+            return;
+        }
+        for (row, &HostSegment { start, len, k }) in rows {
+            for (to, indices) in (first + row * pitch..).zip(&self.indices[..k.min(len)]) {
+                write(to, start, indices[row]);
+            }
+        }
+    }
+}

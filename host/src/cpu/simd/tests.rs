@@ -1,0 +1,134 @@
+//! Every method of selection against a sort, with every instruction set that this processor has.
+
+use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
+use crate::{Env, Key, Segments, max_keys, max_keys_and_indices, min_pairs};
+use bytemuck::cast_slice;
+use core::cell::Cell;
+use fearless_simd::Level;
+use half::f16;
+use rand::prelude::*;
+
+thread_local! {
+    /// The instruction set of this thread, if not the best.
+    pub(super) static LEVEL: Cell<Option<Level>> = const { Cell::new(None) };
+}
+
+/// Rows, their length, and `k`. The calls are so small that the calling thread does all the work.
+#[rustfmt::skip]
+const SHAPES: &[(usize, usize, usize)] = &[
+    // Transposed batches: a buffer that is shorter than the tail, and each `k` that has a loop of its own.
+    (17, 3, 2), (17, 5, 2), (35, 8, 1), (35, 20, 4), (33, 64, 8), (17, 61, 9),
+    // Tournaments.
+    (17, 200, 8), (17, 65, 64), (17, 256, 128), (17, 1000, 5), (16, 2001, 7), (16, 1025, 12),
+    // Single rows: counting, repeated maxima, delegates of small and large groups, a sample, the radix sort.
+    (1, 31, 5), (1, 200, 2), (1, 200, 8), (1, 9000, 40), (1, 20_000, 2), (1, 3001, 300), (1, 5000, 2100), (1, 2100, 2100),
+];
+
+/// The indices of the `k` least numbers in stable order.
+fn least(numbers: impl Iterator<Item = u8>, k: usize, tie_break: TieBreak) -> Vec<u32> {
+    let mut by_number = vec![Vec::new(); 256];
+    (0..).zip(numbers).for_each(|(index, number)| by_number[usize::from(number)].push(index));
+    let mut indices = Vec::new();
+    for tied in by_number {
+        let count = tied.len().min(k - indices.len());
+        indices.extend(if tie_break == TieBreak::PreferSmallerIndex {
+            &tied[..count]
+        } else {
+            &tied[tied.len() - count..]
+        });
+    }
+    indices
+}
+
+/// Selects in both directions, with both tie-breaks and each kind of output. `key` must be strictly increasing.
+fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl Fn(u8) -> K) {
+    let keys: Vec<K> = rows.concat().into_iter().map(key).collect();
+    let values: Vec<u32> = (0..keys.len() as u32).collect();
+    let mut offsets = vec![0];
+    (0..).zip(rows).for_each(|(i, row)| offsets.push(offsets[i] + row.len() as u32));
+    let is_uniform = rows.iter().all(|row| row.len() == rows[0].len());
+    let outputs = || (vec![K::zeroed(); rows.len() * k], vec![u32::MAX; rows.len() * k]);
+    for tie_break in [TieBreak::PreferSmallerIndex, TieBreak::PreferLargerIndex] {
+        let (mut largest, mut smallest) = (outputs(), outputs());
+        for (number, (row, start)) in rows.iter().zip(&offsets).enumerate() {
+            for (to, index) in (number * k..).zip(least(row.iter().map(|n| !n), k, tie_break)) {
+                (largest.0[to], largest.1[to]) = (keys[(start + index) as usize], index);
+            }
+            for (to, index) in (number * k..).zip(least(row.iter().copied(), k, tie_break)) {
+                (smallest.0[to], smallest.1[to]) = (keys[(start + index) as usize], start + index);
+            }
+        }
+        let contract = Contract {
+            determinism: Determinism::GpuToGpu,
+            tie_break,
+            ordering: OutputOrdering::StableSorted,
+        };
+        let env = Env::cpu().require_contract(contract).expect("it is legal");
+        for &level in levels {
+            LEVEL.set(Some(level));
+            let case = format!("{k} of {}, {:?}, {tie_break}, {level:?}", rows[0].len(), K::TYPE);
+            let (mut indexed, mut pairs, (mut alone, _)) = (outputs(), outputs(), outputs());
+            // The two forms of segments have different types.
+            macro_rules! select {
+                ($segments:expr) => {
+                    max_keys_and_indices($segments, k, &mut indexed.0, &mut indexed.1)
+                        .run(&env)
+                        .and(min_pairs($segments, &values, k, &mut pairs.0, &mut pairs.1).run(&env))
+                        .and(max_keys($segments, k, &mut alone).run(&env))
+                        .expect("they are served")
+                };
+            }
+            if is_uniform {
+                select!(Segments::rows(&keys, rows.len(), rows[0].len()));
+            } else {
+                select!(Segments::ragged(&keys, &offsets));
+            }
+            assert_eq!((&indexed.1, &pairs.1), (&largest.1, &smallest.1), "{case}");
+            for (found, expected) in [(&indexed.0, &largest.0), (&pairs.0, &smallest.0), (&alone, &largest.0)]
+            {
+                assert_eq!(cast_slice::<K, u8>(found), cast_slice::<K, u8>(expected), "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn every_instruction_set_of_this_processor_selects_the_same() {
+    let best = Level::new();
+    let levels = [
+        Some(Level::baseline()),
+        #[cfg(target_arch = "x86_64")]
+        best.as_sse4_2().map(Level::Sse4_2),
+        #[cfg(target_arch = "x86_64")]
+        best.as_avx2().map(Level::Avx2),
+        Some(best),
+    ];
+    let mut levels: Vec<Level> = levels.into_iter().flatten().collect();
+    levels.dedup_by_key(|level| core::mem::discriminant(level));
+    println!("instruction sets: {levels:?}");
+    let check_types = |rows: &[Vec<u8>], k| {
+        check(rows, k, &levels, |number| number);
+        check(rows, k, &levels, |number| i16::from(number) - 200);
+        check(rows, k, &levels, |number| f16::from_f32(f32::from(number) - 200.0));
+        check(rows, k, &levels, |number| f32::from(number) - 200.0);
+        check(rows, k, &levels, |number| f64::from(number) - 200.0);
+    };
+    let mut random = StdRng::seed_from_u64(1);
+    for &(count, len, k) in SHAPES {
+        let mut rows: Vec<Vec<u8>> =
+            (0..count).map(|_| (0..len).map(|_| random.random()).collect()).collect();
+        let mut ragged = rows.clone();
+        ragged[1..].iter_mut().for_each(|row| row.truncate(random.random_range(0..=len)));
+        check_types(&rows, k);
+        check_types(&ragged, k);
+        // Ascending and descending rows in turn.
+        for rows in [&mut rows, &mut ragged] {
+            rows.iter_mut().for_each(|row| row.sort_unstable());
+            rows.iter_mut().step_by(2).for_each(|row| row.reverse());
+            check_types(rows, k);
+        }
+        // A single key near the end of a descending row breaks the order.
+        rows[count / 4 * 2][len - 2] = u8::MAX;
+        check_types(&rows, k);
+    }
+}
