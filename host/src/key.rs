@@ -88,7 +88,7 @@ pub trait Ranked: KeyBits + bytemuck::Pod + core::ops::BitXor<Output = Self> {
     fn flip_index(packed: Self::Packed) -> Self::Packed;
     /// The larger of two; written out so that it compiles to a vector instruction where there is one.
     fn larger(self, other: Self) -> Self;
-    /// Converts sign and magnitude to offset binary, in which −0 and +0 are one number. No result is zero.
+    /// Converts sign and magnitude to offset binary, in which −0 and +0 are one number.
     fn to_offset_binary(self) -> Self;
     /// The inverse of [`to_offset_binary`](Self::to_offset_binary); it gives +0 for both zeros.
     fn to_sign_magnitude(self) -> Self;
@@ -104,9 +104,9 @@ macro_rules! ranked {
             }
             #[inline(always)]
             fn rank(packed: $packed) -> Self {
- (packed >> 32) as Self
-}
-#[inline(always)]
+                (packed >> 32) as Self
+            }
+            #[inline(always)]
             fn index(packed: $packed) -> u32 {
                 packed as u32
             }

@@ -37,8 +37,8 @@ impl Method {
         if len <= transposed::MAX_LEN {
             return Some(Self::Transposed);
         }
-        // For more items a tournament gains little, and loses if keys tie. The figures are in `docs/cpu-performance.md`. Segments that differ
-        // have a lower limit, because all of a batch take as many rounds as the one with the most items.
+        // For more items a tournament gains little, and loses if keys tie. The figures are in `docs/cpu-performance.md`. All segments of a
+        // batch take as many rounds as the one with the most items, so the limit is highest for rows of one length and one `k`.
         let max_k = match (len, size_of::<K>()) {
             (_, ..=4) if shape.uniform_pitch().is_some() => (len / 2).clamp(64, MAX_K),
             (..=256, _) => 64,
@@ -117,7 +117,8 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
             }
         }
         if self.ties == Ties::Last {
-            // This reverses equal keys, which a run yields by ascending index.
+            // A run yields equal keys by ascending index, a tournament by descending. Unsorted output must not depend on which one selected, and
+            // `reorder` reverses equal keys.
             self.reorder(false, indices);
         }
         true

@@ -10,18 +10,18 @@ pub(super) struct BatchItems<'b> {
     pub(super) segments: &'b [HostSegment],
     /// `indices[offset][s]` is the index of an item of segment `s`.
     pub(super) indices: &'b [PerSegment<u16>],
-    /// Every segment has at least this many.
+    /// Every segment has at least this many items.
     pub(super) fewest_items: usize,
 }
 
 impl BatchItems<'_> {
-    /// Writes indices or values to the rows that start at element `first` of `out`.
+    /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments count from the `base`-th of `values`.
     pub(super) fn write_payload(
         self,
         out: &mut RowPayload<'_>,
         first: usize,
         pitch: usize,
-        (values, skipped): (&[u8], usize),
+        (values, base): (&[u8], usize),
     ) {
         match out {
             RowPayload::None => {}
@@ -29,7 +29,7 @@ impl BatchItems<'_> {
             RowPayload::I32(out) => self.write(out, first, pitch, |_, index| index.into()),
             RowPayload::I64(out) => self.write(out, first, pitch, |_, index| index.into()),
             RowPayload::Values { width, bytes } => self.for_each(first, pitch, |to, start, index| {
-                let from = skipped + start + usize::from(index);
+                let from = base + start + usize::from(index);
                 bytes[to * *width..][..*width].copy_from_slice(&values[from * *width..][..*width]);
             }),
         }

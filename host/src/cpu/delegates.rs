@@ -33,7 +33,7 @@ const MIN_GROUP: usize = 8;
 /// least 4k of them keep the bound tight: on random keys it then lets about 1.1 k keys through.
 pub(super) const fn group_size(len: usize, k: usize) -> Option<usize> {
     let balanced = ((k as u64) * (len as u64)).isqrt() as usize;
-    let delegates = if balanced > 4 * k { balanced } else { 4 * k };
+    let delegates = if balanced / 4 >= k { balanced } else { k.saturating_mul(4) };
     if delegates == 0 || len / delegates < MIN_GROUP { None } else { Some(len / delegates) }
 }
 

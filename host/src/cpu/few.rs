@@ -30,7 +30,7 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
     if !rules.selects_in_output_order()
         || k > ranks.len()
         || ranks.len() < BLOCK
-        || k * blocks * BLOCK > MOST_VISITS
+        || k.saturating_mul(blocks * BLOCK) > MOST_VISITS
     {
         return false;
     }

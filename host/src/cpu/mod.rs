@@ -205,7 +205,7 @@ fn copied_bytes<K: Key>(call: &Call<'_, '_, K, HostMemory>, size: usize) -> u64 
     }
 }
 
-/// An upper bound of the scratch memory that the selection from one segment takes.
+/// The scratch memory that one thread fills at most for one segment, with sorted output.
 fn scratch_bytes<K: Key>(strategy: CpuStrategy, size: usize, k: usize) -> u64 {
     let rank = size_of::<K::Ordered>() as u64;
     let packed = size_of::<<K::Ordered as Ranked>::Packed>() as u64;

@@ -149,7 +149,7 @@ impl<K: Key> RowsOut<'_, K> {
         }
     }
 
-    /// Writes the rows of a batch, from the current row on. The payload of `keys[0]` is the `skipped`-th of `values`.
+    /// Writes the rows of a batch, from the current row on. The payload of `keys[0]` is the `base`-th of `values`.
     ///
     /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
     pub(super) fn write_batch(
@@ -157,12 +157,12 @@ impl<K: Key> RowsOut<'_, K> {
         pitches: Pitches,
         items: BatchItems<'_>,
         keys: &[K],
-        (values, skipped): (&[u8], usize),
+        (values, base): (&[u8], usize),
     ) {
         if let Some(out) = self.keys.as_deref_mut() {
             items.write(out, self.row.keys, pitches.keys, |start, index| keys[start + usize::from(index)]);
         }
-        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, (values, skipped));
+        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, (values, base));
     }
 
     /// Replaces the first `selected` indices by what `map` makes of them, cut to the type of the output.

@@ -17,7 +17,7 @@ pub(super) struct Order<R> {
 }
 
 impl<R: Ranked> Order<R> {
-    /// Ranks are the ordered bits of the keys.
+    /// The order of unsigned keys that are ranks already.
     pub(super) const PLAIN: Self = Self { flip: R::ZERO };
 
     /// The order of keys of type `key`, whose bits a `K` holds. Signed integers are held as unsigned ones, and then their sign bit is flipped here.
@@ -30,7 +30,7 @@ impl<R: Ranked> Order<R> {
         Self { flip: sign ^ reversed }
     }
 
-    /// Applies the direction to bits that compare as keys do.
+    /// Applies the direction, and flips the sign bit of signed integers that are held as unsigned ones.
     #[inline(always)]
     pub(super) fn directed(self, ordered: R) -> R {
         ordered ^ self.flip
@@ -39,6 +39,7 @@ impl<R: Ranked> Order<R> {
     /// The rank of a key.
     ///
     /// Floats compare as by [`Key::key_cmp`]. Offset binary needs no test for −0.0, and so takes four vector instructions instead of six.
+    /// For a negative float it is one more than `Key::ordered`, so the two must not be compared.
     #[inline(always)]
     fn rank<K: Key<Ordered = R>>(self, key: K) -> R {
         self.directed(if is_float::<K>() {

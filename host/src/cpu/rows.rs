@@ -269,17 +269,18 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
         let mut transposed = (method == Method::Transposed).then(|| Transposed::new(context.keys));
         let mut indices = [[0; LANES]; batch::MAX_K];
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
-        let (pitch, mut extremes) = (shape.uniform_pitch(), Extremes::default());
+        let (input_pitch, mut extremes) = (shape.uniform_pitch(), Extremes::default());
         for first in segments.clone().step_by(LANES) {
             let lanes = &mut lanes[..LANES.min(segments.end - first)];
-            // Looking up a short row takes as long as selecting from it. Uniform batches are all like the first, with the buffers advanced.
-            let (like, skipped) = pitch.map_or((first, 0), |pitch| (0, first.saturating_mul(pitch)));
-            if pitch.is_none() || first == segments.start {
-                (like..).zip(&mut *lanes).for_each(|(number, lane)| *lane = shape.segment(number));
+            // Looking up a short row takes as long as selecting from it. So uniform batches reuse the segments of the call's first batch, whose
+            // starts then count from element `base` of the keys and values.
+            let (lookup, base) = input_pitch.map_or((first, 0), |pitch| (0, first.saturating_mul(pitch)));
+            if input_pitch.is_none() || first == segments.start {
+                (lookup..).zip(&mut *lanes).for_each(|(number, lane)| *lane = shape.segment(number));
                 extremes = Extremes::of(lanes);
             }
             // Empty rows may start beyond the buffer.
-            let keys = context.keys.get(skipped..).unwrap_or_default();
+            let keys = context.keys.get(base..).unwrap_or_default();
             let Extremes { shortest, longest, fewest_items, most_items } = extremes;
             let batch = Batch { keys, segments: lanes, shortest, longest, order, ties: rules.ties };
             let indices = &mut indices[..most_items];
@@ -295,7 +296,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
             }
             out.row = Row::of(first - segments.start, pitches);
             let items = BatchItems { segments: lanes, indices, fewest_items };
-            out.write_batch(pitches, items, keys, (context.values, skipped));
+            out.write_batch(pitches, items, keys, (context.values, base));
             if context.fill.is_some() || !context.index_map.is_none() {
                 for (number, segment) in (first..).zip(lanes) {
                     out.row = Row::of(number - segments.start, pitches);

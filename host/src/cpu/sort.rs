@@ -4,7 +4,7 @@ use super::scratch::Pooled;
 use super::select::Candidate;
 use super::{Workers, parallel};
 
-/// Items from here on are sorted by several threads.
+/// This many items or more are sorted by several threads.
 const PARALLEL_SORT: usize = 1 << 16;
 
 /// Whether one thread sorts this many items with ranks of type `R` by a radix sort. That allocates a copy of the items.
@@ -26,7 +26,7 @@ pub(super) fn sort_descending<R: Pooled, W: Candidate<R>>(items: &mut [W], worke
     if is_descending(items) {
         return;
     }
-    // The indices would double the number of passes. The sort is stable, and equal ranks are usually gathered in the right order.
+    // Sorting by index too would double the number of passes. Equal ranks are sorted afterwards, if they are out of order.
     let key = |item: &W| item.rank() ^ R::ONES;
     if !items.is_sorted_by_key(key) {
         radsort::sort_by_key(items, key);

@@ -19,7 +19,7 @@ pub(super) const MAX_LEN: usize = 64;
 pub(super) struct Transposed<R> {
     /// The ranks of a batch by index. Rank zero also stands for removed keys, and for those beyond a segment's end.
     ranks: [PerSegment<R>; MAX_LEN],
-    /// The bits of the buffer's last keys, which end at [`MAX_LEN`], and padding. With it, whole vectors can be loaded from every segment.
+    /// The first half ends with the buffer's last keys, and the second is padding. Loads that would leave the buffer read from here.
     tail: [R; 2 * MAX_LEN],
 }
 
@@ -76,7 +76,7 @@ impl<R: Pooled> Transposed<R> {
             });
         }
         let (side, lanes) = (Block::<S, R>::LEN, R::Vector::<S>::LEN);
-        // Where the next batch has its keys, if segments are adjacent.
+        // If segments are adjacent, the keys of the next batch follow the last segment.
         let next = Ranks::new(batch.keys_from(&segments[segments.len() - 1]), order);
         for start in (0..longest.min(MAX_LEN).div_ceil(side)).map(|tile| tile * side) {
             for line in (0..LANES * side).step_by(64 / size_of::<R>()) {

@@ -70,8 +70,8 @@ pub struct CpuPlan {
     pub splits_segments: bool,
     /// How the longest segment is searched.
     pub strategy: CpuStrategy,
-    /// An upper bound of one worker's scratch memory for the longest segment, in bytes. Lists of the selected indices, of 4 bytes an item, are
-    /// not included.
+    /// The most scratch memory that one worker fills for the longest segment, in bytes. Not included are the spare capacity of its buffers, lists of
+    /// the selected indices (4 bytes an item), and a second copy of the candidates if threads share the segment.
     pub scratch_bytes_per_worker: u64,
 }
 

@@ -20,7 +20,7 @@ const SHAPES: &[(usize, usize, usize)] = &[
     (17, 3, 2), (17, 5, 2), (35, 8, 1), (35, 20, 4), (33, 64, 8), (17, 61, 9),
     // Tournaments.
     (17, 200, 8), (17, 65, 64), (17, 256, 128), (17, 1000, 5), (16, 2001, 7), (16, 1025, 12),
-    // Single rows: counting, repeated maxima, delegates of small and large groups, a sample, the radix sort.
+    // Single rows: counting, repeated maxima, 32 group maxima, delegates of small and large groups, a sample, the radix sort.
     (1, 31, 5), (1, 200, 2), (1, 200, 8), (1, 9000, 40), (1, 20_000, 2), (1, 3001, 300), (1, 5000, 2100), (1, 2100, 2100),
 ];
 
@@ -41,7 +41,7 @@ fn least(numbers: impl Iterator<Item = u8>, k: usize, tie_break: TieBreak) -> Ve
 }
 
 /// Selects in both directions, with both tie-breaks and each kind of output. `key` must be strictly increasing.
-fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl Fn(u8) -> K) {
+fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u8) -> K) {
     let keys: Vec<K> = rows.concat().into_iter().map(key).collect();
     let values: Vec<u32> = (0..keys.len() as u32).collect();
     let mut offsets = vec![0];
@@ -92,6 +92,20 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl Fn(u8) 
     }
 }
 
+/// Maps numbers to increasing floats, from the least NaN to the greatest. Zero is among the best keys, and its sign alternates.
+fn floats<K>(from_f32: fn(f32) -> K, from_high_bits: fn(u64) -> K) -> impl FnMut(u8) -> K {
+    let mut zero = 0.0;
+    move |number| match number {
+        0 => from_high_bits(u64::MAX),
+        250 => {
+            zero = -zero;
+            from_f32(zero)
+        }
+        255 => from_high_bits(u64::MAX >> 1),
+        _ => from_f32(f32::from(number) - 250.0),
+    }
+}
+
 #[test]
 fn every_instruction_set_of_this_processor_selects_the_same() {
     let best = Level::new();
@@ -109,9 +123,9 @@ fn every_instruction_set_of_this_processor_selects_the_same() {
     let check_types = |rows: &[Vec<u8>], k| {
         check(rows, k, &levels, |number| number);
         check(rows, k, &levels, |number| i16::from(number) - 200);
-        check(rows, k, &levels, |number| f16::from_f32(f32::from(number) - 200.0));
-        check(rows, k, &levels, |number| f32::from(number) - 200.0);
-        check(rows, k, &levels, |number| f64::from(number) - 200.0);
+        check(rows, k, &levels, floats(f16::from_f32, |bits| f16::from_bits((bits >> 48) as u16)));
+        check(rows, k, &levels, floats(|key| key, |bits| f32::from_bits((bits >> 32) as u32)));
+        check(rows, k, &levels, floats(f64::from, f64::from_bits));
     };
     let mut random = StdRng::seed_from_u64(1);
     for &(count, len, k) in SHAPES {
