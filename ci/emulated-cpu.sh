@@ -1,0 +1,61 @@
+#!/usr/bin/env bash
+# Tests the CPU engine with an instruction set that this x86-64 Linux machine lacks. CONTRIBUTING.md lists the packages to install.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+# The standard library is built from source, so that no target has to be installed.
+neon() { # neon CARGO_TEST_ARGUMENT...
+    if [[ ! -d $(rustc --print sysroot)/lib/rustlib/src ]]; then
+        local sources=("${CARGO_HOME:-$HOME/.cargo}"/cluster-topk/rust-src/*/library)
+        [[ -d ${sources[-1]} ]] || { echo "no sources of std: run \`cargo xtask device build\` first" >&2; return 1; }
+        export __CARGO_TESTS_ONLY_SRC_ROOT=${sources[-1]}
+    fi
+    (($#)) || set -- --package cluster-topk --lib
+    CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
+        CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER="qemu-aarch64 -L /usr/aarch64-linux-gnu" \
+        cargo test --locked -Zbuild-std --target aarch64-unknown-linux-gnu "$@"
+}
+
+# QEMU does not emulate AVX-512. Bochs does, but only as a whole machine: it boots Linux, which runs the unit tests and powers off.
+avx512() { # avx512 KERNEL_IMAGE
+    local work=target/bochs program
+    program=$(cargo test --locked --release --package cluster-topk --no-default-features --lib --no-run --message-format json-render-diagnostics |
+        sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
+    rm -rf "$work"
+    mkdir -p "$work"/{root,iso}
+    cp "$1" "$work/iso/vmlinuz"
+    cd "$work"
+    strip "$program" -o root/tests
+    ldd "$program" | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory root
+    cp "$(command -v busybox)" root/
+    printf '#!/busybox sh\n/tests --show-output --color never cpu::\n/busybox sleep 1\n/busybox poweroff -f\n' >root/init
+    chmod +x root/init
+    (cd root && find . | cpio --quiet --create --format newc) >iso/initrd
+    cp /usr/lib/ISOLINUX/isolinux.bin /usr/lib/syslinux/modules/bios/ldlinux.c32 iso/
+    # Bochs 2.7 reports these features inconsistently. Linux would turn AVX off, or hang.
+    echo 'default vmlinuz initrd=initrd console=ttyS0,115200 mitigations=off clearcpuid=pku,xsaves,xsavec,fsrm' >iso/isolinux.cfg
+    xorriso -as mkisofs -quiet -b isolinux.bin -no-emul-boot -boot-load-size 4 -boot-info-table -o boot.iso iso
+    cat >bochsrc <<'END'
+megs: 512
+cpu: model=corei7_icelake_u, ips=200000000, reset_on_triple_fault=0
+ata0-master: type=cdrom, path=boot.iso, status=inserted
+boot: cdrom
+com1: enabled=1, mode=file, dev=console.log
+display_library: term
+sound: driver=dummy
+panic: action=fatal
+END
+    # Debian's Bochs starts in its debugger. It reports a power-off as a failure, so the console decides.
+    echo continue | TERM=xterm timeout --signal KILL 30m bochs -q -f bochsrc >bochs.log 2>&1 || true
+    grep -v '^\[' console.log
+    grep -q '^instruction sets: .*Avx512' console.log || { echo "AVX-512 was not used; the logs are in $work" >&2; return 1; }
+    grep -q '^test result: ok' console.log
+}
+
+case ${1:-}:$# in
+neon:* | avx512:2) "$@" ;;
+*)
+    echo "usage: $0 neon [CARGO_TEST_ARGUMENT...] | avx512 KERNEL_IMAGE" >&2
+    exit 2
+    ;;
+esac
