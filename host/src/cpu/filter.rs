@@ -12,8 +12,6 @@ use core::ops::Range;
 pub(super) const STRIPE: usize = 1 << 16;
 /// Keys whose indices are collected before they become candidates.
 const TILE: usize = 16 * BLOCK;
-/// How far ahead keys are prefetched, in bytes.
-const AHEAD: usize = 4096;
 
 /// Appends every key above `bound`.
 pub(super) fn above<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
@@ -56,9 +54,7 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
         for tile in keys.step_by(TILE) {
             let mut count = 0;
             for block in (0..TILE.min(ranks.len() - tile)).step_by(BLOCK) {
-                for line in 0..size_of::<K>() {
-                    ranks.prefetch(tile + block + (AHEAD + 64 * line) / size_of::<K>());
-                }
+                ranks.prefetch_ahead::<BLOCK>(tile + block);
                 let mut passed = ranks.bitmask(simd, tile + block, Predicate::Above(bound));
                 let end = count + passed.count_ones() as usize;
                 // A branch for each set bit would often be mispredicted. Offsets beyond `end` are overwritten or ignored.

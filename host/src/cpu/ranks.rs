@@ -7,6 +7,10 @@ use fearless_simd::SimdInt;
 
 /// Keys that are compared at once: one for each bit of a bitmask.
 pub(super) const BLOCK: usize = 64;
+/// The bytes of a cache line.
+pub(super) const LINE: usize = 64;
+/// How far ahead keys are prefetched, in bytes.
+const AHEAD: usize = 4096;
 
 /// How ranks come from keys, and keys from ranks.
 #[derive(Clone, Copy, Debug)]
@@ -132,6 +136,14 @@ impl<'a, K: Key> Ranks<'a, K> {
         }
         #[cfg(not(target_arch = "x86_64"))]
         let _ = i;
+    }
+
+    /// Prefetches `W` keys, from [`AHEAD`] bytes after key `start` on.
+    #[inline(always)]
+    pub(super) fn prefetch_ahead<const W: usize>(self, start: usize) {
+        for line in (0..W).step_by(LINE / size_of::<K>()) {
+            self.prefetch(start + line + AHEAD / size_of::<K>());
+        }
     }
 
     /// Bit `i` says whether `predicate` holds for key `start + i`. Bits beyond the segment are zero; `start` is within it.

@@ -7,7 +7,7 @@
 
 use super::Ties;
 use super::batch::{Batch, LANES, PerSegment};
-use super::ranks::Ranks;
+use super::ranks::{LINE, Ranks};
 use super::scratch::Pooled;
 use super::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
@@ -18,10 +18,6 @@ pub(super) const MAX_LEN: usize = 4096;
 const LEAF_BYTES: usize = 32 << 10;
 /// From this many rounds on, sorted segments are selected faster without trees.
 const MANY_ROUNDS: usize = 12;
-/// The bytes of a cache line.
-const LINE: usize = 64;
-/// How far ahead keys are prefetched, in bytes.
-const AHEAD: usize = 4096;
 
 /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
 ///
@@ -127,9 +123,7 @@ impl<'m, R: Lane, const ROOT: usize, const LEAF: usize> Forest<'m, R, ROOT, LEAF
             }
         }
         for (number, (leaf, largest)) in leaves[..whole].iter_mut().zip(&mut *root).enumerate() {
-            for line in (0..LEAF).step_by(LINE / size_of::<K>()) {
-                ranks.prefetch(number * LEAF + line + AHEAD / size_of::<K>());
-            }
+            ranks.prefetch_ahead::<LEAF>(number * LEAF);
             *leaf = ranks.block(number * LEAF);
             *largest = maximum(simd, leaf);
         }

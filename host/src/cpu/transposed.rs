@@ -5,7 +5,7 @@
 
 use super::Ties;
 use super::batch::{Batch, LANES, PerSegment};
-use super::ranks::Ranks;
+use super::ranks::{LINE, Ranks};
 use super::scratch::Pooled;
 use super::simd::{Block, Lane, Simd};
 use crate::key::Key;
@@ -79,7 +79,7 @@ impl<R: Pooled> Transposed<R> {
         // If segments are adjacent, the keys of the next batch follow the last segment.
         let next = Ranks::new(batch.keys_from(&segments[segments.len() - 1]), order);
         for start in (0..longest.min(MAX_LEN).div_ceil(side)).map(|tile| tile * side) {
-            for line in (0..LANES * side).step_by(64 / size_of::<R>()) {
+            for line in (0..LANES * side).step_by(LINE / size_of::<R>()) {
                 next.prefetch(start * LANES + line);
             }
             for (number, rows) in rows.chunks_exact(lanes).enumerate() {
