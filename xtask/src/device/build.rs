@@ -89,10 +89,10 @@ fn flags(target: &Target) -> Vec<String> {
         format!("-Ctarget-cpu={}", target.name),
         format!("-Ctarget-feature=+{}", target.ptx),
         // rustc has no unroll pragma, and LLVM's default threshold leaves loops over a thread's keys rolled, which puts the keys in
-        // local memory. So does a closure that is called from two places and not inlined; LLVM has a threshold of its own for those called in
-        // loops. Loops whose trip count is known at run time only stay rolled: they are cold, and copies of them cost registers.
+        // local memory. So does a closure that is called from two places and not inlined; LLVM has thresholds of their own for calls in
+        // loops and in unlikely branches. Loops whose trip count is known at run time only stay rolled: they are cold, and copies of them cost registers.
         "-Cllvm-args=-unroll-threshold=20000 -unroll-runtime=false -inline-threshold=100000 \
-         -locally-hot-callsite-threshold=100000"
+         -locally-hot-callsite-threshold=100000 -inline-cold-callsite-threshold=100000"
             .to_owned(),
         // Nothing is linked: the assembly is what is wanted.
         "-Clinker=true".to_owned(),
