@@ -7,7 +7,8 @@ use super::{KernelParams, OrderParams};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct GridParams {
-    /// The call. Of its fields for the cluster backend only [`order_items`](KernelParams::order_items) counts.
+    /// The call. Of its fields for the cluster backend only [`order_items`](KernelParams::order_items) counts: the selected
+    /// items that a block has room for.
     pub call: KernelParams,
     /// Device address of the [workspace](crate::policy::GridWorkspace), aligned to 16 bytes; not used where groups are single blocks.
     pub workspace: u64,
@@ -17,8 +18,18 @@ pub struct GridParams {
     pub members: u32,
     /// Candidates that a block has room for.
     pub candidates: u32,
-    /// Zero.
-    pub reserved: u32,
+    /// Which of its two launches this is, for the kernel whose blocks hold all keys. The other kernels ignore it.
+    pub step: GridStep,
+}
+
+/// A launch of the grid kernel whose blocks hold all keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum GridStep {
+    /// The first: [`GridParams::members`] blocks for each segment write their candidates to the workspace.
+    Gather = 0,
+    /// The second: one block for each segment selects from these.
+    Select = 1,
 }
 
 const _: () = {
@@ -29,7 +40,7 @@ const _: () = {
     assert!(offset_of!(GridParams, groups) == 280);
     assert!(offset_of!(GridParams, members) == 284);
     assert!(offset_of!(GridParams, candidates) == 288);
-    assert!(offset_of!(GridParams, reserved) == 292);
+    assert!(offset_of!(GridParams, step) == 292);
 };
 
 /// A sorted call as the kernel receives it that sorts the selected items of a segment by several blocks. 312 bytes, aligned to 8.

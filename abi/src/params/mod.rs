@@ -34,7 +34,7 @@ mod value;
 pub use axis::Axis;
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
 pub use flags::Flags;
-pub use grid::{GridParams, GroupOrderParams};
+pub use grid::{GridParams, GridStep, GroupOrderParams};
 pub use kth::KthParams;
 pub use map::{IndexMap, MapParams, PageTable};
 pub use order::OrderParams;

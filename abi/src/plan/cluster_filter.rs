@@ -1,7 +1,6 @@
 //! Plans a launch of the cluster kernel that reads the keys once, and keeps those within a bound from a sample.
 
 use super::{ClusterLimits, Demand};
-use crate::params::Flags;
 use crate::policy::{ClusterFilter, ClusterPolicy, ClusterRows};
 
 /// A launch of the kernel.
@@ -37,11 +36,10 @@ pub fn plan_cluster_filter(
 ) -> Option<ClusterFilterPlan> {
     let (k, len) = (demand.max_k.min(demand.max_segment_size), demand.len());
     let widest = policy.read_once_width(k)?;
-    let flags = if demand.sorts { Flags::SORTED } else { Flags::empty() };
     let plan = |width| {
         let row_len = ClusterFilter::row_len(demand.key_width, k as u32, len, width);
         let filter = ClusterFilter::of(demand.key_width);
-        let dynamic_smem_bytes = ClusterRows::of_filter(filter, width, row_len, k as u32, flags).bytes;
+        let dynamic_smem_bytes = ClusterRows::of_filter(filter, width, row_len, k as u32).bytes;
         let time = time(width, demand, limits);
         ClusterFilterPlan { width, row_len, dynamic_smem_bytes, time }
     };

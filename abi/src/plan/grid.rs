@@ -4,8 +4,7 @@ use super::search::Search;
 use super::{ClusterLimits, Demand, grid_tile_time, plan_cluster_filter, plan_grid_tile};
 use crate::arith;
 use crate::policy::{
-    ClusterPolicy, ClusterShape, CostModel, GridMemory, GridPolicy, GridWorkspace, keys_within_rank,
-    sample_rank, word_bytes,
+    ClusterPolicy, ClusterShape, CostModel, GridMemory, GridPolicy, GridWorkspace, word_bytes,
 };
 
 /// A launch of the grid backend.
@@ -19,8 +18,8 @@ pub struct GridPlan {
     pub members: u32,
     /// Keys that a block has room for: all keys of its part, if it holds them, otherwise candidates.
     pub block_keys: u32,
-    /// Items of a segment that are selected, at most.
-    pub selected: u32,
+    /// Selected items of a segment that a block has room for; 0 if it writes them without a list.
+    pub listed: u32,
     /// Whether the blocks [hold all keys](super::plan_grid_tile) of a segment.
     pub holds_keys: bool,
     /// Items of a segment that the kernel sorts, at most.
@@ -70,39 +69,37 @@ pub const fn plan_grid(policy: GridPolicy, demand: &Demand, limits: &ClusterLimi
     };
 
     let least = if policy.threads > sorted { policy.threads } else { sorted };
-    let without = GridMemory::of(policy, word, 0, sorted).bytes + 16;
-    let most = limits.smem_per_block_optin_bytes.saturating_sub(without) / (8 + if word > 4 { 4 } else { 0 });
-    let expected = arith::min(expected_candidates(policy, demand, k, len), most as u64) as u32;
+    // Unsorted items need no list. They get one unless it takes shared memory that the candidates need.
+    let needed = arith::min(policy.candidates(demand.key_width.bytes(), k, len) as u64, 4 * k as u64);
+    let has_list = k <= GridPolicy::MAX_LISTED && room(policy, word, k, limits) >= needed;
+    let listed = if has_list { k } else { sorted };
+    let expected =
+        arith::min(expected_candidates(policy, demand, k, len), room(policy, word, listed, limits)) as u32;
     let candidates = if expected > least { expected } else { least };
     GridPlan {
         policy,
         groups,
         members,
         block_keys: candidates,
-        selected: k,
+        listed,
         holds_keys: false,
         sorted,
-        dynamic_smem_bytes: GridMemory::of(policy, word, candidates, sorted).bytes,
+        dynamic_smem_bytes: GridMemory::of(policy, word, candidates, listed).bytes,
         workspace: GridWorkspace::of(policy, word, groups, members, candidates),
     }
 }
 
+/// The most candidates that fit the shared memory of a block beside a list of `listed` items.
+const fn room(policy: GridPolicy, word_bytes: u32, listed: u32, limits: &ClusterLimits) -> u64 {
+    let without = GridMemory::of(policy, word_bytes, 0, listed).bytes + 16;
+    (limits.smem_per_block_optin_bytes.saturating_sub(without) / if word_bytes > 4 { 12 } else { 8 }) as u64
+}
+
 /// The keys that a sample leaves of `len`, with a margin.
 const fn expected_candidates(policy: GridPolicy, demand: &Demand, k: u32, len: u32) -> u64 {
-    let per_vector = 16 / demand.key_width.bytes();
-    let sampled = arith::min((GridPolicy::SAMPLED_VECTORS * policy.threads * per_vector) as u64, len as u64);
-    if sampled == 0 {
-        return 0;
-    }
-    let rank = sample_rank(k, len, sampled as u32);
-    let candidates = if policy.is_batch() {
-        // The sample takes as much room as all of its keys.
-        arith::max(keys_within_rank(rank, len, sampled as u32), sampled)
-    } else {
-        // The sample may count only the best key of each vector, so all keys of a vector may pass for each. `2 · rank + 16` is about the most that
-        // `keys_within_rank` allows for. Blocks have a multiprocessor each, so that room costs nothing.
-        (2 * rank as u64 + 16) * per_vector as u64 * len as u64 / sampled
-    };
+    let kept = policy.candidates(demand.key_width.bytes(), k, len) as u64;
+    // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the best key of each thread.
+    let candidates = if policy.is_batch() { kept } else { 3 * kept };
     arith::min(candidates, len as u64)
 }
 
@@ -195,11 +192,23 @@ pub(super) mod tests {
         assert_eq!((plan.groups, plan.members, plan.workspace.bytes()), (512, 1, 0));
         assert!((32 * 136..32 * 220).contains(&plan.block_keys), "{plan:?}");
         assert!(3 * (plan.dynamic_smem_bytes + 1024) <= 228 << 10, "{plan:?}");
-        // The sample itself takes room for all of its keys, and short segments for theirs.
+        // There is always room for 4,096 keys, or for all of a shorter segment.
         let room = |length, k| {
             plan_grid(GridPolicy::BATCH, &demand(512, length, k, false), &ClusterLimits::H200).block_keys
         };
         assert_eq!((room(1 << 17, 1), room(1000, 10), room(10, 1)), (4096, 1000, 256));
+    }
+
+    /// With 99 KiB a list of 4,096 items would leave room for fewer than 4,096 candidates, so that every segment would be read again.
+    #[test]
+    fn candidates_come_before_the_list() {
+        let demand = Demand { key_width: KeyWidth::W64, ..demand(512, 1 << 17, 4096, false) };
+        let small = ClusterLimits { smem_per_block_optin_bytes: 99 << 10, ..ClusterLimits::H200 };
+        for policy in [GridPolicy::DEFAULT, GridPolicy::BATCH] {
+            let plan = plan_grid(policy, &demand, &small);
+            assert!(plan.listed == 0 && plan.block_keys > 7000, "{plan:?}");
+            assert_eq!(plan_grid(policy, &demand, &ClusterLimits::H200).listed, 4096);
+        }
     }
 
     /// `benches/tests/fit.rs` has more of them, with their times.

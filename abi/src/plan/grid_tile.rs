@@ -1,10 +1,9 @@
 //! Plans a launch of the grid kernel whose blocks hold all keys in registers.
 
 use super::{ClusterLimits, Demand, GridPlan};
-use crate::params::Flags;
 use crate::policy::{ClusterPolicy, GridTileWorkspace, GridWorkspace, RegisterTile, SegmentLines};
 
-/// What a launch takes on an H200, in nanoseconds: 13.0 to 13.9 microseconds were measured.
+/// What a call takes on an H200, in nanoseconds: 13.0 to 13.9 microseconds were measured when it was a single launch.
 const TIME: u64 = 13_500;
 
 /// Plans a launch in which all blocks run at once, with as few for each segment as hold it. None if the policy does not allow that blocks hold all
@@ -29,19 +28,19 @@ pub fn plan_grid_tile(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterL
     // The rows of a matrix are often a power of two long. Each of an odd number of blocks has as much of a column as the others.
     let blocks = (least | 1..=most).step_by(2).find(serves).or_else(|| (least..=most).find(serves))?;
 
-    let (sorted, flags) = if demand.sorts { (k, Flags::SORTED) } else { (0, Flags::empty()) };
-    let dynamic_smem_bytes = tile.shared_bytes(GridTileWorkspace::ROW_LEN, k, flags);
+    let sorted = if demand.sorts { k } else { 0 };
+    let dynamic_smem_bytes = tile.shared_bytes(GridTileWorkspace::ROW_LEN, k);
     (dynamic_smem_bytes <= limits.smem_per_block_optin_bytes).then_some(GridPlan {
         policy: tile.selection(),
         groups: segments,
         members: blocks,
         block_keys: tile.capacity(),
-        selected: k,
+        listed: k,
         holds_keys: true,
         sorted,
         dynamic_smem_bytes,
         workspace: GridWorkspace {
-            exchange_bytes: GridTileWorkspace::COUNTER_BYTES,
+            exchange_bytes: 0,
             buffer_bytes: GridTileWorkspace::segment_bytes(tile.word_bytes, blocks),
             groups: segments,
         },

@@ -1,6 +1,6 @@
 //! The cluster kernel that reads the keys once, and keeps those within a bound from a sample.
 
-use super::{GridPolicy, keys_within_rank, sample_rank, word_bytes};
+use super::{GridPolicy, RegisterTile, word_bytes};
 use crate::key_order::KeyWidth;
 
 /// What the kernel is compiled with for a key width.
@@ -16,8 +16,8 @@ impl ClusterFilter {
     /// Threads of a block. Two blocks share a multiprocessor.
     pub const THREADS: u32 = 512;
 
-    /// The least number of keys that the sample takes of a long segment. As many fit the rows.
-    const SAMPLED: u32 = 4096;
+    /// The policy of a block's sample.
+    const SAMPLING: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: RegisterTile::BUCKETS };
 
     /// That of the kernel for keys of this width.
     #[must_use]
@@ -30,31 +30,9 @@ impl ClusterFilter {
     #[must_use]
     pub const fn row_len(width: KeyWidth, k: u32, len: u32, blocks: u32) -> u32 {
         let per_vector = 16 / width.bytes();
-        let (mut sampled, mut all) = (Self::SAMPLED, Self::candidates(k, len, Self::SAMPLED));
-        // A larger sample leaves fewer candidates, but takes more room itself.
-        while sampled < GridPolicy::SAMPLED_VECTORS * Self::THREADS * per_vector
-            && Self::candidates(k, len, 2 * sampled) < all
-        {
-            sampled *= 2;
-            all = Self::candidates(k, len, sampled);
-        }
+        let all = Self::SAMPLING.candidates(width.bytes(), k, len);
         // Blocks take turns, each with the vectors of a warp.
         all.div_ceil(blocks) + all.div_ceil(blocks) / 8 + 2 * 32 * per_vector
-    }
-
-    /// The candidates that a sample of `sampled` keys leaves, at least as many as it has itself.
-    const fn candidates(k: u32, len: u32, sampled: u32) -> u32 {
-        if len <= sampled {
-            return sampled;
-        }
-        let kept = keys_within_rank(sample_rank(k, len, sampled), len, sampled);
-        if kept < sampled as u64 {
-            sampled
-        } else if kept < len as u64 {
-            kept as u32
-        } else {
-            len
-        }
     }
 }
 
@@ -62,8 +40,7 @@ impl ClusterFilter {
 mod tests {
     use super::*;
 
-    /// A sample of 4,096 of 131,072 keys has 64 of the 2,048 best, and its key of rank 109 bounds them; of 2^20 it has 8 of 1,024 if it is twice as
-    /// large.
+    /// A sample of 8,192 of 131,072 keys has 128 of the 2,048 best, and its key of rank 193 bounds them; of 2^20 it has 8 of 1,024.
     #[test]
     fn rows_hold_what_the_sample_leaves() {
         let all = |k, len| ClusterFilter::row_len(KeyWidth::W32, k, len, 1);

@@ -2,7 +2,6 @@
 
 use super::{ClusterFilter, RegisterTile, SegmentLines};
 use crate::arch::MAX_CLUSTER_WIDTH;
-use crate::params::Flags;
 
 /// Shared memory of a block; offsets in bytes. The first block has the candidates of all blocks, a *row* for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -19,7 +18,7 @@ pub struct ClusterRows {
 
 impl ClusterRows {
     /// Words of eight bytes in the header of a row.
-    pub const HEADER_WORDS: u32 = 3;
+    pub const HEADER_WORDS: u32 = 2;
 
     /// How many of its best keys a block that holds these lines in registers takes as candidates: up to 128 even if that is more than it is likely to
     /// have of the `k` best. There are so few blocks that it costs little, and then none of the k best is missing if one block has most of them.
@@ -39,22 +38,16 @@ impl ClusterRows {
     /// `rows` rows of `row_len` candidates, up to `selected` of which are selected, if the blocks hold all keys as `tile` says.
     #[must_use]
     #[inline(always)]
-    pub const fn of_tile(tile: RegisterTile, rows: u32, row_len: u32, selected: u32, flags: Flags) -> Self {
-        Self::behind(tile.shared_bytes(row_len, selected, flags), tile.word_bytes, rows, row_len)
+    pub const fn of_tile(tile: RegisterTile, rows: u32, row_len: u32, selected: u32) -> Self {
+        Self::behind(tile.shared_bytes(row_len, selected), tile.word_bytes, rows, row_len)
     }
 
     /// The same if the blocks filter the keys.
     #[must_use]
     #[inline(always)]
-    pub const fn of_filter(
-        filter: ClusterFilter,
-        rows: u32,
-        row_len: u32,
-        selected: u32,
-        flags: Flags,
-    ) -> Self {
+    pub const fn of_filter(filter: ClusterFilter, rows: u32, row_len: u32, selected: u32) -> Self {
         let ClusterFilter { threads, word_bytes } = filter;
-        let (selection, _) = RegisterTile::selection_memory(threads, word_bytes, selected, flags);
+        let selection = RegisterTile::selection_memory(threads, word_bytes, selected);
         Self::behind(selection.bytes, word_bytes, rows, row_len)
     }
 
@@ -78,14 +71,12 @@ mod tests {
     fn areas_are_aligned_and_apart() {
         for width in KeyWidth::ALL {
             let (tile, filter) = (RegisterTile::of(width), ClusterFilter::of(width));
-            for (rows, selected, flags) in
-                [(1, 1, Flags::empty()), (8, 64, Flags::SORTED), (16, 2048, Flags::empty())]
-            {
+            for (rows, selected) in [(1, 1), (8, 64), (16, 2048)] {
                 let row_len = ClusterRows::row_len(selected);
-                let front = tile.shared_bytes(row_len, selected, flags);
-                let of_filter = ClusterRows::of_filter(filter, rows, row_len, selected, flags);
+                let front = tile.shared_bytes(row_len, selected);
+                let of_filter = ClusterRows::of_filter(filter, rows, row_len, selected);
                 for (memory, front) in
-                    [(ClusterRows::of_tile(tile, rows, row_len, selected, flags), front), (of_filter, 8192)]
+                    [(ClusterRows::of_tile(tile, rows, row_len, selected), front), (of_filter, 8192)]
                 {
                     let ClusterRows { headers, candidates, indices, bytes } = memory;
                     assert!(headers.is_multiple_of(16) && candidates.is_multiple_of(16));

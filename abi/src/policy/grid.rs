@@ -1,6 +1,7 @@
 //! The grid backend: its memory in a block and between blocks, and the rank of the sampled key that bounds the k-th.
 
 use super::{OrderMemory, OrderPolicy};
+use crate::arith;
 
 /// What the grid kernels are compiled with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -18,8 +19,32 @@ impl GridPolicy {
     /// The policy of kernels for many segments, one block for each: several share a multiprocessor, so that some load while others select.
     pub const BATCH: Self = Self { threads: 256, buckets: 1024 };
 
-    /// The vectors of 16 bytes that each thread samples.
-    pub const SAMPLED_VECTORS: u32 = 4;
+    /// The most selected items that a block lists in shared memory before it writes them.
+    pub const MAX_LISTED: u32 = 4096;
+
+    /// The most neighbouring keys in the sample of a block.
+    pub const SAMPLED_RUN: u32 = 32;
+
+    /// The vectors of 16 bytes that each thread samples, of keys of `key_bytes`: four, or as many as hold 16 keys.
+    #[must_use]
+    pub const fn sampled_vectors(key_bytes: u32) -> u32 {
+        if key_bytes < 4 { key_bytes } else { 4 }
+    }
+
+    /// Room for the candidates that a block's sample leaves of `len` keys of `key_bytes`, if the `k` best are wanted. It is too little for about one in
+    /// a million segments whose keys are in random order. It is at least 4,096, as a margin for other orders.
+    #[must_use]
+    pub const fn candidates(self, key_bytes: u32, k: u32, len: u32) -> u32 {
+        const LEAST: u32 = 4096;
+        if len <= LEAST {
+            return LEAST;
+        }
+        let most = self.threads * Self::sampled_vectors(key_bytes) * (16 / key_bytes);
+        // The sample is a power of two of whole vectors. Of a short segment that is at least a quarter of the keys.
+        let sampled = if len / 2 >= most { most } else { len.next_power_of_two() / 4 };
+        let kept = keys_within_rank(sample_rank(k, len, sampled), len, sampled);
+        arith::max(arith::min(kept, len as u64), LEAST as u64) as u32
+    }
 
     /// The least number of blocks that sample a segment together. Fewer gain less by a tighter bound than they lose by a barrier.
     pub const SAMPLING_TOGETHER: u32 = 32;
@@ -54,7 +79,7 @@ pub struct GridMemory {
     pub candidates: u32,
     /// Where the candidates' indices start, if ordered keys take eight bytes.
     pub indices: u32,
-    /// Where the memory of the sort starts, if the kernel sorts the output; a multiple of 16.
+    /// Where the list of the selected items starts, or the memory that sorts them; a multiple of 16.
     pub order: u32,
     /// All of it.
     pub bytes: u32,
@@ -64,11 +89,14 @@ impl GridMemory {
     /// Words through which the threads of the block share results, at the front.
     pub const WORDS: u32 = 4;
 
-    /// The memory of a block that buffers up to `candidates` candidates, whose ordered keys take `word_bytes`, 4 or 8, and sorts up to
-    /// `sorted` of them.
+    /// The most candidates of one bucket that are ranked by counting. The list of the selected items has room for so many more.
+    pub const COUNTED: u32 = 128;
+
+    /// The memory of a block that buffers up to `candidates` candidates, whose ordered keys take `word_bytes`, 4 or 8, and lists or sorts up to
+    /// `listed` of them.
     #[must_use]
     #[inline(always)]
-    pub const fn of(policy: GridPolicy, word_bytes: u32, candidates: u32, sorted: u32) -> Self {
+    pub const fn of(policy: GridPolicy, word_bytes: u32, candidates: u32, listed: u32) -> Self {
         let warps = policy.threads / 32;
         let scratch = 4 * Self::WORDS;
         // The extremes of each warp, or its sum and three words more.
@@ -77,8 +105,9 @@ impl GridMemory {
         let indices = first + 8 * candidates;
         let end = indices + if word_bytes > 4 { 4 * candidates } else { 0 };
         let order = end.next_multiple_of(16);
-        let bytes =
-            if sorted > 0 { order + OrderMemory::of(policy.order(), word_bytes, sorted).bytes } else { end };
+        let sort = OrderMemory::of(policy.order(), word_bytes, listed).bytes;
+        let list = (listed + Self::COUNTED) * if word_bytes > 4 { 12 } else { 8 };
+        let bytes = if listed > 0 { order + if sort > list { sort } else { list } } else { end };
         Self { scratch, histogram, candidates: first, indices, order, bytes }
     }
 }
@@ -189,10 +218,11 @@ pub const fn sample_rank(k: u32, len: u32, sampled: u32) -> u32 {
 
 /// An upper bound on the number of keys that are at least as good as the key of rank `rank` in a sample of `sampled` of `len` keys. It is exceeded
 /// in about one in a million segments whose keys are in random order.
-#[must_use]
-pub const fn keys_within_rank(rank: u32, len: u32, sampled: u32) -> u64 {
+const fn keys_within_rank(rank: u32, len: u32, sampled: u32) -> u64 {
+    // If keys are sorted or equal, all pass up to the next run of sampled keys.
+    let (random, run) = (5.0 * sqrt(rank as f32) + 8.0, GridPolicy::SAMPLED_RUN as f32);
     // The search for the rank may stop at a quarter more.
-    let kept = 1.25 * rank as f32 + 5.0 * sqrt(rank as f32) + 8.0;
+    let kept = 1.25 * rank as f32 + if random > run { random } else { run };
     (kept * (len as f32 / sampled as f32)) as u64
 }
 
@@ -241,7 +271,7 @@ mod tests {
     fn a_rank_leaves_its_part_of_the_keys() {
         let kept = keys_within_rank(100, 1 << 17, 1 << 12);
         assert!((32 * 183..=32 * 187).contains(&kept), "{kept}");
-        assert_eq!(keys_within_rank(0, 100, 100), 8);
+        assert_eq!(keys_within_rank(0, 100, 100), 32);
     }
 
     /// Kernels and host take them from here, but a byte more in a block is a candidate less.
@@ -251,7 +281,7 @@ mod tests {
         for (word, sorted, expected) in [
             (4, 0, [16, 288, 8480, 9280, 9280, 9280]),
             (8, 0, [16, 544, 8736, 9536, 9936, 9936]),
-            (4, 1, [16, 288, 8480, 9280, 9280, 9704]),
+            (4, 1, [16, 288, 8480, 9280, 9280, 9280 + 8 * (1 + 128)]),
         ] {
             let GridMemory { scratch, histogram, candidates, indices, order, bytes } =
                 GridMemory::of(policy, word, 100, sorted);

@@ -60,17 +60,14 @@ impl SegmentLines {
     }
 }
 
-/// The workspace of the kernel. Each segment has a [counter](Self::COUNTER_BYTES). Behind the counters each has a header for each block,
-/// and behind these a *row* of candidates for each.
+/// The workspace of the kernel. Each segment has a header for each block, and behind these a *row* of candidates for each. Nothing needs to be
+/// zero.
 #[derive(Clone, Copy, Debug)]
 pub struct GridTileWorkspace;
 
 impl GridTileWorkspace {
-    /// The number of blocks that have finished. It must be zero when the kernel starts.
-    pub const COUNTER_BYTES: u64 = 16;
-
     /// Words of eight bytes in a header.
-    pub const HEADER_WORDS: u32 = 4;
+    pub const HEADER_WORDS: u32 = 2;
 
     /// Places of a row: two for each lane of a warp.
     pub const ROW_LEN: u32 = 64;
@@ -78,7 +75,7 @@ impl GridTileWorkspace {
     /// The most [candidates](SegmentLines::candidates) that a block may want: the bound of the last lets some more pass.
     pub const MAX_CANDIDATES: u32 = 48;
 
-    /// Rows that a warp of the last block holds in registers.
+    /// Rows that a warp of the selecting block holds in registers.
     pub const ROWS_PER_WARP: u32 = 9;
 
     /// The most blocks of a segment for blocks of `threads` threads.

@@ -27,7 +27,7 @@ pub use cluster_filter::ClusterFilter;
 pub use cluster_rows::ClusterRows;
 pub use collect::CollectMemory;
 pub use cost::{CostModel, Time};
-pub use grid::{GridMemory, GridPolicy, GridWorkspace, GroupOrderMemory, keys_within_rank, sample_rank};
+pub use grid::{GridMemory, GridPolicy, GridWorkspace, GroupOrderMemory, sample_rank};
 pub use grid_tile::{GridTileWorkspace, SegmentLines};
 pub use order::{CLUSTER_SORTS_UP_TO, OrderMemory, OrderPolicy, SortedBy, Workspace};
 pub use register_tile::RegisterTile;

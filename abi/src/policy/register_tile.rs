@@ -2,7 +2,6 @@
 
 use super::{BlockMemory, GridMemory, GridPolicy, word_bytes};
 use crate::key_order::KeyWidth;
-use crate::params::Flags;
 
 /// What such a kernel is compiled with for a key width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -60,29 +59,21 @@ impl RegisterTile {
         GridPolicy { threads: self.threads, buckets: Self::BUCKETS }
     }
 
-    /// The shared memory with which a block of `threads` threads selects up to `selected` items from the candidates of all, at its front, and how
-    /// many of these it sorts: all or none.
+    /// The shared memory with which a block of `threads` threads selects up to `selected` items from the candidates of all, at its front.
     #[must_use]
     #[inline(always)]
-    pub const fn selection_memory(
-        threads: u32,
-        word_bytes: u32,
-        selected: u32,
-        flags: Flags,
-    ) -> (GridMemory, u32) {
-        // The selected items are listed either in the buffer for candidates, which lie elsewhere, or in that of the sort.
-        let (list, sorted) = if flags.contains(Flags::SORTED) { (0, selected) } else { (selected, 0) };
-        (GridMemory::of(GridPolicy { threads, buckets: Self::BUCKETS }, word_bytes, list, sorted), sorted)
+    pub const fn selection_memory(threads: u32, word_bytes: u32, selected: u32) -> GridMemory {
+        GridMemory::of(GridPolicy { threads, buckets: Self::BUCKETS }, word_bytes, 0, selected)
     }
 
     /// Bytes of shared memory with which a block finds its best keys, up to `candidates` of them, and then selects up to `selected` items from the
     /// candidates of all.
     #[must_use]
     #[inline(always)]
-    pub const fn shared_bytes(self, candidates: u32, selected: u32, flags: Flags) -> u32 {
+    pub const fn shared_bytes(self, candidates: u32, selected: u32) -> u32 {
         let search =
             BlockMemory::alone(self.word_bytes, self.threads, self.keys_per_thread).bytes(candidates);
-        let selection = Self::selection_memory(self.threads, self.word_bytes, selected, flags).0.bytes;
+        let selection = Self::selection_memory(self.threads, self.word_bytes, selected).bytes;
         if search > selection { search } else { selection }
     }
 }

@@ -57,12 +57,7 @@ pub(super) unsafe fn write_selected<K, const THREADS: u32>(
     // SAFETY: the caller's promise.
     let (least, greatest) = unsafe { block_extremes::<K::Ordered, THREADS>(of_warps, least, greatest) };
     let index_bits = segment.len().wrapping_sub(1).bit_length();
-    let distribution = if const { K::BYTES >= 4 } {
-        Distribution::of_floats(least, greatest, key_order.zero(), index_bits, BlockMemory::BUCKETS)
-    } else {
-        // Narrow floats have few values for each exponent.
-        Distribution::of(least, greatest, index_bits, BlockMemory::BUCKETS)
-    };
+    let distribution = Distribution::of_keys(least, greatest, key_order, index_bits, BlockMemory::BUCKETS);
     // SAFETY: as above.
     unsafe { write_best(segment, key_order, (items, k, k), sorted, distribution, &pass) };
 }

@@ -142,6 +142,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             if slack == u32::MAX || delegates <= k.wrapping_add(slack) {
                 break;
             }
+            if bucket.index == 0 {
+                // If many keys equal the best one, this saves the passes that would narrow the bucket to it.
+                let is_best_or_later = |&delegate: &W| delegate == least || delegate > of_delegates.greatest;
+                // SAFETY: as above.
+                if unsafe { block::sync_all(held_best.iter().all(is_best_or_later)) } {
+                    (of_delegates.greatest, delegates) = (least, u32::MAX);
+                }
+            }
         }
         Bound { interval: KeyInterval { greatest: of_delegates.greatest, ..interval }, delegates }
     }

@@ -16,14 +16,15 @@ use super::select_candidates::{BUCKETS, Header, select_candidates};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, cluster, fence, opaque, thread};
 use crate::group::Grid;
-use crate::primitives::extremes::{block_extremes, extremes_words};
-use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::extremes::extremes_words;
+use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use crate::source::{Keys, Source};
 use crate::stages::cutoff::{Cutoff, Preference};
 use crate::stages::filter::filter;
 use crate::stages::sample::{Sampled, sample};
+use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{ClusterFilter, ClusterRows, GridMemory, RegisterTile};
 
@@ -78,7 +79,10 @@ where
         // Computed again, since keeping it would take registers that the steps before need.
         // SAFETY: the caller's promise.
         let segment = unsafe { Segment::<K>::of(params, opaque(number).into()) };
-        // SAFETY: the whole block is here, and all rows are complete.
+        // This block has written its own row and header without a fence.
+        // SAFETY: the whole block is here.
+        unsafe { block::sync() };
+        // SAFETY: as above, and all rows are complete.
         unsafe { cluster.select(&segment) };
     }
 }
@@ -102,10 +106,9 @@ where
     /// registers.
     #[inline(always)]
     fn rows(&self) -> Rows<K::Ordered> {
-        let KernelParams { stages, order_items, flags, .. } = self.params;
+        let KernelParams { stages, order_items, .. } = self.params;
         let (log_width, row_len) = (opaque(self.log_width), opaque(*stages));
-        let memory =
-            ClusterRows::of_filter(Self::POLICY, 1 << log_width, row_len, opaque(*order_items), *flags);
+        let memory = ClusterRows::of_filter(Self::POLICY, 1 << log_width, row_len, opaque(*order_items));
         // SAFETY: the launch provides the memory.
         unsafe { Rows::carve(&memory, log_width, row_len) }
     }
@@ -120,32 +123,20 @@ where
         let (rows, row_len) = (self.rows(), self.params.stages);
         let (items, _) = rows.all();
         let keys = Keys::<K, THREADS>::of(segment, KeyOrder::of(self.params), 0, 1);
-        let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
-        keys.each(|ordered, index| {
-            items.set(index, ordered, index);
-            (least, greatest) = (least.min(ordered), greatest.max(ordered));
-        });
-        // SAFETY: the launch provides the memory.
-        let extremes =
-            unsafe { Shared::carve(self.selection_memory().scratch, const { extremes_words(THREADS) }) };
-        // SAFETY: the caller's promise, here and below.
-        let (least, greatest) = unsafe { block_extremes::<_, THREADS>(extremes, least, greatest) };
+        keys.each(|ordered, index| items.set(index, ordered, index));
         let rank = thread::index();
         if rank < 1 << self.log_width {
-            let header = Header { least, last: Cutoff { ordered: greatest, preference: u32::MAX } };
             let count = segment.len().saturating_sub(rank * row_len).min(row_len);
             // SAFETY: this is the first block.
-            unsafe { rows.set_header(rank, header, count) };
+            unsafe { rows.set_header(rank, Header { last: Cutoff::ALL }, count) };
         }
-        // SAFETY: as above.
-        unsafe { block::sync() };
     }
 
     /// The memory of a block that selects, in front of the rows.
     #[inline(always)]
     fn selection_memory(&self) -> GridMemory {
-        let KernelParams { order_items, flags, .. } = self.params;
-        RegisterTile::selection_memory(THREADS, Self::POLICY.word_bytes, opaque(*order_items), *flags).0
+        let KernelParams { order_items, .. } = self.params;
+        RegisterTile::selection_memory(THREADS, Self::POLICY.word_bytes, opaque(*order_items))
     }
 
     /// Finds this block's candidates, and writes its row.
@@ -158,11 +149,11 @@ where
         let (len, flags) = (segment.len(), self.params.flags);
         let (key_order, preference) = (KeyOrder::of(self.params), Preference::of(flags, len));
         let keys = Keys::<K, THREADS>::of(segment, key_order, self.rank, 1 << self.log_width);
+        // All blocks have started once all have arrived.
         // SAFETY: the caller's promise.
-        let sampled = unsafe { self.sample(&keys, (segment.selected(), len), preference) };
-        // From now on other blocks may write to the rows.
+        unsafe { cluster::arrive_relaxed() };
         // SAFETY: as above.
-        unsafe { cluster::arrive() };
+        let sampled = unsafe { self.sample(&keys, (segment.selected(), len), preference) };
 
         let (row, row_len) = self.rows().own(self.rank);
         // SAFETY: the word is there.
@@ -180,17 +171,15 @@ where
         }
         if thread::index() == 0 {
             // SAFETY: as above.
-            unsafe {
-                rows.set_header(self.rank, Header { least: sampled.least, last: sampled.cutoff }, count)
-            };
+            unsafe { rows.set_header(self.rank, Header { last: sampled.cutoff }, count) };
         }
-        if thread::index() < count.max(1) {
+        if self.rank > 0 && thread::index() < count.max(1) {
             // The first block sees what this thread has written once it has passed the barrier that follows.
             fence::cluster();
         }
     }
 
-    /// Bounds the `k`-th item. The sample is kept in the rows meanwhile.
+    /// Bounds the `k`-th item.
     ///
     /// # Safety
     ///
@@ -209,7 +198,7 @@ where
         let extremes = unsafe { Shared::carve(memory.scratch, const { extremes_words(THREADS) }) };
         // SAFETY: the caller's promise.
         unsafe {
-            sample(&mut alone, keys, k_of_len, preference, self.rows().all(), extremes, || {
+            sample(&mut alone, keys, k_of_len, preference, self.rows().all().1, extremes, || {
                 if thread::index() == 0 {
                     // The sample would leave the memory idle.
                     keys.prefetch(PREFETCHED);
@@ -233,15 +222,9 @@ where
             fits &= count <= self.params.stages;
         }
         let are_complete = fits && total >= segment.selected();
-        // All blocks have found the same.
-        let (Header { least, last }, _) = rows.header(0);
-        let limits = are_complete.then_some((least, last.ordered));
-        let candidates = rows.source::<THREADS>(blocks);
+        let candidates = are_complete.then(|| rows.source::<THREADS>(blocks));
+        // The filter leaves no item out that is better than one that it keeps.
         // SAFETY: the caller's promise, and the launch provides the memory.
-        unsafe {
-            select_candidates::<K, _, THREADS>(self.params, segment, candidates, limits, |cutoff| {
-                last.includes(cutoff)
-            });
-        };
+        unsafe { select_candidates::<K, _, THREADS>(self.params, segment, candidates, Coverage::Best) };
     }
 }

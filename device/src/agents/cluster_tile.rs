@@ -101,9 +101,9 @@ where
     /// registers.
     #[inline(always)]
     fn rows(&self) -> Rows<K::Ordered> {
-        let KernelParams { stages, order_items, flags, .. } = self.params;
+        let KernelParams { stages, order_items, .. } = self.params;
         let (width, row_len) = (1 << self.log_width, opaque(*stages));
-        let memory = ClusterRows::of_tile(Self::TILE, width, row_len, opaque(*order_items), *flags);
+        let memory = ClusterRows::of_tile(Self::TILE, width, row_len, opaque(*order_items));
         // SAFETY: the launch provides the memory.
         unsafe { Rows::carve(&memory, self.log_width, row_len) }
     }

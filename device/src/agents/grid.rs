@@ -6,8 +6,9 @@
 //! 2. *Filter.* All keys are read once. Each block keeps those of its part that are within the bound, its candidates.
 //! 3. *Gather.* If the candidates of all blocks fit the buffer of one, the last block to arrive at the barrier goes on with them alone. Otherwise
 //!    each block goes on with its own. If the bound was wrong, or a block has more candidates than fit its buffer, all keys are candidates again.
-//! 4. *Refine.* Histograms of the candidates find the k-th item.
-//! 5. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block gathers, sorts and writes them instead.
+//! 4. *Select.* A block that is alone selects, sorts and writes the items in one pass, if it can. Otherwise:
+//! 5. *Refine.* Histograms of the candidates find the k-th item.
+//! 6. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block gathers, sorts and writes them instead.
 //!
 //! Of short segments one block of the group selects alone.
 
@@ -16,7 +17,7 @@ use crate::arch::{Scalar, block, opaque, thread};
 use crate::group::{Counter, Grid, Group};
 use crate::primitives::extremes::extremes_words;
 use crate::primitives::items::Items;
-use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::radix_sort::Records;
 use crate::primitives::segment::Segment;
 use crate::primitives::{block_scan_scratch, strided};
@@ -28,6 +29,7 @@ use crate::stages::order::{ITEMS, SortBuffer};
 use crate::stages::refine::{Search, refine};
 use crate::stages::sample::{Sampled, sample};
 use crate::stages::scatter::scatter;
+use crate::stages::select::{BucketSelect, Coverage, Outcome};
 use cluster_topk_abi::params::{Flags, GridParams};
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
 
@@ -118,10 +120,8 @@ struct Gathered<W, const THREADS: u32, const BUCKETS: u32> {
     group: Grid<THREADS, BUCKETS>,
     /// The candidates of this block; `None` if all keys of its part count as candidates.
     candidates: Option<Candidates<W, THREADS>>,
-    /// The least value of the buckets of the first pass. Better items count in bucket 0.
-    least: W,
-    /// No candidate's ordered key is greater.
-    greatest: W,
+    /// Where the k-th item is searched for.
+    search: Search<W>,
 }
 
 impl<K, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCKETS>
@@ -132,12 +132,11 @@ where
     /// Where the scratch of scans and reductions starts.
     const SCRATCH: u32 = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0).scratch;
 
-    /// This block's shared memory, and how many items of a segment it sorts at most; 0 if the output is not sorted.
+    /// This block's shared memory, and how many selected items it has room for.
     #[inline(always)]
     fn memory(&self) -> (GridMemory, u32) {
-        let (call, candidates) = (&self.params.call, opaque(self.params.candidates));
-        let sorted = if call.flags.contains(Flags::SORTED) { opaque(call.order_items) } else { 0 };
-        (GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, candidates, sorted), sorted)
+        let (candidates, listed) = (opaque(self.params.candidates), opaque(self.params.call.order_items));
+        (GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, candidates, listed), listed)
     }
 
     /// The buffer for this block's candidates, and how many fit it.
@@ -196,11 +195,22 @@ where
         let own = unsafe { filter(&keys, (sampled.cutoff, preference), self.candidates(), count) };
         // SAFETY: as above.
         let Some(gathered) = (unsafe { self.gather(own, k, sampled) }) else { return };
-        let Gathered { mut group, candidates, least, greatest } = gathered;
+        let Gathered { mut group, candidates, mut search } = gathered;
+        let (memory, listed) = self.memory();
+        if let Some(candidates) = &candidates
+            && group.size() == 1
+            && k <= listed
+        {
+            // SAFETY: the launch provides the memory.
+            let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(&memory, listed) };
+            // SAFETY: the caller's promise; each thread reads the candidates that it has written.
+            let outcome = unsafe { select.write_best(segment, key_order, candidates, Coverage::Best) };
+            let Outcome::Declined { least, greatest } = outcome else { return };
+            search = Search { least, greatest, has_better: false, ..search };
+        }
         let source = Remaining { candidates, keys: &keys };
-        // SAFETY: as above.
-        let cutoff =
-            unsafe { refine(&mut group, &source, preference, Search { k, least, greatest, slack: 0 }) };
+        // SAFETY: the caller's promise, here and below.
+        let cutoff = unsafe { refine(&mut group, &source, preference, search) };
         // SAFETY: as above.
         unsafe { self.write(segment, &mut group, &source, (cutoff, preference)) };
         self.grid.copy_barrier_count(&group);
@@ -224,7 +234,7 @@ where
         let Some(of_group) = GroupSample::of(keys, k_of_len, self.grid.size(), room) else {
             // SAFETY: the caller's promise, here and below.
             return unsafe {
-                sample(&mut self.grid.alone(), keys, k_of_len, preference, (buffer, room), extremes, || ())
+                sample(&mut self.grid.alone(), keys, k_of_len, preference, room, extremes, || ())
             };
         };
         let delegates = self.buffer(&self.grid);
@@ -298,17 +308,16 @@ where
                     return None;
                 }
                 buffer.copy_to(candidates, total, THREADS);
-                // Refining starts with a barrier.
                 (group, count) = (group.alone(), total);
             }
         }
-        let worst = K::ONES.widened();
+        let all = Search::among_all::<K>(k);
         Some(if k <= total && overflows == 0 {
-            let (least, greatest) =
-                (K::Ordered::truncate(limits.0), K::Ordered::truncate(limits.1).min(worst));
-            Gathered { group, candidates: Some(Candidates { items: candidates, count }), least, greatest }
+            let (least, greatest) = (K::Ordered::truncate(limits.0), K::Ordered::truncate(limits.1));
+            let search = Search { least, greatest: greatest.min(all.greatest), has_better: true, ..all };
+            Gathered { group, candidates: Some(Candidates { items: candidates, count }), search }
         } else {
-            Gathered { group, candidates: None, least: K::Ordered::BEST, greatest: worst }
+            Gathered { group, candidates: None, search: all }
         })
     }
 
@@ -326,21 +335,15 @@ where
         cutoff: (Cutoff<K::Ordered>, Preference),
     ) {
         let key_order = source.keys.key_order;
-        let ((memory, sorted), capacity) = (self.memory(), self.params.candidates);
+        let ((memory, listed), capacity) = (self.memory(), self.params.candidates);
+        let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
         let buffer = self.buffer(group);
         // SAFETY: the launch provides the memory for so many items.
         let sort = unsafe { SortBuffer::<K::Ordered, THREADS, ITEMS>::carve(memory.order, sorted) };
         let (is_sorted, is_alone, selected) = (sorted > 0, group.size() == 1, segment.selected());
-        // More items than selected come only if keys have changed while the kernel ran.
         let store = |place, ordered, index| {
-            if !is_sorted {
-                if place < selected {
-                    segment.write_ordered(place, index, ordered, key_order);
-                }
-            } else if is_alone {
-                if place < sort.capacity {
-                    sort.items.set(place, ordered, index);
-                }
+            if is_alone || !is_sorted {
+                sort.set_or_write(segment, key_order, (place, ordered, index));
             } else if place < capacity {
                 buffer.set(place, ordered, index);
             }

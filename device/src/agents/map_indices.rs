@@ -11,8 +11,8 @@ use cluster_topk_abi::params::{IndexMap, MapParams, PageTable};
 ///
 /// # Safety
 ///
-/// Launched with blocks of `THREADS` threads, at least as many threads as the segments take together; `params` describes live device memory. The
-/// output holds indices within their segments, as a selecting kernel has written them.
+/// Launched with blocks of `THREADS` threads, at least as many threads as the segments take together; `params` describes live device memory. A
+/// selecting kernel has written the output; any index in it is safe.
 #[inline(always)]
 pub unsafe fn run<const THREADS: u32>(params: &MapParams) {
     let call = &params.call;

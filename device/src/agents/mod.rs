@@ -29,8 +29,8 @@
 //! The *best* keys are the smallest or the largest, as the call asks. *Ties* are keys that equal the k-th best. An *item* is a key with its
 //! index. An *ordered key* is a key mapped to an unsigned integer, so that the best key is the least.
 //!
-//! [`grid`] is built from the [`stages`](crate::stages), which are the same for every group of blocks. The selecting kernels of warps,
-//! blocks and clusters are older, and have steps of their own.
+//! [`grid`] and `cluster_filter` are built from the [`stages`](crate::stages), which are the same for every group of blocks; [`grid_tile`] and
+//! `cluster_tile` end with them. The other selecting kernels are older, and have steps of their own.
 
 mod best_candidates;
 mod block_candidates;

@@ -37,8 +37,6 @@ pub(super) trait CandidateRow<W> {
 pub(super) struct Written<W> {
     /// The number of candidates.
     pub(super) count: u32,
-    /// No key of the block is better.
-    pub(super) least: W,
     /// All keys of the block that are better than this have been written.
     pub(super) last: W,
     /// The last key equal to it that has been written, by its number in the block's lines. Greater than any if all have been written, or if
@@ -78,14 +76,14 @@ where
     // SAFETY: the launch provides the memory.
     let count = unsafe { Shared::<u32>::carve(memory.candidate_count(), 1) };
     let k = tile.len.min(k).min(row.room());
-    let mut out = Written { count: k, least: K::Ordered::BEST, last: K::Ordered::WORST, last_tie: u32::MAX };
+    let mut out = Written { count: k, last: K::Ordered::WORST, last_tie: u32::MAX };
     let items = if k < tile.len {
         if thread::index() == 0 {
             count.store(0, 0);
         }
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
         let bound = unsafe { tile.bound(k, k / 16 + 16, K::ONES.widened()) };
-        (out.least, out.last) = (bound.interval.least, bound.interval.greatest);
+        out.last = bound.interval.greatest;
         let staged = tile.stage(&bound, KeyOrder::<K>::least_worst());
         // SAFETY: as above.
         unsafe { row.wait() };

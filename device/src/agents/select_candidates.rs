@@ -5,20 +5,19 @@
 
 use super::own_best::Written;
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, opaque, thread};
+use crate::arch::{Scalar, block, opaque};
 use crate::group::Grid;
-use crate::primitives::extremes::{block_extremes, extremes_words};
-use crate::primitives::items::Items;
+use crate::primitives::block_scan_scratch;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
-use crate::primitives::{block_scan_scratch, strided};
 use crate::source::{Keys, Remaining, Source};
 use crate::stages::cutoff::{Cutoff, Preference};
 use crate::stages::order::{ITEMS as SORTED, SortBuffer};
 use crate::stages::refine::{Search, refine};
 use crate::stages::scatter::scatter;
+use crate::stages::select::{BucketSelect, Coverage, Outcome};
 use cluster_topk_abi::params::{Flags, KernelParams};
-use cluster_topk_abi::policy::{ClusterRows, GridMemory, RegisterTile, SegmentLines};
+use cluster_topk_abi::policy::{ClusterRows, RegisterTile, SegmentLines};
 
 /// Buckets of the histograms.
 pub(super) const BUCKETS: u32 = RegisterTile::BUCKETS;
@@ -29,16 +28,11 @@ pub(super) const HEADER_WORDS: u32 = ClusterRows::HEADER_WORDS;
 /// What a block says of its candidates.
 #[derive(Clone, Copy)]
 pub(super) struct Header<W> {
-    /// No key of the block is better.
-    pub(super) least: W,
     /// All items of the block within this are candidates.
     pub(super) last: Cutoff<W>,
 }
 
 impl<W: OrderedKey> Header<W> {
-    /// That of no block.
-    const NONE: Self = Self { least: W::WORST, last: Cutoff { ordered: W::BEST, preference: 0 } };
-
     /// What a block says that has written its best keys, of a segment of `len`.
     #[inline(always)]
     pub(super) fn of(written: &Written<W>, lines: SegmentLines, flags: Flags, len: u32) -> Self {
@@ -46,21 +40,22 @@ impl<W: OrderedKey> Header<W> {
             u32::MAX => u32::MAX,
             key => Preference::of(flags, len).of_index(lines.index(key)),
         };
-        Self { least: written.least, last: Cutoff { ordered: written.last, preference } }
+        Self { last: Cutoff { ordered: written.last, preference } }
     }
 
     /// The header as words of memory, with the number of candidates.
     #[inline(always)]
     pub(super) fn words(self, count: u32) -> [u64; HEADER_WORDS as usize] {
-        let rest = u64::from(self.last.preference) << 32 | u64::from(count);
-        [self.least.widen(), self.last.ordered.widen(), rest]
+        [self.last.ordered.widen(), u64::from(self.last.preference) << 32 | u64::from(count)]
     }
 
     /// The header and the number of candidates that [`words`](Self::words) was given.
     #[inline(always)]
-    pub(super) fn of_words([least, ordered, rest]: [u64; HEADER_WORDS as usize]) -> (Self, u32) {
-        let last = Cutoff { ordered: W::truncate(ordered), preference: (rest >> 32) as u32 };
-        (Self { least: W::truncate(least), last }, rest as u32)
+    pub(super) fn of_words([ordered, rest]: [u64; HEADER_WORDS as usize]) -> (Self, u32) {
+        (
+            Self { last: Cutoff { ordered: W::truncate(ordered), preference: (rest >> 32) as u32 } },
+            rest as u32,
+        )
     }
 }
 
@@ -93,126 +88,76 @@ pub(super) unsafe fn select_best_of_blocks<K, S, const THREADS: u32>(
     K: Key + core::ops::BitXor<Output = K>,
     S: Source<K::Ordered>,
 {
-    let Header { least, last } = header.unwrap_or(Header::NONE);
-    let (memory, _) =
-        const { RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0, Flags::empty()) };
-    // SAFETY: the launch provides the memory; the selection uses it later.
-    let extremes = unsafe { Shared::carve(memory.scratch, const { extremes_words(THREADS) }) };
-    // SAFETY: the caller's promise, here and below.
-    let limits = unsafe { block_extremes::<K::Ordered, THREADS>(extremes, least, last.ordered) };
-    // SAFETY: as above.
-    let holds = |cutoff| unsafe { block::sync_all(header.is_none() || last.includes(cutoff)) };
-    // SAFETY: as above.
+    let coverage = Coverage::Within(header.map_or(Cutoff::ALL, |header| header.last));
+    // SAFETY: the caller's promise.
     unsafe {
-        select_candidates::<K, _, THREADS>(call, segment, candidates, are_complete.then_some(limits), holds);
+        select_candidates::<K, _, THREADS>(call, segment, are_complete.then_some(candidates), coverage)
     };
 }
 
 /// Selects from the candidates, and writes the items to the segment's output row.
 ///
-/// There are at least k candidates. The first of the `limits` is probably not worse than the k-th, and none of them is worse than the second. `holds`
-/// says whether all items within a cutoff are candidates. If they are not, or if there are no limits, all keys are selected from instead.
+/// There are at least k candidates. If their `coverage` leaves out some of the k best items, or if there are no candidates, all keys are selected from
+/// instead.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together, after the last write to the candidates, with the same limits, and `holds` says the same in
-/// all of them. The launch provides the shared memory of [`RegisterTile::selection_memory`] at the front, which nobody else uses.
+/// All `THREADS` threads of the block call it together, after the last write to the candidates, which all or none of them have, and with the same
+/// kind of coverage. The launch provides the shared memory of [`RegisterTile::selection_memory`] at the front, which nobody else uses.
 #[inline(always)]
 pub(super) unsafe fn select_candidates<K, S, const THREADS: u32>(
     call: &KernelParams,
     segment: &Segment<'_, K>,
-    candidates: S,
-    limits: Option<(K::Ordered, K::Ordered)>,
-    holds: impl Fn(Cutoff<K::Ordered>) -> bool,
+    mut candidates: Option<S>,
+    coverage: Coverage<K::Ordered>,
 ) where
     K: Key + core::ops::BitXor<Output = K>,
     S: Source<K::Ordered>,
 {
-    let (k, len) = (segment.selected(), segment.len());
-    let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, len));
-    let keys = Keys::<K, THREADS>::of(segment, key_order, 0, 1);
-    let mut source = Remaining { candidates: limits.is_some().then_some(candidates), keys: &keys };
+    let key_order = KeyOrder::of(call);
+    // Opaque, so that the compiler does not keep what follows from it in registers from the start.
+    let listed = opaque(call.order_items);
+    let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
+    let all = Search::among_all::<K>(segment.selected());
+    let mut search = all;
+    if let Some(source) = &candidates {
+        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+        let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(&memory, listed) };
+        // SAFETY: as above.
+        match unsafe { select.write_best(segment, key_order, source, coverage) } {
+            Outcome::Written => return,
+            Outcome::Incomplete => candidates = None,
+            Outcome::Declined { least, greatest } => search = Search { least, greatest, ..all },
+        }
+    }
 
-    // Computed from an opaque value, so that the compiler does not keep it in registers from the start.
-    let (memory, sorted) = RegisterTile::selection_memory(
-        THREADS,
-        <K::Ordered as Scalar>::BYTES,
-        opaque(call.order_items),
-        call.flags,
-    );
-    // SAFETY: the caller's promise, here and below; a group of one block does not use the exchange.
+    let preference = Preference::of(call.flags, segment.len());
+    let keys = Keys::<K, THREADS>::of(segment, key_order, 0, 1);
+    let mut source = Remaining { candidates, keys: &keys };
+    // SAFETY: as above; a group of one block does not use the exchange.
     let mut group = unsafe { Grid::<THREADS, BUCKETS>::new(0, 1, 0, &memory) };
-    let worst = K::ONES.widened();
-    let all = Search { k, least: K::Ordered::BEST, greatest: worst, slack: 0 };
-    let mut search =
-        limits.map_or(all, |(least, greatest)| Search { least, greatest: greatest.min(worst), ..all });
     let cutoff = loop {
-        // SAFETY: the caller's promise: what is branched on is the same in the whole block.
+        // SAFETY: as above.
         let cutoff = unsafe { refine(&mut group, &source, preference, search) };
-        if source.candidates.is_none() || holds(cutoff) {
+        // SAFETY: as above.
+        if source.candidates.is_none() || unsafe { coverage.has_best(|last| last.includes(cutoff)) } {
             break cutoff;
         }
         (source.candidates, search) = (None, all);
     };
 
-    // SAFETY: as above.
-    unsafe {
-        write_selected(
-            segment,
-            &mut group,
-            &source,
-            (cutoff, preference),
-            (&memory, call.order_items, sorted),
-        )
-    };
-}
-
-/// Writes the items within the cutoff to the segment's output row. There is memory for `selected` items; as many are sorted, or none.
-///
-/// # Safety
-///
-/// As for [`select_candidates`], with the memory that it has.
-#[inline(always)]
-unsafe fn write_selected<K, S, const THREADS: u32>(
-    segment: &Segment<'_, K>,
-    group: &mut Grid<THREADS, BUCKETS>,
-    source: &Remaining<'_, '_, K, S, THREADS>,
-    cutoff: (Cutoff<K::Ordered>, Preference),
-    (memory, selected, sorted): (&GridMemory, u32, u32),
-) where
-    K: Key + core::ops::BitXor<Output = K>,
-    S: Source<K::Ordered>,
-{
-    let key_order = source.keys.key_order;
+    let sorted = if call.flags.contains(Flags::SORTED) { listed } else { 0 };
     // SAFETY: the launch provides the memory, here and below.
     let sort = unsafe { SortBuffer::<K::Ordered, THREADS, SORTED>::carve(memory.order, sorted) };
-    let (items, room) = if sorted > 0 {
-        (sort.items, sort.capacity)
-    } else {
-        // SAFETY: as above.
-        (unsafe { Items::carve(memory.candidates, memory.indices, selected) }, selected)
-    };
     // SAFETY: as above.
     let scratch = unsafe { Shared::carve(memory.scratch, const { block_scan_scratch(THREADS) }) };
-    // More items than selected come only if keys have changed while the kernel ran.
-    let store = |place, ordered, index| {
-        if place < room {
-            items.set(place, ordered, index);
-        }
-    };
-    // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
-    unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, store) };
-    // SAFETY: as above.
-    unsafe { block::sync() };
-    let count = segment.selected().min(room);
+    let store = |place, ordered, index| sort.set_or_write(segment, key_order, (place, ordered, index));
+    // SAFETY: the caller's promise, here and below.
+    unsafe { scatter::<_, _, _, THREADS>(&mut group, &source, scratch, (cutoff, preference), store) };
     if sorted > 0 {
         // SAFETY: as above.
-        unsafe { sort.write_sorted(segment, key_order, count) };
-    } else {
-        for at in strided(thread::index(), count, THREADS) {
-            // Fewer items come only if keys have changed. Then an index is whatever the memory held.
-            let index = items.index(at).min(segment.len().wrapping_sub(1));
-            segment.write_ordered(at, index, items.ordered(at), key_order);
-        }
+        unsafe { block::sync() };
+        // SAFETY: as above.
+        unsafe { sort.write_sorted(segment, key_order, segment.selected().min(sort.capacity)) };
     }
 }

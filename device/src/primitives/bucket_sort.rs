@@ -13,7 +13,7 @@
 
 use super::extremes::{block_extremes, extremes_words};
 use super::items::Items;
-use super::ordered_key::OrderedKey;
+use super::ordered_key::{Key, KeyOrder, OrderedKey};
 use super::sort::sort;
 use super::{block_exclusive_sum, block_scan_scratch, strided};
 use crate::arch::shared::Shared;
@@ -98,6 +98,20 @@ impl<W: OrderedKey> Distribution<W> {
             }
         }
         Self { joined, ..Self::of(least, range, index_bits, buckets) }
+    }
+
+    /// The map that suits the keys of a call.
+    #[inline(always)]
+    pub fn of_keys<K>(least: W, greatest: W, key_order: KeyOrder<K>, index_bits: u32, buckets: u32) -> Self
+    where
+        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
+    {
+        if const { K::BYTES >= 4 } {
+            Self::of_floats(least, greatest, key_order.zero(), index_bits, buckets)
+        } else {
+            // Narrow floats have few values for each exponent.
+            Self::of(least, greatest, index_bits, buckets)
+        }
     }
 
     /// The bucket of an item.

@@ -34,6 +34,12 @@ impl Preference {
         if self.is_reversed { self.last.wrapping_sub(index) } else { index }
     }
 
+    /// The index of the item of this preference.
+    #[inline(always)]
+    pub fn index_of(self, preference: u32) -> u32 {
+        self.of_index(preference)
+    }
+
     /// The vectors of `count` keys, the first of which begins with key `head`, that have a key of preference `greatest` or less: the number of the
     /// first, and an upper bound on how many there are.
     #[inline(always)]

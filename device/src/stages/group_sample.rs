@@ -2,7 +2,7 @@
 //! tighter than that of a [sample](super::sample) that one block can take, so that fewer candidates are left. It costs a barrier of the group.
 
 use super::cutoff::Preference;
-use super::sample::{NEIGHBOURS, Parts, Sampled, bound};
+use super::sample::{Parts, Sampled, bound};
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp;
@@ -11,8 +11,11 @@ use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::radix_sort::Records;
 use crate::primitives::warps;
-use crate::source::Keys;
+use crate::source::{Candidates, Keys};
 use cluster_topk_abi::policy::{GridPolicy, sample_rank};
+
+/// The binary logarithm of the number of neighbouring vectors that are sampled: 128 bytes, a line of the cache.
+const NEIGHBOURS: u32 = 3;
 
 /// How a group takes its sample: a vector for each thread.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +45,7 @@ impl GroupSample {
         if members < GridPolicy::SAMPLING_TOGETHER || keys.vectors() == 0 || delegates > room {
             return None;
         }
-        let parts = Parts::of(keys.vectors(), members.wrapping_mul(THREADS));
+        let parts = Parts::of(keys.vectors(), members.wrapping_mul(THREADS), NEIGHBOURS);
         let rank = sample_rank(k, len, parts.count().wrapping_mul(const { K::PER_VEC16 as u32 }));
         (rank <= parts.count() / const { 4 * WARP }).then_some(Self { parts, members, rank, delegates })
     }
@@ -97,9 +100,8 @@ impl GroupSample {
         W: OrderedKey,
     {
         let limits = from.copy_to(buffer, self.delegates, THREADS);
-        // SAFETY: the caller's promise.
-        unsafe {
-            bound::<_, _, THREADS>(alone, (buffer, self.delegates), limits, (self.rank, preference), extremes)
-        }
+        let delegates = Candidates::<_, THREADS> { items: buffer, count: self.delegates };
+        // SAFETY: the caller's promise; each thread reads the delegates that it has copied.
+        unsafe { bound::<_, _, _, THREADS>(alone, &delegates, limits, (self.rank, preference), extremes) }
     }
 }

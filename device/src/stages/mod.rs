@@ -5,6 +5,7 @@
 //! | [`sample`] | estimates a bound on the k-th item from a sample of the keys |
 //! | [`group_sample`] | the same, from more keys, by a group of many blocks together |
 //! | [`filter`] | reads all keys once and keeps those within the bound |
+//! | [`select`] | selects and sorts the candidates of one block in a single pass; if it declines, the next three follow |
 //! | [`refine`] | finds the k-th item exactly, by histograms |
 //! | [`scatter`] | gives each selected item its output offset |
 //! | [`order`] | sorts the selected items |
@@ -18,3 +19,4 @@ pub mod order;
 pub mod refine;
 pub mod sample;
 pub mod scatter;
+pub mod select;

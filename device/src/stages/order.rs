@@ -1,8 +1,7 @@
 //! The sort, for sorted output: one block sorts the selected items of a segment in shared memory, up to a few for each of its threads,
 //! and writes them to the output row.
 
-use crate::arch::thread::{self, WARP};
-use crate::arch::warp;
+use crate::arch::thread;
 use crate::primitives::bucket_sort::{Scratch, bucket_sort};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
@@ -27,14 +26,6 @@ pub struct SortBuffer<W, const THREADS: u32, const ITEMS: usize> {
 impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREADS, ITEMS> {
     const POLICY: OrderPolicy = OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
 
-    /// The most items that are sorted by counting. A thread then compares at most 32 pairs. Only in the kernels of clusters: those of the grid backend
-    /// then spill more registers, and take 7 % longer.
-    const COUNTED: u32 = match THREADS {
-        _ if cfg!(not(feature = "cluster")) => 0,
-        ..512 => THREADS / 4,
-        _ => 128,
-    };
-
     /// A buffer for `capacity` items, `start` bytes into shared memory, a multiple of 16.
     ///
     /// # Safety
@@ -49,6 +40,25 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         Self { start, items, capacity }
     }
 
+    /// Stores a selected item at its place. If the capacity is 0, since the output is not sorted, it writes the item to the output row instead. Any
+    /// thread, one for each place.
+    #[inline(always)]
+    pub fn set_or_write<K>(
+        &self,
+        segment: &Segment<'_, K>,
+        key_order: KeyOrder<K>,
+        (place, ordered, index): (u32, W, u32),
+    ) where
+        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
+    {
+        // More items than selected come only if keys have changed while the kernel ran.
+        if place < self.capacity {
+            self.items.set(place, ordered, index);
+        } else if self.capacity == 0 && place < segment.selected() {
+            segment.write_ordered(place, index, ordered, key_order);
+        }
+    }
+
     /// Sorts the first `count` items, at most as many as there is capacity for, and writes them to the segment's output row.
     ///
     /// # Safety
@@ -59,12 +69,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
     where
         K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
     {
-        if Self::COUNTED > 0 && count <= Self::COUNTED {
-            // SAFETY: the caller's promise; the branch is the same in the whole block.
-            unsafe { self.write_counted(segment, key_order, count) };
-            return;
-        }
-        // SAFETY: as above.
+        // SAFETY: the caller's promise.
         unsafe {
             self.write_sorted_of(
                 (segment, key_order),
@@ -72,38 +77,6 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
                 |at| self.items.index(at),
                 |at, _| self.items.ordered(at),
             );
-        }
-    }
-
-    /// [`write_sorted`](Self::write_sorted) without barriers: the place of an item is the number of those before it. Neighbouring lanes count for the
-    /// same item, each among others.
-    ///
-    /// # Safety
-    ///
-    /// As for `write_sorted`.
-    #[inline(always)]
-    unsafe fn write_counted<K>(&self, segment: &Segment<'_, K>, key_order: KeyOrder<K>, count: u32)
-    where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
-    {
-        let padded = count.next_power_of_two();
-        let log_lanes = (THREADS / padded).min(padded).min(WARP).trailing_zeros();
-        let own = thread::index() >> log_lanes;
-        let part = thread::index() & ((1 << log_lanes) - 1);
-        let share = padded >> log_lanes;
-        let mut place = 0;
-        if own < count {
-            let from = part * share;
-            place = self.items.rank_within(own, from, (from + share).min(count));
-        }
-        for bit in 0..log_lanes {
-            // SAFETY: the whole block is here, so the whole warp is, and the trip count is the same in all lanes.
-            place += unsafe { warp::shuffle_xor(warp::ALL, place, 1 << bit) };
-        }
-        if own < count && part == 0 {
-            // As in `write_sorted_of`.
-            let index = self.items.index(own).min(segment.len().wrapping_sub(1));
-            segment.write_ordered(place, index, self.items.ordered(own), key_order);
         }
     }
 

@@ -7,7 +7,7 @@
 use super::cutoff::{Cutoff, Preference};
 use crate::group::Group;
 use crate::primitives::interval::KeyInterval;
-use crate::primitives::ordered_key::OrderedKey;
+use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::source::Source;
 
 /// Which item is searched for, and where.
@@ -15,12 +15,22 @@ use crate::source::Source;
 pub struct Search<W> {
     /// Its rank, from 1 on.
     pub k: u32,
-    /// The item searched for is probably not better than this. If it is, that costs a pass.
+    /// No item is better than this, unless the search [`has_better`](Self::has_better) ones. If the item searched for is one of these, that costs a pass.
     pub least: W,
     /// No ordered key of an item that counts is greater.
     pub greatest: W,
     /// The cutoff may admit up to this many items more than `k`, which can save passes.
     pub slack: u32,
+    /// Whether there may be items that are better than [`least`](Self::least).
+    pub has_better: bool,
+}
+
+impl<W: OrderedKey> Search<W> {
+    /// The search for exactly the item of rank `k`, if nothing is known of the keys.
+    #[inline(always)]
+    pub fn among_all<K: Key<Ordered = W>>(k: u32) -> Self {
+        Self { k, least: W::BEST, greatest: K::ONES.widened(), slack: 0, has_better: false }
+    }
 }
 
 /// Finds the cutoff that admits the `k` best items of the group, or up to [`Search::slack`] more.
@@ -41,13 +51,18 @@ where
     S: Source<W>,
     W: OrderedKey,
 {
-    let Search { k, least, greatest, slack } = search;
+    let Search { k, least, greatest, slack, has_better } = search;
     let mut interval = KeyInterval { least, greatest, k };
     // In the first pass, bucket 0 takes what is better than the interval.
-    let mut is_open = true;
+    let mut is_open = has_better;
     // The key that the interval is down to; the interval is then one of preferences.
     let mut tied: Option<W> = None;
     loop {
+        if !is_open && tied.is_none() && interval.least == interval.greatest {
+            tied = Some(interval.least);
+            let greatest = W::shifted(preference.greatest(), 0);
+            interval = KeyInterval { least: W::BEST, greatest, ..interval };
+        }
         // SAFETY: the caller's promise; what the loop depends on is the same in the whole group.
         unsafe { group.clear() };
         let span = interval.greatest.minus(interval.least);
@@ -55,21 +70,22 @@ where
         if is_open && span.shr(shift).low().wrapping_add(1) == group.buckets() {
             shift += 1;
         }
-        source.each(|ordered, index| {
-            let value = match tied {
-                Some(key) if key == ordered => W::shifted(preference.of_index(index), 0),
-                // Not in the interval, which starts at 0 and ends before the greatest value.
-                Some(_) => W::WORST,
-                None => ordered,
-            };
+        let count = |value: W| {
             let offset = value.minus(interval.least);
-            let bucket = offset.shr(shift).low().wrapping_add(u32::from(is_open));
             if offset <= span {
-                group.count(bucket);
+                group.count(offset.shr(shift).low().wrapping_add(u32::from(is_open)));
             } else if is_open && value < interval.least {
                 group.count(0);
             }
-        });
+        };
+        match tied {
+            None => source.each(|ordered, _| count(ordered)),
+            Some(key) => source.each(|ordered, index| {
+                if ordered == key {
+                    count(W::shifted(preference.of_index(index), 0));
+                }
+            }),
+        }
         // SAFETY: as above.
         let bucket = unsafe { group.find_bucket(interval.k) };
         let left = interval.k.wrapping_sub(bucket.before);
@@ -85,11 +101,6 @@ where
                 Some(ordered) => Cutoff { ordered, preference: interval.greatest.low() },
                 None => Cutoff { ordered: interval.greatest, preference: u32::MAX },
             };
-        }
-        if is_single {
-            tied = Some(interval.least);
-            interval =
-                KeyInterval { least: W::BEST, greatest: W::shifted(preference.greatest(), 0), k: left };
         }
     }
 }

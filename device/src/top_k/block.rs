@@ -171,7 +171,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         let preference = Preference::of(cluster_topk_abi::params::Flags::empty(), u32::MAX);
         let mut cutoff = Cutoff::ALL;
         if total > self.k {
-            let search = Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0 };
+            let search =
+                Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0, has_better: false };
             // SAFETY: as above.
             cutoff = unsafe { refine(&mut group, &source, preference, search) };
         }
@@ -203,7 +204,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         let source = Candidates::<W, THREADS> { items: self.items, count: self.len };
         // Any number but the last may be an index.
         let preference = Preference::of(cluster_topk_abi::params::Flags::empty(), u32::MAX);
-        let search = Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0 };
+        let search = Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0, has_better: false };
         // SAFETY: the caller's promise, here and below.
         unsafe { block::sync() };
         // SAFETY: as above.

@@ -4,7 +4,7 @@
 use super::driver::LaunchShape;
 use super::kernel_names::{KernelName, kernel_for};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::{Flags, KernelParams};
+use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::plan::{
     ClusterFilterPlan, ClusterLimits, Demand, Waves, WidthReason, cluster_time, plan_cluster_filter,
 };
@@ -62,8 +62,8 @@ impl Launch {
         let blocks = u64::from(width) * demand.num_segments;
         let candidates = candidates(width);
         let row_len = ClusterRows::row_len(candidates);
-        let (sorted, flags) = if demand.sorts { (k, Flags::SORTED) } else { (0, Flags::empty()) };
-        let shared_bytes = ClusterRows::of_tile(tile, width, row_len, k, flags).bytes;
+        let sorted = if demand.sorts { k } else { 0 };
+        let shared_bytes = ClusterRows::of_tile(tile, width, row_len, k).bytes;
         if shared_bytes > limits.smem_per_block_optin_bytes {
             return None;
         }

@@ -3,7 +3,7 @@
 use super::driver::LaunchShape;
 use super::kernel_names::{KernelName, kernel_for};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::{GridParams, KernelParams};
+use cluster_topk_abi::params::{GridParams, GridStep, KernelParams};
 use cluster_topk_abi::plan::{ClusterLimits, Demand, GridPlan, grid_policy, plan_grid, plan_grid_tile};
 use cluster_topk_abi::policy::{ClusterPolicy, GridPolicy};
 
@@ -41,12 +41,15 @@ impl Launch {
 
     /// The parameters of a call whose workspace lies at the device address `workspace`.
     pub(super) const fn params(&self, call: KernelParams, workspace: u64) -> GridParams {
-        let GridPlan { groups, members, block_keys: candidates, holds_keys, selected, sorted, .. } =
-            self.plan;
-        // Blocks that hold all keys list the selected items, whether or not they sort them.
-        let order_items = if holds_keys { selected } else { sorted };
-        let call = KernelParams { order_items, ..call };
-        GridParams { call, workspace, groups, members, candidates, reserved: 0 }
+        let GridPlan { groups, members, block_keys: candidates, listed, .. } = self.plan;
+        let call = KernelParams { order_items: listed, ..call };
+        GridParams { call, workspace, groups, members, candidates, step: GridStep::Gather }
+    }
+
+    /// The launch that follows the one with `params`, if the blocks hold all keys: a block for each segment selects from their candidates.
+    pub(super) fn second(&self, params: GridParams) -> Option<(LaunchShape, GridParams)> {
+        let shape = LaunchShape { blocks: self.plan.groups, ..self.shape() };
+        self.plan.holds_keys.then_some((shape, GridParams { step: GridStep::Select, ..params }))
     }
 }
 
@@ -104,10 +107,9 @@ mod tests {
                         assert!(shape.shared_bytes <= smem, "{demand:?} {launch:?}");
                         assert!(launch.plan.block_keys >= launch.plan.sorted.max(shape.threads));
                         let params = launch.params(CALL, 1 << 20);
-                        assert!(
-                            launch.plan.holds_keys
-                                || params.call.order_items == if sorts { max_k as u32 } else { 0 }
-                        );
+                        assert_eq!(u64::from(params.call.order_items), if max_k <= 2048 { max_k } else { 0 });
+                        let second = launch.second(params).map(|(shape, _)| u64::from(shape.blocks));
+                        assert_eq!(second, launch.plan.holds_keys.then_some(num_segments));
                         assert_eq!(params.groups * params.members, shape.blocks);
                     }
                 }

@@ -77,6 +77,10 @@ impl Gpu {
                 // SAFETY: as above.
                 unsafe { function.launch(&self.stream, *shape, &params) }?;
             }
+            if let Some((shape, params)) = grid.second(params) {
+                // SAFETY: as above.
+                unsafe { function.launch(&self.stream, shape, &params) }?;
+            }
         } else {
             // SAFETY: as above.
             unsafe { function.launch(&self.stream, *shape, params) }?;

@@ -108,8 +108,8 @@ pub struct GridPlan {
     pub blocks_per_segment: u32,
     /// Segments that are worked on at once.
     pub segments_at_once: u32,
-    /// Whether the blocks hold all keys of a segment in registers. Otherwise they bound the k-th key by a sample, and wait for each other, so that
-    /// all run at once.
+    /// Whether the blocks hold all keys of a segment in registers; the kernel is then launched a second time, to select from the best keys of each.
+    /// Otherwise they bound the k-th key by a sample, and wait for each other, so that all run at once.
     pub holds_keys: bool,
     /// The most items of a segment that the selecting kernel sorts itself; 0 if the output is unsorted, or a second launch sorts it.
     pub sorted_items: u32,
@@ -219,12 +219,12 @@ impl fmt::Display for GridPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\nsegments  up to {} at once", self.segments_at_once)?;
         if self.holds_keys {
-            write!(f, "\nkeys      in registers")?;
+            write!(f, "\nkeys      in registers; a second launch selects from the best of each block")?;
         }
         if self.sorted_items > 0 {
             write!(
                 f,
-                "\norder     by the last block of a segment, in shared memory: up to {} items a segment",
+                "\norder     by one block of a segment, in shared memory: up to {} items a segment",
                 self.sorted_items
             )?;
         }
@@ -357,9 +357,12 @@ mod tests {
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel cluster_32\n\
              segments  up to 4 at once"
         );
-        let order = "\norder     by the last block of a segment, in shared memory: up to 1 items a segment";
+        let order = "\norder     by one block of a segment, in shared memory: up to 1 items a segment";
         assert_eq!(grid(false, 1), grid(false, 0) + order);
-        assert_eq!(grid(true, 0), grid(false, 0) + "\nkeys      in registers");
+        assert_eq!(
+            grid(true, 0),
+            grid(false, 0) + "\nkeys      in registers; a second launch selects from the best of each block"
+        );
     }
 
     #[test]

@@ -27,18 +27,20 @@ impl Agent {
     }
 }
 
-macro_rules! agents {
-    ($($threads:literal),*) => {
-        /// Agents of few threads, whose corners come up in segments of a few hundred keys.
-        pub static AGENTS: &[Agent] = &[$(Agent {
-            threads: $threads,
-            kernels: [
-                cluster_filter::run::<u8, $threads>,
-                cluster_filter::run::<u16, $threads>,
-                cluster_filter::run::<u32, $threads>,
-                cluster_filter::run::<u64, $threads>,
-            ],
-        }),*];
-    };
+const fn agent<const THREADS: u32>() -> Agent {
+    Agent {
+        threads: THREADS,
+        kernels: [
+            cluster_filter::run::<u8, THREADS>,
+            cluster_filter::run::<u16, THREADS>,
+            cluster_filter::run::<u32, THREADS>,
+            cluster_filter::run::<u64, THREADS>,
+        ],
+    }
 }
-agents!(32, 64, 128);
+
+/// The agent as the kernels are compiled.
+pub static DEFAULT: Agent = agent::<{ ClusterFilter::THREADS }>();
+
+/// Agents of few threads, whose corners come up in segments of a few hundred keys.
+pub static AGENTS: &[Agent] = &[agent::<32>(), agent::<64>(), agent::<128>()];

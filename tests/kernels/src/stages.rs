@@ -6,7 +6,7 @@ use cluster_topk_device::arch::shared::Shared;
 use cluster_topk_device::arch::{Scalar, cluster, thread};
 use cluster_topk_device::group::{Cluster, Grid, Group};
 use cluster_topk_device::primitives::block_scan_scratch;
-use cluster_topk_device::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use cluster_topk_device::primitives::ordered_key::{Key, KeyOrder};
 use cluster_topk_device::primitives::segment::Segment;
 use cluster_topk_device::source::Keys;
 use cluster_topk_device::stages::cutoff::Preference;
@@ -30,7 +30,7 @@ where
     let (k, key_order) = (segment.selected(), KeyOrder::of(params));
     let preference = Preference::of(params.flags, segment.len());
     let keys = Keys::<K, THREADS>::of(&segment, key_order, group.rank(), group.size());
-    let search = Search { k, least: K::Ordered::BEST, greatest: K::ONES.widened(), slack: 0 };
+    let search = Search::among_all::<K>(k);
     // SAFETY: the whole group is here, and has as many keys.
     let cutoff = unsafe { refine(group, &keys, preference, search) };
     // SAFETY: the launch provides the memory.

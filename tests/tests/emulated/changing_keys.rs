@@ -225,8 +225,9 @@ fn by_grid_tiles<K: TestKey>(seeds: core::ops::Range<u64>) {
         {
             continue;
         }
-        let (kernel, shape, params) = runner.configure::<K>(&mut prepared);
-        run(&mut prepared.memory, shape, options(seed), kernel, params, &(shape, &case.request));
+        for (kernel, shape, params) in runner.configure::<K>(&mut prepared) {
+            run(&mut prepared.memory, shape, options(seed), kernel, params, &(shape, &case.request));
+        }
         check_rows(&case, &prepared, &out);
     }
 }

@@ -7,7 +7,7 @@ use crate::times;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{ClusterRows, GridPolicy, OrderPolicy};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule};
-pub(crate) use cluster_topk_test_kernels::cluster_filter::{AGENTS, Agent};
+pub(crate) use cluster_topk_test_kernels::cluster_filter::{AGENTS, Agent, DEFAULT};
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::Request;
@@ -34,7 +34,7 @@ impl Emulated {
             blocks: params.num_segments * self.width,
             threads: policy.threads,
             cluster_width: self.width,
-            shared_bytes: ClusterRows::of_filter(policy, self.width, params.stages, k, params.flags).bytes,
+            shared_bytes: ClusterRows::of_filter(policy, self.width, params.stages, k).bytes,
         };
         (self.agent.kernel::<K>(), shape)
     }

@@ -33,7 +33,7 @@ impl Emulated {
         params.stages = SegmentLines::of(len, 0, self.width).candidates(k, len) + self.spare;
         params.order_items = k;
         let tile = self.agent.tile(width_of::<K>());
-        let memory = ClusterRows::of_tile(tile, self.width, params.stages, k, params.flags);
+        let memory = ClusterRows::of_tile(tile, self.width, params.stages, k);
         let shape = Launch {
             blocks: params.num_segments * self.width,
             threads: tile.threads,

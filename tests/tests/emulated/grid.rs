@@ -6,7 +6,7 @@ use crate::runner::{launch_prepared, runs_by_launch};
 use crate::times;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::{Flags, GridParams};
+use cluster_topk_abi::params::{Flags, GridParams, GridStep};
 use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads, grid_policy, plan_grid};
 use cluster_topk_abi::policy::{CostModel, GridMemory, GridPolicy, GridWorkspace};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Rule, Schedule, Use};
@@ -69,14 +69,14 @@ impl Emulated {
     ) -> (unsafe fn(&GridParams), Launch, GridParams) {
         let Agent { policy, .. } = self.agent;
         let (Shape { groups, members, candidates }, word) = (self.shape, size_of::<K>().max(4) as u32);
-        let mut items = 0;
-        if prepared.params.flags.contains(Flags::SORTED) {
-            items = prepared.max_k.min(prepared.max_size) as u32;
-            assert!(items <= policy.order().capacity(), "{items} items");
-            prepared.params.order_items = items;
-        }
+        let items = prepared.max_k.min(prepared.max_size) as u32;
+        let sorted = if prepared.params.flags.contains(Flags::SORTED) { items } else { 0 };
+        assert!(sorted <= policy.order().capacity(), "{sorted} items");
+        // As in a plan, only few items are listed; the limit is smaller, since segments are.
+        let listed = if items <= 2 * policy.order().capacity() { items } else { 0 };
+        prepared.params.order_items = listed;
         // What every launch has.
-        let candidates = (policy.threads + candidates).max(items);
+        let candidates = (policy.threads + candidates).max(sorted);
         let layout = GridWorkspace::of(*policy, word, groups, members, candidates);
         let mut room = vec![0xa5; layout.bytes() as usize];
         room[..layout.zeroed_bytes() as usize].fill(0);
@@ -87,13 +87,13 @@ impl Emulated {
             groups,
             members,
             candidates,
-            reserved: 0,
+            step: GridStep::Gather,
         };
         let shape = Launch {
             blocks: groups * members,
             threads: policy.threads,
             cluster_width: 1,
-            shared_bytes: GridMemory::of(*policy, word, candidates, items).bytes,
+            shared_bytes: GridMemory::of(*policy, word, candidates, listed).bytes,
         };
         (self.agent.kernel::<K>(), shape, params)
     }

@@ -5,9 +5,9 @@ use crate::params::{Prepared, prepare};
 use crate::register_tile::{Holder, cases, largest_in_one_block, long, order, width_of};
 use crate::runner::{launch_prepared, runs_by_launch};
 use crate::times;
-use cluster_topk_abi::params::GridParams;
+use cluster_topk_abi::params::{GridParams, GridStep};
 use cluster_topk_abi::policy::{GridTileWorkspace, OrderPolicy, SegmentLines};
-use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use};
+use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use, launch};
 use cluster_topk_test_kernels::register_tile::Agent;
 pub(crate) use cluster_topk_test_kernels::register_tile::GRIDS as AGENTS;
 use cluster_topk_tests::generators::{pick, rng};
@@ -15,6 +15,9 @@ use cluster_topk_tests::harness;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Order, Request, Requirement};
 use cluster_topk_tests::runner::{Inputs, Outputs};
+
+/// A kernel, its launch and its parameters.
+type Step = (unsafe fn(&GridParams), Launch, GridParams);
 
 /// Runs requests by the agent in an emulated launch.
 #[derive(Clone, Copy)]
@@ -26,18 +29,13 @@ pub(crate) struct Emulated {
 }
 
 impl Emulated {
-    /// The kernel for keys of type `K`, its launch, and its parameters, with a workspace for them.
-    pub(crate) fn configure<K>(
-        &self,
-        prepared: &mut Prepared,
-    ) -> (unsafe fn(&GridParams), Launch, GridParams) {
+    /// The kernel for keys of type `K`, its two launches, and their parameters, with a workspace for them.
+    pub(crate) fn configure<K>(&self, prepared: &mut Prepared) -> [Step; 2] {
         let (tile, mut call) = (self.agent.tile(width_of::<K>()), prepared.params);
         let selected = prepared.max_k.min(prepared.max_size) as u32;
         call.order_items = selected;
         let segment_bytes = GridTileWorkspace::segment_bytes(tile.word_bytes, self.blocks);
-        let counters = GridTileWorkspace::COUNTER_BYTES * u64::from(call.num_segments);
-        let mut room = vec![0xa5; (counters + segment_bytes * u64::from(call.num_segments)) as usize];
-        room[..counters as usize].fill(0);
+        let room = vec![0xa5; (segment_bytes * u64::from(call.num_segments)) as usize];
         let workspace = prepared.memory.add("workspace", Use::Scratch, &room);
         let params = GridParams {
             call,
@@ -45,15 +43,17 @@ impl Emulated {
             groups: call.num_segments,
             members: self.blocks,
             candidates: selected,
-            reserved: 0,
+            step: GridStep::Gather,
         };
         let shape = Launch {
             blocks: call.num_segments * self.blocks,
             threads: tile.threads,
             cluster_width: 1,
-            shared_bytes: tile.shared_bytes(GridTileWorkspace::ROW_LEN, selected, call.flags),
+            shared_bytes: tile.shared_bytes(GridTileWorkspace::ROW_LEN, selected),
         };
-        (self.agent.kernel::<K>(), shape, params)
+        let kernel = self.agent.kernel::<K>();
+        let (second, step) = (Launch { blocks: call.num_segments, ..shape }, GridStep::Select);
+        [(kernel, shape, params), (kernel, second, GridParams { step, ..params })]
     }
 
     pub(crate) fn launch<K: TestKey>(
@@ -67,7 +67,12 @@ impl Emulated {
         if prepared.params.num_segments == 0 {
             return Ok(Report::default());
         }
-        launch_prepared(self.configure::<K>(&mut prepared), prepared, options, request, inputs, out)
+        let [(kernel, shape, params), second] = self.configure::<K>(&mut prepared);
+        // SAFETY: the launch has the agent's shape, and the parameters describe buffers that live as long.
+        let first = launch(&mut prepared.memory, shape, options, move || unsafe { kernel(&params) })?;
+        let mut report = launch_prepared(second, prepared, options, request, inputs, out)?;
+        report.sites.extend(first.sites);
+        Ok(report)
     }
 }
 

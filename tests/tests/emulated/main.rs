@@ -22,6 +22,7 @@ mod params;
 mod pipeline;
 mod planned;
 mod probe;
+mod read_once;
 mod register_tile;
 mod runner;
 mod soak;

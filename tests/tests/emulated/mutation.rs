@@ -271,6 +271,10 @@ fn selection_of_candidates(
             let distribution = Distribution::ALL[seed as usize % Distribution::ALL.len()];
             let (keys, k): (Vec<f32>, _) = if seed % 4 == 1 {
                 (largest_in_one_block(seed, len, blocks), k)
+            } else if seed % 8 == 6 {
+                // The first bucket holds many keys, of which fewer than k equal the best one.
+                let key = |index: usize| if index % 97 == 2 { 1f32.next_up() } else { (index % 2) as f32 };
+                ((0..len).map(key).collect(), 10)
             } else {
                 (keys(&mut rng(seed), distribution, len), [1, 20, 60][seed as usize / 2 % 3])
             };

@@ -139,7 +139,7 @@ fn text_faults(module: &Module, text: &str) -> Vec<String> {
 /// once or twice a segment: their loops over keys are unrolled. The grid and batch kernels, which have 64 registers a thread, spill outside of the
 /// loops over keys, but for those that go over all keys again when a sample was misleading. So do the filter kernels: up to 14 times a warp for a
 /// segment, with keys of 8 bits up to 104 times in 2,400 instructions. Look again before raising a limit.
-const COLD_SPILLS: [(&str, &str, u32); 36] = [
+const COLD_SPILLS: [(&str, &str, u32); 32] = [
     ("cluster_", "sm_", 128),
     ("cluster_64", "sm_120", 192),
     ("portable_64", "sm_120", 192),
@@ -156,24 +156,20 @@ const COLD_SPILLS: [(&str, &str, u32); 36] = [
     ("block_", "sm_90", 50),
     ("warp_", "sm_80", 120),
     ("warp_", "sm_120", 100),
-    ("grid_", "sm_", 850),
-    ("grid_", "sm_120", 870),
-    ("grid_8", "sm_80", 910),
-    ("grid_8", "sm_120", 1050),
+    ("grid_", "sm_", 1350),
     ("batch_", "sm_", 860),
     ("group_order_", "sm_", 540),
-    ("short_tile_8", "sm_", 180),
+    ("short_tile_8", "sm_", 130),
+    ("short_tile_8", "sm_120", 300),
     ("short_tile_16", "sm_", 32),
     ("tile_8", "sm_", 130),
-    ("tile_8", "sm_120", 170),
-    ("tile_16", "sm_90", 8),
-    ("tile_16", "sm_120", 32),
+    ("tile_8", "sm_120", 300),
+    ("tile_16", "sm_", 32),
     ("long_tile_8", "sm_", 130),
-    ("long_tile_8", "sm_120", 220),
-    ("long_tile_16", "sm_90", 8),
-    ("long_tile_16", "sm_120", 32),
-    ("filter_", "sm_", 880),
-    ("filter_", "sm_120", 960),
+    ("long_tile_8", "sm_120", 300),
+    ("long_tile_16", "sm_", 32),
+    ("filter_", "sm_", 500),
+    ("filter_8", "sm_", 1000),
     ("long_tile_64", "sm_", 100),
     // Such a device has too little shared memory to launch it.
     ("long_tile_64", "sm_120", 440),

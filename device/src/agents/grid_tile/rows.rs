@@ -1,4 +1,4 @@
-//! The workspace of a segment: what its blocks tell the last of them to finish.
+//! The workspace of a segment: what its blocks leave for the block that selects.
 
 use crate::agents::select_candidates::Header;
 use crate::arch::global::Global;
@@ -10,15 +10,14 @@ use crate::source::Source;
 use cluster_topk_abi::params::GridParams;
 use cluster_topk_abi::policy::GridTileWorkspace;
 
-/// Candidates that a thread of the last block holds.
+/// Candidates that a thread of the selecting block holds.
 const HELD: usize = (GridTileWorkspace::ROWS_PER_WARP * GridTileWorkspace::ROW_LEN / WARP) as usize;
 
 /// The index of a place without a candidate.
 const NONE: u32 = u32::MAX;
 
-/// The workspace of a segment: how many blocks have finished, and for each a header and a row of candidates.
+/// The workspace of a segment: a header and a row of candidates for each of its blocks.
 pub(super) struct Rows<W> {
-    counter: Global<u32>,
     headers: Global<u64>,
     candidates: Records<W>,
 }
@@ -31,25 +30,15 @@ impl<W: OrderedKey> Rows<W> {
     /// The launch provides the workspace that [`GridTileWorkspace`] describes, and only the blocks of the segment use its part.
     #[inline(always)]
     pub(super) unsafe fn of(params: &GridParams, number: u32) -> Self {
-        let GridParams { workspace, members, call, .. } = params;
+        let GridParams { workspace, members, .. } = params;
         let of_segment = GridTileWorkspace::segment_bytes(W::BYTES, *members).wrapping_mul(number.into());
-        let counters = GridTileWorkspace::COUNTER_BYTES.wrapping_mul(call.num_segments.into());
-        let start = workspace.wrapping_add(counters).wrapping_add(of_segment);
-        let counter = workspace.wrapping_add(GridTileWorkspace::COUNTER_BYTES.wrapping_mul(number.into()));
+        let start = workspace.wrapping_add(of_segment);
         // SAFETY: the caller's promise.
-        let counter = unsafe { Global::new(counter, 1) };
-        // SAFETY: as above.
         let headers = unsafe { Global::new(start, u64::from(members * GridTileWorkspace::HEADER_WORDS)) };
         let candidates = start.wrapping_add(GridTileWorkspace::header_bytes(*members));
         // SAFETY: as above.
         let candidates = unsafe { Records::half(candidates, members * GridTileWorkspace::ROW_LEN, 0) };
-        Self { counter, headers, candidates }
-    }
-
-    /// Counts a block as finished, and returns how many have. One thread of each.
-    #[inline(always)]
-    pub(super) fn finish(&self) -> u32 {
-        self.counter.fetch_add_in_grid(0, 1).wrapping_add(1)
+        Self { headers, candidates }
     }
 
     /// Writes candidate `at` of the row of block `rank`. Any thread.
@@ -66,7 +55,7 @@ impl<W: OrderedKey> Rows<W> {
         }
     }
 
-    /// Loads the candidates of this thread: two of each row that its warp takes. The last block has `THREADS` threads, and the segment `blocks` rows.
+    /// Loads the candidates of this thread: two of each row that its warp takes. The block has `THREADS` threads, and the segment `blocks` rows.
     #[inline(always)]
     pub(super) fn candidates<const THREADS: u32>(&self, blocks: u32) -> Held<W> {
         let mut held = [(W::WORST, NONE); HELD];
@@ -78,7 +67,7 @@ impl<W: OrderedKey> Rows<W> {
                     self.candidates.get(row * GridTileWorkspace::ROW_LEN + nth % 2 * WARP + thread::lane());
             }
         }
-        Held(held)
+        Held { held, rows: blocks.saturating_sub(thread::warp_index()).div_ceil(const { warps(THREADS) }) }
     }
 
     /// Writes the header of block `rank`. One thread.
@@ -98,12 +87,19 @@ impl<W: OrderedKey> Rows<W> {
 }
 
 /// The candidates that a thread holds.
-pub(super) struct Held<W>([(W, u32); HELD]);
+pub(super) struct Held<W> {
+    held: [(W, u32); HELD],
+    /// The rows that its warp has taken.
+    rows: u32,
+}
 
 impl<W: OrderedKey> Source<W> for Held<W> {
     #[inline(always)]
     fn each(&self, mut each: impl FnMut(W, u32)) {
-        for (ordered, index) in &self.0 {
+        for (nth, (ordered, index)) in self.held.iter().enumerate() {
+            if nth.is_multiple_of(2) && nth as u32 / 2 >= self.rows {
+                break;
+            }
             if *index != NONE {
                 each(*ordered, *index);
             }
