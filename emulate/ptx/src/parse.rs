@@ -215,6 +215,9 @@ impl<'t> Names<'t> {
                 "brev" => Operation::Unary(Unary::ReverseBits, of?, target(0)?, source(1)?),
                 "clz" => Operation::Unary(Unary::LeadingZeros, of?, target(0)?, source(1)?),
                 "mad" => Operation::MultiplyAdd(target(0)?, [source(1)?, source(2)?, source(3)?]),
+                "shf" if rest == "l.wrap.b32" => {
+                    Operation::FunnelShiftLeft(target(0)?, [source(1)?, source(2)?, source(3)?])
+                }
                 "bfe" => Operation::ExtractBits(of?, target(0)?, [source(1)?, source(2)?, source(3)?]),
                 "cvt" => {
                     let to = rest.rsplit('.').nth(1).and_then(Type::named)?;

@@ -111,6 +111,10 @@ impl Thread<'_> {
                 let [a, b, c] = self.all(sources);
                 self.set(to, a.wrapping_mul(b).wrapping_add(c));
             }
+            Operation::FunnelShiftLeft(to, sources) => {
+                let [low, high, by] = self.all(sources);
+                self.set(to, (high << 32 | low & 0xffff_ffff) << (by % 32) >> 32);
+            }
             Operation::ExtractBits(of, to, sources) => {
                 let [a, first, len] = self.all(sources);
                 self.set(to, extract_bits(of, a, first, len));
