@@ -3,33 +3,48 @@
 use crate::results::Row;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
-    ClusterLimits, Demand, Loads, cluster_time, grid_is_faster, grid_time, plan_cluster,
+    ClusterKernel, ClusterLimits, Demand, Loads, cluster_kernel, cluster_time, grid_is_faster, grid_time,
+    plan_cluster, plan_cluster_filter, plan_grid_tile,
 };
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, CostModel};
 
-/// The policy of the kernels that were measured: none holds all keys in registers.
-const MEASURED: ClusterPolicy = ClusterPolicy { read_once_max_k: 0, ..ClusterPolicy::DEFAULT };
+/// The policy that leaves only the grid and the clusters that stage chunks.
+const STAGING: ClusterPolicy = ClusterPolicy { read_once_max_k: 0, ..ClusterPolicy::DEFAULT };
 
 /// What the planner chooses between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// The grid backend.
+    /// The grid backend, by blocks that filter the keys.
     Grid,
-    /// A cluster for each segment.
+    /// The grid backend, by blocks that hold all keys in registers.
+    GridTile,
+    /// A cluster for each segment, whose blocks stage chunks.
     Cluster {
         /// Its blocks.
         width: u32,
         /// The chunks that each of them keeps in shared memory.
         stages: u32,
     },
+    /// A cluster for each segment, whose blocks hold all keys in registers.
+    Tile,
+    /// A cluster for each segment, whose blocks read the keys once.
+    Filter {
+        /// Its blocks.
+        width: u32,
+    },
 }
 
 impl Choice {
-    /// Reads the end of a row's name: `-grid`, or `-cluster-w4-s5` for clusters of 4 blocks with 5 stages each.
+    /// Reads the end of a row's name: `-grid`, `-grid-tile`, `-cluster-tile`, `-filter-w2` for clusters of 2 blocks, or `-cluster-w4-s5` for
+    /// clusters of 4 blocks with 5 stages each.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        if name.ends_with("-grid") {
-            return Some(Self::Grid);
+        let named = [("-grid", Self::Grid), ("-grid-tile", Self::GridTile), ("-cluster-tile", Self::Tile)];
+        if let Some((_, choice)) = named.into_iter().find(|(end, _)| name.ends_with(end)) {
+            return Some(choice);
+        }
+        if let Some((_, width)) = name.split_once("-filter-w") {
+            return Some(Self::Filter { width: width.parse().ok()? });
         }
         let (width, stages) = name.split_once("-cluster-w")?.1.split_once("-s")?;
         Some(Self::Cluster { width: width.parse().ok()?, stages: stages.parse().ok()? })
@@ -78,8 +93,18 @@ impl Case {
     /// What the planner chooses on an H200.
     #[must_use]
     pub fn choice(&self, costs: CostModel) -> Choice {
-        let limits = &h200(costs);
-        if grid_is_faster(&MEASURED, &self.demand, limits) { Choice::Grid } else { self.cluster(limits) }
+        self.choice_under(&ClusterPolicy::DEFAULT, &h200(costs))
+    }
+
+    fn choice_under(&self, policy: &ClusterPolicy, limits: &ClusterLimits) -> Choice {
+        if grid_is_faster(policy, &self.demand, limits) {
+            return plan_grid_tile(policy, &self.demand, limits).map_or(Choice::Grid, |_| Choice::GridTile);
+        }
+        match cluster_kernel(policy, &self.demand, limits) {
+            ClusterKernel::Tile(_) => Choice::Tile,
+            ClusterKernel::Filter(plan) => Choice::Filter { width: plan.width },
+            ClusterKernel::Staging => self.cluster(limits),
+        }
     }
 
     /// How much longer the planner's choice takes than the fastest: 0.03 is 3 %. Nothing if that choice was not measured.
@@ -88,9 +113,16 @@ impl Case {
         self.regret_of(self.choice(costs), |_| true)
     }
 
-    /// The same for the cluster that the planner chooses, among clusters.
+    /// The same if the policy leaves only the grid and the clusters that stage chunks.
+    #[must_use]
+    pub fn regret_of_staging(&self, costs: CostModel) -> Option<f64> {
+        let is_left = |choice| matches!(choice, Choice::Grid | Choice::Cluster { .. });
+        self.regret_of(self.choice_under(&STAGING, &h200(costs)), is_left)
+    }
+
+    /// The same for the cluster that the planner chooses, among those that stage chunks.
     fn regret_of_cluster(&self, costs: CostModel) -> Option<f64> {
-        self.regret_of(self.cluster(&h200(costs)), |choice| choice != Choice::Grid)
+        self.regret_of(self.cluster(&h200(costs)), |choice| matches!(choice, Choice::Cluster { .. }))
     }
 
     fn regret_of(&self, chosen: Choice, counts: impl Fn(Choice) -> bool) -> Option<f64> {
@@ -99,15 +131,20 @@ impl Case {
         Some(time / others.min_by(|one, other| one.total_cmp(other))? - 1.0)
     }
 
-    /// The estimated time over the measured one, for each backend that was measured as the planner would launch it.
+    /// The estimated time over the measured one, for each kernel that has an estimate, and was measured as the planner would launch it.
     #[must_use]
     pub fn ratios(&self, costs: CostModel) -> Vec<f64> {
-        let (policy, limits) = (&MEASURED, &h200(costs));
+        let (policy, limits) = (&STAGING, &h200(costs));
         let planned = self.cluster(limits);
         let estimate = |choice| match choice {
             Choice::Grid => Some(grid_time(&self.demand, limits)),
+            Choice::GridTile => Some(costs.grid_tile),
+            Choice::Filter { width } => {
+                let plan = plan_cluster_filter(&ClusterPolicy::DEFAULT, &self.demand, limits)?;
+                (plan.width == width).then_some(plan.time)
+            }
             choice if choice == planned => cluster_time(policy, &self.demand, limits),
-            Choice::Cluster { .. } => None,
+            Choice::Cluster { .. } | Choice::Tile => None,
         };
         let measured = self.measured.iter();
         measured.filter_map(|(choice, time)| Some(estimate(*choice)? as f64 / 1000.0 / time)).collect()
@@ -115,7 +152,7 @@ impl Case {
 
     /// The cluster that the planner chooses, whether or not the grid backend is faster.
     fn cluster(&self, limits: &ClusterLimits) -> Choice {
-        let plan = plan_cluster(&MEASURED, &self.demand, limits, clusters_of_an_h200);
+        let plan = plan_cluster(&STAGING, &self.demand, limits, clusters_of_an_h200);
         let plan = plan.expect("an H200 has a launch for every demand");
         Choice::Cluster { width: plan.shape.cluster_width, stages: plan.stages }
     }
@@ -142,19 +179,39 @@ fn clusters_of_an_h200(shape: ClusterShape) -> u32 {
     if 2 * (shape.dynamic_smem_bytes + 1024) <= 228 << 10 { two_blocks } else { one_block }
 }
 
+/// How much times differ from run to run: 3 %.
+const NOISE: f64 = 0.03;
+
 /// Changes one number of the model after another, as long as the planner's choices and estimates get better.
 #[must_use]
 pub fn fit(cases: &[Case], start: CostModel) -> CostModel {
+    // Within the noise clusters are to win, since they need no workspace.
+    let mut biased = cases.to_vec();
+    let measured = biased.iter_mut().flat_map(|case| &mut case.measured);
+    measured.filter(|(choice, _)| *choice == Choice::Grid).for_each(|(_, time)| *time *= 1.0 + NOISE);
     let loss = |costs| {
         let of_case = |case: &Case| {
-            // Clusters that were not measured count as 10 % slower. Of backends, only measured ones count.
-            let cluster = case.regret_of_cluster(costs).unwrap_or(0.1);
-            let backend = case.regret(costs).unwrap_or(0.0);
-            // An estimate that is wrong by 10 % counts as much as a choice that takes 1 % longer.
-            let errors = case.ratios(costs).into_iter().map(|ratio| (ratio.ln() / 10.0).powi(2));
-            cluster.powi(2) + backend.powi(2) + errors.sum::<f64>()
+            // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of backends, only measured ones count.
+            let unmeasured = |is_of_kind: fn(&Choice) -> bool| {
+                if case.measured.iter().any(|(choice, _)| is_of_kind(choice)) { 0.1 } else { 0.0 }
+            };
+            let regrets = [
+                case.regret_of_cluster(costs)
+                    .unwrap_or_else(|| unmeasured(|choice| matches!(choice, Choice::Cluster { .. }))),
+                case.regret(costs).unwrap_or_else(|| {
+                    unmeasured(|choice| !matches!(choice, Choice::Cluster { .. } | Choice::Grid))
+                }),
+                case.regret_of_staging(costs).unwrap_or(0.0),
+            ];
+            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer.
+            let errors = case.ratios(costs).into_iter().map(|ratio| (ratio.ln() / 30.0).powi(2));
+            regrets.map(|regret| regret.powi(2)).into_iter().chain(errors).sum::<f64>()
         };
-        cases.iter().map(of_case).sum::<f64>()
+        // The bias must not excuse a choice that is slower by more than the noise.
+        let regrets =
+            cases.iter().flat_map(|case| [case.regret(costs), case.regret_of_staging(costs)]).flatten();
+        let excess = regrets.filter(|&regret| regret > NOISE).map(|regret| regret.powi(2));
+        biased.iter().map(of_case).chain(excess).sum::<f64>()
     };
     let (mut best, mut least) = (start, loss(start));
     loop {

@@ -1,7 +1,7 @@
 //! Plans a launch of the grid backend: how many blocks work on a segment, and with how much memory.
 
 use super::search::Search;
-use super::{ClusterLimits, Demand, grid_tile_time, plan_cluster_filter, plan_grid_tile};
+use super::{ClusterLimits, Demand};
 use crate::arith;
 use crate::policy::{
     ClusterPolicy, ClusterShape, CostModel, GridMemory, GridPolicy, GridWorkspace, word_bytes,
@@ -29,9 +29,6 @@ pub struct GridPlan {
     /// The workspace.
     pub workspace: GridWorkspace,
 }
-
-/// The largest k for which small blocks serve many segments sooner than clusters that read all keys once.
-const SMALL_BLOCKS_MAX_K: u64 = 512;
 
 /// The policy for a demand: [`BATCH`](GridPolicy::BATCH) if there are at least two segments for each multiprocessor, and a block of so few
 /// threads can sort what it selects.
@@ -70,11 +67,13 @@ pub const fn plan_grid(policy: GridPolicy, demand: &Demand, limits: &ClusterLimi
 
     let least = if policy.threads > sorted { policy.threads } else { sorted };
     // Unsorted items need no list. They get one unless it takes shared memory that the candidates need.
-    let needed = arith::min(policy.candidates(demand.key_width.bytes(), k, len) as u64, 4 * k as u64);
+    let kept = policy.candidates(demand.key_width.bytes(), k, len) as u64;
+    let needed = arith::min(kept, 4 * k as u64);
     let has_list = k <= GridPolicy::MAX_LISTED && room(policy, word, k, limits) >= needed;
     let listed = if has_list { k } else { sorted };
-    let expected =
-        arith::min(expected_candidates(policy, demand, k, len), room(policy, word, listed, limits)) as u32;
+    // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the best key of each thread.
+    let expected = arith::min(if policy.is_batch() { kept } else { 3 * kept }, len as u64);
+    let expected = arith::min(expected, room(policy, word, listed, limits)) as u32;
     let candidates = if expected > least { expected } else { least };
     GridPlan {
         policy,
@@ -93,31 +92,6 @@ pub const fn plan_grid(policy: GridPolicy, demand: &Demand, limits: &ClusterLimi
 const fn room(policy: GridPolicy, word_bytes: u32, listed: u32, limits: &ClusterLimits) -> u64 {
     let without = GridMemory::of(policy, word_bytes, 0, listed).bytes + 16;
     (limits.smem_per_block_optin_bytes.saturating_sub(without) / if word_bytes > 4 { 12 } else { 8 }) as u64
-}
-
-/// The keys that a sample leaves of `len`, with a margin.
-const fn expected_candidates(policy: GridPolicy, demand: &Demand, k: u32, len: u32) -> u64 {
-    let kept = policy.candidates(demand.key_width.bytes(), k, len) as u64;
-    // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the best key of each thread.
-    let candidates = if policy.is_batch() { kept } else { 3 * kept };
-    arith::min(candidates, len as u64)
-}
-
-/// Whether the grid backend is expected to serve a demand sooner than the cluster backend: where there are few long segments, on which a
-/// cluster puts at most 16 multiprocessors, and where segments are so long that reading them takes most of the time.
-///
-/// Of choices that are about equal, clusters win: they need no workspace. Neither do the small blocks that [`grid_policy`] gives to many segments.
-/// With k up to 512 these were faster than clusters, with k = 2,048 slower.
-#[must_use]
-pub fn grid_is_faster(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLimits) -> bool {
-    let filter = plan_cluster_filter(policy, demand, limits);
-    if filter.is_some() && grid_policy(demand, limits).is_batch() && demand.max_k <= SMALL_BLOCKS_MAX_K {
-        return true;
-    }
-    let holds_keys = plan_grid_tile(policy, demand, limits).is_some();
-    let grid = if holds_keys { grid_tile_time() } else { grid_time(demand, limits) };
-    let filter = filter.map_or(u64::MAX, |plan| plan.time);
-    grid < filter && cluster_time(policy, demand, limits).is_some_and(|cluster| grid + grid / 20 < cluster)
 }
 
 /// What the grid backend takes by estimate, in nanoseconds.
@@ -208,36 +182,6 @@ pub(super) mod tests {
             let plan = plan_grid(policy, &demand, &small);
             assert!(plan.listed == 0 && plan.block_keys > 7000, "{plan:?}");
             assert_eq!(plan_grid(policy, &demand, &ClusterLimits::H200).listed, 4096);
-        }
-    }
-
-    /// `benches/tests/fit.rs` has more of them, with their times.
-    #[test]
-    fn few_long_segments_go_to_the_grid() {
-        for (num_segments, max_segment_size, by_grid) in [
-            (1, 1 << 17, false),
-            (1, 1 << 24, true),
-            (8, 1 << 24, true),
-            (16, 1 << 20, true),
-            (256, 1 << 17, false),
-            (128, 1 << 20, false),
-        ] {
-            let demand = demand(num_segments, max_segment_size, 1024, false);
-            assert_eq!(
-                grid_is_faster(&ClusterPolicy::DEFAULT, &demand, &ClusterLimits::H200),
-                by_grid,
-                "{demand:?}"
-            );
-        }
-    }
-
-    /// With small k, a small block for each.
-    #[test]
-    fn many_segments_go_to_the_grid() {
-        for (num_segments, k, by_grid) in [(264, 256, true), (263, 256, false), (264, 2048, false)] {
-            let demand = demand(num_segments, 1 << 15, k, false);
-            let is_faster = grid_is_faster(&ClusterPolicy::DEFAULT, &demand, &ClusterLimits::H200);
-            assert_eq!(is_faster, by_grid, "{demand:?}");
         }
     }
 }

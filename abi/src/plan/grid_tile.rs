@@ -3,9 +3,6 @@
 use super::{ClusterLimits, Demand, GridPlan};
 use crate::policy::{ClusterPolicy, GridTileWorkspace, GridWorkspace, RegisterTile, SegmentLines};
 
-/// What a call takes on an H200, in nanoseconds: 13.0 to 13.9 microseconds were measured when it was a single launch.
-const TIME: u64 = 13_500;
-
 /// Plans a launch in which all blocks run at once, with as few for each segment as hold it. None if the policy does not allow that blocks hold all
 /// keys, if one block is enough, if the device has too few multiprocessors, or if k is too large for the candidates that a block has room for.
 #[must_use]
@@ -45,12 +42,6 @@ pub fn plan_grid_tile(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterL
             groups: segments,
         },
     })
-}
-
-/// What the launch takes by estimate, in nanoseconds.
-#[must_use]
-pub const fn grid_tile_time() -> u64 {
-    TIME
 }
 
 #[cfg(test)]

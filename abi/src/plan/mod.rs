@@ -1,6 +1,6 @@
 //! Plans launches of the cluster backend and of the [grid backend](plan_grid).
 //!
-//! Of the cluster backend it finds how wide its clusters are, and how much shared memory their blocks take.
+//! [`grid_is_faster`] and [`cluster_kernel`] choose the kernel. For the cluster kernels that stage chunks this module finds how wide their clusters are, and how much shared memory their blocks take.
 //!
 //! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and fewer blocks wait for one
 //! another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes of shared memory, asks the driver how many such
@@ -31,15 +31,19 @@
 //! [`ClusterSizing::Portable`] takes 8 blocks with as much of 48 KiB each as the longest segment fills, which every GPU with clusters
 //! launches. The driver is not asked, so how many waves there will be is not known.
 
+mod choice;
 mod cluster_filter;
+mod cluster_tile;
 mod estimate;
 mod grid;
 mod grid_tile;
 mod search;
 
+pub use choice::{ClusterKernel, cluster_kernel, grid_is_faster};
 pub use cluster_filter::{ClusterFilterPlan, plan_cluster_filter};
-pub use grid::{GridPlan, cluster_time, grid_is_faster, grid_policy, grid_time, plan_grid};
-pub use grid_tile::{grid_tile_time, plan_grid_tile};
+pub use cluster_tile::{ClusterTilePlan, plan_cluster_tile};
+pub use grid::{GridPlan, cluster_time, grid_policy, grid_time, plan_grid};
+pub use grid_tile::plan_grid_tile;
 
 use core::fmt;
 

@@ -1,5 +1,6 @@
 //! Shared memory of the baseline's workers: what the host must ask for, and where the kernels find it.
 
+use super::SelectMemory;
 use crate::arith;
 use crate::key_order::KeyWidth;
 
@@ -77,8 +78,8 @@ impl WarpMemory {
 /// Shared memory of a block that has a segment to itself: the segment's description, scratch for scans, the least and the greatest key of
 /// each warp, the histogram, and the 16-bit indices of the selected items. Offsets in bytes.
 ///
-/// If the output is sorted, what the sort needs follows: the memory of a bucket sort, or for more items their ordered keys alone, if there is
-/// room. These take eight bytes each, a word of four bytes above its index, or a word of eight.
+/// If the output is sorted and there is room, the selected items and the list of the [sort](SelectMemory) follow. An item takes eight bytes: a word of four
+/// bytes above its index, or a word of eight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BlockMemory {
     /// Where the scratch starts: behind eight words of eight bytes.
@@ -88,7 +89,7 @@ pub struct BlockMemory {
     /// Where the histogram starts.
     pub histogram: u32,
     /// Where the indices of the selected items start. Before these are known, the threads copy their keys within a bound to this place. A
-    /// multiple of 8.
+    /// multiple of 16.
     pub selected: u32,
     /// Keys that each thread can copy there.
     pub rows: u32,
@@ -167,13 +168,39 @@ impl BlockMemory {
         self.selected + arith::max(2 * selected as u64, self.staged_bytes as u64) as u32
     }
 
+    /// Bytes of the list of a pass that selects and sorts `listed` items.
+    #[must_use]
+    pub const fn list_bytes(self, listed: u32) -> u32 {
+        SelectMemory::list_bytes(self.word_bytes, 2, listed)
+    }
+
+    /// The memory of such a pass over the candidates. These lie in place of the first histogram, so the pass takes the place of the copies.
+    #[must_use]
+    pub const fn among_candidates(self) -> SelectMemory {
+        SelectMemory {
+            scratch: self.scratch,
+            histogram: self.selected,
+            list: self.selected + Self::BUCKETS * 4,
+        }
+    }
+
+    /// The memory of such a pass over `selected` items, which it only sorts. Its list lies behind them.
+    #[must_use]
+    pub const fn among_selected(self, selected: u32) -> SelectMemory {
+        SelectMemory {
+            scratch: self.scratch,
+            histogram: self.histogram,
+            list: self.sort_start(selected) + 8 * selected,
+        }
+    }
+
     /// The most shared memory that a block takes to sort: what every supported GPU gives with an opt-in.
     pub const SORTING_BYTES: u32 = 96 << 10;
 
     /// The most selected items whose ordered keys have room beside them in [`SORTING_BYTES`](Self::SORTING_BYTES).
     #[must_use]
     pub const fn sorted_capacity(self) -> u32 {
-        (Self::SORTING_BYTES - self.selected - 16) / self.sorted_item()
+        (Self::SORTING_BYTES - self.selected - 16 - self.list_bytes(0)) / self.sorted_item()
     }
 
     /// Bytes that a sorted item takes: an index, and an ordered key in each of two buffers, the second with an index where the key does not share a word
@@ -188,24 +215,12 @@ impl BlockMemory {
         (self.selected + 2 * selected).next_multiple_of(16)
     }
 
-    /// Where the second buffer starts; a multiple of 8.
-    #[must_use]
-    pub const fn sorted_start(self, selected: u32) -> u32 {
-        self.sort_start(selected) + 8 * selected
-    }
-
-    /// Where the indices of its items start, if these need one.
-    #[must_use]
-    pub const fn sorted_indices(self, selected: u32) -> u32 {
-        self.sorted_start(selected) + 8 * selected
-    }
-
     /// Its size if up to `selected` items, at most 65,535, are selected and sorted.
     #[must_use]
     pub const fn sorted_bytes(self, selected: u32) -> u32 {
         // Segments may differ in how many items they give.
         let with_keys = arith::min(selected as u64, self.sorted_capacity() as u64) as u32;
-        let sorted = self.sort_start(with_keys) + (self.sorted_item() - 2) * with_keys;
+        let sorted = self.among_selected(with_keys).list + self.list_bytes(with_keys);
         arith::max(sorted as u64, self.bytes(selected) as u64) as u32
     }
 }
@@ -231,14 +246,14 @@ mod tests {
             assert_eq!(found, expected, "{word} {keys}");
         }
         for (word, threads, keys, expected) in [
-            (4, 512, 32, [64, 144, 272, 4368, 8, 819, 5217]),
-            (4, 256, 32, [64, 112, 176, 4272, 16, 819, 5223]),
-            (4, 256, 8, [64, 112, 176, 4272, 8, 409, 5223]),
-            (8, 512, 32, [64, 144, 400, 4496, 8, 819, 4689]),
-            (4, 1024, 16, [64, 208, 464, 4560, 0, 0, 5207]),
-            (4, 128, 2, [64, 96, 128, 4224, 2, 51, 5225]),
-            (4, 256, 64, [64, 112, 176, 4272, 16, 819, 5223]),
-            (8, 256, 64, [64, 112, 240, 4336, 8, 409, 4697]),
+            (4, 512, 32, [64, 144, 272, 4368, 8, 819, 5160]),
+            (4, 256, 32, [64, 112, 176, 4272, 16, 819, 5166]),
+            (4, 256, 8, [64, 112, 176, 4272, 8, 409, 5166]),
+            (8, 512, 32, [64, 144, 400, 4496, 8, 819, 4625]),
+            (4, 1024, 16, [64, 208, 464, 4560, 0, 0, 5150]),
+            (4, 128, 2, [64, 96, 128, 4224, 2, 51, 5168]),
+            (4, 256, 64, [64, 112, 176, 4272, 16, 819, 5166]),
+            (8, 256, 64, [64, 112, 240, 4336, 8, 409, 4633]),
         ] {
             let block = BlockMemory::of(word, threads, keys);
             let BlockMemory { scratch, extremes, histogram, selected, rows, .. } = block;
@@ -247,11 +262,11 @@ mod tests {
             assert_eq!(found, expected, "{word} {threads} {keys}");
         }
         let sorted = |selected| BlockMemory::of(4, 512, 32).sorted_bytes(selected);
-        assert_eq!([0, 100, 5217, 5218, 16_384].map(sorted), [20_752, 20_752, 98_288, 98_288, 98_288]);
+        assert_eq!([0, 100, 5160, 5161, 16_384].map(sorted), [20_752, 20_752, 98_272, 98_272, 98_272]);
         let sorted = |selected| BlockMemory::of(4, 256, 64).sorted_bytes(selected);
-        assert_eq!([0, 100, 5223, 5224, 16_384].map(sorted), [20_656, 20_656, 98_288, 98_288, 98_288]);
+        assert_eq!([0, 100, 5166, 5167, 16_384].map(sorted), [20_656, 20_656, 98_288, 98_288, 98_288]);
         let sorted = |selected| BlockMemory::of(8, 256, 64).sorted_bytes(selected);
-        assert_eq!([0, 100, 4697, 4698, 16_384].map(sorted), [20_720, 20_720, 98_290, 98_290, 98_290]);
+        assert_eq!([0, 100, 4633, 4634, 16_384].map(sorted), [20_720, 20_720, 98_290, 98_290, 98_290]);
     }
 
     #[test]
@@ -287,7 +302,7 @@ mod tests {
                 assert!(block.histogram >= block.extremes + 2 * (threads / 32) * word);
                 assert_eq!(block.histogram % 16, 0);
                 assert!(block.selected >= block.histogram + BlockMemory::BUCKETS * 4);
-                assert_eq!(block.selected % 8, 0);
+                assert_eq!(block.selected % 16, 0);
                 let list = block.rows * threads * word;
                 assert_eq!(block.bytes(100), block.selected + list.max(200));
                 assert_eq!(block.bytes(10_000), block.selected + list.max(20_000));
@@ -297,9 +312,9 @@ mod tests {
                     assert!(block.sorted_bytes(k) >= block.selected + list);
                     assert_eq!(block.sort_start(k) % 16, 0);
                     let items_end = block.sort_start(k) + 8 * k;
-                    assert!(block.sorted_start(k) >= items_end);
-                    assert!(block.sorted_indices(k) >= block.sorted_start(k) + 8 * k);
-                    assert!(block.sorted_bytes(k) >= block.sorted_indices(k) + index * k);
+                    let list = block.among_selected(k).list;
+                    assert!(list >= items_end && list.is_multiple_of(8));
+                    assert!(block.sorted_bytes(k) >= list + (8 + index) * (k + SelectMemory::COUNTED));
                     assert!(block.sorted_bytes(16_384) >= block.sorted_bytes(k));
                 }
                 // A whole tile of selected items needs no opt-in beyond the portable 48 KiB, unless it is sorted.

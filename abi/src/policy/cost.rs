@@ -29,6 +29,23 @@ pub struct CostModel {
     pub grid_kib: u64,
     /// What each 1,024 selected items of a segment add.
     pub grid_kilo_item: u64,
+    /// A call of the grid backend whose blocks hold all keys in registers, in nanoseconds.
+    pub grid_tile: u64,
+    /// The clusters that read the keys once.
+    pub filter: FilterCosts,
+}
+
+/// How long parts of a launch of the clusters that read the keys once take, in nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct FilterCosts {
+    /// The launch, besides the following.
+    pub fixed: u64,
+    /// What each doubling of a cluster's width adds.
+    pub doubling: u64,
+    /// What each 1,024 selected items of a segment add.
+    pub kilo_item: u64,
+    /// A MiB of keys that the blocks of one multiprocessor read.
+    pub mebibyte: Time,
 }
 
 /// A time where each block has a multiprocessor to itself, and one where blocks share.
@@ -57,14 +74,20 @@ impl CostModel {
             grid_wave,
             grid_kib,
             grid_kilo_item,
+            grid_tile,
+            filter: FilterCosts { fixed, doubling, kilo_item, mebibyte },
         } = self;
-        let of_clusters = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave];
+        let of_clusters = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave, mebibyte];
         let times = of_clusters.into_iter().chain(large_k_chunk);
         times.flat_map(|Time { alone, sharing }| [alone, sharing]).chain([
             unit,
             grid_wave,
             grid_kib,
             grid_kilo_item,
+            grid_tile,
+            fixed,
+            doubling,
+            kilo_item,
         ])
     }
 }

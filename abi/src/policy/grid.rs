@@ -1,6 +1,6 @@
 //! The grid backend: its memory in a block and between blocks, and the rank of the sampled key that bounds the k-th.
 
-use super::{OrderMemory, OrderPolicy};
+use super::{OrderMemory, OrderPolicy, SelectMemory};
 use crate::arith;
 
 /// What the grid kernels are compiled with.
@@ -89,9 +89,6 @@ impl GridMemory {
     /// Words through which the threads of the block share results, at the front.
     pub const WORDS: u32 = 4;
 
-    /// The most candidates of one bucket that are ranked by counting. The list of the selected items has room for so many more.
-    pub const COUNTED: u32 = 128;
-
     /// The memory of a block that buffers up to `candidates` candidates, whose ordered keys take `word_bytes`, 4 or 8, and lists or sorts up to
     /// `listed` of them.
     #[must_use]
@@ -106,9 +103,16 @@ impl GridMemory {
         let end = indices + if word_bytes > 4 { 4 * candidates } else { 0 };
         let order = end.next_multiple_of(16);
         let sort = OrderMemory::of(policy.order(), word_bytes, listed).bytes;
-        let list = (listed + Self::COUNTED) * if word_bytes > 4 { 12 } else { 8 };
+        let list = SelectMemory::list_bytes(word_bytes, 4, listed);
         let bytes = if listed > 0 { order + if sort > list { sort } else { list } } else { end };
         Self { scratch, histogram, candidates: first, indices, order, bytes }
+    }
+
+    /// The parts with which the block selects from its candidates.
+    #[must_use]
+    #[inline(always)]
+    pub const fn select(&self) -> SelectMemory {
+        SelectMemory { scratch: self.scratch, histogram: self.histogram, list: self.order }
     }
 }
 

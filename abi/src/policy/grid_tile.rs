@@ -1,6 +1,6 @@
 //! The grid kernel whose blocks hold all keys in registers: how they divide a segment, how many candidates each has, and where these lie.
 
-use super::{Workspace, sample_rank};
+use super::{ClusterRows, Workspace, sample_rank};
 
 /// The keys that one of several blocks takes of a segment: *lines* of 32 adjacent keys, one for each lane of a warp. The blocks take turns, so that
 /// each has keys from everywhere in the segment. If the best keys lie side by side, as in sorted input, no block has many of them.
@@ -66,9 +66,6 @@ impl SegmentLines {
 pub struct GridTileWorkspace;
 
 impl GridTileWorkspace {
-    /// Words of eight bytes in a header.
-    pub const HEADER_WORDS: u32 = 2;
-
     /// Places of a row: two for each lane of a warp.
     pub const ROW_LEN: u32 = 64;
 
@@ -88,7 +85,7 @@ impl GridTileWorkspace {
     #[must_use]
     #[inline(always)]
     pub const fn header_bytes(blocks: u32) -> u64 {
-        8 * Self::HEADER_WORDS as u64 * blocks as u64
+        8 * ClusterRows::HEADER_WORDS as u64 * blocks as u64
     }
 
     /// Bytes of the headers and rows of a segment.

@@ -15,6 +15,7 @@ mod grid;
 mod grid_tile;
 mod order;
 mod register_tile;
+mod select;
 mod stage;
 mod subwarp;
 
@@ -26,10 +27,11 @@ pub use cluster::{ClusterPolicy, ClusterShape, ClusterSizing, PolicyError, Strea
 pub use cluster_filter::ClusterFilter;
 pub use cluster_rows::ClusterRows;
 pub use collect::CollectMemory;
-pub use cost::{CostModel, Time};
+pub use cost::{CostModel, FilterCosts, Time};
 pub use grid::{GridMemory, GridPolicy, GridWorkspace, GroupOrderMemory, sample_rank};
 pub use grid_tile::{GridTileWorkspace, SegmentLines};
 pub use order::{CLUSTER_SORTS_UP_TO, OrderMemory, OrderPolicy, SortedBy, Workspace};
 pub use register_tile::RegisterTile;
+pub use select::SelectMemory;
 pub use stage::StageMemory;
 pub use subwarp::SubwarpTile;

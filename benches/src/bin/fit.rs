@@ -19,7 +19,14 @@ fn main() -> Result<(), Box<dyn Error>> {
                 Some(regret) => format!("{:.1} % above the fastest", 100.0 * regret),
                 None => "not measured".into(),
             };
-            format!("{:?}, {regret}, estimates over times {:.2?}", case.choice(costs), case.ratios(costs))
+            let staging = case.regret_of_staging(costs).filter(|&regret| regret > 0.0);
+            let staging = staging
+                .map_or(String::new(), |regret| format!(" ({:.1} % without reading once)", 100.0 * regret));
+            format!(
+                "{:?}, {regret}{staging}, estimates over times {:.2?}",
+                case.choice(costs),
+                case.ratios(costs)
+            )
         };
         let [segments, length, k] =
             [case.demand.num_segments, case.demand.max_segment_size, case.demand.max_k]

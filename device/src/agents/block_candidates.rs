@@ -4,15 +4,15 @@
 //! A histogram of the candidates finds the *boundary*: the bucket that holds the k-th. What is better is written at once. One warp ranks the few
 //! candidates of the boundary, and writes the best of them.
 //!
-//! For sorted output all candidates are [sorted](super::block_sort). The k best are the first k of them, so that nothing is searched for.
+//! Sorted output is left to the [stage that selects and sorts](crate::stages::select). For unsorted output that stage executes more instructions than the
+//! steps here: see `device/MEASUREMENTS.md`, "The baseline on the shared stage".
 
-use super::block_sort::write_best;
-use super::block_tile::Pass;
+use super::block_pass::Pass;
+use super::block_sort::{Listed, write_candidates};
 use super::candidates::Candidates;
 use crate::arch::block;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
-use crate::primitives::bucket_sort::Distribution;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
@@ -21,7 +21,7 @@ use crate::primitives::strided;
 use crate::primitives::ties::Ties;
 use crate::stages::cutoff::Preference;
 use cluster_topk_abi::params::Flags;
-use cluster_topk_abi::policy::BlockMemory;
+use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
 /// The candidates in the bucket that holds the k-th, if a warp has as many lanes.
 #[derive(Clone, Copy)]
@@ -55,23 +55,26 @@ impl<W: OrderedKey> Candidates<W> {
     /// # Safety
     ///
     /// All `THREADS` threads of the block call it together with the same numbers. A barrier has followed the last [`add`](Self::add). Nobody else
-    /// uses the memory of `pass`, nor the bytes from `behind` on, a multiple of 16: those of a [`Boundary`], or as many as the candidates take.
+    /// uses `memory`, whose histogram is that of `pass`, and which is laid out for `interval.k` items.
     #[inline(always)]
     pub(super) unsafe fn write_best_by_block<K, const THREADS: u32>(
         self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
-        count_and_interval: (u32, KeyInterval<W>),
-        memory: (Pass<THREADS>, u32),
+        (count, interval): (u32, KeyInterval<W>),
+        (pass, memory): (Pass<THREADS>, SelectMemory),
     ) where
         K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
     {
         if segment.flags().contains(Flags::SORTED) {
+            let candidates = Listed::<_, THREADS> { items: self.items, count };
             // SAFETY: the caller's promise; the branch is the same in the whole block.
-            unsafe { self.write_sorted(segment, key_order, count_and_interval, memory) };
+            unsafe {
+                write_candidates(segment, key_order, candidates, (interval.least, interval.greatest), memory)
+            };
         } else {
             // SAFETY: as above.
-            unsafe { self.write_unsorted(segment, key_order, count_and_interval, memory) };
+            unsafe { self.write_unsorted(segment, key_order, (count, interval), (pass, memory.list)) };
         }
     }
 
@@ -153,31 +156,6 @@ impl<W: OrderedKey> Candidates<W> {
                 segment.write_item(row, item, key_order);
             }
         }
-    }
-
-    /// [`write_best_by_block`](Self::write_best_by_block) in the order of key and index. Of candidates that tie at the k-th key those with smaller
-    /// indices are selected.
-    ///
-    /// # Safety
-    ///
-    /// As for that.
-    #[inline(always)]
-    unsafe fn write_sorted<K, const THREADS: u32>(
-        self,
-        segment: &Segment<'_, K>,
-        key_order: KeyOrder<K>,
-        (count, interval): (u32, KeyInterval<W>),
-        (pass, behind): (Pass<THREADS>, u32),
-    ) where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
-    {
-        // SAFETY: the caller's promise.
-        let sorted = unsafe { Items::<W>::carve(behind, behind + self.capacity * 8, self.capacity) };
-        let KeyInterval { least, greatest, k } = interval;
-        let index_bits = segment.len().wrapping_sub(1).bit_length();
-        let distribution = Distribution::of(least, greatest, index_bits, BlockMemory::BUCKETS);
-        // SAFETY: as above.
-        unsafe { write_best(segment, key_order, (self.items, count, k), sorted, distribution, &pass) };
     }
 
     /// Narrows an interval of the values that `value` gives for the first `count` candidates until it holds no more of them than a warp has lanes, or

@@ -16,8 +16,8 @@
 //! If few keys are within the bound, steps 2 to 4 are replaced by those of the module `candidates`: up to 256 for k up to 128 (96 for few
 //! segments), and up to 512 for larger k, except for sorted output of a call that prefers larger indices.
 //!
-//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds: keys that
-//! are loaded again decide the order of the output and what is written, never an address.
+//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the sort
+//! loads the selected keys once more, and derives both its buckets and their limits from that one load.
 
 use super::block_sort::write_selected;
 use super::block_tile::{Partitioned, Search, Tile};
@@ -140,7 +140,7 @@ pub(super) unsafe fn select<K, const ITEMS: usize, const GROUPS: usize, const TH
                 }
             }
             // SAFETY: as above.
-            let Search { interval, is_exact, staged } = unsafe { tile.search(bound.interval, staged) };
+            let Search { interval, is_exact, staged } = unsafe { tile.search(&bound, staged) };
             let mut items = tile.partition(interval, k, staged);
             if !is_exact && Ties::matter(params.flags) {
                 let ties = Ties::of(params.flags);
@@ -162,12 +162,8 @@ pub(super) unsafe fn select<K, const ITEMS: usize, const GROUPS: usize, const TH
     }
     let key_order = || KeyOrder::load(stored_order);
     if sorted && k <= memory.sorted_capacity() {
-        let memory_of_sort = (
-            Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::pass(),
-            Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::extremes(),
-        );
         // SAFETY: as above; the indices have been written, and the launch provides the memory behind them.
-        unsafe { write_selected(&segment, key_order(), (selected, k), memory, memory_of_sort) };
+        unsafe { write_selected::<K, THREADS>(&segment, key_order(), selected, memory) };
         return;
     }
     if sorted {

@@ -1,118 +1,150 @@
-//! Writes the selected items of a block in the order of key and index: by a bucket sort from one buffer in shared memory to another.
-//!
-//! 1. *Distribute.* The interval of the ordered keys is divided into buckets. A histogram and a prefix sum give the start of each bucket, and every
-//!    item moves to its bucket.
-//! 2. *Rank.* An item counts the items of its bucket that precede it. With the start of the bucket that is its place in the output row.
-//!
-//! The [`bucket_sort`](crate::primitives::bucket_sort) of other kernels has one buffer, and holds the items in registers while they move. So it takes
-//! no more than registers hold.
-//!
-//! If a bucket has many items, since their keys are far from evenly distributed, ranking would take quadratic time. Then a bitonic network sorts all
-//! items.
+//! Writes items of a block in the order of key and index, by the [stage that selects and sorts](crate::stages::select). If that declines, since too many
+//! items share a bucket, a bitonic network sorts them.
 
-use super::block_tile::Pass;
 use crate::arch::shared::Shared;
 use crate::arch::{block, opaque, thread};
 use crate::primitives::bucket_sort::Distribution;
-use crate::primitives::extremes::block_extremes;
+use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::sort::sort;
 use crate::primitives::strided;
-use cluster_topk_abi::policy::BlockMemory;
+use crate::source::{Candidates, Source};
+use crate::stages::select::BucketSelect;
+use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
-/// The most items of a bucket that are ranked by counting.
-const COUNTED: u32 = 64;
+const BUCKETS: u32 = BlockMemory::BUCKETS;
 
-/// Writes the `k` selected items of the segment, whose indices are `selected`, in the order of key and index.
+/// The stage for segments of up to 65,535 keys.
+type Stage<W, const THREADS: u32> = BucketSelect<W, THREADS, BUCKETS, u16>;
+
+/// Its source.
+pub(super) type Listed<W, const THREADS: u32> = Candidates<W, THREADS, u16>;
+
+/// Writes the selected items of the segment, whose indices are `selected`, in the order of key and index.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; a barrier has followed the last write of an index, and the last use of `pass` and `of_warps`,
-/// which has [`extremes_words`](crate::primitives::extremes::extremes_words) elements. `k` is at most [`BlockMemory::sorted_capacity`], and the
-/// launch provides [`BlockMemory::sorted_bytes`].
+/// All `THREADS` threads of the block call it together; a barrier has followed the last write of an index, and the last use of the
+/// rest of `memory`. The segment selects at most [`BlockMemory::sorted_capacity`] items, and the launch provides [`BlockMemory::sorted_bytes`].
 #[inline(always)]
 pub(super) unsafe fn write_selected<K, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
-    (selected, k): (Shared<u16>, u32),
+    selected: Shared<u16>,
     memory: BlockMemory,
-    (pass, of_warps): (Pass<THREADS>, Shared<K::Ordered>),
 ) where
     K: Key + core::ops::BitXor<Output = K>,
 {
-    // SAFETY: the caller's promise. 64-bit ordered keys leave the indices where they are.
+    let k = segment.selected();
+    // SAFETY: the caller's promise, here and below. 64-bit ordered keys leave the indices where they are.
     let items = unsafe { Items::<K::Ordered>::carve(memory.sort_start(k), memory.selected, k) };
-    // SAFETY: as above.
-    let sorted = unsafe { Items::carve(memory.sorted_start(k), memory.sorted_indices(k), k) };
     let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
+    // Opaque, so that no addresses are computed before the keys are selected, when registers are scarce.
     for at in strided(opaque(thread::index()), k, THREADS) {
         let index = selected.load(at).into();
         let ordered = segment.ordered(index, key_order);
         items.set(at, ordered, index);
-        least = least.min(ordered);
-        greatest = greatest.max(ordered);
+        (least, greatest) = (least.min(ordered), greatest.max(ordered));
     }
-    // SAFETY: the caller's promise.
+    let (items, select) = (Listed::<_, THREADS> { items, count: k }, memory.among_selected(k));
+    // SAFETY: as above.
+    let stage = unsafe { Stage::<_, THREADS>::carve(select, k) };
+    stage.clear();
+    // SAFETY: as above.
+    let of_warps = unsafe { Shared::carve(memory.extremes, const { extremes_words(THREADS) }) };
+    // SAFETY: as above.
     let (least, greatest) = unsafe { block_extremes::<K::Ordered, THREADS>(of_warps, least, greatest) };
     let index_bits = segment.len().wrapping_sub(1).bit_length();
-    let distribution = Distribution::of_keys(least, greatest, key_order, index_bits, BlockMemory::BUCKETS);
+    let mut distribution = Distribution::of_keys(least, greatest, key_order, index_bits, BUCKETS);
+    // Unless the extremes agree in some low bits, the pass over all items is not worth it.
+    if least < greatest && greatest.minus(least).low().trailing_zeros() >= 5 {
+        // SAFETY: as above. The list is free until the items move there, and barriers lie in between.
+        let scratch = unsafe { Shared::carve(select.list, of_warps.len()) };
+        // SAFETY: as above.
+        let equal_bits = unsafe { equal_low_bits(&items, least, scratch) };
+        distribution = Distribution::of_multiples((least, greatest), equal_bits, index_bits, BUCKETS)
+            .unwrap_or(distribution);
+    }
     // SAFETY: as above.
-    unsafe { write_best(segment, key_order, (items, k, k), sorted, distribution, &pass) };
+    unsafe { write_best(segment, key_order, items, &stage, distribution) };
 }
 
-/// Writes the `k` best of the first `count` items in the order of key and index. `distribution` maps them to [`BlockMemory::BUCKETS`] buckets.
+/// The number of low bits in which the ordered keys of all items agree. One barrier.
+///
+/// Floats that hold integers or narrower floats have many such bits. Leaving them out frees buckets for the indices, which spread equal keys.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; a barrier has followed the last write of an item, and the last use of `pass` and `sorted`,
-/// which has room for `count`.
+/// As for [`block_extremes`]. `least` is the least key, and not all are equal.
 #[inline(always)]
-pub(super) unsafe fn write_best<K, const THREADS: u32>(
+unsafe fn equal_low_bits<W: OrderedKey, const THREADS: u32>(
+    items: &Listed<W, THREADS>,
+    least: W,
+    of_warps: Shared<W>,
+) -> u32 {
+    // The bits of each distance from the least key, up to the lowest one that is set.
+    let mut fewest = W::WORST;
+    items.each(|ordered, _| {
+        let distance = ordered.minus(least);
+        fewest = fewest.min(distance ^ distance.minus(W::shifted(1, 0)));
+    });
+    // SAFETY: the caller's promise.
+    let (fewest, _) = unsafe { block_extremes::<W, THREADS>(of_warps, fewest, W::BEST) };
+    fewest.bit_length().wrapping_sub(1)
+}
+
+/// Writes the best of the `candidates`, as many as the segment selects, in the order of key and index. Their ordered keys lie from `least` to
+/// `greatest`.
+///
+/// # Safety
+///
+/// All `THREADS` threads of the block call it together; a barrier has followed the last write of a candidate, and the last use of `memory`, which is laid
+/// out for the selected items. The call does not prefer larger indices.
+#[inline(always)]
+pub(super) unsafe fn write_candidates<K, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
-    (items, count, k): (Items<K::Ordered>, u32, u32),
-    sorted: Items<K::Ordered>,
-    distribution: Distribution<K::Ordered>,
-    pass: &Pass<THREADS>,
+    candidates: Listed<K::Ordered, THREADS>,
+    (least, greatest): (K::Ordered, K::Ordered),
+    memory: SelectMemory,
 ) where
     K: Key + core::ops::BitXor<Output = K>,
 {
-    // Keys that have changed meanwhile may lie outside the interval.
-    let bucket = |items: Items<K::Ordered>, at| {
-        distribution.bucket(items.ordered(at), items.index(at)) % BlockMemory::BUCKETS
-    };
-    // Opaque, so that no addresses are computed before the keys are selected, when registers are scarce.
-    let first = opaque(thread::index());
-    let own = || strided(first, count, THREADS);
-    pass.clear();
     // SAFETY: the caller's promise, here and below.
-    unsafe { block::sync() };
-    for at in own() {
-        pass.count_in(bucket(items, at));
-    }
+    let stage = unsafe { Stage::<_, THREADS>::carve(memory, segment.selected()) };
+    stage.clear();
     // SAFETY: as above.
-    let are_counted = unsafe { pass.starts(COUNTED) };
-    if are_counted {
-        for at in own() {
-            sorted.set(pass.claim(bucket(items, at)), items.ordered(at), items.index(at));
-        }
-        // SAFETY: as above; the branch is the same in all threads.
-        unsafe { block::sync() };
-    } else {
-        // SAFETY: as above.
-        unsafe { sort::<THREADS>(count, |low, high| items.exchange(low, high)) };
+    unsafe { block::sync() };
+    let distribution = Distribution::of(least, greatest, segment.len().wrapping_sub(1).bit_length(), BUCKETS);
+    // SAFETY: as above.
+    unsafe { write_best(segment, key_order, candidates, &stage, distribution) };
+}
+
+/// Writes the best of the candidates by the stage, or by the network if it declines.
+///
+/// # Safety
+///
+/// As for [`BucketSelect::write_sorted`]. If the call prefers larger indices, all candidates are selected.
+#[inline(always)]
+unsafe fn write_best<K, const THREADS: u32>(
+    segment: &Segment<'_, K>,
+    key_order: KeyOrder<K>,
+    candidates: Listed<K::Ordered, THREADS>,
+    stage: &Stage<K::Ordered, THREADS>,
+    distribution: Distribution<K::Ordered>,
+) where
+    K: Key + core::ops::BitXor<Output = K>,
+{
+    // SAFETY: the caller's promise, here and below.
+    if unsafe { stage.write_sorted(segment, key_order, &candidates, distribution) } {
+        return;
     }
-    let sorted = if are_counted { sorted } else { items };
-    for at in own() {
-        let mut place = at;
-        if are_counted {
-            let (from, to) = pass.bucket(bucket(sorted, at));
-            place = from + sorted.rank_within(at, from, to);
-        }
-        if place < k {
-            segment.write_ordered(place, sorted.index(at), sorted.ordered(at), key_order);
-        }
+    let Listed { items, count } = candidates;
+    // SAFETY: as above; the branch is the same in all threads.
+    unsafe { sort::<THREADS>(count, |low, high| items.exchange(low, high)) };
+    for at in strided(opaque(thread::index()), segment.selected(), THREADS) {
+        segment.write_ordered(at, items.index(at), items.ordered(at), key_order);
     }
 }

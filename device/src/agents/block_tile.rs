@@ -2,20 +2,18 @@
 //! k-th key, choosing among ties, and assigning output offsets.
 
 use super::block_candidates::Boundary;
+use super::block_pass::{BUCKETS, Pass};
 use super::candidates::{Candidates, FEW, MANY, Staged};
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
-use crate::arch::{Vec16, block, opaque, warp};
+use crate::arch::{block, opaque, warp};
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::set::Set;
 use crate::primitives::ties::Ties;
-use crate::primitives::{Bucket, block_sum_before, clear, find_bucket, find_bucket_scratch, strided, warps};
-use cluster_topk_abi::policy::BlockMemory;
-
-/// Buckets of a histogram.
-const BUCKETS: u32 = BlockMemory::BUCKETS;
+use crate::primitives::{block_sum_before, find_bucket, find_bucket_scratch, strided, warps};
+use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
 /// The ordered keys of a segment: item `i` of thread `t` is key `THREADS × i + t`. `ALONE` says whether the block has the shared memory of a
 /// multiprocessor to itself.
@@ -78,7 +76,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
 
     /// The shared memory of a pass.
     #[inline(always)]
-    pub(super) fn pass() -> Pass<THREADS> {
+    fn pass() -> Pass<THREADS> {
         Self::pass_at(const { Self::memory().histogram })
     }
 
@@ -182,9 +180,10 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// The most candidates of which all threads select, or 0: of short segments, where the staged keys leave no room for a second histogram, and where
     /// registers would be spilled. The candidates lie in place of the first histogram, and the second one in place of the staged keys.
     pub(super) const BY_BLOCK: u32 = {
-        let staged_bytes = Self::memory().rows * THREADS * W::BYTES;
+        let memory = Self::memory();
         // The histogram, and the boundary or the sorted candidates.
-        let has_room = staged_bytes >= 16 + 2 * BUCKETS * 4 && Boundary::<W>::BYTES <= BUCKETS * 4;
+        let has_room = memory.among_candidates().list + memory.list_bytes(BUCKETS / 2) <= memory.bytes(0)
+            && Boundary::<W>::BYTES <= memory.list_bytes(0);
         match W::BYTES {
             4 if ITEMS >= 32 && has_room => BUCKETS * 4 / 8,
             8 if ITEMS >= 64 && has_room => BUCKETS * 4 / 10 / WARP * WARP,
@@ -210,28 +209,39 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// The shared memory with which all threads select from the candidates, in place of the staged keys: for the histogram, and what lies behind it.
+    /// The shared memory with which all threads select from the candidates, in place of the staged keys.
     #[inline(always)]
-    pub(super) fn among_candidates() -> (Pass<THREADS>, u32) {
-        let histogram = const { Self::memory().selected.next_multiple_of(16) };
-        (Self::pass_at(histogram), histogram + BUCKETS * 4)
+    pub(super) fn among_candidates() -> (Pass<THREADS>, SelectMemory) {
+        let memory = const { Self::memory().among_candidates() };
+        (Self::pass_at(memory.histogram), memory)
     }
 
     /// Narrows the interval that holds the `k`-th key until it decides which keys are selected. Only the `staged` keys are read, if they fit.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with the bound's interval and their staged keys; a barrier has followed the last use of
+    /// All threads of the block call it together, with the same bound and their staged keys; a barrier has followed the last use of
     /// the histogram.
     #[inline(always)]
     pub(super) unsafe fn search(
         &self,
-        mut interval: KeyInterval<W>,
+        bound: &Bound<W>,
         staged: Option<Staged<W, ITEMS, THREADS>>,
     ) -> Search<W, ITEMS, THREADS> {
         let pass = Self::pass();
-        let (mut is_exact, mut fits) = (false, false);
+        let (mut interval, mut is_exact, mut fits, mut within) = (bound.interval, false, false, self.len);
+        // Without ties about k delegates are within the bound, which is at most half of all. Many more are a sign of ties.
+        let mut may_be_equal =
+            (const { GROUPS as u32 * THREADS / 8 * 5 }..u32::MAX).contains(&bound.delegates);
         while !is_exact && interval.least < interval.greatest {
+            // If all keys of the interval are equal, their extremes show that sooner than more passes. Blocks that are alone test for ties in `bound`.
+            if may_be_equal && !ALONE {
+                // SAFETY: the caller's promise; the branches are the same in all threads. Barriers have followed the last use of the extremes.
+                interval = unsafe { self.tightened(interval) };
+                if interval.least == interval.greatest {
+                    break;
+                }
+            }
             let shift = interval.shift(BUCKETS);
             pass.clear();
             if let Some(staged) = &staged {
@@ -249,8 +259,34 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             let bucket = unsafe { pass.find(interval.k) };
             interval = interval.narrowed(bucket.index, shift, interval.k.wrapping_sub(bucket.before));
             is_exact = bucket.count == interval.k;
+            // If the pass has separated no keys, they may be equal.
+            may_be_equal = bucket.count == within;
+            within = bucket.count;
         }
         Search { interval, is_exact, staged: if fits { staged } else { None } }
+    }
+
+    /// The interval from the least to the greatest key within `interval`. One barrier.
+    ///
+    /// # Safety
+    ///
+    /// As for [`block_extremes`]. The interval holds a key.
+    #[inline(always)]
+    unsafe fn tightened(&self, interval: KeyInterval<W>) -> KeyInterval<W> {
+        // The distances of keys beyond either end wrap around, and are greater than those within.
+        let (mut above, mut below) = (W::WORST, W::WORST);
+        for &ordered in &self.held {
+            above = above.min(ordered.minus(interval.least));
+            below = below.min(interval.greatest.minus(ordered));
+        }
+        // SAFETY: the caller's promise.
+        let (above, inverted) =
+            unsafe { block_extremes::<W, THREADS>(Self::extremes(), above, below ^ W::WORST) };
+        KeyInterval {
+            least: interval.least.plus(above),
+            greatest: interval.greatest.minus(inverted ^ W::WORST),
+            ..interval
+        }
     }
 
     /// The range of the delegates' histogram. It holds at least `k` delegates if there are `2 k` or more.
@@ -289,7 +325,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
 
     /// Where the least and the greatest ordered key of each warp lie.
     #[inline(always)]
-    pub(super) fn extremes() -> Shared<W> {
+    fn extremes() -> Shared<W> {
         // SAFETY: the launch provides it, behind the scratch.
         unsafe { Shared::carve(const { Self::memory().extremes }, extremes_words(THREADS)) }
     }
@@ -345,17 +381,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         for unused in strided(rows + thread::index(), BUCKETS, THREADS) {
             histogram.store(unused, 0);
         }
-        let step =
-            if prefers_larger { const { warps(THREADS) }.wrapping_neg() } else { const { warps(THREADS) } };
-        // Opaque, so that the compiler does not compute all places in advance and keep them in registers.
-        let mut place = opaque(in_preference(thread::warp_index()));
-        for item in 0..ITEMS as u32 {
+        // Opaque, so that the compiler does not compute places and masks in advance and keep them in registers.
+        let lane = opaque(thread::lane());
+        for first in strided(0, ITEMS as u32, WARP) {
             // SAFETY: the whole block is here, so the whole warp is.
-            let row_ties = unsafe { warp::ballot(warp::ALL, tied.holds(item)) };
-            if thread::lane() == 0 {
-                histogram.store(place, row_ties.count_ones());
+            let (item, count) = (first + lane, unsafe { tied.count_lanes(first, lane) });
+            if item < ITEMS as u32 {
+                histogram.store(in_preference(item * const { warps(THREADS) } + thread::warp_index()), count);
             }
-            place = place.wrapping_add(step);
         }
         // SAFETY: as above.
         unsafe { block::sync() };
@@ -414,98 +447,4 @@ pub(super) fn list_items<const THREADS: u32>(items: Set, mut at: u32, list: Shar
         at = at.wrapping_add(1);
         fits
     });
-}
-
-/// The shared memory of a pass: a histogram, and scratch to find a bucket in it.
-pub(super) struct Pass<const THREADS: u32> {
-    histogram: Shared<u32>,
-    scratch: Shared<u32>,
-}
-
-impl<const THREADS: u32> Pass<THREADS> {
-    /// Clears the histogram. A barrier of the block is to follow, as one has followed its last use.
-    #[inline(always)]
-    pub(super) fn clear(&self) {
-        clear::<THREADS, BUCKETS>(self.histogram);
-    }
-
-    /// Counts an ordered key in its bucket, of width `2^shift`, if it is within `interval`. Any thread, after the barrier
-    /// that follows [`Self::clear`].
-    #[inline(always)]
-    pub(super) fn count<W: OrderedKey>(&self, ordered: W, interval: KeyInterval<W>, shift: u32) {
-        if ordered >= interval.least && ordered <= interval.greatest {
-            self.histogram.add(ordered.minus(interval.least).shr(shift).low(), 1);
-        }
-    }
-
-    /// [`count`](Self::count) without a branch, of an ordered key that is not below `least`. One beyond the last bucket is counted in a word behind the
-    /// histogram, which each lane has for itself.
-    #[inline(always)]
-    fn count_or_drop<W: OrderedKey>(&self, ordered: W, least: W, shift: u32) {
-        let beyond = W::shifted(BUCKETS + thread::lane(), 0);
-        self.histogram.add(ordered.minus(least).shr(shift).min(beyond).low(), 1);
-    }
-
-    /// Counts an item in a bucket.
-    #[inline(always)]
-    pub(super) fn count_in(&self, bucket: u32) {
-        self.histogram.add(bucket, 1);
-    }
-
-    /// Replaces the number of items in each bucket by that in all buckets before it. Returns whether none has more than `most`.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the block call it together, after the last item has been counted.
-    #[inline(always)]
-    pub(super) unsafe fn starts(&self, most: u32) -> bool {
-        // Four buckets in one access: neighbouring threads would wait for the same banks of the memory if each read one bucket after another.
-        let per_thread = const { if BUCKETS / THREADS > 4 { BUCKETS / THREADS } else { 4 } };
-        let first = thread::index() * per_thread;
-        let own = || strided(first, if first < BUCKETS { first + per_thread } else { first }, 4);
-        // SAFETY: the caller's promise, here and below.
-        unsafe { block::sync() };
-        let (mut sum, mut are_small) = (0, true);
-        for at in own() {
-            let Vec16([a, b, c, d]) = self.histogram.load16(at);
-            sum += a + b + c + d;
-            are_small &= a.max(b).max(c.max(d)) <= most;
-        }
-        // SAFETY: as above.
-        let mut before = unsafe { block_sum_before(THREADS, self.scratch, sum) };
-        for at in own() {
-            let Vec16([a, b, c, d]) = self.histogram.load16(at);
-            let third = before + a + b;
-            self.histogram.store16(at, Vec16([before, before + a, third, third + c]));
-            before = third + c + d;
-        }
-        // SAFETY: as above.
-        unsafe { block::sync_all(are_small) }
-    }
-
-    /// The next place in a bucket, after [`starts`](Self::starts).
-    #[inline(always)]
-    pub(super) fn claim(&self, bucket: u32) -> u32 {
-        self.histogram.fetch_add(bucket, 1)
-    }
-
-    /// Where a bucket starts and ends, once all places have been claimed.
-    #[inline(always)]
-    pub(super) fn bucket(&self, bucket: u32) -> (u32, u32) {
-        let start = if bucket > 0 { self.histogram.load(bucket - 1) } else { 0 };
-        (start, self.histogram.load(bucket))
-    }
-
-    /// The bucket that holds the `k`-th of the ordered keys that the block has counted.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the block call it together with the same `k`; at least `k` keys have been counted.
-    #[inline(always)]
-    pub(super) unsafe fn find(&self, k: u32) -> Bucket {
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
-        // SAFETY: as above; the histogram is complete, and the scratch was last used before the barriers.
-        unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
-    }
 }

@@ -128,7 +128,7 @@ where
         if rank < 1 << self.log_width {
             let count = segment.len().saturating_sub(rank * row_len).min(row_len);
             // SAFETY: this is the first block.
-            unsafe { rows.set_header(rank, Header { last: Cutoff::ALL }, count) };
+            unsafe { rows.set_header(rank, Header { last: Cutoff::ALL, count }) };
         }
     }
 
@@ -171,7 +171,7 @@ where
         }
         if thread::index() == 0 {
             // SAFETY: as above.
-            unsafe { rows.set_header(self.rank, Header { last: sampled.cutoff }, count) };
+            unsafe { rows.set_header(self.rank, Header { last: sampled.cutoff, count }) };
         }
         if self.rank > 0 && thread::index() < count.max(1) {
             // The first block sees what this thread has written once it has passed the barrier that follows.
@@ -217,7 +217,7 @@ where
         let (rows, blocks) = (self.rows(), 1 << self.log_width);
         let (mut total, mut fits) = (0u32, true);
         for rank in 0..blocks {
-            let (_, count) = rows.header(rank);
+            let count = rows.header(rank).count;
             total = total.wrapping_add(count);
             fits &= count <= self.params.stages;
         }

@@ -58,23 +58,23 @@ impl<W: OrderedKey> Rows<W> {
         unsafe { self.candidates.set_in(0, rank * self.row_len + at, ordered, index) };
     }
 
-    /// Writes the header of block `rank`, which has written `count` candidates. One thread of it.
+    /// Writes the header of block `rank`. One thread of it.
     ///
     /// # Safety
     ///
     /// As for [`write`](Self::write).
     #[inline(always)]
-    pub(super) unsafe fn set_header(&self, rank: u32, header: Header<W>, count: u32) {
+    pub(super) unsafe fn set_header(&self, rank: u32, header: Header<W>) {
         // SAFETY: the caller's promise.
         let headers = unsafe { self.headers.at(0) };
-        for (nth, word) in header.words(count).iter().enumerate() {
+        for (nth, word) in header.words().iter().enumerate() {
             headers.store(rank * HEADER_WORDS + nth as u32, *word);
         }
     }
 
-    /// The header of block `rank`, and how many candidates it has written. Any thread of the first block.
+    /// The header of block `rank`. Any thread of the first block.
     #[inline(always)]
-    pub(super) fn header(&self, rank: u32) -> (Header<W>, u32) {
+    pub(super) fn header(&self, rank: u32) -> Header<W> {
         Header::of_words(core::array::from_fn(|nth| self.headers.load(rank * HEADER_WORDS + nth as u32)))
     }
 
@@ -84,7 +84,7 @@ impl<W: OrderedKey> Rows<W> {
         // As many threads for each row.
         let threads = THREADS >> self.log_width;
         let (row, at) = (thread::index() >> threads.trailing_zeros(), thread::index() & (threads - 1));
-        let count = if row < blocks { self.header(row).1.min(self.row_len) } else { 0 };
+        let count = if row < blocks { self.header(row).count.min(self.row_len) } else { 0 };
         let start = row.wrapping_mul(self.row_len);
         Row { candidates: self.candidates, next: start + at, end: start + count, threads }
     }

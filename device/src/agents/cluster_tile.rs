@@ -67,7 +67,7 @@ where
         let (segment, _) = segment.load(stored);
         let (rows, width) = (cluster.rows(), 1 << log_width);
         let blocks = SegmentLines::blocks_with_keys(segment.len(), width);
-        let header = (thread::index() < blocks).then(|| rows.header(thread::index()).0);
+        let header = (thread::index() < blocks).then(|| rows.header(thread::index()));
         let candidates = rows.source::<THREADS>(blocks);
         // What the search has left in shared memory is overwritten now.
         // SAFETY: the whole block is here.
@@ -122,7 +122,7 @@ where
         if thread::index() == 0 {
             let header = Header::of(&written, lines, call.flags, segment.len());
             // SAFETY: the first block has started, and does not exit before all blocks have arrived at the barrier that follows.
-            unsafe { self.rows().set_header(lines.rank, header, written.count) };
+            unsafe { self.rows().set_header(lines.rank, header) };
         }
         if thread::index() < written.count.max(1) {
             // The first block sees what this thread has written once it has passed the barrier that follows.

@@ -202,7 +202,7 @@ where
             && k <= listed
         {
             // SAFETY: the launch provides the memory.
-            let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(&memory, listed) };
+            let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
             // SAFETY: the caller's promise; each thread reads the candidates that it has written.
             let outcome = unsafe { select.write_best(segment, key_order, candidates, Coverage::Best) };
             let Outcome::Declined { least, greatest } = outcome else { return };

@@ -30,10 +30,11 @@
 //! index. An *ordered key* is a key mapped to an unsigned integer, so that the best key is the least.
 //!
 //! [`grid`] and `cluster_filter` are built from the [`stages`](crate::stages), which are the same for every group of blocks; [`grid_tile`] and
-//! `cluster_tile` end with them. The other selecting kernels are older, and have steps of their own.
+//! `cluster_tile` end with them, and [`block_select`] and `block_pipeline` sort with one. The other selecting kernels have steps of their own.
 
 mod best_candidates;
 mod block_candidates;
+mod block_pass;
 #[cfg(feature = "cluster")]
 pub mod block_pipeline;
 pub mod block_select;

@@ -1,11 +1,10 @@
 //! Writes the best of the keys that a block holds as candidates. Kernels whose blocks hold all keys of a segment together select from the
 //! candidates of all blocks.
 
-use super::block_tile::{Partitioned, Search, Tile, list_items};
+use super::block_tile::{Bound, Partitioned, Search, Tile, list_items};
 use super::candidates::Staged;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
-use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
@@ -105,7 +104,7 @@ where
             }
         }
         // SAFETY: as above.
-        let best = unsafe { best(tile, bound.interval, staged, (k, call.flags)) };
+        let best = unsafe { best(tile, &bound, staged, (k, call.flags)) };
         (out.last, out.last_tie) = (best.last, best.last_tie);
         best.items
     } else {
@@ -147,7 +146,7 @@ struct Best<W> {
     last_tie: u32,
 }
 
-/// Finds the `k` best of the block's keys, of which the k-th lies within `interval`.
+/// Finds the `k` best of the block's keys, of which the k-th lies within `bound`.
 ///
 /// # Safety
 ///
@@ -155,12 +154,12 @@ struct Best<W> {
 #[inline(always)]
 unsafe fn best<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     tile: &Tile<W, ITEMS, GROUPS, THREADS, true>,
-    interval: KeyInterval<W>,
+    bound: &Bound<W>,
     staged: Option<Staged<W, ITEMS, THREADS>>,
     (k, flags): (u32, Flags),
 ) -> Best<W> {
     // SAFETY: the caller's promise.
-    let Search { interval, is_exact, staged } = unsafe { tile.search(interval, staged) };
+    let Search { interval, is_exact, staged } = unsafe { tile.search(bound, staged) };
     let mut items = tile.partition(interval, k, staged);
     let mut last_tie = u32::MAX;
     if !is_exact && Ties::matter(flags) {

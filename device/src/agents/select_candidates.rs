@@ -30,6 +30,8 @@ pub(super) const HEADER_WORDS: u32 = ClusterRows::HEADER_WORDS;
 pub(super) struct Header<W> {
     /// All items of the block within this are candidates.
     pub(super) last: Cutoff<W>,
+    /// How many it has found, which may be more than its row holds.
+    pub(super) count: u32,
 }
 
 impl<W: OrderedKey> Header<W> {
@@ -40,22 +42,22 @@ impl<W: OrderedKey> Header<W> {
             u32::MAX => u32::MAX,
             key => Preference::of(flags, len).of_index(lines.index(key)),
         };
-        Self { last: Cutoff { ordered: written.last, preference } }
+        Self { last: Cutoff { ordered: written.last, preference }, count: written.count }
     }
 
-    /// The header as words of memory, with the number of candidates.
+    /// The header as words of memory.
     #[inline(always)]
-    pub(super) fn words(self, count: u32) -> [u64; HEADER_WORDS as usize] {
-        [self.last.ordered.widen(), u64::from(self.last.preference) << 32 | u64::from(count)]
+    pub(super) fn words(self) -> [u64; HEADER_WORDS as usize] {
+        [self.last.ordered.widen(), u64::from(self.last.preference) << 32 | u64::from(self.count)]
     }
 
-    /// The header and the number of candidates that [`words`](Self::words) was given.
+    /// The inverse of [`words`](Self::words).
     #[inline(always)]
-    pub(super) fn of_words([ordered, rest]: [u64; HEADER_WORDS as usize]) -> (Self, u32) {
-        (
-            Self { last: Cutoff { ordered: W::truncate(ordered), preference: (rest >> 32) as u32 } },
-            rest as u32,
-        )
+    pub(super) fn of_words([ordered, rest]: [u64; HEADER_WORDS as usize]) -> Self {
+        Self {
+            last: Cutoff { ordered: W::truncate(ordered), preference: (rest >> 32) as u32 },
+            count: rest as u32,
+        }
     }
 }
 
@@ -122,7 +124,7 @@ pub(super) unsafe fn select_candidates<K, S, const THREADS: u32>(
     let mut search = all;
     if let Some(source) = &candidates {
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
-        let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(&memory, listed) };
+        let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
         // SAFETY: as above.
         match unsafe { select.write_best(segment, key_order, source, coverage) } {
             Outcome::Written => return,

@@ -100,6 +100,19 @@ impl<W: OrderedKey> Distribution<W> {
         Self { joined, ..Self::of(least, range, index_bits, buckets) }
     }
 
+    /// [`of`](Self::of) for ordered keys that agree in their low `equal_bits`. `None` unless fewer values are left than there are buckets.
+    #[inline(always)]
+    pub fn of_multiples(
+        (least, greatest): (W, W),
+        equal_bits: u32,
+        index_bits: u32,
+        buckets: u32,
+    ) -> Option<Self> {
+        let steps = greatest.minus(least).shr(equal_bits);
+        let of_steps = Self::of(W::BEST, steps, index_bits, buckets);
+        (steps < W::shifted(buckets, 0)).then_some(Self { least, key_shift: equal_bits, ..of_steps })
+    }
+
     /// The map that suits the keys of a call.
     #[inline(always)]
     pub fn of_keys<K>(least: W, greatest: W, key_order: KeyOrder<K>, index_bits: u32, buckets: u32) -> Self
@@ -281,6 +294,17 @@ mod tests {
         let buckets: Vec<u32> = (0..).zip(&ordered).map(|(at, &key)| distribution.bucket(key, at)).collect();
         let most = buckets.chunk_by(|one, next| one == next).map(<[u32]>::len).max();
         (buckets, most.unwrap_or(0))
+    }
+
+    /// Three integers as floats: each has 256 buckets for its indices. Values that differ in more bits than there are buckets have no such map.
+    #[test]
+    fn equal_low_bits_leave_buckets_for_the_indices() {
+        let [one, two, three] = [1f32, 2.0, 3.0].map(f32::to_bits);
+        let distribution = Distribution::of_multiples((one, three), 22, 13, BUCKETS).unwrap();
+        let items = [(one, 0), (one, 8191), (two, 31), (two, 32), (three, 8191)];
+        assert_eq!(items.map(|(key, index)| distribution.bucket(key, index)), [0, 255, 512, 513, 1023]);
+        let fits = |greatest: u32| Distribution::of_multiples((0, greatest << 4), 4, 13, BUCKETS).is_some();
+        assert_eq!([BUCKETS - 1, BUCKETS].map(fits), [true, false]);
     }
 
     /// Buckets are in the order of keys, and keys of both signs are spread over them as evenly as those of one.

@@ -16,8 +16,8 @@ pub struct Items<W, I = u16> {
 }
 
 impl<W: OrderedKey, I: Scalar> Items<W, I> {
-    /// An array of `capacity` items, `front` bytes into the block's shared memory, a multiple of 16. The indices of 64-bit
-    /// ordered keys lie `indices` bytes into it, a multiple of their size.
+    /// An array of `capacity` items, `front` bytes into the block's shared memory, a multiple of 8, or of 16 for
+    /// [`place_among_best`](Self::place_among_best). The indices of 64-bit ordered keys lie `indices` bytes into it, a multiple of their size.
     ///
     /// # Safety
     ///

@@ -160,10 +160,10 @@ impl<K: Key + core::ops::BitXor<Output = K>> Segment<'_, K> {
     #[inline(always)]
     pub fn pairs_row(&self) -> Option<PairsRow<K>> {
         let has_indices = matches!(self.params.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
-        (has_indices && self.params.flags.contains(Flags::WRITE_KEYS)).then(|| {
-            let (row, k) = (self.row(), self.selected().into());
-            PairsRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) }
-        })
+        // Computed even if it is not returned: the assembler reserves the registers of an undefined value from the start of the kernel.
+        let (row, k) = (self.row(), self.selected().into());
+        let row = PairsRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) };
+        (has_indices && self.params.flags.contains(Flags::WRITE_KEYS)).then_some(row)
     }
 
     /// Writes the item of key `index` to its output offset, given its ordered key, and the [`pairs_row`](Self::pairs_row) if there is one.

@@ -1,5 +1,8 @@
 //! A set of the items that a thread holds, as a bit mask.
 
+use crate::arch::thread::WARP;
+use crate::arch::warp;
+
 /// Some of a thread's up to 64 items.
 #[derive(Clone, Copy, Debug)]
 pub struct Set {
@@ -43,6 +46,29 @@ impl Set {
     #[inline(always)]
     pub fn count(self) -> u32 {
         self.low.count_ones() + self.high.count_ones()
+    }
+
+    /// The number of the warp's lanes whose sets contain item `first + lane`, where `first` is 0 or 32.
+    ///
+    /// The warp transposes its 32 × 32 bits in five shuffles (Warren, *Hacker's Delight*, section 7-3). A ballot for each item would take 32.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together, each with its own `lane`.
+    #[inline(always)]
+    pub unsafe fn count_lanes(self, first: u32, lane: u32) -> u32 {
+        let mut bits = if first < 32 { self.low } else { self.high };
+        let (mut distance, mut lower) = (WARP / 2, 0xffff_u32);
+        while distance > 0 {
+            // SAFETY: the caller's promise, and the trip count is a constant.
+            let other = unsafe { warp::shuffle_xor(warp::ALL, bits, distance) };
+            // Two lanes exchange blocks of `distance` bits: the upper ones of the lower lane for the lower ones of the upper lane.
+            let (kept, by) = if lane & distance == 0 { (lower, distance) } else { (!lower, WARP - distance) };
+            bits = (bits & kept) | (other.rotate_left(by) & !kept);
+            distance /= 2;
+            lower ^= lower << distance;
+        }
+        bits.count_ones()
     }
 
     /// The intersection with another set.

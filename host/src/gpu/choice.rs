@@ -6,8 +6,8 @@ use super::lowering::{DeviceCall, all_is_known};
 use super::{Gpu, backend, baseline, cluster, cluster_rows, grid, sort};
 use crate::error::Error;
 use crate::validate::Extent;
-use cluster_topk_abi::plan::{ClusterPlan, Demand, Loads, grid_is_faster};
-use cluster_topk_abi::policy::{ClusterSizing, RegisterTile, SortedBy};
+use cluster_topk_abi::plan::{ClusterPlan, Demand, Loads, cluster_kernel, grid_is_faster};
+use cluster_topk_abi::policy::{ClusterSizing, SortedBy};
 use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Backend, BackendOverride};
 use std::sync::Arc;
 
@@ -128,19 +128,8 @@ impl Gpu {
                 }
                 let by = SortedBy::of(numbers.contract.is_sorted(), items, sizing);
                 let demand = demand(by == SortedBy::SelectingKernel);
-                let cluster_tile =
-                    |tile| cluster_rows::Launch::of_tile(&self.policy, &demand, &self.limits, tile);
-                let tile = RegisterTile::of(width);
                 let order = sort::launch(width, num_segments, items, by, self.limits.multiprocessors);
                 let mut wanted_workspace = None;
-                if let Some(launch) = cluster_tile(tile.quartered()).or_else(|| cluster_tile(tile)) {
-                    return Ok(Choice {
-                        launch: Selecting::ClusterRows(launch),
-                        why,
-                        order,
-                        wanted_workspace,
-                    });
-                }
                 if forced == BackendOverride::Automatic
                     && sizing == ClusterSizing::Searched
                     && grid_is_faster(&self.policy, &demand, &self.limits)
@@ -152,8 +141,8 @@ impl Gpu {
                         WorkspaceGiven::AsNeeded | WorkspaceGiven::Bytes(_) => return Ok(grid),
                     }
                 }
-                let filter = || cluster_rows::Launch::of_filter(&self.policy, &demand, &self.limits);
-                let launch = match cluster_tile(tile.doubled()).or_else(filter) {
+                let planned = cluster_kernel(&self.policy, &demand, &self.limits);
+                let launch = match cluster_rows::Launch::of(planned, &demand) {
                     Some(launch) => Selecting::ClusterRows(launch),
                     None => {
                         let kernel = cluster::kernel(width, cluster::Family::planned(sizing));

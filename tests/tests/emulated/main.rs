@@ -29,6 +29,7 @@ mod soak;
 mod stages;
 mod stream;
 mod subwarp;
+mod ties;
 mod top_k;
 mod warp_sort;
 

@@ -139,7 +139,7 @@ fn text_faults(module: &Module, text: &str) -> Vec<String> {
 /// once or twice a segment: their loops over keys are unrolled. The grid and batch kernels, which have 64 registers a thread, spill outside of the
 /// loops over keys, but for those that go over all keys again when a sample was misleading. So do the filter kernels: up to 14 times a warp for a
 /// segment, with keys of 8 bits up to 104 times in 2,400 instructions. Look again before raising a limit.
-const COLD_SPILLS: [(&str, &str, u32); 32] = [
+const COLD_SPILLS: [(&str, &str, u32); 34] = [
     ("cluster_", "sm_", 128),
     ("cluster_64", "sm_120", 192),
     ("portable_64", "sm_120", 192),
@@ -151,13 +151,15 @@ const COLD_SPILLS: [(&str, &str, u32); 32] = [
     ("portable_", "sm_", 128),
     ("wide_64", "sm_", 220),
     ("wide_64", "sm_120", 320),
-    ("pipeline_", "sm_", 240),
-    ("pipeline_", "sm_120", 500),
+    ("pipeline_", "sm_", 300),
+    ("pipeline_", "sm_120", 740),
     ("block_", "sm_90", 50),
+    ("block_", "sm_120", 8),
     ("warp_", "sm_80", 120),
     ("warp_", "sm_120", 100),
-    ("grid_", "sm_", 1350),
-    ("batch_", "sm_", 860),
+    ("grid_", "sm_", 1380),
+    ("grid_8", "sm_80", 1760),
+    ("batch_", "sm_", 880),
     ("group_order_", "sm_", 540),
     ("short_tile_8", "sm_", 130),
     ("short_tile_8", "sm_120", 300),

@@ -1,6 +1,6 @@
-//! Fitted to the measurements in `benches/fit/h200.csv`. `cargo xtask plan fit` writes this file.
+//! Fitted to the measurements in `benches/fit/`. `cargo xtask plan fit` writes this file.
 
-use super::{CostModel, Time};
+use super::{CostModel, FilterCosts, Time};
 
 pub(super) const MODEL: CostModel = CostModel {
     wave: Time { alone: 101, sharing: 129 },
@@ -16,5 +16,12 @@ pub(super) const MODEL: CostModel = CostModel {
     unit: 100,
     grid_wave: 16002,
     grid_kib: 32,
-    grid_kilo_item: 9098,
+    grid_kilo_item: 8521,
+    grid_tile: 13500,
+    filter: FilterCosts {
+        fixed: 8636,
+        doubling: 249,
+        kilo_item: 3724,
+        mebibyte: Time { alone: 35967, sharing: 34775 },
+    },
 };

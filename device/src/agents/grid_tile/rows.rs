@@ -1,6 +1,6 @@
 //! The workspace of a segment: what its blocks leave for the block that selects.
 
-use crate::agents::select_candidates::Header;
+use crate::agents::select_candidates::{HEADER_WORDS, Header};
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::ordered_key::OrderedKey;
@@ -34,7 +34,7 @@ impl<W: OrderedKey> Rows<W> {
         let of_segment = GridTileWorkspace::segment_bytes(W::BYTES, *members).wrapping_mul(number.into());
         let start = workspace.wrapping_add(of_segment);
         // SAFETY: the caller's promise.
-        let headers = unsafe { Global::new(start, u64::from(members * GridTileWorkspace::HEADER_WORDS)) };
+        let headers = unsafe { Global::new(start, u64::from(members * HEADER_WORDS)) };
         let candidates = start.wrapping_add(GridTileWorkspace::header_bytes(*members));
         // SAFETY: as above.
         let candidates = unsafe { Records::half(candidates, members * GridTileWorkspace::ROW_LEN, 0) };
@@ -73,16 +73,16 @@ impl<W: OrderedKey> Rows<W> {
     /// Writes the header of block `rank`. One thread.
     #[inline(always)]
     pub(super) fn set_header(&self, rank: u32, header: Header<W>) {
-        for (nth, word) in header.words(0).iter().enumerate() {
-            self.headers.store(u64::from(rank * GridTileWorkspace::HEADER_WORDS + nth as u32), *word);
+        for (nth, word) in header.words().iter().enumerate() {
+            self.headers.store(u64::from(rank * HEADER_WORDS + nth as u32), *word);
         }
     }
 
     /// The header of block `rank`. Any thread.
     #[inline(always)]
     pub(super) fn header(&self, rank: u32) -> Header<W> {
-        let word = |nth| self.headers.load(u64::from(rank * GridTileWorkspace::HEADER_WORDS + nth as u32));
-        Header::of_words(core::array::from_fn(word)).0
+        let word = |nth| self.headers.load(u64::from(rank * HEADER_WORDS + nth as u32));
+        Header::of_words(core::array::from_fn(word))
     }
 }
 

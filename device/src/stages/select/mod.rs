@@ -6,25 +6,27 @@
 //! 3. *Write.* A candidate of the boundary counts those of its bucket that precede it, which gives its output offset. For sorted output every
 //!    candidate does so. Otherwise the others keep their place in the list.
 //!
-//! The baseline sorts in the same way, by code of its own (`agents/block_sort.rs`). Whether it would be as fast with this one has not been measured.
-//!
-//! Counting takes quadratic time. So if such a bucket has many candidates, nothing is written, and the caller [refines](super::refine) instead.
+//! Counting takes quadratic time. So if such a bucket has many candidates, nothing is written, and the caller uses radix passes or a sorting
+//! network instead.
+
+mod buckets;
 
 use super::cutoff::{Cutoff, Preference};
 use crate::arch::shared::Shared;
-use crate::arch::{Vec16, block, thread};
+use crate::arch::{Scalar, block, opaque, thread};
 use crate::primitives::bucket_sort::Distribution;
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::output::PairsRow;
 use crate::primitives::segment::Segment;
-use crate::primitives::{block_scan_scratch, block_sum_before, clear, strided};
+use crate::primitives::{clear, strided};
 use crate::source::Source;
 use cluster_topk_abi::params::Flags;
-use cluster_topk_abi::policy::GridMemory;
+use cluster_topk_abi::policy::SelectMemory;
 
 /// The most candidates of a bucket that are ranked by counting.
-const COUNTED: u32 = GridMemory::COUNTED;
+const COUNTED: u32 = SelectMemory::COUNTED;
 
 /// Which items of a segment are known to be candidates.
 #[derive(Clone, Copy, Debug)]
@@ -67,40 +69,43 @@ pub enum Outcome<W> {
     },
 }
 
-/// The shared memory with which a block of `THREADS` threads selects by `BUCKETS` buckets.
+/// The limits of the candidates.
+#[derive(Clone, Copy)]
+struct Limits<W> {
+    /// No ordered key is less.
+    least: W,
+    /// No ordered key is greater.
+    greatest: W,
+    /// No preference is greater.
+    last: u32,
+}
+
+/// The shared memory with which a block of `THREADS` threads selects by `BUCKETS` buckets. An `I` holds any index of the segment.
 #[derive(Clone, Copy, Debug)]
-pub struct BucketSelect<W, const THREADS: u32, const BUCKETS: u32> {
+pub struct BucketSelect<W, const THREADS: u32, const BUCKETS: u32, I = u32> {
     /// Where the scratch of scans and reductions starts, in bytes.
     scratch: u32,
     /// Where the list starts, in bytes.
     list_start: u32,
     histogram: Shared<u32>,
     /// Ordered keys with their preferences.
-    list: Items<W, u32>,
+    list: Items<W, I>,
 }
 
-/// The bucket that holds the k-th item, and the part of the list that it takes.
-#[derive(Clone, Copy)]
-struct Boundary {
-    bucket: u32,
-    start: u32,
-    end: u32,
-}
-
-impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32> BucketSelect<W, THREADS, BUCKETS> {
+impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
     /// The memory to select up to `listed` items.
     ///
     /// # Safety
     ///
-    /// The launch provides `memory`, which is laid out for this policy and so many items.
+    /// The launch provides `memory`, which is laid out for so many threads, buckets and items.
     #[inline(always)]
-    pub unsafe fn carve(memory: &GridMemory, listed: u32) -> Self {
+    pub unsafe fn carve(memory: SelectMemory, listed: u32) -> Self {
         let capacity = listed + COUNTED;
         // SAFETY: the caller's promise.
         let histogram = unsafe { Shared::carve(memory.histogram, BUCKETS) };
         // SAFETY: as above.
-        let list = unsafe { Items::carve(memory.order, memory.order + 8 * capacity, capacity) };
-        Self { scratch: memory.scratch, list_start: memory.order, histogram, list }
+        let list = unsafe { Items::carve(memory.list, memory.list + 8 * capacity, capacity) };
+        Self { scratch: memory.scratch, list_start: memory.list, histogram, list }
     }
 
     /// Writes the best candidates to the segment's output row, as many as the segment selects. Ties are always selected by index.
@@ -122,23 +127,98 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32> BucketSelect<W, THRE
         K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
         S: Source<W>,
     {
-        let (k, flags) = (segment.selected(), segment.flags());
-        let (preference, is_sorted) = (Preference::of(flags, segment.len()), flags.contains(Flags::SORTED));
-        clear::<THREADS, BUCKETS>(self.histogram);
+        let preference = Preference::of(segment.flags(), segment.len());
+        self.clear();
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
         let (least, greatest) = unsafe { Self::extremes(self.scratch, candidates, |ordered, _| ordered) };
         let mut last = preference.greatest();
         if least == greatest {
             // The filter keeps only the first ties, whose preferences are a small part of all.
+            let preferences = |_, index| preference.of_index(index);
             // SAFETY: as above. Other threads may still read the scratch, but the list is free.
-            (_, last) =
-                unsafe { Self::extremes(self.list_start, candidates, |_, index| preference.of_index(index)) };
+            (_, last) = unsafe { Self::extremes(self.list_start, candidates, preferences) };
         }
         let distribution = Distribution::of_keys(least, greatest, key_order, last.bit_length(), BUCKETS);
+        let limits = Limits { least, greatest, last };
+        // SAFETY: as above.
+        unsafe {
+            self.write(
+                (segment, segment.flags()),
+                || segment.pairs_row(),
+                key_order,
+                candidates,
+                coverage,
+                (limits, distribution),
+            )
+        }
+    }
+
+    /// Clears the histogram for [`write_sorted`](Self::write_sorted). All threads of the block; a barrier is to follow.
+    #[inline(always)]
+    pub fn clear(&self) {
+        clear::<THREADS, BUCKETS>(self.histogram);
+    }
+
+    /// [`write_best`](Self::write_best) for sorted output, where the candidates are known to include the k best items, and the caller has their
+    /// `distribution`. Returns whether it has written the items. Ties are in the order of their indices, and the smaller ones are selected.
+    ///
+    /// # Safety
+    ///
+    /// As for [`write_best`](Self::write_best). A barrier has followed [`clear`](Self::clear). All threads have the same `distribution`, which maps
+    /// each candidate to one of the buckets.
+    #[inline(always)]
+    pub unsafe fn write_sorted<K, S>(
+        &self,
+        segment: &Segment<'_, K>,
+        key_order: KeyOrder<K>,
+        candidates: &S,
+        distribution: Distribution<W>,
+    ) -> bool
+    where
+        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
+        S: Source<W>,
+    {
+        let limits = Limits { least: W::BEST, greatest: W::WORST, last: u32::MAX };
+        // No `pairs_row`: its addresses would make the baseline's kernels spill more registers.
+        // SAFETY: the caller's promise.
+        let outcome = unsafe {
+            self.write(
+                (segment, Flags::SORTED),
+                || None,
+                key_order,
+                candidates,
+                Coverage::Best,
+                (limits, distribution),
+            )
+        };
+        matches!(outcome, Outcome::Written)
+    }
+
+    /// Counts, moves and writes the candidates as `flags` say. `row` gives the [`pairs_row`](Segment::pairs_row), if that is to be used.
+    ///
+    /// # Safety
+    ///
+    /// As for [`write_best`](Self::write_best). A barrier has followed the clearing of the histogram.
+    #[inline(always)]
+    unsafe fn write<K, S>(
+        &self,
+        (segment, flags): (&Segment<'_, K>, Flags),
+        row: impl FnOnce() -> Option<PairsRow<K>>,
+        key_order: KeyOrder<K>,
+        candidates: &S,
+        coverage: Coverage<W>,
+        (Limits { least, greatest, last }, distribution): (Limits<W>, Distribution<W>),
+    ) -> Outcome<W>
+    where
+        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
+        S: Source<W>,
+    {
+        let k = segment.selected();
+        let (preference, is_sorted) = (Preference::of(flags, segment.len()), flags.contains(Flags::SORTED));
         candidates.each(|ordered, index| {
             self.histogram.add(distribution.bucket(ordered, preference.of_index(index)), 1);
         });
-        // SAFETY: as above.
+        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
         let Some(boundary) = (unsafe { self.scan(k, is_sorted) }) else {
             return Outcome::Declined { least, greatest };
         };
@@ -164,13 +244,13 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32> BucketSelect<W, THRE
             return Outcome::Incomplete;
         }
 
-        let (row, first_ranked) = (segment.pairs_row(), if is_sorted { 0 } else { boundary.start });
+        let (row, first_ranked) = (row(), if is_sorted { 0 } else { boundary.start });
         let write = |offset, at| {
             let index = preference.index_of(self.list.index(at));
             segment.write_item(row, (offset, index, self.list.ordered(at)), key_order);
         };
         // The last threads rank the boundary, since they write the fewest other items.
-        for at in strided(first_ranked + (THREADS - 1 - thread::index()), boundary.end, THREADS) {
+        for at in strided(first_ranked + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS) {
             let ordered = self.list.ordered(at);
             let bucket = distribution.bucket(ordered, self.list.index(at));
             let start = self.start(bucket);
@@ -188,39 +268,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32> BucketSelect<W, THRE
         }
         strided(thread::index(), first_ranked, THREADS).for_each(|at| write(at, at));
         Outcome::Written
-    }
-
-    /// Where a bucket up to the boundary ends in the list, once the candidates have moved.
-    #[inline(always)]
-    fn end(&self, bucket: u32) -> u32 {
-        self.histogram.load(bucket)
-    }
-
-    /// Where such a bucket starts.
-    #[inline(always)]
-    fn start(&self, bucket: u32) -> u32 {
-        if bucket > 0 { self.end(bucket - 1) } else { 0 }
-    }
-
-    /// Where the listed candidates with one key start and end in sorted order. The key has the buckets from `first` to `last`.
-    #[inline(always)]
-    fn equal_range(&self, ordered: W, (first, last): (u32, u32), boundary: Boundary) -> (u32, u32) {
-        let (mut start, mut end) = (self.start(first), self.end(last.min(boundary.bucket)));
-        // Only a key with a single bucket can share it with other keys.
-        if first == last {
-            for at in strided(start, end, 1) {
-                start += u32::from(self.list.ordered(at) < ordered);
-                end -= u32::from(self.list.ordered(at) > ordered);
-            }
-        }
-        (start, end)
-    }
-
-    /// The number of candidates of the boundary that are within a cutoff.
-    #[inline(always)]
-    fn count_within(&self, boundary: Boundary, cutoff: Cutoff<W>) -> u32 {
-        let admits = |at| u32::from(cutoff.admits(self.list.ordered(at), self.list.index(at)));
-        strided(boundary.start, boundary.end, 1).map(admits).sum()
     }
 
     /// The least and the greatest `value` of the candidates. One barrier.
@@ -243,51 +290,5 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32> BucketSelect<W, THRE
         let of_warps = unsafe { Shared::carve(scratch, const { extremes_words(THREADS) }) };
         // SAFETY: as above.
         unsafe { block_extremes::<V, THREADS>(of_warps, least, greatest) }
-    }
-
-    /// Replaces the count of each bucket by its start, and finds the boundary. `None` if a bucket has too many candidates to rank them.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the block call it together, after they have counted at least `k` candidates.
-    #[inline(always)]
-    unsafe fn scan(&self, k: u32, is_sorted: bool) -> Option<Boundary> {
-        // Four buckets in one access, which avoids bank conflicts.
-        let per_thread = const { if BUCKETS / THREADS > 4 { BUCKETS / THREADS } else { 4 } };
-        let first = thread::index() * per_thread;
-        let own = || strided(first, if first < BUCKETS { first + per_thread } else { first }, 4);
-        let sums = const { block_scan_scratch(THREADS) };
-        // SAFETY: the promise made with the memory.
-        let scratch = unsafe { Shared::<u32>::carve(self.scratch, sums + 3) };
-        // SAFETY: the caller's promise, here and below.
-        unsafe { block::sync() };
-        let sum = own().map(|at| self.histogram.load16(at).0.iter().sum::<u32>()).sum();
-        // SAFETY: as above.
-        let mut start = unsafe { block_sum_before(THREADS, scratch, sum) };
-        let mut are_small = true;
-        for at in own() {
-            // Later buckets are not used.
-            if start < k {
-                let mut starts = self.histogram.load16(at).0;
-                for (nth, word) in starts.iter_mut().enumerate() {
-                    let count = core::mem::replace(word, start);
-                    let is_boundary = k.wrapping_sub(start + 1) < count;
-                    if is_boundary {
-                        scratch.store(sums, at + nth as u32);
-                        scratch.store(sums + 1, start);
-                        scratch.store(sums + 2, start + count);
-                    }
-                    are_small &= count <= COUNTED || !(is_boundary || (is_sorted && start < k));
-                    start += count;
-                }
-                self.histogram.store16(at, Vec16(starts));
-            }
-        }
-        // SAFETY: as above.
-        unsafe { block::sync_all(are_small) }.then(|| Boundary {
-            bucket: scratch.load(sums),
-            start: scratch.load(sums + 1),
-            end: scratch.load(sums + 2),
-        })
     }
 }
