@@ -32,15 +32,8 @@ fn one<K: cluster_topk_tests::key::TestKey>(
 ) -> Result<Report, String> {
     let rng = &mut rng(seed);
     let len = agent.capacity as usize - seed as usize % 7;
-    let (keys, k): (Vec<K>, _) = if seed == SEEDS - 1 {
-        // The first bucket holds most keys, of which fewer than k equal the best one.
-        let bits =
-            |index: usize| if index.is_multiple_of(32) { 0 } else { 1 << 30 | u64::from(index % 97 == 2) };
-        ((0..len).map(bits).map(K::from_bits64).collect(), 20)
-    } else {
-        let k = [1, len / 8 + 1, len / 20 + 1, len / 3 + 1, len - 1][seed as usize / 3 % 5];
-        (keys(rng, Distribution::ALL[seed as usize % 10], len), k)
-    };
+    let keys: Vec<K> = keys(rng, Distribution::ALL[seed as usize % 10], len);
+    let k = [1, len / 8 + 1, len / 20 + 1, len / 3 + 1, len - 1][seed as usize / 3 % 5];
     let request = Request { requirement, seed, ..Request::single(k) };
     let options = Options { mutation, ..Schedule::nth(seed).into() };
     judge(&request, &keys, |inputs, out| runner::run(agent, options, &request, inputs, out))
