@@ -120,7 +120,12 @@ impl Case {
         self.regret_of(self.choice_under(&STAGING, &h200(costs)), is_left)
     }
 
-    /// The same for the cluster that the planner chooses, among those that stage chunks.
+    /// Those of [`regret`](Self::regret) and [`regret_of_staging`](Self::regret_of_staging) that were measured.
+    pub fn regrets(&self, costs: CostModel) -> impl Iterator<Item = f64> {
+        [self.regret(costs), self.regret_of_staging(costs)].into_iter().flatten()
+    }
+
+    /// [`regret`](Self::regret) for the cluster that the planner chooses, among those that stage chunks.
     fn regret_of_cluster(&self, costs: CostModel) -> Option<f64> {
         self.regret_of(self.cluster(&h200(costs)), |choice| matches!(choice, Choice::Cluster { .. }))
     }
@@ -208,8 +213,7 @@ pub fn fit(cases: &[Case], start: CostModel) -> CostModel {
             regrets.map(|regret| regret.powi(2)).into_iter().chain(errors).sum::<f64>()
         };
         // The bias must not excuse a choice that is slower by more than the noise.
-        let regrets =
-            cases.iter().flat_map(|case| [case.regret(costs), case.regret_of_staging(costs)]).flatten();
+        let regrets = cases.iter().flat_map(|case| case.regrets(costs));
         let excess = regrets.filter(|&regret| regret > NOISE).map(|regret| regret.powi(2));
         biased.iter().map(of_case).chain(excess).sum::<f64>()
     };

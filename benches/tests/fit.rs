@@ -1,6 +1,8 @@
 //! The planner chooses what was measured to be the fastest, or nearly so.
 
-use cluster_topk_abi::policy::{CostModel, FilterCosts};
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads, plan_cluster_filter};
+use cluster_topk_abi::policy::{ClusterPolicy, CostModel, FilterCosts};
 use cluster_topk_benches::fit::{Case, Choice, fit};
 use cluster_topk_benches::results;
 
@@ -12,16 +14,11 @@ fn cases() -> Vec<Case> {
 /// The most that the planner's choice may take longer than the fastest, where both were measured.
 const TOLERATED: f64 = 0.03;
 
-/// The regrets under the default policy, and under one without the kernels that read each key once.
-fn regrets(case: &Case, costs: CostModel) -> impl Iterator<Item = f64> {
-    [case.regret(costs), case.regret_of_staging(costs)].into_iter().flatten()
-}
-
 #[test]
 fn the_planner_chooses_well() {
     let mut judged = 0;
     for case in &cases() {
-        for regret in regrets(case, CostModel::H200) {
+        for regret in case.regrets(CostModel::H200) {
             assert!(
                 regret <= TOLERATED,
                 "{:?} takes {regret} longer: {case:?}",
@@ -56,7 +53,7 @@ fn the_model_is_the_fitted_one() {
 #[test]
 fn a_wrong_model_gets_better() {
     let cases = cases();
-    let worst = |costs| cases.iter().flat_map(|case| regrets(case, costs)).max_by(f64::total_cmp).unwrap();
+    let worst = |costs| cases.iter().flat_map(|case| case.regrets(costs)).max_by(f64::total_cmp).unwrap();
     let filter = FilterCosts { fixed: 100_000, ..CostModel::H200.filter };
     for wrong in
         [CostModel { grid_wave: 100_000, ..CostModel::H200 }, CostModel { filter, ..CostModel::H200 }]
@@ -64,5 +61,28 @@ fn a_wrong_model_gets_better() {
         assert!(worst(wrong) > 0.2);
         let fitted = fit(&cases, wrong);
         assert!(worst(fitted) <= TOLERATED, "{} with {fitted:?}", worst(fitted));
+    }
+}
+
+/// Earlier launches of the filter on an H200, their blocks for each segment, and how long they took.
+#[test]
+fn measured_times_are_estimated_within_a_third() {
+    for (key_width, num_segments, max_segment_size, max_k, width, measured) in [
+        (KeyWidth::W32, 64, 1 << 17, 64, 2, 17_800),
+        (KeyWidth::W32, 64, 1 << 17, 2048, 2, 24_200),
+        (KeyWidth::W32, 64, 1 << 17, 4096, 2, 31_700),
+        (KeyWidth::W32, 140, 1 << 17, 64, 1, 28_700),
+        (KeyWidth::W32, 256, 1 << 17, 64, 1, 40_800),
+        (KeyWidth::W32, 512, 1 << 17, 2048, 1, 111_000),
+        (KeyWidth::W16, 512, 1 << 17, 2048, 1, 73_200),
+        (KeyWidth::W16, 64, 1 << 17, 64, 2, 13_600),
+        (KeyWidth::W32, 128, 1 << 20, 1024, 2, 162_000),
+        (KeyWidth::W32, 256, 1 << 20, 100, 1, 261_000),
+    ] {
+        let demand =
+            Demand { key_width, num_segments, max_segment_size, max_k, loads: Loads::Bulk, sorts: false };
+        let plan = plan_cluster_filter(&ClusterPolicy::DEFAULT, &demand, &ClusterLimits::H200).unwrap();
+        assert_eq!(plan.width, width, "{demand:?}");
+        assert!((3 * plan.time).abs_diff(3 * measured) < measured, "{demand:?}: {}", plan.time);
     }
 }
