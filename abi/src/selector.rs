@@ -96,7 +96,7 @@ impl core::error::Error for Unsupported {}
 /// | the baseline covers them | baseline | baseline |
 /// | it does not | grid | cluster |
 ///
-/// Where this says cluster, the engine takes the grid backend if that is [faster](crate::plan::grid_is_faster) and has the workspace that
+/// Where this says cluster, the engine takes the grid backend if that is [faster](crate::plan::KernelChoice::is_grid_faster) and has the workspace that
 /// it needs. All backends serve every contract, so it does not matter here. A forced backend is taken where it can serve the request, and
 /// never replaced by another one.
 ///

@@ -24,6 +24,7 @@ fn the_default_policy() {
             min_chunks_per_block: 1,
             max_cluster_width: None,
             max_resident_chunks: None,
+            forced_width: None,
         }
     );
 }
@@ -45,6 +46,7 @@ fn a_tiny_policy_for_tests_is_valid() {
         min_chunks_per_block: 3,
         max_cluster_width: Some(1),
         max_resident_chunks: Some(1),
+        forced_width: None,
     };
     assert_eq!(tiny.validate(), Ok(()));
 }

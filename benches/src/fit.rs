@@ -1,12 +1,35 @@
 //! How well the planner chooses, judged by measurements, and the search for a cost model by which it chooses better.
 
-use crate::results::Row;
+use crate::results::{self, Row};
+use crate::shape::Shape;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
-    ClusterKernel, ClusterLimits, Demand, Loads, cluster_kernel, cluster_time, grid_is_faster, grid_time,
-    plan_cluster, plan_cluster_filter, plan_grid_tile,
+    ClusterKernel, ClusterLimits, Demand, Loads, choose_kernel, cluster_time, grid_time, plan_cluster,
+    plan_cluster_filter, plan_grid_tile,
 };
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, CostModel};
+use std::fmt;
+
+/// The measurements that [`CostModel::H200`] is fitted to.
+///
+/// # Panics
+///
+/// If `fit/h200.csv` is not a table of rows.
+#[must_use]
+pub fn measurements() -> Vec<Row> {
+    results::read(&include_bytes!("../fit/h200.csv")[..]).expect("the file holds rows")
+}
+
+/// Their shapes, each once.
+#[must_use]
+pub fn shapes() -> Vec<Shape> {
+    let mut shapes = Vec::new();
+    for Row { dtype, segments, length, k, .. } in measurements() {
+        let shape = dtype.parse().ok().map(|dtype| Shape { dtype, segments, length, k });
+        shapes.extend(shape.filter(|shape| !shapes.contains(shape)));
+    }
+    shapes
+}
 
 /// The policy that leaves only the grid and the clusters that stage chunks.
 const STAGING: ClusterPolicy = ClusterPolicy { read_once_max_k: 0, ..ClusterPolicy::DEFAULT };
@@ -48,6 +71,19 @@ impl Choice {
         }
         let (width, stages) = name.split_once("-cluster-w")?.1.split_once("-s")?;
         Some(Self::Cluster { width: width.parse().ok()?, stages: stages.parse().ok()? })
+    }
+}
+
+impl fmt::Display for Choice {
+    /// The end of a row's name, without the hyphen in front.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Grid => f.write_str("grid"),
+            Self::GridTile => f.write_str("grid-tile"),
+            Self::Cluster { width, stages } => write!(f, "cluster-w{width}-s{stages}"),
+            Self::Tile => f.write_str("cluster-tile"),
+            Self::Filter { width } => write!(f, "filter-w{width}"),
+        }
     }
 }
 
@@ -97,10 +133,11 @@ impl Case {
     }
 
     fn choice_under(&self, policy: &ClusterPolicy, limits: &ClusterLimits) -> Choice {
-        if grid_is_faster(policy, &self.demand, limits) {
+        let chosen = choose_kernel(policy, &self.demand, limits);
+        if chosen.is_grid_faster {
             return plan_grid_tile(policy, &self.demand, limits).map_or(Choice::Grid, |_| Choice::GridTile);
         }
-        match cluster_kernel(policy, &self.demand, limits) {
+        match chosen.cluster {
             ClusterKernel::Tile(_) => Choice::Tile,
             ClusterKernel::Filter(plan) => Choice::Filter { width: plan.width },
             ClusterKernel::Staging => self.cluster(limits),

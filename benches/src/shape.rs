@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// `dtype,segments,length,k`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
     /// The key type.
     pub dtype: Dtype,

@@ -3,12 +3,10 @@
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads, plan_cluster_filter};
 use cluster_topk_abi::policy::{ClusterPolicy, CostModel, FilterCosts};
-use cluster_topk_benches::fit::{Case, Choice, fit};
-use cluster_topk_benches::results;
+use cluster_topk_benches::fit::{Case, Choice, fit, measurements, shapes};
 
 fn cases() -> Vec<Case> {
-    let files = [&include_bytes!("../fit/h200.csv")[..], include_bytes!("../fit/h200-read-once.csv")];
-    Case::all(&files.map(|file| results::read(file).unwrap()).concat())
+    Case::all(&measurements())
 }
 
 /// The most that the planner's choice may take longer than the fastest, where both were measured.
@@ -30,16 +28,36 @@ fn the_planner_chooses_well() {
     assert!(judged >= 120, "{judged} choices were measured");
 }
 
-/// These kernels were measured as the planner launched them. It still does, and estimates their times within a third.
+/// Where such kernels were measured, the planner chooses a launch that was measured: the one that reads once, if only one was. It estimates the time of
+/// such a launch within a third.
 #[test]
 fn kernels_that_read_once_are_chosen_where_they_were_measured() {
     for case in cases() {
         let is_staging = |choice: &Choice| matches!(choice, Choice::Grid | Choice::Cluster { .. });
-        let Some(&measured) = case.measured.iter().find(|(choice, _)| !is_staging(choice)) else { continue };
-        assert_eq!(case.choice(CostModel::H200), measured.0, "{case:?}");
+        let reading_once = case.measured.iter().filter(|(choice, _)| !is_staging(choice)).count();
+        if reading_once == 0 {
+            continue;
+        }
+        let chosen = case.choice(CostModel::H200);
+        let measured = case.measured.iter().find(|(choice, _)| *choice == chosen);
+        let &measured = measured.unwrap_or_else(|| panic!("{chosen} was not measured: {case:?}"));
+        if is_staging(&chosen) {
+            assert!(reading_once > 1, "{chosen}: {case:?}");
+            continue;
+        }
         let ratios = Case { measured: vec![measured], ..case.clone() }.ratios(CostModel::H200);
         assert_eq!(ratios.len(), usize::from(measured.0 != Choice::Tile), "{case:?}");
         assert!(ratios.iter().all(|ratio| (ratio - 1.0).abs() < 1.0 / 3.0), "{ratios:?}: {case:?}");
+    }
+}
+
+/// What `gpu-bench --fit` writes is read as the same launch, and it measures the shapes of all cases again.
+#[test]
+fn measurements_can_be_repeated() {
+    let cases = cases();
+    assert_eq!(shapes().len(), cases.len());
+    for &(choice, _) in cases.iter().flat_map(|case| &case.measured) {
+        assert_eq!(Choice::parse(&format!("ours-pairs-nondet-{choice}")), Some(choice));
     }
 }
 

@@ -16,6 +16,9 @@ use cluster_topk_abi::params::{
     CandidateParams, CollectParams, GridParams, GroupOrderParams, KernelParams, KthParams, MapParams,
     OrderParams, RouteParams, WriteParams,
 };
+use cluster_topk_abi::policy::tunables::{
+    BATCH_BLOCKS, BATCH_THREADS, FILTER_BLOCKS, FILTER_THREADS, GRID_THREADS, STAGING_BLOCKS, STAGING_THREADS,
+};
 
 /// What the device build must know about an entry point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +48,7 @@ pub struct Kernel {
 macro_rules! kernels {
     ($(
         $(#[$doc:meta])*
-        $target:ident $($width:literal)? / $module:literal, threads $threads:literal, blocks $blocks:literal:
+        $target:ident $($width:literal)? / $module:literal, threads $threads:tt, blocks $blocks:tt:
         $entry:ident($type:ty) = $run:expr;
     )*) => {
         /// Every entry point.
@@ -247,32 +250,32 @@ kernels! {
     cluster / "pipeline-64", threads 256, blocks 1: pipeline_64x16384(KernelParams) = block_pipeline::run::<u64, 64, 8, 256>;
     /// A cluster per segment of any number of keys of 8 bits. Those that do not fit its shared memory are loaded again in
     /// every pass.
-    cluster / "cluster-8", threads 512, blocks 2: cluster_8(KernelParams) = cluster::run::<u8, DefaultTuning>;
+    cluster / "cluster-8", threads STAGING_THREADS, blocks STAGING_BLOCKS: cluster_8(KernelParams) = cluster::run::<u8, DefaultTuning>;
     /// A cluster per segment of any number of adjacent keys of 8 bits, which are streamed through its shared memory.
-    cluster / "stream-8", threads 512, blocks 2: stream_8(KernelParams) = cluster::run::<u8, Streaming<DefaultTuning>>;
+    cluster / "stream-8", threads STAGING_THREADS, blocks STAGING_BLOCKS: stream_8(KernelParams) = cluster::run::<u8, Streaming<DefaultTuning>>;
     /// A cluster per segment of any number of adjacent keys of 8 bits, which are streamed through its shared memory, for large k.
-    cluster / "large-8", threads 512, blocks 2: large_8(KernelParams) = cluster::run::<u8, LargeK<DefaultTuning>>;
+    cluster / "large-8", threads STAGING_THREADS, blocks STAGING_BLOCKS: large_8(KernelParams) = cluster::run::<u8, LargeK<DefaultTuning>>;
     /// A cluster per segment of any number of keys of 16 bits. Those that do not fit its shared memory are loaded again in
     /// every pass.
-    cluster / "cluster-16", threads 512, blocks 2: cluster_16(KernelParams) = cluster::run::<u16, DefaultTuning>;
+    cluster / "cluster-16", threads STAGING_THREADS, blocks STAGING_BLOCKS: cluster_16(KernelParams) = cluster::run::<u16, DefaultTuning>;
     /// A cluster per segment of any number of adjacent keys of 16 bits, which are streamed through its shared memory.
-    cluster / "stream-16", threads 512, blocks 2: stream_16(KernelParams) = cluster::run::<u16, Streaming<DefaultTuning>>;
+    cluster / "stream-16", threads STAGING_THREADS, blocks STAGING_BLOCKS: stream_16(KernelParams) = cluster::run::<u16, Streaming<DefaultTuning>>;
     /// A cluster per segment of any number of adjacent keys of 16 bits, which are streamed through its shared memory, for large k.
-    cluster / "large-16", threads 512, blocks 2: large_16(KernelParams) = cluster::run::<u16, LargeK<DefaultTuning>>;
+    cluster / "large-16", threads STAGING_THREADS, blocks STAGING_BLOCKS: large_16(KernelParams) = cluster::run::<u16, LargeK<DefaultTuning>>;
     /// A cluster per segment of any number of keys of 32 bits. Those that do not fit its shared memory are loaded again in
     /// every pass.
-    cluster / "cluster-32", threads 512, blocks 2: cluster_32(KernelParams) = cluster::run::<u32, DefaultTuning>;
+    cluster / "cluster-32", threads STAGING_THREADS, blocks STAGING_BLOCKS: cluster_32(KernelParams) = cluster::run::<u32, DefaultTuning>;
     /// A cluster per segment of any number of adjacent keys of 32 bits, which are streamed through its shared memory.
-    cluster / "stream-32", threads 512, blocks 2: stream_32(KernelParams) = cluster::run::<u32, Streaming<DefaultTuning>>;
+    cluster / "stream-32", threads STAGING_THREADS, blocks STAGING_BLOCKS: stream_32(KernelParams) = cluster::run::<u32, Streaming<DefaultTuning>>;
     /// A cluster per segment of any number of adjacent keys of 32 bits, which are streamed through its shared memory, for large k.
-    cluster / "large-32", threads 512, blocks 2: large_32(KernelParams) = cluster::run::<u32, LargeK<DefaultTuning>>;
+    cluster / "large-32", threads STAGING_THREADS, blocks STAGING_BLOCKS: large_32(KernelParams) = cluster::run::<u32, LargeK<DefaultTuning>>;
     /// A cluster per segment of any number of keys of 64 bits. Those that do not fit its shared memory are loaded again in
     /// every pass.
-    cluster / "cluster-64", threads 512, blocks 2: cluster_64(KernelParams) = cluster::run::<u64, DefaultTuning>;
+    cluster / "cluster-64", threads STAGING_THREADS, blocks STAGING_BLOCKS: cluster_64(KernelParams) = cluster::run::<u64, DefaultTuning>;
     /// A cluster per segment of any number of adjacent keys of 64 bits, which are streamed through its shared memory.
-    cluster / "stream-64", threads 512, blocks 2: stream_64(KernelParams) = cluster::run::<u64, Streaming<DefaultTuning>>;
+    cluster / "stream-64", threads STAGING_THREADS, blocks STAGING_BLOCKS: stream_64(KernelParams) = cluster::run::<u64, Streaming<DefaultTuning>>;
     /// A cluster per segment of any number of adjacent keys of 64 bits, which are streamed through its shared memory, for large k.
-    cluster / "large-64", threads 512, blocks 2: large_64(KernelParams) = cluster::run::<u64, LargeK<DefaultTuning>>;
+    cluster / "large-64", threads STAGING_THREADS, blocks STAGING_BLOCKS: large_64(KernelParams) = cluster::run::<u64, LargeK<DefaultTuning>>;
     /// A cluster per segment whose blocks hold up to 4,096 keys of 8 bits each, for small k.
     cluster / "short-tile-8", threads 512, blocks 1: short_tile_8(KernelParams) = cluster_tile::run::<u8, 8, 8, 512>;
     /// A cluster per segment whose blocks hold up to 16,384 keys of 8 bits each, for small k.
@@ -298,21 +301,21 @@ kernels! {
     /// A cluster per segment whose blocks hold up to 16,384 keys of 64 bits each, for small k.
     cluster / "long-tile-64", threads 512, blocks 1: long_tile_64(KernelParams) = cluster_tile::run::<u64, 32, 8, 512>;
     /// A cluster per segment of any number of keys of 8 bits, which it reads once.
-    cluster / "filter-8", threads 512, blocks 2: filter_8(KernelParams) = cluster_filter::run::<u8, 512>;
+    cluster / "filter-8", threads FILTER_THREADS, blocks FILTER_BLOCKS: filter_8(KernelParams) = cluster_filter::run::<u8, FILTER_THREADS>;
     /// A cluster per segment of any number of keys of 16 bits, which it reads once.
-    cluster / "filter-16", threads 512, blocks 2: filter_16(KernelParams) = cluster_filter::run::<u16, 512>;
+    cluster / "filter-16", threads FILTER_THREADS, blocks FILTER_BLOCKS: filter_16(KernelParams) = cluster_filter::run::<u16, FILTER_THREADS>;
     /// A cluster per segment of any number of keys of 32 bits, which it reads once.
-    cluster / "filter-32", threads 512, blocks 2: filter_32(KernelParams) = cluster_filter::run::<u32, 512>;
+    cluster / "filter-32", threads FILTER_THREADS, blocks FILTER_BLOCKS: filter_32(KernelParams) = cluster_filter::run::<u32, FILTER_THREADS>;
     /// A cluster per segment of any number of keys of 64 bits, which it reads once.
-    cluster / "filter-64", threads 512, blocks 2: filter_64(KernelParams) = cluster_filter::run::<u64, 512>;
+    cluster / "filter-64", threads FILTER_THREADS, blocks FILTER_BLOCKS: filter_64(KernelParams) = cluster_filter::run::<u64, FILTER_THREADS>;
     /// Any number of blocks per segment, for keys of 8 bits.
-    any / "grid-8", threads 1024, blocks 1: grid_8(GridParams) = grid::run::<u8, 1024, 2048>;
+    any / "grid-8", threads GRID_THREADS, blocks 1: grid_8(GridParams) = grid::run::<u8, GRID_THREADS, 2048>;
     /// Any number of blocks per segment, for keys of 16 bits.
-    any / "grid-16", threads 1024, blocks 1: grid_16(GridParams) = grid::run::<u16, 1024, 2048>;
+    any / "grid-16", threads GRID_THREADS, blocks 1: grid_16(GridParams) = grid::run::<u16, GRID_THREADS, 2048>;
     /// Any number of blocks per segment, for keys of 32 bits.
-    any / "grid-32", threads 1024, blocks 1: grid_32(GridParams) = grid::run::<u32, 1024, 2048>;
+    any / "grid-32", threads GRID_THREADS, blocks 1: grid_32(GridParams) = grid::run::<u32, GRID_THREADS, 2048>;
     /// Any number of blocks per segment, for keys of 64 bits.
-    any / "grid-64", threads 1024, blocks 1: grid_64(GridParams) = grid::run::<u64, 1024, 2048>;
+    any / "grid-64", threads GRID_THREADS, blocks 1: grid_64(GridParams) = grid::run::<u64, GRID_THREADS, 2048>;
     /// Several blocks per segment, which hold up to 16,384 keys of 8 bits each.
     any / "grid-tile-8", threads 512, blocks 1: grid_tile_8(GridParams) = grid_tile::run::<u8, 32, 4, 512>;
     /// Several blocks per segment, which hold up to 16,384 keys of 16 bits each.
@@ -322,13 +325,13 @@ kernels! {
     /// Several blocks per segment, which hold up to 8,192 keys of 64 bits each.
     any / "grid-tile-64", threads 512, blocks 1: grid_tile_64(GridParams) = grid_tile::run::<u64, 16, 4, 512>;
     /// A block of 256 threads per segment of any number of keys of 8 bits: for many segments.
-    any / "batch-8", threads 256, blocks 4: batch_8(GridParams) = grid::run_single::<u8, 256, 1024>;
+    any / "batch-8", threads BATCH_THREADS, blocks BATCH_BLOCKS: batch_8(GridParams) = grid::run_single::<u8, BATCH_THREADS, 1024>;
     /// A block of 256 threads per segment of any number of keys of 16 bits: for many segments.
-    any / "batch-16", threads 256, blocks 4: batch_16(GridParams) = grid::run_single::<u16, 256, 1024>;
+    any / "batch-16", threads BATCH_THREADS, blocks BATCH_BLOCKS: batch_16(GridParams) = grid::run_single::<u16, BATCH_THREADS, 1024>;
     /// A block of 256 threads per segment of any number of keys of 32 bits: for many segments.
-    any / "batch-32", threads 256, blocks 4: batch_32(GridParams) = grid::run_single::<u32, 256, 1024>;
+    any / "batch-32", threads BATCH_THREADS, blocks BATCH_BLOCKS: batch_32(GridParams) = grid::run_single::<u32, BATCH_THREADS, 1024>;
     /// A block of 256 threads per segment of any number of keys of 64 bits: for many segments.
-    any / "batch-64", threads 256, blocks 4: batch_64(GridParams) = grid::run_single::<u64, 256, 1024>;
+    any / "batch-64", threads BATCH_THREADS, blocks BATCH_BLOCKS: batch_64(GridParams) = grid::run_single::<u64, BATCH_THREADS, 1024>;
     /// Sorts the selected items with keys of 8 bits, a block per segment.
     any / "order-8", threads 1024, blocks 1: order_8(OrderParams) = order::run::<u8, 1024, 4>;
     /// Sorts the selected items with keys of 16 bits, a block per segment.
@@ -338,13 +341,13 @@ kernels! {
     /// Sorts the selected items with keys of 64 bits, a block per segment.
     any / "order-64", threads 1024, blocks 1: order_64(OrderParams) = order::run::<u64, 1024, 4>;
     /// A cluster of 8 blocks, whatever the launch says, per segment of any number of keys of 8 bits.
-    cluster 8 / "portable-8", threads 512, blocks 2: portable_8(KernelParams) = cluster::run::<u8, DefaultTuning>;
+    cluster 8 / "portable-8", threads STAGING_THREADS, blocks STAGING_BLOCKS: portable_8(KernelParams) = cluster::run::<u8, DefaultTuning>;
     /// A cluster of 8 blocks, whatever the launch says, per segment of any number of keys of 16 bits.
-    cluster 8 / "portable-16", threads 512, blocks 2: portable_16(KernelParams) = cluster::run::<u16, DefaultTuning>;
+    cluster 8 / "portable-16", threads STAGING_THREADS, blocks STAGING_BLOCKS: portable_16(KernelParams) = cluster::run::<u16, DefaultTuning>;
     /// A cluster of 8 blocks, whatever the launch says, per segment of any number of keys of 32 bits.
-    cluster 8 / "portable-32", threads 512, blocks 2: portable_32(KernelParams) = cluster::run::<u32, DefaultTuning>;
+    cluster 8 / "portable-32", threads STAGING_THREADS, blocks STAGING_BLOCKS: portable_32(KernelParams) = cluster::run::<u32, DefaultTuning>;
     /// A cluster of 8 blocks, whatever the launch says, per segment of any number of keys of 64 bits.
-    cluster 8 / "portable-64", threads 512, blocks 2: portable_64(KernelParams) = cluster::run::<u64, DefaultTuning>;
+    cluster 8 / "portable-64", threads STAGING_THREADS, blocks STAGING_BLOCKS: portable_64(KernelParams) = cluster::run::<u64, DefaultTuning>;
     /// Sorts many selected items with keys of 8 bits, several blocks per segment.
     any / "group-order-8", threads 1024, blocks 1: group_order_8(GroupOrderParams) = group_order::run::<u8, 1024, 2048>;
     /// Sorts many selected items with keys of 16 bits, several blocks per segment.

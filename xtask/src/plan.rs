@@ -18,7 +18,7 @@ const MODEL: &str = "abi/src/policy/cost/h200.rs";
 pub(crate) fn run(Command::Fit: &Command) -> Result<()> {
     let mut cargo = process::cargo();
     cargo.args(["run", "--quiet", "--release", "--package", "cluster-topk-benches"]);
-    cargo.args(["--bin", "fit", "--", "benches/fit/h200.csv", "benches/fit/h200-read-once.csv"]);
+    cargo.args(["--bin", "fit", "--", "benches/fit/h200.csv"]);
     // The choices go to the terminal.
     let model = process::stdout(cargo.stderr(Stdio::inherit()))?;
     let path = workspace::root().join(MODEL);

@@ -5,6 +5,7 @@ use super::{
     plan_cluster_filter, plan_cluster_tile, plan_grid_tile,
 };
 use crate::policy::{ClusterPolicy, RegisterTile};
+use core::cell::LazyCell;
 
 /// The kinds of kernel of the cluster backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,51 +18,52 @@ pub enum ClusterKernel {
     Staging,
 }
 
-/// The kernel with which the cluster backend serves a demand: blocks that hold all keys if they can, otherwise the faster of the others by estimate.
+/// What [`choose_kernel`] chooses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KernelChoice {
+    /// The kernel with which the cluster backend serves the demand: blocks that hold all keys if they can, otherwise the faster of the others by
+    /// estimate.
+    pub cluster: ClusterKernel,
+    /// Whether the grid backend is expected to be faster: where there are few long segments, on which a cluster puts at most 16 multiprocessors, and
+    /// where segments are so long that reading them takes most of the time. If both are about equal, clusters win, since they need no workspace.
+    pub is_grid_faster: bool,
+}
+
+/// The largest k for which the small blocks that [`grid_policy`] gives to many segments are chosen before clusters that read all keys once. With k up
+/// to 512 they were faster, with k = 2,048 slower. They need no workspace.
+const SMALL_BLOCKS_MAX_K: u64 = 512;
+
+/// Chooses between the cluster kernels and the grid backend. Does not call the driver.
 #[must_use]
-pub fn cluster_kernel(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLimits) -> ClusterKernel {
-    let long = || plan_cluster_tile(policy, demand, limits, RegisterTile::of(demand.key_width).doubled());
-    if let Some(plan) = short_tile(policy, demand, limits).or_else(long) {
-        return ClusterKernel::Tile(plan);
+pub fn choose_kernel(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLimits) -> KernelChoice {
+    let tile = RegisterTile::of(demand.key_width);
+    let holding = |tile| plan_cluster_tile(policy, demand, limits, tile).map(ClusterKernel::Tile);
+    // No other kernel was measured to be faster than these two, so they need no estimate.
+    if let Some(cluster) = holding(tile.quartered()).or_else(|| holding(tile)) {
+        return KernelChoice { cluster, is_grid_faster: false };
     }
-    let is_faster = |plan: &ClusterFilterPlan| {
+    let filter = plan_cluster_filter(policy, demand, limits);
+    // This estimate takes a search, and is not always needed.
+    let staging = LazyCell::new(|| cluster_time(policy, demand, limits));
+
+    let beats_staging = |plan: &ClusterFilterPlan| {
         // For few segments the staging kernels use clusters that are twice as wide.
         let are_few =
             demand.num_segments.saturating_mul(3 * u64::from(plan.width)) < limits.multiprocessors.into();
-        !are_few || cluster_time(policy, demand, limits).is_none_or(|staging| plan.time <= staging)
+        !are_few || policy.forced_width.is_some() || staging.is_none_or(|staging| plan.time <= staging)
     };
-    plan_cluster_filter(policy, demand, limits)
-        .filter(is_faster)
-        .map_or(ClusterKernel::Staging, ClusterKernel::Filter)
-}
+    let cluster = holding(tile.doubled())
+        .or_else(|| filter.filter(beats_staging).map(ClusterKernel::Filter))
+        .unwrap_or(ClusterKernel::Staging);
 
-/// The launch of clusters whose threads hold at most 128 bytes of keys. No other kernel was measured to be faster, so it needs no estimate.
-fn short_tile(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLimits) -> Option<ClusterTilePlan> {
-    let tile = RegisterTile::of(demand.key_width);
-    [tile.quartered(), tile].into_iter().find_map(|tile| plan_cluster_tile(policy, demand, limits, tile))
-}
-
-/// The largest k for which small blocks serve many segments sooner than clusters that read all keys once.
-const SMALL_BLOCKS_MAX_K: u64 = 512;
-
-/// Whether the grid backend is expected to serve a demand sooner than the cluster backend: where there are few long segments, on which a
-/// cluster puts at most 16 multiprocessors, and where segments are so long that reading them takes most of the time.
-///
-/// Of choices that are about equal, clusters win: they need no workspace. Neither do the small blocks that [`grid_policy`] gives to many segments.
-/// With k up to 512 these were faster than clusters, with k = 2,048 slower.
-#[must_use]
-pub fn grid_is_faster(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLimits) -> bool {
-    if short_tile(policy, demand, limits).is_some() {
-        return false;
-    }
-    let filter = plan_cluster_filter(policy, demand, limits);
     if filter.is_some() && grid_policy(demand, limits).is_batch() && demand.max_k <= SMALL_BLOCKS_MAX_K {
-        return true;
+        return KernelChoice { cluster, is_grid_faster: true };
     }
     let holds_keys = plan_grid_tile(policy, demand, limits).is_some();
     let grid = if holds_keys { limits.costs.grid_tile } else { grid_time(demand, limits) };
-    let filter = filter.map_or(u64::MAX, |plan| plan.time);
-    grid < filter && cluster_time(policy, demand, limits).is_some_and(|staging| grid + grid / 20 < staging)
+    let is_grid_faster = filter.is_none_or(|plan| grid < plan.time)
+        && staging.is_some_and(|staging| grid + grid / 20 < staging);
+    KernelChoice { cluster, is_grid_faster }
 }
 
 #[cfg(test)]
@@ -82,7 +84,7 @@ mod tests {
         ] {
             let demand = demand(num_segments, max_segment_size, 1024, false);
             assert_eq!(
-                grid_is_faster(&ClusterPolicy::DEFAULT, &demand, &ClusterLimits::H200),
+                choose_kernel(&ClusterPolicy::DEFAULT, &demand, &ClusterLimits::H200).is_grid_faster,
                 by_grid,
                 "{demand:?}"
             );
@@ -94,8 +96,19 @@ mod tests {
     fn many_segments_go_to_the_grid() {
         for (num_segments, k, by_grid) in [(264, 256, true), (263, 256, false), (264, 2048, false)] {
             let demand = demand(num_segments, 1 << 15, k, false);
-            let is_faster = grid_is_faster(&ClusterPolicy::DEFAULT, &demand, &ClusterLimits::H200);
+            let is_faster =
+                choose_kernel(&ClusterPolicy::DEFAULT, &demand, &ClusterLimits::H200).is_grid_faster;
             assert_eq!(is_faster, by_grid, "{demand:?}");
+        }
+    }
+
+    /// Otherwise a few such segments would be held in registers, or staged by 16 blocks each.
+    #[test]
+    fn clusters_of_a_forced_width_filter() {
+        for (width, len) in [1, 2, 4, 8].into_iter().flat_map(|width| [(width, 1 << 16), (width, 1 << 20)]) {
+            let policy = ClusterPolicy { forced_width: Some(width), ..ClusterPolicy::DEFAULT };
+            let chosen = choose_kernel(&policy, &demand(2, len, 64, false), &ClusterLimits::H200).cluster;
+            assert!(matches!(chosen, ClusterKernel::Filter(plan) if plan.width == width), "{chosen:?}");
         }
     }
 }

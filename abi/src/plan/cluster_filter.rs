@@ -32,7 +32,8 @@ pub fn plan_cluster_filter(
         let time = time(width, demand, limits);
         ClusterFilterPlan { width, row_len, dynamic_smem_bytes, time }
     };
-    let plans = [1, 2, 4, 8].into_iter().filter(|&width| width <= widest).map(plan);
+    let plans =
+        [1, 2, 4, 8].into_iter().filter(|&width| width <= widest && policy.tries_width(width)).map(plan);
     let fitting = plans.filter(|plan| plan.dynamic_smem_bytes <= limits.smem_per_block_optin_bytes);
     fitting.min_by_key(|plan| plan.time)
 }

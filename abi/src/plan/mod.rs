@@ -1,6 +1,7 @@
 //! Plans launches of the cluster backend and of the [grid backend](plan_grid).
 //!
-//! [`grid_is_faster`] and [`cluster_kernel`] choose the kernel. For the cluster kernels that stage chunks this module finds how wide their clusters are, and how much shared memory their blocks take.
+//! [`choose_kernel`] chooses the kernel. For the cluster kernels that stage chunks this module finds how wide their clusters are, and how
+//! much shared memory their blocks take.
 //!
 //! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and fewer blocks wait for one
 //! another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes of shared memory, asks the driver how many such
@@ -39,7 +40,7 @@ mod grid;
 mod grid_tile;
 mod search;
 
-pub use choice::{ClusterKernel, cluster_kernel, grid_is_faster};
+pub use choice::{ClusterKernel, KernelChoice, choose_kernel};
 pub use cluster_filter::{ClusterFilterPlan, plan_cluster_filter};
 pub use cluster_tile::{ClusterTilePlan, plan_cluster_tile};
 pub use grid::{GridPlan, cluster_time, grid_policy, grid_time, plan_grid};

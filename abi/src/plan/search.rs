@@ -77,7 +77,10 @@ impl<'a> Search<'a> {
     ) -> Result<(ClusterPlan, u64), NoPlan> {
         let half_stages = self.stages_for_two_blocks();
         let mut best: Option<(u64, ClusterPlan)> = None;
-        for width in CLUSTER_WIDTHS.into_iter().filter(|&width| self.is_worth_trying(width, limits)) {
+        for width in CLUSTER_WIDTHS
+            .into_iter()
+            .filter(|&width| self.policy.tries_width(width) && self.is_worth_trying(width, limits))
+        {
             let whole = self.candidate(width, self.most_stages, WidthReason::LeastTime);
             let half = self.candidate(width, half_stages, WidthReason::LeastTime);
             for candidate in [Some(whole), (half != whole).then_some(half)].into_iter().flatten() {

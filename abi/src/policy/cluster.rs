@@ -1,6 +1,7 @@
 use core::fmt;
 
 use super::OrderPolicy;
+use super::tunables::{CHUNK_BYTES, STAGING_BLOCKS, STAGING_THREADS};
 
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::{MAX_CLUSTER_WIDTH, MAX_PORTABLE_CLUSTER_WIDTH, PORTABLE_SMEM_BYTES};
@@ -50,18 +51,21 @@ pub struct ClusterPolicy {
     pub max_cluster_width: Option<u32>,
     /// Cap on the chunk stages of one block: at least 1, or none. It leaves shared memory to a concurrent kernel.
     pub max_resident_chunks: Option<u32>,
+    /// For measurements of what the planner would not choose: the only width that it tries. Clusters then filter the keys if they can, and otherwise
+    /// stage them. If the caps or the device do not allow this width, no launch is found.
+    pub forced_width: Option<u32>,
 }
 
 impl ClusterPolicy {
     /// The policy for every GPU with clusters.
     pub const DEFAULT: Self = Self {
-        threads_per_block: 512,
+        threads_per_block: STAGING_THREADS,
         pipeline_stages: 16,
-        chunk_bytes: 16 << 10,
+        chunk_bytes: CHUNK_BYTES,
         load_align_bytes: 128,
         bits_per_pass: 11,
         list_capacity: 1920,
-        min_blocks_per_sm: 2,
+        min_blocks_per_sm: STAGING_BLOCKS,
         sizing: ClusterSizing::Searched,
         streaming: Streaming::Estimated,
         single_block_max_seg_size: 8192,
@@ -69,6 +73,7 @@ impl ClusterPolicy {
         min_chunks_per_block: 1,
         max_cluster_width: None,
         max_resident_chunks: None,
+        forced_width: None,
     };
 
     /// The widest cluster of the kernels that read all keys once, for `k` selected items; `None` if the policy leaves them to other kernels. Whether a
@@ -81,6 +86,12 @@ impl ClusterPolicy {
         let is_searched = self.sizing == ClusterSizing::Searched;
         (is_searched && !has_chunk_caps && k <= self.read_once_max_k.into())
             .then(|| MAX_PORTABLE_CLUSTER_WIDTH.min(self.max_cluster_width.unwrap_or(u32::MAX)))
+    }
+
+    /// Whether [`forced_width`](Self::forced_width) allows clusters of `width` blocks.
+    #[must_use]
+    pub fn tries_width(&self, width: u32) -> bool {
+        self.forced_width.is_none_or(|forced| forced == width)
     }
 
     /// How the leader of a cluster sorts: four items a thread.

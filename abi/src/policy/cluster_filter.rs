@@ -1,5 +1,6 @@
 //! The cluster kernel that reads the keys once, and keeps those within a bound from a sample.
 
+use super::tunables::FILTER_THREADS;
 use super::{GridPolicy, RegisterTile, word_bytes};
 use crate::key_order::KeyWidth;
 
@@ -13,8 +14,8 @@ pub struct ClusterFilter {
 }
 
 impl ClusterFilter {
-    /// Threads of a block. Two blocks share a multiprocessor.
-    pub const THREADS: u32 = 512;
+    /// Threads of a block.
+    pub const THREADS: u32 = FILTER_THREADS;
 
     /// The policy of a block's sample.
     const SAMPLING: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: RegisterTile::BUCKETS };

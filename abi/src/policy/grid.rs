@@ -1,5 +1,6 @@
 //! The grid backend: its memory in a block and between blocks, and the rank of the sampled key that bounds the k-th.
 
+use super::tunables::{BATCH_BLOCKS, BATCH_THREADS, GRID_THREADS};
 use super::{OrderMemory, OrderPolicy, SelectMemory};
 use crate::arith;
 
@@ -14,10 +15,10 @@ pub struct GridPolicy {
 
 impl GridPolicy {
     /// The policy of kernels for few segments: as many threads as a block may have.
-    pub const DEFAULT: Self = Self { threads: 1024, buckets: 2048 };
+    pub const DEFAULT: Self = Self { threads: GRID_THREADS, buckets: 2048 };
 
     /// The policy of kernels for many segments, one block for each: several share a multiprocessor, so that some load while others select.
-    pub const BATCH: Self = Self { threads: 256, buckets: 1024 };
+    pub const BATCH: Self = Self { threads: BATCH_THREADS, buckets: 1024 };
 
     /// The most selected items that a block lists in shared memory before it writes them.
     pub const MAX_LISTED: u32 = 4096;
@@ -55,10 +56,10 @@ impl GridPolicy {
         self.threads == Self::BATCH.threads
     }
 
-    /// Blocks that run on a multiprocessor at once, as far as registers go: 64 for each thread.
+    /// Blocks that run on a multiprocessor at once, as far as registers go.
     #[must_use]
     pub const fn blocks_per_multiprocessor(self) -> u32 {
-        1024 / self.threads
+        if self.is_batch() { BATCH_BLOCKS } else { 1 }
     }
 
     /// How a block sorts the selected items.

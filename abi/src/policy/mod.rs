@@ -18,6 +18,7 @@ mod register_tile;
 mod select;
 mod stage;
 mod subwarp;
+pub mod tunables;
 
 pub use baseline::{
     BASELINE_TILES, BaselineTile, WARP_PER_SEGMENT_MAX_K, WARP_PER_SEGMENT_MAX_SIZE, baseline_tile_for,

@@ -6,7 +6,7 @@
 use super::block_select::select;
 use crate::arch::mbarrier::Mbarrier;
 use crate::arch::shared::Shared;
-use crate::arch::{block, bulk, fence, thread};
+use crate::arch::{begin_stage, block, bulk, fence, thread};
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::KernelParams;
@@ -43,6 +43,7 @@ where
     unsafe { block::sync() };
     let mut parity = 0;
     loop {
+        begin_stage!("load");
         let current = segment(number);
         // The keys that threads have copied are there, too: a barrier has followed, the one above or those of `select`.
         // SAFETY: the copy has been started, and the next one is only after the barrier below.

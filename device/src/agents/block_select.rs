@@ -23,7 +23,7 @@ use super::block_sort::write_selected;
 use super::block_tile::{Partitioned, Search, Tile};
 use crate::arch::shared::Shared;
 use crate::arch::thread;
-use crate::arch::{Scalar, block};
+use crate::arch::{Scalar, begin_stage, block};
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
@@ -53,6 +53,7 @@ where
     }
     // SAFETY: the caller's promise.
     let segment = unsafe { Segment::<K>::of(params, number.into()) };
+    begin_stage!("load");
     let load = |key_order| segment.ordered_keys::<ITEMS, THREADS>(thread::index(), key_order);
     // SAFETY: as above.
     unsafe { select::<K, ITEMS, GROUPS, THREADS>(params, segment, load) }
@@ -118,6 +119,7 @@ pub(super) unsafe fn select<K, const ITEMS: usize, const GROUPS: usize, const TH
                 candidates.add(staged, thread::index());
                 // SAFETY: as above.
                 unsafe { block::sync() };
+                begin_stage!("select");
                 let count = candidates.count();
                 if count <= candidates.capacity {
                     if by_warp && thread::warp_index() > 0 {
@@ -180,5 +182,6 @@ pub(super) unsafe fn select<K, const ITEMS: usize, const GROUPS: usize, const TH
         unsafe { sort::<THREADS>(k, exchange) };
     }
     let index = |own| if has_list { selected.load(own).into() } else { own };
+    begin_stage!("write");
     segment.write_listed(thread::index(), THREADS, k, index);
 }

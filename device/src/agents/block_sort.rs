@@ -1,8 +1,9 @@
 //! Writes items of a block in the order of key and index, by the [stage that selects and sorts](crate::stages::select). If that declines, since too many
 //! items share a bucket, a bitonic network sorts them.
 
+use super::block_pass::BUCKETS;
 use crate::arch::shared::Shared;
-use crate::arch::{block, opaque, thread};
+use crate::arch::{begin_stage, block, opaque, thread};
 use crate::primitives::bucket_sort::Distribution;
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
@@ -13,8 +14,6 @@ use crate::primitives::strided;
 use crate::source::{Candidates, Source};
 use crate::stages::select::BucketSelect;
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
-
-const BUCKETS: u32 = BlockMemory::BUCKETS;
 
 /// The stage for segments of up to 65,535 keys.
 type Stage<W, const THREADS: u32> = BucketSelect<W, THREADS, BUCKETS, u16>;
@@ -37,6 +36,7 @@ pub(super) unsafe fn write_selected<K, const THREADS: u32>(
 ) where
     K: Key + core::ops::BitXor<Output = K>,
 {
+    begin_stage!("order");
     let k = segment.selected();
     // SAFETY: the caller's promise, here and below. 64-bit ordered keys leave the indices where they are.
     let items = unsafe { Items::<K::Ordered>::carve(memory.sort_start(k), memory.selected, k) };

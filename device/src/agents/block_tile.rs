@@ -6,7 +6,7 @@ use super::block_pass::{BUCKETS, Pass};
 use super::candidates::{Candidates, FEW, MANY, Staged};
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
-use crate::arch::{block, opaque, warp};
+use crate::arch::{begin_stage, block, opaque, warp};
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::OrderedKey;
@@ -99,6 +99,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// All threads of the block call it together with the same `k`, 0 < `k` < number of keys.
     #[inline(always)]
     pub(super) unsafe fn bound(&self, k: u32, slack: u32, worst: W) -> Bound<W> {
+        begin_stage!("bound");
         let pass = Self::pass();
         let mut held_best = [W::WORST; GROUPS];
         for (item, &ordered) in self.held.iter().enumerate() {
@@ -156,6 +157,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// `worst`, and must not be within the bound.
     #[inline(always)]
     pub(super) fn stage(&self, bound: &Bound<W>, worst: W) -> Option<Staged<W, ITEMS, THREADS>> {
+        begin_stage!("gather");
         let memory = const { Self::memory() };
         if const { Self::memory().rows == 0 }
             || bound.interval.greatest >= worst
@@ -228,6 +230,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         bound: &Bound<W>,
         staged: Option<Staged<W, ITEMS, THREADS>>,
     ) -> Search<W, ITEMS, THREADS> {
+        begin_stage!("refine");
         let pass = Self::pass();
         let (mut interval, mut is_exact, mut fits, mut within) = (bound.interval, false, false, self.len);
         // Without ties about k delegates are within the bound, which is at most half of all. Many more are a sign of ties.
@@ -422,6 +425,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// All threads of the block call it together; nobody else uses the scratch.
     #[inline(always)]
     pub(super) unsafe fn scatter(&self, items: Partitioned, selected: Shared<u16>) {
+        begin_stage!("scatter");
         // Two counts of at most 65,535 in one word, so that one scan serves both.
         let counts = items.better.count() + (items.within.count() << 16);
         // SAFETY: the caller's promise.

@@ -14,7 +14,7 @@
 use super::cluster_rows::Rows;
 use super::select_candidates::{BUCKETS, Header, select_candidates};
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, cluster, fence, opaque, thread};
+use crate::arch::{Scalar, begin_stage, block, cluster, fence, opaque, thread};
 use crate::group::Grid;
 use crate::primitives::extremes::extremes_words;
 use crate::primitives::ordered_key::{Key, KeyOrder};
@@ -70,6 +70,7 @@ where
     } else {
         // SAFETY: the whole cluster is here, here and below: what is branched on is the same in all its blocks.
         unsafe { cluster.gather(&segment) };
+        begin_stage!("barrier");
         // SAFETY: as above.
         unsafe { cluster::arrive_relaxed() };
         // SAFETY: as above, and each thread has just arrived.
@@ -160,6 +161,7 @@ where
         let count = unsafe { Shared::carve(4 * COUNT, 1) };
         // SAFETY: as above.
         let count = unsafe { filter(&keys, (sampled.cutoff, preference), (row, row_len), count) };
+        begin_stage!("gather");
         // SAFETY: as above; each thread has arrived.
         unsafe { cluster::wait() };
         let rows = self.rows();

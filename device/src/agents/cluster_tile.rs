@@ -13,7 +13,7 @@ use super::cluster_rows::Rows;
 use super::own_best::{self, write_best};
 use super::select_candidates::{Header, holds_candidates, select_best_of_blocks};
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, cluster, fence, opaque, thread};
+use crate::arch::{Scalar, begin_stage, block, cluster, fence, opaque, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::KernelParams;
@@ -59,6 +59,7 @@ where
     let cluster = Cluster::<K, ITEMS, THREADS> { params, log_width, of: core::marker::PhantomData };
     // SAFETY: the whole block is here, and has arrived.
     unsafe { cluster.gather::<GROUPS>(&segment, lines, ClusterRows::candidates(lines, k, len)) };
+    begin_stage!("barrier");
     // SAFETY: all threads of the cluster that go on are here.
     unsafe { cluster::arrive_relaxed() };
     // SAFETY: as above, and each thread has just arrived.

@@ -13,7 +13,7 @@
 //! Of short segments one block of the group selects alone.
 
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, opaque, thread};
+use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::group::{Counter, Grid, Group};
 use crate::primitives::extremes::extremes_words;
 use crate::primitives::items::Items;
@@ -240,6 +240,7 @@ where
         let delegates = self.buffer(&self.grid);
         // SAFETY: as above; as many records as candidates have room.
         unsafe { of_group.delegate(keys, self.grid.rank(), delegates) };
+        begin_stage!("barrier");
         // SAFETY: as above.
         unsafe { self.grid.sync() };
         let mut alone = self.grid.alone();
@@ -277,6 +278,7 @@ where
         k: u32,
         sampled: Sampled<K::Ordered>,
     ) -> Option<Gathered<K::Ordered, THREADS, BUCKETS>> {
+        begin_stage!("gather");
         let (candidates, capacity) = self.candidates();
         let (least, greatest) = (sampled.least.widen(), sampled.cutoff.ordered.widen());
         let (mut group, mut count) = (self.grid, own);
@@ -297,6 +299,7 @@ where
                     buffer.set(to, candidates.ordered(at), candidates.index(at));
                 }
             }
+            begin_stage!("barrier");
             // SAFETY: as above.
             let is_last = unsafe { self.grid.sync() };
             group = self.grid;

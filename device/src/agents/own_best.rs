@@ -4,7 +4,7 @@
 use super::block_tile::{Bound, Partitioned, Search, Tile, list_items};
 use super::candidates::Staged;
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, thread};
+use crate::arch::{Scalar, begin_stage, block, thread};
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
@@ -61,6 +61,7 @@ where
     K: Key + core::ops::BitXor<Output = K>,
     R: CandidateRow<K::Ordered>,
 {
+    begin_stage!("load");
     let key_order = KeyOrder::of(call);
     let tile = &Tile::<_, ITEMS, GROUPS, THREADS, true> {
         held: segment.ordered_keys_of_lines::<ITEMS, THREADS>(lines, key_order),

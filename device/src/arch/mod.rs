@@ -34,6 +34,7 @@ use emulated as machine;
 use nvptx as machine;
 mod scalar;
 
+pub(crate) use machine::clock::begin_stage;
 pub use machine::opaque::opaque;
 pub use machine::{block, fence, global, shared, thread, warp};
 #[cfg(feature = "cluster")]

@@ -2,7 +2,7 @@
 
 use super::cutoff::{Cutoff, Preference};
 use crate::arch::shared::Shared;
-use crate::arch::{block, thread};
+use crate::arch::{begin_stage, block, thread};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::source::{Keys, Loaded, marks};
@@ -28,6 +28,7 @@ pub unsafe fn filter<K, const THREADS: u32>(
 where
     K: Key + core::ops::BitXor<Output = K>,
 {
+    begin_stage!("filter");
     if thread::index() == 0 {
         count.store(0, 0);
     }

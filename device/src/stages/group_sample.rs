@@ -5,7 +5,7 @@ use super::cutoff::Preference;
 use super::sample::{Parts, Sampled, bound};
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
-use crate::arch::warp;
+use crate::arch::{begin_stage, warp};
 use crate::group::Group;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, OrderedKey};
@@ -64,6 +64,7 @@ impl GroupSample {
     ) where
         K: Key + core::ops::BitXor<Output = K>,
     {
+        begin_stage!("sample");
         // Neighbouring parts go to different blocks, so that no warp has several of the best keys where these lie side by side.
         let neighbour = thread::index() & const { (1 << NEIGHBOURS) - 1 };
         let part = thread::index().wrapping_shr(NEIGHBOURS).wrapping_mul(self.members).wrapping_add(rank);
@@ -99,6 +100,7 @@ impl GroupSample {
         G: Group,
         W: OrderedKey,
     {
+        begin_stage!("bound");
         let limits = from.copy_to(buffer, self.delegates, THREADS);
         let delegates = Candidates::<_, THREADS> { items: buffer, count: self.delegates };
         // SAFETY: the caller's promise; each thread reads the delegates that it has copied.

@@ -1,7 +1,7 @@
 //! The sort, for sorted output: one block sorts the selected items of a segment in shared memory, up to a few for each of its threads,
 //! and writes them to the output row.
 
-use crate::arch::thread;
+use crate::arch::{begin_stage, thread};
 use crate::primitives::bucket_sort::{Scratch, bucket_sort};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
@@ -96,6 +96,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
     ) where
         K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
     {
+        begin_stage!("order");
         let memory = OrderMemory::of(Self::POLICY, W::BYTES, self.capacity);
         // SAFETY: the promise made with the buffer.
         let scratch = unsafe { Scratch::of(Self::POLICY, &memory, self.start, count) };

@@ -5,6 +5,7 @@
 //! their indices.
 
 use super::cutoff::{Cutoff, Preference};
+use crate::arch::begin_stage;
 use crate::group::Group;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, OrderedKey};
@@ -51,6 +52,7 @@ where
     S: Source<W>,
     W: OrderedKey,
 {
+    begin_stage!("refine");
     let Search { k, least, greatest, slack, has_better } = search;
     let mut interval = KeyInterval { least, greatest, k };
     // In the first pass, bucket 0 takes what is better than the interval.

@@ -9,7 +9,7 @@
 use super::cutoff::{Cutoff, Preference};
 use super::refine::{Search, refine};
 use crate::arch::shared::Shared;
-use crate::arch::{opaque, thread, warp};
+use crate::arch::{begin_stage, opaque, thread, warp};
 use crate::group::Group;
 use crate::primitives::extremes::block_extremes;
 use crate::primitives::ordered_key::{Key, OrderedKey};
@@ -148,6 +148,7 @@ where
     K: Key + core::ops::BitXor<Output = K>,
     G: Group,
 {
+    begin_stage!("sample");
     const { assert!(Sample::<K>::VECTORS * K::PER_VEC16 <= KEYS && THREADS.is_power_of_two()) };
     // For up to four keys of each thread, selecting takes less time than sampling.
     if keys.vectors() == 0 || len <= room.min(const { 4 * THREADS }) {

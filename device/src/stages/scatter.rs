@@ -2,6 +2,7 @@
 //! ([`Group::claim`]). The caller writes the items: to the output row, or to a sort buffer.
 
 use super::cutoff::{Cutoff, Preference};
+use crate::arch::begin_stage;
 use crate::arch::shared::Shared;
 use crate::group::Group;
 use crate::primitives::block_exclusive_sum;
@@ -27,6 +28,7 @@ pub unsafe fn scatter<G, S, W, const THREADS: u32>(
     S: Source<W>,
     W: OrderedKey,
 {
+    begin_stage!("scatter");
     let mut own = 0;
     source.each(|ordered, index| own += u32::from(cutoff.admits(ordered, preference.of_index(index))));
     // SAFETY: the caller's promise.

@@ -6,7 +6,7 @@ use super::lowering::{DeviceCall, all_is_known};
 use super::{Gpu, backend, baseline, cluster, cluster_rows, grid, sort};
 use crate::error::Error;
 use crate::validate::Extent;
-use cluster_topk_abi::plan::{ClusterPlan, Demand, Loads, cluster_kernel, grid_is_faster};
+use cluster_topk_abi::plan::{ClusterPlan, Demand, Loads, choose_kernel};
 use cluster_topk_abi::policy::{ClusterSizing, SortedBy};
 use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Backend, BackendOverride};
 use std::sync::Arc;
@@ -129,10 +129,11 @@ impl Gpu {
                 let by = SortedBy::of(numbers.contract.is_sorted(), items, sizing);
                 let demand = demand(by == SortedBy::SelectingKernel);
                 let order = sort::launch(width, num_segments, items, by, self.limits.multiprocessors);
+                let chosen = choose_kernel(&self.policy, &demand, &self.limits);
                 let mut wanted_workspace = None;
                 if forced == BackendOverride::Automatic
                     && sizing == ClusterSizing::Searched
-                    && grid_is_faster(&self.policy, &demand, &self.limits)
+                    && chosen.is_grid_faster
                 {
                     let grid = grid("expected to be faster than clusters");
                     let needed = grid.workspace_bytes();
@@ -141,8 +142,7 @@ impl Gpu {
                         WorkspaceGiven::AsNeeded | WorkspaceGiven::Bytes(_) => return Ok(grid),
                     }
                 }
-                let planned = cluster_kernel(&self.policy, &demand, &self.limits);
-                let launch = match cluster_rows::Launch::of(planned, &demand) {
+                let launch = match cluster_rows::Launch::of(chosen.cluster, &demand) {
                     Some(launch) => Selecting::ClusterRows(launch),
                     None => {
                         let kernel = cluster::kernel(width, cluster::Family::planned(sizing));

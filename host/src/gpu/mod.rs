@@ -67,7 +67,8 @@ use cluster_topk_abi::plan::ClusterLimits;
 use cluster_topk_abi::policy::{ClusterPolicy, CostModel};
 use cudarc::driver::sys::{CUdevice_attribute, CUresult};
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
-use modules::Modules;
+use modules::{Edit, Modules};
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 /// What to do where the device code is missing.
@@ -191,6 +192,28 @@ impl Gpu {
     pub fn treated_as(self, major: u8, minor: u8) -> Self {
         let capability = ComputeCapability::new(major, minor).min(self.capability);
         Self { capability, ..self }
+    }
+
+    /// The same engine, whose clusters have this [width](ClusterPolicy::forced_width). For the measurements that the cost model is fitted to.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_forced_width(self, width: u32) -> Self {
+        Self { policy: ClusterPolicy { forced_width: Some(width), ..self.policy }, ..self }
+    }
+
+    /// The same engine with modules of its own, whose PTX passes through `edit` before it is loaded. For the benchmark's stage clock.
+    ///
+    /// # Safety
+    ///
+    /// The edited kernels do what the library's do. Any other memory that they access is live while they run.
+    #[doc(hidden)]
+    #[must_use]
+    #[allow(unsafe_code, reason = "the caller supplies device code")]
+    pub unsafe fn with_edited_ptx(
+        self,
+        edit: impl Fn(&str) -> String + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        Self { modules: Modules::new(self.stream.context(), Some(Edit(Box::new(edit)))), ..self }
     }
 
     /// The stream that calls are enqueued on.

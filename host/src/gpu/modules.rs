@@ -6,7 +6,9 @@ use crate::error::Error;
 use cudarc::driver::CudaContext;
 use ruzstd::decoding::StreamingDecoder;
 use std::collections::HashMap;
+use std::fmt;
 use std::io::Read;
+use std::panic::RefUnwindSafe;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 /// A PTX module in the library.
@@ -46,10 +48,20 @@ fn dependent(ptx: &str) -> String {
     parts.fold(head, |text, kernel| text + ".entry " + &kernel.replacen("\n{\n", WAIT, 1))
 }
 
+/// A change to the PTX of every module before it is loaded.
+pub(super) struct Edit(pub(super) Box<dyn Fn(&str) -> String + Send + Sync + RefUnwindSafe>);
+
+impl fmt::Debug for Edit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Edit")
+    }
+}
+
 /// The modules loaded into one context, each on first use. The flag beside a name says whether the kernels are the [`dependent`] ones.
 #[derive(Debug)]
 pub(super) struct Modules {
     context: Arc<CudaContext>,
+    edit: Option<Edit>,
     loaded: Mutex<HashMap<(&'static str, bool), Arc<Module>>>,
     functions: Mutex<HashMap<(&'static str, bool), Arc<Function>>>,
 }
@@ -67,13 +79,19 @@ impl Modules {
         if let Some(modules) = all.get(&key).and_then(Weak::upgrade) {
             return modules;
         }
-        let modules = Arc::new(Self {
-            context: context.clone(),
-            loaded: Mutex::default(),
-            functions: Mutex::default(),
-        });
+        let modules = Self::new(context, None);
         all.insert(key, Arc::downgrade(&modules));
         modules
+    }
+
+    /// Modules that no other engine has.
+    pub(super) fn new(context: &Arc<CudaContext>, edit: Option<Edit>) -> Arc<Self> {
+        Arc::new(Self {
+            context: context.clone(),
+            edit,
+            loaded: Mutex::default(),
+            functions: Mutex::default(),
+        })
     }
 
     /// An entry point, if its module is loaded already.
@@ -94,6 +112,9 @@ impl Modules {
             Some(module) => module.clone(),
             None => {
                 let mut text = ptx(module)?;
+                if let Some(Edit(edit)) = &self.edit {
+                    text = edit(&text);
+                }
                 if is_dependent {
                     text = dependent(&text);
                 }

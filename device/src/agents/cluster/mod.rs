@@ -68,7 +68,7 @@ mod tuning;
 
 pub use tuning::{DefaultTuning, LargeK, Streamed, Streaming, Tuning};
 
-use crate::arch::{block, cluster, thread};
+use crate::arch::{begin_stage, block, cluster, thread};
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
@@ -147,17 +147,21 @@ where
         unsafe { block::sync() };
     } else {
         let remaining = if const { T::LARGE_K } {
+            begin_stage!("large k");
             // SAFETY: all threads of every block that works on the segment are here: what was branched on is the same for
             // all of them.
             unsafe { large_k::select(&segment, &range, &group, &destination, k) };
             Remaining::Sort
         } else {
+            begin_stage!("load");
             // SAFETY: as above.
             unsafe {
                 load::start(&segment, &range, &group);
             }
+            begin_stage!("bound");
             // SAFETY: as above; the load has been started.
             let start = unsafe { bound::find(&range, &group, &destination, k, key_groups) };
+            begin_stage!("refine");
             // SAFETY: as above; all keys of the range are loaded.
             unsafe { passes::select(&range, &group, &destination, start) }
         };
@@ -170,6 +174,7 @@ where
             return;
         }
     }
+    begin_stage!("order");
     // SAFETY: the whole block is here, after a barrier.
     unsafe { destination.write_sorted(&range.segment(), range.key_order) };
 }

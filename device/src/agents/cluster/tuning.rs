@@ -5,6 +5,7 @@ use crate::primitives::bucket_sort::{Scratch, Sorted};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
 use cluster_topk_abi::policy::ClusterPolicy;
+use cluster_topk_abi::policy::tunables::STAGING_THREADS;
 
 /// The compile-time parameters of a cluster kernel.
 pub trait Tuning: Copy + core::fmt::Debug {
@@ -34,7 +35,7 @@ pub trait Tuning: Copy + core::fmt::Debug {
 /// Implements [`Tuning::sort`] for a number of threads, which is a compile-time parameter of the sort.
 #[macro_export]
 macro_rules! cluster_sort {
-    ($threads:literal) => {
+    ($threads:tt) => {
         #[inline(always)]
         unsafe fn sort<W: $crate::primitives::ordered_key::OrderedKey>(
             items: $crate::primitives::items::Items<W, u32>,
@@ -95,5 +96,5 @@ pub struct DefaultTuning;
 
 impl Tuning for DefaultTuning {
     const POLICY: ClusterPolicy = ClusterPolicy::DEFAULT;
-    cluster_sort!(512);
+    cluster_sort!(STAGING_THREADS);
 }

@@ -14,7 +14,7 @@ mod rows;
 use self::rows::Rows;
 use super::own_best::{CandidateRow, write_best};
 use super::select_candidates::{Header, holds_candidates, select_best_of_blocks};
-use crate::arch::thread;
+use crate::arch::{begin_stage, thread};
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::{GridParams, GridStep};
@@ -94,6 +94,7 @@ where
     if segment.selected() == 0 {
         return;
     }
+    begin_stage!("load candidates");
     // SAFETY: as above.
     let rows = unsafe { Rows::of(params, number) };
     let count = SegmentLines::blocks_with_keys(segment.len(), params.members);

@@ -9,6 +9,7 @@ pub(in crate::arch) mod access;
 pub mod block;
 #[cfg(feature = "cluster")]
 pub mod bulk;
+pub(super) mod clock;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 pub mod fence;

@@ -9,6 +9,7 @@ mod intrinsics;
 pub mod block;
 #[cfg(feature = "cluster")]
 pub mod bulk;
+pub(super) mod clock;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 pub mod fence;

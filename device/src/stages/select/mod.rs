@@ -13,7 +13,7 @@ mod buckets;
 
 use super::cutoff::{Cutoff, Preference};
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, opaque, thread};
+use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::primitives::bucket_sort::Distribution;
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
@@ -127,6 +127,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
         S: Source<W>,
     {
+        begin_stage!("select");
         let preference = Preference::of(segment.flags(), segment.len());
         self.clear();
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
@@ -178,6 +179,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
         S: Source<W>,
     {
+        // The widest limits. With these flags and this coverage they only go into the outcome.
         let limits = Limits { least: W::BEST, greatest: W::WORST, last: u32::MAX };
         // No `pairs_row`: its addresses would make the baseline's kernels spill more registers.
         // SAFETY: the caller's promise.
@@ -244,12 +246,13 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             return Outcome::Incomplete;
         }
 
+        begin_stage!("write");
         let (row, first_ranked) = (row(), if is_sorted { 0 } else { boundary.start });
         let write = |offset, at| {
             let index = preference.index_of(self.list.index(at));
             segment.write_item(row, (offset, index, self.list.ordered(at)), key_order);
         };
-        // The last threads rank the boundary, since they write the fewest other items.
+        // The last threads rank the boundary, since they write the fewest other items. Without `opaque` the pipelined kernels spill more.
         for at in strided(first_ranked + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS) {
             let ordered = self.list.ordered(at);
             let bucket = distribution.bucket(ordered, self.list.index(at));

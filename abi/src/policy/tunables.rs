@@ -1,0 +1,26 @@
+//! The numbers that `cargo xtask sweep` varies. The table of kernels and the planner both read them from here.
+//!
+//! A number of blocks says how many fit a multiprocessor at once, which limits the registers of a thread.
+
+/// Threads of a block of the cluster kernel that filters: a power of two.
+pub const FILTER_THREADS: u32 = 512;
+/// Its blocks.
+pub const FILTER_BLOCKS: u32 = 2;
+
+/// Threads of a block of the grid kernel for few segments: a power of two, more than [`BATCH_THREADS`]. Each block has a multiprocessor to itself.
+pub const GRID_THREADS: u32 = 1024;
+
+/// Threads of a block of the grid kernel for many segments: a power of two.
+pub const BATCH_THREADS: u32 = 256;
+/// Its blocks.
+pub const BATCH_BLOCKS: u32 = 4;
+
+/// Threads of a block of the cluster kernels that stage chunks: a power of two.
+pub const STAGING_THREADS: u32 = 512;
+/// Their blocks.
+pub const STAGING_BLOCKS: u32 = 2;
+/// Bytes of a chunk.
+pub const CHUNK_BYTES: u32 = 16_384;
+
+// The number of threads tells the two grid kernels apart.
+const _: () = assert!(BATCH_THREADS < GRID_THREADS);
