@@ -6,6 +6,7 @@
 //! | [`contract`] | what is promised and written |
 //! | [`results`], [`comparison`] | rows of measurements, and their table beside those of other libraries' programs (`peers/`) |
 //! | [`fit`] | the planner's choices beside what was measured |
+//! | [`stage_marks`] | the instructions of the stage clock |
 //! | [`std_peer`], [`ratios`] | the standard library's way, for the benchmark of the CPU engine |
 //!
 //! The benchmarks themselves are in `benches/`, for the CPU, and in `src/bin/gpu/`.
@@ -20,4 +21,5 @@ pub mod ratios;
 pub mod results;
 pub mod sets;
 pub mod shape;
+pub mod stage_marks;
 pub mod std_peer;

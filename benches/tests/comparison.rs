@@ -38,28 +38,29 @@ fn programs_are_compared() {
     );
     program("slow.py", "echo slow-pairs-nondet-rt,$1,normal,2000.00; echo slow-keys-smaller,$2,normal,5.00");
     program("broken", "echo broken-pairs-nondet,$2,normal,5.00; echo no memory >&2; exit 3");
+    program("other-build", "echo ours-pairs-nondet,$1,normal,16.00");
     fs::write(folder.join("missing.failed"), "error: no such header\n").unwrap();
     fs::write(folder.join("library.so"), "").unwrap();
 
     let shapes = ["f32,64,131072,64".to_owned(), "bf16,1,1000,5".to_owned()];
     let programs = comparison::programs(&folder, &shapes).unwrap();
     let measured = comparison::measure(programs, "full", Duration::from_secs(60));
-    assert_eq!(measured.rows.len(), 9);
+    assert_eq!(measured.rows.len(), 10);
     let table = Table(&measured).to_string();
     println!("{table}");
 
     assert_eq!(
         words(&table, "segments"),
-        ["segments", "×", "keys,", "k", "ours", "broken", "fast", "slow", "ratio"]
+        ["segments", "×", "keys,", "k", "ours", "broken", "fast", "other-build", "slow", "ratio"]
     );
     let row = words(&table, "64 × 131,072, 64  pairs-nondet ");
-    assert_eq!(row[4..], ["pairs-nondet", "10.0", "-", "15.0", "2,000", "1.50"]);
+    assert_eq!(row[4..], ["pairs-nondet", "10.0", "-", "15.0", "16.0", "2,000", "1.50"]);
     // Only what promises as much is compared, whatever was forced.
     let row = words(&table, "64 × 131,072, 64  pairs-det-cluster");
-    assert_eq!(row[4..], ["pairs-det-cluster", "20.0", "-", "30.0", "-", "1.50"]);
+    assert_eq!(row[4..], ["pairs-det-cluster", "20.0", "-", "30.0", "-", "-", "1.50"]);
     // What a program printed before it failed counts. Keys without indices are less than pairs.
     let row = words(&table, "bf16 1 × 1,000, 5  pairs-nondet");
-    assert_eq!(row[5..], ["pairs-nondet", "10.0", "5.0", "-", "-", "0.50"]);
+    assert_eq!(row[5..], ["pairs-nondet", "10.0", "5.0", "-", "-", "-", "0.50"]);
     assert!(table.contains("3 ratios: geometric mean 1.04, least 0.50, 1 below 1"), "{table}");
     for note in
         ["broken: exit status: 3 no memory", "fast: fast: bf16,1,1000,5", "missing: error: no such header"]

@@ -2,25 +2,66 @@
 #![cfg(unix)]
 
 use emulated_driver::place;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
+
+/// What the benchmark prints with `--check` on a GPU of 8 multiprocessors.
+fn benchmark(arguments: &[&str]) -> String {
+    static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("driver-of-benches");
+        place(&folder).unwrap();
+        folder
+    });
+    let mut command = Command::new(env!("CARGO_BIN_EXE_gpu"));
+    command.env("LD_LIBRARY_PATH", &*FOLDER).env("EMULATED_MULTIPROCESSORS", "8");
+    let output = command.arg("--check").args(arguments).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
+    text
+}
 
 #[test]
 fn the_gpu_benchmark_checks_its_results() {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("driver-of-benches");
-    place(&folder).unwrap();
-
-    let benchmark = |arguments: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_gpu"));
-        let output = command.env("LD_LIBRARY_PATH", &folder).arg("--check").args(arguments).output().unwrap();
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
-        text
-    };
     let text = benchmark(&["--contract", "nondet", "--contract", "smaller-stable", "f32,3,500,7"]);
     for name in ["nondet", "smaller-stable"] {
         assert!(text.contains(&format!("# checked ours-pairs-{name} f32,3,500,7")), "{text}");
     }
     let text = benchmark(&["--lengths", "mixed", "--outputs", "index", "bf16,12,300,7"]);
     assert!(text.contains("# checked ours-index-nondet bf16,12,300,7"), "{text}");
+}
+
+/// Kernels with the clock give the right result, too. On the emulated driver a cycle is an instruction.
+#[test]
+fn the_stage_clock_counts_the_stages_of_each_block() {
+    // The cycles of a stage, and how often blocks come to it in a call.
+    let stage = |text: &str, name: &str| -> (u32, f64) {
+        let lines = text.lines().filter_map(|line| line.strip_prefix("# stage "));
+        let words =
+            lines.map(|line| line.split_whitespace().collect::<Vec<_>>()).find(|words| words[1] == name);
+        let words = words.unwrap_or_else(|| panic!("no stage {name}:\n{text}"));
+        (words[2].parse().unwrap(), words[4].parse().unwrap())
+    };
+    let of = |shape| {
+        let text = benchmark(&["--stage-clock", "--backend", "grid", "--read-once-max-k", "0", shape]);
+        assert!(text.contains(&format!("-clocked {shape}")), "{text}");
+        text
+    };
+    let (short, long) = (of("f32,1,20000,10"), of("f32,1,400000,10"));
+    // All blocks filter, and one selects.
+    assert_eq!(["start", "filter", "select"].map(|name| stage(&long, name).1), [8.0, 8.0, 1.0], "{long}");
+    // Only the filter reads all keys.
+    assert!(stage(&long, "filter").0 > 2 * stage(&short, "filter").0, "{short}\n{long}");
+    assert_eq!(stage(&long, "start").0, stage(&short, "start").0, "{short}\n{long}");
+}
+
+#[test]
+fn every_launch_is_checked_once_for_the_fit() {
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fit.csv");
+    let text = benchmark(&["--fit", file.to_str().unwrap(), "bf16,1,17000,10"]);
+    let launches: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# choice ")).collect();
+    // Three chunks are too few for wider clusters that stage them.
+    let all = "grid-tile grid cluster-tile filter-w8 filter-w4 filter-w2 filter-w1 cluster-w4-s1 cluster-w2-s2 cluster-w1-s3";
+    assert_eq!(launches.join(" "), all);
+    assert_eq!(text.matches("# checked").count(), launches.len());
 }

@@ -1,7 +1,7 @@
 //! Our benchmark and other libraries' programs, one after the other, and what they took.
 //!
 //! Every program prints lines of `name,dtype,segments,length,k,distribution,microseconds`, and `# skipped …` for what it leaves out. One
-//! that fails costs its own rows and no others.
+//! that fails costs its own rows and no others. Another build of our benchmark can be such a program: its rows get its name instead of `ours`.
 
 mod table;
 
@@ -61,16 +61,19 @@ pub struct Measured {
     pub notes: Vec<(String, String)>,
 }
 
-/// Runs the programs, one after the other, until `limit` has passed, and tells on standard error how far it is.
+/// Runs the programs, one after the other, until `limit` has passed, and tells on standard error how far it is. The first one is ours.
 #[must_use]
 pub fn measure(programs: Vec<Program>, lengths: &str, limit: Duration) -> Measured {
     let started = Instant::now();
     let mut measured = Measured::default();
-    for Program { name, command } in programs {
+    for (number, Program { name, command }) in programs.into_iter().enumerate() {
         let before = measured.rows.len();
         let outcome = command.and_then(|mut command| {
             run(&mut command, started + limit, |line| {
-                if let Some(row) = Row::parse(line, lengths) {
+                if let Some(mut row) = Row::parse(line, lengths) {
+                    if let Some(rest) = row.name.strip_prefix("ours-").filter(|_| number > 0) {
+                        row.name = format!("{name}-{rest}");
+                    }
                     measured.rows.push(row);
                 } else if let Some(note) = line.strip_prefix("# skipped") {
                     measured.notes.push((name.clone(), note.trim_start_matches([':', ' ']).into()));

@@ -155,6 +155,8 @@ pub(crate) enum Operation {
     /// The reverse. Parts without a target are dropped.
     Unpack(Vec<Option<Target>>, Source, u32),
     Special(Target, Special),
+    /// `%clock`, which here counts the instructions that the thread has executed.
+    Clock(Target),
     Select(Target, [Source; 3]),
     Compare(Comparison, Type, Target, [Source; 2]),
     Unary(Unary, Type, Target, Source),

@@ -280,6 +280,7 @@ impl<'t> Names<'t> {
             "%clusterid.x" => Special::ClusterIndex,
             "%cluster_ctarank" => Special::ClusterRank,
             "%cluster_nctarank" => Special::ClusterWidth,
+            "%clock" => return Some(Operation::Clock(self.register(to)?)),
             _ => return Some(Operation::Move(self.register(to)?, self.source(from)?)),
         };
         Some(Operation::Special(self.register(to)?, special))

@@ -13,11 +13,13 @@ const SHARED_BITS: u32 = 24;
 struct Thread<'k> {
     registers: Vec<u64>,
     parameter: &'k [u8],
+    /// Instructions so far.
+    executed: u64,
 }
 
 /// Executes `kernel` as the thread that calls it.
 pub(crate) fn run(kernel: &Kernel, parameter: &[u8]) {
-    let mut thread = Thread { registers: vec![0; kernel.registers], parameter };
+    let mut thread = Thread { registers: vec![0; kernel.registers], parameter, executed: 0 };
     let mut counts = profile::counts(kernel);
     let mut at = 0;
     while let Some(Instruction { guard, operation, line }) = kernel.code.get(at) {
@@ -25,6 +27,7 @@ pub(crate) fn run(kernel: &Kernel, parameter: &[u8]) {
             counts[at] += 1;
         }
         at += 1;
+        thread.executed += 1;
         if guard.is_some_and(|(register, value)| (thread.registers[register as usize] != 0) != value) {
             continue;
         }
@@ -97,6 +100,7 @@ impl Thread<'_> {
                 }
             }
             Operation::Special(to, special) => self.set(to, special_register(special).into()),
+            Operation::Clock(to) => self.set(to, self.executed),
             Operation::Select(to, [a, b, condition]) => {
                 self.set(to, self.get(if self.get(condition) != 0 { a } else { b }));
             }

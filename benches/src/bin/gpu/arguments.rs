@@ -1,10 +1,11 @@
 //! The command line.
 
-use super::setting::{Backend, Streams};
+use super::setting::{Backend, Setting, Streams};
 use clap::Parser;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::fit;
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::sets::Set;
 use cluster_topk_benches::shape::{Dtype, Shape};
@@ -67,6 +68,16 @@ pub(crate) struct Arguments {
     /// Check the results, and time nothing.
     #[arg(long)]
     pub(crate) check: bool,
+    /// Also print the clock cycles that thread blocks spend in each stage of a kernel; appended to a row's name as `-clocked`.
+    #[arg(long)]
+    pub(crate) stage_clock: bool,
+    /// Time every kernel and cluster width that can serve a shape, and write the rows to this file, for `cargo xtask plan fit`. By default for the
+    /// shapes that the cost model was fitted to.
+    #[arg(long, value_name = "FILE", conflicts_with_all = [
+        "distribution", "lengths", "outputs", "contract", "backend", "max_cluster_width", "max_resident_chunks",
+        "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers",
+    ])]
+    pub(crate) fit: Option<PathBuf>,
 
     /// Also run the programs in this folder, on the same shapes, and print a table of ratios.
     #[arg(long, value_name = "FOLDER")]
@@ -91,6 +102,27 @@ impl Arguments {
         ClusterCaps { max_cluster_width, max_resident_chunks, streaming, read_once_max_k, ..unrestricted }
     }
 
+    /// All combinations that were asked for: at least one.
+    pub(crate) fn settings(&self) -> Vec<Setting> {
+        let mut settings = Vec::new();
+        for &outputs in &self.outputs {
+            for &backend in &self.backend {
+                settings.extend(self.contract.iter().map(|&contract| Setting {
+                    contract,
+                    backend,
+                    caps: self.caps(),
+                    outputs,
+                    lengths: self.lengths,
+                    element_stride: self.element_stride.get(),
+                    dependent_launches: self.dependent_launches,
+                    is_clocked: self.stage_clock,
+                    checks_only: self.check,
+                }));
+            }
+        }
+        settings
+    }
+
     pub(crate) fn shapes(&self) -> Vec<Shape> {
         let default = match self.lengths {
             Lengths::Full if self.peers.is_some() => Set::Quick,
@@ -98,7 +130,9 @@ impl Arguments {
             _ => Set::Ragged,
         };
         let mut shapes = self.shapes.clone();
-        if shapes.is_empty() {
+        if shapes.is_empty() && self.set.is_empty() && self.fit.is_some() {
+            shapes = fit::shapes();
+        } else if shapes.is_empty() {
             let sets = if self.set.is_empty() { &[default][..] } else { &self.set };
             shapes = sets.iter().flat_map(|set| set.shapes()).copied().collect();
         }

@@ -1,7 +1,7 @@
 //! Whether a result is right.
 
 use super::Setting;
-use super::measure::Buffers;
+use super::input::Input;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, Key};
@@ -14,12 +14,11 @@ use std::error::Error;
 /// by the keys they name, and as a set where the contract pins it; and equal keys by their indices where it is stable.
 pub(crate) fn check<K: Key + DeviceRepr>(
     gpu: &Gpu,
-    host: &[K],
+    input: &Input<K>,
     lengths: &[u32],
-    buffers: &Buffers<K>,
-    shape: Shape,
     setting: Setting,
 ) -> Result<(), Box<dyn Error>> {
+    let (shape, host) = (input.shape, &input.host[..]);
     let Shape { segments, length, k, .. } = shape;
     let (stream, outputs) = (gpu.stream(), setting.outputs);
     let sizes = DeferredSequence::new(lengths).bounds(0..=length);
@@ -32,8 +31,8 @@ pub(crate) fn check<K: Key + DeviceRepr>(
         wanted_places.resize(segments * k, 0u32);
         max_indices(rows, k, &mut wanted_places).run(&env)?;
     }
-    let keys = stream.clone_dtoh(&buffers.keys)?;
-    let indices = stream.clone_dtoh(&buffers.indices)?;
+    let keys = stream.clone_dtoh(&input.keys)?;
+    let indices = stream.clone_dtoh(&input.indices)?;
     let wrong = (0..segments).into_par_iter().find_first(|&segment| {
         let length = lengths[segment] as usize;
         let taken = k.min(length);

@@ -47,7 +47,7 @@ pub(crate) fn run(arguments: &Arguments, peers: &Path) -> Result<(), Box<dyn Err
 }
 
 /// The GPU and its driver, as `nvidia-smi` calls them.
-fn machine() -> String {
+pub(crate) fn machine() -> String {
     let query = ["--query-gpu=name,driver_version", "--format=csv,noheader"];
     let answer =
         Command::new("nvidia-smi").args(query).output().ok().filter(|answer| answer.status.success());

@@ -7,25 +7,37 @@
 //! gpu --contract nondet --contract det-stable --backend cluster f32,64,131072,2048
 //! gpu --contract det --set streaming --portable
 //! gpu --peers peers --set routing --set sampling
+//! gpu --stage-clock f32,1,131072,64
+//! gpu --fit h200.csv
 //! ```
 
 mod arguments;
 mod check;
 mod compare;
+mod every_kernel;
+mod input;
 mod load;
 mod measure;
 mod setting;
+mod stage_clock;
 
 use arguments::Arguments;
 use clap::Parser;
 use cluster_topk::Gpu;
-use cluster_topk::cudarc::driver::DriverError;
 use cluster_topk::cudarc::driver::sys::CUresult;
+use cluster_topk::cudarc::driver::{DeviceRepr, DriverError, ValidAsZeroBits};
 use cluster_topk::half::{bf16, f16};
+use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::results::{self, Row};
 use cluster_topk_benches::shape::{Dtype, Shape};
+use input::Input;
 use setting::Setting;
+use stage_clock::StageClock;
 use std::error::Error;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Write;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments = Arguments::parse();
@@ -41,54 +53,78 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         load::first_calls(&gpu)?;
         measure::host_cost(&gpu)?;
     }
-    let caps = arguments.caps();
-    let mut gpu = gpu.with_cluster_caps(caps)?;
+    let mut gpu = gpu.with_cluster_caps(arguments.caps())?;
     if arguments.dependent_launches {
         gpu = gpu.with_dependent_launches();
     }
+    let clock = arguments.stage_clock.then(|| StageClock::new(&gpu)).transpose()?;
+    if let Some(clock) = &clock {
+        // SAFETY: `Run` keeps the clock for as long as the engine.
+        gpu = unsafe { clock.engine(gpu) };
+    }
+    // Before the measurements, so that a bad path does not lose them.
+    let file = arguments.fit.as_ref().map(File::create).transpose()?;
+    let mut run = Run { gpu, clock, settings: arguments.settings(), fit: file.is_some().then(Vec::new) };
     for distribution in arguments.distributions()? {
         println!("# dist {}", distribution.name());
         for shape in arguments.shapes() {
-            for &outputs in &arguments.outputs {
-                for &backend in &arguments.backend {
-                    for &contract in &arguments.contract {
-                        let setting = Setting {
-                            contract,
-                            backend,
-                            caps,
-                            outputs,
-                            lengths: arguments.lengths,
-                            element_stride: arguments.element_stride.get(),
-                            dependent_launches: arguments.dependent_launches,
-                            checks_only: arguments.check,
-                        };
-                        run(&gpu, distribution, shape, setting)?;
-                    }
-                }
-            }
+            let measured = match shape.dtype {
+                Dtype::U8 => run.shape::<u8>(distribution, shape),
+                Dtype::F16 => run.shape::<f16>(distribution, shape),
+                Dtype::Bf16 => run.shape::<bf16>(distribution, shape),
+                Dtype::I32 => run.shape::<i32>(distribution, shape),
+                Dtype::F32 => run.shape::<f32>(distribution, shape),
+                Dtype::U64 => run.shape::<u64>(distribution, shape),
+                Dtype::F64 => run.shape::<f64>(distribution, shape),
+            };
+            skip_unserved(shape, measured)?;
         }
+    }
+    if let (Some(mut file), Some(rows)) = (file, run.fit) {
+        writeln!(file, "# {}: gpu-bench --fit", compare::machine())?;
+        results::write(&rows, file)?;
     }
     Ok(())
 }
 
-/// Whether the GPU had no room for the buffers of a shape.
-fn is_out_of_memory(error: &(dyn Error + 'static)) -> bool {
-    error.downcast_ref::<DriverError>().is_some_and(|error| error.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY)
+/// What all shapes are measured with.
+struct Run {
+    gpu: Gpu,
+    clock: Option<StageClock>,
+    settings: Vec<Setting>,
+    /// The rows so far, if every kernel is measured.
+    fit: Option<Vec<Row>>,
 }
 
-fn run(gpu: &Gpu, distribution: Distribution, shape: Shape, setting: Setting) -> Result<(), Box<dyn Error>> {
-    let measured = match shape.dtype {
-        Dtype::U8 => measure::shape::<u8>(gpu, distribution, shape, setting),
-        Dtype::F16 => measure::shape::<f16>(gpu, distribution, shape, setting),
-        Dtype::Bf16 => measure::shape::<bf16>(gpu, distribution, shape, setting),
-        Dtype::I32 => measure::shape::<i32>(gpu, distribution, shape, setting),
-        Dtype::F32 => measure::shape::<f32>(gpu, distribution, shape, setting),
-        Dtype::U64 => measure::shape::<u64>(gpu, distribution, shape, setting),
-        Dtype::F64 => measure::shape::<f64>(gpu, distribution, shape, setting),
-    };
-    match measured {
-        Err(error) if error.is::<cluster_topk::Error>() || is_out_of_memory(&*error) => {
-            println!("# skipped {setting},{shape}: {error}");
+impl Run {
+    fn shape<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
+        &mut self,
+        distribution: Distribution,
+        shape: Shape,
+    ) -> Result<(), Box<dyn Error>> {
+        let gpu = &self.gpu;
+        let mut input = Input::<K>::new(gpu, distribution, shape, self.settings[0])?;
+        if let Some(rows) = &mut self.fit {
+            return every_kernel::measure(gpu, &mut input, self.settings[0], rows);
+        }
+        for &setting in &self.settings {
+            let plan = input.plan(gpu, setting);
+            let time = plan
+                .and_then(|plan| measure::planned(gpu, &mut input, (setting, &plan), self.clock.as_mut()));
+            skip_unserved(format_args!("{setting},{shape}"), time.map(|_| ()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Prints a note instead of failing if the library has refused a call, or if the GPU has no room for the buffers.
+fn skip_unserved(what: impl Display, outcome: Result<(), Box<dyn Error>>) -> Result<(), Box<dyn Error>> {
+    let is_out_of_memory = |error: &DriverError| error.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY;
+    match outcome {
+        Err(error)
+            if error.is::<cluster_topk::Error>() || error.downcast_ref().is_some_and(is_out_of_memory) =>
+        {
+            println!("# skipped {what}: {error}");
             Ok(())
         }
         other => other,

@@ -63,6 +63,8 @@ pub(crate) struct Setting {
     /// Elements from a key to the next.
     pub(crate) element_stride: usize,
     pub(crate) dependent_launches: bool,
+    /// Whether the kernels have the stage clock, which slows them down.
+    pub(crate) is_clocked: bool,
     /// Whether the results are checked and not timed.
     pub(crate) checks_only: bool,
 }
@@ -97,6 +99,9 @@ impl fmt::Display for Setting {
         }
         if self.dependent_launches {
             f.write_str("-dependent")?;
+        }
+        if self.is_clocked {
+            f.write_str("-clocked")?;
         }
         Ok(())
     }

@@ -1,0 +1,81 @@
+//! Times every launch that the planner chooses between: the measurements that the cost model is fitted to.
+
+use super::input::Input;
+use super::measure;
+use super::setting::{Backend, Setting};
+use cluster_topk::Gpu;
+use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
+use cluster_topk::gpu::ClusterCaps;
+use cluster_topk::plan::{EnginePlan, Plan, WidthReason};
+use cluster_topk_abi::plan::CLUSTER_WIDTHS;
+use cluster_topk_benches::bench_key::BenchKey;
+use cluster_topk_benches::fit::Choice;
+use cluster_topk_benches::results::Row;
+use cluster_topk_benches::shape::Shape;
+use std::error::Error;
+
+/// The most stages with which two blocks fit a multiprocessor of an H200.
+const STAGES_OF_TWO_BLOCKS: u32 = 5;
+
+/// Backends, caps and forced cluster widths that together lead to all launches. Several may lead to the same one.
+fn restrictions() -> Vec<(Backend, ClusterCaps, Option<u32>)> {
+    let (none, staging) = (ClusterCaps::NONE, ClusterCaps { read_once_max_k: 0, ..ClusterCaps::NONE });
+    let two_blocks = ClusterCaps { max_resident_chunks: Some(STAGES_OF_TWO_BLOCKS), ..staging };
+    let mut all =
+        vec![(Backend::Grid, none, None), (Backend::Grid, staging, None), (Backend::Cluster, none, None)];
+    for caps in [none, staging, two_blocks] {
+        all.extend(CLUSTER_WIDTHS.map(|width| (Backend::Cluster, caps, Some(width))));
+    }
+    all
+}
+
+/// Checks and times each launch once, and adds its row to `rows`.
+pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
+    gpu: &Gpu,
+    input: &mut Input<K>,
+    unforced: Setting,
+    rows: &mut Vec<Row>,
+) -> Result<(), Box<dyn Error>> {
+    let mut measured = Vec::new();
+    for (backend, caps, width) in restrictions() {
+        let setting = Setting { backend, caps, ..unforced };
+        let gpu = gpu.clone().with_cluster_caps(caps)?;
+        let gpu = width.into_iter().fold(gpu, Gpu::with_forced_width);
+        let plan = match input.plan(&gpu, setting) {
+            // The segments are too short for this width, or the device has no such clusters.
+            Err(error) if width.is_some() && error.is::<cluster_topk::Error>() => continue,
+            plan => plan?,
+        };
+        let Some(choice) = choice_of(&plan).filter(|choice| !measured.contains(choice)) else { continue };
+        measured.push(choice);
+        println!("# choice {choice}");
+        if let Some(time) = measure::planned(&gpu, input, (setting, &plan), None)? {
+            let Shape { dtype, segments, length, k } = input.shape;
+            rows.push(Row {
+                name: format!("{unforced}-{choice}"),
+                dtype: dtype.name().into(),
+                segments,
+                length,
+                k,
+                distribution: input.distribution.name().into(),
+                lengths: unforced.lengths.name().into(),
+                microseconds: (100.0 * time).round() / 100.0,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// The launch of a plan, unless that is the baseline's.
+fn choice_of(plan: &Plan) -> Option<Choice> {
+    let EnginePlan::Gpu(plan) = &plan.engine else { return None };
+    if let Some(grid) = &plan.grid {
+        return Some(if grid.holds_keys { Choice::GridTile } else { Choice::Grid });
+    }
+    let (cluster, width) = (plan.cluster.as_ref()?, plan.cluster_width);
+    Some(match cluster.width_reason {
+        WidthReason::Registers => Choice::Tile,
+        WidthReason::ReadsOnce => Choice::Filter { width },
+        _ => Choice::Cluster { width, stages: cluster.resident_chunks },
+    })
+}
