@@ -11,6 +11,7 @@ mod process;
 mod soak;
 #[path = "../../host/source_hash.rs"]
 mod source_hash;
+mod sweep;
 mod workspace;
 
 use anyhow::Result;
@@ -41,6 +42,8 @@ enum Command {
     Plot(plot::Plot),
     /// Run the kernels in the emulator with new seeds, for a given time.
     Soak(soak::Soak),
+    /// Build the GPU benchmark with other block sizes, occupancies or chunk sizes, to compare them in one run.
+    Sweep(sweep::Sweep),
 }
 
 fn main() -> Result<()> {
@@ -52,5 +55,6 @@ fn main() -> Result<()> {
         Command::Plan(command) => plan::run(&command),
         Command::Plot(arguments) => plot::run(&arguments),
         Command::Soak(arguments) => soak::run(&arguments),
+        Command::Sweep(arguments) => sweep::run(&arguments),
     }
 }

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 #[derive(Args)]
 pub(crate) struct Gather {
@@ -101,14 +102,20 @@ struct Target {
     kind: Vec<String>,
 }
 
-/// Builds all programs at once; answers where they are, in their order.
-fn build() -> Result<Vec<PathBuf>> {
+/// `cargo build` with [`PROFILE`].
+pub(crate) fn cargo_build() -> Command {
     let mut cargo = process::cargo();
     cargo.args(["build", "--profile", "gathered"]);
-    cargo.args(["--message-format", "json-render-diagnostics"]);
     for setting in PROFILE {
         cargo.args(["--config", setting]);
     }
+    cargo
+}
+
+/// Builds all programs at once; answers where they are, in their order.
+fn build() -> Result<Vec<PathBuf>> {
+    let mut cargo = cargo_build();
+    cargo.args(["--message-format", "json-render-diagnostics"]);
     for (package, kind, target, _) in PROGRAMS {
         cargo.args(["--package", package, &format!("--{kind}"), target]);
     }
