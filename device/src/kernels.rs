@@ -349,13 +349,13 @@ kernels! {
     /// A cluster of 8 blocks, whatever the launch says, per segment of any number of keys of 64 bits.
     cluster 8 / "portable-64", threads STAGING_THREADS, blocks STAGING_BLOCKS: portable_64(KernelParams) = cluster::run::<u64, DefaultTuning>;
     /// Sorts many selected items with keys of 8 bits, several blocks per segment.
-    any / "group-order-8", threads 1024, blocks 1: group_order_8(GroupOrderParams) = group_order::run::<u8, 1024, 2048>;
+    any / "group-order-8", threads GRID_THREADS, blocks 1: group_order_8(GroupOrderParams) = group_order::run::<u8, GRID_THREADS, 2048>;
     /// Sorts many selected items with keys of 16 bits, several blocks per segment.
-    any / "group-order-16", threads 1024, blocks 1: group_order_16(GroupOrderParams) = group_order::run::<u16, 1024, 2048>;
+    any / "group-order-16", threads GRID_THREADS, blocks 1: group_order_16(GroupOrderParams) = group_order::run::<u16, GRID_THREADS, 2048>;
     /// Sorts many selected items with keys of 32 bits, several blocks per segment.
-    any / "group-order-32", threads 1024, blocks 1: group_order_32(GroupOrderParams) = group_order::run::<u32, 1024, 2048>;
+    any / "group-order-32", threads GRID_THREADS, blocks 1: group_order_32(GroupOrderParams) = group_order::run::<u32, GRID_THREADS, 2048>;
     /// Sorts many selected items with keys of 64 bits, several blocks per segment.
-    any / "group-order-64", threads 1024, blocks 1: group_order_64(GroupOrderParams) = group_order::run::<u64, 1024, 2048>;
+    any / "group-order-64", threads GRID_THREADS, blocks 1: group_order_64(GroupOrderParams) = group_order::run::<u64, GRID_THREADS, 2048>;
     /// Collects the keys of 8 bits that may be selected.
     any / "collect-8", threads 256, blocks 4: collect_8(CollectParams) = collect::run::<u8, 256>;
     /// Collects the keys of 8 bits that may be selected, by a warp per segment of up to 1,024 keys.

@@ -16,7 +16,8 @@ pub struct ClusterFilterPlan {
     pub time: u64,
 }
 
-/// Plans the launch that takes the least time by estimate. None if the policy does not allow it, or if the shared memory is too small.
+/// Plans the launch that takes the least time by estimate. None if the policy does not allow it, if a block cannot sort so many items, or if the
+/// shared memory is too small.
 #[must_use]
 pub fn plan_cluster_filter(
     policy: &ClusterPolicy,
@@ -24,6 +25,9 @@ pub fn plan_cluster_filter(
     limits: &ClusterLimits,
 ) -> Option<ClusterFilterPlan> {
     let (k, len) = (demand.max_k.min(demand.max_segment_size), demand.len());
+    if demand.sorts && k > ClusterFilter::SORTS_UP_TO.into() {
+        return None;
+    }
     let widest = policy.read_once_width(k)?;
     let plan = |width| {
         let row_len = ClusterFilter::row_len(demand.key_width, k as u32, len, width);
@@ -77,6 +81,15 @@ mod tests {
         assert_eq!(width(64, 1 << 17, 64), Some(2));
         assert_eq!(width(256, 1 << 17, 2048), Some(1));
         assert_eq!(width(8, 1 << 20, 100), Some(8));
-        assert_eq!(width(64, 1 << 17, 4097), None);
+    }
+
+    #[test]
+    fn k_is_limited_by_the_policy_and_by_the_sort() {
+        let is_planned = |k, sorts| {
+            plan_cluster_filter(&ClusterPolicy::DEFAULT, &demand(64, 1 << 17, k, sorts), &ClusterLimits::H200)
+                .is_some()
+        };
+        assert_eq!([4096, 4097].map(|k| is_planned(k, false)), [true, false]);
+        assert_eq!([2048, 2049].map(|k| is_planned(k, true)), [true, false]);
     }
 }

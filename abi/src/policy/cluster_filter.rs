@@ -17,6 +17,9 @@ impl ClusterFilter {
     /// Threads of a block.
     pub const THREADS: u32 = FILTER_THREADS;
 
+    /// The most items of a segment that a block sorts.
+    pub const SORTS_UP_TO: u32 = Self::SAMPLING.order().capacity();
+
     /// The policy of a block's sample.
     const SAMPLING: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: RegisterTile::BUCKETS };
 

@@ -1,11 +1,19 @@
 //! Sorted output of the cluster and the grid backend: which kernel sorts the items, and in which memory.
 
 use crate::arith;
-use crate::policy::{ClusterPolicy, ClusterSizing};
+use crate::key_order::KeyWidth;
+use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, RegisterTile};
 
 /// The selecting kernel itself sorts up to as many items of a segment, without a workspace; the order kernel sorts more. In the portable launch of
 /// the cluster backend, which has no shared memory left for it, the threshold is 1.
-pub const CLUSTER_SORTS_UP_TO: u64 = ClusterPolicy::DEFAULT.order().capacity() as u64;
+pub const CLUSTER_SORTS_UP_TO: u64 = 2048;
+
+// These kernels are launched for any number of items up to that. The planner takes the others only for as many as their blocks sort.
+const _: () = {
+    assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
+    assert!(GridPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
+    assert!(RegisterTile::of(KeyWidth::W32).selection().order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
+};
 
 /// Which kernel sorts the selected items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
