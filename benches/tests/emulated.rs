@@ -57,11 +57,18 @@ fn the_stage_clock_counts_the_stages_of_each_block() {
 
 #[test]
 fn every_launch_is_checked_once_for_the_fit() {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fit.csv");
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-written.csv");
     let text = benchmark(&["--fit", file.to_str().unwrap(), "bf16,1,17000,10"]);
     let launches: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# choice ")).collect();
     // Three chunks are too few for wider clusters that stage them.
     let all = "grid-tile grid cluster-tile filter-w8 filter-w4 filter-w2 filter-w1 cluster-w4-s1 cluster-w2-s2 cluster-w1-s3";
     assert_eq!(launches.join(" "), all);
     assert_eq!(text.matches("# checked").count(), launches.len());
+    assert!(!file.exists(), "nothing was timed");
+
+    // Blocks with all their shared memory and with half of it, whichever the cost model prefers.
+    let text = benchmark(&["--fit", file.to_str().unwrap(), "u64,9,16400,5000"]);
+    for launch in ["cluster-w1-s9", "cluster-w1-s5"] {
+        assert!(text.contains(&format!("# choice {launch}\n")), "{text}");
+    }
 }

@@ -15,7 +15,7 @@ pub(crate) struct Sweep {
     /// three minutes on two cores.
     #[arg(required = true)]
     points: Vec<String>,
-    /// The folder that gets a program for each point.
+    /// The folder that gets a program for each point. Those of an earlier sweep are removed.
     #[arg(long, default_value = "target/gather/sweep")]
     out: PathBuf,
 }
@@ -30,6 +30,13 @@ pub(crate) fn run(Sweep { points, out }: &Sweep) -> Result<()> {
     let copy = workspace::root().join("target/sweep");
     copy_sources(&copy)?;
     fs::create_dir_all(out)?;
+    for entry in fs::read_dir(out)? {
+        // The programs of an earlier sweep may have other kernels, and would become columns of the table.
+        let entry = entry?;
+        if with_point(&original, &entry.file_name().to_string_lossy()).is_ok() {
+            fs::remove_file(entry.path())?;
+        }
+    }
     for (point, text) in points.iter().zip(texts) {
         fs::write(copy.join(TUNABLES), text)?;
         let program = build(&copy).with_context(|| format!("building {point}"))?;

@@ -83,7 +83,8 @@ impl<'a> Search<'a> {
         {
             let whole = self.candidate(width, self.most_stages, WidthReason::LeastTime);
             let half = self.candidate(width, half_stages, WidthReason::LeastTime);
-            for candidate in [Some(whole), (half != whole).then_some(half)].into_iter().flatten() {
+            let tries_half = half != whole && self.policy.forced_width.is_none();
+            for candidate in [Some(whole), tries_half.then_some(half)].into_iter().flatten() {
                 if let Some((plan, time)) = self.launched(candidate, limits, max_active_clusters)
                     && best.is_none_or(|(least, _)| time < least)
                 {

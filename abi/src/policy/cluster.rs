@@ -51,8 +51,9 @@ pub struct ClusterPolicy {
     pub max_cluster_width: Option<u32>,
     /// Cap on the chunk stages of one block: at least 1, or none. It leaves shared memory to a concurrent kernel.
     pub max_resident_chunks: Option<u32>,
-    /// For measurements of what the planner would not choose: the only width that it tries. Clusters then filter the keys if they can, and otherwise
-    /// stage them. If the caps or the device do not allow this width, no launch is found.
+    /// For measurements of what the planner would not choose: the only width that its search tries. Clusters then filter the keys if they can, and
+    /// otherwise stage them in as much shared memory as the caps allow. If the caps or the device do not allow this width, no launch is found.
+    /// Portable launches and those of single blocks for short segments are not searched for.
     pub forced_width: Option<u32>,
 }
 

@@ -1,8 +1,9 @@
 //! Times every launch that the planner chooses between: the measurements that the cost model is fitted to.
 
 use super::input::Input;
-use super::measure;
 use super::setting::{Backend, Setting};
+use super::{compare, measure};
+use cluster_topk::Error::{TooManySegments, Unsupported};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::gpu::ClusterCaps;
@@ -10,9 +11,12 @@ use cluster_topk::plan::{EnginePlan, Plan, WidthReason};
 use cluster_topk_abi::plan::CLUSTER_WIDTHS;
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::fit::Choice;
-use cluster_topk_benches::results::Row;
+use cluster_topk_benches::results::{self, Row};
 use cluster_topk_benches::shape::Shape;
 use std::error::Error;
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
 
 /// The most stages with which two blocks fit a multiprocessor of an H200.
 const STAGES_OF_TWO_BLOCKS: u32 = 5;
@@ -29,21 +33,25 @@ fn restrictions() -> Vec<(Backend, ClusterCaps, Option<u32>)> {
     all
 }
 
-/// Checks and times each launch once, and adds its row to `rows`.
+/// Checks and times each launch once, and returns their rows.
 pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
     unforced: Setting,
-    rows: &mut Vec<Row>,
-) -> Result<(), Box<dyn Error>> {
-    let mut measured = Vec::new();
+) -> Result<Vec<Row>, Box<dyn Error>> {
+    let (mut measured, mut rows) = (Vec::new(), Vec::new());
     for (backend, caps, width) in restrictions() {
         let setting = Setting { backend, caps, ..unforced };
         let gpu = gpu.clone().with_cluster_caps(caps)?;
         let gpu = width.into_iter().fold(gpu, Gpu::with_forced_width);
         let plan = match input.plan(&gpu, setting) {
             // The segments are too short for this width, or the device has no such clusters.
-            Err(error) if width.is_some() && error.is::<cluster_topk::Error>() => continue,
+            Err(error)
+                if width.is_some()
+                    && matches!(error.downcast_ref(), Some(Unsupported { .. } | TooManySegments { .. })) =>
+            {
+                continue;
+            }
             plan => plan?,
         };
         let Some(choice) = choice_of(&plan).filter(|choice| !measured.contains(choice)) else { continue };
@@ -63,7 +71,31 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
             });
         }
     }
-    Ok(())
+    Ok(rows)
+}
+
+/// The file of `--fit`, and the rows so far.
+pub(crate) struct FitFile {
+    path: PathBuf,
+    machine: String,
+    rows: Vec<Row>,
+}
+
+impl FitFile {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self { path, machine: compare::machine(), rows: Vec::new() }
+    }
+
+    /// Adds the rows of a shape, and writes the file again, so that a run that ends early keeps its rows. Without rows the file stays as it is.
+    pub(crate) fn add(&mut self, rows: Vec<Row>) -> Result<(), Box<dyn Error>> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        self.rows.extend(rows);
+        let mut file = File::create(&self.path)?;
+        writeln!(file, "# {}: gpu-bench --fit", self.machine)?;
+        Ok(results::write(&self.rows, file)?)
+    }
 }
 
 /// The launch of a plan, unless that is the baseline's.

@@ -29,15 +29,13 @@ use cluster_topk::cudarc::driver::{DeviceRepr, DriverError, ValidAsZeroBits};
 use cluster_topk::half::{bf16, f16};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::distribution::Distribution;
-use cluster_topk_benches::results::{self, Row};
 use cluster_topk_benches::shape::{Dtype, Shape};
+use every_kernel::FitFile;
 use input::Input;
 use setting::Setting;
 use stage_clock::StageClock;
 use std::error::Error;
 use std::fmt::Display;
-use std::fs::File;
-use std::io::Write;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments = Arguments::parse();
@@ -62,9 +60,8 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         // SAFETY: `Run` keeps the clock for as long as the engine.
         gpu = unsafe { clock.engine(gpu) };
     }
-    // Before the measurements, so that a bad path does not lose them.
-    let file = arguments.fit.as_ref().map(File::create).transpose()?;
-    let mut run = Run { gpu, clock, settings: arguments.settings(), fit: file.is_some().then(Vec::new) };
+    let mut run =
+        Run { gpu, clock, settings: arguments.settings(), fit: arguments.fit.clone().map(FitFile::new) };
     for distribution in arguments.distributions()? {
         println!("# dist {}", distribution.name());
         for shape in arguments.shapes() {
@@ -80,10 +77,6 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
             skip_unserved(shape, measured)?;
         }
     }
-    if let (Some(mut file), Some(rows)) = (file, run.fit) {
-        writeln!(file, "# {}: gpu-bench --fit", compare::machine())?;
-        results::write(&rows, file)?;
-    }
     Ok(())
 }
 
@@ -92,8 +85,8 @@ struct Run {
     gpu: Gpu,
     clock: Option<StageClock>,
     settings: Vec<Setting>,
-    /// The rows so far, if every kernel is measured.
-    fit: Option<Vec<Row>>,
+    /// Where the rows go, if every kernel is measured.
+    fit: Option<FitFile>,
 }
 
 impl Run {
@@ -104,8 +97,8 @@ impl Run {
     ) -> Result<(), Box<dyn Error>> {
         let gpu = &self.gpu;
         let mut input = Input::<K>::new(gpu, distribution, shape, self.settings[0])?;
-        if let Some(rows) = &mut self.fit {
-            return every_kernel::measure(gpu, &mut input, self.settings[0], rows);
+        if let Some(file) = &mut self.fit {
+            return file.add(every_kernel::measure(gpu, &mut input, self.settings[0])?);
         }
         for &setting in &self.settings {
             let plan = input.plan(gpu, setting);
