@@ -51,15 +51,6 @@ macro_rules! with_rows {
     }};
 }
 
-/// The environment of a setting.
-macro_rules! env_of {
-    ($gpu:expr, $setting:expr) => {
-        Env::gpu($gpu.clone())
-            .backend($setting.backend.choice())
-            .require_contract($setting.contract.requirement())
-    };
-}
-
 impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
     /// Draws the keys, and copies them to the GPU.
     pub(crate) fn new(
@@ -100,7 +91,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
 
     /// Allocates the workspace for a setting, and plans its call.
     pub(crate) fn plan(&mut self, gpu: &Gpu, setting: Setting) -> Result<Plan, Box<dyn Error>> {
-        let (env, k) = (&env_of!(gpu, setting)?, self.shape.k);
+        let (env, k) = (&setting.env(gpu)?, self.shape.k);
         let bytes =
             with_rows!(self, setting, 0, |rows| max_keys(rows, k, &mut self.keys).workspace_bytes(env)?);
         self.workspace = (bytes > 0).then(|| gpu.stream().alloc_zeros::<u8>(bytes)).transpose()?;
@@ -123,7 +114,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         gpu: &Gpu,
         setting: Setting,
     ) -> Result<CudaGraph, Box<dyn Error>> {
-        let (env, k, stream) = (&env_of!(gpu, setting)?, self.shape.k, gpu.stream());
+        let (env, k, stream) = (&setting.env(gpu)?, self.shape.k, gpu.stream());
         let call = |input: &mut Self, rotation: usize, is_captured: bool| {
             // The requests' types differ.
             macro_rules! run {

@@ -1,8 +1,9 @@
 //! What is measured of a shape: under which contract, on which backend, what is written.
 
 use clap::ValueEnum;
-use cluster_topk::env::BackendOverride;
+use cluster_topk::env::{BackendOverride, Env};
 use cluster_topk::gpu::{ClusterCaps, ClusterSizing, Streaming};
+use cluster_topk::{Error, Gpu};
 use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::lengths::Lengths;
 use std::fmt;
@@ -67,6 +68,13 @@ pub(crate) struct Setting {
     pub(crate) is_clocked: bool,
     /// Whether the results are checked and not timed.
     pub(crate) checks_only: bool,
+}
+
+impl Setting {
+    /// The environment of its calls.
+    pub(crate) fn env(self, gpu: &Gpu) -> Result<Env<Gpu>, Error> {
+        Env::gpu(gpu.clone()).backend(self.backend.choice()).require_contract(self.contract.requirement())
+    }
 }
 
 impl fmt::Display for Setting {
