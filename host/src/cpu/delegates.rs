@@ -2,7 +2,7 @@
 //!
 //! The largest key of a group stands for it. The k-th largest of these delegates is a lower bound of the k-th largest key,
 //! whatever the keys are: k groups hold a key at least as large. Fewer than k groups hold a key above
-//! it. Only these groups, and those whose delegate equals the bound, are read again.
+//! it. Only these groups, and those whose delegate equals the bound, are read again; if they are a large part of the segment, all keys are.
 //! After the delegate-centric top-k of Gaihre et al. ("Dr. Top-k", SC '21).
 //!
 //! A chunk is `group` blocks of [`lanes`] neighbouring keys; lane `l` of all its blocks is one group, so that taking the
@@ -35,6 +35,11 @@ pub(super) const fn group_size(len: usize, k: usize) -> Option<usize> {
     let balanced = ((k as u64) * (len as u64)).isqrt() as usize;
     let delegates = if balanced / 4 >= k { balanced } else { k.saturating_mul(4) };
     if delegates == 0 || len / delegates < MIN_GROUP { None } else { Some(len / delegates) }
+}
+
+/// Whether reading `k` groups again, key by key, takes longer than a second pass over all `len` keys with vectors.
+pub(super) const fn is_second_pass_faster(len: usize, k: usize, group: usize) -> bool {
+    k.saturating_mul(group) > len / 16
 }
 
 /// Where the groups of a segment lie.

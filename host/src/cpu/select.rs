@@ -292,6 +292,11 @@ fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
 ) {
     match bound {
         Bound::Unknown => candidates.extend((0..ranks.len()).map(|i| W::new(rules, ranks.rank(i), i))),
+        Bound::Delegates { group, bound, many_ties: false }
+            if bound > K::Ordered::ZERO && delegates::is_second_pass_faster(ranks.len(), k, group) =>
+        {
+            filter::above(ranks, K::Ordered::from_u64(bound.to_u64() - 1), rules, workers, candidates);
+        }
         Bound::Delegates { group, bound, many_ties: false } => {
             delegates::at_least(ranks, group, delegates, bound, rules, candidates);
         }
