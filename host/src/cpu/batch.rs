@@ -124,6 +124,18 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         true
     }
 
+    /// Like [`select_sorted`](Self::select_sorted), but only if the first keys of every segment are selected.
+    #[inline(always)]
+    pub(super) fn select_descending(self, indices: &mut [PerSegment<u16>]) -> bool {
+        let is_descending =
+            |segment: &HostSegment| segment.len == 0 || Run::Falling.holds(self.ranks(segment));
+        let applies = self.ties == Ties::First && self.segments.iter().all(is_descending);
+        if applies {
+            select_first(indices);
+        }
+        applies
+    }
+
     /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key and then by the smaller index.
     #[inline(never)]
     pub(super) fn reorder(self, by_index: bool, indices: &mut [PerSegment<u16>]) {
@@ -164,6 +176,12 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
             }
         }
     }
+}
+
+/// Selects the first keys of every segment.
+#[inline(always)]
+pub(super) fn select_first(indices: &mut [PerSegment<u16>]) {
+    (0..).zip(indices).for_each(|(index, indices)| *indices = [index; LANES]);
 }
 
 #[cfg(test)]

@@ -21,7 +21,12 @@ impl Run {
     pub(super) fn of<K: Key>(ranks: Ranks<'_, K>) -> Option<Self> {
         // The first and the last key leave one possible direction.
         let run = if ranks.rank(0) >= ranks.rank(ranks.len() - 1) { Self::Falling } else { Self::Rising };
-        dispatch(Holds { ranks, run }).then_some(run)
+        run.holds(ranks).then_some(run)
+    }
+
+    /// Whether a segment of at least one key has this direction.
+    pub(super) fn holds<K: Key>(self, ranks: Ranks<'_, K>) -> bool {
+        dispatch(Holds { ranks, run: self })
     }
 
     /// Calls `found` with the k selected keys as runs of neighbours, 1 ≤ k ≤ len, best first, equal ones by ascending index.
@@ -32,6 +37,9 @@ impl Run {
         ties: Ties,
         mut found: impl FnMut(Range<usize>),
     ) {
+        if self == Self::Falling && ties == Ties::First {
+            return found(0..k);
+        }
         let len = ranks.len();
         let (tied, wanted) = match self {
             Self::Falling => {

@@ -18,6 +18,8 @@ pub(super) const MAX_LEN: usize = 4096;
 const LEAF_BYTES: usize = 32 << 10;
 /// From this many rounds on, sorted segments are selected faster without trees.
 const MANY_ROUNDS: usize = 12;
+/// The same for segments whose first keys are selected, which takes no search.
+const FEW_ROUNDS: usize = 4;
 
 /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
 ///
@@ -27,7 +29,12 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
     batch: Batch<'_, K>,
     indices: &mut [PerSegment<u16>],
 ) -> PerSegment<u16> {
-    if indices.len() >= MANY_ROUNDS && batch.select_sorted(indices) {
+    let is_selected = match indices.len() {
+        MANY_ROUNDS.. => batch.select_sorted(indices),
+        FEW_ROUNDS.. => batch.select_descending(indices),
+        _ => false,
+    };
+    if is_selected {
         return [indices.len() as u16; LANES];
     }
     K::Ordered::with_scratch(|scratch| {

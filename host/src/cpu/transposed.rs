@@ -4,12 +4,12 @@
 //! remaining key of every segment, which is then removed. Sweeps have no branch that depends on the keys, and no reduction across lanes.
 
 use super::Ties;
-use super::batch::{Batch, LANES, PerSegment};
+use super::batch::{Batch, LANES, PerSegment, select_first};
 use super::ranks::{LINE, Ranks};
 use super::scratch::Pooled;
 use super::simd::{Block, Lane, Simd};
 use crate::key::Key;
-use fearless_simd::{Select, SimdBase, SimdInt};
+use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
 /// The longest segment. All its keys may be selected.
 pub(super) const MAX_LEN: usize = 64;
@@ -44,8 +44,13 @@ impl<R: Pooled> Transposed<R> {
         indices: &mut [PerSegment<u16>],
     ) -> PerSegment<u16> {
         self.transpose(simd, batch);
-        let mut found = [0; LANES];
         let k = indices.len();
+        // For descending keys the test takes about as long as one sweep. For random keys it ends at the first comparison.
+        if k > 1 && batch.ties == Ties::First && is_descending(simd, &self.ranks[..batch.longest]) {
+            select_first(indices);
+            return [k as u16; LANES];
+        }
+        let mut found = [0; LANES];
         for (offset, indices) in indices.iter_mut().enumerate() {
             let (best, positions) = sweep(simd, &self.ranks[..batch.longest], batch.ties);
             for lane in 0..LANES {
@@ -127,6 +132,21 @@ fn transpose_tile<S: Simd, R: Lane>(simd: S, rows: &[&[R; MAX_LEN]], start: usiz
         }
     }
     tile
+}
+
+/// Whether no rank is above the one before it, in any lane.
+#[inline(always)]
+fn is_descending<S: Simd, R: Lane>(simd: S, ranks: &[PerSegment<R>]) -> bool {
+    let lanes = R::Vector::<S>::LEN;
+    for [before, ranks] in ranks.array_windows() {
+        for (before, ranks) in before.chunks_exact(lanes).zip(ranks.chunks_exact(lanes)) {
+            let before = R::Vector::<S>::from_slice(simd, before);
+            if R::Vector::<S>::from_slice(simd, ranks).simd_gt(before).any_true() {
+                return false;
+            }
+        }
+    }
+    true
 }
 
 /// The largest rank of each lane, and its index. There is at least one rank.

@@ -145,5 +145,12 @@ fn every_instruction_set_of_this_processor_selects_the_same() {
         // A single key near the end of a descending row breaks the order.
         rows[count / 4 * 2][len - 2] = u8::MAX;
         check_types(&rows, k);
+        // All rows descending, and then all but the last one of a batch.
+        for rows in [&mut rows, &mut ragged] {
+            rows.iter_mut().for_each(|row| row.sort_unstable_by(|a, b| b.cmp(a)));
+            check_types(rows, k);
+        }
+        rows[count.min(16) - 1][len - 1] = u8::MAX;
+        check_types(&rows, k);
     }
 }
