@@ -3,7 +3,7 @@
 use cluster_topk_tests::generators::{Distribution, case, keys, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Form, Number, Order, Pair, Request, Requirement};
+use cluster_topk_tests::request::{Direction, Form, Int, Number, Order, Pair, Request, Requirement};
 use cluster_topk_tests::runner::cpu::CpuRunner;
 
 /// Long enough to be shared between threads.
@@ -55,6 +55,37 @@ fn long_segments_with_a_stride() {
     }
 }
 
+/// A call with 8 MiB of keys prefetches the next segments, which may be empty, lie before the current one, or start beyond the buffer.
+#[test]
+fn large_calls_of_every_form() {
+    const KEYS: usize = 3 << 19;
+    let (runners, some) = (runners(), keys::<u64>(&mut rng(1), Distribution::Bits, KEYS - 1));
+    for (len, k) in [(256, 8), (16_384, 8), (16_384, 128), (16_384, 2048)] {
+        let count = KEYS / len;
+        let start = |segment: usize| (segment * len) as i128;
+        let length = |segment: usize| if segment % 7 == 3 || segment >= count { 0 } else { len as i128 - 1 };
+        let windows = |segments: Vec<usize>| Form::Windows {
+            begins: segments.iter().map(|&segment| start(segment)).collect(),
+            ends: segments.iter().map(|&segment| start(segment) + length(segment)).collect(),
+            int: Int::U32,
+            max_length: None,
+        };
+        for form in [
+            Form::Rows { count, size: Number::plain(len - 1), pitch: Some(len) },
+            Form::Rows {
+                count: count + 2,
+                size: Number::each((0..count + 2).map(length).collect(), len as i64),
+                pitch: Some(len),
+            },
+            windows((0..count).collect()),
+            windows((0..count).rev().collect()),
+        ] {
+            let request = Request { form, ..Request::single(k) };
+            runners.iter().for_each(|runner| drop(run(runner, &request, &some)));
+        }
+    }
+}
+
 #[test]
 fn sets_do_not_depend_on_threads() {
     let runners = runners();
@@ -94,11 +125,7 @@ fn the_batch_does_not_matter() {
                     // Rows have no instance of these two; ragged segments do.
                     Pair::RunToRun | Pair::GpuToGpu => {
                         let offsets = (0..=rows).map(|i| (i * len) as i128).collect();
-                        let form = Form::Ragged {
-                            offsets,
-                            int: cluster_topk_tests::request::Int::U32,
-                            max_length: None,
-                        };
+                        let form = Form::Ragged { offsets, int: Int::U32, max_length: None };
                         let request = Request { form, requirement, ..Request::single(8) };
                         assert_eq!(run(&CpuRunner::default(), &request, &batch).selected[place], alone[0]);
                         continue;

@@ -85,6 +85,8 @@ pub(super) struct Batch<'b, K: Key> {
     pub(super) longest: usize,
     pub(super) order: Order<K::Ordered>,
     pub(super) ties: Ties,
+    /// Whether the keys of the next batch are prefetched.
+    pub(super) prefetches: bool,
 }
 
 impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
@@ -99,6 +101,22 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
     #[inline(always)]
     pub(super) fn ranks(self, segment: &HostSegment) -> Ranks<'b, K> {
         Ranks::new(self.keys_from(segment), self.order).prefix(segment.len)
+    }
+
+    /// The keys to prefetch while `segments` are selected: as many as these hold, from their end on.
+    ///
+    /// There are none if the segments have wide gaps, since much of what follows them would be padding.
+    #[inline(always)]
+    pub(super) fn upcoming(self, segments: &[HostSegment]) -> &'b [K] {
+        let (true, Some(first), Some(last)) = (self.prefetches, segments.first(), segments.last()) else {
+            return &[];
+        };
+        let count: usize = segments.iter().map(|segment| segment.len).sum();
+        if last.start.wrapping_sub(first.start) > count + count / 4 {
+            return &[];
+        }
+        let behind = &self.keys_from(last)[last.len..];
+        &behind[..count.min(behind.len())]
     }
 
     /// Stores the indices of the best keys in the order of the selection, if every segment is sorted. Otherwise it returns false.

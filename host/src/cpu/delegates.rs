@@ -10,6 +10,7 @@
 //! the last whole block stand for themselves.
 
 use super::filter::equal_to;
+use super::prefetch::{LINE, Prefetcher};
 use super::ranks::{BLOCK, Order, Ranks};
 use super::scratch::Pooled;
 use super::select::{Candidate, Rules};
@@ -251,11 +252,14 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for AtLeast<'
         let Self { ranks, group, delegates, bound, rules, out } = self;
         let layout = Layout::of::<K::Ordered>(ranks.len(), group);
         let delegates = Ranks::new(delegates, Order::PLAIN);
+        // Each key of a group lies in a different cache line. A step prefetches as many lines as a group reads.
+        let mut prefetcher = Prefetcher::new(ranks.upcoming, group * LINE);
         for block in (0..delegates.len()).step_by(BLOCK) {
             let mut reached = delegates.bitmask(simd, block, Predicate::AtLeast(bound));
             while reached != 0 {
                 let (first, rows) = layout.group(block + reached.trailing_zeros() as usize);
                 let index = |row| first + row * lanes::<K::Ordered>();
+                prefetcher.step();
                 // Usually one key of a group passes. The processor predicts that, but would not predict which.
                 for start in (0..rows).step_by(BLOCK) {
                     let mut passed = 0u64;

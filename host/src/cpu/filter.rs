@@ -1,5 +1,6 @@
 //! Passes over all keys of a segment that keep few of them.
 
+use super::prefetch::Prefetcher;
 use super::ranks::{BLOCK, Ranks};
 use super::scratch::Pooled;
 use super::select::{Candidate, Rules};
@@ -51,10 +52,12 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
         const UNROLLED: usize = 4;
         let ranks = ranks.prefix(keys.end);
         let mut offsets = [0u16; TILE + UNROLLED];
+        let mut prefetcher = Prefetcher::new(ranks.upcoming, BLOCK * size_of::<K>());
         for tile in keys.step_by(TILE) {
             let mut count = 0;
             for block in (0..TILE.min(ranks.len() - tile)).step_by(BLOCK) {
                 ranks.prefetch_ahead::<BLOCK>(tile + block);
+                prefetcher.step();
                 let mut passed = ranks.bitmask(simd, tile + block, Predicate::Above(bound));
                 let end = count + passed.count_ones() as usize;
                 // A branch for each set bit would often be mispredicted. Offsets beyond `end` are overwritten or ignored.

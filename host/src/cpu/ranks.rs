@@ -1,5 +1,6 @@
 //! Keys as ranks: unsigned bits of the key's width, larger meaning preferred.
 
+use super::prefetch::{Cache, LINE, prefetch};
 use super::simd::{Lane, Predicate, Simd};
 use crate::key::{Direction, Key, KeyType, Ranked};
 use cluster_topk_abi::key_order::{KeyBits, KeyKind};
@@ -7,10 +8,8 @@ use fearless_simd::SimdInt;
 
 /// Keys that are compared at once: one for each bit of a bitmask.
 pub(super) const BLOCK: usize = 64;
-/// The bytes of a cache line.
-pub(super) const LINE: usize = 64;
 /// How far ahead keys are prefetched, in bytes.
-const AHEAD: usize = 4096;
+pub(super) const AHEAD: usize = 4096;
 
 /// How ranks come from keys, and keys from ranks.
 #[derive(Clone, Copy, Debug)]
@@ -96,17 +95,24 @@ pub(super) struct Ranks<'a, K: Key> {
     /// The last index that is prefetched: that of the buffer's last key.
     last: usize,
     pub(super) order: Order<K::Ordered>,
+    /// The keys that this thread selects from next, for a [`Prefetcher`](super::prefetch::Prefetcher). May be empty.
+    pub(super) upcoming: &'a [K],
 }
 
 impl<'a, K: Key> Ranks<'a, K> {
     pub(super) const fn new(keys: &'a [K], order: Order<K::Ordered>) -> Self {
-        Self { keys, last: keys.len().saturating_sub(1), order }
+        Self { keys, last: keys.len().saturating_sub(1), order, upcoming: &[] }
     }
 
     /// The ranks of the first `len` keys. The others can still be prefetched.
     #[inline(always)]
     pub(super) fn prefix(self, len: usize) -> Self {
         Self { keys: &self.keys[..len], ..self }
+    }
+
+    /// The same ranks, with [`upcoming`](Self::upcoming) keys.
+    pub(super) const fn followed_by(self, upcoming: &'a [K]) -> Self {
+        Self { upcoming, ..self }
     }
 
     /// The number of keys.
@@ -126,16 +132,7 @@ impl<'a, K: Key> Ranks<'a, K> {
     /// Prefetching stops at the end of the buffer, since each prefetch from an unmapped page walks the page table.
     #[inline(always)]
     pub(super) fn prefetch(self, i: usize) {
-        let i = i.min(self.last);
-        #[cfg(target_arch = "x86_64")]
-        #[allow(unsafe_code, reason = "there is no safe function for it")]
-        // SAFETY: this reads nothing that the program sees, and an address that is not mapped is ignored.
-        unsafe {
-            use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-            _mm_prefetch::<_MM_HINT_T0>(self.keys.as_ptr().wrapping_add(i).cast());
-        }
-        #[cfg(not(target_arch = "x86_64"))]
-        let _ = i;
+        prefetch(self.keys.as_ptr().wrapping_add(i.min(self.last)), Cache::L1);
     }
 
     /// Prefetches `W` keys, from [`AHEAD`] bytes after key `start` on.

@@ -7,7 +7,8 @@
 
 use super::Ties;
 use super::batch::{Batch, LANES, PerSegment};
-use super::ranks::{LINE, Ranks};
+use super::prefetch::{LINE, Prefetcher};
+use super::ranks::{AHEAD, Ranks};
 use super::scratch::Pooled;
 use super::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
@@ -16,6 +17,8 @@ use crate::key::Key;
 pub(super) const MAX_LEN: usize = 4096;
 /// The most bytes of leaves in a [`Forest`].
 const LEAF_BYTES: usize = 32 << 10;
+/// The most bytes that half a round prefetches. With more, the round would wait for memory.
+const MAX_PREFETCHED_AT_ONCE: usize = 64 * LINE;
 /// From this many rounds on, sorted segments are selected faster without trees.
 const MANY_ROUNDS: usize = 12;
 /// The same for segments whose first keys are selected, which takes no search.
@@ -76,13 +79,19 @@ impl<K: Key<Ordered: Pooled>, const ROOT: usize, const LEAF: usize> Vectorized
             for (tree, segment) in segments.iter().enumerate() {
                 forest.build(simd, tree, batch.ranks(segment));
             }
+            // Building has prefetched the first of these keys.
+            let upcoming = batch.upcoming(segments).get(AHEAD / size_of::<K>()..).unwrap_or_default();
+            let bytes_per_step = (size_of_val(upcoming) / (2 * rounds).max(1)).min(MAX_PREFETCHED_AT_ONCE);
+            let mut prefetcher = Prefetcher::new(upcoming, bytes_per_step);
             for (round, indices) in indices.iter_mut().enumerate() {
                 let (indices, found) = (&mut indices[lanes.clone()], &mut found[lanes.clone()]);
+                prefetcher.step();
                 // With a constant rule, the loops compute the position for that rule only.
                 match batch.ties {
                     Ties::First => forest.find_best(simd, Ties::First, indices, found),
                     Ties::Last => forest.find_best(simd, Ties::Last, indices, found),
                 }
+                prefetcher.step();
                 if round + 1 < rounds {
                     forest.remove(simd, indices);
                 }

@@ -5,7 +5,8 @@
 
 use super::Ties;
 use super::batch::{Batch, LANES, PerSegment, select_first};
-use super::ranks::{LINE, Ranks};
+use super::prefetch::LINE;
+use super::ranks::Ranks;
 use super::scratch::Pooled;
 use super::simd::{Block, Lane, Simd};
 use crate::key::Key;
@@ -35,7 +36,7 @@ impl<R: Pooled> Transposed<R> {
 
     /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
     ///
-    /// Returns how many of them belong to keys with a rank above zero. The others are meaningless.
+    /// Returns how many of them are valid. The keys that are missing have rank zero.
     #[inline(always)]
     pub(super) fn select<K: Key<Ordered = R>>(
         &mut self,

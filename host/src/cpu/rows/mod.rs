@@ -1,7 +1,8 @@
 //! The outputs row by row, and the sharing of rows between threads.
 
-use super::batch::{self, Batch, Extremes, LANES, Method};
-use super::batch_items::BatchItems;
+mod batches;
+
+use super::batch::Method;
 use super::eligible::{EligibleRanks, Kth, Selected};
 use super::filter::STRIPE;
 use super::indices::select_indices;
@@ -10,9 +11,7 @@ use super::parallel::Pool;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::select::{Rules, select, select_with_scratch, select_without_scratch};
-use super::simd::{Simd, Vectorized, dispatch};
-use super::transposed::Transposed;
-use super::{MIN_KEYS_PER_TASK, Workers, parallel, tournament};
+use super::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers, parallel};
 use crate::call::{Call, Fill, IndexMap, KthOut, PageTable};
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
@@ -39,8 +38,13 @@ struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     pool: &'c Pool,
     /// Threads that share the work, the calling one among them.
     threads: usize,
-    /// Segments that a thread takes at a time.
+    /// A thread takes a multiple of this many segments at a time.
     grain: usize,
+    /// A thread takes at most one in this many of the remaining segments, unless that is less than `grain`. So a task has at most half of a
+    /// thread's keys, even if it holds the longest segments.
+    shares: usize,
+    /// Whether the next segments are prefetched.
+    prefetches: bool,
 }
 
 /// The segments that no thread has taken yet, and their output rows.
@@ -81,6 +85,8 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
         } else {
             Pitches { keys: shape.keys_output.pitch as usize, payload: shape.output.pitch as usize }
         },
+        prefetches: shape.total_keys * size_of::<K>() as u128 >= MIN_PREFETCHED_BYTES,
+        shares: (shape.max_size.div_ceil(mean).max(1) as usize).saturating_mul(2 * threads),
         shape,
         pool,
         threads,
@@ -102,10 +108,14 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
 
 impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     /// The next segments for a thread, if there are any.
+    ///
+    /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because prefetching ends with a task. The last
+    /// ones are short, so that the threads finish together.
     fn take<'o>(&self, untaken: &Mutex<Untaken<'o, K>>) -> Option<(Range<usize>, RowsOut<'o, K>)> {
         let mut untaken = untaken.lock().unwrap_or_else(PoisonError::into_inner);
         let Range { start, end } = untaken.segments;
-        let count = self.grain.min(end - start);
+        let grains = ((end - start) / self.shares / self.grain).max(1);
+        let count = (grains * self.grain).min(end - start);
         if count == 0 {
             return None;
         }
@@ -122,22 +132,18 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             return self.in_batches(method, segments, out);
         }
         let mut gathered = Vec::new();
-        for (row, segment) in segments.enumerate() {
+        for (row, segment) in segments.clone().enumerate() {
             out.row = Row::of(row, self.pitches);
             let found = self.shape.segment(segment);
             let items = match &self.chosen {
-                None if self.stride == 1 && !self.rules.by_index => self.segment(found, &mut out),
+                None if self.stride == 1 && !self.rules.by_index => {
+                    self.segment(found, segment + 1..segments.end, &mut out)
+                }
                 None => self.rearranged(found, &mut gathered, &mut out),
                 Some(chosen) => self.chosen(chosen, segment, found, &mut out),
             };
             self.finish_row(segment, items, found.k, &mut out);
         }
-    }
-
-    /// Selects from short segments, [several at once](batch). It is not inlined, so that other calls do not reserve its stack.
-    #[inline(never)]
-    fn in_batches(&self, method: Method, segments: Range<usize>, out: RowsOut<'_, K>) {
-        dispatch(InBatches { context: self, method, segments, out });
     }
 
     /// Fills the row of segment `segment` from its `items` items up to `k`, and maps its indices, if the call asks for these.
@@ -195,15 +201,23 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     }
 
     /// Selects from a segment whose keys lie side by side, in the order of the keys, and says how many items there are.
+    /// This thread selects from the segments `following` next.
     ///
     /// [`rearranged`](Self::rearranged) could do it too, but takes 2 to 8 % longer for up to 64 keys, measured on an Intel Xeon.
-    fn segment(&self, HostSegment { start, len, k }: HostSegment, out: &mut RowsOut<'_, K>) -> usize {
+    fn segment(
+        &self,
+        HostSegment { start, len, k }: HostSegment,
+        following: Range<usize>,
+        out: &mut RowsOut<'_, K>,
+    ) -> usize {
         if len > 0 && k > 0 {
             let keys = &self.keys[start..start + len];
             let Self { order, rules, values, .. } = *self;
             let (ranks, workers) = (Ranks::new(&self.keys[start..], order).prefix(len), self.workers(len));
             let mut sink = RowSink { out, keys, values, start, stride: 1, order };
             if !select_without_scratch(ranks, k, rules, &mut sink) {
+                let is_prefetched = self.prefetches && workers == Workers::One;
+                let ranks = if is_prefetched { ranks.followed_by(self.first_keys(following)) } else { ranks };
                 self.on(workers, || select_with_scratch(ranks, k, rules, workers, sink));
             }
         }
@@ -236,6 +250,16 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         len.min(k)
     }
 
+    /// The keys of the first of `segments`, if there is one. The element stride must be 1.
+    fn first_keys(&self, mut segments: Range<usize>) -> &[K] {
+        let Some(HostSegment { start, len, .. }) = segments.next().map(|first| self.shape.segment(first))
+        else {
+            return &[];
+        };
+        // An empty segment may start beyond the buffer.
+        &self.keys.get(start..).unwrap_or_default()[..len]
+    }
+
     fn workers(&self, len: usize) -> Workers {
         Workers::of(len, self.shape.total_keys, self.threads)
     }
@@ -245,64 +269,6 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         match workers {
             Workers::One => work(),
             Workers::Pool => self.pool.install(work),
-        }
-    }
-}
-
-/// The work of [`Context::in_batches`].
-///
-/// The loop is compiled for the vector unit as a whole: with so few keys, choosing the code for each segment takes as long as selecting.
-struct InBatches<'r, 'c, 'a, 'o, K: Key<Ordered: Pooled>> {
-    context: &'r Context<'c, 'a, K>,
-    method: Method,
-    segments: Range<usize>,
-    out: RowsOut<'o, K>,
-}
-
-impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
-    type Output = ();
-
-    #[inline(always)]
-    fn call<S: Simd>(self, simd: S) {
-        let Self { context, method, segments, mut out } = self;
-        let Context { order, rules, pitches, shape, .. } = *context;
-        let mut transposed = (method == Method::Transposed).then(|| Transposed::new(context.keys));
-        let mut indices = [[0; LANES]; batch::MAX_K];
-        let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
-        let (input_pitch, mut extremes) = (shape.uniform_pitch(), Extremes::default());
-        for first in segments.clone().step_by(LANES) {
-            let lanes = &mut lanes[..LANES.min(segments.end - first)];
-            // Looking up a short row takes as long as selecting from it. So uniform batches reuse the segments of the call's first batch, whose
-            // starts then count from element `base` of the keys and values.
-            let (lookup, base) = input_pitch.map_or((first, 0), |pitch| (0, first.saturating_mul(pitch)));
-            if input_pitch.is_none() || first == segments.start {
-                (lookup..).zip(&mut *lanes).for_each(|(number, lane)| *lane = shape.segment(number));
-                extremes = Extremes::of(lanes);
-            }
-            // Empty rows may start beyond the buffer.
-            let keys = context.keys.get(base..).unwrap_or_default();
-            let Extremes { shortest, longest, fewest_items, most_items } = extremes;
-            let batch = Batch { keys, segments: lanes, shortest, longest, order, ties: rules.ties };
-            let indices = &mut indices[..most_items];
-            let found = match &mut transposed {
-                Some(transposed) => transposed.select(simd, batch, indices),
-                None => tournament::select(batch, indices),
-            };
-            if found != [most_items as u16; LANES] {
-                batch.select_zeros(found, indices);
-            }
-            if rules.by_index || !rules.selects_in_output_order() {
-                batch.reorder(rules.by_index, indices);
-            }
-            out.row = Row::of(first - segments.start, pitches);
-            let items = BatchItems { segments: lanes, indices, fewest_items };
-            out.write_batch(pitches, items, keys, (context.values, base));
-            if context.fill.is_some() || !context.index_map.is_none() {
-                for (number, segment) in (first..).zip(lanes) {
-                    out.row = Row::of(number - segments.start, pitches);
-                    context.finish_row(number, segment.len.min(segment.k), segment.k, &mut out);
-                }
-            }
         }
     }
 }
