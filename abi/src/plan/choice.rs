@@ -4,7 +4,7 @@ use super::{
     ClusterFilterPlan, ClusterLimits, ClusterTilePlan, Demand, cluster_time, grid_policy, grid_time,
     plan_cluster_filter, plan_cluster_tile, plan_grid_tile,
 };
-use crate::policy::{ClusterPolicy, RegisterTile};
+use crate::policy::{ClusterPolicy, ClusterSizing, RegisterTile};
 use core::cell::LazyCell;
 
 /// The kinds of kernel of the cluster backend.
@@ -26,6 +26,7 @@ pub struct KernelChoice {
     pub cluster: ClusterKernel,
     /// Whether the grid backend is expected to be faster: where there are few long segments, on which a cluster puts at most 16 multiprocessors, and
     /// where segments are so long that reading them takes most of the time. If both are about equal, clusters win, since they need no workspace.
+    /// Always false for [portable](ClusterSizing::Portable) launches, which use clusters.
     pub is_grid_faster: bool,
 }
 
@@ -56,6 +57,9 @@ pub fn choose_kernel(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLi
         .or_else(|| filter.filter(beats_staging).map(ClusterKernel::Filter))
         .unwrap_or(ClusterKernel::Staging);
 
+    if policy.sizing == ClusterSizing::Portable {
+        return KernelChoice { cluster, is_grid_faster: false };
+    }
     if filter.is_some() && grid_policy(demand, limits).is_batch() && demand.max_k <= SMALL_BLOCKS_MAX_K {
         return KernelChoice { cluster, is_grid_faster: true };
     }
@@ -89,6 +93,13 @@ mod tests {
                 "{demand:?}"
             );
         }
+    }
+
+    #[test]
+    fn portable_launches_use_clusters() {
+        let policy = ClusterPolicy { sizing: ClusterSizing::Portable, ..ClusterPolicy::DEFAULT };
+        let chosen = choose_kernel(&policy, &demand(1, 1 << 24, 1024, false), &ClusterLimits::H200);
+        assert_eq!(chosen, KernelChoice { cluster: ClusterKernel::Staging, is_grid_faster: false });
     }
 
     /// With small k, a small block for each.

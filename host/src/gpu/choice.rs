@@ -131,10 +131,7 @@ impl Gpu {
                 let order = sort::launch(width, num_segments, items, by, self.limits.multiprocessors);
                 let chosen = choose_kernel(&self.policy, &demand, &self.limits);
                 let mut wanted_workspace = None;
-                if forced == BackendOverride::Automatic
-                    && sizing == ClusterSizing::Searched
-                    && chosen.is_grid_faster
-                {
+                if forced == BackendOverride::Automatic && chosen.is_grid_faster {
                     let grid = grid("expected to be faster than clusters");
                     let needed = grid.workspace_bytes();
                     match workspace {
