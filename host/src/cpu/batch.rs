@@ -85,7 +85,7 @@ pub(super) struct Batch<'b, K: Key> {
     pub(super) longest: usize,
     pub(super) order: Order<K::Ordered>,
     pub(super) ties: Ties,
-    /// Whether the keys of the next batch are prefetched.
+    /// Whether a [`Prefetcher`](super::prefetch::Prefetcher) loads the keys that follow.
     pub(super) prefetches: bool,
 }
 
@@ -103,18 +103,18 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         Ranks::new(self.keys_from(segment), self.order).prefix(segment.len)
     }
 
-    /// The keys to prefetch while `segments` are selected: as many as these hold, from their end on.
+    /// The keys to prefetch while a part of the batch is selected. They follow the part's last segment, and are as many as the part has.
     ///
-    /// There are none if the segments have wide gaps, since much of what follows them would be padding.
+    /// There are none if the batch's first two segments are far apart, since mostly padding would follow.
     #[inline(always)]
-    pub(super) fn upcoming(self, segments: &[HostSegment]) -> &'b [K] {
-        let (true, Some(first), Some(last)) = (self.prefetches, segments.first(), segments.last()) else {
+    pub(super) fn upcoming(self, part: &[HostSegment]) -> &'b [K] {
+        let (true, [first, second, ..], Some(last)) = (self.prefetches, self.segments, part.last()) else {
             return &[];
         };
-        let count: usize = segments.iter().map(|segment| segment.len).sum();
-        if last.start.wrapping_sub(first.start) > count + count / 4 {
+        if second.start.wrapping_sub(first.start) > first.len + first.len / 4 {
             return &[];
         }
+        let count: usize = part.iter().map(|segment| segment.len).sum();
         let behind = &self.keys_from(last)[last.len..];
         &behind[..count.min(behind.len())]
     }
@@ -142,7 +142,7 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         true
     }
 
-    /// Like [`select_sorted`](Self::select_sorted), but only if the first keys of every segment are selected.
+    /// Like [`select_sorted`](Self::select_sorted), but only if every segment is descending and ties go to the smaller index.
     #[inline(always)]
     pub(super) fn select_descending(self, indices: &mut [PerSegment<u16>]) -> bool {
         let is_descending =

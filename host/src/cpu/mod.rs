@@ -4,7 +4,7 @@
 //! ([`rows`]), and each is searched ([`select`]). Few items of a short segment are found without scratch memory ([`few`], [`short`]).
 //! Many short segments are searched 16 at a time ([`batch`]): one per vector lane ([`transposed`]), or with a tree each ([`tournament`]).
 //! Sorted segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by [`delegates`] for a small k
-//! and by a [`sample`] for a large one, so that few keys are left to select from. Meanwhile the next segment is loaded ([`prefetch`]).
+//! and by a [`sample`] for a large one, so that few keys are left to select from. Large calls also [`prefetch`] the next segments.
 //! The engine is deterministic whatever the request says; weaker requirements save the final sort.
 
 mod axis;
@@ -46,7 +46,7 @@ pub(crate) use route::route;
 
 /// Fewer keys than this are not worth another thread.
 const MIN_KEYS_PER_TASK: u64 = 1 << 15;
-/// Calls with fewer bytes of keys do not prefetch the next segments. Their keys are probably in a cache.
+/// Calls with fewer bytes of keys use no [`Prefetcher`](prefetch::Prefetcher). Their keys are probably in a cache.
 const MIN_PREFETCHED_BYTES: u128 = 8 << 20;
 /// A segment with fewer keys than this is never shared between threads.
 const SPLIT_SEGMENT_KEYS: usize = 1 << 18;

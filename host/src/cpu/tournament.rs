@@ -21,7 +21,7 @@ const LEAF_BYTES: usize = 32 << 10;
 const MAX_PREFETCHED_AT_ONCE: usize = 64 * LINE;
 /// From this many rounds on, sorted segments are selected faster without trees.
 const MANY_ROUNDS: usize = 12;
-/// The same for segments whose first keys are selected, which takes no search.
+/// From this many rounds on, a batch is tested for descending keys. Selecting from these takes no search.
 const FEW_ROUNDS: usize = 4;
 
 /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
@@ -79,7 +79,7 @@ impl<K: Key<Ordered: Pooled>, const ROOT: usize, const LEAF: usize> Vectorized
             for (tree, segment) in segments.iter().enumerate() {
                 forest.build(simd, tree, batch.ranks(segment));
             }
-            // Building has prefetched the first of these keys.
+            // Building has already prefetched `AHEAD` bytes beyond the last segment.
             let upcoming = batch.upcoming(segments).get(AHEAD / size_of::<K>()..).unwrap_or_default();
             let bytes_per_step = (size_of_val(upcoming) / (2 * rounds).max(1)).min(MAX_PREFETCHED_AT_ONCE);
             let mut prefetcher = Prefetcher::new(upcoming, bytes_per_step);

@@ -287,6 +287,11 @@ impl<'a> HostShape<'a> {
         }
     }
 
+    /// Whether the call has one `k` for all segments.
+    pub(crate) const fn has_one_k(&self) -> bool {
+        matches!(self.k, Values::Same(_))
+    }
+
     /// The elements from one segment to the next, if they are rows of the same length with the same `k`.
     pub(crate) const fn uniform_pitch(&self) -> Option<usize> {
         match (&self.layout, &self.k) {

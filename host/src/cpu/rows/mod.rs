@@ -40,10 +40,9 @@ struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     threads: usize,
     /// A thread takes a multiple of this many segments at a time.
     grain: usize,
-    /// A thread takes at most one in this many of the remaining segments, unless that is less than `grain`. So a task has at most half of a
-    /// thread's keys, even if it holds the longest segments.
+    /// The remaining segments, divided by this, are the most that a thread takes if it takes more than `grain`.
     shares: usize,
-    /// Whether the next segments are prefetched.
+    /// Whether a [`Prefetcher`](super::prefetch::Prefetcher) loads the next segments.
     prefetches: bool,
 }
 
@@ -65,6 +64,7 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
     let contract = call.needed(contract);
     let (values, payload) = RowPayload::of(call.payload);
     let mean = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
+    let prefetches = shape.total_keys * size_of::<K>() as u128 >= MIN_PREFETCHED_BYTES;
     let context = Context {
         keys: call.keys,
         values,
@@ -85,8 +85,13 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
         } else {
             Pitches { keys: shape.keys_output.pitch as usize, payload: shape.output.pitch as usize }
         },
-        prefetches: shape.total_keys * size_of::<K>() as u128 >= MIN_PREFETCHED_BYTES,
-        shares: (shape.max_size.div_ceil(mean).max(1) as usize).saturating_mul(2 * threads),
+        prefetches,
+        // Long tasks only help prefetching. They must not hold much of the work, even with the longest segments or the largest `k`.
+        shares: if prefetches && shape.has_one_k() {
+            (shape.max_size.div_ceil(mean).max(1) as usize).saturating_mul(4 * threads)
+        } else {
+            usize::MAX
+        },
         shape,
         pool,
         threads,
@@ -109,8 +114,8 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
 impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     /// The next segments for a thread, if there are any.
     ///
-    /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because prefetching ends with a task. The last
-    /// ones are short, so that the threads finish together.
+    /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because a thread does not prefetch for its next
+    /// task. The last ones are short, so that the threads finish together.
     fn take<'o>(&self, untaken: &Mutex<Untaken<'o, K>>) -> Option<(Range<usize>, RowsOut<'o, K>)> {
         let mut untaken = untaken.lock().unwrap_or_else(PoisonError::into_inner);
         let Range { start, end } = untaken.segments;
