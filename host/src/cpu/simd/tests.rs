@@ -21,7 +21,7 @@ const SHAPES: &[(usize, usize, usize)] = &[
     // Tournaments.
     (17, 200, 8), (17, 65, 64), (17, 256, 128), (17, 1000, 5), (16, 2001, 7), (16, 1025, 12),
     // Single rows: counting, repeated maxima, 32 group maxima, delegates of small and large groups and with a second pass, a sample, the radix sort.
-    (1, 31, 5), (1, 200, 2), (1, 200, 8), (1, 9000, 40), (1, 20_000, 2), (1, 2601, 35),
+    (1, 31, 5), (1, 200, 2), (1, 200, 8), (1, 9000, 20), (1, 20_000, 2), (1, 9000, 40), (1, 2601, 35),
     (1, 3001, 300), (1, 5000, 2100), (1, 2100, 2100),
 ];
 
