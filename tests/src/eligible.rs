@@ -59,10 +59,16 @@ impl<K: TestKey> Case<K> {
     /// The case of a seed, whose longest segment has one of `lengths` keys.
     #[must_use]
     pub fn of(seed: u64, lengths: RangeInclusive<usize>) -> Self {
+        Self::with_width(seed, lengths, 4)
+    }
+
+    /// The same with up to `width` segments side by side along an axis, and up to `width` + 1 segments of the other forms.
+    #[must_use]
+    pub fn with_width(seed: u64, lengths: RangeInclusive<usize>, width: usize) -> Self {
         let rng = &mut rng(seed);
         let form = pick(rng, &[Form::Rows, Form::Ragged, Form::Windows, Form::Axis]);
-        let inner = if form == Form::Axis { rng.random_range(1..5) } else { 1 };
-        let segments = inner * rng.random_range(1..if form == Form::Axis { 3 } else { 6 });
+        let inner = if form == Form::Axis { rng.random_range(1..width + 1) } else { 1 };
+        let segments = inner * rng.random_range(1..if form == Form::Axis { 3 } else { width + 2 });
         let row = lengths.start() + log_uniform(rng, lengths.end() - lengths.start());
         let same = matches!(form, Form::Rows | Form::Axis);
         let length = |rng: &mut StdRng| if same { row } else { rng.random_range(0..=row) };

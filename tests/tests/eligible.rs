@@ -1,25 +1,40 @@
 //! Masks, items that are always selected, and the place of NaNs, on the CPU engine.
 
 use cluster_topk::Env;
+use cluster_topk::env::Cpu;
 use cluster_topk_tests::eligible::{Case, UNTOUCHED, outputs_agree};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::{each_key_type, eligible_request};
 
+fn check<K: TestKey>(case: &Case<K>, cpu: &Cpu) {
+    let (mut keys, mut indices) = (vec![K::default(); case.slots()], vec![UNTOUCHED; case.slots()]);
+    let segments = case.begins.len();
+    let mut kth = vec![K::default(); segments];
+    let (mut better, mut ties) = (vec![UNTOUCHED; segments], vec![UNTOUCHED; segments]);
+    let env = Env::new(cpu.clone()).require_contract(case.contract).expect("it is legal");
+    let offsets = case.offsets();
+    let mask = case.mask.clone().unwrap_or_default();
+    let buffers = (&case.keys, &offsets, &case.ends, &mask);
+    eligible_request!(case, (buffers.0, buffers.1, buffers.2, buffers.3), (&mut keys, &mut indices), (&mut kth, &mut better, &mut ties), request => {
+        request.run(&env).expect("it is in order");
+    });
+    case.check(&keys, &indices, (&kth, &better, &ties));
+}
+
 fn agree<K: TestKey>() {
+    let pools = [1, 3].map(|threads| Cpu::with_threads(threads).expect("threads can be started"));
     for seed in 0..3000 {
-        let case = Case::<K>::of(seed, if seed % 50 == 0 { 0..=20_000 } else { 0..=400 });
-        let (mut keys, mut indices) = (vec![K::default(); case.slots()], vec![UNTOUCHED; case.slots()]);
-        let segments = case.begins.len();
-        let mut kth = vec![K::default(); segments];
-        let (mut better, mut ties) = (vec![UNTOUCHED; segments], vec![UNTOUCHED; segments]);
-        let env = Env::cpu().require_contract(case.contract).expect("it is legal");
-        let offsets = case.offsets();
-        let mask = case.mask.clone().unwrap_or_default();
-        let buffers = (&case.keys, &offsets, &case.ends, &mask);
-        eligible_request!(&case, (buffers.0, buffers.1, buffers.2, buffers.3), (&mut keys, &mut indices), (&mut kth, &mut better, &mut ties), request => {
-            request.run(&env).expect("it is in order");
-        });
-        case.check(&keys, &indices, (&kth, &better, &ties));
+        check(&Case::<K>::of(seed, if seed % 50 == 0 { 0..=20_000 } else { 0..=400 }), &pools[1]);
+    }
+    // Many segments are selected in batches, and those along an axis are copied together.
+    for seed in 0..600 {
+        let (lengths, width) = if seed % 20 == 0 { (500..=5000, 40) } else { (0..=300, 150) };
+        let mut case = Case::<K>::with_width(seed, lengths, width);
+        // Then the rows of a batch are written together.
+        if seed % 3 == 0 {
+            (case.mask, case.first, case.last, case.tells_kth) = (None, 0, 0, false);
+        }
+        check(&case, &pools[seed as usize / 20 % 2]);
     }
 }
 

@@ -63,6 +63,33 @@ fn keys_have_a_pitch_of_their_own() {
     }
 }
 
+/// With a pitch of 1 the output along an axis is the same as that of rows. The elements of a segment with `k` = 0 keep what they held.
+#[test]
+fn at_most_one_item_along_an_axis() {
+    const INNER: usize = 3;
+    let ks = [1u32, 0, 1, 1, 1, 0];
+    // The indices and the keys of the largest key in each column.
+    let (best, largest) = ([4, 4, 1, 1, 2, 3], [9, 7, 9, 8, 6, 8]);
+    for (pitch, keys_pitch) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        let expected = |items: [i64; SEGMENTS], pitch: usize| {
+            let mut out = vec![-1; SEGMENTS * pitch];
+            for segment in (0..SEGMENTS).filter(|&segment| ks[segment] > 0) {
+                out[segment / INNER * pitch * INNER + segment % INNER] = items[segment];
+            }
+            out
+        };
+        let (mut keys, mut indices) = (vec![-1i16; SEGMENTS * keys_pitch], vec![-1i64; SEGMENTS * pitch]);
+        let segments = Segments::axis(&SCORES, [SEGMENTS / INNER, LENGTH, INNER]);
+        max_keys_and_indices(segments, DeferredSequence::new(&ks).bounds(0..=1), &mut keys, &mut indices)
+            .output_pitch(pitch)
+            .keys_pitch(keys_pitch)
+            .run(&Env::cpu())
+            .unwrap();
+        let keys: Vec<i64> = keys.into_iter().map(i64::from).collect();
+        assert_eq!((indices, keys), (expected(best, pitch), expected(largest, keys_pitch)));
+    }
+}
+
 #[test]
 fn both_pitches_are_checked() {
     let run = |keys: usize, indices: usize, keys_pitch| {

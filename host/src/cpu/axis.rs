@@ -11,6 +11,9 @@ use crate::validate::{HostShape, OutputRows};
 use bytemuck::Zeroable;
 use cluster_topk_abi::params::Axis;
 
+/// The most segments whose items are copied together.
+const TILE: usize = 64;
+
 /// The places of items in outputs along an axis.
 #[derive(Clone, Copy)]
 struct Places {
@@ -19,34 +22,49 @@ struct Places {
     /// Items of a row.
     row: usize,
     pitch: u64,
+    /// Whether the call writes every item of every row.
+    are_all_written: bool,
 }
 
 impl Places {
     /// Calls `each` with the element of every item in an ordinary output and in this one.
+    #[inline(always)]
     fn each(self, mut each: impl FnMut(usize, usize)) {
-        for segment in 0..self.segments {
+        let inner = self.axis.inner as usize;
+        let mut segment = 0;
+        while segment < self.segments {
+            // The items of adjacent segments share cache lines in this output.
+            let adjacent = (inner - segment % inner).min(TILE);
             let first = self.axis.first_item(segment as u64, self.pitch) as usize;
             for item in 0..self.row {
-                each(segment * self.row + item, first + item * self.axis.inner as usize);
+                for offset in 0..adjacent {
+                    each((segment + offset) * self.row + item, first + item * inner + offset);
+                }
             }
+            segment += adjacent;
         }
     }
 
-    /// The elements of `out` as ordinary rows, each of `width` `T`s.
+    /// Ordinary rows for `out`, whose elements are `width` `T`s each. They hold its elements, unless the call overwrites all of them.
     fn rows<T: Zeroable + Copy>(self, out: &[T], width: usize) -> Vec<T> {
         let mut rows = vec![T::zeroed(); self.segments * self.row * width];
-        self.each(|to, from| {
-            rows[to * width..][..width].copy_from_slice(&out[from * width..][..width]);
-        });
+        if !self.are_all_written {
+            self.each(|to, from| copy(&mut rows, to, out, from, width));
+        }
         rows
     }
 
     /// Writes ordinary rows back.
+    #[inline(always)]
     fn write<T: Copy>(self, rows: &[T], out: &mut [T], width: usize) {
-        self.each(|from, to| {
-            out[to * width..][..width].copy_from_slice(&rows[from * width..][..width]);
-        });
+        self.each(|from, to| copy(out, to, rows, from, width));
     }
+}
+
+/// Copies an element of `width` `T`s.
+#[inline(always)]
+fn copy<T: Copy>(out: &mut [T], to: usize, input: &[T], from: usize, width: usize) {
+    out[to * width..][..width].copy_from_slice(&input[from * width..][..width]);
 }
 
 /// Serves a call along an axis as one with ordinary rows. What is not written stays as it was.
@@ -56,12 +74,17 @@ pub(super) fn run<'i, K: Key>(
     contract: Contract,
     workers: (&Pool, usize),
 ) {
+    // With one item for each segment, the outputs are ordinary rows already.
+    if shape.output.pitch == 1 && shape.keys_output.pitch == 1 {
+        return select_rows(call, shape, contract, workers);
+    }
     let row = if call.fill.is_some() { shape.max_k } else { shape.max_k.min(shape.max_size) };
     let places = Places {
         axis: shape.axis,
         segments: shape.num_segments,
         row: row as usize,
         pitch: shape.output.pitch,
+        are_all_written: shape.has_one_k() && (call.fill.is_some() || call.eligible.mask.is_none()),
     };
     let places_of_keys = Places { pitch: shape.keys_output.pitch, ..places };
     let rows = OutputRows { pitch: row, elements: (places.segments * places.row) as u128 };

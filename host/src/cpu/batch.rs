@@ -5,7 +5,10 @@ use super::filter::equal_to;
 use super::monotone::Run;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
-use super::{tournament, transposed};
+use super::select::Rules;
+use super::simd::Simd;
+use super::tournament;
+use super::transposed::{self, Transposed};
 use crate::key::Key;
 use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::key_order::KeyBits;
@@ -48,6 +51,45 @@ impl Method {
         // The longest segment of a batch decides the size of all nodes.
         let is_mostly_padding = 4 * shape.total_keys < len as u128 * shape.num_segments as u128;
         (k <= max_k && !is_mostly_padding).then_some(Self::Tournament)
+    }
+}
+
+/// The memory for selecting from one batch after another.
+pub(super) struct BatchSelector<R> {
+    /// `None` for [`Method::Tournament`].
+    transposed: Option<Transposed<R>>,
+    indices: [PerSegment<u16>; MAX_K],
+}
+
+impl<R: Pooled> BatchSelector<R> {
+    /// `keys` is the input. Batches may also lie in copies of it, if these are padded as [`Transposed::new`] requires.
+    #[inline(always)]
+    pub(super) fn new<K: Key<Ordered = R>>(method: Method, keys: &[K]) -> Self {
+        let transposed = (method == Method::Transposed).then(|| Transposed::new(keys));
+        Self { transposed, indices: [[0; LANES]; MAX_K] }
+    }
+
+    /// Returns the indices of the selected keys by output offset. No segment has more than `most_items` items.
+    #[inline(always)]
+    pub(super) fn select<K: Key<Ordered = R>>(
+        &mut self,
+        simd: impl Simd,
+        batch: Batch<'_, K>,
+        most_items: usize,
+        rules: Rules,
+    ) -> &[PerSegment<u16>] {
+        let indices = &mut self.indices[..most_items];
+        let found = match &mut self.transposed {
+            Some(transposed) => transposed.select(simd, batch, indices),
+            None => tournament::select(batch, indices),
+        };
+        if found != [most_items as u16; LANES] {
+            batch.select_zeros(found, indices);
+        }
+        if rules.by_index || !rules.selects_in_output_order() {
+            batch.reorder(rules.by_index, indices);
+        }
+        indices
     }
 }
 

@@ -1,7 +1,7 @@
 //! Writes the selected items of a batch to their output rows.
 
 use super::batch::{LANES, PerSegment};
-use super::output::RowPayload;
+use super::output::{RowPayload, StridedValues};
 use crate::validate::HostSegment;
 
 /// The selected items of a batch of segments.
@@ -15,13 +15,13 @@ pub(super) struct BatchItems<'b> {
 }
 
 impl BatchItems<'_> {
-    /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments count from the `base`-th of `values`.
+    /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments count from that of `values`.
     pub(super) fn write_payload(
         self,
         out: &mut RowPayload<'_>,
         first: usize,
         pitch: usize,
-        (values, base): (&[u8], usize),
+        values: StridedValues<'_>,
     ) {
         match out {
             RowPayload::None => {}
@@ -29,8 +29,8 @@ impl BatchItems<'_> {
             RowPayload::I32(out) => self.write(out, first, pitch, |_, index| index.into()),
             RowPayload::I64(out) => self.write(out, first, pitch, |_, index| index.into()),
             RowPayload::Values { width, bytes } => self.for_each(first, pitch, |to, start, index| {
-                let from = base + start + usize::from(index);
-                bytes[to * *width..][..*width].copy_from_slice(&values[from * *width..][..*width]);
+                let from = values.start + start + usize::from(index) * values.stride;
+                bytes[to * *width..][..*width].copy_from_slice(&values.bytes[from * *width..][..*width]);
             }),
         }
     }

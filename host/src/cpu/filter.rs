@@ -79,6 +79,30 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
     }
 }
 
+/// The number of keys whose rank is `rank`.
+pub(super) fn count_equal<K: Key>(ranks: Ranks<'_, K>, rank: K::Ordered) -> u32 {
+    dispatch(CountEqual { ranks, rank })
+}
+
+/// The work of [`count_equal`].
+struct CountEqual<'a, K: Key> {
+    ranks: Ranks<'a, K>,
+    rank: K::Ordered,
+}
+
+impl<K: Key> Vectorized for CountEqual<'_, K> {
+    type Output = u32;
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) -> u32 {
+        let mut count = 0;
+        for index in 0..self.ranks.len() {
+            count += u32::from(self.ranks.rank(index) == self.rank);
+        }
+        count
+    }
+}
+
 /// Calls `found` with up to `wanted` of the keys that are equal to `bound`, as `ties` says: the first ones in index order, or the last
 /// ones from the end. Returns how many there were.
 pub(super) fn equal_to<K: Key<Ordered: Pooled>>(

@@ -5,6 +5,7 @@
 //! Many short segments are searched 16 at a time ([`batch`]): one per vector lane ([`transposed`]), or with a tree each ([`tournament`]).
 //! Sorted segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by [`delegates`] for a small k
 //! and by a [`sample`] for a large one, so that few keys are left to select from. Large calls also [`prefetch`] the next segments.
+//! Strided keys are first copied ([`gather`]), and so are keys with a mask or another order of NaNs ([`eligible`]).
 //! The engine is deterministic whatever the request says; weaker requirements save the final sort.
 
 mod axis;
@@ -15,7 +16,7 @@ mod delegates;
 mod eligible;
 mod few;
 mod filter;
-mod indices;
+mod gather;
 mod monotone;
 mod output;
 #[cfg_attr(not(feature = "rayon"), path = "serial.rs")]
@@ -117,16 +118,19 @@ pub(crate) fn run_checked<'i, K: Key>(
     if shape.output.elements == 0 {
         return Ok(());
     }
-    // The calling thread runs short calls itself: handing one to the pool would take longer than the call.
-    let work = shape.total_keys.max(shape.num_segments as u128);
-    let threads = if work >= MIN_KEYS_PER_TASK.into() { cpu.threads() } else { 1 };
-    let workers = (&cpu.pool, threads);
+    let workers = (&cpu.pool, threads(cpu, shape));
     if shape.axis.inner > 1 {
         axis::run(call, shape, spec.contract, workers);
     } else {
         select_rows(call, shape, spec.contract, workers);
     }
     Ok(())
+}
+
+/// The threads that share a call. The calling thread runs short calls alone: handing one to the pool would take longer than the call.
+fn threads(cpu: &Cpu, shape: &HostShape<'_>) -> usize {
+    let work = shape.total_keys.max(shape.num_segments as u128);
+    if work >= MIN_KEYS_PER_TASK.into() { cpu.threads() } else { 1 }
 }
 
 macro_rules! select_rows {
@@ -180,7 +184,8 @@ pub(crate) fn plan<K: Key>(
         threads: cpu.threads(),
         splits_segments: Workers::of(size, shape.total_keys, cpu.threads()) == Workers::Pool,
         strategy,
-        scratch_bytes_per_worker: copied_bytes(call, size) + scratch_bytes::<K>(strategy, size, k).max(trees),
+        scratch_bytes_per_worker: copied_bytes(call, &shape, threads(cpu, &shape))
+            + scratch_bytes::<K>(strategy, size, k).max(trees),
     });
     Ok(Plan {
         contract: spec.contract,
@@ -196,16 +201,17 @@ pub(crate) fn plan<K: Key>(
     })
 }
 
-/// What a segment's copy takes: of keys with others between them, or of those that may be selected, with their indices.
-fn copied_bytes<K: Key>(call: &Call<'_, '_, K, HostMemory>, size: usize) -> u64 {
-    let key = size_of::<K>() as u64;
-    if !call.eligible.is_all(K::TYPE) || !call.kth.is_none() {
-        size as u64 * (key + 4)
-    } else if call.element_stride > 1 {
-        size as u64 * key
-    } else {
-        0
+/// The bytes of one thread's copies: of strided keys, and of keys with a mask or another order of NaNs.
+fn copied_bytes<K: Key>(call: &Call<'_, '_, K, HostMemory>, shape: &HostShape<'_>, threads: usize) -> u64 {
+    let (size, method) = (shape.max_size as usize, batch::Method::of::<K>(shape));
+    let mut bytes = 0;
+    if call.element_stride > 1 {
+        bytes += gather::scratch_bytes::<K>(rows::gathered_at_once::<K>(shape, method, threads), size);
     }
+    if call.eligible.mask.is_some() || call.eligible.nans.shift(K::TYPE, call.direction) != 0 {
+        bytes += eligible::scratch_bytes::<K>(rows::batch_len(method), size);
+    }
+    bytes
 }
 
 /// The scratch memory that one thread fills at most for one segment, with sorted output.
@@ -247,7 +253,9 @@ mod tests {
             }
         };
         let selection = scratch(segments, false);
-        assert_eq!(scratch(segments.element_stride(2), false), selection + 1000 * 4);
-        assert_eq!(scratch(segments, true), selection + 1000 * (4 + 4));
+        // 63 cache lines of keys, and padding.
+        assert_eq!(scratch(segments.element_stride(2), false), selection + 63 * 64 + 256);
+        // 32 words and two of padding, each with its ranks, and a cache line for alignment.
+        assert_eq!(scratch(segments, true), selection + 34 * (8 + 32 * 4) + 64);
     }
 }

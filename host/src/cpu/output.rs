@@ -6,6 +6,7 @@ use crate::call::{Fill, KthOut, PayloadOut};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
+use crate::validate::HostSegment;
 use core::ops::Range;
 
 /// Elements from an output row to the next.
@@ -48,6 +49,14 @@ impl Row {
     }
 }
 
+/// The values of a call, from a segment on: the one of its key `i` is element `start + i * stride` of `bytes`.
+#[derive(Clone, Copy)]
+pub(super) struct StridedValues<'v> {
+    pub(super) bytes: &'v [u8],
+    pub(super) start: usize,
+    pub(super) stride: usize,
+}
+
 pub(super) enum RowPayload<'o> {
     None,
     U32(&'o mut [u32]),
@@ -68,8 +77,9 @@ impl<'o> RowPayload<'o> {
         }
     }
 
-    /// Writes consecutive indices from element `first` on, if this is an output of indices.
-    fn write_indices(&mut self, first: usize, indices: Range<usize>) {
+    /// Writes indices from element `first` on, if this is an output of indices.
+    #[inline(always)]
+    fn write_indices(&mut self, first: usize, indices: impl Iterator<Item = usize>) {
         match self {
             Self::None | Self::Values { .. } => {}
             Self::U32(out) => out[first..].iter_mut().zip(indices).for_each(|(to, i)| *to = i as u32),
@@ -79,7 +89,12 @@ impl<'o> RowPayload<'o> {
     }
 }
 
-impl<K: Key> RowsOut<'_, K> {
+impl<'o, K: Key> RowsOut<'o, K> {
+    /// A single row of indices.
+    pub(super) const fn of_indices(indices: &'o mut [u32]) -> Self {
+        Self { keys: None, payload: RowPayload::U32(indices), kth: KthOut::NONE, row: Row::FIRST }
+    }
+
     /// Splits every buffer after `rows` rows; the last row may be shorter than the pitch.
     #[inline(always)]
     pub(super) fn split_at(self, rows: usize, pitches: Pitches) -> (Self, Self) {
@@ -149,20 +164,46 @@ impl<K: Key> RowsOut<'_, K> {
         }
     }
 
-    /// Writes the rows of a batch, from the current row on. The payload of `keys[0]` is the `base`-th of `values`.
+    /// Writes the items with these `indices` from `offset` of the row on. `key` returns the key with an index.
+    ///
+    /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
+    #[inline(always)]
+    pub(super) fn write_items(
+        &mut self,
+        offset: usize,
+        indices: impl Iterator<Item = usize> + Clone,
+        key: impl Fn(usize) -> K,
+        values: StridedValues<'_>,
+    ) {
+        if let Some(out) = &mut self.keys {
+            indices.clone().zip(&mut out[self.row.keys + offset..]).for_each(|(index, to)| *to = key(index));
+        }
+        let first = self.row.payload + offset;
+        if let RowPayload::Values { width, bytes } = &mut self.payload {
+            for (index, to) in indices.zip(bytes[first * *width..].chunks_exact_mut(*width)) {
+                to.copy_from_slice(
+                    &values.bytes[(values.start + index * values.stride) * *width..][..*width],
+                );
+            }
+        } else {
+            self.payload.write_indices(first, indices);
+        }
+    }
+
+    /// Writes the rows of a batch, from the current row on. `inputs` say where its segments lie in `values`.
     ///
     /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
     pub(super) fn write_batch(
         &mut self,
         pitches: Pitches,
-        items: BatchItems<'_>,
-        keys: &[K],
-        (values, base): (&[u8], usize),
+        (items, keys): (BatchItems<'_>, &[K]),
+        (inputs, values): (&[HostSegment], StridedValues<'_>),
     ) {
         if let Some(out) = self.keys.as_deref_mut() {
             items.write(out, self.row.keys, pitches.keys, |start, index| keys[start + usize::from(index)]);
         }
-        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, (values, base));
+        let items = BatchItems { segments: inputs, ..items };
+        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, values);
     }
 
     /// Replaces the first `selected` indices by what `map` makes of them, cut to the type of the output.
@@ -207,8 +248,6 @@ pub(super) struct RowSink<'r, 'o, K: Key> {
     pub(super) values: &'r [u8],
     /// The element of `values` that belongs to the first key.
     pub(super) start: usize,
-    /// Elements of `values` from a key to the next.
-    pub(super) stride: usize,
     pub(super) order: Order<K::Ordered>,
 }
 
@@ -221,7 +260,7 @@ impl<K: Key> RowSink<'_, '_, K> {
     /// Writes the key with this index.
     #[inline(always)]
     pub(super) fn item(&mut self, offset: usize, index: usize) {
-        self.out.write(offset, index, || self.keys[index], self.values, self.start + index * self.stride);
+        self.out.write(offset, index, || self.keys[index], self.values, self.start + index);
     }
 
     /// Writes neighbouring keys to neighbouring offsets.

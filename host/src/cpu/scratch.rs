@@ -1,11 +1,16 @@
 //! Scratch memory, kept by the worker thread that used it last.
 
+use super::eligible::RankCopies;
+use super::gather::Gathered;
+use super::prefetch::LINE;
 use super::select::{Indexed, KeyOnly};
 use super::simd::Lane;
 use crate::key::{Key, Ranked};
+use crate::validate::HostSegment;
+use bytemuck::Pod;
 use core::cell::Cell;
 
-/// The buffers of one selection.
+/// The memory of one selection.
 pub(super) struct Scratch<R: Ranked> {
     /// The largest rank of each group.
     pub(super) delegates: Vec<R>,
@@ -19,7 +24,7 @@ pub(super) struct Scratch<R: Ranked> {
     pub(super) key_only: Vec<KeyOnly<R>>,
 }
 
-/// A thread keeps at most this much for each key width: one huge segment must not hold memory for good.
+/// A thread keeps at most this many bytes in each [`Scratch`] and each [`Buffers`]: one huge segment must not hold memory for good.
 const KEPT_BYTES: usize = 4 << 20;
 
 impl<R: Ranked> Scratch<R> {
@@ -49,6 +54,42 @@ impl<R: Ranked> core::fmt::Debug for Scratch<R> {
     }
 }
 
+/// The buffers for the steps before and after a selection, in calls that copy keys or rearrange items.
+pub(super) struct Buffers<R> {
+    /// Where the current segments lie in the input.
+    pub(super) segments: Vec<HostSegment>,
+    pub(super) gathered: Gathered<R>,
+    pub(super) copies: RankCopies<R>,
+    /// The positions of the selected keys.
+    pub(super) positions: Vec<u32>,
+}
+
+impl<R: Pooled> Buffers<R> {
+    const fn new() -> Self {
+        Self {
+            segments: Vec::new(),
+            gathered: Gathered::new(),
+            copies: RankCopies::new(),
+            positions: Vec::new(),
+        }
+    }
+
+    const fn bytes(&self) -> usize {
+        self.gathered.bytes() + self.copies.bytes() + self.positions.capacity() * size_of::<u32>()
+    }
+}
+
+/// `len` elements of `memory`, from the start of a cache line on. It grows if it is too short; the elements may have any value.
+#[inline(always)]
+pub(super) fn aligned<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
+    let spare = LINE / size_of::<T>();
+    if memory.len() < len + spare {
+        *memory = vec![T::zeroed(); len + spare];
+    }
+    let start = memory.as_ptr().align_offset(LINE).min(spare);
+    &mut memory[start..][..len]
+}
+
 /// Widths of rank that a thread keeps scratch memory for.
 pub(super) trait Pooled: Lane + Key<Ordered = Self> + radsort::Key {
     /// Lends this thread's scratch memory to `f`.
@@ -56,21 +97,34 @@ pub(super) trait Pooled: Lane + Key<Ordered = Self> + radsort::Key {
     /// It is taken out, not borrowed: while `f` waits for other threads, this one may work on another segment, which then
     /// allocates its own.
     fn with_scratch<T>(f: impl FnOnce(&mut Scratch<Self>) -> T) -> T;
+
+    /// The same for its buffers.
+    fn with_buffers<T>(f: impl FnOnce(&mut Buffers<Self>) -> T) -> T;
+}
+
+macro_rules! lend {
+    ($memory:ty, $f:ident) => {{
+        thread_local! {
+            static KEPT: Cell<$memory> = const { Cell::new(<$memory>::new()) };
+        }
+        let mut memory = KEPT.replace(<$memory>::new());
+        let result = $f(&mut memory);
+        if memory.bytes() <= KEPT_BYTES {
+            KEPT.set(memory);
+        }
+        result
+    }};
 }
 
 macro_rules! pooled {
     ($($rank:ty)*) => {$(
         impl Pooled for $rank {
             fn with_scratch<T>(f: impl FnOnce(&mut Scratch<Self>) -> T) -> T {
-                thread_local! {
-                    static KEPT: Cell<Scratch<$rank>> = const { Cell::new(Scratch::new()) };
-                }
-                let mut scratch = KEPT.replace(Scratch::new());
-                let result = f(&mut scratch);
-                if scratch.bytes() <= KEPT_BYTES {
-                    KEPT.set(scratch);
-                }
-                result
+                lend!(Scratch<$rank>, f)
+            }
+
+            fn with_buffers<T>(f: impl FnOnce(&mut Buffers<Self>) -> T) -> T {
+                lend!(Buffers<$rank>, f)
             }
         }
     )*};

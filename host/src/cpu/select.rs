@@ -3,7 +3,7 @@
 //! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of these.
 
 use super::monotone::Run;
-use super::output::RowSink;
+use super::output::{RowSink, RowsOut};
 use super::ranks::Ranks;
 use super::scratch::{Pooled, Scratch};
 use super::sort::sort_descending;
@@ -123,14 +123,16 @@ enum Bound<R> {
     Guessed { bound: R, slack: u32 },
 }
 
-/// Selects min(k, len) items, 1 ≤ k, 1 ≤ len ≤ 2^31 − 1.
-pub(super) fn select<K: Key<Ordered: Pooled>>(
+/// Fills `indices` with those of the best keys. 1 ≤ `indices.len()` ≤ len ≤ 2^31 − 1.
+pub(super) fn select_indices<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
-    k: usize,
     rules: Rules,
     workers: Workers,
-    mut sink: RowSink<'_, '_, K>,
+    indices: &mut [u32],
 ) {
+    let (Ranks { keys, order, .. }, k) = (ranks, indices.len());
+    let mut out = RowsOut::of_indices(indices);
+    let mut sink = RowSink { out: &mut out, keys, values: &[], start: 0, order };
     if !select_without_scratch(ranks, k, rules, &mut sink) {
         select_with_scratch(ranks, k, rules, workers, sink);
     }
@@ -153,7 +155,7 @@ pub(super) fn select_without_scratch<K: Key<Ordered: Pooled>>(
         || short::select(ranks, k, rules, sink)
 }
 
-/// Selects like [`select`], whatever there is to select.
+/// Selects min(k, len) items, 1 ≤ k, 1 ≤ len ≤ 2^31 − 1.
 pub(super) fn select_with_scratch<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     k: usize,

@@ -9,7 +9,7 @@ use super::Ties;
 use super::batch::{Batch, LANES, PerSegment};
 use super::prefetch::{LINE, Prefetcher};
 use super::ranks::{AHEAD, Ranks};
-use super::scratch::Pooled;
+use super::scratch::{Pooled, aligned};
 use super::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
 
@@ -113,12 +113,8 @@ impl<'m, R: Lane, const ROOT: usize, const LEAF: usize> Forest<'m, R, ROOT, LEAF
     /// Places the trees in `memory`, from the start of a cache line on. They still have to be built.
     #[inline(always)]
     fn new(memory: &'m mut Vec<R>, trees: usize, pitch: usize) -> Self {
-        let (len, spare) = (trees * (pitch * LEAF + ROOT), LINE / size_of::<R>());
-        if memory.len() < len + spare {
-            *memory = vec![R::ZERO; len + spare];
-        }
-        let start = memory.as_ptr().align_offset(LINE).min(spare);
-        let (leaves, roots) = memory[start..][..len].split_at_mut(trees * pitch * LEAF);
+        let (leaves, roots) =
+            aligned(memory, trees * (pitch * LEAF + ROOT)).split_at_mut(trees * pitch * LEAF);
         Self { roots: roots.as_chunks_mut().0, leaves: leaves.as_chunks_mut().0, pitch }
     }
 

@@ -8,7 +8,7 @@ use super::batch::{Batch, LANES, PerSegment, select_first};
 use super::prefetch::LINE;
 use super::ranks::Ranks;
 use super::scratch::Pooled;
-use super::simd::{Block, Lane, Simd};
+use super::simd::{Block, Lane, Simd, Tile, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
@@ -25,7 +25,7 @@ pub(super) struct Transposed<R> {
 }
 
 impl<R: Pooled> Transposed<R> {
-    /// The keys of every batch must end where `keys` ends.
+    /// The keys of every batch must end where `keys` ends, or have [`MAX_LEN`] elements of padding behind the last segment.
     #[inline(always)]
     pub(super) fn new<K: Key<Ordered = R>>(keys: &[K]) -> Self {
         let last = &keys[keys.len().saturating_sub(MAX_LEN)..];
@@ -117,22 +117,15 @@ impl<R: Pooled> Transposed<R> {
     }
 }
 
-/// The columns of the square tile that starts at column `start` of `rows`. Its side is the length of a [`Block`]; further elements are unused.
+/// The columns of the square tile that starts at column `start` of `rows`.
 #[inline(always)]
-fn transpose_tile<S: Simd, R: Lane>(simd: S, rows: &[&[R; MAX_LEN]], start: usize) -> [Block<S, R>; LANES] {
+fn transpose_tile<S: Simd, R: Lane>(simd: S, rows: &[&[R; MAX_LEN]], start: usize) -> Tile<S, R> {
     let side = Block::<S, R>::LEN;
     let mut tile = [Block::<S, R>::splat(simd, R::ZERO); LANES];
     for row in 0..side {
         tile[row] = SimdBase::from_slice(simd, &rows[row][start..start + side]);
     }
-    // A perfect shuffle rotates the bits of (row, column) by one.
-    for _ in 0..side.ilog2() {
-        let before = tile;
-        for row in 0..side / 2 {
-            (tile[2 * row], tile[2 * row + 1]) = before[row].interleave(before[row + side / 2]);
-        }
-    }
-    tile
+    transpose::<S, R>(tile)
 }
 
 /// Whether no rank is above the one before it, in any lane.

@@ -70,8 +70,9 @@ pub struct CpuPlan {
     pub splits_segments: bool,
     /// How the longest segment is searched.
     pub strategy: CpuStrategy,
-    /// The most scratch memory that one worker fills for the longest segment, in bytes. Not included are the spare capacity of its buffers, lists of
-    /// the selected indices (4 bytes an item), and a second copy of the candidates if threads share the segment.
+    /// The most scratch memory that one worker fills for the segments that it handles at once, in bytes. Not included are the spare capacity of its
+    /// buffers, lists of the selected indices (4 bytes an item), a second copy of the candidates if threads share a segment, and a copy of the outputs
+    /// for segments along an axis.
     pub scratch_bytes_per_worker: u64,
 }
 

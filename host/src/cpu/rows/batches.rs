@@ -1,22 +1,42 @@
 //! The loop over the batches of a thread's segments.
 
 use super::Context;
-use crate::cpu::batch::{self, Batch, Extremes, LANES, Method};
+use crate::cpu::batch::{Batch, BatchSelector, Extremes, LANES, Method};
 use crate::cpu::batch_items::BatchItems;
-use crate::cpu::output::{Row, RowsOut};
+use crate::cpu::output::{Row, RowsOut, StridedValues};
 use crate::cpu::scratch::Pooled;
 use crate::cpu::simd::{Simd, Vectorized, dispatch};
-use crate::cpu::tournament;
-use crate::cpu::transposed::Transposed;
 use crate::key::Key;
 use crate::validate::HostSegment;
 use core::ops::Range;
 
 impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
-    /// Selects from short segments, [several at once](batch). It is not inlined, so that other calls do not reserve its stack.
+    /// Selects from short segments, [several at once](crate::cpu::batch). It is not inlined, so that other calls do not reserve its stack.
     #[inline(never)]
     pub(super) fn in_batches(&self, method: Method, segments: Range<usize>, out: RowsOut<'_, K>) {
         dispatch(InBatches { context: self, method, segments, out });
+    }
+
+    /// Writes the rows of the batch that starts with segment `first`. `out` starts with the row of segment `task_start`.
+    ///
+    /// The segments of `items` say where the keys lie in `keys`, and `inputs` where the values lie in `values`.
+    #[inline(always)]
+    pub(super) fn write_batch(
+        &self,
+        first: usize,
+        task_start: usize,
+        (items, keys): (BatchItems<'_>, &[K]),
+        (inputs, values): (&[HostSegment], StridedValues<'_>),
+        out: &mut RowsOut<'_, K>,
+    ) {
+        out.row = Row::of(first - task_start, self.pitches);
+        out.write_batch(self.pitches, (items, keys), (inputs, values));
+        if self.fill.is_some() || !self.index_map.is_none() {
+            for (number, segment) in (first..).zip(inputs) {
+                out.row = Row::of(number - task_start, self.pitches);
+                self.finish_row(number, segment.len.min(segment.k), segment.k, out);
+            }
+        }
     }
 }
 
@@ -36,9 +56,8 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { context, method, segments, mut out } = self;
-        let Context { order, rules, pitches, shape, prefetches, .. } = *context;
-        let mut transposed = (method == Method::Transposed).then(|| Transposed::new(context.keys));
-        let mut indices = [[0; LANES]; batch::MAX_K];
+        let Context { order, rules, shape, prefetches, .. } = *context;
+        let mut selector = BatchSelector::new(method, context.keys);
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
         let (input_pitch, mut extremes) = (shape.uniform_pitch(), Extremes::default());
         for first in segments.clone().step_by(LANES) {
@@ -55,26 +74,10 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
             let Extremes { shortest, longest, fewest_items, most_items } = extremes;
             let batch =
                 Batch { keys, segments: lanes, shortest, longest, order, ties: rules.ties, prefetches };
-            let indices = &mut indices[..most_items];
-            let found = match &mut transposed {
-                Some(transposed) => transposed.select(simd, batch, indices),
-                None => tournament::select(batch, indices),
-            };
-            if found != [most_items as u16; LANES] {
-                batch.select_zeros(found, indices);
-            }
-            if rules.by_index || !rules.selects_in_output_order() {
-                batch.reorder(rules.by_index, indices);
-            }
-            out.row = Row::of(first - segments.start, pitches);
+            let indices = selector.select(simd, batch, most_items, rules);
             let items = BatchItems { segments: lanes, indices, fewest_items };
-            out.write_batch(pitches, items, keys, (context.values, base));
-            if context.fill.is_some() || !context.index_map.is_none() {
-                for (number, segment) in (first..).zip(lanes) {
-                    out.row = Row::of(number - segments.start, pitches);
-                    context.finish_row(number, segment.len.min(segment.k), segment.k, &mut out);
-                }
-            }
+            let values = StridedValues { bytes: context.values, start: base, stride: 1 };
+            context.write_batch(first, segments.start, (items, keys), (lanes, values), &mut out);
         }
     }
 }

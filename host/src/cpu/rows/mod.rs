@@ -1,23 +1,23 @@
 //! The outputs row by row, and the sharing of rows between threads.
 
 mod batches;
+mod indirect;
 
-use super::batch::Method;
-use super::eligible::{EligibleRanks, Kth, Selected};
-use super::filter::STRIPE;
-use super::indices::select_indices;
+use super::batch::{LANES, Method};
+use super::eligible::Eligibility;
 use super::output::{Pitches, Row, RowPayload, RowSink, RowsOut};
 use super::parallel::Pool;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
-use super::select::{Rules, select, select_with_scratch, select_without_scratch};
-use super::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers, parallel};
-use crate::call::{Call, Fill, IndexMap, KthOut, PageTable};
+use super::select::{Rules, select_with_scratch, select_without_scratch};
+use super::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers, gather};
+use crate::call::{Call, Fill, IndexMap, PageTable};
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
 use crate::requirement::Contract;
 use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::params as abi;
+use core::iter;
 use core::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
@@ -30,8 +30,15 @@ struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     order: Order<K::Ordered>,
     rules: Rules,
     fill: Option<Fill<K>>,
-    /// Which keys may be selected, if not all in their usual order.
-    chosen: Option<EligibleRanks<'a, K::Ordered>>,
+    eligibility: Eligibility<'a, K::Ordered>,
+    /// Whether the keys are contiguous and all eligible in their usual order, and the call does not ask for the k-th key.
+    is_plain: bool,
+    /// How batches of segments are selected, if they are.
+    method: Option<Method>,
+    /// Whether the keys are strided and [gathered](gather).
+    gathers: bool,
+    /// How many segments a thread looks up at once, and gathers if it does.
+    at_once: usize,
     index_map: IndexMap<'a, HostMemory>,
     pitches: Pitches,
     shape: &'c HostShape<'a>,
@@ -45,6 +52,9 @@ struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     /// Whether a [`Prefetcher`](super::prefetch::Prefetcher) loads the next segments.
     prefetches: bool,
 }
+
+/// Segments that one thread selects from, and their output rows.
+type Task<'o, K> = (Range<usize>, RowsOut<'o, K>);
 
 /// The segments that no thread has taken yet, and their output rows.
 struct Untaken<'o, K: Key> {
@@ -64,20 +74,33 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
     let contract = call.needed(contract);
     let (values, payload) = RowPayload::of(call.payload);
     let mean = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
-    let prefetches = shape.total_keys * size_of::<K>() as u128 >= MIN_PREFETCHED_BYTES;
+    let eligibility = Eligibility::of(call.eligible, (key, call.direction), shape.num_segments);
+    let (stride, bytes) = (call.element_stride, shape.total_keys * size_of::<K>() as u128);
+    let prefetches = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.needs_copies();
+    let rules = Rules::new(contract);
+    // If all keys are selected in any order, copying them row by row is faster than selecting in batches, unless they are very few.
+    let copies_rows = !rules.ordered
+        && eligibility.has_all_keys()
+        && shape.has_one_k()
+        && (16..=shape.max_k).contains(&shape.max_size);
+    let method = Method::of::<K>(shape).filter(|_| !copies_rows);
+    // Under a sparse mask it is faster to read only the keys that it allows.
+    let gathers = stride > 1 && !eligibility.is_sparse();
+    let grain = (MIN_KEYS_PER_TASK / mean).max(1) as usize;
+    let at_once = if gathers { gathered_at_once::<K>(shape, method, threads) } else { batch_len(method) };
+    let grain = if gathers { grain.next_multiple_of(at_once) } else { grain };
     let context = Context {
         keys: call.keys,
         values,
-        stride: call.element_stride,
+        stride,
         order: Order::of::<K>(key, call.direction),
-        rules: Rules::new(contract),
+        rules,
         fill: call.fill,
-        chosen: EligibleRanks::of(
-            call.eligible,
-            (key, call.direction),
-            shape.num_segments,
-            !call.kth.is_none(),
-        ),
+        eligibility,
+        is_plain: stride == 1 && call.eligible.is_all(key) && call.kth.is_none(),
+        method,
+        gathers,
+        at_once,
         index_map: call.index_map,
         // A single row is as long as its buffers; only neighbours need a pitch.
         pitches: if shape.num_segments == 1 {
@@ -95,20 +118,26 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
         shape,
         pool,
         threads,
-        grain: if threads > 1 { (MIN_KEYS_PER_TASK / mean).max(1) as usize } else { usize::MAX },
+        grain: if threads > 1 { grain } else { usize::MAX },
     };
     let segments = 0..shape.num_segments;
     let out = RowsOut { keys: call.keys_out, payload, kth: call.kth, row: Row::FIRST };
     let parts = segments.len().div_ceil(context.grain);
     if threads.min(parts) <= 1 {
-        return context.serial(segments, out);
+        return context.serial(iter::once((segments, out)));
     }
     let untaken = Mutex::new(Untaken { segments, out: Some(out) });
-    pool.run_beside(threads.min(parts) - 1, || {
-        while let Some((segments, out)) = context.take(&untaken) {
-            context.serial(segments, out);
-        }
-    });
+    pool.run_beside(threads.min(parts) - 1, || context.serial(iter::from_fn(|| context.take(&untaken))));
+}
+
+/// How many segments are selected at once.
+pub(super) const fn batch_len(method: Option<Method>) -> usize {
+    if method.is_some() { LANES } else { 1 }
+}
+
+/// How many strided segments a thread gathers at once: at least a batch, and otherwise so few that every thread gets some.
+pub(super) fn gathered_at_once<K>(shape: &HostShape<'_>, method: Option<Method>, threads: usize) -> usize {
+    gather::copied_together::<K>(shape).min(shape.num_segments.div_ceil(threads)).max(batch_len(method))
 }
 
 impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
@@ -116,7 +145,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     ///
     /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because a thread does not prefetch for its next
     /// task. The last ones are short, so that the threads finish together.
-    fn take<'o>(&self, untaken: &Mutex<Untaken<'o, K>>) -> Option<(Range<usize>, RowsOut<'o, K>)> {
+    fn take<'o>(&self, untaken: &Mutex<Untaken<'o, K>>) -> Option<Task<'o, K>> {
         let mut untaken = untaken.lock().unwrap_or_else(PoisonError::into_inner);
         let Range { start, end } = untaken.segments;
         let grains = ((end - start) / self.shares / self.grain).max(1);
@@ -129,24 +158,26 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         Some((start..start + count, front))
     }
 
-    fn serial(&self, segments: Range<usize>, mut out: RowsOut<'_, K>) {
-        if self.chosen.is_none()
-            && self.stride == 1
-            && let Some(method) = Method::of::<K>(self.shape)
-        {
-            return self.in_batches(method, segments, out);
+    /// Does `tasks` on this thread.
+    fn serial<'o>(&self, tasks: impl Iterator<Item = Task<'o, K>>) {
+        match self.method {
+            Some(method) if self.is_plain => {
+                tasks.for_each(|(segments, out)| self.in_batches(method, segments, out))
+            }
+            None if self.is_plain && !self.rules.by_index => {
+                tasks.for_each(|(segments, out)| self.row_by_row(segments, out))
+            }
+            _ => K::Ordered::with_buffers(|buffers| {
+                tasks.for_each(|(segments, out)| self.indirectly(segments, out, buffers))
+            }),
         }
-        let mut gathered = Vec::new();
+    }
+
+    fn row_by_row(&self, segments: Range<usize>, mut out: RowsOut<'_, K>) {
         for (row, segment) in segments.clone().enumerate() {
             out.row = Row::of(row, self.pitches);
             let found = self.shape.segment(segment);
-            let items = match &self.chosen {
-                None if self.stride == 1 && !self.rules.by_index => {
-                    self.segment(found, segment + 1..segments.end, &mut out)
-                }
-                None => self.rearranged(found, &mut gathered, &mut out),
-                Some(chosen) => self.chosen(chosen, segment, found, &mut out),
-            };
+            let items = self.segment(found, segment + 1..segments.end, &mut out);
             self.finish_row(segment, items, found.k, &mut out);
         }
     }
@@ -173,42 +204,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         abi::PageTable::translate(pages as u64, *page_size as u32, index, entry)
     }
 
-    /// Selects from a segment of which not every key may be selected, and says how many items there are.
-    fn chosen(
-        &self,
-        chosen: &EligibleRanks<'_, K::Ordered>,
-        number: usize,
-        HostSegment { start, len, k }: HostSegment,
-        out: &mut RowsOut<'_, K>,
-    ) -> usize {
-        let workers = self.workers(len);
-        let key = |index: usize| self.keys[start + index * self.stride];
-        let mut selected = Selected { indices: Vec::new(), kth: None };
-        self.on(workers, || {
-            selected = chosen.select(number, (len, k), (self.order, self.rules, workers), key);
-        });
-        let Selected { indices, kth } = selected;
-        if let Some(Kth { index, better, ties }) = kth {
-            let KthOut { keys, better: better_out, ties: ties_out } = &mut out.kth;
-            if let Some(keys) = keys {
-                keys[out.row.number] = key(index as usize);
-            }
-            for (count, counts) in [(better, better_out), (ties, ties_out)] {
-                if let Some(counts) = counts {
-                    counts[out.row.number] = count;
-                }
-            }
-        }
-        for (offset, index) in indices.iter().map(|&index| index as usize).enumerate() {
-            out.write(offset, index, || key(index), self.values, start + index * self.stride);
-        }
-        indices.len()
-    }
-
     /// Selects from a segment whose keys lie side by side, in the order of the keys, and says how many items there are.
     /// This thread selects from the segments `following` next.
-    ///
-    /// [`rearranged`](Self::rearranged) could do it too, but takes 2 to 8 % longer for up to 64 keys, measured on an Intel Xeon.
     fn segment(
         &self,
         HostSegment { start, len, k }: HostSegment,
@@ -219,48 +216,20 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             let keys = &self.keys[start..start + len];
             let Self { order, rules, values, .. } = *self;
             let (ranks, workers) = (Ranks::new(&self.keys[start..], order).prefix(len), self.workers(len));
-            let mut sink = RowSink { out, keys, values, start, stride: 1, order };
+            let mut sink = RowSink { out, keys, values, start, order };
             if !select_without_scratch(ranks, k, rules, &mut sink) {
-                let is_prefetched = self.prefetches && workers == Workers::One;
-                let ranks = if is_prefetched { ranks.followed_by(self.first_keys(following)) } else { ranks };
+                let ranks = ranks.followed_by(self.upcoming(len, following));
                 self.on(workers, || select_with_scratch(ranks, k, rules, workers, sink));
             }
         }
         len.min(k)
     }
 
-    /// Like [`segment`](Self::segment), for any stride and for items in the order of their indices. `gathered` is scratch memory.
-    fn rearranged(
-        &self,
-        HostSegment { start, len, k }: HostSegment,
-        gathered: &mut Vec<K>,
-        out: &mut RowsOut<'_, K>,
-    ) -> usize {
-        if len > 0 && k > 0 {
-            let Self { order, rules, stride, values, .. } = *self;
-            let (keys, workers) = (&self.keys[start..], self.workers(len));
-            self.on(workers, || {
-                let keys = if stride == 1 { keys } else { gather(keys, stride, len, workers, gathered) };
-                let ranks = Ranks::new(keys, order).prefix(len);
-                let mut sink = RowSink { out, keys: ranks.keys, values, start, stride, order };
-                if rules.by_index {
-                    let mut indices = select_indices(ranks, k, rules, workers);
-                    indices.sort_unstable();
-                    indices.iter().enumerate().for_each(|(offset, &index)| sink.item(offset, index as usize));
-                } else {
-                    select(ranks, k, rules, workers, sink);
-                }
-            });
-        }
-        len.min(k)
-    }
-
-    /// The keys of the first of `segments`, if there is one. The element stride must be 1.
-    fn first_keys(&self, mut segments: Range<usize>) -> &[K] {
-        let Some(HostSegment { start, len, .. }) = segments.next().map(|first| self.shape.segment(first))
-        else {
-            return &[];
-        };
+    /// The keys to prefetch while this thread selects from a segment of `len` keys: those of the first of the segments `following`.
+    fn upcoming(&self, len: usize, mut following: Range<usize>) -> &[K] {
+        let is_prefetched = self.prefetches && self.workers(len) == Workers::One;
+        let Some(next) = following.next().filter(|_| is_prefetched) else { return &[] };
+        let HostSegment { start, len, .. } = self.shape.segment(next);
         // An empty segment may start beyond the buffer.
         &self.keys.get(start..).unwrap_or_default()[..len]
     }
@@ -276,26 +245,4 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             Workers::Pool => self.pool.install(work),
         }
     }
-}
-
-/// Copies every `stride`-th key, `len` in all, and returns the copies.
-fn gather<'g, K: Key>(
-    keys: &[K],
-    stride: usize,
-    len: usize,
-    workers: Workers,
-    gathered: &'g mut Vec<K>,
-) -> &'g [K] {
-    let keys = &keys[..(len - 1) * stride + 1];
-    gathered.clear();
-    if workers == Workers::One {
-        gathered.extend(keys.iter().step_by(stride));
-    } else {
-        gathered.resize(len, K::zeroed());
-        parallel::for_each_chunk(gathered, STRIPE, |stripe, out| {
-            let keys = keys[stripe * STRIPE * stride..].iter().step_by(stride);
-            out.iter_mut().zip(keys).for_each(|(out, key)| *out = *key);
-        });
-    }
-    gathered
 }

@@ -54,6 +54,27 @@ lanes! {
     u64, u64x8, [a, b, c, d] => a.combine(b).combine(c.combine(d));
 }
 
+/// A square of [`tile_side`] blocks. Further elements of the array are unused.
+pub(super) type Tile<S, R> = [Block<S, R>; 16];
+
+/// The number of keys in a [`Block`].
+pub(super) const fn tile_side<K>() -> usize {
+    16 / size_of::<K>()
+}
+
+#[inline(always)]
+pub(super) fn transpose<S: Simd, R: Lane>(mut tile: Tile<S, R>) -> Tile<S, R> {
+    let side = Block::<S, R>::LEN;
+    // A perfect shuffle rotates the bits of (row, column) by one.
+    for _ in 0..side.ilog2() {
+        let before = tile;
+        for row in 0..side / 2 {
+            (tile[2 * row], tile[2 * row + 1]) = before[row].interleave(before[row + side / 2]);
+        }
+    }
+    tile
+}
+
 /// The largest of `ranks`. `N` is a multiple of 16.
 #[inline(always)]
 pub(super) fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, ranks: &[R; N]) -> R {

@@ -1,0 +1,207 @@
+//! Copies the keys of a batch as ranks, with the mask and the order of NaNs applied.
+//!
+//! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes get rank zero. Words without a set bit are
+//! skipped, so the copy is short if the mask is sparse.
+
+use super::{Division, Eligibility, Source};
+use crate::cpu::prefetch::LINE;
+use crate::cpu::ranks::{Order, Ranks};
+use crate::cpu::scratch::{Pooled, aligned};
+use crate::cpu::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::transposed;
+use crate::key::Key;
+use crate::validate::HostSegment;
+use cluster_topk_abi::params as abi;
+use core::ops::Range;
+
+/// The keys that one word of a mask stands for.
+pub(super) const WORD: usize = 32;
+
+/// A word of the mask that has a set bit.
+#[derive(Clone, Copy)]
+pub(in crate::cpu) struct Word {
+    /// The index of the key of bit 0.
+    pub(super) first_index: u32,
+    /// The bits of keys that are always selected are cleared.
+    pub(super) bits: u32,
+}
+
+/// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
+pub(in crate::cpu) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
+    let words = count as u64 * len.div_ceil(WORD) as u64 + (transposed::MAX_LEN / WORD) as u64;
+    words * (WORD * size_of::<K>() + size_of::<Word>()) as u64 + LINE as u64
+}
+
+/// The memory for the copies of a batch. The vectors only grow, so that they are not filled twice.
+pub(in crate::cpu) struct RankCopies<R> {
+    ranks: Vec<R>,
+    /// With a mask, a word for every [`WORD`] ranks.
+    words: Vec<Word>,
+    segments: Vec<HostSegment>,
+}
+
+impl<R: Pooled> RankCopies<R> {
+    pub(in crate::cpu) const fn new() -> Self {
+        Self { ranks: Vec::new(), words: Vec::new(), segments: Vec::new() }
+    }
+
+    pub(in crate::cpu) const fn bytes(&self) -> usize {
+        self.ranks.capacity() * size_of::<R>() + self.words.capacity() * size_of::<Word>()
+    }
+
+    /// Copies `segments`, which have every `stride`-th of `keys`; without a mask `stride` is 1. The first of them is segment `first_segment` of the call.
+    pub(in crate::cpu) fn copy<K: Key<Ordered = R>>(
+        &mut self,
+        (keys, stride): (Ranks<'_, K>, usize),
+        (first_segment, segments): (usize, &[HostSegment]),
+        eligibility: &Eligibility<'_, R>,
+    ) -> Source<'_, R> {
+        let count = self.place(first_segment, segments, eligibility);
+        let words = if eligibility.words.is_some() { &self.words[..count] } else { &[] };
+        // `Transposed` loads beyond the end of a segment.
+        let ranks = aligned(&mut self.ranks, count * WORD + transposed::MAX_LEN);
+        dispatch(Copying { keys, stride, from: segments, eligibility, words, to: &self.segments, ranks });
+        Source { keys: ranks, order: Order::PLAIN, segments: &self.segments, words }
+    }
+
+    /// Lists where each copy lies, and the words of the mask that have a set bit. Returns the length of all copies, in words.
+    fn place(
+        &mut self,
+        first_segment: usize,
+        segments: &[HostSegment],
+        eligibility: &Eligibility<'_, R>,
+    ) -> usize {
+        let mut count = 0;
+        self.segments.clear();
+        for (number, &segment) in (first_segment..).zip(segments) {
+            let Division { between, k, .. } = eligibility.divide(segment);
+            let (len, k) = match eligibility.words {
+                _ if k == 0 => (0, 0),
+                None => (between.len(), k),
+                Some(mask) => {
+                    let mask = &mask[number * eligibility.pitch..][..between.end.div_ceil(WORD)];
+                    if self.words.len() < count + mask.len() {
+                        self.words.resize(count + mask.len(), Word { first_index: 0, bits: 0 });
+                    }
+                    let words = nonzero_words(mask, between, &mut self.words[count..]);
+                    // The copy ends with the last key that is allowed.
+                    let len = words
+                        .last()
+                        .map_or(0, |last| words.len() * WORD - last.bits.leading_zeros() as usize);
+                    // Each word allows a key, so `k` words are enough to know that there are `k` keys.
+                    let allowed: usize =
+                        words.iter().take(k).map(|word| word.bits.count_ones() as usize).sum();
+                    (len, k.min(allowed))
+                }
+            };
+            self.segments.push(HostSegment { start: count * WORD, len, k });
+            count += len.div_ceil(WORD);
+        }
+        count
+    }
+}
+
+/// Lists the words of `mask` that have a set bit for the keys `between`. The last word is the one for the last of these keys.
+#[inline(always)]
+fn nonzero_words<'o>(mask: &[u32], between: Range<usize>, out: &'o mut [Word]) -> &'o [Word] {
+    let (first_word, mut count) = (between.start / WORD, 0);
+    for (word, mut bits) in (first_word..).zip(mask[first_word..].iter().copied()) {
+        if word == first_word || word + 1 == mask.len() {
+            bits = abi::Eligibility::within(bits, word as u32, between.start as u32, between.end as u32);
+        }
+        // A branch on the bits would often be mispredicted.
+        out[count] = Word { first_index: (word * WORD) as u32, bits };
+        count += usize::from(bits != 0);
+    }
+    &out[..count]
+}
+
+/// Copies the keys of the segments `from` to the segments `to` of `ranks`.
+struct Copying<'c, K: Key> {
+    keys: Ranks<'c, K>,
+    stride: usize,
+    from: &'c [HostSegment],
+    eligibility: &'c Eligibility<'c, K::Ordered>,
+    words: &'c [Word],
+    to: &'c [HostSegment],
+    ranks: &'c mut [K::Ordered],
+}
+
+impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
+    type Output = ();
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) {
+        let Self { keys, stride, from, eligibility, words, to, ranks } = self;
+        let (shift, ranks) = (eligibility.shift, ranks.as_chunks_mut().0);
+        for (&from, to) in from.iter().zip(to) {
+            let places = to.start / WORD..(to.start + to.len).div_ceil(WORD);
+            let ranks = &mut ranks[places.clone()];
+            if let Some(words) = words.get(places) {
+                for (ranks, word) in ranks.iter_mut().zip(words) {
+                    let start = from.start + word.first_index as usize * stride;
+                    if stride == 1 {
+                        copy_word(keys, start, shift, word.bits, ranks);
+                    } else {
+                        copy_strided_word(keys, (start, stride), shift, word.bits, ranks);
+                    }
+                }
+            } else {
+                let start = eligibility.between_ends(from).start;
+                for (word, ranks) in ranks.iter_mut().enumerate() {
+                    copy_word(keys, start + word * WORD, shift, u32::MAX, ranks);
+                }
+            }
+        }
+    }
+}
+
+/// Stores the ranks of the keys from `start` on whose bit is set, and zero for the others. `start` is within the buffer.
+#[inline(always)]
+fn copy_word<R: Pooled, K: Key<Ordered = R>>(
+    keys: Ranks<'_, K>,
+    start: usize,
+    shift: R,
+    bits: u32,
+    out: &mut [R; WORD],
+) {
+    keys.prefetch_ahead::<WORD>(start);
+    let rest = &keys.keys[start..];
+    let word = rest.first_chunk().copied().unwrap_or_else(|| padded(rest));
+    for (bit, (rank, key)) in out.iter_mut().zip(word).enumerate() {
+        *rank = if bits & 1 << bit != 0 { shifted_rank(key, keys.order, shift) } else { R::ZERO };
+    }
+    // Otherwise LLVM makes vectors of one key from each of several words, which it has to gather one by one.
+    core::hint::black_box(());
+}
+
+/// Like [`copy_word`], for strided keys. It reads only those whose bit is set.
+#[inline(always)]
+fn copy_strided_word<R: Pooled, K: Key<Ordered = R>>(
+    keys: Ranks<'_, K>,
+    (start, stride): (usize, usize),
+    shift: R,
+    mut bits: u32,
+    out: &mut [R; WORD],
+) {
+    *out = [R::ZERO; WORD];
+    while bits != 0 {
+        let bit = bits.trailing_zeros() as usize;
+        out[bit] = shifted_rank(keys.keys[start + bit * stride], keys.order, shift);
+        bits &= bits - 1;
+    }
+}
+
+/// The rank of a key, with NaNs where `shift` moves them.
+#[inline(always)]
+fn shifted_rank<R: Pooled, K: Key<Ordered = R>>(key: K, order: Order<R>, shift: R) -> R {
+    order.directed(R::from_u64(key.ordered().to_u64().wrapping_add(shift.to_u64())))
+}
+
+/// The last keys of the buffer, followed by zeros.
+#[cold]
+fn padded<K: Key>(keys: &[K]) -> [K; WORD] {
+    let mut word = [K::zeroed(); WORD];
+    word[..keys.len()].copy_from_slice(keys);
+    word
+}

@@ -1,0 +1,198 @@
+//! Segments of which not every key may be selected, or not in its usual order.
+//!
+//! An ordinary selection runs on the keys between the ends that are always selected. With a mask or another order of NaNs it runs on a [`copy`].
+
+mod copy;
+
+use super::Ties;
+use super::filter::count_equal;
+use super::ranks::{Order, Ranks};
+use super::scratch::Pooled;
+use crate::call::Eligible;
+use crate::key::{Direction, Key, KeyType};
+use crate::mask::{Mask, MaskRows};
+use crate::memory::HostMemory;
+use crate::validate::HostSegment;
+use cluster_topk_abi::key_order::KeyBits;
+pub(super) use copy::{RankCopies, scratch_bytes};
+use copy::{WORD, Word};
+use core::ops::Range;
+
+/// Which keys of a call may be selected, and how they rank.
+pub(super) struct Eligibility<'a, R> {
+    /// The number of keys at the start of a segment that are always selected.
+    always_first: usize,
+    /// The same at its end.
+    always_last: usize,
+    /// The words of the mask, if there is one.
+    words: Option<&'a [u32]>,
+    /// Words from a segment's row of the mask to the next.
+    pitch: usize,
+    /// What is added to ordered keys, so that NaNs stand where they should.
+    shift: R,
+}
+
+/// How the keys of a segment and its `k` are divided.
+pub(super) struct Division {
+    /// The indices of the items at the start and at the end that are always selected.
+    pub(super) always: [Range<usize>; 2],
+    /// The indices of the keys between the ends.
+    between: Range<usize>,
+    /// The most items that are selected from these.
+    k: usize,
+}
+
+impl<'a, R: Pooled> Eligibility<'a, R> {
+    pub(super) fn of(
+        Eligible { mask, first, last, nans }: Eligible<'a, HostMemory>,
+        (key, direction): (KeyType, Direction),
+        segments: usize,
+    ) -> Self {
+        let words = mask.as_ref().map(Mask::words);
+        let pitch = match (&mask, &words) {
+            (Some(Mask { rows: MaskRows::Each, .. }), Some(words)) => words.len() / segments.max(1),
+            _ => 0,
+        };
+        Self {
+            always_first: first,
+            always_last: last,
+            words,
+            pitch,
+            shift: R::from_u64(nans.shift(key, direction)),
+        }
+    }
+
+    /// Whether the selection runs on all keys of a segment. Then a position is an index.
+    pub(super) const fn has_all_keys(&self) -> bool {
+        self.words.is_none() && self.always_first == 0 && self.always_last == 0
+    }
+
+    /// Whether the selection runs on [`RankCopies`].
+    pub(super) fn needs_copies(&self) -> bool {
+        self.words.is_some() || self.shift != R::ZERO
+    }
+
+    /// Whether there is a mask that allows at most an eighth of the keys, by a sample of its words.
+    pub(super) fn is_sparse(&self) -> bool {
+        self.words.is_some_and(|words| {
+            // An odd step does not sample the same word of every row, if rows have a power of two of words.
+            let sample = words.iter().step_by((words.len() / 128) | 1);
+            let most = sample.len() * WORD / 8;
+            sample.map(|word| word.count_ones() as usize).sum::<usize>() <= most
+        })
+    }
+
+    #[inline(always)]
+    pub(super) fn divide(&self, HostSegment { len, k, .. }: HostSegment) -> Division {
+        let first = self.always_first.min(len);
+        let last = self.always_last.min(len - first);
+        let at_start = first.min(k);
+        let at_end = last.min(k - at_start);
+        let between = first..len - last;
+        let k = (k - at_start - at_end).min(between.len());
+        Division { always: [0..at_start, len - at_end..len], between, k }
+    }
+
+    /// The contiguous keys between the ends of `segment`, and how many of them are selected if there is no mask.
+    #[inline(always)]
+    pub(super) fn between_ends(&self, segment: HostSegment) -> HostSegment {
+        let Division { between, k, .. } = self.divide(segment);
+        HostSegment { start: segment.start + between.start, len: between.len(), k }
+    }
+}
+
+/// The keys that a selection ran on, for one segment. A *position* is an index into them.
+pub(super) struct Searched<'s, K: Key> {
+    pub(super) ranks: Ranks<'s, K>,
+    /// With a mask, a word for every [`WORD`] positions. Otherwise none.
+    pub(super) words: &'s [Word],
+}
+
+/// The k-th key of a segment, and how it stands among the others.
+pub(super) struct Kth {
+    /// The least position of the selected keys that tie with it.
+    pub(super) position: u32,
+    /// The number of better keys.
+    pub(super) better: u32,
+}
+
+impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
+    /// Replaces positions by their indices in the segment.
+    #[inline(always)]
+    pub(super) fn to_indices(&self, division: &Division, positions: &mut [u32]) {
+        if self.words.is_empty() {
+            positions.iter_mut().for_each(|position| *position += division.between.start as u32);
+        } else {
+            let index = |position: usize| self.words[position / WORD].first_index + (position % WORD) as u32;
+            positions.iter_mut().for_each(|position| *position = index(*position as usize));
+        }
+    }
+
+    /// Replaces selected positions that the mask excludes. They have rank zero, so they tie with the worst keys that it allows.
+    #[inline(always)]
+    pub(super) fn replace_excluded(&self, positions: &mut [u32], ties: Ties) {
+        let is_zero = |position: &u32| self.ranks.rank(*position as usize) == K::Ordered::ZERO;
+        if self.words.is_empty() || !positions.iter().any(is_zero) {
+            return;
+        }
+        // The sort is stable, so the other positions keep their order.
+        positions.sort_by_key(is_zero);
+        let nonzero = positions.partition_point(|position| !is_zero(position));
+        let mut missing = nonzero..positions.len();
+        for step in 0..self.words.len() {
+            let word = if ties == Ties::First { step } else { self.words.len() - 1 - step };
+            let mut bits = self.words[word].bits;
+            while bits != 0 {
+                let bit = if ties == Ties::First { bits.trailing_zeros() } else { bits.ilog2() };
+                let position = (word * WORD) as u32 + bit;
+                bits ^= 1 << bit;
+                if is_zero(&position) {
+                    let offset = if ties == Ties::First { missing.next() } else { missing.next_back() };
+                    let Some(offset) = offset else { return };
+                    positions[offset] = position;
+                }
+            }
+        }
+    }
+
+    /// The worst of the selected `positions`, if there are any.
+    pub(super) fn kth(&self, positions: &[u32]) -> Option<Kth> {
+        let ranks = positions.iter().map(|&position| (self.ranks.rank(position as usize), position));
+        let (worst, position) = ranks.clone().min()?;
+        let better = ranks.filter(|&(rank, _)| rank > worst).count() as u32;
+        Some(Kth { position, better })
+    }
+
+    /// The number of eligible keys that tie with the k-th, itself among them.
+    pub(super) fn count_ties(&self, kth: &Kth) -> u32 {
+        let rank = self.ranks.rank(kth.position as usize);
+        // Keys that the mask excludes have rank zero, too.
+        if rank == K::Ordered::ZERO && !self.words.is_empty() {
+            return self.words.iter().map(|word| word.bits.count_ones()).sum::<u32>() - kth.better;
+        }
+        count_equal(self.ranks, rank)
+    }
+}
+
+/// Up to a batch of contiguous segments that a selection runs on. Each has exactly as many items as its `k`.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'s, K: Key> {
+    pub(super) keys: &'s [K],
+    pub(super) order: Order<K::Ordered>,
+    pub(super) segments: &'s [HostSegment],
+    /// With a mask, a word for every [`WORD`] keys. Otherwise none.
+    pub(super) words: &'s [Word],
+}
+
+impl<'s, K: Key> Source<'s, K> {
+    /// The keys of one of the segments.
+    #[inline(always)]
+    pub(super) fn searched(self, &HostSegment { start, len, .. }: &HostSegment) -> Searched<'s, K> {
+        // An empty segment may start beyond the buffer.
+        let ranks = Ranks::new(self.keys.get(start..).unwrap_or_default(), self.order).prefix(len);
+        Searched {
+            ranks,
+            words: self.words.get(start / WORD..(start + len).div_ceil(WORD)).unwrap_or_default(),
+        }
+    }
+}

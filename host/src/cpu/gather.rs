@@ -1,0 +1,141 @@
+//! Copies strided segments to contiguous memory, which all methods of selection need.
+//!
+//! Segments along an axis of an array are *adjacent*: each starts one element after the previous one. They share cache lines, so they are copied
+//! together, by a transposition.
+
+use super::filter::STRIPE;
+use super::prefetch::{Cache, LINE, prefetch};
+use super::simd::{Block, Lane, Simd, Tile, Vectorized, dispatch, tile_side, transpose};
+use super::{Workers, parallel, transposed};
+use crate::validate::{HostSegment, HostShape};
+use fearless_simd::SimdBase;
+
+/// The copies of adjacent segments take about this many bytes, so that they stay in the L2 cache.
+const CACHED_BYTES: usize = 256 << 10;
+/// Longer ones are still copied by whole cache lines, unless their copies would take more than this many bytes.
+const MAX_BYTES: usize = 64 << 20;
+/// The most segments that are copied together. The transposition writes to one cache line of each, and these lines must fit the L1 cache.
+const MAX_SEGMENTS: usize = 128;
+/// The transposition prefetches this many keys ahead in each segment.
+const PREFETCHED_KEYS: usize = 16;
+
+/// How many strided segments should be copied together. It is 1 unless the first ones are adjacent.
+pub(super) fn copied_together<K>(shape: &HostShape<'_>) -> usize {
+    let line = LINE / size_of::<K>();
+    let is_adjacent = |number: &usize| are_adjacent(&shape.segment(number - 1), &shape.segment(*number));
+    let adjacent = 1 + (1..shape.num_segments.min(line)).take_while(is_adjacent).count();
+    if adjacent < tile_side::<K>() {
+        return 1;
+    }
+    let fitting =
+        |bytes: usize| 1 << (bytes / size_of::<K>() / (shape.max_size as usize).max(1)).max(1).ilog2();
+    adjacent.min(fitting(MAX_BYTES)).max(fitting(CACHED_BYTES).min(MAX_SEGMENTS))
+}
+
+/// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
+pub(super) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
+    (count as u64 * pitch::<K>(len) as u64 + transposed::MAX_LEN as u64) * size_of::<K>() as u64
+}
+
+const fn are_adjacent(a: &HostSegment, b: &HostSegment) -> bool {
+    a.len == b.len && a.start.wrapping_add(1) == b.start
+}
+
+/// The keys from one copy to the next. An odd number of cache lines spreads the copies over all sets of the cache.
+const fn pitch<K>(len: usize) -> usize {
+    let line = LINE / size_of::<K>();
+    (len.div_ceil(line) | 1) * line
+}
+
+/// Contiguous copies of strided segments. `K` is the unsigned integer with the width of their keys.
+pub(super) struct Gathered<K> {
+    /// The copies, followed by the padding that [`Transposed`](transposed::Transposed) needs.
+    pub(super) keys: Vec<K>,
+    /// Where each copy lies in `keys`.
+    pub(super) segments: Vec<HostSegment>,
+}
+
+impl<K: Lane> Gathered<K> {
+    pub(super) const fn new() -> Self {
+        Self { keys: Vec::new(), segments: Vec::new() }
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.keys.capacity() * size_of::<K>()
+    }
+
+    /// Replaces the copies by those of `segments`, which have every `stride`-th of `keys`.
+    pub(super) fn fill(&mut self, keys: &[K], stride: usize, segments: &[HostSegment], workers: Workers) {
+        let mut end = 0;
+        self.segments.clear();
+        for &segment in segments {
+            self.segments.push(HostSegment { start: end, ..segment });
+            end += pitch::<K>(segment.len);
+        }
+        if self.keys.len() < end + transposed::MAX_LEN {
+            self.keys = vec![K::ZERO; end + transposed::MAX_LEN];
+        }
+        let (side, mut rest) = (tile_side::<K>(), &mut self.keys[..]);
+        for adjacent in segments.chunk_by(are_adjacent) {
+            let (HostSegment { start, len, .. }, count) = (adjacent[0], adjacent.len());
+            let out;
+            (out, rest) = rest.split_at_mut(count * pitch::<K>(len));
+            if count >= side && len >= side {
+                dispatch(Transposition { keys: &keys[start..], stride, count, len, out });
+            } else if len > 0 {
+                for (start, out) in (start..).zip(out.chunks_exact_mut(pitch::<K>(len))) {
+                    gather(&keys[start..], stride, &mut out[..len], workers);
+                }
+            }
+        }
+    }
+}
+
+/// Fills `out` with every `stride`-th key.
+fn gather<K: Lane>(keys: &[K], stride: usize, out: &mut [K], workers: Workers) {
+    let copy = |stripe: usize, out: &mut [K]| {
+        let keys = keys[stripe * STRIPE * stride..].iter().step_by(stride);
+        out.iter_mut().zip(keys).for_each(|(out, key)| *out = *key);
+    };
+    match workers {
+        Workers::One => copy(0, out),
+        Workers::Pool => parallel::for_each_chunk(out, STRIPE, copy),
+    }
+}
+
+/// Copies `count` adjacent segments of `len` keys. Both numbers are at least [`tile_side`].
+struct Transposition<'t, R> {
+    keys: &'t [R],
+    stride: usize,
+    count: usize,
+    len: usize,
+    out: &'t mut [R],
+}
+
+impl<R: Lane> Vectorized for Transposition<'_, R> {
+    type Output = ();
+
+    #[inline(always)]
+    fn call<S: Simd>(self, simd: S) {
+        let Self { keys, stride, count, len, out } = self;
+        let (side, pitch) = (Block::<S, R>::LEN, pitch::<R>(len));
+        // In both directions the last tile overlaps the one before.
+        let tiles = |end: usize| (0..end.div_ceil(side)).map(move |tile| (tile * side).min(end - side));
+        for index in tiles(len) {
+            for ahead in index + PREFETCHED_KEYS..len.min(index + PREFETCHED_KEYS + side) {
+                for segment in (0..count).step_by(LINE / size_of::<R>()).chain([count - 1]) {
+                    prefetch(&raw const keys[ahead * stride + segment], Cache::L2);
+                }
+            }
+            for segment in tiles(count) {
+                let mut tile: Tile<S, R> = [Block::<S, R>::splat(simd, R::ZERO); _];
+                for (index, row) in (index..).zip(&mut tile[..side]) {
+                    *row = SimdBase::from_slice(simd, &keys[index * stride + segment..][..side]);
+                }
+                for (segment, row) in (segment..).zip(&transpose::<S, R>(tile)[..side]) {
+                    row.store_slice(&mut out[segment * pitch + index..][..side]);
+                }
+            }
+        }
+    }
+}

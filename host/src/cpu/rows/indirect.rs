@@ -1,0 +1,208 @@
+//! Selection in three steps: make the keys contiguous, select their positions by the usual methods, and write the items.
+//!
+//! It serves calls with strided keys, a mask, keys that are always selected, another order of NaNs, the k-th key, or long rows sorted by index.
+//! The last two steps take a batch of short segments at a time, or one long segment.
+
+use super::{Context, batch_len};
+use crate::cpu::batch::{Batch, BatchSelector, Extremes, LANES, PerSegment};
+use crate::cpu::batch_items::BatchItems;
+use crate::cpu::eligible::{Division, Searched, Source};
+use crate::cpu::output::{Row, RowsOut, StridedValues};
+use crate::cpu::ranks::Ranks;
+use crate::cpu::scratch::{Buffers, Pooled};
+use crate::cpu::select::{Rules, select_indices};
+use crate::cpu::simd::{Simd, Vectorized, dispatch};
+use crate::key::Key;
+use crate::validate::HostSegment;
+use bytemuck::cast_slice;
+use core::ops::Range;
+
+/// A batch of short segments, or one long segment.
+struct Part<'s, K> {
+    /// The number of its first segment in the call.
+    first: usize,
+    /// The segments of the task that it belongs to.
+    task: Range<usize>,
+    /// Where its segments lie in the input.
+    inputs: &'s [HostSegment],
+    /// The gathered keys, or else the input.
+    keys: &'s [K],
+    /// Where its segments lie in `keys`.
+    segments: &'s [HostSegment],
+    /// The elements of `keys` from a key to the next. It is 1 unless a sparse mask applies to strided keys.
+    stride: usize,
+}
+
+impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
+    /// Selects from `segments`. It is not inlined, so that other calls do not reserve its stack.
+    #[inline(never)]
+    pub(super) fn indirectly(
+        &self,
+        segments: Range<usize>,
+        mut out: RowsOut<'_, K>,
+        buffers: &mut Buffers<K::Ordered>,
+    ) {
+        let Buffers { segments: inputs, gathered, copies, positions } = buffers;
+        let mut selector = self.method.map(|method| BatchSelector::new(method, self.keys));
+        let per_part = batch_len(self.method);
+        let mut between_ends = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
+        for first in segments.clone().step_by(self.at_once) {
+            inputs.clear();
+            inputs.extend((first..segments.end.min(first + self.at_once)).map(|number| {
+                let segment = self.shape.segment(number);
+                // Without items there is nothing to copy.
+                HostSegment { len: if segment.k == 0 { 0 } else { segment.len }, ..segment }
+            }));
+            let (keys, placed, stride) = if !self.gathers {
+                (self.keys, &inputs[..], self.stride)
+            } else {
+                let workers = self.workers(inputs[0].len);
+                self.on(workers, || gathered.fill(cast_slice(self.keys), self.stride, inputs, workers));
+                (cast_slice(&gathered.keys), &gathered.segments[..], 1)
+            };
+            let parts = inputs.chunks(per_part).zip(placed.chunks(per_part));
+            for (first, (inputs, placed)) in (first..).step_by(per_part).zip(parts) {
+                let part = Part { first, task: segments.clone(), inputs, keys, segments: placed, stride };
+                if self.eligibility.needs_copies() {
+                    let source = copies.copy(
+                        (Ranks::new(keys, self.order), stride),
+                        (first, placed),
+                        &self.eligibility,
+                    );
+                    self.select_part(&part, source, selector.as_mut(), positions, &mut out);
+                } else {
+                    let inner = &mut between_ends[..placed.len()];
+                    for (to, &segment) in inner.iter_mut().zip(placed) {
+                        *to = self.eligibility.between_ends(segment);
+                    }
+                    let source = Source { keys, order: self.order, segments: inner, words: &[] };
+                    self.select_part(&part, source, selector.as_mut(), positions, &mut out);
+                }
+            }
+        }
+    }
+
+    /// Selects from `source`, and writes the rows of `part`. Without a `selector` there is one segment.
+    fn select_part<T: Key<Ordered = K::Ordered>>(
+        &self,
+        part: &Part<'_, K>,
+        source: Source<'_, T>,
+        selector: Option<&mut BatchSelector<K::Ordered>>,
+        positions: &mut Vec<u32>,
+        out: &mut RowsOut<'_, K>,
+    ) {
+        let (rules, prefetches, segments) = (self.rules, self.prefetches, source.segments);
+        if let Some(selector) = selector {
+            let (indices, fewest_items) = dispatch(SelectBatch { selector, source, rules, prefetches });
+            if self.eligibility.has_all_keys() && out.kth.is_none() {
+                let items = BatchItems { segments: part.segments, indices, fewest_items };
+                let values = StridedValues { bytes: self.values, start: 0, stride: self.stride };
+                return self.write_batch(
+                    part.first,
+                    part.task.start,
+                    (items, part.keys),
+                    (part.inputs, values),
+                    out,
+                );
+            }
+            positions.clear();
+            for (lane, segment) in (0..LANES).zip(segments) {
+                positions.extend(indices[..segment.k].iter().map(|indices| u32::from(indices[lane])));
+            }
+        } else if segments[0].k > 0 {
+            let ranks = source.searched(&segments[0]).ranks;
+            let upcoming = self.upcoming(ranks.len(), part.first + 1..part.task.end);
+            let (ranks, workers) = (ranks.followed_by(cast_slice(upcoming)), self.workers(ranks.len()));
+            positions.resize(segments[0].k, 0);
+            self.on(workers, || select_indices(ranks, rules, workers, positions));
+        }
+        self.write_rows(part, source, positions, out);
+    }
+
+    /// Writes the output rows of a part. `positions` are those of the selected keys, segment after segment.
+    fn write_rows<T: Key<Ordered = K::Ordered>>(
+        &self,
+        part: &Part<'_, K>,
+        source: Source<'_, T>,
+        mut positions: &mut [u32],
+        out: &mut RowsOut<'_, K>,
+    ) {
+        for (lane, (&input, segment)) in part.inputs.iter().zip(source.segments).enumerate() {
+            let selected;
+            (selected, positions) = positions.split_at_mut(segment.k);
+            let (searched, division) = (source.searched(segment), self.eligibility.divide(input));
+            let start = part.segments[lane].start;
+            let key = |index: usize| part.keys[start + index * part.stride];
+            searched.replace_excluded(selected, self.rules.ties);
+            out.row = Row::of(part.first - part.task.start + lane, self.pitches);
+            if !out.kth.is_none() {
+                write_kth(&searched, &division, selected, key, out);
+            }
+            if self.rules.by_index {
+                selected.sort_unstable();
+            }
+            let values = StridedValues { bytes: self.values, start: input.start, stride: self.stride };
+            let [at_start, at_end] = division.always.clone();
+            let items = at_start.len() + at_end.len() + selected.len();
+            // A row by index holds the start, the selected items and the end. Other rows hold the start, the end and the selected items.
+            let (offset, end_offset) = if self.rules.by_index {
+                (at_start.len(), items - at_end.len())
+            } else {
+                (items - selected.len(), at_start.len())
+            };
+            // A row without items may lie beyond the outputs.
+            if !selected.is_empty() {
+                searched.to_indices(&division, selected);
+                out.write_items(offset, selected.iter().map(|&index| index as usize), key, values);
+            }
+            if items > selected.len() {
+                out.write_items(0, at_start, key, values);
+                out.write_items(end_offset, at_end, key, values);
+            }
+            self.finish_row(part.first + lane, items, input.k, out);
+        }
+    }
+}
+
+/// Selects from a batch. It returns the positions by output offset, and the fewest items of a segment.
+struct SelectBatch<'s, K: Key> {
+    selector: &'s mut BatchSelector<K::Ordered>,
+    source: Source<'s, K>,
+    rules: Rules,
+    prefetches: bool,
+}
+
+impl<'s, K: Key<Ordered: Pooled>> Vectorized for SelectBatch<'s, K> {
+    type Output = (&'s [PerSegment<u16>], usize);
+
+    #[inline(always)]
+    fn call<S: Simd>(self, simd: S) -> Self::Output {
+        let Self { selector, source: Source { keys, order, segments, .. }, rules, prefetches } = self;
+        let Extremes { shortest, longest, fewest_items, most_items } = Extremes::of(segments);
+        let batch = Batch { keys, segments, shortest, longest, order, ties: rules.ties, prefetches };
+        (selector.select(simd, batch, most_items, rules), fewest_items)
+    }
+}
+
+/// Writes the k-th key of the current row and its counts, as far as the call asks for them. `key` returns the key with an index.
+fn write_kth<K: Key, T: Key<Ordered: Pooled>>(
+    searched: &Searched<'_, T>,
+    division: &Division,
+    selected: &[u32],
+    key: impl Fn(usize) -> K,
+    out: &mut RowsOut<'_, K>,
+) {
+    let Some(kth) = searched.kth(selected) else { return };
+    let row = out.row.number;
+    if let Some(kth_keys) = &mut out.kth.keys {
+        let mut index = [kth.position];
+        searched.to_indices(division, &mut index);
+        kth_keys[row] = key(index[0] as usize);
+    }
+    if let Some(counts) = &mut out.kth.better {
+        counts[row] = kth.better;
+    }
+    if let Some(counts) = &mut out.kth.ties {
+        counts[row] = searched.count_ties(&kth);
+    }
+}
