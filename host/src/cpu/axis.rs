@@ -74,17 +74,19 @@ pub(super) fn run<'i, K: Key>(
     contract: Contract,
     workers: (&Pool, usize),
 ) {
+    let row = if call.fill.is_some() { shape.max_k } else { shape.max_k.min(shape.max_size) };
     // With one item for each segment, the outputs are ordinary rows already.
-    if shape.output.pitch == 1 && shape.keys_output.pitch == 1 {
+    if row == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1 {
         return select_rows(call, shape, contract, workers);
     }
-    let row = if call.fill.is_some() { shape.max_k } else { shape.max_k.min(shape.max_size) };
+    // A deferred `k` may be below its bound.
+    let fills_rows = shape.has_one_k() && shape.segment(0).k as u64 >= row;
     let places = Places {
         axis: shape.axis,
         segments: shape.num_segments,
         row: row as usize,
         pitch: shape.output.pitch,
-        are_all_written: shape.has_one_k() && (call.fill.is_some() || call.eligible.mask.is_none()),
+        are_all_written: fills_rows && (call.fill.is_some() || call.eligible.mask.is_none()),
     };
     let places_of_keys = Places { pitch: shape.keys_output.pitch, ..places };
     let rows = OutputRows { pitch: row, elements: (places.segments * places.row) as u128 };

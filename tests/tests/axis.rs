@@ -1,0 +1,91 @@
+//! Segments along an axis, against a sort of each column. Whole outputs are compared, so elements that a call must not write are checked, too.
+
+use cluster_topk::prelude::*;
+use cluster_topk::{Payload, env::Cpu};
+use rand::prelude::*;
+use std::fmt::Debug;
+
+/// What the outputs hold before a call. No key and no index has this value.
+const UNWRITTEN: u16 = u16::MAX;
+
+/// A call for the `k` largest keys along the middle axis. `k` is deferred, with the upper bound `max_k`.
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    shape: [usize; 3],
+    k: usize,
+    max_k: usize,
+    pitch: usize,
+}
+
+/// Checks keys, indices, and values of the type that `value` makes of an element's number.
+fn check<V: Payload + PartialEq + Debug>(case: Case, value: impl Fn(usize) -> V) {
+    let Case { shape: shape @ [outer, length, inner], k, max_k, pitch } = case;
+    let mut random = StdRng::seed_from_u64(1);
+    // Few distinct keys: many tie, and many are zero, which the methods for short segments treat separately.
+    let keys: Vec<u16> = (0..outer * length * inner).map(|_| random.random_range(0..4)).collect();
+    let values: Vec<V> = (1..=keys.len()).map(&value).collect();
+    let len = outer * pitch.max(max_k) * inner;
+    let outputs = || (vec![UNWRITTEN; len], vec![u32::from(UNWRITTEN); len], vec![value(0); len]);
+    let mut expected = outputs();
+    for (outer, column) in (0..outer * inner).map(|segment| (segment / inner, segment % inner)) {
+        let element = |index: usize| (outer * length + index) * inner + column;
+        let mut indices: Vec<usize> = (0..length).collect();
+        indices.sort_by_key(|&index| !keys[element(index)]);
+        for (offset, &index) in indices.iter().take(k).enumerate() {
+            let (to, from) = ((outer * pitch + offset) * inner + column, element(index));
+            (expected.0[to], expected.1[to], expected.2[to]) = (keys[from], index as u32, values[from]);
+        }
+    }
+    for threads in [1, 3] {
+        let env = Env::new(Cpu::with_threads(threads).unwrap());
+        let (segments, ks) = (Segments::axis(&keys, shape), [k]);
+        let k = || Deferred::new(&ks).bounds(0..=max_k);
+        let mut found = outputs();
+        max_indices(segments, k(), &mut found.1).output_pitch(pitch).run(&env).unwrap();
+        max_pairs(segments, &values, k(), &mut found.0, &mut found.2).output_pitch(pitch).run(&env).unwrap();
+        assert!(found == expected, "{case:?}, {threads} threads");
+    }
+}
+
+/// The numbers of columns are below, at and above the size of a batch. Batches and tasks start in the middle of the last axis.
+#[test]
+fn columns_of_any_length_and_number() {
+    for [outer, inner] in [[40, 2], [9, 8], [7, 15], [3, 16], [5, 17], [3, 40], [2, 300]] {
+        for (length, k) in [(1, 1), (3, 2), (8, 1), (8, 8), (33, 4), (64, 60), (65, 8), (300, 100)] {
+            check(Case { shape: [outer, length, inner], k, max_k: k, pitch: k }, |number| number as u32);
+        }
+    }
+}
+
+#[test]
+fn threads_share_large_outputs() {
+    for (shape, k, pitch) in [([1, 4, 40_000], 3, 3), ([3, 24, 2000], 20, 23), ([9000, 5, 3], 3, 4)] {
+        check(Case { shape, k, max_k: k, pitch }, |number| number as u32);
+    }
+}
+
+#[test]
+fn a_deferred_k_below_its_bound_leaves_the_other_items() {
+    for k in 0..=4 {
+        check(Case { shape: [2, 6, 3], k, max_k: 4, pitch: 4 }, |number| number as u32);
+    }
+}
+
+/// A pitch lies between indices of the first axis. With one of these, every pitch is legal and has no effect.
+#[test]
+fn one_outer_index_needs_no_pitch() {
+    for pitch in 0..=4 {
+        check(Case { shape: [1, 6, 5], k: 3, max_k: 3, pitch }, |number| number as u32);
+    }
+}
+
+#[test]
+fn values_of_every_width() {
+    let case = Case { shape: [2, 6, 17], k: 2, max_k: 3, pitch: 4 };
+    macro_rules! widths {
+        ($($width:literal)*) => {$(
+            check::<[u8; $width]>(case, |number| std::array::from_fn(|byte| (number + 7 * byte) as u8));
+        )*};
+    }
+    widths!(1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16);
+}
