@@ -48,6 +48,20 @@ macro_rules! agrees {
 }
 each_key_type!(agrees);
 
+/// Threads share the copy of a long segment.
+#[test]
+fn long_segments() {
+    let cpu = Cpu::with_threads(3).expect("threads can be started");
+    let cases = (0..60).map(|seed| Case::<f32>::with_width(seed, 270_000..=400_000, 1));
+    for (number, mut case) in cases.enumerate() {
+        // Nine of ten words are zero, so the copy is shorter than the segment.
+        if let (Some(words), 0) = (&mut case.mask, number % 4) {
+            words.chunks_mut(10).for_each(|words| words[1..].fill(0));
+        }
+        check(&case, &cpu);
+    }
+}
+
 #[test]
 fn outputs() {
     outputs_agree(&Env::cpu());

@@ -1,153 +1,213 @@
-//! Segments along an axis of an array, whose outputs lie element by element beside each other. They are written as ordinary rows first.
+//! Outputs along an axis. They have the shape `[outer, pitch, inner]`, so the items of a segment lie `inner` elements apart.
+//!
+//! A thread writes the items of its segments as ordinary rows, and copies them to their places while they are in its cache.
 
-use super::parallel::Pool;
-use super::select_rows;
-use crate::call::{Call, KthOut, PayloadOut};
+use super::output::{Row, RowPayload, RowsOut};
+use super::scratch::aligned;
+use crate::call::KthOut;
 use crate::key::Key;
-use crate::memory::HostMemory;
-use crate::payload::IndexOut;
-use crate::requirement::Contract;
 use crate::validate::{HostShape, OutputRows};
-use bytemuck::Zeroable;
-use cluster_topk_abi::params::Axis;
+use bytemuck::cast_slice_mut;
+use core::mem;
 
-/// The most segments whose items are copied together.
-const TILE: usize = 64;
-
-/// The places of items in outputs along an axis.
-#[derive(Clone, Copy)]
-struct Places {
-    axis: Axis,
-    segments: usize,
-    /// Items of a row.
-    row: usize,
-    pitch: u64,
-    /// Whether the call writes every item of every row.
-    are_all_written: bool,
+/// The keys and the payloads of a range of segments along an axis.
+pub(super) struct AxisOut<'o> {
+    keys: Option<Columns<'o>>,
+    payload: Option<Columns<'o>>,
+    /// Gives bytes the type of the call's indices or values. The second argument is the bytes of an element.
+    as_payload: for<'b> fn(&'b mut [u8], usize) -> RowPayload<'b>,
+    /// Whether the call writes every item of every row. Otherwise the rows start as a copy of the output.
+    writes_all: bool,
 }
 
-impl Places {
-    /// Calls `each` with the element of every item in an ordinary output and in this one.
-    #[inline(always)]
-    fn each(self, mut each: impl FnMut(usize, usize)) {
-        let inner = self.axis.inner as usize;
-        let mut segment = 0;
-        while segment < self.segments {
-            // The items of adjacent segments share cache lines in this output.
-            let adjacent = (inner - segment % inner).min(TILE);
-            let first = self.axis.first_item(segment as u64, self.pitch) as usize;
-            for item in 0..self.row {
-                for offset in 0..adjacent {
-                    each((segment + offset) * self.row + item, first + item * inner + offset);
+impl<'o> AxisOut<'o> {
+    /// The number of items of an ordinary row, if the outputs of a call are not ordinary rows already.
+    pub(super) fn row(shape: &HostShape<'_>, fills: bool) -> Option<usize> {
+        let row = if fills { shape.max_k } else { shape.max_k.min(shape.max_size) };
+        let is_one_item = row == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1;
+        (shape.axis.inner > 1 && !is_one_item).then_some(row as usize)
+    }
+
+    /// Takes the keys and the payloads from `out`. `row` is at least 1.
+    pub(super) fn take<K: Key>(
+        out: &mut RowsOut<'o, K>,
+        shape: &HostShape<'_>,
+        row: usize,
+        writes_all: bool,
+    ) -> Self {
+        let columns = |bytes, width, output: OutputRows| {
+            // With one outer index the pitch has no effect, and may be any number.
+            let inner = shape.axis.inner as usize;
+            let pitch = if shape.num_segments == inner { row } else { output.pitch as usize };
+            let layout = Layout { pitch, inner, row, width };
+            Columns { layout, count: shape.num_segments, head: Vec::new(), body: bytes, tail: Vec::new() }
+        };
+        let (payload, as_payload): (_, fn(&mut [u8], usize) -> RowPayload<'_>) =
+            match mem::replace(&mut out.payload, RowPayload::None) {
+                RowPayload::None => (None, |_, _| RowPayload::None),
+                RowPayload::U32(out) => {
+                    (Some(as_bytes(out)), |rows, _| RowPayload::U32(cast_slice_mut(rows)))
                 }
-            }
-            segment += adjacent;
+                RowPayload::I32(out) => {
+                    (Some(as_bytes(out)), |rows, _| RowPayload::I32(cast_slice_mut(rows)))
+                }
+                RowPayload::I64(out) => {
+                    (Some(as_bytes(out)), |rows, _| RowPayload::I64(cast_slice_mut(rows)))
+                }
+                RowPayload::Values { width, bytes } => {
+                    (Some((bytes, width)), |bytes, width| RowPayload::Values { width, bytes })
+                }
+            };
+        Self {
+            keys: out
+                .keys
+                .take()
+                .map(as_bytes)
+                .map(|(bytes, width)| columns(bytes, width, shape.keys_output)),
+            payload: payload.map(|(bytes, width)| columns(bytes, width, shape.output)),
+            as_payload,
+            writes_all,
         }
     }
 
-    /// Ordinary rows for `out`, whose elements are `width` `T`s each. They hold its elements, unless the call overwrites all of them.
-    fn rows<T: Zeroable + Copy>(self, out: &[T], width: usize) -> Vec<T> {
-        let mut rows = vec![T::zeroed(); self.segments * self.row * width];
-        if !self.are_all_written {
-            self.each(|to, from| copy(&mut rows, to, out, from, width));
+    /// Removes the outputs of the first `count` segments, and returns them.
+    pub(super) fn split_off(&mut self, count: usize) -> Self {
+        let [keys, payload] =
+            [&mut self.keys, &mut self.payload].map(|out| Some(out.as_mut()?.split_off(count)));
+        Self { keys, payload, ..*self }
+    }
+
+    /// Lets `select` write ordinary rows in `memory`, and copies them to the outputs. `out` has the outputs for the k-th keys.
+    pub(super) fn write<K: Key>(
+        mut self,
+        out: RowsOut<'_, K>,
+        [keys, payload]: &mut [Vec<u64>; 2],
+        select: impl FnOnce(RowsOut<'_, K>),
+    ) {
+        let mut keys = self.keys.as_mut().map(|out| (out.rows(keys, self.writes_all), out));
+        let mut payload = self.payload.as_mut().map(|out| (out.rows(payload, self.writes_all), out));
+        select(RowsOut {
+            keys: keys.as_mut().map(|(rows, _)| cast_slice_mut(rows)),
+            payload: payload
+                .as_mut()
+                .map_or(RowPayload::None, |(rows, out)| (self.as_payload)(rows, out.layout.width)),
+            kth: KthOut { keys: out.kth.keys, better: out.kth.better, ties: out.kth.ties },
+            row: Row::FIRST,
+        });
+        for (rows, out) in keys.into_iter().chain(payload) {
+            out.copy(rows, Towards::Output);
+        }
+    }
+}
+
+/// The bytes of `elements`, and the number of bytes of one.
+fn as_bytes<T: bytemuck::Pod>(elements: &mut [T]) -> (&mut [u8], usize) {
+    (cast_slice_mut(elements), size_of::<T>())
+}
+
+#[derive(Clone, Copy)]
+struct Layout {
+    pitch: usize,
+    inner: usize,
+    /// The most items of a segment. It is at most `pitch`.
+    row: usize,
+    /// The bytes of an element.
+    width: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Towards {
+    Output,
+    Rows,
+}
+
+/// One output of a range of segments. Each outer index has a matrix of `pitch` × `inner` elements, with a column for each segment.
+///
+/// The range may start and end within a matrix. Such a part of a matrix is not contiguous, so it is held as one slice for each item.
+struct Columns<'o> {
+    layout: Layout,
+    /// The number of segments.
+    count: usize,
+    /// The columns before the first whole matrix.
+    head: Vec<&'o mut [u8]>,
+    /// The whole matrices. The last one may end with its last item.
+    body: &'o mut [u8],
+    /// The columns after the last whole matrix.
+    tail: Vec<&'o mut [u8]>,
+}
+
+impl<'o> Columns<'o> {
+    /// Removes the first `count` columns, and returns them. The range must end with a whole matrix.
+    fn split_off(&mut self, count: usize) -> Self {
+        let layout @ Layout { inner, row, width, .. } = self.layout;
+        let in_head = count.min(self.count % inner);
+        let head = self.split_off_head(in_head);
+        let body = self.split_off_matrices((count - in_head) / inner);
+        let in_tail = (count - in_head) % inner;
+        if in_tail > 0 {
+            self.head = self.split_off_matrices(1).chunks_mut(inner * width).take(row).collect();
+        }
+        self.count -= count;
+        Self { layout, count, head, body, tail: self.split_off_head(in_tail) }
+    }
+
+    fn split_off_head(&mut self, columns: usize) -> Vec<&'o mut [u8]> {
+        let (slices, bytes) =
+            (if columns > 0 { &mut self.head[..] } else { &mut [] }, columns * self.layout.width);
+        slices
+            .iter_mut()
+            .map(|slice| slice.split_off_mut(..bytes).expect("the head has the columns"))
+            .collect()
+    }
+
+    fn split_off_matrices(&mut self, count: usize) -> &'o mut [u8] {
+        let Layout { pitch, inner, width, .. } = self.layout;
+        let bytes = count.saturating_mul(pitch * inner * width).min(self.body.len());
+        self.body.split_off_mut(..bytes).expect("they are within the body")
+    }
+
+    /// Ordinary rows in `memory`. They hold the items of the output, unless the call overwrites all of them.
+    fn rows<'m>(&mut self, memory: &'m mut Vec<u64>, writes_all: bool) -> &'m mut [u8] {
+        let bytes = self.count * self.layout.row * self.layout.width;
+        let rows = &mut cast_slice_mut(aligned(memory, bytes.div_ceil(size_of::<u64>())))[..bytes];
+        if !writes_all {
+            self.copy(rows, Towards::Rows);
         }
         rows
     }
 
-    /// Writes ordinary rows back.
-    #[inline(always)]
-    fn write<T: Copy>(self, rows: &[T], out: &mut [T], width: usize) {
-        self.each(|from, to| copy(out, to, rows, from, width));
-    }
-}
-
-/// Copies an element of `width` `T`s.
-#[inline(always)]
-fn copy<T: Copy>(out: &mut [T], to: usize, input: &[T], from: usize, width: usize) {
-    out[to * width..][..width].copy_from_slice(&input[from * width..][..width]);
-}
-
-/// Serves a call along an axis as one with ordinary rows. What is not written stays as it was.
-pub(super) fn run<'i, K: Key>(
-    call: Call<'i, '_, K, HostMemory>,
-    shape: &HostShape<'i>,
-    contract: Contract,
-    workers: (&Pool, usize),
-) {
-    let row = if call.fill.is_some() { shape.max_k } else { shape.max_k.min(shape.max_size) };
-    // With one item for each segment, the outputs are ordinary rows already.
-    if row == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1 {
-        return select_rows(call, shape, contract, workers);
-    }
-    // A deferred `k` may be below its bound.
-    let fills_rows = shape.has_one_k() && shape.segment(0).k as u64 >= row;
-    let places = Places {
-        axis: shape.axis,
-        segments: shape.num_segments,
-        row: row as usize,
-        pitch: shape.output.pitch,
-        are_all_written: fills_rows && (call.fill.is_some() || call.eligible.mask.is_none()),
-    };
-    let places_of_keys = Places { pitch: shape.keys_output.pitch, ..places };
-    let rows = OutputRows { pitch: row, elements: (places.segments * places.row) as u128 };
-    let mut shape = *shape;
-    (shape.output, shape.keys_output, shape.axis) = (rows, rows, Axis::NONE);
-
-    let Call { keys, form, element_stride, direction, k, eligible, index_map, fill, .. } = call;
-    let (mut keys_out, mut kth) = (call.keys_out, call.kth);
-    let mut key_rows = keys_out.as_deref().map(|out| places_of_keys.rows(out, 1));
-    let (pitch, keys_pitch, workspace) = (None, None, None);
-    macro_rules! ordinary {
-        ($payload:expr) => {
-            let kth = KthOut {
-                keys: kth.keys.as_deref_mut(),
-                better: kth.better.as_deref_mut(),
-                ties: kth.ties.as_deref_mut(),
+    fn copy(&mut self, rows: &mut [u8], towards: Towards) {
+        // A copy of a constant size takes one or two instructions instead of a call.
+        macro_rules! by_width {
+            ($($width:literal)*) => {
+                match self.layout.width {
+                    $($width => self.copy_elements::<$width>(rows.as_chunks_mut().0, towards),)*
+                    _ => unreachable!("keys, indices and values have 1 to 16 bytes"),
+                }
             };
-            let call = Call {
-                keys,
-                form,
-                element_stride,
-                direction,
-                k,
-                keys_out: key_rows.as_deref_mut(),
-                payload: $payload,
-                kth,
-                eligible,
-                index_map,
-                pitch,
-                keys_pitch,
-                fill,
-                workspace,
-            };
-            select_rows(call, &shape, contract, workers);
+        }
+        by_width!(1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16);
+    }
+
+    fn copy_elements<const WIDTH: usize>(&mut self, rows: &mut [[u8; WIDTH]], towards: Towards) {
+        let Layout { pitch, inner, row, .. } = self.layout;
+        // `slice` has the items at `offset` of the columns from `first` on.
+        let mut copy = |first: usize, offset: usize, slice: &mut [[u8; WIDTH]]| {
+            let items = slice.iter_mut().zip(rows[first * row..].chunks_exact_mut(row));
+            match towards {
+                Towards::Output => items.for_each(|(item, row)| *item = row[offset]),
+                Towards::Rows => items.for_each(|(item, row)| row[offset] = *item),
+            }
         };
-    }
-    macro_rules! with_payload {
-        ($rows:ident => $payload:expr, $out:expr, $width:expr) => {{
-            let mut $rows = places.rows(&$out[..], $width);
-            ordinary!($payload);
-            places.write(&$rows, $out, $width);
-        }};
-    }
-    match call.payload {
-        PayloadOut::None => {
-            ordinary!(PayloadOut::None);
+        let columns = |part: &[&mut [u8]]| part.first().map_or(0, |slice| slice.len() / WIDTH);
+        let (body_start, tail_start) = (columns(&self.head), self.count - columns(&self.tail));
+        for (first, part) in [(0, &mut self.head), (tail_start, &mut self.tail)] {
+            (0..).zip(part).for_each(|(offset, slice)| copy(first, offset, slice.as_chunks_mut().0));
         }
-        PayloadOut::Index(IndexOut::U32(out)) => {
-            with_payload!(rows => PayloadOut::Index(IndexOut::U32(&mut rows[..])), out, 1);
+        let (body, mut matrix) = (self.body.as_chunks_mut().0, 0);
+        for first in (body_start..tail_start).step_by(inner) {
+            (0..row).for_each(|offset| copy(first, offset, &mut body[matrix + offset * inner..][..inner]));
+            matrix += pitch * inner;
         }
-        PayloadOut::Index(IndexOut::I32(out)) => {
-            with_payload!(rows => PayloadOut::Index(IndexOut::I32(&mut rows[..])), out, 1);
-        }
-        PayloadOut::Index(IndexOut::I64(out)) => {
-            with_payload!(rows => PayloadOut::Index(IndexOut::I64(&mut rows[..])), out, 1);
-        }
-        PayloadOut::Values { width, input, output } => {
-            with_payload!(rows => PayloadOut::Values { width, input, output: &mut rows[..] }, output, width);
-        }
-    }
-    if let (Some(rows), Some(out)) = (&key_rows, &mut keys_out) {
-        places_of_keys.write(rows, out, 1);
     }
 }

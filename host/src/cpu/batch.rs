@@ -1,6 +1,7 @@
 //! Short segments are selected in batches: their steps do not depend on each other, so they can share vectors or overlap in time.
 
 use super::Ties;
+use super::batch_items::BatchItems;
 use super::filter::equal_to;
 use super::monotone::Run;
 use super::ranks::{Order, Ranks};
@@ -43,7 +44,7 @@ impl Method {
         // For more items a tournament gains little, and loses if keys tie. The figures are in `docs/cpu-performance.md`. All segments of a
         // batch take as many rounds as the one with the most items, so the limit is highest for rows of one length and one `k`.
         let max_k = match (len, size_of::<K>()) {
-            (_, ..=4) if shape.uniform_pitch().is_some() => (len / 2).clamp(64, MAX_K),
+            (_, ..=4) if shape.is_uniform() => (len / 2).clamp(64, MAX_K),
             (..=256, _) => 64,
             (_, ..=4) => 32,
             _ => 16,
@@ -69,15 +70,15 @@ impl<R: Pooled> BatchSelector<R> {
         Self { transposed, indices: [[0; LANES]; MAX_K] }
     }
 
-    /// Returns the indices of the selected keys by output offset. No segment has more than `most_items` items.
+    /// Selects from `batch`, and orders the items as `rules` say.
     #[inline(always)]
-    pub(super) fn select<K: Key<Ordered = R>>(
-        &mut self,
+    pub(super) fn select<'s, K: Key<Ordered = R>>(
+        &'s mut self,
         simd: impl Simd,
-        batch: Batch<'_, K>,
-        most_items: usize,
+        batch: Batch<'s, K>,
         rules: Rules,
-    ) -> &[PerSegment<u16>] {
+    ) -> BatchItems<'s> {
+        let Extremes { fewest_items, most_items, .. } = batch.extremes;
         let indices = &mut self.indices[..most_items];
         let found = match &mut self.transposed {
             Some(transposed) => transposed.select(simd, batch, indices),
@@ -89,7 +90,7 @@ impl<R: Pooled> BatchSelector<R> {
         if rules.by_index || !rules.selects_in_output_order() {
             batch.reorder(rules.by_index, indices);
         }
-        indices
+        BatchItems { segments: batch.segments, stride: batch.stride, indices, fewest_items }
     }
 }
 
@@ -116,15 +117,14 @@ impl Extremes {
     }
 }
 
-/// Up to [`LANES`] segments of contiguous keys, and how their keys compare.
+/// Up to [`LANES`] segments, and how their keys compare.
 #[derive(Clone, Copy)]
 pub(super) struct Batch<'b, K: Key> {
     pub(super) keys: &'b [K],
     pub(super) segments: &'b [HostSegment],
-    /// The length of the shortest segment.
-    pub(super) shortest: usize,
-    /// The length of the longest segment.
-    pub(super) longest: usize,
+    /// The elements from a key of a segment to the next. It is 1 for [`Method::Tournament`].
+    pub(super) stride: usize,
+    pub(super) extremes: Extremes,
     pub(super) order: Order<K::Ordered>,
     pub(super) ties: Ties,
     /// Whether a [`Prefetcher`](super::prefetch::Prefetcher) loads the keys that follow.
@@ -139,10 +139,17 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         self.keys.get(segment.start..).unwrap_or_default()
     }
 
-    /// The ranks of one of the segments.
+    /// The ranks of one of the segments, if their keys are contiguous.
     #[inline(always)]
     pub(super) fn ranks(self, segment: &HostSegment) -> Ranks<'b, K> {
+        debug_assert_eq!(self.stride, 1);
         Ranks::new(self.keys_from(segment), self.order).prefix(segment.len)
+    }
+
+    /// The rank of key `index` of one of the segments.
+    #[inline(always)]
+    fn rank(self, segment: &HostSegment, index: usize) -> K::Ordered {
+        Ranks::new(self.keys, self.order).rank(segment.start + index * self.stride)
     }
 
     /// The keys to prefetch while a part of the batch is selected. They follow the part's last segment, and are as many as the part has.
@@ -201,12 +208,12 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
     pub(super) fn reorder(self, by_index: bool, indices: &mut [PerSegment<u16>]) {
         let mut row = [0; MAX_K];
         for (lane, segment) in self.segments.iter().enumerate() {
-            let (row, ranks) = (&mut row[..segment.k.min(segment.len)], self.ranks(segment));
+            let row = &mut row[..segment.k.min(segment.len)];
             row.iter_mut().zip(&*indices).for_each(|(to, from)| *to = from[lane]);
             if by_index {
                 row.sort_unstable();
             } else {
-                row.chunk_by_mut(|&a, &b| ranks.rank(a.into()) == ranks.rank(b.into()))
+                row.chunk_by_mut(|&a, &b| self.rank(segment, a.into()) == self.rank(segment, b.into()))
                     .for_each(<[u16]>::reverse);
             }
             indices.iter_mut().zip(&*row).for_each(|(to, &from)| to[lane] = from);
@@ -221,18 +228,19 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         for (lane, (segment, found)) in self.segments.iter().zip(found).enumerate() {
             let mut offset = usize::from(found);
             let missing = segment.k.min(segment.len).saturating_sub(offset);
-            if missing > 0 {
-                equal_to(
-                    self.ranks(segment),
-                    0..segment.len,
-                    K::Ordered::ZERO,
-                    missing,
-                    self.ties,
-                    |index| {
-                        indices[offset][lane] = index as u16;
-                        offset += 1;
-                    },
-                );
+            if missing == 0 {
+                continue;
+            }
+            let store = |index| {
+                indices[offset][lane] = index as u16;
+                offset += 1;
+            };
+            if self.stride == 1 {
+                equal_to(self.ranks(segment), 0..segment.len, K::Ordered::ZERO, missing, self.ties, store);
+            } else {
+                let preferred = (0..segment.len).map(|step| self.ties.nth(step, segment.len));
+                let zeros = preferred.filter(|&index| self.rank(segment, index) == K::Ordered::ZERO);
+                zeros.take(missing).for_each(store);
             }
         }
     }

@@ -8,6 +8,8 @@ use crate::validate::HostSegment;
 #[derive(Clone, Copy)]
 pub(super) struct BatchItems<'b> {
     pub(super) segments: &'b [HostSegment],
+    /// The elements from a key of a segment to the next.
+    pub(super) stride: usize,
     /// `indices[offset][s]` is the index of an item of segment `s`.
     pub(super) indices: &'b [PerSegment<u16>],
     /// Every segment has at least this many items.
@@ -29,8 +31,7 @@ impl BatchItems<'_> {
             RowPayload::I32(out) => self.write(out, first, pitch, |_, index| index.into()),
             RowPayload::I64(out) => self.write(out, first, pitch, |_, index| index.into()),
             RowPayload::Values { width, bytes } => self.for_each(first, pitch, |to, start, index| {
-                let from = values.start + start + usize::from(index) * values.stride;
-                bytes[to * *width..][..*width].copy_from_slice(&values.bytes[from * *width..][..*width]);
+                bytes[to * *width..][..*width].copy_from_slice(values.skip(start).get(index.into(), *width));
             }),
         }
     }

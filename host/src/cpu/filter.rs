@@ -138,19 +138,10 @@ impl<K: Key<Ordered: Pooled>, F: FnMut(usize)> Vectorized for EqualTo<'_, K, F> 
             if left == 0 {
                 break;
             }
-            let block = match ties {
-                Ties::First => step,
-                Ties::Last => blocks - 1 - step,
-            };
-            let start = keys.start + block * BLOCK;
+            let start = keys.start + ties.nth(step, blocks) * BLOCK;
             let mut equal = ranks.prefix(keys.end).bitmask(simd, start, Predicate::Equal(bound));
             while equal != 0 && left > 0 {
-                let bit = match ties {
-                    Ties::First => equal.trailing_zeros(),
-                    Ties::Last => equal.ilog2(),
-                };
-                found(start + bit as usize);
-                equal ^= 1 << bit;
+                found(start + ties.take_bit(&mut equal));
                 left -= 1;
             }
         }

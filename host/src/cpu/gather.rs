@@ -1,10 +1,11 @@
-//! Copies strided segments to contiguous memory, which all methods of selection need.
+//! Copies strided segments to contiguous memory, which all methods of selection but [`transposed`] need.
 //!
 //! Segments along an axis of an array are *adjacent*: each starts one element after the previous one. They share cache lines, so they are copied
 //! together, by a transposition.
 
 use super::filter::STRIPE;
 use super::prefetch::{Cache, LINE, prefetch};
+use super::scratch::aligned;
 use super::simd::{Block, Lane, Simd, Tile, Vectorized, dispatch, tile_side, transpose};
 use super::{Workers, parallel, transposed};
 use crate::validate::{HostSegment, HostShape};
@@ -34,10 +35,11 @@ pub(super) fn copied_together<K>(shape: &HostShape<'_>) -> usize {
 
 /// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
 pub(super) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
-    (count as u64 * pitch::<K>(len) as u64 + transposed::MAX_LEN as u64) * size_of::<K>() as u64
+    (count as u64 * pitch::<K>(len) as u64 + transposed::MAX_LEN as u64) * size_of::<K>() as u64 + LINE as u64
 }
 
-const fn are_adjacent(a: &HostSegment, b: &HostSegment) -> bool {
+#[inline(always)]
+pub(super) const fn are_adjacent(a: &HostSegment, b: &HostSegment) -> bool {
     a.len == b.len && a.start.wrapping_add(1) == b.start
 }
 
@@ -50,9 +52,9 @@ const fn pitch<K>(len: usize) -> usize {
 /// Contiguous copies of strided segments. `K` is the unsigned integer with the width of their keys.
 pub(super) struct Gathered<K> {
     /// The copies, followed by the padding that [`Transposed`](transposed::Transposed) needs.
-    pub(super) keys: Vec<K>,
+    keys: Vec<K>,
     /// Where each copy lies in `keys`.
-    pub(super) segments: Vec<HostSegment>,
+    segments: Vec<HostSegment>,
 }
 
 impl<K: Lane> Gathered<K> {
@@ -64,18 +66,22 @@ impl<K: Lane> Gathered<K> {
         self.keys.capacity() * size_of::<K>()
     }
 
-    /// Replaces the copies by those of `segments`, which have every `stride`-th of `keys`.
-    pub(super) fn fill(&mut self, keys: &[K], stride: usize, segments: &[HostSegment], workers: Workers) {
+    /// Replaces the copies by those of `segments`, which have every `stride`-th of `keys`. Returns the copies and where each lies.
+    pub(super) fn fill(
+        &mut self,
+        keys: &[K],
+        stride: usize,
+        segments: &[HostSegment],
+        workers: Workers,
+    ) -> (&[K], &[HostSegment]) {
         let mut end = 0;
         self.segments.clear();
         for &segment in segments {
             self.segments.push(HostSegment { start: end, ..segment });
             end += pitch::<K>(segment.len);
         }
-        if self.keys.len() < end + transposed::MAX_LEN {
-            self.keys = vec![K::ZERO; end + transposed::MAX_LEN];
-        }
-        let (side, mut rest) = (tile_side::<K>(), &mut self.keys[..]);
+        let copies = aligned(&mut self.keys, end + transposed::MAX_LEN);
+        let (side, mut rest) = (tile_side::<K>(), &mut *copies);
         for adjacent in segments.chunk_by(are_adjacent) {
             let (HostSegment { start, len, .. }, count) = (adjacent[0], adjacent.len());
             let out;
@@ -88,6 +94,7 @@ impl<K: Lane> Gathered<K> {
                 }
             }
         }
+        (copies, &self.segments)
     }
 }
 

@@ -41,9 +41,12 @@ use crate::memory::HostMemory;
 use crate::plan::{CpuPlan, CpuStrategy, EnginePlan, Plan};
 use crate::requirement::Contract;
 use crate::validate::HostShape;
+use eligible::Eligibility;
 use half::f16;
 use parallel::Pool;
 pub(crate) use route::route;
+use rows::Path;
+use select::Rules;
 
 /// Fewer keys than this are not worth another thread.
 const MIN_KEYS_PER_TASK: u64 = 1 << 15;
@@ -103,6 +106,28 @@ enum Ties {
     Last,
 }
 
+impl Ties {
+    /// The position that is searched for ties in step `step`, of `count` positions.
+    #[inline(always)]
+    const fn nth(self, step: usize, count: usize) -> usize {
+        match self {
+            Self::First => step,
+            Self::Last => count - 1 - step,
+        }
+    }
+
+    /// Clears the preferred one of the set `bits`, and returns its position.
+    #[inline(always)]
+    const fn take_bit(self, bits: &mut u64) -> usize {
+        let bit = match self {
+            Self::First => bits.trailing_zeros(),
+            Self::Last => bits.ilog2(),
+        };
+        *bits ^= 1 << bit;
+        bit as usize
+    }
+}
+
 pub(crate) fn run<K: Key>(cpu: &Cpu, call: Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<(), Error> {
     let shape = HostShape::resolve(&call)?;
     run_checked(cpu, call, &shape, spec)
@@ -118,12 +143,7 @@ pub(crate) fn run_checked<'i, K: Key>(
     if shape.output.elements == 0 {
         return Ok(());
     }
-    let workers = (&cpu.pool, threads(cpu, shape));
-    if shape.axis.inner > 1 {
-        axis::run(call, shape, spec.contract, workers);
-    } else {
-        select_rows(call, shape, spec.contract, workers);
-    }
+    select_rows(call, shape, spec.contract, (&cpu.pool, threads(cpu, shape)));
     Ok(())
 }
 
@@ -178,13 +198,16 @@ pub(crate) fn plan<K: Key>(
         None => CpuStrategy::Direct,
         Some(group) => CpuStrategy::Delegates { group },
     };
-    let has_trees = batch::Method::of::<K>(&shape) == Some(batch::Method::Tournament);
+    let eligibility = Eligibility::of(call.eligible, (K::TYPE, call.direction), shape.num_segments);
+    let rules = Rules::new(call.needed(spec.contract));
+    let path = Path::of(call, &shape, (&eligibility, rules), threads(cpu, &shape));
+    let has_trees = path.method() == Some(batch::Method::Tournament);
     let trees = if has_trees { tournament::scratch_bytes::<K::Ordered>() as u64 } else { 0 };
     let engine = EnginePlan::Cpu(CpuPlan {
         threads: cpu.threads(),
         splits_segments: Workers::of(size, shape.total_keys, cpu.threads()) == Workers::Pool,
         strategy,
-        scratch_bytes_per_worker: copied_bytes(call, &shape, threads(cpu, &shape))
+        scratch_bytes_per_worker: path.copied_bytes::<K>(&eligibility, size)
             + scratch_bytes::<K>(strategy, size, k).max(trees),
     });
     Ok(Plan {
@@ -199,19 +222,6 @@ pub(crate) fn plan<K: Key>(
         engine,
         reason: reason.into(),
     })
-}
-
-/// The bytes of one thread's copies: of strided keys, and of keys with a mask or another order of NaNs.
-fn copied_bytes<K: Key>(call: &Call<'_, '_, K, HostMemory>, shape: &HostShape<'_>, threads: usize) -> u64 {
-    let (size, method) = (shape.max_size as usize, batch::Method::of::<K>(shape));
-    let mut bytes = 0;
-    if call.element_stride > 1 {
-        bytes += gather::scratch_bytes::<K>(rows::gathered_at_once::<K>(shape, method, threads), size);
-    }
-    if call.eligible.mask.is_some() || call.eligible.nans.shift(K::TYPE, call.direction) != 0 {
-        bytes += eligible::scratch_bytes::<K>(rows::batch_len(method), size);
-    }
-    bytes
 }
 
 /// The scratch memory that one thread fills at most for one segment, with sorted output.
@@ -253,8 +263,8 @@ mod tests {
             }
         };
         let selection = scratch(segments, false);
-        // 63 cache lines of keys, and padding.
-        assert_eq!(scratch(segments.element_stride(2), false), selection + 63 * 64 + 256);
+        // 63 cache lines of keys, padding, and a cache line for alignment.
+        assert_eq!(scratch(segments.element_stride(2), false), selection + 63 * 64 + 256 + 64);
         // 32 words and two of padding, each with its ranks, and a cache line for alignment.
         assert_eq!(scratch(segments, true), selection + 34 * (8 + 32 * 4) + 64);
     }

@@ -57,6 +57,23 @@ pub(super) struct StridedValues<'v> {
     pub(super) stride: usize,
 }
 
+impl<'v> StridedValues<'v> {
+    /// For calls without values.
+    pub(super) const NONE: Self = Self { bytes: &[], start: 0, stride: 1 };
+
+    /// The values of the segment that starts `elements` further. An empty segment may start anywhere.
+    #[inline(always)]
+    pub(super) const fn skip(self, elements: usize) -> Self {
+        Self { start: self.start.wrapping_add(elements), ..self }
+    }
+
+    /// The `width` bytes of the value of key `index`.
+    #[inline(always)]
+    pub(super) fn get(self, index: usize, width: usize) -> &'v [u8] {
+        &self.bytes[(self.start + index * self.stride) * width..][..width]
+    }
+}
+
 pub(super) enum RowPayload<'o> {
     None,
     U32(&'o mut [u32]),
@@ -77,14 +94,18 @@ impl<'o> RowPayload<'o> {
         }
     }
 
-    /// Writes indices from element `first` on, if this is an output of indices.
+    /// Writes `indices`, or the values of the keys with them, from element `first` on.
     #[inline(always)]
-    fn write_indices(&mut self, first: usize, indices: impl Iterator<Item = usize>) {
+    fn write(&mut self, first: usize, indices: impl Iterator<Item = usize>, values: StridedValues<'_>) {
         match self {
-            Self::None | Self::Values { .. } => {}
+            Self::None => {}
             Self::U32(out) => out[first..].iter_mut().zip(indices).for_each(|(to, i)| *to = i as u32),
             Self::I32(out) => out[first..].iter_mut().zip(indices).for_each(|(to, i)| *to = i as i32),
             Self::I64(out) => out[first..].iter_mut().zip(indices).for_each(|(to, i)| *to = i as i64),
+            Self::Values { width, bytes } => {
+                let out = bytes[first * *width..].chunks_exact_mut(*width);
+                indices.zip(out).for_each(|(i, to)| to.copy_from_slice(values.get(i, *width)));
+            }
         }
     }
 }
@@ -137,15 +158,14 @@ impl<'o, K: Key> RowsOut<'o, K> {
         )
     }
 
-    /// Writes the item with index `index` at `offset` of the row; its payload is the `element`-th of `values`.
+    /// Writes the item with index `index` at `offset` of the row.
     #[inline(always)]
     pub(super) fn write(
         &mut self,
         offset: usize,
         index: usize,
         key: impl FnOnce() -> K,
-        values: &[u8],
-        element: usize,
+        values: StridedValues<'_>,
     ) {
         if let Some(keys) = &mut self.keys {
             keys[self.row.keys + offset] = key();
@@ -157,9 +177,7 @@ impl<'o, K: Key> RowsOut<'o, K> {
             RowPayload::I32(out) => out[offset] = index as i32,
             RowPayload::I64(out) => out[offset] = index as i64,
             RowPayload::Values { width, bytes } => {
-                let width = *width;
-                bytes[offset * width..(offset + 1) * width]
-                    .copy_from_slice(&values[element * width..(element + 1) * width]);
+                bytes[offset * *width..][..*width].copy_from_slice(values.get(index, *width));
             }
         }
     }
@@ -178,16 +196,7 @@ impl<'o, K: Key> RowsOut<'o, K> {
         if let Some(out) = &mut self.keys {
             indices.clone().zip(&mut out[self.row.keys + offset..]).for_each(|(index, to)| *to = key(index));
         }
-        let first = self.row.payload + offset;
-        if let RowPayload::Values { width, bytes } = &mut self.payload {
-            for (index, to) in indices.zip(bytes[first * *width..].chunks_exact_mut(*width)) {
-                to.copy_from_slice(
-                    &values.bytes[(values.start + index * values.stride) * *width..][..*width],
-                );
-            }
-        } else {
-            self.payload.write_indices(first, indices);
-        }
+        self.payload.write(self.row.payload + offset, indices, values);
     }
 
     /// Writes the rows of a batch, from the current row on. `inputs` say where its segments lie in `values`.
@@ -200,7 +209,8 @@ impl<'o, K: Key> RowsOut<'o, K> {
         (inputs, values): (&[HostSegment], StridedValues<'_>),
     ) {
         if let Some(out) = self.keys.as_deref_mut() {
-            items.write(out, self.row.keys, pitches.keys, |start, index| keys[start + usize::from(index)]);
+            let key = |start, index| keys[start + usize::from(index) * items.stride];
+            items.write(out, self.row.keys, pitches.keys, key);
         }
         let items = BatchItems { segments: inputs, ..items };
         items.write_payload(&mut self.payload, self.row.payload, pitches.payload, values);
@@ -245,9 +255,7 @@ pub(super) struct RowSink<'r, 'o, K: Key> {
     pub(super) out: &'r mut RowsOut<'o, K>,
     /// The keys of the segment, side by side.
     pub(super) keys: &'r [K],
-    pub(super) values: &'r [u8],
-    /// The element of `values` that belongs to the first key.
-    pub(super) start: usize,
+    pub(super) values: StridedValues<'r>,
     pub(super) order: Order<K::Ordered>,
 }
 
@@ -260,20 +268,20 @@ impl<K: Key> RowSink<'_, '_, K> {
     /// Writes the key with this index.
     #[inline(always)]
     pub(super) fn item(&mut self, offset: usize, index: usize) {
-        self.out.write(offset, index, || self.keys[index], self.values, self.start + index);
+        self.out.write(offset, index, || self.keys[index], self.values);
     }
 
     /// Writes neighbouring keys to neighbouring offsets.
     #[inline(always)]
     pub(super) fn items(&mut self, first_offset: usize, indices: Range<usize>) {
         let offsets = first_offset..first_offset + indices.len();
-        if indices.len() < 8 || matches!(self.out.payload, RowPayload::Values { .. }) {
+        if indices.len() < 8 {
             return offsets.zip(indices).for_each(|(offset, index)| self.item(offset, index));
         }
         if let Some(keys) = &mut self.out.keys {
             keys[self.out.row.keys..][offsets].copy_from_slice(&self.keys[indices.clone()]);
         }
-        self.out.payload.write_indices(self.out.row.payload + first_offset, indices);
+        self.out.payload.write(self.out.row.payload + first_offset, indices, self.values);
     }
 
     /// Writes neighbouring keys from the last to the first, from offset 0 on. Only where ranks suffice.

@@ -17,7 +17,7 @@ impl Pool {
     }
 
     /// Runs `work` where the functions of this module use this pool.
-    pub(super) fn install(&self, work: impl FnOnce() + Send) {
+    pub(super) fn install<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         match &self.0 {
             Some(pool) => pool.install(work),
             None => work(),

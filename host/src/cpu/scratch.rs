@@ -24,7 +24,7 @@ pub(super) struct Scratch<R: Ranked> {
     pub(super) key_only: Vec<KeyOnly<R>>,
 }
 
-/// A thread keeps at most this many bytes in each [`Scratch`] and each [`Buffers`]: one huge segment must not hold memory for good.
+/// A thread keeps at most this many bytes in each [`Scratch`] and each [`IndirectScratch`]: one huge segment must not hold memory for good.
 const KEPT_BYTES: usize = 4 << 20;
 
 impl<R: Ranked> Scratch<R> {
@@ -54,8 +54,8 @@ impl<R: Ranked> core::fmt::Debug for Scratch<R> {
     }
 }
 
-/// The buffers for the steps before and after a selection, in calls that copy keys or rearrange items.
-pub(super) struct Buffers<R> {
+/// The memory for the steps before and after a selection, in calls that copy keys or rearrange items.
+pub(super) struct IndirectScratch<R> {
     /// Where the current segments lie in the input.
     pub(super) segments: Vec<HostSegment>,
     pub(super) gathered: Gathered<R>,
@@ -64,7 +64,7 @@ pub(super) struct Buffers<R> {
     pub(super) positions: Vec<u32>,
 }
 
-impl<R: Pooled> Buffers<R> {
+impl<R: Pooled> IndirectScratch<R> {
     const fn new() -> Self {
         Self {
             segments: Vec::new(),
@@ -98,8 +98,8 @@ pub(super) trait Pooled: Lane + Key<Ordered = Self> + radsort::Key {
     /// allocates its own.
     fn with_scratch<T>(f: impl FnOnce(&mut Scratch<Self>) -> T) -> T;
 
-    /// The same for its buffers.
-    fn with_buffers<T>(f: impl FnOnce(&mut Buffers<Self>) -> T) -> T;
+    /// The same for its [`IndirectScratch`].
+    fn with_indirect_scratch<T>(f: impl FnOnce(&mut IndirectScratch<Self>) -> T) -> T;
 }
 
 macro_rules! lend {
@@ -123,8 +123,8 @@ macro_rules! pooled {
                 lend!(Scratch<$rank>, f)
             }
 
-            fn with_buffers<T>(f: impl FnOnce(&mut Buffers<Self>) -> T) -> T {
-                lend!(Buffers<$rank>, f)
+            fn with_indirect_scratch<T>(f: impl FnOnce(&mut IndirectScratch<Self>) -> T) -> T {
+                lend!(IndirectScratch<$rank>, f)
             }
         }
     )*};

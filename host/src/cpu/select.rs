@@ -3,7 +3,7 @@
 //! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of these.
 
 use super::monotone::Run;
-use super::output::{RowSink, RowsOut};
+use super::output::{RowSink, RowsOut, StridedValues};
 use super::ranks::Ranks;
 use super::scratch::{Pooled, Scratch};
 use super::sort::sort_descending;
@@ -132,7 +132,7 @@ pub(super) fn select_indices<K: Key<Ordered: Pooled>>(
 ) {
     let (Ranks { keys, order, .. }, k) = (ranks, indices.len());
     let mut out = RowsOut::of_indices(indices);
-    let mut sink = RowSink { out: &mut out, keys, values: &[], start: 0, order };
+    let mut sink = RowSink { out: &mut out, keys, values: StridedValues::NONE, order };
     if !select_without_scratch(ranks, k, rules, &mut sink) {
         select_with_scratch(ranks, k, rules, workers, sink);
     }

@@ -11,8 +11,8 @@ impl Pool {
         1
     }
 
-    pub(super) fn install(&self, work: impl FnOnce()) {
-        work();
+    pub(super) fn install<T>(&self, work: impl FnOnce() -> T) -> T {
+        work()
     }
 
     pub(super) fn run_beside(&self, _others: usize, work: impl Fn()) {

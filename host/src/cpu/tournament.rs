@@ -42,7 +42,7 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
     }
     K::Ordered::with_scratch(|scratch| {
         let memory = &mut scratch.trees;
-        match batch.longest {
+        match batch.extremes.longest {
             ..=512 => dispatch(Tournament::<_, 16, 32> { batch, memory, indices }),
             513..=1024 => dispatch(Tournament::<_, 32, 32> { batch, memory, indices }),
             _ => dispatch(Tournament::<_, 64, 64> { batch, memory, indices }),
@@ -70,7 +70,7 @@ impl<K: Key<Ordered: Pooled>, const ROOT: usize, const LEAF: usize> Vectorized
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> PerSegment<u16> {
         let Self { batch, memory, indices } = self;
-        let pitch = batch.longest.div_ceil(LEAF).max(1);
+        let pitch = batch.extremes.longest.div_ceil(LEAF).max(1);
         let trees = LEAF_BYTES / (pitch.next_power_of_two() * LEAF * size_of::<K>());
         let (mut found, rounds) = ([0; LANES], indices.len());
         for (part, segments) in batch.segments.chunks(trees).enumerate() {

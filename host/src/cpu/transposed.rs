@@ -2,10 +2,13 @@
 //!
 //! The keys of a batch are transposed, so that one vector holds the same position of all segments. A *sweep* over these vectors finds the best
 //! remaining key of every segment, which is then removed. Sweeps have no branch that depends on the keys, and no reduction across lanes.
+//!
+//! [Adjacent](super::gather) segments lie in this order already.
 
 use super::Ties;
-use super::batch::{Batch, LANES, PerSegment, select_first};
-use super::prefetch::LINE;
+use super::batch::{Batch, Extremes, LANES, PerSegment, select_first};
+use super::gather::are_adjacent;
+use super::prefetch::{Cache, LINE, prefetch};
 use super::ranks::Ranks;
 use super::scratch::Pooled;
 use super::simd::{Block, Lane, Simd, Tile, transpose};
@@ -14,6 +17,10 @@ use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
 /// The longest segment. All its keys may be selected.
 pub(super) const MAX_LEN: usize = 64;
+/// Up to this length, a pass with vectors removes keys faster than a store for each lane. For keys of 64 bits it never does.
+const MAX_LEN_OF_VECTOR_REMOVAL: usize = 16;
+/// How far ahead the keys of adjacent segments are prefetched, in bytes.
+const ADJACENT_AHEAD: usize = 4 * LINE;
 
 /// The memory for selecting from batches of one key buffer.
 #[repr(C, align(64))]
@@ -44,33 +51,56 @@ impl<R: Pooled> Transposed<R> {
         batch: Batch<'_, K>,
         indices: &mut [PerSegment<u16>],
     ) -> PerSegment<u16> {
-        self.transpose(simd, batch);
-        let k = indices.len();
+        if batch.stride == 1 {
+            self.transpose(simd, batch);
+        } else {
+            self.gather(simd, batch);
+        }
+        self.pad(batch);
+        let (k, longest) = (indices.len(), batch.extremes.longest);
         // For descending keys the test takes about as long as one sweep. For random keys it ends at the first comparison.
-        if k > 1 && batch.ties == Ties::First && is_descending(simd, &self.ranks[..batch.longest]) {
+        if k > 1 && batch.ties == Ties::First && is_descending(simd, &self.ranks[..longest]) {
             select_first(indices);
             return [k as u16; LANES];
         }
         let mut found = [0; LANES];
         for (offset, indices) in indices.iter_mut().enumerate() {
-            let (best, positions) = sweep(simd, &self.ranks[..batch.longest], batch.ties);
+            let (best, positions) = sweep(simd, &self.ranks[..longest], batch.ties);
             for lane in 0..LANES {
                 found[lane] += u16::from(best[lane] != R::ZERO);
                 indices[lane] = positions[lane].to_u64() as u16;
             }
             if offset + 1 < k {
-                for (lane, position) in positions.iter().enumerate() {
-                    self.ranks[position.to_u64() as usize % MAX_LEN][lane] = R::ZERO;
-                }
+                self.remove(simd, &positions, longest);
             }
         }
         found
     }
 
-    /// Stores the rank of key `i` of segment `s` in `ranks[i][s]`, and zero from the end of a segment to that of the longest.
+    /// Sets the rank at one position of each lane to zero. The positions are below `longest`.
+    #[inline(always)]
+    fn remove<S: Simd>(&mut self, simd: S, positions: &PerSegment<R>, longest: usize) {
+        if longest <= MAX_LEN_OF_VECTOR_REMOVAL && R::Vector::<S>::LEN == LANES {
+            let zero = R::Vector::<S>::splat(simd, R::ZERO);
+            let mut distances = R::Vector::<S>::from_slice(simd, positions);
+            for ranks in &mut self.ranks[..longest] {
+                distances
+                    .simd_eq(zero)
+                    .select(zero, R::Vector::<S>::from_slice(simd, ranks))
+                    .store_slice(ranks);
+                distances -= R::from_u64(1);
+            }
+        } else {
+            for (lane, position) in positions.iter().enumerate() {
+                self.ranks[position.to_u64() as usize % MAX_LEN][lane] = R::ZERO;
+            }
+        }
+    }
+
+    /// Stores the rank of key `i` of segment `s` in `ranks[i][s]`, for contiguous keys.
     #[inline(always)]
     fn transpose<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
-        let Batch { keys, segments, order, shortest, longest, .. } = batch;
+        let Batch { keys, segments, order, extremes: Extremes { longest, .. }, .. } = batch;
         let bits: &[R] = bytemuck::cast_slice(keys);
         let in_tail = |keys_left| self.tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
         let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); LANES];
@@ -100,6 +130,38 @@ impl<R: Pooled> Transposed<R> {
                 }
             }
         }
+    }
+
+    /// The same for strided keys.
+    #[inline(always)]
+    fn gather<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
+        let Batch { keys, segments, stride, order, .. } = batch;
+        let (bits, ranks): (&[R], _) =
+            (bytemuck::cast_slice(keys), &mut self.ranks[..batch.extremes.longest]);
+        if segments.len() == LANES && segments.array_windows().all(|[a, b]| are_adjacent(a, b)) {
+            for (index, to) in ranks.iter_mut().enumerate() {
+                let from = &bits[segments[0].start + index * stride..][..LANES];
+                for line in (0..size_of_val(from)).step_by(LINE) {
+                    prefetch(from.as_ptr().wrapping_byte_add(line + ADJACENT_AHEAD), Cache::L2);
+                }
+                to.copy_from_slice(from);
+            }
+        } else {
+            for (lane, segment) in (0..LANES).zip(segments).filter(|(_, segment)| segment.k > 0) {
+                for (index, to) in ranks[..segment.len].iter_mut().enumerate() {
+                    to[lane] = bits[segment.start + index * stride];
+                }
+            }
+        }
+        for ranks in ranks.as_flattened_mut().chunks_exact_mut(R::Vector::<S>::LEN) {
+            order.ranks::<K, S>(SimdBase::from_slice(simd, ranks)).store_slice(ranks);
+        }
+    }
+
+    /// Stores zero from the end of each segment to that of the longest.
+    #[inline(always)]
+    fn pad<K: Key>(&mut self, batch: Batch<'_, K>) {
+        let Batch { segments, extremes: Extremes { shortest, longest, .. }, .. } = batch;
         if shortest < longest {
             let mut lengths = [R::ZERO; LANES];
             for (length, segment) in lengths.iter_mut().zip(segments) {

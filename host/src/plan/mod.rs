@@ -71,8 +71,8 @@ pub struct CpuPlan {
     /// How the longest segment is searched.
     pub strategy: CpuStrategy,
     /// The most scratch memory that one worker fills for the segments that it handles at once, in bytes. Not included are the spare capacity of its
-    /// buffers, lists of the selected indices (4 bytes an item), a second copy of the candidates if threads share a segment, and a copy of the outputs
-    /// for segments along an axis.
+    /// buffers, lists of the selected indices (4 bytes an item), a second copy of the candidates if threads share a segment, and for segments along
+    /// an axis a copy of their outputs.
     pub scratch_bytes_per_worker: u64,
 }
 

@@ -292,10 +292,25 @@ impl<'a> HostShape<'a> {
         matches!(self.k, Values::Same(_))
     }
 
-    /// The elements from one segment to the next, if they are rows of the same length with the same `k`.
-    pub(crate) const fn uniform_pitch(&self) -> Option<usize> {
-        match (&self.layout, &self.k) {
-            (Layout::Rows { pitch, size: Values::Same(_) }, Values::Same(_)) => Some(*pitch),
+    /// Whether all segments have one length and one `k`.
+    pub(crate) const fn is_uniform(&self) -> bool {
+        self.has_one_k()
+            && matches!(self.layout, Layout::Axis { .. } | Layout::Rows { size: Values::Same(_), .. })
+    }
+
+    /// The start of segment `first`, if the `count` segments from it on equal the first `count` of the call, moved by that many elements.
+    #[inline]
+    pub(crate) const fn repeats_first_segments(&self, first: usize, count: usize) -> Option<usize> {
+        match self.layout {
+            Layout::Rows { pitch, .. } if self.is_uniform() => Some(first.saturating_mul(pitch)),
+            Layout::Axis { axis, .. } if self.is_uniform() => {
+                let place = first % axis.inner as usize;
+                if place == 0 || place + count <= axis.inner as usize {
+                    Some(axis.first(first as u64) as usize)
+                } else {
+                    None
+                }
+            }
             _ => None,
         }
     }

@@ -4,11 +4,12 @@
 //! skipped, so the copy is short if the mask is sparse.
 
 use super::{Division, Eligibility, Source};
+use crate::cpu::filter::STRIPE;
 use crate::cpu::prefetch::LINE;
 use crate::cpu::ranks::{Order, Ranks};
 use crate::cpu::scratch::{Pooled, aligned};
 use crate::cpu::simd::{Simd, Vectorized, dispatch};
-use crate::cpu::transposed;
+use crate::cpu::{Workers, parallel, transposed};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::params as abi;
@@ -37,12 +38,15 @@ pub(in crate::cpu) struct RankCopies<R> {
     ranks: Vec<R>,
     /// With a mask, a word for every [`WORD`] ranks.
     words: Vec<Word>,
+    /// Where each copy lies in `ranks`.
     segments: Vec<HostSegment>,
+    /// For each copy, the element of the keys from which its words count.
+    origins: Vec<usize>,
 }
 
 impl<R: Pooled> RankCopies<R> {
     pub(in crate::cpu) const fn new() -> Self {
-        Self { ranks: Vec::new(), words: Vec::new(), segments: Vec::new() }
+        Self { ranks: Vec::new(), words: Vec::new(), segments: Vec::new(), origins: Vec::new() }
     }
 
     pub(in crate::cpu) const fn bytes(&self) -> usize {
@@ -50,18 +54,30 @@ impl<R: Pooled> RankCopies<R> {
     }
 
     /// Copies `segments`, which have every `stride`-th of `keys`; without a mask `stride` is 1. The first of them is segment `first_segment` of the call.
-    pub(in crate::cpu) fn copy<K: Key<Ordered = R>>(
+    ///
+    /// With [`Workers::Pool`] there is one segment.
+    pub(in crate::cpu) fn fill<K: Key<Ordered = R>>(
         &mut self,
         (keys, stride): (Ranks<'_, K>, usize),
         (first_segment, segments): (usize, &[HostSegment]),
-        eligibility: &Eligibility<'_, R>,
+        eligibility: &Eligibility<'_>,
+        workers: Workers,
     ) -> Source<'_, R> {
         let count = self.place(first_segment, segments, eligibility);
         let words = if eligibility.words.is_some() { &self.words[..count] } else { &[] };
         // `Transposed` loads beyond the end of a segment.
         let ranks = aligned(&mut self.ranks, count * WORD + transposed::MAX_LEN);
-        dispatch(Copying { keys, stride, from: segments, eligibility, words, to: &self.segments, ranks });
-        Source { keys: ranks, order: Order::PLAIN, segments: &self.segments, words }
+        let (shift, origins, to) = (R::from_u64(eligibility.shift), &self.origins[..], &self.segments[..]);
+        let copy = |stripe: usize, out: &mut [[R; WORD]]| {
+            let first_word = stripe * STRIPE / WORD;
+            dispatch(Copying { keys, stride, shift, words, origins, to, first_word, out });
+        };
+        let out = &mut ranks.as_chunks_mut().0[..count];
+        match workers {
+            Workers::One => copy(0, out),
+            Workers::Pool => parallel::for_each_chunk(out, STRIPE / WORD, copy),
+        }
+        Source { keys: ranks, order: Order::PLAIN, segments: to, words }
     }
 
     /// Lists where each copy lies, and the words of the mask that have a set bit. Returns the length of all copies, in words.
@@ -69,12 +85,14 @@ impl<R: Pooled> RankCopies<R> {
         &mut self,
         first_segment: usize,
         segments: &[HostSegment],
-        eligibility: &Eligibility<'_, R>,
+        eligibility: &Eligibility<'_>,
     ) -> usize {
         let mut count = 0;
         self.segments.clear();
+        self.origins.clear();
         for (number, &segment) in (first_segment..).zip(segments) {
             let Division { between, k, .. } = eligibility.divide(segment);
+            self.origins.push(segment.start + if eligibility.words.is_some() { 0 } else { between.start });
             let (len, k) = match eligibility.words {
                 _ if k == 0 => (0, 0),
                 None => (between.len(), k),
@@ -116,15 +134,16 @@ fn nonzero_words<'o>(mask: &[u32], between: Range<usize>, out: &'o mut [Word]) -
     &out[..count]
 }
 
-/// Copies the keys of the segments `from` to the segments `to` of `ranks`.
+/// Fills `out` with the words of the copies from `first_word` on. The other fields are those of [`RankCopies`] and its `fill`.
 struct Copying<'c, K: Key> {
     keys: Ranks<'c, K>,
     stride: usize,
-    from: &'c [HostSegment],
-    eligibility: &'c Eligibility<'c, K::Ordered>,
+    shift: K::Ordered,
     words: &'c [Word],
+    origins: &'c [usize],
     to: &'c [HostSegment],
-    ranks: &'c mut [K::Ordered],
+    first_word: usize,
+    out: &'c mut [[K::Ordered; WORD]],
 }
 
 impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
@@ -132,24 +151,23 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) {
-        let Self { keys, stride, from, eligibility, words, to, ranks } = self;
-        let (shift, ranks) = (eligibility.shift, ranks.as_chunks_mut().0);
-        for (&from, to) in from.iter().zip(to) {
-            let places = to.start / WORD..(to.start + to.len).div_ceil(WORD);
-            let ranks = &mut ranks[places.clone()];
-            if let Some(words) = words.get(places) {
-                for (ranks, word) in ranks.iter_mut().zip(words) {
-                    let start = from.start + word.first_index as usize * stride;
+        let Self { keys, stride, shift, words, origins, to, first_word, out } = self;
+        for (&origin, to) in origins.iter().zip(to) {
+            let start = (to.start / WORD).max(first_word);
+            let end = (to.start + to.len).div_ceil(WORD).min(first_word + out.len());
+            let out = &mut out[start - first_word..end - first_word];
+            if let Some(words) = words.get(start..end) {
+                for (out, word) in out.iter_mut().zip(words) {
+                    let start = origin + word.first_index as usize * stride;
                     if stride == 1 {
-                        copy_word(keys, start, shift, word.bits, ranks);
+                        copy_word(keys, start, shift, word.bits, out);
                     } else {
-                        copy_strided_word(keys, (start, stride), shift, word.bits, ranks);
+                        copy_strided_word(keys, (start, stride), shift, word.bits, out);
                     }
                 }
             } else {
-                let start = eligibility.between_ends(from).start;
-                for (word, ranks) in ranks.iter_mut().enumerate() {
-                    copy_word(keys, start + word * WORD, shift, u32::MAX, ranks);
+                for (word, out) in (start - to.start / WORD..).zip(out) {
+                    copy_word(keys, origin + word * WORD, shift, u32::MAX, out);
                 }
             }
         }

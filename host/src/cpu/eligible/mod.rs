@@ -19,7 +19,7 @@ use copy::{WORD, Word};
 use core::ops::Range;
 
 /// Which keys of a call may be selected, and how they rank.
-pub(super) struct Eligibility<'a, R> {
+pub(super) struct Eligibility<'a> {
     /// The number of keys at the start of a segment that are always selected.
     always_first: usize,
     /// The same at its end.
@@ -29,7 +29,7 @@ pub(super) struct Eligibility<'a, R> {
     /// Words from a segment's row of the mask to the next.
     pitch: usize,
     /// What is added to ordered keys, so that NaNs stand where they should.
-    shift: R,
+    shift: u64,
 }
 
 /// How the keys of a segment and its `k` are divided.
@@ -42,7 +42,7 @@ pub(super) struct Division {
     k: usize,
 }
 
-impl<'a, R: Pooled> Eligibility<'a, R> {
+impl<'a> Eligibility<'a> {
     pub(super) fn of(
         Eligible { mask, first, last, nans }: Eligible<'a, HostMemory>,
         (key, direction): (KeyType, Direction),
@@ -53,13 +53,7 @@ impl<'a, R: Pooled> Eligibility<'a, R> {
             (Some(Mask { rows: MaskRows::Each, .. }), Some(words)) => words.len() / segments.max(1),
             _ => 0,
         };
-        Self {
-            always_first: first,
-            always_last: last,
-            words,
-            pitch,
-            shift: R::from_u64(nans.shift(key, direction)),
-        }
+        Self { always_first: first, always_last: last, words, pitch, shift: nans.shift(key, direction) }
     }
 
     /// Whether the selection runs on all keys of a segment. Then a position is an index.
@@ -68,8 +62,8 @@ impl<'a, R: Pooled> Eligibility<'a, R> {
     }
 
     /// Whether the selection runs on [`RankCopies`].
-    pub(super) fn needs_copies(&self) -> bool {
-        self.words.is_some() || self.shift != R::ZERO
+    pub(super) const fn needs_copies(&self) -> bool {
+        self.words.is_some() || self.shift != 0
     }
 
     /// Whether there is a mask that allows at most an eighth of the keys, by a sample of its words.
@@ -140,12 +134,10 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
         let nonzero = positions.partition_point(|position| !is_zero(position));
         let mut missing = nonzero..positions.len();
         for step in 0..self.words.len() {
-            let word = if ties == Ties::First { step } else { self.words.len() - 1 - step };
-            let mut bits = self.words[word].bits;
+            let word = ties.nth(step, self.words.len());
+            let mut bits = u64::from(self.words[word].bits);
             while bits != 0 {
-                let bit = if ties == Ties::First { bits.trailing_zeros() } else { bits.ilog2() };
-                let position = (word * WORD) as u32 + bit;
-                bits ^= 1 << bit;
+                let position = (word * WORD + ties.take_bit(&mut bits)) as u32;
                 if is_zero(&position) {
                     let offset = if ties == Ties::First { missing.next() } else { missing.next_back() };
                     let Some(offset) = offset else { return };

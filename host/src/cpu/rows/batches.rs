@@ -42,7 +42,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
 
 /// The work of [`Context::in_batches`].
 ///
-/// The loop is compiled for the vector unit as a whole: with so few keys, choosing the code for each segment takes as long as selecting.
+/// The loop is compiled for the vector unit as a whole. With a dispatch for each batch, as in [`indirect`](super::indirect), rows of 4 or 8 keys
+/// took 1.13 times as long.
 struct InBatches<'r, 'c, 'a, 'o, K: Key<Ordered: Pooled>> {
     context: &'r Context<'c, 'a, K>,
     method: Method,
@@ -56,28 +57,33 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { context, method, segments, mut out } = self;
-        let Context { order, rules, shape, prefetches, .. } = *context;
+        let Context { stride, order, rules, shape, prefetches, .. } = *context;
         let mut selector = BatchSelector::new(method, context.keys);
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
-        let (input_pitch, mut extremes) = (shape.uniform_pitch(), Extremes::default());
+        let (mut extremes, mut holds_first_segments) = (Extremes::default(), false);
         for first in segments.clone().step_by(LANES) {
             let lanes = &mut lanes[..LANES.min(segments.end - first)];
-            // Looking up a short row takes as long as selecting from it. So uniform batches reuse the segments of the call's first batch, whose
+            // Looking up a short segment takes as long as selecting from it. So a batch reuses the first segments of the call if it can. Their
             // starts then count from element `base` of the keys and values.
-            let (lookup, base) = input_pitch.map_or((first, 0), |pitch| (0, first.saturating_mul(pitch)));
-            if input_pitch.is_none() || first == segments.start {
+            let base = shape.repeats_first_segments(first, lanes.len());
+            if !(base.is_some() && holds_first_segments) {
+                let lookup = if base.is_some() { 0 } else { first };
                 (lookup..).zip(&mut *lanes).for_each(|(number, lane)| *lane = shape.segment(number));
-                extremes = Extremes::of(lanes);
+                (extremes, holds_first_segments) = (Extremes::of(lanes), base.is_some());
             }
-            // Empty rows may start beyond the buffer.
+            let base = base.unwrap_or(0);
+            // Empty segments may start beyond the buffer.
             let keys = context.keys.get(base..).unwrap_or_default();
-            let Extremes { shortest, longest, fewest_items, most_items } = extremes;
             let batch =
-                Batch { keys, segments: lanes, shortest, longest, order, ties: rules.ties, prefetches };
-            let indices = selector.select(simd, batch, most_items, rules);
-            let items = BatchItems { segments: lanes, indices, fewest_items };
-            let values = StridedValues { bytes: context.values, start: base, stride: 1 };
-            context.write_batch(first, segments.start, (items, keys), (lanes, values), &mut out);
+                Batch { keys, segments: lanes, stride, extremes, order, ties: rules.ties, prefetches };
+            let items = selector.select(simd, batch, rules);
+            context.write_batch(
+                first,
+                segments.start,
+                (items, keys),
+                (lanes, context.values.skip(base)),
+                &mut out,
+            );
         }
     }
 }

@@ -1,15 +1,16 @@
 //! Selection in three steps: make the keys contiguous, select their positions by the usual methods, and write the items.
 //!
-//! It serves calls with strided keys, a mask, keys that are always selected, another order of NaNs, the k-th key, or long rows sorted by index.
+//! It serves calls with long strided segments, a mask, keys that are always selected, another order of NaNs, the k-th key, or long rows sorted by index.
 //! The last two steps take a batch of short segments at a time, or one long segment.
 
-use super::{Context, batch_len};
-use crate::cpu::batch::{Batch, BatchSelector, Extremes, LANES, PerSegment};
+use super::Context;
+use super::path::Indirect;
+use crate::cpu::batch::{Batch, BatchSelector, Extremes, LANES};
 use crate::cpu::batch_items::BatchItems;
 use crate::cpu::eligible::{Division, Searched, Source};
-use crate::cpu::output::{Row, RowsOut, StridedValues};
+use crate::cpu::output::{Row, RowsOut};
 use crate::cpu::ranks::Ranks;
-use crate::cpu::scratch::{Buffers, Pooled};
+use crate::cpu::scratch::{IndirectScratch, Pooled};
 use crate::cpu::select::{Rules, select_indices};
 use crate::cpu::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
@@ -38,37 +39,38 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     #[inline(never)]
     pub(super) fn indirectly(
         &self,
+        path: Indirect,
         segments: Range<usize>,
         mut out: RowsOut<'_, K>,
-        buffers: &mut Buffers<K::Ordered>,
+        scratch: &mut IndirectScratch<K::Ordered>,
     ) {
-        let Buffers { segments: inputs, gathered, copies, positions } = buffers;
-        let mut selector = self.method.map(|method| BatchSelector::new(method, self.keys));
-        let per_part = batch_len(self.method);
+        let IndirectScratch { segments: inputs, gathered, copies, positions } = scratch;
+        let mut selector = path.method.map(|method| BatchSelector::new(method, self.keys));
+        let (per_part, at_once) = (path.batch_len(), path.at_once());
         let mut between_ends = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
-        for first in segments.clone().step_by(self.at_once) {
+        for first in segments.clone().step_by(at_once) {
             inputs.clear();
-            inputs.extend((first..segments.end.min(first + self.at_once)).map(|number| {
+            inputs.extend((first..segments.end.min(first + at_once)).map(|number| {
                 let segment = self.shape.segment(number);
                 // Without items there is nothing to copy.
                 HostSegment { len: if segment.k == 0 { 0 } else { segment.len }, ..segment }
             }));
-            let (keys, placed, stride) = if !self.gathers {
-                (self.keys, &inputs[..], self.stride)
+            let workers = self.workers(inputs[0].len);
+            let (keys, placed, stride) = if path.gathered.is_some() {
+                let (keys, placed) =
+                    self.on(workers, || gathered.fill(cast_slice(self.keys), self.stride, inputs, workers));
+                (cast_slice(keys), placed, 1)
             } else {
-                let workers = self.workers(inputs[0].len);
-                self.on(workers, || gathered.fill(cast_slice(self.keys), self.stride, inputs, workers));
-                (cast_slice(&gathered.keys), &gathered.segments[..], 1)
+                (self.keys, &inputs[..], self.stride)
             };
             let parts = inputs.chunks(per_part).zip(placed.chunks(per_part));
             for (first, (inputs, placed)) in (first..).step_by(per_part).zip(parts) {
                 let part = Part { first, task: segments.clone(), inputs, keys, segments: placed, stride };
                 if self.eligibility.needs_copies() {
-                    let source = copies.copy(
-                        (Ranks::new(keys, self.order), stride),
-                        (first, placed),
-                        &self.eligibility,
-                    );
+                    let (keys, workers) =
+                        ((Ranks::new(keys, self.order), stride), self.workers(placed[0].len));
+                    let source =
+                        self.on(workers, || copies.fill(keys, (first, placed), &self.eligibility, workers));
                     self.select_part(&part, source, selector.as_mut(), positions, &mut out);
                 } else {
                     let inner = &mut between_ends[..placed.len()];
@@ -91,20 +93,22 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         positions: &mut Vec<u32>,
         out: &mut RowsOut<'_, K>,
     ) {
-        let (rules, prefetches, segments) = (self.rules, self.prefetches, source.segments);
+        let Source { keys, order, segments, .. } = source;
+        let Self { rules, prefetches, .. } = *self;
         if let Some(selector) = selector {
-            let (indices, fewest_items) = dispatch(SelectBatch { selector, source, rules, prefetches });
+            let extremes = Extremes::of(segments);
+            let batch = Batch { keys, segments, stride: 1, extremes, order, ties: rules.ties, prefetches };
             if self.eligibility.has_all_keys() && out.kth.is_none() {
-                let items = BatchItems { segments: part.segments, indices, fewest_items };
-                let values = StridedValues { bytes: self.values, start: 0, stride: self.stride };
-                return self.write_batch(
-                    part.first,
-                    part.task.start,
-                    (items, part.keys),
-                    (part.inputs, values),
-                    out,
-                );
+                let items = BatchItems {
+                    segments: part.segments,
+                    ..dispatch(SelectBatch { selector, batch, rules })
+                };
+                let (keys, values) = ((items, part.keys), (part.inputs, self.values));
+                return self.write_batch(part.first, part.task.start, keys, values, out);
             }
+            // `write_rows` sorts by index.
+            let rules = Rules { by_index: false, ..rules };
+            let indices = dispatch(SelectBatch { selector, batch, rules }).indices;
             positions.clear();
             for (lane, segment) in (0..LANES).zip(segments) {
                 positions.extend(indices[..segment.k].iter().map(|indices| u32::from(indices[lane])));
@@ -141,7 +145,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             if self.rules.by_index {
                 selected.sort_unstable();
             }
-            let values = StridedValues { bytes: self.values, start: input.start, stride: self.stride };
+            let values = self.values.skip(input.start);
             let [at_start, at_end] = division.always.clone();
             let items = at_start.len() + at_end.len() + selected.len();
             // A row by index holds the start, the selected items and the end. Other rows hold the start, the end and the selected items.
@@ -164,23 +168,19 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     }
 }
 
-/// Selects from a batch. It returns the positions by output offset, and the fewest items of a segment.
+/// The work of [`BatchSelector::select`].
 struct SelectBatch<'s, K: Key> {
     selector: &'s mut BatchSelector<K::Ordered>,
-    source: Source<'s, K>,
+    batch: Batch<'s, K>,
     rules: Rules,
-    prefetches: bool,
 }
 
 impl<'s, K: Key<Ordered: Pooled>> Vectorized for SelectBatch<'s, K> {
-    type Output = (&'s [PerSegment<u16>], usize);
+    type Output = BatchItems<'s>;
 
     #[inline(always)]
-    fn call<S: Simd>(self, simd: S) -> Self::Output {
-        let Self { selector, source: Source { keys, order, segments, .. }, rules, prefetches } = self;
-        let Extremes { shortest, longest, fewest_items, most_items } = Extremes::of(segments);
-        let batch = Batch { keys, segments, shortest, longest, order, ties: rules.ties, prefetches };
-        (selector.select(simd, batch, most_items, rules), fewest_items)
+    fn call<S: Simd>(self, simd: S) -> BatchItems<'s> {
+        self.selector.select(simd, self.batch, self.rules)
     }
 }
 

@@ -2,15 +2,16 @@
 
 mod batches;
 mod indirect;
+mod path;
 
-use super::batch::{LANES, Method};
+use super::axis::AxisOut;
 use super::eligible::Eligibility;
-use super::output::{Pitches, Row, RowPayload, RowSink, RowsOut};
+use super::output::{Pitches, Row, RowPayload, RowSink, RowsOut, StridedValues};
 use super::parallel::Pool;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::select::{Rules, select_with_scratch, select_without_scratch};
-use super::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers, gather};
+use super::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers};
 use crate::call::{Call, Fill, IndexMap, PageTable};
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
@@ -19,26 +20,20 @@ use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::params as abi;
 use core::iter;
 use core::ops::Range;
+pub(super) use path::Path;
 use std::sync::{Mutex, PoisonError};
 
 /// Everything the rows of a call share.
 struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     keys: &'a [K],
-    /// The bytes of the payloads; empty without any.
-    values: &'a [u8],
+    /// Its bytes are empty if the call has no values.
+    values: StridedValues<'a>,
     stride: usize,
     order: Order<K::Ordered>,
     rules: Rules,
     fill: Option<Fill<K>>,
-    eligibility: Eligibility<'a, K::Ordered>,
-    /// Whether the keys are contiguous and all eligible in their usual order, and the call does not ask for the k-th key.
-    is_plain: bool,
-    /// How batches of segments are selected, if they are.
-    method: Option<Method>,
-    /// Whether the keys are strided and [gathered](gather).
-    gathers: bool,
-    /// How many segments a thread looks up at once, and gathers if it does.
-    at_once: usize,
+    eligibility: Eligibility<'a>,
+    path: Path,
     index_map: IndexMap<'a, HostMemory>,
     pitches: Pitches,
     shape: &'c HostShape<'a>,
@@ -53,13 +48,12 @@ struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     prefetches: bool,
 }
 
-/// Segments that one thread selects from, and their output rows.
-type Task<'o, K> = (Range<usize>, RowsOut<'o, K>);
-
-/// The segments that no thread has taken yet, and their output rows.
-struct Untaken<'o, K: Key> {
+/// A range of segments, and their outputs.
+struct Task<'o, K: Key> {
     segments: Range<usize>,
-    out: Option<RowsOut<'o, K>>,
+    /// Along an axis, it has only the outputs for the k-th keys.
+    out: RowsOut<'o, K>,
+    axis: Option<AxisOut<'o>>,
 }
 
 /// Selects every segment of a checked call, on `threads` threads: the calling one and others of the pool. `key` is the type of the keys, whose bits
@@ -71,42 +65,38 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
     contract: Contract,
     (pool, threads): (&Pool, usize),
 ) {
-    let contract = call.needed(contract);
+    let rules = Rules::new(call.needed(contract));
+    let eligibility = Eligibility::of(call.eligible, (key, call.direction), shape.num_segments);
+    let path = Path::of(&call, shape, (&eligibility, rules), threads);
     let (values, payload) = RowPayload::of(call.payload);
     let mean = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
-    let eligibility = Eligibility::of(call.eligible, (key, call.direction), shape.num_segments);
     let (stride, bytes) = (call.element_stride, shape.total_keys * size_of::<K>() as u128);
     let prefetches = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.needs_copies();
-    let rules = Rules::new(contract);
-    // If all keys are selected in any order, copying them row by row is faster than selecting in batches, unless they are very few.
-    let copies_rows = !rules.ordered
-        && eligibility.has_all_keys()
-        && shape.has_one_k()
-        && (16..=shape.max_k).contains(&shape.max_size);
-    let method = Method::of::<K>(shape).filter(|_| !copies_rows);
-    // Under a sparse mask it is faster to read only the keys that it allows.
-    let gathers = stride > 1 && !eligibility.is_sparse();
     let grain = (MIN_KEYS_PER_TASK / mean).max(1) as usize;
-    let at_once = if gathers { gathered_at_once::<K>(shape, method, threads) } else { batch_len(method) };
-    let grain = if gathers { grain.next_multiple_of(at_once) } else { grain };
+    let grain = if stride > 1 { grain.next_multiple_of(path.alignment()) } else { grain };
+    let mut out = RowsOut { keys: call.keys_out, payload, kth: call.kth, row: Row::FIRST };
+    let axis_row = AxisOut::row(shape, call.fill.is_some());
+    let axis = axis_row.map(|row| {
+        // A deferred `k` may be below its bound.
+        let has_full_rows = shape.has_one_k() && shape.segment(0).k >= row;
+        let writes_all = has_full_rows && (call.fill.is_some() || call.eligible.mask.is_none());
+        AxisOut::take(&mut out, shape, row, writes_all)
+    });
     let context = Context {
         keys: call.keys,
-        values,
+        values: StridedValues { bytes: values, start: 0, stride },
         stride,
         order: Order::of::<K>(key, call.direction),
         rules,
         fill: call.fill,
         eligibility,
-        is_plain: stride == 1 && call.eligible.is_all(key) && call.kth.is_none(),
-        method,
-        gathers,
-        at_once,
+        path,
         index_map: call.index_map,
-        // A single row is as long as its buffers; only neighbours need a pitch.
-        pitches: if shape.num_segments == 1 {
-            Pitches { keys: usize::MAX, payload: usize::MAX }
-        } else {
-            Pitches { keys: shape.keys_output.pitch as usize, payload: shape.output.pitch as usize }
+        pitches: match axis_row {
+            Some(row) => Pitches { keys: row, payload: row },
+            // A single row is as long as its buffers; only neighbours need a pitch.
+            None if shape.num_segments == 1 => Pitches { keys: usize::MAX, payload: usize::MAX },
+            None => Pitches { keys: shape.keys_output.pitch as usize, payload: shape.output.pitch as usize },
         },
         prefetches,
         // Long tasks only help prefetching. They must not hold much of the work, even with the longest segments or the largest `k`.
@@ -118,26 +108,31 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
         shape,
         pool,
         threads,
-        grain: if threads > 1 { grain } else { usize::MAX },
+        // Along an axis, the rows of a task must fit the cache.
+        grain: if threads > 1 || axis.is_some() { grain } else { usize::MAX },
     };
-    let segments = 0..shape.num_segments;
-    let out = RowsOut { keys: call.keys_out, payload, kth: call.kth, row: Row::FIRST };
-    let parts = segments.len().div_ceil(context.grain);
-    if threads.min(parts) <= 1 {
-        return context.serial(iter::once((segments, out)));
+    let all = Task { segments: 0..shape.num_segments, out, axis };
+    let tasks = shape.num_segments.div_ceil(context.grain);
+    if tasks <= 1 {
+        return context.serial(iter::once(all));
     }
-    let untaken = Mutex::new(Untaken { segments, out: Some(out) });
-    pool.run_beside(threads.min(parts) - 1, || context.serial(iter::from_fn(|| context.take(&untaken))));
+    let untaken = Mutex::new(Some(all));
+    let work = || context.serial(iter::from_fn(|| context.take(&untaken)));
+    if threads > 1 { pool.run_beside(threads.min(tasks) - 1, work) } else { work() }
 }
 
-/// How many segments are selected at once.
-pub(super) const fn batch_len(method: Option<Method>) -> usize {
-    if method.is_some() { LANES } else { 1 }
-}
-
-/// How many strided segments a thread gathers at once: at least a batch, and otherwise so few that every thread gets some.
-pub(super) fn gathered_at_once<K>(shape: &HostShape<'_>, method: Option<Method>, threads: usize) -> usize {
-    gather::copied_together::<K>(shape).min(shape.num_segments.div_ceil(threads)).max(batch_len(method))
+/// Calls `select` with the segments of each task, and with ordinary rows for their outputs.
+fn for_each_task<'o, K: Key>(
+    tasks: impl Iterator<Item = Task<'o, K>>,
+    mut select: impl FnMut(Range<usize>, RowsOut<'_, K>),
+) {
+    let mut rows = Default::default();
+    for Task { segments, out, axis } in tasks {
+        match axis {
+            Some(axis) => axis.write(out, &mut rows, |out| select(segments, out)),
+            None => select(segments, out),
+        }
+    }
 }
 
 impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
@@ -145,30 +140,30 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     ///
     /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because a thread does not prefetch for its next
     /// task. The last ones are short, so that the threads finish together.
-    fn take<'o>(&self, untaken: &Mutex<Untaken<'o, K>>) -> Option<Task<'o, K>> {
+    fn take<'o>(&self, untaken: &Mutex<Option<Task<'o, K>>>) -> Option<Task<'o, K>> {
         let mut untaken = untaken.lock().unwrap_or_else(PoisonError::into_inner);
-        let Range { start, end } = untaken.segments;
+        let Task { segments: Range { start, end }, out, mut axis } = untaken.take()?;
         let grains = ((end - start) / self.shares / self.grain).max(1);
         let count = (grains * self.grain).min(end - start);
-        if count == 0 {
-            return None;
-        }
-        let (front, back) = untaken.out.take()?.split_at(count, self.pitches);
-        *untaken = Untaken { segments: start + count..end, out: Some(back) };
-        Some((start..start + count, front))
+        let (front, back) = out.split_at(count, self.pitches);
+        let taken = Task {
+            segments: start..start + count,
+            out: front,
+            axis: axis.as_mut().map(|axis| axis.split_off(count)),
+        };
+        *untaken = (start + count < end).then_some(Task { segments: start + count..end, out: back, axis });
+        Some(taken)
     }
 
     /// Does `tasks` on this thread.
     fn serial<'o>(&self, tasks: impl Iterator<Item = Task<'o, K>>) {
-        match self.method {
-            Some(method) if self.is_plain => {
-                tasks.for_each(|(segments, out)| self.in_batches(method, segments, out))
+        match self.path {
+            Path::Batches(method) => {
+                for_each_task(tasks, |segments, out| self.in_batches(method, segments, out))
             }
-            None if self.is_plain && !self.rules.by_index => {
-                tasks.for_each(|(segments, out)| self.row_by_row(segments, out))
-            }
-            _ => K::Ordered::with_buffers(|buffers| {
-                tasks.for_each(|(segments, out)| self.indirectly(segments, out, buffers))
+            Path::RowByRow => for_each_task(tasks, |segments, out| self.row_by_row(segments, out)),
+            Path::Indirect(path) => K::Ordered::with_indirect_scratch(|scratch| {
+                for_each_task(tasks, |segments, out| self.indirectly(path, segments, out, scratch));
             }),
         }
     }
@@ -216,7 +211,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             let keys = &self.keys[start..start + len];
             let Self { order, rules, values, .. } = *self;
             let (ranks, workers) = (Ranks::new(&self.keys[start..], order).prefix(len), self.workers(len));
-            let mut sink = RowSink { out, keys, values, start, order };
+            let mut sink =
+                RowSink { out, keys, values: StridedValues { stride: 1, ..values.skip(start) }, order };
             if !select_without_scratch(ranks, k, rules, &mut sink) {
                 let ranks = ranks.followed_by(self.upcoming(len, following));
                 self.on(workers, || select_with_scratch(ranks, k, rules, workers, sink));
@@ -239,7 +235,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     }
 
     /// Does work on one segment where all of `workers` can share it.
-    fn on(&self, workers: Workers, work: impl FnOnce() + Send) {
+    fn on<T: Send>(&self, workers: Workers, work: impl FnOnce() -> T + Send) -> T {
         match workers {
             Workers::One => work(),
             Workers::Pool => self.pool.install(work),

@@ -1,7 +1,7 @@
 //! Every method of selection against a sort, with every instruction set that this processor has.
 
 use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use crate::{Env, Key, Segments, max_keys, max_keys_and_indices, min_pairs};
+use crate::{Env, Key, Mask, Segments, max_indices, max_keys, max_keys_and_indices, min_pairs};
 use bytemuck::cast_slice;
 use core::cell::Cell;
 use fearless_simd::Level;
@@ -48,6 +48,13 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u
     let mut offsets = vec![0];
     (0..).zip(rows).for_each(|(i, row)| offsets.push(offsets[i] + row.len() as u32));
     let is_uniform = rows.iter().all(|row| row.len() == rows[0].len());
+    // The same keys as columns, and with every key twice. A stride or a mask skips the copies.
+    let (count, len) = (rows.len(), rows[0].len());
+    let columns: Vec<K> =
+        (0..keys.len()).filter(|_| is_uniform).map(|i| keys[i % count * len + i / count]).collect();
+    let doubled: Vec<K> = keys.iter().flat_map(|&key| [key; 2]).collect();
+    let doubled_offsets: Vec<u32> = offsets.iter().map(|offset| 2 * offset).collect();
+    let even = vec![0x5555_5555; len.div_ceil(16)];
     let outputs = || (vec![K::zeroed(); rows.len() * k], vec![u32::MAX; rows.len() * k]);
     for tie_break in [TieBreak::PreferSmallerIndex, TieBreak::PreferLargerIndex] {
         let (mut largest, mut smallest) = (outputs(), outputs());
@@ -79,11 +86,20 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u
                         .expect("they are served")
                 };
             }
+            let ((_, mut strided), (_, mut masked)) = (outputs(), outputs());
             if is_uniform {
-                select!(Segments::rows(&keys, rows.len(), rows[0].len()));
+                select!(Segments::rows(&keys, count, len));
+                let segments = Segments::rows(&columns, count, len).pitch(1).element_stride(count);
+                max_indices(segments, k, &mut strided).run(&env).expect("it is served");
             } else {
                 select!(Segments::ragged(&keys, &offsets));
+                let segments = Segments::ragged(&doubled, &offsets).element_stride(2);
+                max_indices(segments, k, &mut strided).run(&env).expect("it is served");
             }
+            let request = max_indices(Segments::ragged(&doubled, &doubled_offsets), k, &mut masked);
+            request.mask(Mask::shared(&even)).run(&env).expect("it is served");
+            masked.iter_mut().filter(|index| **index != u32::MAX).for_each(|index| *index /= 2);
+            assert_eq!((&strided, &masked), (&largest.1, &largest.1), "{case}");
             assert_eq!((&indexed.1, &pairs.1), (&largest.1, &smallest.1), "{case}");
             for (found, expected) in [(&indexed.0, &largest.0), (&pairs.0, &smallest.0), (&alone, &largest.0)]
             {

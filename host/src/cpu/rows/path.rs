@@ -1,0 +1,105 @@
+//! The choice of the loop that serves a call. A plan makes the same choice, to state the scratch memory.
+
+use crate::call::Call;
+use crate::cpu::batch::{LANES, Method};
+use crate::cpu::eligible::{self, Eligibility};
+use crate::cpu::gather;
+use crate::cpu::select::Rules;
+use crate::key::Key;
+use crate::memory::HostMemory;
+use crate::validate::HostShape;
+
+/// How a thread selects from its segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cpu) enum Path {
+    /// From the input to the outputs, a batch of short segments at a time.
+    Batches(Method),
+    /// From the input to the outputs, one segment at a time.
+    RowByRow,
+    /// See [`indirect`](super::indirect).
+    Indirect(Indirect),
+}
+
+/// The steps of [`Path::Indirect`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cpu) struct Indirect {
+    /// How batches of segments are selected, if they are.
+    pub(super) method: Option<Method>,
+    /// How many strided segments are [gathered](gather) at once, if they are.
+    pub(super) gathered: Option<usize>,
+}
+
+impl Path {
+    pub(in crate::cpu) fn of<K: Key>(
+        call: &Call<'_, '_, K, HostMemory>,
+        shape: &HostShape<'_>,
+        (eligibility, rules): (&Eligibility<'_>, Rules),
+        threads: usize,
+    ) -> Self {
+        let is_contiguous = call.element_stride == 1;
+        // If all keys are selected in any order, copying them row by row is faster than selecting in batches, unless they are very few.
+        let copies_rows = !rules.ordered
+            && eligibility.has_all_keys()
+            && shape.has_one_k()
+            && (16..=shape.max_k).contains(&shape.max_size);
+        let method = Method::of::<K>(shape).filter(|_| !copies_rows);
+        if eligibility.has_all_keys() && !eligibility.needs_copies() && call.kth.is_none() {
+            match method {
+                Some(method) if is_contiguous || method == Method::Transposed => {
+                    return Self::Batches(method);
+                }
+                None if is_contiguous && !rules.by_index => return Self::RowByRow,
+                _ => {}
+            }
+        }
+        let mut indirect = Indirect { method, gathered: None };
+        // Under a sparse mask it is faster to read only the keys that it allows.
+        if !is_contiguous && !eligibility.is_sparse() {
+            // At least a batch, and otherwise so few that every thread gets some.
+            let count = gather::copied_together::<K>(shape).min(shape.num_segments.div_ceil(threads));
+            indirect.gathered = Some(count.max(indirect.batch_len()));
+        }
+        Self::Indirect(indirect)
+    }
+
+    /// How batches of segments are selected, if they are.
+    pub(in crate::cpu) const fn method(self) -> Option<Method> {
+        match self {
+            Self::Batches(method) => Some(method),
+            Self::RowByRow => None,
+            Self::Indirect(indirect) => indirect.method,
+        }
+    }
+
+    /// A thread should take a multiple of this many segments, so that it loads adjacent ones together.
+    pub(super) const fn alignment(self) -> usize {
+        match self {
+            Self::Batches(_) => LANES,
+            Self::RowByRow => 1,
+            Self::Indirect(indirect) => indirect.at_once(),
+        }
+    }
+
+    /// An upper bound of the bytes of one thread's copies, for segments of `len` keys.
+    pub(in crate::cpu) fn copied_bytes<K>(self, eligibility: &Eligibility<'_>, len: usize) -> u64 {
+        let Self::Indirect(indirect) = self else { return 0 };
+        let gathered = indirect.gathered.map_or(0, |count| gather::scratch_bytes::<K>(count, len));
+        let ranks = eligible::scratch_bytes::<K>(indirect.batch_len(), len);
+        gathered + if eligibility.needs_copies() { ranks } else { 0 }
+    }
+}
+
+impl Indirect {
+    /// How many segments are selected at once.
+    pub(super) const fn batch_len(self) -> usize {
+        if self.method.is_some() { LANES } else { 1 }
+    }
+
+    /// How many segments a thread looks up at once.
+    pub(super) const fn at_once(self) -> usize {
+        match self.gathered {
+            Some(count) => count,
+            None => self.batch_len(),
+        }
+    }
+}
