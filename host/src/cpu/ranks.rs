@@ -4,7 +4,7 @@ use super::prefetch::{Cache, LINE, prefetch};
 use super::simd::{Lane, Predicate, Simd};
 use crate::key::{Direction, Key, KeyType, Ranked};
 use cluster_topk_abi::key_order::{KeyBits, KeyKind};
-use fearless_simd::SimdInt;
+use fearless_simd::{Select, SimdBase, SimdInt};
 
 /// Keys that are compared at once: one for each bit of a bitmask.
 pub(super) const BLOCK: usize = 64;
@@ -35,7 +35,7 @@ impl<R: Ranked> Order<R> {
 
     /// Applies the direction, and flips the sign bit of signed integers that are held as unsigned ones.
     #[inline(always)]
-    pub(super) fn directed(self, ordered: R) -> R {
+    fn directed(self, ordered: R) -> R {
         ordered ^ self.flip
     }
 
@@ -63,6 +63,29 @@ impl<R: Ranked> Order<R> {
         let converted =
             if is_float::<K>() { bits.cast_signed().unsigned_abs() ^ (bits & sign) } else { bits };
         converted ^ self.directed(sign)
+    }
+
+    /// The rank of a key, with NaNs where `shift` moves them. It builds on [`Key::ordered`], so it must not be compared with [`rank`](Self::rank).
+    #[inline(always)]
+    pub(super) fn shifted_rank<K: Key<Ordered = R>>(self, key: K, shift: R) -> R {
+        self.directed(R::from_u64(key.ordered().to_u64().wrapping_add(shift.to_u64())))
+    }
+
+    /// [`shifted_rank`](Self::shifted_rank) for the bits of a vector of keys.
+    #[inline(always)]
+    pub(super) fn shifted_ranks<K: Key<Ordered = R>, S: Simd>(
+        self,
+        bits: R::Vector<S>,
+        shift: R,
+    ) -> R::Vector<S>
+    where
+        R: Lane,
+    {
+        let mut ordered = Self::PLAIN.ranks::<K, S>(bits);
+        if is_float::<K>() {
+            ordered = ordered.simd_lt(K::zeroed().ordered()).select(ordered - R::from_u64(1), ordered);
+        }
+        (ordered + shift) ^ self.flip
     }
 
     /// The key of a rank, unless the zeros of a float share it.
@@ -177,6 +200,23 @@ mod tests {
 
     fn vector_rank<S: Simd>(simd: S, order: Order<u16>, key: f16) -> u16 {
         order.ranks::<f16, S>(u16x16::splat(simd, key.to_bits()))[0]
+    }
+
+    fn vector_shifted_rank<S: Simd>(simd: S, order: Order<u16>, key: f16, shift: u16) -> u16 {
+        order.shifted_ranks::<f16, S>(u16x16::splat(simd, key.to_bits()), shift)[0]
+    }
+
+    #[test]
+    fn shifted_ranks_of_vectors_are_those_of_single_keys() {
+        for key in (0..=u16::MAX).map(f16::from_bits) {
+            for (direction, shift) in
+                [(Direction::Largest, 1023), (Direction::Smallest, 1023u16.wrapping_neg())]
+            {
+                let order = Order::of::<f16>(KeyType::F16, direction);
+                let found = fearless_simd::dispatch!(Level::new(), simd => vector_shifted_rank(simd, order, key, shift));
+                assert_eq!(found, order.shifted_rank(key, shift), "{:#x}", key.to_bits());
+            }
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::params as abi;
 use core::ops::Range;
+use fearless_simd::{Select, SimdBase, SimdMask};
 
 /// The keys that one word of a mask stands for.
 pub(super) const WORD: usize = 32;
@@ -150,7 +151,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
     type Output = ();
 
     #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) {
+    fn call<S: Simd>(self, simd: S) {
         let Self { keys, stride, shift, words, origins, to, first_word, out } = self;
         for (&origin, to) in origins.iter().zip(to) {
             let start = (to.start / WORD).max(first_word);
@@ -160,14 +161,14 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
                 for (out, word) in out.iter_mut().zip(words) {
                     let start = origin + word.first_index as usize * stride;
                     if stride == 1 {
-                        copy_word(keys, start, shift, word.bits, out);
+                        copy_word(simd, keys, start, shift, word.bits, out);
                     } else {
                         copy_strided_word(keys, (start, stride), shift, word.bits, out);
                     }
                 }
             } else {
                 for (word, out) in (start - to.start / WORD..).zip(out) {
-                    copy_word(keys, origin + word * WORD, shift, u32::MAX, out);
+                    copy_word(simd, keys, origin + word * WORD, shift, u32::MAX, out);
                 }
             }
         }
@@ -176,7 +177,8 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
 
 /// Stores the ranks of the keys from `start` on whose bit is set, and zero for the others. `start` is within the buffer.
 #[inline(always)]
-fn copy_word<R: Pooled, K: Key<Ordered = R>>(
+fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
+    simd: S,
     keys: Ranks<'_, K>,
     start: usize,
     shift: R,
@@ -184,13 +186,22 @@ fn copy_word<R: Pooled, K: Key<Ordered = R>>(
     out: &mut [R; WORD],
 ) {
     keys.prefetch_ahead::<WORD>(start);
-    let rest = &keys.keys[start..];
-    let word = rest.first_chunk().copied().unwrap_or_else(|| padded(rest));
-    for (bit, (rank, key)) in out.iter_mut().zip(word).enumerate() {
-        *rank = if bits & 1 << bit != 0 { shifted_rank(key, keys.order, shift) } else { R::ZERO };
+    let last;
+    let rest: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
+    let word = match rest.first_chunk() {
+        Some(word) => word,
+        None => {
+            last = padded(rest);
+            &last
+        }
+    };
+    let (lanes, zero) = (R::Vector::<S>::LEN, R::Vector::<S>::splat(simd, R::ZERO));
+    for first in (0..WORD / lanes).map(|vector| vector * lanes) {
+        let ranks =
+            keys.order.shifted_ranks::<K, S>(SimdBase::from_slice(simd, &word[first..][..lanes]), shift);
+        let allowed = <R::Vector<S> as SimdBase<S>>::Mask::from_bitmask(simd, u64::from(bits >> first));
+        allowed.select(ranks, zero).store_slice(&mut out[first..][..lanes]);
     }
-    // Otherwise LLVM makes vectors of one key from each of several words, which it has to gather one by one.
-    core::hint::black_box(());
 }
 
 /// Like [`copy_word`], for strided keys. It reads only those whose bit is set.
@@ -205,15 +216,9 @@ fn copy_strided_word<R: Pooled, K: Key<Ordered = R>>(
     *out = [R::ZERO; WORD];
     while bits != 0 {
         let bit = bits.trailing_zeros() as usize;
-        out[bit] = shifted_rank(keys.keys[start + bit * stride], keys.order, shift);
+        out[bit] = keys.order.shifted_rank(keys.keys[start + bit * stride], shift);
         bits &= bits - 1;
     }
-}
-
-/// The rank of a key, with NaNs where `shift` moves them.
-#[inline(always)]
-fn shifted_rank<R: Pooled, K: Key<Ordered = R>>(key: K, order: Order<R>, shift: R) -> R {
-    order.directed(R::from_u64(key.ordered().to_u64().wrapping_add(shift.to_u64())))
 }
 
 /// The last keys of the buffer, followed by zeros.
