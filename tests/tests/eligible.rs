@@ -15,7 +15,7 @@ fn check<K: TestKey>(case: &Case<K>, cpu: &Cpu) {
     let offsets = case.offsets();
     let mask = case.mask.clone().unwrap_or_default();
     let buffers = (&case.keys, &offsets, &case.ends, &mask);
-    eligible_request!(case, (buffers.0, buffers.1, buffers.2, buffers.3), (&mut keys, &mut indices), (&mut kth, &mut better, &mut ties), request => {
+    eligible_request!(case, (buffers.0, buffers.1, buffers.2, &case.ks, buffers.3), (&mut keys, &mut indices), (&mut kth, &mut better, &mut ties), request => {
         request.run(&env).expect("it is in order");
     });
     case.check(&keys, &indices, (&kth, &better, &ties));

@@ -58,14 +58,16 @@ where
     let threads = 1u32.wrapping_shl(params.threads_log2);
     let mut at = own as u32 & threads.wrapping_sub(1);
     let end = always_first + always_last + by_key;
-    while at < segment.row_len() {
+    // `k` may be far above the length of the segment. Only a fill goes on to it.
+    let fills = call.flags.contains(Flags::FILL);
+    while at < if fills { segment.row_len() } else { end } {
         if at < end && len > 0 {
             let index = index_at(at).min(len.wrapping_sub(1));
             segment.write_to(to(at), index);
             if !params.map.is_none() {
                 segment.map_index(to(at), |index| mapped(&params.map, number, index));
             }
-        } else if call.flags.contains(Flags::FILL) {
+        } else if fills {
             segment.fill_element(to(at));
         }
         at = at.saturating_add(threads);

@@ -18,6 +18,7 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add("few::as_many_buffers_as_there_can_be", |_| as_many_buffers_as_there_can_be());
     tests.add("few::a_long_masked_segment", a_long_masked_segment);
+    tests.add("few::the_largest_k", the_largest_k);
     tests.add("few::a_pitch_for_keys", |device| {
         a_pitch_for_keys(device, 1);
         a_pitch_for_keys(device, 3);
@@ -55,7 +56,7 @@ fn one<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     let none = [K::default()];
     let keys = stream.clone_htod(if case.keys.is_empty() { &none[..] } else { &case.keys[..] });
     let keys = keys.expect("the GPU has room");
-    let (offsets, ends) = (copied(&case.offsets()), copied(&case.ends));
+    let (offsets, ends, ks) = (copied(&case.offsets()), copied(&case.ends), copied(&case.ks));
     let mask = copied(case.mask.as_deref().unwrap_or_default());
     let mask = mask.slice(..case.mask.as_ref().map_or(0, Vec::len));
     let mut keys_out = stream.alloc_zeros::<K>(case.slots()).expect("the GPU has room");
@@ -68,7 +69,7 @@ fn one<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     let env = Env::gpu(device.runner.gpu().clone()).require_contract(case.contract).expect("it is legal");
     let plain = !case.tells_kth && case.mask.is_none() && case.first + case.last == 0;
     let mut workspace = None;
-    eligible_request!(&case, (&keys, &offsets, &ends, &mask), (&mut keys_out, &mut indices_out), (&mut kth, &mut better, &mut ties), request => {
+    eligible_request!(&case, (&keys, &offsets, &ends, &ks, &mask), (&mut keys_out, &mut indices_out), (&mut kth, &mut better, &mut ties), request => {
         let bytes = request.workspace_bytes(&env).expect("it is in order");
         assert!(bytes > 0 || (plain && (!K::FLOAT || case.nans == NanOrder::BySignAndPayload)) || case.keys.is_empty());
         let workspace = workspace.insert(stream.alloc_zeros::<u8>(bytes.max(1)).expect("the GPU has room"));
@@ -80,6 +81,18 @@ fn one<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     let [better, ties] = [better, ties].map(|counts| stream.clone_dtoh(&counts).expect("the GPU failed"));
     stream.synchronize().expect("the GPU failed");
     case.check(&keys, &indices, (&kth, &better, &ties));
+}
+
+/// The work depends on the number of items and not on `k`. On the emulated driver, a loop up to this `k` would take hours.
+fn the_largest_k(device: &'static Device) {
+    let stream = device.stream();
+    let env = Env::gpu(device.runner.gpu().clone()).require((GpuToGpu, PreferSmallerIndex, StableSorted));
+    let keys = stream.clone_htod(&[3.0, f32::NAN, 4.0, 2.0]).expect("the GPU has room");
+    let mut out = stream.clone_htod(&[UNTOUCHED; 5]).expect("the GPU has room");
+    let mut workspace = stream.alloc_zeros::<u8>(1 << 20).expect("the GPU has room");
+    let request = max_indices(Segments::single(&keys), i32::MAX, &mut out).nan_order(NanOrder::Last);
+    request.workspace(&mut workspace).run(&env).expect("it is in order");
+    assert_eq!(stream.clone_dtoh(&out).expect("the GPU failed"), [2, 0, 3, 1, UNTOUCHED]);
 }
 
 /// Thirteen buffers that cudarc tracks.

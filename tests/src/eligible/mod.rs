@@ -1,13 +1,13 @@
 //! Requests in which not every key may be selected, or not in its usual order: cases, and the answer by a full sort.
 
+mod calls;
+
 use crate::generators::{Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
 use crate::request::Direction;
-use cluster_topk::env::Engine;
-use cluster_topk::memory::HostMemory;
-use cluster_topk::prelude::*;
+pub use calls::outputs_agree;
+use cluster_topk::NanOrder;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use cluster_topk::{Mask, NanOrder};
 use core::cmp::Ordering;
 use core::ops::RangeInclusive;
 use rand::RngExt;
@@ -37,7 +37,12 @@ pub struct Case<K> {
     /// Segments side by side along an axis, else 1.
     pub inner: usize,
     pub stride: usize,
+    /// An immediate, or the upper bound of `ks`.
     pub k: usize,
+    /// No deferred `k`, one for all segments, or one for each.
+    pub ks: Vec<u32>,
+    pub pitch: usize,
+    pub keys_pitch: usize,
     pub direction: Direction,
     pub contract: Contract,
     /// Words for all segments or, where `each`, for each.
@@ -103,7 +108,7 @@ impl<K: TestKey> Case<K> {
             _ => any(rng) | any(rng) | any(rng),
         };
         let ends_of_rows = [0, 0, 1, 3, 40];
-        Self {
+        let case = Self {
             keys: keys(rng, distribution, count * stride),
             form,
             begins,
@@ -111,6 +116,9 @@ impl<K: TestKey> Case<K> {
             inner,
             stride,
             k: log_uniform(rng, row + 2).max(1),
+            ks: Vec::new(),
+            pitch: 0,
+            keys_pitch: 0,
             direction: pick(rng, &[Direction::Largest, Direction::Smallest]),
             contract: Contract { determinism, tie_break, ordering },
             mask: rng.random_bool(0.7).then(|| (0..words).map(|_| word(rng)).collect()),
@@ -121,7 +129,14 @@ impl<K: TestKey> Case<K> {
             offset: rng.random_bool(0.3).then(|| rng.random_range(0..1000)),
             fill: rng.random_bool(0.3).then(|| (K::from_bits64(77), 7777)),
             tells_kth: rng.random_bool(0.4),
-        }
+        };
+        let ks = (0..pick(rng, &[0, 0, 1, segments])).map(|_| rng.random_range(0..=case.k as u32)).collect();
+        // A pitch lies between rows, or between indices of the first axis. With one of these it may be less than `k`.
+        let least = if segments == inner { 0 } else { case.k };
+        let pitches = [case.k, case.k, case.k + 3, least, least + 1];
+        let pitch = pick(rng, &pitches);
+        let keys_pitch = if rng.random_bool(0.2) { pick(rng, &pitches) } else { pitch };
+        Self { ks, pitch, keys_pitch, ..case }
     }
 
     /// The begins, and behind them the last end: the offsets where segments are ragged.
@@ -131,10 +146,10 @@ impl<K: TestKey> Case<K> {
         self.begins.iter().chain(last).copied().collect()
     }
 
-    /// Elements of the outputs, whose rows are `k` apart.
+    /// Elements that are enough for each output.
     #[must_use]
     pub fn slots(&self) -> usize {
-        self.begins.len() * self.k
+        self.begins.len() * self.k.max(self.pitch).max(self.keys_pitch)
     }
 
     /// The element of the key buffer that holds a key.
@@ -147,10 +162,22 @@ impl<K: TestKey> Case<K> {
         ((segment / self.inner * length + index) * self.inner + segment % self.inner) * self.stride
     }
 
-    /// The elements of the outputs for a segment's items.
-    fn slots_of(&self, segment: usize) -> impl Iterator<Item = usize> {
-        let (k, inner) = (self.k, self.inner);
-        (0..k).map(move |item| (segment / inner * k + item) * inner + segment % inner)
+    fn k_of(&self, segment: usize) -> usize {
+        self.ks.get(segment).or(self.ks.first()).map_or(self.k, |&k| k as usize)
+    }
+
+    /// The elements of an output for a segment's `k` items.
+    fn slots_of(&self, segment: usize, pitch: usize) -> impl Iterator<Item = usize> {
+        let inner = self.inner;
+        (0..self.k_of(segment)).map(move |item| (segment / inner * pitch + item) * inner + segment % inner)
+    }
+
+    /// Whether `out` holds `before` in all elements that belong to no segment.
+    fn is_rest_untouched(&self, mut out: Vec<u64>, pitch: usize, before: u64) -> bool {
+        (0..self.begins.len())
+            .flat_map(|segment| self.slots_of(segment, pitch))
+            .for_each(|slot| out[slot] = before);
+        out.iter().all(|&element| element == before)
     }
 
     /// −1 for NaNs that stand below all other keys, 1 for those above, 0 for keys that stand where they usually do.
@@ -191,17 +218,21 @@ impl<K: TestKey> Case<K> {
     ///
     /// When they are wrong.
     pub fn check(&self, keys: &[K], indices: &[u32], (kth, better, ties): (&[K], &[u32], &[u32])) {
+        let (of_keys, of_indices) =
+            (keys.iter().map(|key| key.bits()), indices.iter().map(|&index| index.into()));
+        assert!(self.is_rest_untouched(of_keys.collect(), self.keys_pitch, 0), "{self:?}");
+        assert!(self.is_rest_untouched(of_indices.collect(), self.pitch, UNTOUCHED.into()), "{self:?}");
         for (segment, (&begin, &end)) in self.begins.iter().zip(&self.ends).enumerate() {
-            let len = (end - begin) as usize;
+            let (len, k) = ((end - begin) as usize, self.k_of(segment));
             let key = |index: usize| self.keys[self.element(segment, index)];
-            let keys: Vec<K> = self.slots_of(segment).map(|slot| keys[slot]).collect();
-            let indices: Vec<u32> = self.slots_of(segment).map(|slot| indices[slot]).collect();
+            let keys: Vec<K> = self.slots_of(segment, self.keys_pitch).map(|slot| keys[slot]).collect();
+            let indices: Vec<u32> = self.slots_of(segment, self.pitch).map(|slot| indices[slot]).collect();
             let context = || format!("segment {segment} of {len} keys: {indices:?}\n{self:?}");
 
             let first = self.first.min(len);
             let last = self.last.min(len - first);
-            let at_front = first.min(self.k);
-            let at_end = last.min(self.k - at_front);
+            let at_front = first.min(k);
+            let at_end = last.min(k - at_front);
             let always: Vec<usize> = (0..at_front).chain(len - at_end..len).collect();
             let mut others: Vec<usize> =
                 (first..len - last).filter(|&index| self.allows(segment, index)).collect();
@@ -209,7 +240,7 @@ impl<K: TestKey> Case<K> {
                 others.reverse();
             }
             others.sort_by(|&l, &r| self.best_first(key(l), key(r)));
-            others.truncate(self.k - always.len());
+            others.truncate(k - always.len());
 
             let count = always.len() + others.len();
             let offset = self.offset.unwrap_or(0);
@@ -274,106 +305,5 @@ impl<K: TestKey> Case<K> {
                 assert_eq!((key.bits(), *index), (rest.bits(), index_of_rest), "{}", context());
             }
         }
-    }
-}
-
-/// Makes the call of a case: `$keys`, `$begins`, `$ends` and `$mask` are buffers with what it holds, the others are outputs. `$then` is what is done with
-/// the request.
-#[macro_export]
-macro_rules! eligible_request {
-    ($case:expr, ($keys:expr, $begins:expr, $ends:expr, $mask:expr), ($keys_out:expr, $indices_out:expr), ($kth:expr, $better:expr, $ties:expr), $request:ident => $then:expr) => {{
-        use cluster_topk::{Mask, Segments, max_keys_and_indices, min_keys_and_indices};
-        let case = $case;
-        macro_rules! request {
-            ($segments:expr) => {{
-                let segments = $segments.element_stride(case.stride);
-                let mut $request = match case.direction {
-                    $crate::request::Direction::Largest => {
-                        max_keys_and_indices(segments, case.k, $keys_out, $indices_out)
-                    }
-                    $crate::request::Direction::Smallest => {
-                        min_keys_and_indices(segments, case.k, $keys_out, $indices_out)
-                    }
-                }
-                .always_first(case.first)
-                .always_last(case.last)
-                .nan_order(case.nans);
-                if case.mask.is_some() {
-                    $request =
-                        $request.mask(if case.each { Mask::per_segment($mask) } else { Mask::shared($mask) });
-                }
-                if case.tells_kth {
-                    $request = $request.kth_keys($kth).better_counts($better).tie_counts($ties);
-                }
-                if let Some(offset) = case.offset {
-                    $request = $request.index_offsets(offset);
-                }
-                if let Some((key, index)) = case.fill {
-                    $request = $request.fill_with(key, index);
-                }
-                $then
-            }};
-        }
-        match case.form {
-            $crate::eligible::Form::Rows => {
-                let length = case.ends[0] - case.begins[0];
-                let pitch = length as usize * case.stride;
-                request!(Segments::rows($keys, case.begins.len(), length).pitch(pitch))
-            }
-            $crate::eligible::Form::Axis => {
-                let shape = [case.begins.len() / case.inner, case.ends[0] as usize, case.inner];
-                request!(Segments::axis($keys, shape))
-            }
-            $crate::eligible::Form::Ragged => request!(Segments::ragged($keys, $begins)),
-            $crate::eligible::Form::Windows => request!(Segments::windows($keys, $begins, $ends)),
-        }
-    }};
-}
-
-/// Keys alone, indices alone and payloads under a mask, with a `k` for each segment: the same items as keys with indices, which [`Case::check`]
-/// holds against a full sort.
-///
-/// # Panics
-///
-/// If they differ.
-pub fn outputs_agree<E: Engine<HostMemory>>(env: &Env<E>) {
-    const MOST: usize = 300;
-    let offsets = [0u32, 700, 740, 740, 1000];
-    let ks = [MOST as u32, 50, 4, 1];
-    let keys: Vec<f32> = (0..1000).map(|i| (i * 7919 % 503) as f32).collect();
-    let payloads: Vec<[u16; 3]> = (0..1000).map(|i| [i, i ^ 3, !i]).collect();
-    let words: Vec<u32> =
-        (0..4 * 700u32.div_ceil(32)).map(|i| i.wrapping_mul(0x9E37_79B9) ^ i << 7).collect();
-    macro_rules! run {
-        ($entry:ident($($values:expr)?; $(&mut $out:expr),*)) => {
-            $entry(
-                Segments::ragged(&keys, &offsets).max_length(700),
-                $($values,)?
-                DeferredSequence::new(&ks).bounds(0..=MOST),
-                $(&mut $out),*
-            )
-            .mask(Mask::per_segment(&words))
-            .run(env)
-            .expect("it is in order")
-        };
-    }
-    let (mut best, mut places) = (vec![-1.0; 4 * MOST], vec![u32::MAX; 4 * MOST]);
-    run!(max_keys_and_indices(; &mut best, &mut places));
-    assert!(places.iter().filter(|&&place| place < u32::MAX).count() > 300, "the mask leaves little");
-
-    let mut alone = vec![-1.0; 4 * MOST];
-    run!(max_keys(; &mut alone));
-    assert_eq!(alone, best);
-    let mut indices = vec![-1i64; 4 * MOST];
-    run!(max_indices(; &mut indices));
-    let expected = places.iter().map(|&place| if place < u32::MAX { place.into() } else { -1 });
-    assert!(indices.iter().copied().eq(expected), "{indices:?}");
-    let (mut beside, mut carried) = (vec![-1.0; 4 * MOST], vec![[0u16; 3]; 4 * MOST]);
-    run!(max_pairs(&payloads; &mut beside, &mut carried));
-    assert_eq!(beside, best);
-    for (slot, (&place, &payload)) in places.iter().zip(&carried).enumerate() {
-        let expected =
-            if place < u32::MAX { payloads[(offsets[slot / MOST] + place) as usize] } else { [0; 3] };
-        assert_eq!(payload, expected, "element {slot}");
     }
 }
