@@ -16,7 +16,7 @@
 //! limit, the first by the compiler, the second at the call. A deferred number is unknown to the host, so its type must
 //! guarantee the limit: `u8`, `i8`, `u16` and `i16` do by themselves, wider types need a bound, static
 //! ([`static_bounds`](Deferred::static_bounds)) or stated at run time ([`bounds`](Deferred::bounds)). Launches are planned for the
-//! upper bound: tight bounds are faster.
+//! upper bound: tight bounds are faster. Where a default pitch is an upper bound, that of a constant or an immediate is its value.
 //!
 //! A value above its upper bound is an error where the host knows it (always with the CPU engine), and is clamped to that bound
 //! otherwise. A `k` below its lower bound is an error where the host knows it, and is used unchanged otherwise. A negative size counts
