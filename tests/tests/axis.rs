@@ -1,9 +1,9 @@
 //! Segments along an axis, against a sort of each column. Whole outputs are compared, so elements that a call must not write are checked, too.
 
 use cluster_topk::prelude::*;
+use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use cluster_topk::{Payload, env::Cpu};
 use rand::prelude::*;
-use std::fmt::Debug;
 
 /// What the outputs hold before a call. No key and no index has this value.
 const UNWRITTEN: u16 = u16::MAX;
@@ -18,7 +18,14 @@ struct Case {
 }
 
 /// Checks keys, indices, and values of the type that `value` makes of an element's number.
-fn check<V: Payload + PartialEq + Debug>(case: Case, value: impl Fn(usize) -> V) {
+fn check<V: Payload + PartialEq>(case: Case, value: impl Fn(usize) -> V) {
+    check_with(TieBreak::PreferSmallerIndex, case, &value);
+    check_with(TieBreak::PreferLargerIndex, case, &value);
+}
+
+fn check_with<V: Payload + PartialEq>(tie_break: TieBreak, case: Case, value: impl Fn(usize) -> V) {
+    let contract =
+        Contract { determinism: Determinism::GpuToGpu, tie_break, ordering: OutputOrdering::StableSorted };
     let Case { shape: shape @ [outer, length, inner], k, max_k, pitch } = case;
     let mut random = StdRng::seed_from_u64(1);
     // Few distinct keys: many tie, and many are zero, which the methods for short segments treat separately.
@@ -30,20 +37,25 @@ fn check<V: Payload + PartialEq + Debug>(case: Case, value: impl Fn(usize) -> V)
     for (outer, column) in (0..outer * inner).map(|segment| (segment / inner, segment % inner)) {
         let element = |index: usize| (outer * length + index) * inner + column;
         let mut indices: Vec<usize> = (0..length).collect();
+        if tie_break == TieBreak::PreferLargerIndex {
+            indices.reverse();
+        }
         indices.sort_by_key(|&index| !keys[element(index)]);
-        for (offset, &index) in indices.iter().take(k).enumerate() {
+        indices.truncate(k);
+        indices.sort_by_key(|&index| (!keys[element(index)], index));
+        for (offset, &index) in indices.iter().enumerate() {
             let (to, from) = ((outer * pitch + offset) * inner + column, element(index));
             (expected.0[to], expected.1[to], expected.2[to]) = (keys[from], index as u32, values[from]);
         }
     }
     for threads in [1, 3] {
-        let env = Env::new(Cpu::with_threads(threads).unwrap());
+        let env = Env::new(Cpu::with_threads(threads).unwrap()).require_contract(contract).unwrap();
         let (segments, ks) = (Segments::axis(&keys, shape), [k]);
         let k = || Deferred::new(&ks).bounds(0..=max_k);
         let mut found = outputs();
         max_indices(segments, k(), &mut found.1).output_pitch(pitch).run(&env).unwrap();
         max_pairs(segments, &values, k(), &mut found.0, &mut found.2).output_pitch(pitch).run(&env).unwrap();
-        assert!(found == expected, "{case:?}, {threads} threads");
+        assert!(found == expected, "{case:?}, {tie_break}, {threads} threads");
     }
 }
 
