@@ -5,7 +5,8 @@
 //! Many short segments are searched 16 at a time ([`batch`]): one per vector lane ([`transposed`]), or with a tree each ([`tournament`]).
 //! Sorted segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by [`delegates`] for a small k
 //! and by a [`sample`] for a large one, so that few keys are left to select from. Large calls also [`prefetch`] the next segments.
-//! Strided keys are first copied ([`gather`]), and so are keys with a mask or another order of NaNs ([`eligible`]).
+//! Long strided segments are first copied ([`gather`]), and so are keys with a mask or another order of NaNs ([`eligible`]). Outputs along an
+//! [`axis`] are first written as rows.
 //! The engine is deterministic whatever the request says; weaker requirements save the final sort.
 
 mod axis;

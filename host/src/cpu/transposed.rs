@@ -17,7 +17,7 @@ use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
 /// The longest segment. All its keys may be selected.
 pub(super) const MAX_LEN: usize = 64;
-/// Up to this length, a pass with vectors removes keys faster than a store for each lane. For keys of 64 bits it never does.
+/// Up to this length, a pass with vectors removes keys at least as fast as a store for each lane. For keys of 64 bits it does not.
 const MAX_LEN_OF_VECTOR_REMOVAL: usize = 16;
 /// How far ahead the keys of adjacent segments are prefetched, in bytes.
 const ADJACENT_AHEAD: usize = 4 * LINE;
