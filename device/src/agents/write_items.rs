@@ -58,7 +58,7 @@ where
     let threads = 1u32.wrapping_shl(params.threads_log2);
     let mut at = own as u32 & threads.wrapping_sub(1);
     let end = always_first + always_last + by_key;
-    // `k` may be far above the length of the segment. Only a fill goes on to it.
+    // `k` may be far above the length of the segment, so the loop ends with the last item unless the row is filled.
     let fills = call.flags.contains(Flags::FILL);
     while at < if fills { segment.row_len() } else { end } {
         if at < end && len > 0 {

@@ -105,6 +105,7 @@ fn as_bytes<T: bytemuck::Pod>(elements: &mut [T]) -> (&mut [u8], usize) {
     (cast_slice_mut(elements), size_of::<T>())
 }
 
+/// The shape of an output, without its first axis.
 #[derive(Clone, Copy)]
 struct Layout {
     pitch: usize,
@@ -115,7 +116,8 @@ struct Layout {
     width: usize,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The direction of a copy.
+#[derive(Clone, Copy)]
 enum Towards {
     Output,
     Rows,

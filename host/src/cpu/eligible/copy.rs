@@ -135,7 +135,7 @@ fn nonzero_words<'o>(mask: &[u32], between: Range<usize>, out: &'o mut [Word]) -
     &out[..count]
 }
 
-/// Fills `out` with the words of the copies from `first_word` on. The other fields are those of [`RankCopies`] and its `fill`.
+/// Fills `out` with the words of the copies from `first_word` on. `to` says where each copy lies.
 struct Copying<'c, K: Key> {
     keys: Ranks<'c, K>,
     stride: usize,

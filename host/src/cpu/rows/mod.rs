@@ -108,7 +108,7 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
         shape,
         pool,
         threads,
-        // Along an axis, the rows of a task must fit the cache.
+        // Along an axis, short tasks keep their rows in the cache.
         grain: if threads > 1 || axis.is_some() { grain } else { usize::MAX },
     };
     let all = Task { segments: 0..shape.num_segments, out, axis };

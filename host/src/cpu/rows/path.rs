@@ -30,6 +30,7 @@ pub(in crate::cpu) struct Indirect {
 }
 
 impl Path {
+    /// The path of a call that `threads` threads share.
     pub(in crate::cpu) fn of<K: Key>(
         call: &Call<'_, '_, K, HostMemory>,
         shape: &HostShape<'_>,
