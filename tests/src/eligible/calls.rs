@@ -67,7 +67,7 @@ macro_rules! eligible_request {
     }};
 }
 
-/// Keys alone, indices alone and payloads under a mask, with a `k` for each segment: the same items as keys with indices, which [`Case::check`]
+/// Keys alone, indices alone and payloads under a mask, with a `k` for each segment: the same items as keys with indices, which [`Case::check`](super::Case::check)
 /// holds against a full sort.
 ///
 /// # Panics
