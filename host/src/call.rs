@@ -1,7 +1,7 @@
 //! A call as plain data: what [`request`](crate::request) and [`env`](crate::env) lower their types to, and what an engine gets.
 
 use crate::args::{IntView, LIMIT, Lowered};
-use crate::key::{Direction, Key, NanOrder};
+use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::mask::Mask;
 use crate::memory::{HostMemory, Memory};
 use crate::payload::IndexOut;
@@ -134,8 +134,7 @@ impl<M: Memory> Eligible<'_, M> {
     pub(crate) const ALL: Self = Self { mask: None, first: 0, last: 0, nans: NanOrder::BySignAndPayload };
 
     /// Whether all keys of type `key` are eligible in their usual order.
-    #[cfg(feature = "gpu")]
-    pub(crate) fn is_all(&self, key: crate::key::KeyType) -> bool {
+    pub(crate) fn is_all(&self, key: KeyType) -> bool {
         let usual = self.nans == NanOrder::BySignAndPayload || key.nans_of_a_sign() == 0;
         self.mask.is_none() && self.first == 0 && self.last == 0 && usual
     }

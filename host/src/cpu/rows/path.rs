@@ -44,7 +44,7 @@ impl Path {
             && shape.has_one_k()
             && (16..=shape.max_k).contains(&shape.max_size);
         let method = Method::of::<K>(shape).filter(|_| !copies_rows);
-        if eligibility.has_all_keys() && !eligibility.needs_copies() && call.kth.is_none() {
+        if call.eligible.is_all(K::TYPE) && call.kth.is_none() {
             match method {
                 Some(method) if is_contiguous || method == Method::Transposed => {
                     return Self::Batches(method);
