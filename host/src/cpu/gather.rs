@@ -7,7 +7,7 @@ use super::filter::STRIPE;
 use super::prefetch::{Cache, LINE, prefetch};
 use super::scratch::aligned;
 use super::simd::{Block, Lane, Simd, Tile, Vectorized, dispatch, tile_side, transpose};
-use super::{Workers, parallel, transposed};
+use super::{Workers, transposed};
 use crate::validate::{HostSegment, HostShape};
 use fearless_simd::SimdBase;
 
@@ -100,14 +100,9 @@ impl<K: Lane> Gathered<K> {
 
 /// Fills `out` with every `stride`-th key.
 fn gather<K: Lane>(keys: &[K], stride: usize, out: &mut [K], workers: Workers) {
-    let copy = |stripe: usize, out: &mut [K]| {
-        let keys = keys[stripe * STRIPE * stride..].iter().step_by(stride);
-        out.iter_mut().zip(keys).for_each(|(out, key)| *out = *key);
-    };
-    match workers {
-        Workers::One => copy(0, out),
-        Workers::Pool => parallel::for_each_chunk(out, STRIPE, copy),
-    }
+    workers.for_each_part(out, STRIPE, |first, out| {
+        out.iter_mut().zip(keys[first * stride..].iter().step_by(stride)).for_each(|(out, key)| *out = *key);
+    });
 }
 
 /// Copies `count` adjacent segments of `len` keys. Both numbers are at least [`tile_side`].

@@ -98,6 +98,19 @@ impl Workers {
             Self::One
         }
     }
+
+    /// Calls `work` with parts of `items`, and the index of the first item of each. A pool shares parts of `len` items; one thread takes all at once.
+    fn for_each_part<T: Send>(
+        self,
+        items: &mut [T],
+        len: usize,
+        work: impl Fn(usize, &mut [T]) + Send + Sync,
+    ) {
+        match self {
+            Self::One => work(0, items),
+            Self::Pool => parallel::for_each_chunk(items, len, |number, part| work(number * len, part)),
+        }
+    }
 }
 
 /// Which of the keys that tie for the last places are selected, by index.

@@ -9,7 +9,7 @@ use crate::cpu::prefetch::LINE;
 use crate::cpu::ranks::{Order, Ranks};
 use crate::cpu::scratch::{Pooled, aligned};
 use crate::cpu::simd::{Simd, Vectorized, dispatch};
-use crate::cpu::{Workers, parallel, transposed};
+use crate::cpu::{Workers, transposed};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::params as abi;
@@ -69,15 +69,9 @@ impl<R: Pooled> RankCopies<R> {
         // `Transposed` loads beyond the end of a segment.
         let ranks = aligned(&mut self.ranks, count * WORD + transposed::MAX_LEN);
         let (shift, origins, to) = (R::from_u64(eligibility.shift), &self.origins[..], &self.segments[..]);
-        let copy = |stripe: usize, out: &mut [[R; WORD]]| {
-            let first_word = stripe * STRIPE / WORD;
+        workers.for_each_part(&mut ranks.as_chunks_mut().0[..count], STRIPE / WORD, |first_word, out| {
             dispatch(Copying { keys, stride, shift, words, origins, to, first_word, out });
-        };
-        let out = &mut ranks.as_chunks_mut().0[..count];
-        match workers {
-            Workers::One => copy(0, out),
-            Workers::Pool => parallel::for_each_chunk(out, STRIPE / WORD, copy),
-        }
+        });
         Source { keys: ranks, order: Order::PLAIN, segments: to, words }
     }
 
