@@ -22,22 +22,17 @@ pub(super) struct AxisOut<'o> {
 
 impl<'o> AxisOut<'o> {
     /// The number of items of an ordinary row, if the outputs of a call are not ordinary rows already.
-    pub(super) fn row(shape: &HostShape<'_>, fills: bool) -> Option<usize> {
-        let row = if fills { shape.max_k } else { shape.max_k.min(shape.max_size) };
+    pub(super) fn row(shape: &HostShape<'_>) -> Option<usize> {
+        let row = shape.output.len;
         let is_one_item = row == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1;
         (shape.axis.inner > 1 && !is_one_item).then_some(row as usize)
     }
 
-    /// Takes the keys and the payloads from `out`. `row` is at least 1.
-    pub(super) fn take<K: Key>(
-        out: &mut RowsOut<'o, K>,
-        shape: &HostShape<'_>,
-        row: usize,
-        writes_all: bool,
-    ) -> Self {
+    /// Takes the keys and the payloads from `out`. A row has at least one item.
+    pub(super) fn take<K: Key>(out: &mut RowsOut<'o, K>, shape: &HostShape<'_>, writes_all: bool) -> Self {
         let columns = |bytes, width, output: OutputRows| {
+            let (inner, row) = (shape.axis.inner as usize, output.len as usize);
             // With one outer index the pitch has no effect, and may be any number.
-            let inner = shape.axis.inner as usize;
             let pitch = if shape.num_segments == inner { row } else { output.pitch as usize };
             let layout = Layout { pitch, inner, row, width };
             Columns { layout, count: shape.num_segments, head: Vec::new(), body: bytes, tail: Vec::new() }

@@ -115,10 +115,13 @@ pub(crate) struct Extent {
     pub(crate) output_pitch: u64,
 }
 
-/// The output rows of a request: their pitch, and the elements every output must hold.
+/// The output rows of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutputRows {
+    /// The most items that are selected or filled in a row.
+    pub(crate) len: u64,
     pub(crate) pitch: u64,
+    /// The elements that every output must hold.
     pub(crate) elements: u128,
 }
 
@@ -140,7 +143,7 @@ pub(crate) fn output_rows(
         (0, _) | (_, 0) => 0,
         _ => u128::from(segments - 1) * u128::from(pitch) + u128::from(row),
     };
-    Ok(OutputRows { pitch, elements })
+    Ok(OutputRows { len: row, pitch, elements })
 }
 
 /// The number of lines of an array of that shape along its middle axis, and how they lie, `element_stride` elements from one to the next. They are
@@ -308,8 +311,8 @@ mod tests {
         assert_eq!(elements_along(axis, lines, 5), u128::from(last + 1));
         let argument = ArgumentName::OutputPitch;
         let rows = |pitch, filled| output_along(axis, lines, 7, 5, argument, pitch, filled);
-        assert_eq!(rows(None, false), Ok(OutputRows { pitch: 7, elements: 3 * 12 }));
-        assert_eq!(rows(Some(5), false), Ok(OutputRows { pitch: 5, elements: 3 * 10 }));
+        assert_eq!(rows(None, false), Ok(OutputRows { len: 5, pitch: 7, elements: 3 * 12 }));
+        assert_eq!(rows(Some(5), false), Ok(OutputRows { len: 5, pitch: 5, elements: 3 * 10 }));
         assert_eq!(rows(Some(5), true), Err(Error::PitchTooSmall { argument, required: 7, given: 5 }));
         assert_eq!(along_axis([2, 0, 3], 1, MOST).unwrap().0, 6);
         assert_eq!(along_axis([0, 5, 3], 1, MOST).unwrap().0, 0);
@@ -340,18 +343,18 @@ mod tests {
     fn output_rows_hold_what_is_selected_or_filled() {
         let argument = ArgumentName::KeysPitch;
         let rows = |segments, pitch, filled| output_rows(segments, 7, 4, argument, pitch, filled);
-        let expected = |pitch, elements| Ok(OutputRows { pitch, elements });
+        let expected = |len, pitch, elements| Ok(OutputRows { len, pitch, elements });
         // Three rows: at most 4 of 7 items each, or all 7 where the rest is filled.
-        assert_eq!(rows(3, None, false), expected(7, 18));
-        assert_eq!(rows(3, None, true), expected(7, 21));
-        assert_eq!(rows(3, Some(4), false), expected(4, 12));
+        assert_eq!(rows(3, None, false), expected(4, 7, 18));
+        assert_eq!(rows(3, None, true), expected(7, 7, 21));
+        assert_eq!(rows(3, Some(4), false), expected(4, 4, 12));
         assert_eq!(rows(3, Some(3), false), Err(Error::PitchTooSmall { argument, required: 4, given: 3 }));
         assert_eq!(rows(2, Some(6), true), Err(Error::PitchTooSmall { argument, required: 7, given: 6 }));
         // A pitch lies between rows.
-        assert_eq!(rows(1, Some(0), false), expected(0, 4));
-        assert_eq!(rows(0, Some(0), true), expected(0, 0));
-        assert_eq!(output_rows(3, 0, 4, argument, None, false), expected(0, 0));
-        assert_eq!(output_rows(3, 7, 0, argument, Some(0), false), expected(0, 0));
+        assert_eq!(rows(1, Some(0), false), expected(4, 0, 4));
+        assert_eq!(rows(0, Some(0), true), expected(7, 0, 0));
+        assert_eq!(output_rows(3, 0, 4, argument, None, false), expected(0, 0, 0));
+        assert_eq!(output_rows(3, 7, 0, argument, Some(0), false), expected(0, 0, 0));
     }
 
     /// Every pair of places of two buffers of up to three bytes, in every pair of roles.

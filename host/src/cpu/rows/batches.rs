@@ -57,7 +57,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { context, method, segments, mut out } = self;
-        let Context { stride, order, rules, shape, prefetches, .. } = *context;
+        let Context { values: StridedValues { stride, .. }, order, rules, shape, prefetches, .. } = *context;
         let mut selector = BatchSelector::new(method, context.keys);
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; LANES];
         let (mut extremes, mut holds_first_segments) = (Extremes::default(), false);

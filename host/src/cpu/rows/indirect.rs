@@ -57,11 +57,12 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             }));
             let workers = self.workers(inputs[0].len);
             let (keys, placed, stride) = if path.gathered.is_some() {
-                let (keys, placed) =
-                    self.on(workers, || gathered.fill(cast_slice(self.keys), self.stride, inputs, workers));
+                let (keys, placed) = self.on(workers, || {
+                    gathered.fill(cast_slice(self.keys), self.values.stride, inputs, workers)
+                });
                 (cast_slice(keys), placed, 1)
             } else {
-                (self.keys, &inputs[..], self.stride)
+                (self.keys, &inputs[..], self.values.stride)
             };
             let parts = inputs.chunks(per_part).zip(placed.chunks(per_part));
             for (first, (inputs, placed)) in (first..).step_by(per_part).zip(parts) {

@@ -26,9 +26,8 @@ use std::sync::{Mutex, PoisonError};
 /// Everything the rows of a call share.
 struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     keys: &'a [K],
-    /// Its bytes are empty if the call has no values.
+    /// Its bytes are empty if the call has no values. The keys have the same stride.
     values: StridedValues<'a>,
-    stride: usize,
     order: Order<K::Ordered>,
     rules: Rules,
     fill: Option<Fill<K>>,
@@ -75,17 +74,16 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
     let grain = (MIN_KEYS_PER_TASK / mean).max(1) as usize;
     let grain = if stride > 1 { grain.next_multiple_of(path.alignment()) } else { grain };
     let mut out = RowsOut { keys: call.keys_out, payload, kth: call.kth, row: Row::FIRST };
-    let axis_row = AxisOut::row(shape, call.fill.is_some());
+    let axis_row = AxisOut::row(shape);
     let axis = axis_row.map(|row| {
         // A deferred `k` may be below its bound.
         let has_full_rows = shape.has_one_k() && shape.segment(0).k >= row;
         let writes_all = has_full_rows && (call.fill.is_some() || call.eligible.mask.is_none());
-        AxisOut::take(&mut out, shape, row, writes_all)
+        AxisOut::take(&mut out, shape, writes_all)
     });
     let context = Context {
         keys: call.keys,
         values: StridedValues { bytes: values, start: 0, stride },
-        stride,
         order: Order::of::<K>(key, call.direction),
         rules,
         fill: call.fill,

@@ -17,6 +17,8 @@ pub struct DeviceShape {
     pub max_size: u64,
     /// The largest `k` there can be.
     pub max_k: u64,
+    /// The most items that are selected or filled in an output row.
+    pub(crate) output_len: u64,
     /// Elements between neighbouring output rows.
     pub output_pitch: u64,
     /// Elements between neighbouring rows of keys.
@@ -97,7 +99,7 @@ impl DeviceShape {
         };
         let filled = call.fill.is_some();
         let rows = |name, pitch| output_along(axis, num_segments, max_k, max_size, name, pitch, filled);
-        let OutputRows { pitch, elements } = rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        let OutputRows { len, pitch, elements } = rows(ArgumentName::OutputPitch, call.output_pitch)?;
         let keys_out = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
             long_enough(BufferName::KeysOut, keys_out.elements, out.len)?;
@@ -107,6 +109,7 @@ impl DeviceShape {
             num_segments,
             max_size,
             max_k,
+            output_len: len,
             output_pitch: pitch,
             keys_pitch: keys_out.pitch,
             axis,
