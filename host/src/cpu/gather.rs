@@ -3,11 +3,12 @@
 //! Segments along an axis of an array are *adjacent*: each starts one element after the previous one. They share cache lines, so they are copied
 //! together, by a transposition.
 
+use super::Workers;
+use super::batch::transposed;
 use super::filter::STRIPE;
 use super::prefetch::{Cache, LINE, prefetch};
 use super::scratch::aligned;
 use super::simd::{Block, Lane, Simd, Tile, Vectorized, dispatch, tile_side, transpose};
-use super::{Workers, transposed};
 use crate::validate::{HostSegment, HostShape};
 use fearless_simd::SimdBase;
 
@@ -51,7 +52,7 @@ const fn pitch<K>(len: usize) -> usize {
 
 /// Contiguous copies of strided segments. `K` is the unsigned integer with the width of their keys.
 pub(super) struct Gathered<K> {
-    /// The copies, followed by the padding that [`Transposed`](transposed::Transposed) needs.
+    /// The copies, followed by the padding that [`transposed`] needs.
     keys: Vec<K>,
     /// Where each copy lies in `keys`.
     segments: Vec<HostSegment>,

@@ -2,7 +2,7 @@
 //!
 //! A call is resolved to segments ([`validate`](crate::validate)), the segments are shared between threads
 //! ([`rows`]), and each is searched ([`select`]). Few items of a short segment are found without scratch memory ([`few`], [`short`]).
-//! Many short segments are searched 16 at a time ([`batch`]): one per vector lane ([`transposed`]), or with a tree each ([`tournament`]).
+//! Many short segments are searched 16 at a time ([`batch`]).
 //! Sorted segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by [`delegates`] for a small k
 //! and by a [`sample`] for a large one, so that few keys are left to select from. Large calls also [`prefetch`] the next segments.
 //! Long strided segments are first copied ([`gather`]), and so are keys with a mask or another order of NaNs ([`eligible`]). Outputs along an
@@ -11,7 +11,6 @@
 
 mod axis;
 mod batch;
-mod batch_items;
 mod counting;
 mod delegates;
 mod eligible;
@@ -32,8 +31,6 @@ mod select;
 mod short;
 mod simd;
 mod sort;
-mod tournament;
-mod transposed;
 
 use crate::call::{Call, Spec};
 use crate::error::Error;
@@ -216,7 +213,7 @@ pub(crate) fn plan<K: Key>(
     let rules = Rules::new(call.needed(spec.contract));
     let path = Path::of(call, &shape, (&eligibility, rules), threads(cpu, &shape));
     let has_trees = path.method() == Some(batch::Method::Tournament);
-    let trees = if has_trees { tournament::scratch_bytes::<K::Ordered>() as u64 } else { 0 };
+    let trees = if has_trees { batch::tournament::scratch_bytes::<K::Ordered>() as u64 } else { 0 };
     let engine = EnginePlan::Cpu(CpuPlan {
         threads: cpu.threads(),
         splits_segments: Workers::of(size, shape.total_keys, cpu.threads()) == Workers::Pool,

@@ -1,6 +1,6 @@
 //! The output rows, and how selected items are written to them.
 
-use super::batch_items::BatchItems;
+use super::batch::BatchItems;
 use super::ranks::Order;
 use crate::call::{Fill, KthOut, PayloadOut};
 use crate::key::Key;

@@ -14,7 +14,7 @@ use core::cell::Cell;
 pub(super) struct Scratch<R: Ranked> {
     /// The largest rank of each group.
     pub(super) delegates: Vec<R>,
-    /// The trees of a [`tournament`](super::tournament).
+    /// The trees of a [`tournament`](super::batch::tournament).
     pub(super) trees: Vec<R>,
     /// A sample of the keys.
     pub(super) sample: Vec<R>,

@@ -4,12 +4,13 @@
 //! skipped, so the copy is short if the mask is sparse.
 
 use super::{Division, Eligibility, Source};
+use crate::cpu::Workers;
+use crate::cpu::batch::transposed;
 use crate::cpu::filter::STRIPE;
 use crate::cpu::prefetch::LINE;
 use crate::cpu::ranks::{Order, Ranks};
 use crate::cpu::scratch::{Pooled, aligned};
 use crate::cpu::simd::{Simd, Vectorized, dispatch};
-use crate::cpu::{Workers, transposed};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::params as abi;

@@ -1,8 +1,7 @@
 //! The loop over the batches of a thread's segments.
 
 use super::Context;
-use crate::cpu::batch::{Batch, BatchSelector, Extremes, LANES, Method};
-use crate::cpu::batch_items::BatchItems;
+use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES, Method};
 use crate::cpu::output::{Row, RowsOut, StridedValues};
 use crate::cpu::scratch::Pooled;
 use crate::cpu::simd::{Simd, Vectorized, dispatch};

@@ -5,8 +5,7 @@
 
 use super::Context;
 use super::path::Indirect;
-use crate::cpu::batch::{Batch, BatchSelector, Extremes, LANES};
-use crate::cpu::batch_items::BatchItems;
+use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES};
 use crate::cpu::eligible::{Division, Searched, Source};
 use crate::cpu::output::{Row, RowsOut};
 use crate::cpu::ranks::Ranks;

@@ -5,12 +5,12 @@
 //!
 //! Each step needs the result of the one before. It is therefore taken for several segments in a row, which the processor overlaps.
 
-use super::Ties;
-use super::batch::{Batch, LANES, PerSegment};
-use super::prefetch::{LINE, Prefetcher};
-use super::ranks::{AHEAD, Ranks};
-use super::scratch::{Pooled, aligned};
-use super::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
+use super::{Batch, LANES, PerSegment};
+use crate::cpu::Ties;
+use crate::cpu::prefetch::{LINE, Prefetcher};
+use crate::cpu::ranks::{AHEAD, Ranks};
+use crate::cpu::scratch::{Pooled, aligned};
+use crate::cpu::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
 
 /// The longest segment.
@@ -19,10 +19,6 @@ pub(super) const MAX_LEN: usize = 4096;
 const LEAF_BYTES: usize = 32 << 10;
 /// The most bytes that half a round prefetches. With more, the round would wait for memory.
 const MAX_PREFETCHED_AT_ONCE: usize = 64 * LINE;
-/// From this many rounds on, sorted segments are selected faster without trees.
-const MANY_ROUNDS: usize = 12;
-/// From this many rounds on, a batch is tested for descending keys. Selecting from these takes no search.
-const FEW_ROUNDS: usize = 4;
 
 /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
 ///
@@ -32,14 +28,6 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
     batch: Batch<'_, K>,
     indices: &mut [PerSegment<u16>],
 ) -> PerSegment<u16> {
-    let is_selected = match indices.len() {
-        MANY_ROUNDS.. => batch.select_sorted(indices),
-        FEW_ROUNDS.. => batch.select_descending(indices),
-        _ => false,
-    };
-    if is_selected {
-        return [indices.len() as u16; LANES];
-    }
     K::Ordered::with_scratch(|scratch| {
         let memory = &mut scratch.trees;
         match batch.extremes.longest {
@@ -51,7 +39,7 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
 }
 
 /// An upper bound of the scratch memory for ranks of type `R`.
-pub(super) const fn scratch_bytes<R>() -> usize {
+pub(in crate::cpu) const fn scratch_bytes<R>() -> usize {
     LEAF_BYTES + LANES * 64 * size_of::<R>() + LINE
 }
 

@@ -1,18 +1,21 @@
 //! Short segments are selected in batches: their steps do not depend on each other, so they can share vectors or overlap in time.
 
+mod items;
+mod sorted;
+pub(super) mod tournament;
+pub(super) mod transposed;
+
 use super::Ties;
-use super::batch_items::BatchItems;
 use super::filter::equal_to;
-use super::monotone::Run;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::select::Rules;
 use super::simd::Simd;
-use super::tournament;
-use super::transposed::{self, Transposed};
 use crate::key::Key;
 use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::key_order::KeyBits;
+pub(super) use items::BatchItems;
+use transposed::Transposed;
 
 /// The most segments of a batch.
 pub(super) const LANES: usize = 16;
@@ -82,6 +85,7 @@ impl<R: Pooled> BatchSelector<R> {
         let indices = &mut self.indices[..most_items];
         let found = match &mut self.transposed {
             Some(transposed) => transposed.select(simd, batch, indices),
+            None if batch.select_if_sorted(indices) => [most_items as u16; LANES],
             None => tournament::select(batch, indices),
         };
         if found != [most_items as u16; LANES] {
@@ -168,41 +172,6 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         &behind[..count.min(behind.len())]
     }
 
-    /// Stores the indices of the best keys in the order of the selection, if every segment is sorted. Otherwise it returns false.
-    #[inline(never)]
-    pub(super) fn select_sorted(self, indices: &mut [PerSegment<u16>]) -> bool {
-        for (lane, segment) in (0..LANES).zip(self.segments) {
-            let (ranks, k) = (self.ranks(segment), segment.k.min(segment.len));
-            if k > 0 {
-                let Some(run) = Run::of(ranks) else { return false };
-                let mut offset = 0;
-                run.select(ranks, k, self.ties, |found| {
-                    let rows = &mut indices[offset..][..found.len()];
-                    offset += found.len();
-                    rows.iter_mut().zip(found).for_each(|(to, index)| to[lane] = index as u16);
-                });
-            }
-        }
-        if self.ties == Ties::Last {
-            // A run yields equal keys by ascending index, a tournament by descending. Unsorted output must not depend on which one selected, and
-            // `reorder` reverses equal keys.
-            self.reorder(false, indices);
-        }
-        true
-    }
-
-    /// Like [`select_sorted`](Self::select_sorted), but only if every segment is descending and ties go to the smaller index.
-    #[inline(always)]
-    pub(super) fn select_descending(self, indices: &mut [PerSegment<u16>]) -> bool {
-        let is_descending =
-            |segment: &HostSegment| segment.len == 0 || Run::Falling.holds(self.ranks(segment));
-        let applies = self.ties == Ties::First && self.segments.iter().all(is_descending);
-        if applies {
-            select_first(indices);
-        }
-        applies
-    }
-
     /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key and then by the smaller index.
     #[inline(never)]
     pub(super) fn reorder(self, by_index: bool, indices: &mut [PerSegment<u16>]) {
@@ -244,12 +213,6 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
             }
         }
     }
-}
-
-/// Selects the first keys of every segment.
-#[inline(always)]
-pub(super) fn select_first(indices: &mut [PerSegment<u16>]) {
-    (0..).zip(indices).for_each(|(index, indices)| *indices = [index; LANES]);
 }
 
 #[cfg(test)]

@@ -3,20 +3,21 @@
 //! The keys of a batch are transposed, so that one vector holds the same position of all segments. A *sweep* over these vectors finds the best
 //! remaining key of every segment, which is then removed. Sweeps have no branch that depends on the keys, and no reduction across lanes.
 //!
-//! [Adjacent](super::gather) segments lie in this order already.
+//! [Adjacent](crate::cpu::gather) segments lie in this order already.
 
-use super::Ties;
-use super::batch::{Batch, Extremes, LANES, PerSegment, select_first};
-use super::gather::are_adjacent;
-use super::prefetch::{Cache, LINE, prefetch};
-use super::ranks::Ranks;
-use super::scratch::Pooled;
-use super::simd::{Block, Lane, Simd, Tile, transpose};
+use super::sorted::select_first;
+use super::{Batch, Extremes, LANES, PerSegment};
+use crate::cpu::Ties;
+use crate::cpu::gather::are_adjacent;
+use crate::cpu::prefetch::{Cache, LINE, prefetch};
+use crate::cpu::ranks::Ranks;
+use crate::cpu::scratch::Pooled;
+use crate::cpu::simd::{Block, Lane, Simd, Tile, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
 /// The longest segment. All its keys may be selected.
-pub(super) const MAX_LEN: usize = 64;
+pub(in crate::cpu) const MAX_LEN: usize = 64;
 /// Up to this length, a pass with vectors removes keys at least as fast as a store for each lane. For keys of 64 bits it does not.
 const MAX_LEN_OF_VECTOR_REMOVAL: usize = 16;
 /// How far ahead the keys of adjacent segments are prefetched, in bytes.

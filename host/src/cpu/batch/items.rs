@@ -1,24 +1,24 @@
 //! Writes the selected items of a batch to their output rows.
 
-use super::batch::{LANES, PerSegment};
-use super::output::{RowPayload, StridedValues};
+use super::{LANES, PerSegment};
+use crate::cpu::output::{RowPayload, StridedValues};
 use crate::validate::HostSegment;
 
 /// The selected items of a batch of segments.
 #[derive(Clone, Copy)]
-pub(super) struct BatchItems<'b> {
-    pub(super) segments: &'b [HostSegment],
+pub(in crate::cpu) struct BatchItems<'b> {
+    pub(in crate::cpu) segments: &'b [HostSegment],
     /// The elements from a key of a segment to the next.
-    pub(super) stride: usize,
+    pub(in crate::cpu) stride: usize,
     /// `indices[offset][s]` is the index of an item of segment `s`.
-    pub(super) indices: &'b [PerSegment<u16>],
+    pub(in crate::cpu) indices: &'b [PerSegment<u16>],
     /// Every segment has at least this many items.
-    pub(super) fewest_items: usize,
+    pub(in crate::cpu) fewest_items: usize,
 }
 
 impl BatchItems<'_> {
     /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments count from that of `values`.
-    pub(super) fn write_payload(
+    pub(in crate::cpu) fn write_payload(
         self,
         out: &mut RowPayload<'_>,
         first: usize,
@@ -38,7 +38,13 @@ impl BatchItems<'_> {
 
     /// Writes the rows that start at element `first` of `out`. `item` gets the start of an item's segment, and its index.
     #[inline(always)]
-    pub(super) fn write<T>(self, out: &mut [T], first: usize, pitch: usize, item: impl Fn(usize, u16) -> T) {
+    pub(in crate::cpu) fn write<T>(
+        self,
+        out: &mut [T],
+        first: usize,
+        pitch: usize,
+        item: impl Fn(usize, u16) -> T,
+    ) {
         let is_dense = self.segments.len() == LANES && self.fewest_items == pitch;
         // For few items, a loop of unknown length takes longer than writing them.
         match (is_dense, pitch) {
