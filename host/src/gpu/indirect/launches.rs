@@ -132,7 +132,7 @@ impl WorkspaceLayout {
         shape: &DeviceShape,
         lowered: &Lowered,
     ) -> (LaunchShape, ArrayVec<WriteParams, 2>) {
-        let (launch, threads_log2) = index_map::of_items(lowered.params.num_segments, self.selected_pitch);
+        let (launch, threads_log2) = index_map::of_items(lowered.params.num_segments, shape.output_len);
         let params = WriteParams {
             call: lowered.params,
             axis: shape.axis,

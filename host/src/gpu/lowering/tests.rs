@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::error::{ArgumentName, BufferName, Error};
+use crate::gpu::indirect::WorkspaceLayout;
 use crate::key::{Direction, KeyType};
+use crate::requirement::OutputOrdering;
 use cluster_topk_abi::params::{
     self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
 };
@@ -349,4 +351,18 @@ fn masks_are_checked_where_the_lengths_are_known() {
     let shape = |segments| DeviceShape::of(&DeviceCall { keys: region(1, 210), segments, eligible, ..CALL });
     assert_eq!(shape(ragged).unwrap().mask_words, 1);
     assert!(shape(rows).is_err());
+}
+
+/// A row that is filled may be far longer than its segment.
+#[test]
+fn every_filled_item_has_a_thread() {
+    let threads_per_row = |fill| {
+        let contract = Contract { ordering: OutputOrdering::SortedByIndex, ..Contract::WEAKEST };
+        let (keys_out, payload) = (Some(region(2, 3000)), PayloadRegions::None);
+        let call = DeviceCall { k: known(1000), contract, keys_out, payload, fill, ..CALL };
+        let shape = DeviceShape::of(&call).unwrap();
+        let layout = WorkspaceLayout::of(&call, &shape).unwrap();
+        1 << layout.writing(&call, &shape, &lower(&call, &shape, 0).unwrap()).1[0].threads_log2
+    };
+    assert_eq!([None, Some(Fill { key: 0, value: [0; 16], index: -1 })].map(threads_per_row), [8, 1024]);
 }
