@@ -51,6 +51,7 @@ impl BatchItems<'_> {
             (true, 1) => self.write_dense::<T, 1>(&mut out[first..], item),
             (true, 2) => self.write_dense::<T, 2>(&mut out[first..], item),
             (true, 4) => self.write_dense::<T, 4>(&mut out[first..], item),
+            (true, 6) => self.write_dense::<T, 6>(&mut out[first..], item),
             (true, 8) => self.write_dense::<T, 8>(&mut out[first..], item),
             _ => self.for_each(first, pitch, |to, start, index| out[to] = item(start, index)),
         }
