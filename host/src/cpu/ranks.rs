@@ -54,7 +54,10 @@ impl<R: Ranked> Order<R> {
 
     /// [`rank`](Self::rank) for the bits of a vector of keys.
     #[inline(always)]
-    pub(super) fn ranks<K: Key<Ordered = R>, S: Simd>(self, bits: R::Vector<S>) -> R::Vector<S>
+    pub(super) fn ranks<K: Key<Ordered = R>, S: Simd, V: SimdInt<S, Element = R, Unsigned = V>>(
+        self,
+        bits: V,
+    ) -> V
     where
         R: Lane,
     {
@@ -81,7 +84,7 @@ impl<R: Ranked> Order<R> {
     where
         R: Lane,
     {
-        let mut ordered = Self::PLAIN.ranks::<K, S>(bits);
+        let mut ordered = Self::PLAIN.ranks::<K, S, _>(bits);
         if is_float::<K>() {
             ordered = ordered.simd_lt(K::zeroed().ordered()).select(ordered - R::from_u64(1), ordered);
         }
@@ -199,7 +202,7 @@ mod tests {
     use half::f16;
 
     fn vector_rank<S: Simd>(simd: S, order: Order<u16>, key: f16) -> u16 {
-        order.ranks::<f16, S>(u16x16::splat(simd, key.to_bits()))[0]
+        order.ranks::<f16, S, _>(u16x16::splat(simd, key.to_bits()))[0]
     }
 
     fn vector_shifted_rank<S: Simd>(simd: S, order: Order<u16>, key: f16, shift: u16) -> u16 {

@@ -1,6 +1,7 @@
 //! Short segments are selected in batches: their steps do not depend on each other, so they can share vectors or overlap in time.
 
 mod items;
+mod packed;
 mod sorted;
 pub(super) mod tournament;
 pub(super) mod transposed;
@@ -10,11 +11,12 @@ use super::filter::equal_to;
 use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::select::Rules;
-use super::simd::Simd;
+use super::simd::{Simd, has_wide_registers};
 use crate::key::Key;
 use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::key_order::KeyBits;
 pub(super) use items::BatchItems;
+use packed::Packed;
 use transposed::Transposed;
 
 /// The most segments of a batch.
@@ -30,7 +32,7 @@ pub(super) type PerSegment<T> = [T; LANES];
 pub(super) enum Method {
     /// See [`transposed`].
     Transposed,
-    /// See [`tournament`].
+    /// See [`tournament`]. Batches that are [`sorted`], or that suit [`packed`], need no trees.
     Tournament,
 }
 
@@ -62,6 +64,7 @@ impl Method {
 pub(super) struct BatchSelector<R> {
     /// `None` for [`Method::Tournament`].
     transposed: Option<Transposed<R>>,
+    packed: Packed,
     indices: [PerSegment<u16>; MAX_K],
 }
 
@@ -70,7 +73,7 @@ impl<R: Pooled> BatchSelector<R> {
     #[inline(always)]
     pub(super) fn new<K: Key<Ordered = R>>(method: Method, keys: &[K]) -> Self {
         let transposed = (method == Method::Transposed).then(|| Transposed::new(keys));
-        Self { transposed, indices: [[0; LANES]; MAX_K] }
+        Self { transposed, packed: Packed::default(), indices: [[0; LANES]; MAX_K] }
     }
 
     /// Selects from `batch`, and orders the items as `rules` say.
@@ -85,8 +88,7 @@ impl<R: Pooled> BatchSelector<R> {
         let indices = &mut self.indices[..most_items];
         let found = match &mut self.transposed {
             Some(transposed) => transposed.select(simd, batch, indices),
-            None if batch.select_if_sorted(indices) => [most_items as u16; LANES],
-            None => tournament::select(batch, indices),
+            None => batch.select_long(&mut self.packed, indices),
         };
         if found != [most_items as u16; LANES] {
             batch.select_zeros(found, indices);
@@ -172,6 +174,16 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         &behind[..count.min(behind.len())]
     }
 
+    /// Selects by [`Method::Tournament`], and returns what [`tournament::select`] does.
+    #[inline(never)]
+    fn select_long(self, packed: &mut Packed, indices: &mut [PerSegment<u16>]) -> PerSegment<u16> {
+        // With registers of 128 bits, the networks took up to 1.5 times as long as a tournament.
+        if self.select_if_sorted(indices) || (has_wide_registers() && packed.select(self, indices)) {
+            return [indices.len() as u16; LANES];
+        }
+        tournament::select(self, indices)
+    }
+
     /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key and then by the smaller index.
     #[inline(never)]
     pub(super) fn reorder(self, by_index: bool, indices: &mut [PerSegment<u16>]) {
@@ -191,7 +203,7 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
 
     /// Completes `indices` with keys of rank zero, where a segment has `found` too few others.
     ///
-    /// Both methods remove a key by setting its rank to zero, so they cannot find these keys.
+    /// [`transposed`] and [`tournament`] remove a key by setting its rank to zero, so they cannot find these keys.
     #[inline(never)]
     pub(super) fn select_zeros(self, found: PerSegment<u16>, indices: &mut [PerSegment<u16>]) {
         for (lane, (segment, found)) in self.segments.iter().zip(found).enumerate() {

@@ -14,7 +14,7 @@ const FEW_ITEMS: usize = 4;
 
 impl<K: Key<Ordered: Pooled>> Batch<'_, K> {
     /// Stores the indices of the best keys and returns true, if the segments are sorted and there are enough items to make the test worthwhile.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn select_if_sorted(self, indices: &mut [PerSegment<u16>]) -> bool {
         match indices.len() {
             MANY_ITEMS.. => self.select_sorted(indices),

@@ -23,7 +23,7 @@ const MAX_PREFETCHED_AT_ONCE: usize = 64 * LINE;
 /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
 ///
 /// Returns how many of them are valid. The keys that are missing have rank zero.
-#[inline(never)]
+#[inline(always)]
 pub(super) fn select<K: Key<Ordered: Pooled>>(
     batch: Batch<'_, K>,
     indices: &mut [PerSegment<u16>],

@@ -127,7 +127,7 @@ impl<R: Pooled> Transposed<R> {
                 let [a, b, c, d] = &tiles;
                 for (i, ranks) in self.ranks[start..][..side].iter_mut().enumerate() {
                     let column = R::concat::<S>([a[i], b[i], c[i], d[i]]);
-                    order.ranks::<K, S>(column).store_slice(&mut ranks[number * lanes..][..lanes]);
+                    order.ranks::<K, S, _>(column).store_slice(&mut ranks[number * lanes..][..lanes]);
                 }
             }
         }
@@ -155,7 +155,7 @@ impl<R: Pooled> Transposed<R> {
             }
         }
         for ranks in ranks.as_flattened_mut().chunks_exact_mut(R::Vector::<S>::LEN) {
-            order.ranks::<K, S>(SimdBase::from_slice(simd, ranks)).store_slice(ranks);
+            order.ranks::<K, S, _>(R::Vector::<S>::from_slice(simd, ranks)).store_slice(ranks);
         }
     }
 

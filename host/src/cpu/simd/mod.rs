@@ -3,7 +3,8 @@
 use crate::key::Ranked;
 pub(super) use fearless_simd::Simd;
 use fearless_simd::{
-    Level, SimdBase, SimdCombine, SimdInt, SimdIntElement, SimdMask, u8x16, u16x16, u32x16, u64x8,
+    Level, SimdBase, SimdCombine, SimdInt, SimdIntElement, SimdMask, SimdNarrow, SimdSplit, SimdWiden, u8x16,
+    u16x16, u32x8, u32x16, u64x8,
 };
 
 /// Work that is compiled for each instruction set.
@@ -23,35 +24,71 @@ pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
     fearless_simd::dispatch!(level, simd => work.call(simd))
 }
 
+/// Whether a register of the instruction set holds at least 256 bits.
+#[inline(always)]
+pub(super) fn has_wide_registers() -> bool {
+    struct RegisterBytes;
+    impl Vectorized for RegisterBytes {
+        type Output = usize;
+
+        #[inline(always)]
+        fn call<S: Simd>(self, _simd: S) -> usize {
+            S::u8s::LEN
+        }
+    }
+    dispatch(RegisterBytes) >= 32
+}
+
 /// A rank that has a vector type.
 pub(super) trait Lane: Ranked + SimdIntElement {
     /// It has 8 or 16 lanes, whatever the instruction set: what is tested on one processor takes the same steps on all.
     type Vector<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Vector<S>>;
 
+    /// The vector that [`high_words`](Self::high_words) takes. It has 8 lanes, or 16 if ranks have up to 16 bits.
+    type Unpacked<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Unpacked<S>>;
+
     /// Concatenates as many of `blocks` as a vector holds.
     fn concat<S: Simd>(blocks: [Block<S, Self>; 4]) -> Self::Vector<S>;
+
+    /// The highest 32 bits of each rank; a narrower rank is followed by zeros. With 8 ranks, both vectors hold the same.
+    fn high_words<S: Simd>(ranks: Self::Unpacked<S>) -> [u32x8<S>; 2];
 }
 
 /// A vector of 16 bytes.
 pub(super) type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
 
 macro_rules! lanes {
-    ($($rank:ty, $vector:ident, $blocks:pat => $concat:expr;)*) => {$(
+    ($($rank:ty, $vector:ident, $blocks:pat => $concat:expr, $unpacked:ident, $ranks:pat => $words:expr;)*) => {$(
         impl Lane for $rank {
             type Vector<S: Simd> = $vector<S>;
+            type Unpacked<S: Simd> = $unpacked<S>;
 
             #[inline(always)]
             fn concat<S: Simd>($blocks: [Block<S, Self>; 4]) -> $vector<S> {
                 $concat
             }
+
+            #[inline(always)]
+            fn high_words<S: Simd>($ranks: $unpacked<S>) -> [u32x8<S>; 2] {
+                $words
+            }
         }
     )*};
 }
 lanes! {
-    u8, u8x16, [a, ..] => a;
-    u16, u16x16, [a, b, ..] => a.combine(b);
-    u32, u32x16, [a, b, c, d] => a.combine(b).combine(c.combine(d));
-    u64, u64x8, [a, b, c, d] => a.combine(b).combine(c.combine(d));
+    u8, u8x16, [a, ..] => a, u8x16, ranks => {
+        let (low, high) = ranks.widen();
+        u16::high_words(low.combine(high) << 8)
+    };
+    u16, u16x16, [a, b, ..] => a.combine(b), u16x16, ranks => {
+        let (low, high) = ranks.widen();
+        [low << 16, high << 16]
+    };
+    u32, u32x16, [a, b, c, d] => a.combine(b).combine(c.combine(d)), u32x8, ranks => [ranks; 2];
+    u64, u64x8, [a, b, c, d] => a.combine(b).combine(c.combine(d)), u64x8, ranks => {
+        let (low, high) = (ranks >> 32).split();
+        [low.narrow(high); 2]
+    };
 }
 
 /// A square of [`tile_side`] blocks. Further elements of the array are unused.

@@ -18,6 +18,8 @@ thread_local! {
 const SHAPES: &[(usize, usize, usize)] = &[
     // Transposed batches: a buffer that is shorter than the tail, and each `k` that has a loop of its own.
     (17, 3, 2), (17, 5, 2), (35, 8, 1), (35, 20, 4), (33, 64, 8), (17, 61, 9),
+    // Sorting networks of each size.
+    (35, 100, 3), (35, 128, 6), (32, 256, 8), (35, 130, 13),
     // Tournaments.
     (17, 200, 8), (17, 65, 64), (17, 256, 128), (17, 1000, 5), (16, 2001, 7), (16, 1025, 12),
     // Single rows: counting, repeated maxima, 32 group maxima, delegates of small and large groups and with a second pass, a sample, the radix sort.
@@ -140,6 +142,8 @@ fn every_instruction_set_of_this_processor_selects_the_same() {
     let check_types = |rows: &[Vec<u8>], k| {
         check(rows, k, &levels, |number| number);
         check(rows, k, &levels, |number| i16::from(number) - 200);
+        // Neighbouring numbers have the same prefix when they are packed with an index.
+        check(rows, k, &levels, |number| u32::from(number) << 7);
         check(rows, k, &levels, floats(f16::from_f32, |bits| f16::from_bits((bits >> 48) as u16)));
         check(rows, k, &levels, floats(|key| key, |bits| f32::from_bits((bits >> 32) as u32)));
         check(rows, k, &levels, floats(f64::from, f64::from_bits));

@@ -1,0 +1,241 @@
+//! Up to 16 items of short segments: each key is packed into 32 bits with its index, and [sorting networks](network) keep the largest of these.
+//!
+//! The high 24 bits of a packed key are a *prefix* of its rank. If two of the best keys have the same prefix, their whole ranks are compared afterwards.
+//! That corrects their order, and detects if a better key was left out. In that case a [`tournament`](super::tournament) selects from the batch.
+
+mod network;
+#[cfg(test)]
+mod tests;
+
+use super::{Batch, LANES, PerSegment};
+use crate::cpu::Ties;
+use crate::cpu::prefetch::{Cache, LINE, prefetch};
+use crate::cpu::ranks::{AHEAD, BLOCK, Ranks};
+use crate::cpu::scratch::Pooled;
+use crate::cpu::simd::{Predicate, Simd, Vectorized, dispatch};
+use crate::key::Key;
+use cluster_topk_abi::key_order::KeyBits;
+use core::cmp::Reverse;
+use fearless_simd::{Select, SimdBase, SimdMask, SimdNarrow, SimdSplit, u32x8, u32x16};
+use network::{Largest, WIDTH};
+
+/// The most items of a segment.
+const MAX_K: usize = 16;
+/// The longest segment. An index takes one byte.
+const MAX_LEN: usize = 256;
+/// The bits of a packed key that hold its index.
+const INDEX_BITS: u32 = MAX_LEN as u32 - 1;
+/// The most credit. It pays for two failed batches.
+const MAX_CREDIT: i32 = 2 * LANES as i32;
+
+/// The packed keys of a batch by output offset, best first. One more follows the last item.
+type Best = [PerSegment<u32>; MAX_K + 1];
+
+/// Selects from one batch after another, and skips batches after failures: some keys, such as small integers, nearly always have the same prefix.
+#[derive(Default)]
+pub(super) struct Packed {
+    /// A segment earns 1, or costs 1 if it has to be read again. While the credit is negative, batches are skipped, and each of these earns 1.
+    credit: i32,
+}
+
+impl Packed {
+    /// Stores the indices of the best keys of each segment by output offset, best first. Returns false if another method has to do so.
+    #[inline(always)]
+    pub(super) fn select<K: Key<Ordered: Pooled>>(
+        &mut self,
+        batch: Batch<'_, K>,
+        indices: &mut [PerSegment<u16>],
+    ) -> bool {
+        if batch.extremes.longest > max_len::<K>(indices.len()) {
+            return false;
+        }
+        if self.credit < 0 {
+            self.credit += 1;
+            return false;
+        }
+        let read_again = attempt(batch, indices);
+        self.credit = (self.credit + LANES as i32 - 2 * read_again.unwrap_or(LANES as i32)).min(MAX_CREDIT);
+        read_again.is_some()
+    }
+}
+
+/// Up to this length, networks select `k` items faster than a tournament. The figures are in `docs/cpu-performance.md`.
+///
+/// The networks keep 4, 8 or 16 keys, so `k` = 5 takes as long as `k` = 8.
+const fn max_len<K>(k: usize) -> usize {
+    match (size_of::<K>(), k) {
+        (8, 2..=MAX_K) | (4, 6..=8 | 12..=MAX_K) => MAX_LEN,
+        (4, 3) | (_, 4..=MAX_K) => 128,
+        _ => 0,
+    }
+}
+
+/// Fills `indices`, and returns the number of segments that were read again.
+///
+/// It fails if a better key was left out, or if a segment's last chunk would end beyond the buffer.
+#[inline(never)]
+fn attempt<K: Key<Ordered: Pooled>>(batch: Batch<'_, K>, indices: &mut [PerSegment<u16>]) -> Option<i32> {
+    let kept = indices.len().max(4).next_power_of_two();
+    // The length of a chunk is a power of two.
+    let in_whole_chunks = |keys: &[K]| keys.len() & !(kept * WIDTH - 1);
+    if batch.segments.iter().any(|segment| segment.len > in_whole_chunks(batch.keys_from(segment))) {
+        return None;
+    }
+    let best = &mut [[0; LANES]; MAX_K + 1];
+    match kept {
+        4 => dispatch(Selection::<_, 4> { batch, best }),
+        8 => dispatch(Selection::<_, 8> { batch, best }),
+        _ => dispatch(Selection::<_, MAX_K> { batch, best }),
+    }
+    dispatch(Unpacking { batch, best, indices })
+}
+
+/// Whether a prefix has fewer bits than a rank.
+const fn is_truncated<K>() -> bool {
+    size_of::<K>() > 2
+}
+
+/// The low byte of the packed key at each index. Of equal keys, the preferred one is the larger number. It is the index, XOR the first entry.
+#[inline(always)]
+const fn low_bytes(ties: Ties) -> &'static [u32; MAX_LEN] {
+    const fn table(ties: Ties) -> [u32; MAX_LEN] {
+        let (mut table, mut step) = ([0; MAX_LEN], 0);
+        while step < MAX_LEN {
+            table[ties.nth(step, MAX_LEN)] = INDEX_BITS - step as u32;
+            step += 1;
+        }
+        table
+    }
+    match ties {
+        Ties::First => &const { table(Ties::First) },
+        Ties::Last => &const { table(Ties::Last) },
+    }
+}
+
+/// Finds the `N` largest packed keys of each segment, and the next one if ranks are truncated. A *chunk* is `N` vectors of keys.
+struct Selection<'s, K: Key, const N: usize> {
+    batch: Batch<'s, K>,
+    best: &'s mut Best,
+}
+
+impl<K: Key<Ordered: Pooled>, const N: usize> Vectorized for Selection<'_, K, N> {
+    type Output = ();
+
+    #[inline(always)]
+    fn call<S: Simd>(self, simd: S) {
+        let Self { batch, best } = self;
+        for (first, segments) in (0..).step_by(WIDTH).zip(batch.segments.chunks(WIDTH)) {
+            let mut parts = [Largest::<S, N>::empty(simd); WIDTH];
+            for (part, segment) in parts.iter_mut().zip(segments) {
+                let keys = Ranks::new(batch.keys_from(segment), batch.order);
+                let mut largest = Largest::empty(simd);
+                for start in (0..segment.len).step_by(N * WIDTH) {
+                    let chunk = Largest::of(simd, pack(simd, keys, start, segment.len, batch.ties));
+                    if start == 0 { largest = chunk } else { largest.merge(&chunk) }
+                }
+                *part = largest;
+            }
+            let Largest { sorted, next } = Largest::across_lanes(simd, &mut parts);
+            for (packed, to) in sorted.iter().zip(&mut *best) {
+                packed.store_slice(&mut to[first..][..WIDTH]);
+            }
+            if is_truncated::<K>() {
+                next.store_slice(&mut best[N][first..][..WIDTH]);
+            }
+        }
+    }
+}
+
+/// Packs the chunk from key `start` on. `keys` continues to the end of the buffer; those from `len` on become zero.
+///
+/// The worst key of a segment may become zero, too. That does no harm: if a zero is selected, it unpacks to the index of this key.
+#[inline(always)]
+fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
+    simd: S,
+    keys: Ranks<'_, K>,
+    start: usize,
+    len: usize,
+    ties: Ties,
+) -> [u32x8<S>; N] {
+    let bits: &[R] = bytemuck::cast_slice(&keys.keys[start..][..N * WIDTH]);
+    let ahead = start + AHEAD / size_of::<K>();
+    if let Some(ahead) = keys.keys.get(ahead..ahead + N * WIDTH) {
+        for line in 0..size_of_val(ahead).div_ceil(LINE) {
+            prefetch(ahead.as_ptr().wrapping_byte_add(line * LINE), Cache::L1);
+        }
+    }
+    let (lanes, zero) = (R::Unpacked::<S>::LEN, u32x8::splat(simd, 0));
+    let (mut packed, low_bytes) = ([zero; N], &low_bytes(ties)[start..][..N * WIDTH]);
+    for vector in 0..N * WIDTH / lanes {
+        let ranks = keys.order.ranks::<K, S, _>(SimdBase::from_slice(simd, &bits[vector * lanes..][..lanes]));
+        let words = R::high_words::<S>(ranks);
+        for half in 0..lanes / WIDTH {
+            let i = vector * lanes / WIDTH + half;
+            packed[i] =
+                (words[half] & !INDEX_BITS) | u32x8::from_slice(simd, &low_bytes[i * WIDTH..][..WIDTH]);
+        }
+    }
+    if start + N * WIDTH > len {
+        let indices = u32x8::from_slice(simd, &[0, 1, 2, 3, 4, 5, 6, 7]) + start as u32;
+        for (i, packed) in packed.iter_mut().enumerate() {
+            *packed = (indices + (i * WIDTH) as u32).simd_lt(len as u32).select(*packed, zero);
+        }
+    }
+    packed
+}
+
+/// Stores the indices of the best packed keys, in the order of the whole ranks.
+///
+/// It returns the number of segments that it had to read again, or `None` if a better key was left out.
+struct Unpacking<'u, K: Key> {
+    batch: Batch<'u, K>,
+    best: &'u Best,
+    indices: &'u mut [PerSegment<u16>],
+}
+
+impl<K: Key<Ordered: Pooled>> Vectorized for Unpacking<'_, K> {
+    type Output = Option<i32>;
+
+    #[inline(always)]
+    fn call<S: Simd>(self, simd: S) -> Option<i32> {
+        let Self { batch, best, indices } = self;
+        let inverted = low_bytes(batch.ties)[0];
+        // A bit for each segment in which two neighbours have the same prefix.
+        let mut tied = 0;
+        for (indices, [packed, next]) in indices.iter_mut().zip(best.array_windows()) {
+            let (packed, next) = (u32x16::from_slice(simd, packed), u32x16::from_slice(simd, next));
+            tied |= (packed ^ next).simd_le(INDEX_BITS).to_bitmask();
+            let (low, high) = ((packed & INDEX_BITS) ^ inverted).split();
+            low.narrow(high).store_slice(indices);
+        }
+        tied &= if is_truncated::<K>() { (1 << batch.segments.len()) - 1 } else { 0 };
+        let mut read_again = 0;
+        while tied != 0 {
+            let lane = Ties::First.take_bit(&mut tied);
+            let segment = &batch.segments[lane];
+            let (ranks, count) = (batch.ranks(segment), segment.k.min(segment.len));
+            let mut items = [(K::Ordered::ZERO, 0); MAX_K];
+            let items = &mut items[..count];
+            for (item, indices) in items.iter_mut().zip(&*indices) {
+                *item = (ranks.rank(indices[lane].into()), indices[lane]);
+            }
+            if !items.is_sorted_by_key(|&(rank, _)| Reverse(rank)) {
+                // The sort is stable, so equal keys stay in the order of the tie-break.
+                items.sort_by_key(|&(rank, _)| Reverse(rank));
+                indices.iter_mut().zip(&*items).for_each(|(to, &(_, index))| to[lane] = index);
+            }
+            // A key that was left out can be better than the last item only if it has the same prefix.
+            if count > 0 && best[count - 1][lane] ^ best[count][lane] <= INDEX_BITS {
+                let (worst, mut better) = (items[count - 1].0, 0);
+                for start in (0..segment.len).step_by(BLOCK) {
+                    better += ranks.bitmask(simd, start, Predicate::Above(worst)).count_ones() as usize;
+                }
+                if better > items.iter().filter(|&&(rank, _)| rank > worst).count() {
+                    return None;
+                }
+                read_again += 1;
+            }
+        }
+        Some(read_again)
+    }
+}

@@ -1,0 +1,87 @@
+//! The networks, and keys that have the same prefix. `simd/tests.rs` covers the key types and the instruction sets.
+
+use super::*;
+use crate::cpu::batch::Extremes;
+use crate::cpu::ranks::Order;
+use crate::validate::HostSegment;
+use fearless_simd::Level;
+use rand::prelude::*;
+
+/// A network that sorts all sequences of zeros and ones sorts all sequences (Knuth, vol. 3, §5.3.4).
+fn check_networks<S: Simd, const N: usize>(simd: S) {
+    let of = |bits: u32| {
+        Largest::<S, N>::of(simd, core::array::from_fn(|place| u32x8::splat(simd, bits >> place & 1)))
+    };
+    let assert_ones = |found: &[u32x8<S>], ones: usize| {
+        assert!(found.iter().enumerate().all(|(place, bit)| bit[0] == u32::from(place < ones)), "{found:?}");
+    };
+    (0..1 << N).for_each(|bits| assert_ones(&of(bits).sorted, bits.count_ones() as usize));
+    for (a, b) in (0..=N).flat_map(|a| (0..=N).map(move |b| (a, b))) {
+        let mut merged = of((1 << a) - 1);
+        merged.merge(&of((1 << b) - 1));
+        assert_ones(&[&merged.sorted[..], &[merged.next]].concat(), a + b);
+    }
+}
+
+#[test]
+fn networks_sort_and_merge() {
+    fearless_simd::dispatch!(Level::baseline(), simd => {
+        check_networks::<_, 4>(simd);
+        check_networks::<_, 8>(simd);
+        check_networks::<_, 16>(simd);
+    });
+}
+
+fn batch<'b>(keys: &'b [u32], segments: &'b [HostSegment], ties: Ties) -> Batch<'b, u32> {
+    let extremes = Extremes::of(segments);
+    Batch { keys, segments, stride: 1, extremes, order: Order::PLAIN, ties, prefetches: false }
+}
+
+/// The keys have few prefixes and few values of the low bits, so that many rows have equal keys, and unequal ones with the same prefix.
+#[test]
+fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
+    let mut random = StdRng::seed_from_u64(1);
+    // Failures, successes with a corrected order, and successes that read a segment again.
+    let mut seen = [0; 3];
+    for _ in 0..3000 {
+        let (len, k) = (random.random_range(1..=256), random.random_range(1..=MAX_K));
+        let (ties, lane) =
+            (*[Ties::First, Ties::Last].choose(&mut random).unwrap(), random.random_range(0..LANES));
+        let prefixes = random.random_range(1..400);
+        let mut keys: Vec<u32> =
+            (0..len).map(|_| random.random_range(0..prefixes) << 8 | random.random_range(0..2)).collect();
+        keys.resize(256, u32::MAX);
+        let mut segments = [HostSegment { start: usize::MAX, len: 0, k }; LANES];
+        segments[lane] = HostSegment { start: 0, len, k };
+        let best_by = |shift: u32| {
+            let mut indices: Vec<usize> = (0..len).map(|step| ties.nth(step, len)).collect();
+            indices.sort_by_key(|&index| !keys[index] >> shift);
+            indices.truncate(k);
+            indices
+        };
+        let (expected, by_prefix) = (best_by(0), best_by(8));
+        let is_same_set = by_prefix.iter().all(|index| expected.contains(index));
+        let mut indices = vec![[0; LANES]; k.min(len)];
+        let Some(read_again) = attempt(batch(&keys, &segments[..=lane], ties), &mut indices) else {
+            assert!(!is_same_set, "{keys:?}");
+            seen[0] += 1;
+            continue;
+        };
+        assert_eq!(indices.iter().map(|indices| usize::from(indices[lane])).collect::<Vec<_>>(), expected);
+        seen[1] += i32::from(by_prefix != expected);
+        seen[2] += read_again;
+    }
+    assert!(seen.iter().all(|&count| count > 100), "{seen:?}");
+}
+
+#[test]
+fn batches_are_skipped_after_a_failure() {
+    let segments = [HostSegment { start: 0, len: 128, k: 8 }; LANES];
+    let [small, large]: [Vec<u32>; 2] = [0, 8].map(|shift| (0..128).map(|key| key << shift).collect());
+    let mut packed = Packed::default();
+    let mut select = |keys| packed.select(batch(keys, &segments, Ties::First), &mut [[0; LANES]; 8]);
+    assert!(!select(&small));
+    assert_eq!((0..100).position(|_| select(&large)), Some(LANES));
+    // That success pays for the next failure.
+    assert!(!select(&small) && select(&large));
+}
