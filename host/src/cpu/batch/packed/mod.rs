@@ -169,10 +169,9 @@ fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
     for vector in 0..N * WIDTH / lanes {
         let ranks = keys.order.ranks::<K, S, _>(SimdBase::from_slice(simd, &bits[vector * lanes..][..lanes]));
         let words = R::high_words::<S>(ranks);
-        for half in 0..lanes / WIDTH {
+        for (half, &word) in words[..lanes / WIDTH].iter().enumerate() {
             let i = vector * lanes / WIDTH + half;
-            packed[i] =
-                (words[half] & !INDEX_BITS) | u32x8::from_slice(simd, &low_bytes[i * WIDTH..][..WIDTH]);
+            packed[i] = (word & !INDEX_BITS) | u32x8::from_slice(simd, &low_bytes[i * WIDTH..][..WIDTH]);
         }
     }
     if start + N * WIDTH > len {

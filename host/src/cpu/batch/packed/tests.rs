@@ -43,13 +43,20 @@ fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
     let mut random = StdRng::seed_from_u64(1);
     // Failures, successes with a corrected order, and successes that read a segment again.
     let mut seen = [0; 3];
-    for _ in 0..3000 {
+    for _ in 0..10_000 {
         let (len, k) = (random.random_range(1..=256), random.random_range(1..=MAX_K));
         let (ties, lane) =
             (*[Ties::First, Ties::Last].choose(&mut random).unwrap(), random.random_range(0..LANES));
         let prefixes = random.random_range(1..400);
         let mut keys: Vec<u32> =
             (0..len).map(|_| random.random_range(0..prefixes) << 8 | random.random_range(0..2)).collect();
+        // In half of the cases, one lane of the networks has all the best keys.
+        if random.random() {
+            keys.iter_mut()
+                .skip(random.random_range(0..WIDTH))
+                .step_by(WIDTH)
+                .for_each(|key| *key |= 1 << 31);
+        }
         keys.resize(256, u32::MAX);
         let mut segments = [HostSegment { start: usize::MAX, len: 0, k }; LANES];
         segments[lane] = HostSegment { start: 0, len, k };
