@@ -16,7 +16,7 @@ use crate::key::Key;
 use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::key_order::KeyBits;
 pub(super) use items::BatchItems;
-use packed::Packed;
+use packed::PackedSelector;
 use transposed::Transposed;
 
 /// The most segments of a batch.
@@ -64,7 +64,7 @@ impl Method {
 pub(super) struct BatchSelector<R> {
     /// `None` for [`Method::Tournament`].
     transposed: Option<Transposed<R>>,
-    packed: Packed,
+    packed: PackedSelector,
     indices: [PerSegment<u16>; MAX_K],
 }
 
@@ -73,7 +73,7 @@ impl<R: Pooled> BatchSelector<R> {
     #[inline(always)]
     pub(super) fn new<K: Key<Ordered = R>>(method: Method, keys: &[K]) -> Self {
         let transposed = (method == Method::Transposed).then(|| Transposed::new(keys));
-        Self { transposed, packed: Packed::default(), indices: [[0; LANES]; MAX_K] }
+        Self { transposed, packed: PackedSelector::default(), indices: [[0; LANES]; MAX_K] }
     }
 
     /// Selects from `batch`, and orders the items as `rules` say.
@@ -176,7 +176,7 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
 
     /// Selects by [`Method::Tournament`], and returns what [`tournament::select`] does.
     #[inline(never)]
-    fn select_long(self, packed: &mut Packed, indices: &mut [PerSegment<u16>]) -> PerSegment<u16> {
+    fn select_long(self, packed: &mut PackedSelector, indices: &mut [PerSegment<u16>]) -> PerSegment<u16> {
         // With registers of 128 bits, the networks took up to 1.5 times as long as a tournament.
         if self.select_if_sorted(indices) || (has_wide_registers() && packed.select(self, indices)) {
             return [indices.len() as u16; LANES];

@@ -13,7 +13,7 @@ const MANY_ITEMS: usize = 12;
 const FEW_ITEMS: usize = 4;
 
 impl<K: Key<Ordered: Pooled>> Batch<'_, K> {
-    /// Stores the indices of the best keys and returns true, if the segments are sorted and there are enough items to make the test worthwhile.
+    /// Stores the indices of the best keys and returns true if the segments are sorted. For very few items it skips the test and returns false.
     #[inline(always)]
     pub(super) fn select_if_sorted(self, indices: &mut [PerSegment<u16>]) -> bool {
         match indices.len() {

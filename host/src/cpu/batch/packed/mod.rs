@@ -33,12 +33,12 @@ type Best = [PerSegment<u32>; MAX_K + 1];
 
 /// Selects from one batch after another, and skips batches after failures: some keys, such as small integers, nearly always have the same prefix.
 #[derive(Default)]
-pub(super) struct Packed {
+pub(super) struct PackedSelector {
     /// A segment earns 1, or costs 1 if it has to be read again. While the credit is negative, batches are skipped, and each of these earns 1.
     credit: i32,
 }
 
-impl Packed {
+impl PackedSelector {
     /// Stores the indices of the best keys of each segment by output offset, best first. Returns false if another method has to do so.
     #[inline(always)]
     pub(super) fn select<K: Key<Ordered: Pooled>>(
@@ -95,7 +95,7 @@ const fn is_truncated<K>() -> bool {
     size_of::<K>() > 2
 }
 
-/// The low byte of the packed key at each index. Of equal keys, the preferred one is the larger number. It is the index, XOR the first entry.
+/// The low byte of the packed key at each index. It is the index, inverted for [`Ties::First`], so that the preferred one of equal keys is the larger number.
 #[inline(always)]
 const fn low_bytes(ties: Ties) -> &'static [u32; MAX_LEN] {
     const fn table(ties: Ties) -> [u32; MAX_LEN] {

@@ -85,7 +85,7 @@ fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
 fn batches_are_skipped_after_a_failure() {
     let segments = [HostSegment { start: 0, len: 128, k: 8 }; LANES];
     let [small, large]: [Vec<u32>; 2] = [0, 8].map(|shift| (0..128).map(|key| key << shift).collect());
-    let mut packed = Packed::default();
+    let mut packed = PackedSelector::default();
     let mut select = |keys| packed.select(batch(keys, &segments, Ties::First), &mut [[0; LANES]; 8]);
     assert!(!select(&small));
     assert_eq!((0..100).position(|_| select(&large)), Some(LANES));
