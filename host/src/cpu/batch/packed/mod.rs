@@ -158,6 +158,7 @@ fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
     ties: Ties,
 ) -> [u32x8<S>; N] {
     let bits: &[R] = bytemuck::cast_slice(&keys.keys[start..][..N * WIDTH]);
+    // This is `Ranks::prefetch_ahead` with one test of the buffer's end for the whole chunk, instead of one for each line.
     let ahead = start + AHEAD / size_of::<K>();
     if let Some(ahead) = keys.keys.get(ahead..ahead + N * WIDTH) {
         for line in 0..size_of_val(ahead).div_ceil(LINE) {

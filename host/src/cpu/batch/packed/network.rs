@@ -26,7 +26,7 @@ impl<S: Simd, const N: usize> Largest<S, N> {
     #[inline(always)]
     pub(super) fn of(simd: S, numbers: [u32x8<S>; N]) -> Self {
         let mut all = Self { sorted: numbers, ..Self::empty(simd) };
-        // The compiler does not unroll a loop over so many pairs, and the vectors would then not stay in registers.
+        // The vectors stay in registers only if their places are constants, so the pairs are written out.
         macro_rules! compare {
             ($(($a:literal $b:literal))*) => {{ $(all.compare($a, $b);)* }};
         }
