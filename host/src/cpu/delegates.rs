@@ -135,9 +135,6 @@ fn collect_by<K: Key, const W: usize>(
     out.extend((ranks.len() - ranks.len() % W..ranks.len()).map(|i| ranks.rank(i)));
 }
 
-/// How many keys ahead cache lines are requested. In short segments that is the next one: the processor does not foresee it by itself.
-const AHEAD: usize = 4096;
-
 /// Takes the lane-wise maxima of chunks of `rows` rows from key `start` on, as many as `out` has room for.
 ///
 /// A type, as a closure is not always inlined into the code for the vector unit.
@@ -154,12 +151,11 @@ impl<K: Key, const W: usize> Vectorized for Maxima<'_, K, W> {
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) {
         let Self { ranks, rows, mut start, out } = self;
-        let ahead = ranks.len().min(AHEAD);
         for out in out.chunks_exact_mut(W) {
             let mut largest = ranks.block::<W>(start);
             for row in 1..rows {
                 let block = ranks.block::<W>(start + row * W);
-                ranks.prefetch(start + row * W + ahead);
+                ranks.prefetch_ahead(start + row * W, W);
                 for lane in 0..W {
                     largest[lane] = largest[lane].larger(block[lane]);
                 }

@@ -56,7 +56,7 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
         for tile in keys.step_by(TILE) {
             let mut count = 0;
             for block in (0..TILE.min(ranks.len() - tile)).step_by(BLOCK) {
-                ranks.prefetch_ahead::<BLOCK>(tile + block);
+                ranks.prefetch_ahead(tile + block, BLOCK);
                 prefetcher.step();
                 let mut passed = ranks.bitmask(simd, tile + block, Predicate::Above(bound));
                 let end = count + passed.count_ones() as usize;

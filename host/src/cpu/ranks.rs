@@ -8,8 +8,8 @@ use fearless_simd::{Select, SimdBase, SimdInt};
 
 /// Keys that are compared at once: one for each bit of a bitmask.
 pub(super) const BLOCK: usize = 64;
-/// How far ahead keys are prefetched, in bytes.
-pub(super) const AHEAD: usize = 4096;
+/// How far ahead keys are prefetched.
+pub(super) const AHEAD_BYTES: usize = 4096;
 
 /// How ranks come from keys, and keys from ranks.
 #[derive(Clone, Copy, Debug)]
@@ -161,11 +161,14 @@ impl<'a, K: Key> Ranks<'a, K> {
         prefetch(self.keys.as_ptr().wrapping_add(i.min(self.last)), Cache::L1);
     }
 
-    /// Prefetches `W` keys, from [`AHEAD`] bytes after key `start` on.
+    /// Prefetches `count` keys, from [`AHEAD_BYTES`] after key `start` on, unless they reach the end of the buffer.
     #[inline(always)]
-    pub(super) fn prefetch_ahead<const W: usize>(self, start: usize) {
-        for line in (0..W).step_by(LINE / size_of::<K>()) {
-            self.prefetch(start + line + AHEAD / size_of::<K>());
+    pub(super) fn prefetch_ahead(self, start: usize, count: usize) {
+        let first = start + AHEAD_BYTES / size_of::<K>();
+        if first + count <= self.last {
+            for line in 0..(count * size_of::<K>()).div_ceil(LINE) {
+                prefetch(self.keys.as_ptr().wrapping_add(first).wrapping_byte_add(line * LINE), Cache::L1);
+            }
         }
     }
 

@@ -8,7 +8,7 @@
 use super::{Batch, LANES, PerSegment};
 use crate::cpu::Ties;
 use crate::cpu::prefetch::{LINE, Prefetcher};
-use crate::cpu::ranks::{AHEAD, Ranks};
+use crate::cpu::ranks::{AHEAD_BYTES, Ranks};
 use crate::cpu::scratch::{Pooled, aligned};
 use crate::cpu::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
@@ -67,8 +67,8 @@ impl<K: Key<Ordered: Pooled>, const ROOT: usize, const LEAF: usize> Vectorized
             for (tree, segment) in segments.iter().enumerate() {
                 forest.build(simd, tree, batch.ranks(segment));
             }
-            // Building has already prefetched `AHEAD` bytes beyond the last segment.
-            let upcoming = batch.upcoming(segments).get(AHEAD / size_of::<K>()..).unwrap_or_default();
+            // Building has already prefetched `AHEAD_BYTES` beyond the last segment.
+            let upcoming = batch.upcoming(segments).get(AHEAD_BYTES / size_of::<K>()..).unwrap_or_default();
             let bytes_per_step = (size_of_val(upcoming) / (2 * rounds).max(1)).min(MAX_PREFETCHED_AT_ONCE);
             let mut prefetcher = Prefetcher::new(upcoming, bytes_per_step);
             for (round, indices) in indices.iter_mut().enumerate() {
@@ -123,7 +123,7 @@ impl<'m, R: Lane, const ROOT: usize, const LEAF: usize> Forest<'m, R, ROOT, LEAF
             }
         }
         for (number, (leaf, largest)) in leaves[..whole].iter_mut().zip(&mut *root).enumerate() {
-            ranks.prefetch_ahead::<LEAF>(number * LEAF);
+            ranks.prefetch_ahead(number * LEAF, LEAF);
             *leaf = ranks.block(number * LEAF);
             *largest = maximum(simd, leaf);
         }

@@ -180,7 +180,7 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
     bits: u32,
     out: &mut [R; WORD],
 ) {
-    keys.prefetch_ahead::<WORD>(start);
+    keys.prefetch_ahead(start, WORD);
     let last;
     let rest: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
     let word = match rest.first_chunk() {

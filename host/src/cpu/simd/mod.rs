@@ -57,38 +57,67 @@ pub(super) trait Lane: Ranked + SimdIntElement {
 /// A vector of 16 bytes.
 pub(super) type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
 
-macro_rules! lanes {
-    ($($rank:ty, $vector:ident, $blocks:pat => $concat:expr, $unpacked:ident, $ranks:pat => $words:expr;)*) => {$(
-        impl Lane for $rank {
-            type Vector<S: Simd> = $vector<S>;
-            type Unpacked<S: Simd> = $unpacked<S>;
+impl Lane for u8 {
+    type Vector<S: Simd> = u8x16<S>;
+    type Unpacked<S: Simd> = u8x16<S>;
 
-            #[inline(always)]
-            fn concat<S: Simd>($blocks: [Block<S, Self>; 4]) -> $vector<S> {
-                $concat
-            }
+    #[inline(always)]
+    fn concat<S: Simd>([a, ..]: [Block<S, Self>; 4]) -> u8x16<S> {
+        a
+    }
 
-            #[inline(always)]
-            fn high_words<S: Simd>($ranks: $unpacked<S>) -> [u32x8<S>; 2] {
-                $words
-            }
-        }
-    )*};
-}
-lanes! {
-    u8, u8x16, [a, ..] => a, u8x16, ranks => {
+    #[inline(always)]
+    fn high_words<S: Simd>(ranks: u8x16<S>) -> [u32x8<S>; 2] {
         let (low, high) = ranks.widen();
         u16::high_words(low.combine(high) << 8)
-    };
-    u16, u16x16, [a, b, ..] => a.combine(b), u16x16, ranks => {
+    }
+}
+
+impl Lane for u16 {
+    type Vector<S: Simd> = u16x16<S>;
+    type Unpacked<S: Simd> = u16x16<S>;
+
+    #[inline(always)]
+    fn concat<S: Simd>([a, b, ..]: [Block<S, Self>; 4]) -> u16x16<S> {
+        a.combine(b)
+    }
+
+    #[inline(always)]
+    fn high_words<S: Simd>(ranks: u16x16<S>) -> [u32x8<S>; 2] {
         let (low, high) = ranks.widen();
         [low << 16, high << 16]
-    };
-    u32, u32x16, [a, b, c, d] => a.combine(b).combine(c.combine(d)), u32x8, ranks => [ranks; 2];
-    u64, u64x8, [a, b, c, d] => a.combine(b).combine(c.combine(d)), u64x8, ranks => {
+    }
+}
+
+impl Lane for u32 {
+    type Vector<S: Simd> = u32x16<S>;
+    type Unpacked<S: Simd> = u32x8<S>;
+
+    #[inline(always)]
+    fn concat<S: Simd>([a, b, c, d]: [Block<S, Self>; 4]) -> u32x16<S> {
+        a.combine(b).combine(c.combine(d))
+    }
+
+    #[inline(always)]
+    fn high_words<S: Simd>(ranks: u32x8<S>) -> [u32x8<S>; 2] {
+        [ranks; 2]
+    }
+}
+
+impl Lane for u64 {
+    type Vector<S: Simd> = u64x8<S>;
+    type Unpacked<S: Simd> = u64x8<S>;
+
+    #[inline(always)]
+    fn concat<S: Simd>([a, b, c, d]: [Block<S, Self>; 4]) -> u64x8<S> {
+        a.combine(b).combine(c.combine(d))
+    }
+
+    #[inline(always)]
+    fn high_words<S: Simd>(ranks: u64x8<S>) -> [u32x8<S>; 2] {
         let (low, high) = (ranks >> 32).split();
         [low.narrow(high); 2]
-    };
+    }
 }
 
 /// A square of [`tile_side`] blocks. Further elements of the array are unused.

@@ -9,8 +9,7 @@ mod tests;
 
 use super::{Batch, LANES, PerSegment};
 use crate::cpu::Ties;
-use crate::cpu::prefetch::{Cache, LINE, prefetch};
-use crate::cpu::ranks::{AHEAD, BLOCK, Ranks};
+use crate::cpu::ranks::{BLOCK, Ranks};
 use crate::cpu::scratch::Pooled;
 use crate::cpu::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::key::Key;
@@ -75,18 +74,12 @@ const fn max_len<K>(k: usize) -> usize {
 /// It fails if a better key was left out, or if a segment's last chunk would end beyond the buffer.
 #[inline(never)]
 fn attempt<K: Key<Ordered: Pooled>>(batch: Batch<'_, K>, indices: &mut [PerSegment<u16>]) -> Option<i32> {
-    let kept = indices.len().max(4).next_power_of_two();
-    // The length of a chunk is a power of two.
-    let in_whole_chunks = |keys: &[K]| keys.len() & !(kept * WIDTH - 1);
-    if batch.segments.iter().any(|segment| segment.len > in_whole_chunks(batch.keys_from(segment))) {
-        return None;
-    }
     let best = &mut [[0; LANES]; MAX_K + 1];
-    match kept {
-        4 => dispatch(Selection::<_, 4> { batch, best }),
-        8 => dispatch(Selection::<_, 8> { batch, best }),
+    match indices.len() {
+        ..=4 => dispatch(Selection::<_, 4> { batch, best }),
+        5..=8 => dispatch(Selection::<_, 8> { batch, best }),
         _ => dispatch(Selection::<_, MAX_K> { batch, best }),
-    }
+    }?;
     dispatch(Unpacking { batch, best, indices })
 }
 
@@ -113,16 +106,18 @@ const fn low_bytes(ties: Ties) -> &'static [u32; MAX_LEN] {
 }
 
 /// Finds the `N` largest packed keys of each segment, and the next one if ranks are truncated. A *chunk* is `N` vectors of keys.
+///
+/// It returns `None` if a chunk would end beyond the buffer.
 struct Selection<'s, K: Key, const N: usize> {
     batch: Batch<'s, K>,
     best: &'s mut Best,
 }
 
 impl<K: Key<Ordered: Pooled>, const N: usize> Vectorized for Selection<'_, K, N> {
-    type Output = ();
+    type Output = Option<()>;
 
     #[inline(always)]
-    fn call<S: Simd>(self, simd: S) {
+    fn call<S: Simd>(self, simd: S) -> Option<()> {
         let Self { batch, best } = self;
         for (first, segments) in (0..).step_by(WIDTH).zip(batch.segments.chunks(WIDTH)) {
             let mut parts = [Largest::<S, N>::empty(simd); WIDTH];
@@ -130,7 +125,7 @@ impl<K: Key<Ordered: Pooled>, const N: usize> Vectorized for Selection<'_, K, N>
                 let keys = Ranks::new(batch.keys_from(segment), batch.order);
                 let mut largest = Largest::empty(simd);
                 for start in (0..segment.len).step_by(N * WIDTH) {
-                    let chunk = Largest::of(simd, pack(simd, keys, start, segment.len, batch.ties));
+                    let chunk = Largest::of(simd, pack(simd, keys, start, segment.len, batch.ties)?);
                     if start == 0 { largest = chunk } else { largest.merge(&chunk) }
                 }
                 *part = largest;
@@ -143,6 +138,7 @@ impl<K: Key<Ordered: Pooled>, const N: usize> Vectorized for Selection<'_, K, N>
                 next.store_slice(&mut best[N][first..][..WIDTH]);
             }
         }
+        Some(())
     }
 }
 
@@ -156,15 +152,9 @@ fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
     start: usize,
     len: usize,
     ties: Ties,
-) -> [u32x8<S>; N] {
-    let bits: &[R] = bytemuck::cast_slice(&keys.keys[start..][..N * WIDTH]);
-    // This is `Ranks::prefetch_ahead` with one test of the buffer's end for the whole chunk, instead of one for each line.
-    let ahead = start + AHEAD / size_of::<K>();
-    if let Some(ahead) = keys.keys.get(ahead..ahead + N * WIDTH) {
-        for line in 0..size_of_val(ahead).div_ceil(LINE) {
-            prefetch(ahead.as_ptr().wrapping_byte_add(line * LINE), Cache::L1);
-        }
-    }
+) -> Option<[u32x8<S>; N]> {
+    let bits: &[R] = bytemuck::cast_slice(keys.keys.get(start..start + N * WIDTH)?);
+    keys.prefetch_ahead(start, N * WIDTH);
     let (lanes, zero) = (R::Unpacked::<S>::LEN, u32x8::splat(simd, 0));
     let (mut packed, low_bytes) = ([zero; N], &low_bytes(ties)[start..][..N * WIDTH]);
     for vector in 0..N * WIDTH / lanes {
@@ -181,7 +171,7 @@ fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
             *packed = (indices + (i * WIDTH) as u32).simd_lt(len as u32).select(*packed, zero);
         }
     }
-    packed
+    Some(packed)
 }
 
 /// Stores the indices of the best packed keys, in the order of the whole ranks.
