@@ -9,7 +9,7 @@ const PARALLEL_SORT: usize = 1 << 16;
 
 /// Whether one thread sorts this many items with ranks of type `R` by a radix sort. That allocates a copy of the items.
 pub(super) const fn uses_radix_sort<R>(items: usize) -> bool {
-    size_of::<R>() <= 4 && items >= 2048
+    size_of::<R>() <= 4 && items >= 512
 }
 
 /// Sorts the best item to the front.
