@@ -28,14 +28,19 @@ pub(super) const fn lanes<R: Ranked>() -> usize {
 /// Fewer keys a group than this save less than delegates cost; a sample bounds the k-th key better then.
 const MIN_GROUP: usize = 8;
 
-/// Keys per group; `None` where groups would be too small to pay.
+/// From this size of a segment on, one pass after a sample takes less time than two passes with delegates.
+const MIN_SAMPLED_BYTES: usize = 64 << 10;
+
+/// Keys per group; `None` if a [sample](super::sample) is faster.
 ///
 /// More delegates cost more to select from, larger groups cost more to search again: √(k·len) delegates balance the two. At
 /// least 4k of them keep the bound tight: on random keys it then lets about 1.1 k keys through.
-pub(super) const fn group_size(len: usize, k: usize) -> Option<usize> {
+pub(super) const fn group_size<K>(len: usize, k: usize) -> Option<usize> {
     let balanced = ((k as u64) * (len as u64)).isqrt() as usize;
     let delegates = if balanced / 4 >= k { balanced } else { k.saturating_mul(4) };
-    if delegates == 0 || len / delegates < MIN_GROUP { None } else { Some(len / delegates) }
+    let Some(group @ MIN_GROUP..) = len.checked_div(delegates) else { return None };
+    let is_long = len >= MIN_SAMPLED_BYTES / size_of::<K>();
+    if is_long && is_second_pass_faster(len, k, group) { None } else { Some(group) }
 }
 
 /// Whether reading `k` groups again, key by key, takes longer than a second pass over all `len` keys with vectors.
@@ -166,56 +171,6 @@ impl<K: Key, const W: usize> Vectorized for Maxima<'_, K, W> {
             start += rows * W;
         }
     }
-}
-
-/// A bound for the k-th key: at least `k` delegates reach it, and few more unless they are equal. Whether more than `k` are equal to it.
-pub(super) fn kth<R: Ranked>(delegates: &[R], k: usize) -> (R, bool) {
-    dispatch(Kth { delegates, k })
-}
-
-/// The work of [`kth`]: halves the interval that holds the k-th delegate. Each step counts, which takes one vector instruction for several delegates.
-struct Kth<'d, R> {
-    delegates: &'d [R],
-    k: usize,
-}
-
-impl<R: Ranked> Vectorized for Kth<'_, R> {
-    type Output = (R, bool);
-
-    #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> (R, bool) {
-        let Self { delegates, k } = self;
-        let (mut least, mut greatest) = (R::ONES, R::ZERO);
-        for &delegate in delegates {
-            least = if delegate < least { delegate } else { least };
-            greatest = if delegate > greatest { delegate } else { greatest };
-        }
-        let (mut least, mut greatest) = (least.to_u64(), greatest.to_u64());
-        while least < greatest {
-            let middle = greatest - (greatest - least) / 2;
-            let bound = R::from_u64(middle);
-            let reached = count(delegates, |delegate| delegate >= bound);
-            if reached < k {
-                greatest = middle - 1;
-            } else if reached <= k + k / 8 {
-                return (bound, false);
-            } else {
-                least = middle;
-            }
-        }
-        let bound = R::from_u64(least);
-        (bound, count(delegates, |delegate| delegate == bound) > k)
-    }
-}
-
-/// The number of delegates that pass a test.
-#[inline(always)]
-pub(super) fn count<R: Ranked>(delegates: &[R], test: impl Fn(R) -> bool) -> usize {
-    let mut count = 0u32;
-    for &delegate in delegates {
-        count += u32::from(test(delegate));
-    }
-    count as usize
 }
 
 /// Appends every key of at least `bound`, given the delegates that [`collect`] filled, in no particular order.

@@ -11,6 +11,7 @@
 
 mod axis;
 mod batch;
+mod bisection;
 mod counting;
 mod delegates;
 mod eligible;
@@ -203,7 +204,7 @@ pub(crate) fn plan<K: Key>(
 ) -> Result<Plan, Error> {
     let shape = HostShape::resolve(call)?;
     let (size, k) = (shape.max_size as usize, shape.max_k as usize);
-    let strategy = match delegates::group_size(size, k) {
+    let strategy = match delegates::group_size::<K>(size, k) {
         _ if shape.output.elements == 0 => CpuStrategy::Nothing,
         _ if k >= size => CpuStrategy::SelectAll,
         None => CpuStrategy::Direct,

@@ -4,6 +4,7 @@ use super::prefetch::{Cache, LINE, prefetch};
 use super::simd::{Lane, Predicate, Simd};
 use crate::key::{Direction, Key, KeyType, Ranked};
 use cluster_topk_abi::key_order::{KeyBits, KeyKind};
+use core::ops::Range;
 use fearless_simd::{Select, SimdBase, SimdInt};
 
 /// Keys that are compared at once: one for each bit of a bitmask.
@@ -151,6 +152,12 @@ impl<'a, K: Key> Ranks<'a, K> {
     #[inline(always)]
     pub(super) fn rank(self, i: usize) -> K::Ordered {
         self.order.rank(self.keys[i])
+    }
+
+    /// The ranks of the keys with these indices.
+    #[inline(always)]
+    pub(super) fn range(self, indices: Range<usize>) -> impl Iterator<Item = K::Ordered> {
+        self.keys[indices].iter().map(move |&key| self.order.rank(key))
     }
 
     /// Has the processor load the cache line with key `i` ahead. That may lie beyond the segment.

@@ -4,7 +4,11 @@
 //! lower one if there are too few: a bad estimate costs time, never the result.
 
 use super::ranks::Ranks;
+use super::{bisection, delegates};
 use crate::key::Key;
+
+/// A sample is taken at no fewer places than this.
+const MIN_PLACES: usize = 64;
 
 /// A rank that at least k keys of the segment are probably above; each step of `slack` makes it lower. `None` if the sample has no rank
 /// that low.
@@ -19,19 +23,73 @@ pub(super) fn bound<K: Key>(
     let len = ranks.len();
     // len^(3/4) / 2: costs little beside the pass over all keys, and guesses the better the longer the segment is.
     let root = len.isqrt();
-    let size = (root * root.isqrt() / 2).max(64);
+    let size = (root * root.isqrt() / 2).max(MIN_PLACES);
+    // Single keys would cost a cache line each, so each place gives up to a line of neighbouring keys.
+    let neighbours = (size / MIN_PLACES).min(delegates::lanes::<K::Ordered>());
+    let places = size / neighbours;
+    let size = places * neighbours;
     let expected = (k as u64 * size as u64 / len as u64) as usize;
-    // The number of sampled keys among the k best has a standard deviation of at most the root of its expectation.
-    let place = expected + ((5 * expected.isqrt() / 2 + 2) << slack.min(16));
-    if place >= size {
+    // For independent keys, the number of sampled keys among the k best has a standard deviation of at most the root of its expectation.
+    let above = expected + ((5 * expected.isqrt() / 2 + 2) << slack.min(16));
+    if above >= size {
         return None;
     }
-    sample.clear();
     // Multiples of the golden ratio: evenly spread, and in step with no period that the keys may have.
-    sample.extend((0..size as u32).map(|i| {
+    let starts = (0..places as u32).map(|i| {
         let fraction = i.wrapping_mul(0x9E37_79B9);
-        ranks.rank(((u64::from(fraction) * len as u64) >> 32) as usize)
-    }));
-    let (_, &mut bound, _) = sample.select_nth_unstable_by(place, |a, b| b.cmp(a));
-    Some(bound)
+        ((u64::from(fraction) * (len - neighbours + 1) as u64) >> 32) as usize
+    });
+    sample.clear();
+    if neighbours == 1 {
+        sample.extend(starts.map(|start| ranks.rank(start)));
+    } else {
+        starts.clone().for_each(|start| ranks.prefetch(start));
+        starts.for_each(|start| sample.extend(ranks.range(start..start + neighbours)));
+    }
+    Some(bisection::kth(sample, above + 1).0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cpu::ranks::Order;
+    use crate::{Env, max_indices};
+
+    const LEN: usize = 1 << 16;
+    const K: usize = 1000;
+
+    /// How many of `keys` are above the bound for this `slack`.
+    fn passing(keys: &[u32], slack: u32) -> usize {
+        let bound = bound(Ranks::new(keys, Order::PLAIN), K, slack, &mut Vec::new()).expect("k is small");
+        keys.iter().filter(|&&key| key > bound).count()
+    }
+
+    /// Neighbours are alike for a long period, so the first bound may be too high.
+    #[test]
+    fn the_first_or_second_bound_is_close_for_periodic_keys() {
+        for period in [2, 3, 16, 64, 100, 1024, 4096, LEN as u32] {
+            let keys: Vec<u32> = (0..LEN as u32).map(|i| i % period * (1 << 16) + i / period).collect();
+            let passing = [0, 2].map(|slack| passing(&keys, slack));
+            let enough = passing.iter().find(|&&count| count >= K);
+            assert!(enough.is_some_and(|&count| count < 4 * K), "{passing:?} keys pass with period {period}");
+        }
+    }
+
+    #[test]
+    fn a_misleading_sample_does_not_change_the_result() {
+        let indices: Vec<u32> = (0..LEN as u32).collect();
+        let mut sampled = Vec::new();
+        bound(Ranks::new(&indices, Order::PLAIN), K, 0, &mut sampled);
+        for are_best in [true, false] {
+            let mut keys: Vec<u32> = indices.iter().map(|i| (1 << 16) + i * 40_503 % (1 << 16)).collect();
+            sampled.iter().for_each(|&i| keys[i as usize] = if are_best { (2 << 16) + i } else { i });
+            // Either two bounds are too high, or nearly all keys are candidates.
+            assert!(if are_best { passing(&keys, 2) < K } else { passing(&keys, 0) > LEN - sampled.len() });
+            let mut expected = indices.clone();
+            expected.sort_by_key(|&i| !keys[i as usize]);
+            let mut found = [0u32; K];
+            max_indices(&keys, K, &mut found).run(&Env::cpu()).expect("it is served");
+            assert_eq!(found, expected[..K]);
+        }
+    }
 }

@@ -7,7 +7,7 @@ use super::output::{RowSink, RowsOut, StridedValues};
 use super::ranks::Ranks;
 use super::scratch::{Pooled, Scratch};
 use super::sort::sort_descending;
-use super::{Ties, Workers, counting, delegates, few, filter, sample, short};
+use super::{Ties, Workers, bisection, counting, delegates, few, filter, sample, short};
 use crate::key::{Key, Ranked};
 use crate::requirement::{Contract, TieBreak};
 use cluster_topk_abi::key_order::KeyBits;
@@ -221,12 +221,12 @@ fn bound<K: Key>(
     if len <= SHORT {
         return Bound::Unknown;
     }
-    let Some(group) = delegates::group_size(len, k) else {
+    let Some(group) = delegates::group_size::<K>(len, k) else {
         return guess(ranks, k, 0, scratch);
     };
     delegates::collect(ranks, group, workers, &mut scratch.delegates);
     // There are at least 4k delegates.
-    let (bound, many_ties) = delegates::kth(&scratch.delegates, k);
+    let (bound, many_ties) = bisection::kth(&scratch.delegates, k);
     Bound::Delegates { group, bound, many_ties }
 }
 

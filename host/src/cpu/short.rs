@@ -3,7 +3,8 @@
 //! The groups are those of [`delegates`], but there are always 32.
 
 use super::Ties;
-use super::delegates::{self, Maxima};
+use super::bisection;
+use super::delegates::Maxima;
 use super::filter::equal_to;
 use super::output::RowSink;
 use super::ranks::{BLOCK, Ranks};
@@ -52,14 +53,14 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Short<'_, '_, '_, K> {
         let maxima = maxima(simd, ranks);
         let bound = kth(&maxima, k);
         // If maxima tie at the bound, many keys may. Then only larger keys are candidates, and ties fill the row.
-        let has_ties = delegates::count(&maxima, |rank| rank >= bound) > k;
+        let has_ties = bisection::count(&maxima, |rank| rank >= bound) > k;
         let (least, mut start) = if !has_ties {
             (bound, 0)
         } else if bound == K::Ordered::ONES {
             (bound, ranks.len())
         } else {
             // If no maximum is larger, only a key that belongs to no group can be.
-            let is_largest = delegates::count(&maxima, |rank| rank > bound) == 0;
+            let is_largest = bisection::count(&maxima, |rank| rank > bound) == 0;
             (
                 K::Ordered::from_u64(bound.to_u64() + 1),
                 if is_largest { ranks.len() / GROUPS * GROUPS } else { 0 },

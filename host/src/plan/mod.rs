@@ -89,8 +89,8 @@ pub enum CpuStrategy {
         /// Keys per group.
         group: usize,
     },
-    /// Groups of keys would be too small to help, since `k` is a large part of the segment or the segment is short. One pass compares all keys with
-    /// a bound that a sample estimates; up to 64 keys need no bound.
+    /// One pass compares all keys with a bound that a sample estimates; up to 64 keys need no bound. This is faster than delegates if `k` is more
+    /// than 1/32 of the segment, or more than about 1/256 of a segment of at least 64 KiB.
     Direct,
 }
 
