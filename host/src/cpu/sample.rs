@@ -1,7 +1,7 @@
 //! A bound for a large k: a sample of the keys estimates the k-th key from below.
 //!
 //! The sample is taken at fixed places, so some layouts of keys mislead it. The caller counts the keys above the bound, and asks for a
-//! lower one if there are too few: a bad estimate costs time, never the result.
+//! lower one if there are too few. A bad estimate costs time, but does not change the result.
 
 use super::ranks::Ranks;
 use super::{bisection, delegates};
