@@ -1,6 +1,6 @@
 //! Few items of a short segment: a bound from the maxima of groups, and places by counting. Nothing is allocated or sorted.
 //!
-//! The groups are those of [`delegates`], but there are always 32.
+//! The groups are those of [`delegates`](super::delegates), but there are always 32.
 
 use super::Ties;
 use super::bisection;
