@@ -1,15 +1,11 @@
 //! Fibers: one for each thread of the GPU, all on the thread that launches.
 
+use crate::stack;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, Yielder};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::ptr;
 use std::rc::Rc;
-
-/// Bytes of a fiber's stack: agents keep their keys there, and a panic with a backtrace needs about 24 KiB.
-const STACK_BYTES: usize = 128 << 10;
-/// Stacks kept for the next launch.
-const KEPT: usize = 4096;
 
 pub(crate) type Fiber = Coroutine<(), (), (), DefaultStack>;
 
@@ -26,7 +22,6 @@ pub(crate) struct Who {
 thread_local! {
     static YIELDER: Cell<*const Yielder<(), ()>> = const { Cell::new(ptr::null()) };
     static WHO: Cell<Option<Who>> = const { Cell::new(None) };
-    static POOL: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The thread that runs.
@@ -36,10 +31,7 @@ pub(crate) fn who() -> Option<Who> {
 
 /// A fiber that has not begun.
 pub(crate) fn new(who: Who, body: Rc<dyn Fn()>) -> Fiber {
-    let pooled = POOL.with_borrow_mut(Vec::pop);
-    let stack =
-        pooled.unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("no memory for a fiber's stack"));
-    Coroutine::with_stack(stack, move |yielder, ()| {
+    Coroutine::with_stack(stack::take(), move |yielder, ()| {
         YIELDER.set(yielder);
         WHO.set(Some(who));
         body();
@@ -68,17 +60,13 @@ pub(crate) fn resume(fiber: &mut Fiber) -> bool {
 /// Keeps a fiber's stack for the next one. What a fiber that has not ended holds is leaked, not dropped: destructors are
 /// device code, and thousands of unwindings would take longer than the launch.
 pub(crate) fn recycle(mut fiber: Fiber) {
-    if !fiber.done() {
-        if !fiber.started() {
-            return;
-        }
+    if !fiber.started() {
+        // This drops the body.
+        fiber.force_unwind();
+    } else if !fiber.done() {
         // SAFETY: nothing outside the fiber points into its stack: a kernel borrows nothing from outside and, as `launch` asks,
         // lends nothing to other threads; and the operations that suspend it hold no borrow then.
         unsafe { fiber.force_reset() }
     }
-    POOL.with_borrow_mut(|pool| {
-        if pool.len() < KEPT {
-            pool.push(fiber.into_stack());
-        }
-    });
+    stack::give_back(fiber.into_stack());
 }

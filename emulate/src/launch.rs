@@ -6,6 +6,7 @@ use crate::machine::{Machine, Outcome, Report, Step};
 use crate::memory::Memory;
 use crate::schedule::Schedule;
 use crate::site::{Site, set_line};
+use crate::stack;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -140,6 +141,7 @@ pub fn launch(
     let mut fibers: Vec<Option<Fiber>> = (0..blocks * threads).map(|_| None).collect();
     let result = run(&machine, &mut fibers, &kernel);
     fibers.into_iter().flatten().for_each(fiber::recycle);
+    stack::trim_pool();
     drop(current);
     let machine = machine.into_inner();
     *memory = machine.memory;

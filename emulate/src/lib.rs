@@ -64,6 +64,7 @@ mod schedule;
 mod shadow;
 mod shared;
 mod site;
+mod stack;
 
 pub use fault::{Fault, Place, Rule, ThreadId};
 pub use launch::{Launch, Mutation, Options, launch};

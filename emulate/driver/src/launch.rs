@@ -160,7 +160,10 @@ impl Driver {
         self.launches += 1;
         let Shape { blocks, threads, shared, width, cooperative, .. } = of.shape;
         let shape = emulate::Launch { blocks, threads, cluster_width: width, shared_bytes: shared };
-        let options = Options { cooperative, ..Options::new(Schedule::nth(self.launches)) };
+        let usual = Options::new(Schedule::nth(self.launches));
+        // Loads change nothing, and a larger device has more threads that load their keys at once.
+        let patience = usual.patience * u64::from(Device::get().multiprocessors);
+        let options = Options { cooperative, patience, ..usual };
         let parameter = of.parameter.clone();
         let body = move || kernel.run(&parameter);
         let run = || launch(&mut self.memory, shape, options, body);
