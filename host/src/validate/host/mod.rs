@@ -1,0 +1,172 @@
+//! A call whose numbers all lie in host memory, resolved segment by segment.
+
+mod resolve;
+
+use super::OutputRows;
+use crate::args::{IntView, Lowered};
+use crate::call::Form;
+use crate::memory::{HostMemory, Memory};
+use cluster_topk_abi::params::Axis;
+
+/// The checked shape of a call: every segment lies within the key buffer, every row within the outputs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HostShape<'a> {
+    pub(crate) num_segments: usize,
+    /// The keys of the longest segment.
+    pub(crate) max_size: u64,
+    pub(crate) max_k: u64,
+    /// The keys of all segments together.
+    pub(crate) total_keys: u128,
+    pub(crate) output: OutputRows,
+    /// The rows of keys, which may have a pitch of their own.
+    pub(crate) keys_output: OutputRows,
+    /// How segments and output rows lie, if along an axis.
+    pub(crate) axis: Axis,
+    layout: Layout<'a>,
+    k: Values<'a>,
+}
+
+/// One segment of a checked call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HostSegment {
+    /// The element of the key buffer that holds its first key.
+    pub(crate) start: usize,
+    /// The number of keys.
+    pub(crate) len: usize,
+    /// The number of items asked for.
+    pub(crate) k: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Layout<'a> {
+    Axis { axis: Axis, length: usize },
+    Rows { pitch: usize, size: Values<'a> },
+    Ragged { offsets: IntView<'a, HostMemory>, stride: usize },
+    Windows { begins: IntView<'a, HostMemory>, ends: IntView<'a, HostMemory>, stride: usize },
+}
+
+impl core::fmt::Debug for Layout<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        match self {
+            Self::Axis { axis, length } => {
+                f.debug_struct("Axis").field("axis", axis).field("length", length).finish()
+            }
+            Self::Rows { pitch, size } => {
+                f.debug_struct("Rows").field("pitch", pitch).field("size", size).finish()
+            }
+            Self::Ragged { stride, .. } => {
+                f.debug_struct("Ragged").field("stride", stride).finish_non_exhaustive()
+            }
+            Self::Windows { stride, .. } => {
+                f.debug_struct("Windows").field("stride", stride).finish_non_exhaustive()
+            }
+        }
+    }
+}
+
+/// One number for all segments, or one per segment.
+#[derive(Clone, Copy)]
+enum Values<'a> {
+    Same(usize),
+    Each(IntView<'a, HostMemory>),
+}
+
+impl Values<'_> {
+    /// The number of segment `i`; a negative one is 0. Checked before: it fits and exists.
+    fn get(&self, i: usize) -> usize {
+        match self {
+            Self::Same(value) => *value,
+            Self::Each(view) => view.get(i).and_then(|value| usize::try_from(value).ok()).unwrap_or(0),
+        }
+    }
+}
+
+impl core::fmt::Debug for Values<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        match self {
+            Self::Same(value) => write!(f, "{value}"),
+            Self::Each(_) => f.write_str("one per segment"),
+        }
+    }
+}
+
+impl HostShape<'_> {
+    /// `form` with the bounds that were found instead of those declared: launches are planned by them.
+    pub(crate) fn tighten<'f, M: Memory>(&self, form: Form<'f, M>) -> Form<'f, M> {
+        let longest = i128::from(self.max_size);
+        match (form, self.layout) {
+            (Form::Rows { count, size, .. }, Layout::Rows { pitch, .. }) => {
+                let size = Lowered { lo: size.lo.min(longest), hi: longest, ..size };
+                Form::Rows { count, size, pitch: Some(pitch) }
+            }
+            (Form::Ragged { offsets, .. }, _) => Form::Ragged { offsets, max_length: Some(longest) },
+            (Form::Windows { begins, ends, .. }, _) => {
+                Form::Windows { begins, ends, max_length: Some(longest) }
+            }
+            (form, _) => form,
+        }
+    }
+
+    /// Whether the call has one `k` for all segments.
+    pub(crate) const fn has_one_k(&self) -> bool {
+        matches!(self.k, Values::Same(_))
+    }
+
+    /// Whether all segments have one length and one `k`.
+    pub(crate) const fn is_uniform(&self) -> bool {
+        self.has_one_k()
+            && matches!(self.layout, Layout::Axis { .. } | Layout::Rows { size: Values::Same(_), .. })
+    }
+
+    /// The start of segment `first`, if the `count` segments from it on equal the first `count` of the call, moved by that many elements.
+    #[inline]
+    pub(crate) const fn repeats_first_segments(&self, first: usize, count: usize) -> Option<usize> {
+        match self.layout {
+            Layout::Rows { pitch, .. } if self.is_uniform() => Some(first.saturating_mul(pitch)),
+            Layout::Axis { axis, .. } if self.is_uniform() => {
+                let place = first % axis.inner as usize;
+                if place == 0 || place + count <= axis.inner as usize {
+                    Some(axis.first(first as u64) as usize)
+                } else {
+                    None
+                }
+            }
+            _ => None,
+        }
+    }
+
+    /// Segment `i`, `i` < number of segments.
+    pub(crate) fn segment(&self, i: usize) -> HostSegment {
+        let k = self.k.get(i);
+        match self.layout {
+            Layout::Axis { axis, length } => {
+                HostSegment { start: axis.first(i as u64) as usize, len: length, k }
+            }
+            Layout::Rows { pitch, size } => {
+                // An empty row may lie anywhere, even where the product overflows.
+                HostSegment { start: i.saturating_mul(pitch), len: size.get(i), k }
+            }
+            Layout::Ragged { offsets, stride } => {
+                let at = |i| offsets.get(i).and_then(|offset| usize::try_from(offset).ok()).unwrap_or(0);
+                HostSegment { start: at(i).saturating_mul(stride), len: at(i + 1) - at(i), k }
+            }
+            Layout::Windows { begins, ends, stride } => {
+                let window = window(&begins, &ends, i);
+                HostSegment { start: window.start.saturating_mul(stride), len: window.len(), k }
+            }
+        }
+    }
+}
+
+/// The keys of segment `i`; 0..0 where it is empty. Checked before: it lies within the keys.
+fn window(
+    begins: &IntView<'_, HostMemory>,
+    ends: &IntView<'_, HostMemory>,
+    i: usize,
+) -> core::ops::Range<usize> {
+    let at = |view: &IntView<'_, HostMemory>| {
+        view.get(i).and_then(|offset| usize::try_from(offset).ok()).unwrap_or(0)
+    };
+    let (begin, end) = (at(begins), at(ends));
+    if begin < end { begin..end } else { 0..0 }
+}
