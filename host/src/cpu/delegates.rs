@@ -137,7 +137,7 @@ fn collect_by<K: Key, const W: usize>(
     }
     let (rows, start) = (layout.short_rows, layout.chunked());
     dispatch(Maxima::<K, W> { ranks, rows, start, out: short });
-    out.extend((ranks.len() - ranks.len() % W..ranks.len()).map(|i| ranks.rank(i)));
+    out.extend(ranks.range(ranks.len() - ranks.len() % W..ranks.len()));
 }
 
 /// Takes the lane-wise maxima of chunks of `rows` rows from key `start` on, as many as `out` has room for.

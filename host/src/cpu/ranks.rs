@@ -168,11 +168,11 @@ impl<'a, K: Key> Ranks<'a, K> {
         prefetch(self.keys.as_ptr().wrapping_add(i.min(self.last)), Cache::L1);
     }
 
-    /// Prefetches `count` keys, from [`AHEAD_BYTES`] after key `start` on, unless they reach the end of the buffer.
+    /// Prefetches `count` keys, from [`AHEAD_BYTES`] after key `start` on, if they lie within the buffer.
     #[inline(always)]
     pub(super) fn prefetch_ahead(self, start: usize, count: usize) {
         let first = start + AHEAD_BYTES / size_of::<K>();
-        if first + count <= self.last {
+        if first + count <= self.last + 1 {
             for line in 0..(count * size_of::<K>()).div_ceil(LINE) {
                 prefetch(self.keys.as_ptr().wrapping_add(first).wrapping_byte_add(line * LINE), Cache::L1);
             }

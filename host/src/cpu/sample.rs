@@ -40,6 +40,7 @@ pub(super) fn bound<K: Key>(
         ((u64::from(fraction) * (len - neighbours + 1) as u64) >> 32) as usize
     });
     sample.clear();
+    // One loop without the prefetching serves both cases, too, but calls on up to 4,096 keys a segment took about 1.03 times as long with it.
     if neighbours == 1 {
         sample.extend(starts.map(|start| ranks.rank(start)));
     } else {
