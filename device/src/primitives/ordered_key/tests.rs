@@ -1,0 +1,70 @@
+//! Limits and ordered keys agree with the order of `abi::key_order`.
+
+extern crate std;
+
+use super::{Key, KeyOrder, Limit, OrderedKey};
+use crate::arch::Scalar;
+use cluster_topk_abi::key_order::{Direction, KeyType};
+use cluster_topk_abi::params::KernelParams;
+use cluster_topk_abi::requirement::Contract;
+use std::vec::Vec;
+
+/// Whether `key` is within a limit, beside another key in its word if it is narrow.
+fn admits<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
+    if K::BYTES >= 4 {
+        return limit.admits(key);
+    }
+    let bits = 8 * K::BYTES;
+    let word = |low: K, high: K| low.widen() as u32 | (high.widen() as u32) << (32 - bits);
+    let low = limit.admits_packed(word(key, other)) >> (bits - 1) & 1;
+    assert_eq!(low, limit.admits_packed(word(other, key)) >> 31);
+    low == 1
+}
+
+/// Limits around every key tell the keys up to it, and those before it, from the others, as the ordered keys do.
+fn limits_agree<K: Key + core::ops::BitXor<Output = K>>(types: &[KeyType], keys: &[u64]) {
+    let keys: Vec<K> = keys.iter().map(|&bits| <K as Scalar>::truncate(bits)).collect();
+    for &key_type in types {
+        for direction in [Direction::Largest, Direction::Smallest] {
+            let order = KeyOrder::<K>::of(&KernelParams::empty(key_type, direction, Contract::DEFAULT));
+            let masks = K::narrow_masks(key_type.masks());
+            let reference = |key: K| <K as Scalar>::truncate(key.to_ordered(masks).widen()) ^ order.direction;
+            for &other in &keys {
+                let cutoff = order.ordered(other);
+                assert!(order.ordered_each(&[other]) == [cutoff], "{key_type:?} {direction:?} {other:x?}");
+                match order.key(cutoff) {
+                    Some(key) => assert_eq!(key, other),
+                    None => assert!(cutoff == order.zero(), "{other:x?}"),
+                }
+                let within = order.limit(order.total_order_limit(cutoff));
+                let better = order.limit(order.total_order_limit_below(cutoff));
+                for &key in &keys {
+                    let ordered = order.ordered(key);
+                    let case =
+                        || std::format!("{key_type:?} {direction:?} {:x?}", [key, other].map(Scalar::widen));
+                    assert_eq!(ordered.cmp(&cutoff), reference(key).cmp(&reference(other)), "{}", case());
+                    assert_eq!(admits(within, key, other), ordered <= cutoff, "{}", case());
+                    if cutoff != K::Ordered::BEST {
+                        assert_eq!(admits(better, key, other), ordered < cutoff, "{}", case());
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn limits_order_keys_as_ordered_keys_do() {
+    use KeyType::{BF16, F16, F32, F64, I8, I16, I32, I64, U8, U16, U32, U64};
+    limits_agree::<u8>(&[U8, I8], &(0..256).collect::<Vec<_>>());
+    /// Keys around zero, one, infinity and the ends of the type, of both signs.
+    fn around(bits: u32, places: &[u64]) -> Vec<u64> {
+        let sign = 1u64 << (bits - 1);
+        let near = |&place: &u64| [place.wrapping_sub(1), place, place + 1];
+        let positive: Vec<u64> = places.iter().chain(&[0, sign - 1]).flat_map(near).collect();
+        positive.iter().flat_map(|key| [*key, key ^ sign]).collect()
+    }
+    limits_agree::<u16>(&[U16, I16, F16, BF16], &around(16, &[0x3c00, 0x7c00, 0x3f80, 0x7f80]));
+    limits_agree::<u32>(&[U32, I32, F32], &around(32, &[0x3f80_0000, 0x7f80_0000]));
+    limits_agree::<u64>(&[U64, I64, F64], &around(64, &[0x3ff0 << 48, 0x7ff0 << 48]));
+}
