@@ -55,6 +55,22 @@ fn the_stage_clock_counts_the_stages_of_each_block() {
     assert_eq!(stage(&long, "start").0, stage(&short, "start").0, "{short}\n{long}");
 }
 
+/// If a call may select any of the ties, all threads of a block list a few. So the first thread takes no longer than it does for normal keys.
+#[test]
+fn equal_keys_do_not_delay_the_first_thread() {
+    let cycles = |shape, distribution| -> f64 {
+        let text = benchmark(&["--stage-clock", "--distribution", distribution, shape]);
+        let lines = text.lines().filter_map(|line| line.strip_prefix("# stage "));
+        let stages = lines.map(|line| line.split_whitespace().collect::<Vec<_>>());
+        // The wait at a barrier of several blocks depends on the schedule.
+        stages.filter(|words| words[1] != "barrier").map(|words| words[2].parse::<f64>().unwrap()).sum()
+    };
+    for shape in ["f32,256,4096,64", "f32,4,32768,2048"] {
+        let ratio = cycles(shape, "all-equal") / cycles(shape, "normal");
+        assert!(ratio < 1.15, "{shape}: {ratio:.2}");
+    }
+}
+
 #[test]
 fn every_launch_is_checked_once_for_the_fit() {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-written.csv");

@@ -28,7 +28,6 @@ use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::sort::sort;
-use crate::primitives::ties::Ties;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::BlockMemory;
 
@@ -144,10 +143,9 @@ pub(super) unsafe fn select<K, const ITEMS: usize, const GROUPS: usize, const TH
             // SAFETY: as above.
             let Search { interval, is_exact, staged } = unsafe { tile.search(&bound, staged) };
             let mut items = tile.partition(interval, k, staged);
-            if !is_exact && Ties::matter(params.flags) {
-                let ties = Ties::of(params.flags);
-                // SAFETY: as above. Every thread has passed the barrier that ends the last search.
-                (items.within, _) = unsafe { tile.selected_ties(items.within, interval.k, ties) };
+            if !is_exact {
+                // SAFETY: as above.
+                (items.within, _) = unsafe { tile.choose_ties(items.within, interval.k, params.flags) };
             }
             items
         } else {

@@ -9,7 +9,6 @@ use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::strided;
-use crate::primitives::ties::Ties;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::{BlockMemory, SegmentLines};
 
@@ -163,9 +162,9 @@ unsafe fn best<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THR
     let Search { interval, is_exact, staged } = unsafe { tile.search(bound, staged) };
     let mut items = tile.partition(interval, k, staged);
     let mut last_tie = u32::MAX;
-    if !is_exact && Ties::matter(flags) {
-        // SAFETY: as above. Every thread has passed the barrier that ends the last search.
-        (items.within, last_tie) = unsafe { tile.selected_ties(items.within, interval.k, Ties::of(flags)) };
+    if !is_exact {
+        // SAFETY: as above.
+        (items.within, last_tie) = unsafe { tile.choose_ties(items.within, interval.k, flags) };
     }
     Best { items, last: interval.greatest, last_tie }
 }

@@ -83,6 +83,17 @@ impl Set {
         Self { low: self.low & !other.low, high: self.high & !other.high }
     }
 
+    /// Its first `count` items.
+    #[inline(always)]
+    pub fn take(self, count: u32) -> Self {
+        let mut rest = self;
+        for _ in 0..count {
+            rest.high &= rest.high.wrapping_sub(u32::from(rest.low == 0));
+            rest.low &= rest.low.wrapping_sub(1);
+        }
+        self.without(rest)
+    }
+
     /// Calls `each` with every item in ascending order.
     #[inline(always)]
     pub fn each(self, mut each: impl FnMut(u32)) {

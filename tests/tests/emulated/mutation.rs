@@ -275,6 +275,10 @@ fn selection_of_candidates(
                 // The first bucket holds many keys, of which fewer than k equal the best one.
                 let key = |index: usize| if index % 97 == 2 { 1f32.next_up() } else { (index % 2) as f32 };
                 ((0..len).map(key).collect(), 10)
+            } else if seed % 12 == 8 {
+                // Any of the ties may be selected. One warp of each block holds them all, so it must keep more than its share.
+                let key = |index: usize| f32::from(u8::from(index / 32 / blocks as usize % 2 == 0));
+                ((0..len).map(key).collect(), 50)
             } else {
                 (keys(&mut rng(seed), distribution, len), [1, 20, 60][seed as usize / 2 % 3])
             };

@@ -11,6 +11,7 @@ use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::set::Set;
 use crate::primitives::ties::Ties;
 use crate::primitives::{block_sum_before, find_bucket, strided, warps};
+use cluster_topk_abi::params::Flags;
 
 /// A thread's items, partitioned by the interval that holds the k-th key.
 #[derive(Clone, Copy)]
@@ -35,17 +36,21 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         staged: Option<Staged<W, ITEMS, THREADS>>,
     ) -> Partitioned {
         let (mut better, mut within) = (Set::EMPTY, Set::EMPTY);
-        let mut add = |item: usize, ordered: W| {
-            if ordered < interval.least {
-                better.insert(item);
+        if let Some(staged) = staged {
+            staged.each(|item, ordered| {
+                if ordered < interval.least {
+                    better.insert(item as usize);
+                }
+                if ordered <= interval.greatest {
+                    within.insert(item as usize);
+                }
+            });
+        } else {
+            within = self.items_where(|ordered| ordered <= interval.greatest);
+            // If many keys equal the best one, none is better than the interval.
+            if interval.k < k {
+                better = self.items_where(|ordered| ordered < interval.least);
             }
-            if ordered <= interval.greatest {
-                within.insert(item);
-            }
-        };
-        match staged {
-            Some(staged) => staged.each(|item, ordered| add(item as usize, ordered)),
-            None => self.held.iter().enumerate().for_each(|(item, &ordered)| add(item, ordered)),
         }
         Partitioned {
             better,
@@ -54,13 +59,62 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
+    /// This thread's items that pass a test.
+    #[inline(always)]
+    fn items_where(&self, test: impl Fn(W) -> bool) -> Set {
+        let mut items = Set::EMPTY;
+        for (item, &ordered) in self.held.iter().enumerate() {
+            if test(ordered) {
+                items.insert(item);
+            }
+        }
+        items
+    }
+
+    /// Drops ties that the call does not select, of which it needs `k`. Returns those that are left to this thread, and the index of the last selected
+    /// tie, or `u32::MAX` if the call may select any.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, with their own ties; there are at least `k` in all. Each has passed the barrier that ends the search.
+    #[inline(always)]
+    pub(in crate::agents) unsafe fn choose_ties(&self, tied: Set, k: u32, flags: Flags) -> (Set, u32) {
+        if Ties::matter(flags) {
+            // SAFETY: the caller's promise.
+            unsafe { Self::preferred_ties(tied, k, Ties::of(flags)) }
+        } else {
+            // SAFETY: as above.
+            (unsafe { Self::spread_ties(tied, k) }, u32::MAX)
+        }
+    }
+
+    /// Leaves each thread only a few of its ties, if that leaves every warp its share of `k`. Otherwise the first threads would list all their items
+    /// one after another, while the others wait.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together with the same `k`.
+    #[inline(always)]
+    unsafe fn spread_ties(tied: Set, k: u32) -> Set {
+        // More than the mean, since some threads have fewer.
+        let kept = (k + k / 4) / THREADS + 1;
+        // SAFETY: the whole block is here, so the whole warp is.
+        let of_warp = unsafe { warp::reduce_add(warp::ALL, tied.count().min(kept)) };
+        // SAFETY: the caller's promise.
+        if unsafe { block::sync_all(of_warp * const { warps(THREADS) } >= k) } {
+            tied.take(kept)
+        } else {
+            tied
+        }
+    }
+
     /// This thread's items among the `k` of the block's `tied` ones that `ties` prefers, and the index of the last of these `k`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with their own ties; there are at least `k` in all.
+    /// As for [`choose_ties`](Self::choose_ties).
     #[inline(always)]
-    pub(in crate::agents) unsafe fn selected_ties(&self, tied: Set, k: u32, ties: Ties) -> (Set, u32) {
+    unsafe fn preferred_ties(tied: Set, k: u32, ties: Ties) -> (Set, u32) {
         const { assert!(ITEMS as u32 * warps(THREADS) <= BUCKETS) };
         let prefers_larger = ties == Ties::LARGER_INDEX;
         // The lanes of a warp hold 32 consecutive keys as their item `i`: a row. The histogram has a bucket for each row, with the number
