@@ -1,11 +1,11 @@
 //! Writes the k best of up to 256 [candidates](super::candidates) to the output row, by one warp.
 //!
 //! Of few candidates the worst are dropped, one value after another, until k are left. Of many, or if too many are to be dropped, bisection finds
-//! the k-th. If the call asks for sorted output, or for a deterministic set and equal keys are to be dropped, the warp sorts the items in its
-//! registers.
+//! the k-th. Where it matters which ties are selected, a second bisection finds the index of the last one. If the call asks for sorted output, the warp
+//! sorts the k items in its registers.
 
 use super::candidates::{Candidates, FEW, MANY};
-use super::warp_bound::repeat;
+use super::warp_bound::{bisect_within, repeat};
 use super::warp_tile::Tile;
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp;
@@ -15,6 +15,7 @@ use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use crate::primitives::ties::Ties;
 use crate::primitives::warp_sort::sort;
+use crate::stages::cutoff::Preference;
 use cluster_topk_abi::params::Flags;
 
 /// Candidates of a lane if they are few: those at `lane`, `lane + 32`, ….
@@ -24,17 +25,16 @@ const MANY_PER_LANE: usize = (MANY / WARP) as usize;
 /// The most candidates that are dropped one after another. For more it takes fewer steps to find the k-th by bisection.
 const MAX_DROPPED: u32 = 32;
 
-/// The output offset of each of this lane's candidates, in any order, `k` or more for those that are not selected; and whether they are the only
-/// `k` that can be selected, since no other equals the k-th.
-type Offsets<const N: usize> = ([u32; N], bool);
+/// The output offset of each of this lane's candidates, in any order; `u32::MAX` for those that are not selected.
+type Offsets<const N: usize> = [u32; N];
 
 impl<W: OrderedKey> Candidates<W> {
     /// Writes the `k` best of the `count` candidates to the output row.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together. There are `k` to `capacity` candidates, all within `bound`, and a barrier has followed the last
-    /// [`add`](Self::add).
+    /// All lanes of a warp call it together. `k` is at most 128. There are `k` to `capacity` candidates, all within `bound`, and a barrier has followed the
+    /// last [`add`](Self::add).
     #[inline(always)]
     pub(super) unsafe fn write_best<K>(
         self,
@@ -46,31 +46,27 @@ impl<W: OrderedKey> Candidates<W> {
     {
         let flags = segment.flags();
         let (is_sorted, ties) = (flags.contains(Flags::SORTED), Ties::of(flags));
-        let is_pinned = Ties::matter(flags);
         // The output offsets of this lane's candidates, once they are known; and how many candidates are left to choose from, or to sort.
         let (mut known, mut left) = (None, count);
         // To rank a few candidates takes no longer than to drop some of them first.
         if !is_sorted || count > WARP {
             if self.capacity <= FEW || count <= FEW {
                 // SAFETY: the caller's promise, here and below; the branches are the same in the whole warp.
-                let (offsets, is_unique) = unsafe { few_offsets(self.items, count, k, bound) };
-                if !is_sorted && (is_unique || !is_pinned) {
-                    known = Some(offsets);
-                } else if is_unique {
+                let offsets = unsafe { few_offsets(self.items, (count, k, bound), flags) };
+                if is_sorted {
                     // SAFETY: as above.
                     unsafe { self.keep(offsets, k) };
-                    left = k;
+                } else {
+                    known = Some(offsets);
                 }
             } else {
                 // SAFETY: as above.
-                let (offsets, is_unique) =
-                    unsafe { any_offsets::<W, MANY_PER_LANE>(self.items, count, k, bound) };
-                if is_unique || !is_pinned {
-                    // SAFETY: as above.
-                    unsafe { self.keep(offsets, k) };
-                    left = k;
-                }
+                let offsets =
+                    unsafe { any_offsets::<W, MANY_PER_LANE>(self.items, (count, k, bound), flags) };
+                // SAFETY: as above.
+                unsafe { self.keep(offsets, k) };
             }
+            left = k;
         }
         if known.is_none() && left <= WARP {
             let own = thread::lane();
@@ -88,16 +84,13 @@ impl<W: OrderedKey> Candidates<W> {
             }
             return;
         }
-        if is_sorted || left > k {
-            if left <= 2 * WARP {
+        if is_sorted {
+            if k <= 2 * WARP {
                 // SAFETY: as above.
-                unsafe { self.sort::<2>(left, k, (is_sorted, ties)) };
-            } else if self.capacity <= FEW || left <= 4 * WARP {
-                // SAFETY: as above.
-                unsafe { self.sort::<4>(left, k, (is_sorted, ties)) };
+                unsafe { self.sort::<2>(k) };
             } else {
                 // SAFETY: as above.
-                unsafe { self.sort::<8>(left, k, (is_sorted, ties)) };
+                unsafe { self.sort::<4>(k) };
             }
         }
         for own in strided(thread::lane(), k, WARP) {
@@ -105,37 +98,22 @@ impl<W: OrderedKey> Candidates<W> {
         }
     }
 
-    /// Sorts `count` candidates, so that the first `k` are those selected. A lane reads and writes those at `lane`, `lane + 32`, … only.
-    ///
-    /// Of candidates that equal the k-th, those that `ties` prefers are selected. If the output `is_sorted`, equal ones are then put in the order
-    /// of their indices.
+    /// Sorts the first `k` candidates, equal ones by index. A lane reads and writes those at `lane`, `lane + 32`, … only.
     ///
     /// # Safety
     ///
-    /// As for [`write_best`](Self::write_best).
+    /// As for [`write_best`](Self::write_best); `k` is at most `32 N`.
     #[inline(always)]
-    unsafe fn sort<const N: usize>(self, count: u32, k: u32, (is_sorted, ties): (bool, Ties)) {
-        let flip = if ties == Ties::LARGER_INDEX { u32::MAX } else { 0 };
+    unsafe fn sort<const N: usize>(self, k: u32) {
         let place = |item: usize| item as u32 * WARP + thread::lane();
-        let none = W::WORST.with_index(u32::MAX);
-        let mut items = [none; N];
+        let mut items = [W::WORST.with_index(u32::MAX); N];
         for (nth, item) in items.iter_mut().enumerate() {
-            if place(nth) < count {
-                *item = self.items.ordered(place(nth)).with_index(self.items.index(place(nth)) ^ flip);
+            if place(nth) < k {
+                *item = self.items.ordered(place(nth)).with_index(self.items.index(place(nth)));
             }
         }
         // SAFETY: the caller's promise.
-        unsafe { sort(&mut items, count) };
-        if flip != 0 {
-            for (nth, item) in items.iter_mut().enumerate() {
-                let (ordered, index) = W::of_item(*item);
-                *item = if place(nth) < k { ordered.with_index(!index) } else { none };
-            }
-            if is_sorted {
-                // SAFETY: as above.
-                unsafe { sort(&mut items, k) };
-            }
-        }
+        unsafe { sort(&mut items, k) };
         for (nth, &item) in items.iter().enumerate() {
             let (ordered, index) = W::of_item(item);
             if place(nth) < k {
@@ -150,7 +128,7 @@ impl<W: OrderedKey> Candidates<W> {
     ///
     /// All 32 lanes call it together; offsets below `k` are distinct.
     #[inline(always)]
-    unsafe fn keep<const N: usize>(self, offsets: [u32; N], k: u32) {
+    unsafe fn keep<const N: usize>(self, offsets: Offsets<N>, k: u32) {
         let mut items = [(W::WORST, 0); N];
         for (item, own) in items.iter_mut().enumerate() {
             let at = item as u32 * WARP + thread::lane();
@@ -178,9 +156,8 @@ impl<W: OrderedKey> Candidates<W> {
 #[inline(always)]
 unsafe fn few_offsets<W: OrderedKey>(
     candidates: Items<W>,
-    count: u32,
-    k: u32,
-    bound: W,
+    (count, k, bound): (u32, u32, W),
+    flags: Flags,
 ) -> Offsets<FEW_PER_LANE> {
     let kept = if count <= WARP {
         // SAFETY: the caller's promise, here and below.
@@ -190,9 +167,9 @@ unsafe fn few_offsets<W: OrderedKey>(
         unsafe { drop_worst(candidates, count, k) }
     };
     match kept {
-        Some(offsets) => (offsets, true),
+        Some(offsets) => offsets,
         // SAFETY: as above.
-        None => unsafe { any_offsets(candidates, count, k, bound) },
+        None => unsafe { any_offsets(candidates, (count, k, bound), flags) },
     }
 }
 
@@ -204,22 +181,85 @@ unsafe fn few_offsets<W: OrderedKey>(
 #[inline(always)]
 unsafe fn any_offsets<W: OrderedKey, const N: usize>(
     candidates: Items<W>,
-    count: u32,
-    k: u32,
-    bound: W,
+    (count, k, bound): (u32, u32, W),
+    flags: Flags,
 ) -> Offsets<N> {
     let mut offsets = [u32::MAX; N];
     let held: [W; N] = load(candidates, count, W::WORST);
     let tile = Tile { held, left: count.saturating_sub(thread::lane()) };
-    // SAFETY: as above.
-    let is_unique = unsafe {
+    // SAFETY: the caller's promise.
+    let tied = unsafe {
         tile.assign_offsets(bound, k, Ties::SMALLER_INDEX, |item, offset| {
             if let Some(to) = offsets.get_mut(item) {
                 *to = offset;
             }
         })
     };
-    (offsets, is_unique)
+    match tied {
+        // SAFETY: as above; the branch is the same in all lanes.
+        Some(kth) if Ties::matter(flags) => unsafe { preferred_offsets(candidates, (count, k, kth), flags) },
+        _ => offsets,
+    }
+}
+
+/// The [`Offsets`] of this lane's candidates that are better than `kth`, and of as many of the ties that the call prefers as make `k`.
+///
+/// # Safety
+///
+/// As for [`any_offsets`]. At most `k` candidates are better than `kth`, and more than `k` reach it.
+#[inline(always)]
+unsafe fn preferred_offsets<W: OrderedKey, const N: usize>(
+    candidates: Items<W>,
+    (count, k, kth): (u32, u32, W),
+    flags: Flags,
+) -> Offsets<N> {
+    // Only the order of preferences matters here, so any length does that no segment exceeds.
+    let preference = Preference::of(flags, u32::MAX / 2);
+    // Better candidates have the value 0. Ties follow by preference, each with a value of its own, so that exactly k reach some value.
+    let (mut values, mut least, mut greatest) = ([u32::MAX; N], u32::MAX, 0);
+    for (item, value) in values.iter_mut().enumerate() {
+        let own = item as u32 * WARP + thread::lane();
+        if own < count {
+            let ordered = candidates.ordered(own);
+            if ordered < kth {
+                *value = 0;
+            } else if ordered == kth {
+                *value = preference.of_index(candidates.index(own)) + 1;
+                (least, greatest) = (least.min(*value - 1), greatest.max(*value));
+            }
+        }
+    }
+    // SAFETY: the caller's promise.
+    let least = unsafe { least.warp_min() };
+    // SAFETY: as above.
+    let greatest = unsafe { greatest.warp_max() };
+    // SAFETY: as above. It does no harm that better candidates lie below `least`: at most k reach that.
+    let last = unsafe { bisect_within(&values, least, greatest, k, 0) };
+    // SAFETY: as above.
+    unsafe { offsets_where(&values, |_, value| value <= last) }.0
+}
+
+/// The [`Offsets`] of this lane's candidates that are kept, by their number and value; and how many the warp keeps.
+///
+/// # Safety
+///
+/// All 32 lanes call it together.
+#[inline(always)]
+unsafe fn offsets_where<T: Copy, const N: usize>(
+    values: &[T; N],
+    is_kept: impl Fn(u32, T) -> bool,
+) -> (Offsets<N>, u32) {
+    let (mut offsets, mut kept) = ([u32::MAX; N], 0);
+    for (item, (offset, &value)) in offsets.iter_mut().zip(values).enumerate() {
+        let is_kept = is_kept(item as u32 * WARP + thread::lane(), value);
+        // SAFETY: the caller's promise.
+        let lanes = unsafe { warp::ballot(warp::ALL, is_kept) };
+        if is_kept {
+            *offset = kept + (lanes & warp::lanes_below()).count_ones();
+        }
+        kept += lanes.count_ones();
+    }
+    (offsets, kept)
 }
 
 /// The ordered keys of this lane's candidates, and `missing` beyond the last.
@@ -246,7 +286,7 @@ unsafe fn drop_worst<W: OrderedKey, const N: usize>(
     candidates: Items<W>,
     count: u32,
     k: u32,
-) -> Option<[u32; N]> {
+) -> Option<Offsets<N>> {
     let dropped = count.wrapping_sub(k);
     if !W::REDUCES || dropped > MAX_DROPPED {
         return None;
@@ -263,15 +303,8 @@ unsafe fn drop_worst<W: OrderedKey, const N: usize>(
     };
     repeat(dropped, drop_one);
     let last_dropped = held[0].minus(left[0]);
-    let (mut offsets, mut kept) = ([u32::MAX; N], 0);
-    for (item, (offset, &ordered)) in offsets.iter_mut().zip(&held).enumerate() {
-        let is_kept = item as u32 * WARP + thread::lane() < count && (dropped == 0 || ordered < last_dropped);
-        // SAFETY: as above.
-        let lanes = unsafe { warp::ballot(warp::ALL, is_kept) };
-        if is_kept {
-            *offset = kept + (lanes & warp::lanes_below()).count_ones();
-        }
-        kept += lanes.count_ones();
-    }
+    let is_kept = |own, ordered| own < count && (dropped == 0 || ordered < last_dropped);
+    // SAFETY: as above.
+    let (offsets, kept) = unsafe { offsets_where(&held, is_kept) };
     (kept == k).then_some(offsets)
 }

@@ -125,7 +125,8 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
     }
 
     /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better than the k-th
-    /// first, then as many of those that equal it as are selected, both in the order of their indices. Returns whether all of these are.
+    /// first, then as many of those that equal it as are selected, both in the order of their indices. Returns the k-th key
+    /// if some that equal it are not selected.
     ///
     /// # Safety
     ///
@@ -137,7 +138,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         k: u32,
         ties: Ties,
         mut assign: impl FnMut(usize, u32),
-    ) -> bool {
+    ) -> Option<W> {
         // SAFETY: the caller's promise.
         let mut better_count = unsafe { self.count_better(bound) };
         let mut kth = bound;
@@ -184,7 +185,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
             next_better += better.count_ones();
             next_tie = next_tie.wrapping_add(equal.count_ones());
         }
-        next_tie == selected_ties
+        (next_tie != selected_ties).then_some(kth)
     }
 
     /// The number of the warp's keys that are better than `ordered`.
