@@ -14,7 +14,8 @@ use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
 use crate::group::{Grid, Group};
-use crate::primitives::bucket_sort::{self, Distribution, bucket_sort};
+use crate::primitives::bucket_sort::{self, bucket_sort};
+use crate::primitives::distribution::Distribution;
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
@@ -96,9 +97,25 @@ unsafe fn sort<K, const THREADS: u32, const BUCKETS: u32>(
         greatest = greatest.max(ordered);
         second.set(at, ordered, index);
     }
-    // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
-    let (least, greatest) = unsafe { group_extremes(grid, memory, least, greatest) };
-    let distribution = Distribution::of(least, greatest, last.bit_length(), BUCKETS);
+    // The extremes of the keys, and if all are equal, those of the indices: ties that are selected by index lie in a small part of the segment.
+    let (mut own, mut tie) = ((least, greatest), None);
+    let ((least, greatest), indices) = loop {
+        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
+        let (least, greatest) = unsafe { group_extremes(grid, memory, own.0, own.1) };
+        match tie {
+            Some(tie) => break ((tie, tie), (least.low(), greatest.low())),
+            None if least != greatest => break ((least, greatest), (0, last)),
+            None => tie = Some(least),
+        }
+        own = (K::Ordered::WORST, K::Ordered::BEST);
+        for at in own_items(grid, k) {
+            let index = K::Ordered::shifted(second.get(at).1, 0);
+            own = (own.0.min(index), own.1.max(index));
+        }
+        // SAFETY: as above. Others may still read the extremes of the keys.
+        unsafe { grid.sync() };
+    };
+    let distribution = Distribution::of_indices(least, greatest, indices, BUCKETS);
     // SAFETY: as above; this thread has written its items, and reads only these.
     let starts = unsafe { distribute(grid, memory, (second, first), k, distribution) };
 

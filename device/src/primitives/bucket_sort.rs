@@ -2,26 +2,26 @@
 //! by counting.
 //!
 //! 1. *Distribute.* The interval of the ordered keys is divided into about as many buckets as there are items. If there are
-//!    fewer values than buckets, items with equal keys are distributed by their indices. A histogram and one scan give the
-//!    start of each bucket, and every item moves to its bucket.
+//!    fewer values than buckets, items with equal keys are distributed over the interval of the indices. A histogram and one
+//!    scan give the start of each bucket, and every item moves to its bucket.
 //! 2. *Rank.* An item counts the items of its bucket that precede it by key and index. With the start of the bucket that is
 //!    its place.
 //!
-//! This takes five barriers, where a sorting network takes O(log² n). If a bucket has many items, because the keys are far
-//! from evenly distributed or many of them are equal, counting would take quadratic time, and the [network](super::sort)
-//! sorts all items.
+//! This takes five to seven barriers, where a sorting network takes O(log² n). If a bucket has many items, because the keys
+//! are far from evenly distributed, counting would take quadratic time, and the [network](super::sort) sorts all items.
 
+use super::distribution::Distribution;
 use super::extremes::{block_extremes, extremes_words};
 use super::items::Items;
-use super::ordered_key::{Key, KeyOrder, OrderedKey};
+use super::ordered_key::OrderedKey;
 use super::sort::sort;
 use super::{block_exclusive_sum, block_scan_scratch, strided};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
-use cluster_topk_abi::policy::{OrderMemory, OrderPolicy};
+use cluster_topk_abi::policy::{OrderMemory, OrderPolicy, SelectMemory};
 
-/// The most items of a bucket that are ranked by counting.
-const COUNTED: u32 = 32;
+/// A bucket with up to so many items is always ranked by counting.
+const COUNTED: u32 = SelectMemory::COUNTED;
 
 /// The shared memory of a sort beside the items.
 #[derive(Clone, Copy, Debug)]
@@ -50,91 +50,6 @@ impl<W: OrderedKey> Scratch<W> {
         // SAFETY: as above.
         let starts = unsafe { Shared::carve(start + memory.counters, policy.buckets(count) + 1) };
         Self { extremes, sums, starts }
-    }
-}
-
-/// The map from items to buckets, which keeps their order.
-#[derive(Clone, Copy, Debug)]
-pub struct Distribution<W> {
-    least: W,
-    /// Values that share a bucket, by the first and by their number less one.
-    joined: (W, W),
-    /// Low bits of the ordered key that do not count.
-    key_shift: u32,
-    /// High bits of the index that count, and low bits that do not.
-    index_bits: u32,
-    index_shift: u32,
-}
-
-impl<W: OrderedKey> Distribution<W> {
-    /// For ordered keys from `least` to `greatest`, indices of `index_bits` bits, and `buckets` buckets, a power of two.
-    #[inline(always)]
-    pub fn of(least: W, greatest: W, index_bits: u32, buckets: u32) -> Self {
-        let (bits, of_keys) = (buckets.trailing_zeros(), greatest.minus(least).bit_length());
-        let of_indices = bits.saturating_sub(of_keys).min(index_bits);
-        Self {
-            least,
-            joined: (W::WORST, W::BEST),
-            key_shift: of_keys.saturating_sub(bits),
-            index_bits: of_indices,
-            index_shift: index_bits - of_indices,
-        }
-    }
-
-    /// [`of`](Self::of) for floats of both signs, where `zero` is the ordered key of zeros. Most values of an interval with zero in it are close to zero,
-    /// and most keys are not. So the values less than 2^-8 of the greatest absolute value share a bucket, about.
-    #[inline(always)]
-    pub fn of_floats(least: W, greatest: W, zero: W, index_bits: u32, buckets: u32) -> Self {
-        let (mut joined, mut range) = ((W::WORST, W::BEST), greatest);
-        if least < zero && zero < greatest {
-            let mantissa_bits = const { if W::BYTES == 4 { 23 } else { 52 } };
-            let apart = W::shifted(8, mantissa_bits);
-            let furthest = zero.minus(least).max(greatest.minus(zero));
-            if furthest > apart {
-                let near = furthest.minus(apart);
-                let first = zero.minus(near.min(zero.minus(least)));
-                joined = (first, zero.plus(near).min(greatest).minus(first));
-                range = greatest.minus(joined.1);
-            }
-        }
-        Self { joined, ..Self::of(least, range, index_bits, buckets) }
-    }
-
-    /// [`of`](Self::of) for ordered keys that agree in their low `equal_bits`. `None` unless fewer values are left than there are buckets.
-    #[inline(always)]
-    pub fn of_multiples(
-        (least, greatest): (W, W),
-        equal_bits: u32,
-        index_bits: u32,
-        buckets: u32,
-    ) -> Option<Self> {
-        let steps = greatest.minus(least).shr(equal_bits);
-        let of_steps = Self::of(W::BEST, steps, index_bits, buckets);
-        (steps < W::shifted(buckets, 0)).then_some(Self { least, key_shift: equal_bits, ..of_steps })
-    }
-
-    /// The map that suits the keys of a call.
-    #[inline(always)]
-    pub fn of_keys<K>(least: W, greatest: W, key_order: KeyOrder<K>, index_bits: u32, buckets: u32) -> Self
-    where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
-    {
-        if const { K::BYTES >= 4 } {
-            Self::of_floats(least, greatest, key_order.zero(), index_bits, buckets)
-        } else {
-            // Narrow floats have few values for each exponent.
-            Self::of(least, greatest, index_bits, buckets)
-        }
-    }
-
-    /// The bucket of an item.
-    #[inline(always)]
-    pub fn bucket(self, ordered: W, index: u32) -> u32 {
-        let (first, more) = self.joined;
-        let skipped = ordered.max(first).minus(first).min(more);
-        let of_key = ordered.minus(self.least).minus(skipped).shr(self.key_shift).low();
-        let of_index = if self.index_bits > 0 { index.wrapping_shr(self.index_shift) } else { 0 };
-        of_key.wrapping_shl(self.index_bits) | of_index
     }
 }
 
@@ -218,7 +133,22 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
     // SAFETY: the caller's promise.
     let (least, greatest) = unsafe { block_extremes::<W, THREADS>(extremes, least, greatest) };
 
-    let distribution = Distribution::of(least, greatest, index_bits, buckets);
+    let mut distribution = Distribution::of(least, greatest, index_bits, buckets);
+    // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the segment.
+    if distribution.uses_indices() && count > COUNTED {
+        let (mut first, mut last) = (u32::MAX, 0);
+        for (item, own) in held.iter().enumerate() {
+            if item as u32 * THREADS + thread::index() < count {
+                (first, last) = (first.min(own.index), last.max(own.index));
+            }
+        }
+        // SAFETY: as above; the branch is the same in all threads. Others may still read the extremes of the keys.
+        unsafe { block::sync() };
+        // SAFETY: as above.
+        let (first, last) =
+            unsafe { block_extremes::<W, THREADS>(extremes, W::shifted(first, 0), W::shifted(last, 0)) };
+        distribution = Distribution::of_indices(least, greatest, (first.low(), last.low()), buckets);
+    }
     for (item, own) in held.iter_mut().enumerate() {
         if item as u32 * THREADS + thread::index() < count {
             own.within = starts.fetch_add(distribution.bucket(own.ordered, own.index), 1);
@@ -235,10 +165,12 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
             *size = starts.load(bucket);
         }
     }
+    // For 4,096 items the network takes about as many instructions as counting in buckets of 256.
+    let counted = (count / 16).clamp(COUNTED, 2 * COUNTED);
     let (mut sum, mut has_large) = (0u32, 0u32);
     for &size in &sizes {
         sum += size;
-        has_large |= u32::from(size > COUNTED);
+        has_large |= u32::from(size > counted);
     }
     // One scan serves two sums in one word: of the items, and of the threads that have a large bucket.
     const { assert!(THREADS * ITEMS as u32 <= 0xffff) };
@@ -271,63 +203,4 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
         unsafe { sort::<THREADS>(count, |low, high| items.exchange(low, high)) };
     }
     Sorted { items, starts, distribution, is_sorted }
-}
-
-#[cfg(all(test, not(target_arch = "nvptx64")))]
-mod tests {
-    extern crate std;
-
-    use super::*;
-    use crate::primitives::ordered_key::KeyOrder;
-    use cluster_topk_abi::key_order::{Direction, KeyType};
-    use std::vec::Vec;
-
-    const BUCKETS: u32 = 1024;
-
-    /// The buckets of keys from the best to the worst, and the most keys of a bucket.
-    fn buckets(keys: &[f32], direction: Direction) -> (Vec<u32>, usize) {
-        let order = KeyOrder::<u32>::by(KeyType::F32, direction);
-        let mut ordered: Vec<u32> = keys.iter().map(|key| order.ordered(key.to_bits())).collect();
-        ordered.sort_unstable();
-        let (least, greatest) = (ordered[0], ordered[ordered.len() - 1]);
-        let distribution = Distribution::of_floats(least, greatest, order.zero(), 13, BUCKETS);
-        let buckets: Vec<u32> = (0..).zip(&ordered).map(|(at, &key)| distribution.bucket(key, at)).collect();
-        let most = buckets.chunk_by(|one, next| one == next).map(<[u32]>::len).max();
-        (buckets, most.unwrap_or(0))
-    }
-
-    /// Three integers as floats: each has 256 buckets for its indices. Values that differ in more bits than there are buckets have no such map.
-    #[test]
-    fn equal_low_bits_leave_buckets_for_the_indices() {
-        let [one, two, three] = [1f32, 2.0, 3.0].map(f32::to_bits);
-        let distribution = Distribution::of_multiples((one, three), 22, 13, BUCKETS).unwrap();
-        let items = [(one, 0), (one, 8191), (two, 31), (two, 32), (three, 8191)];
-        assert_eq!(items.map(|(key, index)| distribution.bucket(key, index)), [0, 255, 512, 513, 1023]);
-        let fits = |greatest: u32| Distribution::of_multiples((0, greatest << 4), 4, 13, BUCKETS).is_some();
-        assert_eq!([BUCKETS - 1, BUCKETS].map(fits), [true, false]);
-    }
-
-    /// Buckets are in the order of keys, and keys of both signs are spread over them as evenly as those of one.
-    #[test]
-    fn floats_are_spread_over_the_buckets() {
-        let of = |from: f32, to: f32| -> Vec<f32> {
-            (0..2000).map(|nth| from + (to - from) * nth as f32 / 1999.0).collect()
-        };
-        for (from, to) in [(1.0, 2.0), (0.5, 8.0), (-1.0, 1.0), (-0.01, 3.0), (-3.0, 0.01), (-1e-30, 1e-20)] {
-            for direction in [Direction::Largest, Direction::Smallest] {
-                let (buckets, most) = buckets(&of(from, to), direction);
-                assert!(buckets.is_sorted() && buckets.last() < Some(&BUCKETS), "{from} {to}");
-                assert!(most <= 32, "{from} {to}: {most} keys in one bucket");
-            }
-        }
-        for keys in [
-            &[f32::NEG_INFINITY, -0.0, 0.0, 1e-40, f32::MAX][..],
-            &[-1e-45, 0.0, 1e-45],
-            &[0.0],
-            &[-1.0, 1.0],
-        ] {
-            let (buckets, _) = buckets(keys, Direction::Largest);
-            assert!(buckets.is_sorted() && buckets.last() < Some(&BUCKETS), "{keys:?}");
-        }
-    }
 }

@@ -22,11 +22,26 @@ pub unsafe fn block_extremes<W: OrderedKey, const THREADS: u32>(
     least: W,
     greatest: W,
 ) -> (W, W) {
+    // SAFETY: the caller's promise.
+    unsafe { extremes_of_warps(of_warps, const { warps(THREADS) }, least, greatest) }
+}
+
+/// [`block_extremes`] for a block of `count` warps, where the number of threads is no const parameter.
+///
+/// # Safety
+///
+/// As for [`block_extremes`].
+#[inline(always)]
+pub unsafe fn extremes_of_warps<W: OrderedKey>(
+    of_warps: Shared<W>,
+    count: u32,
+    least: W,
+    greatest: W,
+) -> (W, W) {
     // SAFETY: the whole block is here, so the whole warp is.
     let least = unsafe { least.warp_min() };
     // SAFETY: as above.
     let greatest = unsafe { greatest.warp_max() };
-    let count = const { warps(THREADS) };
     if thread::lane() == 0 {
         of_warps.store(thread::warp_index(), least);
         of_warps.store(count + thread::warp_index(), greatest);

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | a segment | [`segment`], [`output`] |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
-//! | sorting | [`items`], [`sort`], [`warp_sort`], [`bucket_sort`], [`radix_sort`] |
+//! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
 //! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`] |
 //!
 //! Each function says who must call it. Those of a block take scratch in shared memory, which they may be using until
@@ -14,6 +14,7 @@
 mod bucket;
 pub mod bucket_sort;
 mod clear;
+pub mod distribution;
 pub mod extremes;
 pub mod interval;
 pub mod items;

@@ -121,8 +121,13 @@ pub(crate) fn one<W: OrderedKey, I: Scalar, const THREADS: u32, const PER_THREAD
 ) -> Result<Report, Box<Fault>> {
     let rng = &mut rng(seed);
     let key_order = key_order(rng, spread, count as usize, W::WORST.widen());
-    let step = if I::BYTES == 2 { 1 } else { 100_003 };
-    let mut indices: Vec<u32> = (0..count).map(|i| i * step).collect();
+    // Wide indices are far apart, or adjacent and far from 0.
+    let (first, step) = match (I::BYTES, seed % 4) {
+        (2, _) => (0, 1),
+        (_, 2 | 3) => (1_000_000_007, 1),
+        _ => (0, 100_003),
+    };
+    let mut indices: Vec<u32> = (0..count).map(|i| first + i * step).collect();
     for i in (1..indices.len()).rev() {
         indices.swap(i, rng.random_range(0..=i));
     }
@@ -183,7 +188,8 @@ fn every_spread() {
     many::<u64, u32, 1024, 4>(10);
 }
 
-/// Evenly spread costs, and few different ones, take no network: its barriers are not passed.
+/// Evenly spread costs, and few different ones, take no network, even if the indices are adjacent. The network has two barriers, and the
+/// interval of the indices takes one.
 #[test]
 fn what_takes_a_network() {
     fn barriers<W: OrderedKey>(spread: Spread) -> BTreeSet<usize> {
@@ -191,9 +197,9 @@ fn what_takes_a_network() {
         let of = |seed| one(seed).unwrap_or_else(|fault| panic!("{fault}")).sites.len();
         (0..20).map(of).collect()
     }
-    for spread in [Spread::Even, Spread::Narrow, Spread::Few, Spread::Equal] {
-        assert_eq!(barriers::<u32>(spread), [5].into(), "{spread:?}");
-        assert_eq!(barriers::<u64>(spread), [5].into(), "{spread:?}");
+    for (spread, sites) in [(Spread::Even, 5), (Spread::Narrow, 5), (Spread::Few, 6), (Spread::Equal, 6)] {
+        assert_eq!(barriers::<u32>(spread), [sites].into(), "{spread:?}");
+        assert_eq!(barriers::<u64>(spread), [sites].into(), "{spread:?}");
     }
     assert_eq!(barriers::<u32>(Spread::Skewed), [7].into());
 }

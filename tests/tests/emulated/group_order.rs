@@ -4,7 +4,7 @@ use crate::cluster::PAIRS;
 use crate::grid::cooperative;
 use crate::ordered::by_oracle;
 use crate::params::prepare;
-use crate::runner::{launch_prepared, runs_by_launch};
+use crate::runner::{judge, launch_prepared, runs_by_launch};
 use crate::times;
 use cluster_topk_abi::params::{GroupOrderParams, OrderParams};
 use cluster_topk_abi::policy::{GridWorkspace, GroupOrderMemory, Workspace};
@@ -13,7 +13,7 @@ pub(crate) use cluster_topk_test_kernels::grid::{ORDER_AGENTS, OrderAgent};
 use cluster_topk_tests::generators::{Distribution, case, keys, pick, rng};
 use cluster_topk_tests::harness;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Order, Request, Requirement};
+use cluster_topk_tests::request::{Direction, Order, Pair, Request, Requirement};
 use cluster_topk_tests::runner::{Inputs, Outputs};
 use rand::RngExt;
 
@@ -117,4 +117,19 @@ fn many_items() {
     of::<u8>(0..20 * times());
     of::<f32>(0..40 * times());
     of::<f64>(0..30 * times());
+}
+
+/// The selected ties are the first or the last keys of a long segment. The buckets divide only their indices, so every run fits shared memory.
+#[test]
+fn adjacent_ties_take_no_radix_passes() {
+    let keys = vec![1.5f32; 200_000];
+    for (seed, pair) in [(0, Pair::Smaller), (1, Pair::Larger)] {
+        let request =
+            Request { requirement: Requirement::of(pair, Order::StableSorted), ..Request::single(1500) };
+        let grouped = grouped(seed);
+        let options = cooperative(grouped.schedule);
+        let report = judge(&request, &keys, |inputs, out| grouped.launch(options, &request, inputs, out));
+        let sites = format!("{:?}", report.unwrap().sites);
+        assert!(sites.contains("bucket_sort.rs") && !sites.contains("radix_sort.rs"), "{sites}");
+    }
 }

@@ -51,6 +51,27 @@ fn all_keys_are_looked_at_twice() {
     }
 }
 
+/// If the sample shows that the k-th key has many ties, one pass confirms it, and one sweep writes the items.
+#[test]
+fn many_ties_take_one_pass() {
+    fn one<K: TestKey>(seed: u64, values: [K; 2]) {
+        let chunks = 40;
+        let len = chunks * CHUNK as usize * 4 / size_of::<K>();
+        let rng = &mut rng(seed);
+        let keys: Vec<K> = (0..len).map(|_| values[usize::from(rng.random_bool(0.03))]).collect();
+        let report = report("Wide", shape(1, 4), &keys, len / 2, Pair::NotGuaranteed, seed);
+        assert!(report.bulk_copies <= copies(chunks as u64, 4, 2), "seed {seed}: {values:?}");
+    }
+    for seed in 0..5 * times() {
+        // The greatest and the least key have only one neighbour.
+        for values in [[1 << 30, 1 << 31], [u32::MAX, 0], [0, u32::MAX], [77_777_777, 0]] {
+            one::<u32>(seed, values);
+        }
+        one(seed, [0f32, 1.0]);
+        one(seed, [1f64, -1.0]);
+    }
+}
+
 /// Where all that the sample sees is far better or far worse than the k-th, a pass more finds it.
 #[test]
 fn a_range_that_misses_the_kth_costs_a_pass() {

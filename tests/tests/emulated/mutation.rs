@@ -196,7 +196,7 @@ fn cluster_selection() {
             _ => by_cluster::<u64>(agent, width, order, family, len, seed, mutation),
         };
         let (count, unnoticed) = survivors(run);
-        assert_eq!(unnoticed, []);
+        assert_eq!(unnoticed, [], "{} of width {width}, {order:?}, {family:?}", agent.name);
         assert!(count >= least, "{count} sites");
     }
 }
@@ -277,7 +277,8 @@ fn selection_of_candidates(
                 ((0..len).map(key).collect(), 10)
             } else if seed % 12 == 8 {
                 // Any of the ties may be selected. One warp of each block holds them all, so it must keep more than its share.
-                let key = |index: usize| f32::from(u8::from(index / 32 / blocks as usize % 2 == 0));
+                let key =
+                    |index: usize| f32::from(u8::from((index / 32 / blocks as usize).is_multiple_of(2)));
                 ((0..len).map(key).collect(), 50)
             } else {
                 (keys(&mut rng(seed), distribution, len), [1, 20, 60][seed as usize / 2 % 3])

@@ -4,12 +4,15 @@
 //! (Floyd and Rivest, "Expected time bounds for selection", CACM 18 (3), 1975). All blocks load the same sample, so that
 //! they agree on the interval without a barrier. The first pass then has its buckets where the k-th key is expected. Keys
 //! outside the interval count in its first and last bucket, so that a wrong estimate only takes another pass.
+//!
+//! If all samples near the expected rank are equal, the interval is just their key and its two neighbours. One pass then confirms it.
 
 use super::group::Group;
 use super::histogram::{scan_buckets, selected_in_bucket};
 use super::memory::{Memory, word};
 use super::tuning::Tuning;
 use crate::arch::{Vec16, block, thread};
+use crate::primitives::extremes::{extremes_of_warps, extremes_words};
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
@@ -42,7 +45,7 @@ const fn bits_beside_samples<K: Key, T: Tuning>() -> u32 {
 /// # Safety
 ///
 /// All threads of the block call it together, with what [`load`] has returned; the histogram is empty, and a barrier of the
-/// block has followed the last access to it and to the scratch.
+/// block has followed the last access to it and to the scratch. Nobody uses the candidate buffer until the next barrier.
 #[inline(always)]
 pub(super) unsafe fn estimate<K, T>(
     group: &Group<K, T>,
@@ -63,7 +66,8 @@ where
     if shift == 0 {
         return all;
     }
-    group.count(key_order.ordered(key).shr(shift).low());
+    let ordered = key_order.ordered(key);
+    group.count(ordered.shr(shift).low());
     // The expected rank in the sample, and about three standard deviations to either side. One is less than 12, so 36 is always enough.
     let scale = (u32::BITS - len.leading_zeros()).saturating_sub(const { bits_beside_samples::<K, T>() });
     let expected = ((k >> scale) * samples / (len >> scale).max(1)).min(samples);
@@ -81,20 +85,47 @@ where
     let mut before = unsafe { scan_buckets::<K, T>(memory.scan, counts) };
     for (at, &count) in counts.0.iter().enumerate() {
         let bucket = own_first + at as u32;
-        if selected_in_bucket(low, before, count).is_some() {
+        if selected_in_bucket(low.max(1), before, count).is_some() {
             memory.state.store(word::OWN_BUCKET, bucket);
         }
-        if selected_in_bucket(high, before, count).is_some() {
+        if selected_in_bucket(high.min(samples), before, count).is_some() {
             memory.state.store(word::OWN_BUCKET + 1, bucket);
         }
         before = before.wrapping_add(count);
     }
     // SAFETY: the caller's promise.
     unsafe { block::sync() };
-    let bucket = |nth: u32| all.narrowed(memory.state.load(word::OWN_BUCKET + nth), shift, k);
+    let (first, last) = (memory.state.load(word::OWN_BUCKET), memory.state.load(word::OWN_BUCKET + 1));
+    if first == last {
+        let own = (ordered.shr(shift).low() == first).then_some(ordered);
+        // SAFETY: the caller's promise; the branch is the same in all threads.
+        if let Some(tie) = unsafe { common_key(memory, own) } {
+            // The neighbours get the first and the last bucket, which also count all keys beyond them.
+            let one = K::Ordered::shifted(1, 0);
+            let (least, greatest) = (tie.max(one).minus(one), tie.min(all.greatest.minus(one)).plus(one));
+            return KeyInterval { least, greatest, k };
+        }
+    }
     KeyInterval {
-        least: if low == 0 { all.least } else { bucket(0).least },
-        greatest: if high > samples { all.greatest } else { bucket(1).greatest },
+        least: if low == 0 { all.least } else { all.narrowed(first, shift, k).least },
+        greatest: if high > samples { all.greatest } else { all.narrowed(last, shift, k).greatest },
         k,
     }
+}
+
+/// The ordered key of the threads that have one, if it is the same for all of them. One block barrier.
+///
+/// # Safety
+///
+/// All threads of the block call it together, and nobody else uses the candidate buffer until the next barrier.
+#[inline(always)]
+unsafe fn common_key<K: Key, T: Tuning>(memory: Memory<K, T>, own: Option<K::Ordered>) -> Option<K::Ordered> {
+    let warps = const { Memory::<K, T>::THREADS / thread::WARP };
+    // An ordered key takes up to two words.
+    const { assert!(2 * extremes_words(Memory::<K, T>::THREADS) <= T::POLICY.list_capacity) };
+    let (least, greatest) = own.map_or((K::Ordered::WORST, K::Ordered::BEST), |own| (own, own));
+    // SAFETY: the caller's promise.
+    let (least, greatest) =
+        unsafe { extremes_of_warps(memory.candidate_indices.cast(), warps, least, greatest) };
+    (least == greatest).then_some(least)
 }

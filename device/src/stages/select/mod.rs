@@ -14,7 +14,7 @@ mod buckets;
 use super::cutoff::{Cutoff, Preference};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
-use crate::primitives::bucket_sort::Distribution;
+use crate::primitives::distribution::Distribution;
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};

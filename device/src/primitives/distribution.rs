@@ -1,0 +1,166 @@
+//! Divides an interval of items into buckets, by ordered key and then by index.
+
+use super::ordered_key::{Key, KeyOrder, OrderedKey};
+
+/// The map from items to buckets, which keeps their order.
+#[derive(Clone, Copy, Debug)]
+pub struct Distribution<W> {
+    least: W,
+    /// Values that share a bucket, by the first and by their number less one.
+    joined: (W, W),
+    /// Low bits of the ordered key that do not count.
+    key_shift: u32,
+    /// No index is less.
+    first_index: u32,
+    /// High bits of an index's distance from the first that count, and low bits that do not.
+    index_bits: u32,
+    index_shift: u32,
+}
+
+impl<W: OrderedKey> Distribution<W> {
+    /// For ordered keys from `least` to `greatest`, indices of `index_bits` bits, and `buckets` buckets, a power of two.
+    #[inline(always)]
+    pub fn of(least: W, greatest: W, index_bits: u32, buckets: u32) -> Self {
+        let (bits, of_keys) = (buckets.trailing_zeros(), greatest.minus(least).bit_length());
+        let of_indices = bits.saturating_sub(of_keys).min(index_bits);
+        Self {
+            least,
+            joined: (W::WORST, W::BEST),
+            key_shift: of_keys.saturating_sub(bits),
+            first_index: 0,
+            index_bits: of_indices,
+            index_shift: index_bits - of_indices,
+        }
+    }
+
+    /// [`of`](Self::of) for indices from `first` to `last`.
+    #[inline(always)]
+    pub fn of_indices(least: W, greatest: W, (first, last): (u32, u32), buckets: u32) -> Self {
+        Self {
+            first_index: first,
+            ..Self::of(least, greatest, last.wrapping_sub(first).bit_length(), buckets)
+        }
+    }
+
+    /// Whether items with equal keys go to different buckets.
+    #[inline(always)]
+    pub fn uses_indices(self) -> bool {
+        self.index_bits > 0
+    }
+
+    /// [`of`](Self::of) for floats of both signs, where `zero` is the ordered key of zeros. Most values of an interval with zero in it are close to zero,
+    /// and most keys are not. So the values less than 2^-8 of the greatest absolute value share a bucket, about.
+    #[inline(always)]
+    pub fn of_floats(least: W, greatest: W, zero: W, index_bits: u32, buckets: u32) -> Self {
+        let (mut joined, mut range) = ((W::WORST, W::BEST), greatest);
+        if least < zero && zero < greatest {
+            let mantissa_bits = const { if W::BYTES == 4 { 23 } else { 52 } };
+            let apart = W::shifted(8, mantissa_bits);
+            let furthest = zero.minus(least).max(greatest.minus(zero));
+            if furthest > apart {
+                let near = furthest.minus(apart);
+                let first = zero.minus(near.min(zero.minus(least)));
+                joined = (first, zero.plus(near).min(greatest).minus(first));
+                range = greatest.minus(joined.1);
+            }
+        }
+        Self { joined, ..Self::of(least, range, index_bits, buckets) }
+    }
+
+    /// [`of`](Self::of) for ordered keys that agree in their low `equal_bits`. `None` unless fewer values are left than there are buckets.
+    #[inline(always)]
+    pub fn of_multiples(
+        (least, greatest): (W, W),
+        equal_bits: u32,
+        index_bits: u32,
+        buckets: u32,
+    ) -> Option<Self> {
+        let steps = greatest.minus(least).shr(equal_bits);
+        let of_steps = Self::of(W::BEST, steps, index_bits, buckets);
+        (steps < W::shifted(buckets, 0)).then_some(Self { least, key_shift: equal_bits, ..of_steps })
+    }
+
+    /// The map that suits the keys of a call.
+    #[inline(always)]
+    pub fn of_keys<K>(least: W, greatest: W, key_order: KeyOrder<K>, index_bits: u32, buckets: u32) -> Self
+    where
+        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
+    {
+        if const { K::BYTES >= 4 } {
+            Self::of_floats(least, greatest, key_order.zero(), index_bits, buckets)
+        } else {
+            // Narrow floats have few values for each exponent.
+            Self::of(least, greatest, index_bits, buckets)
+        }
+    }
+
+    /// The bucket of an item.
+    #[inline(always)]
+    pub fn bucket(self, ordered: W, index: u32) -> u32 {
+        let (first, more) = self.joined;
+        let skipped = ordered.max(first).minus(first).min(more);
+        let of_key = ordered.minus(self.least).minus(skipped).shr(self.key_shift).low();
+        let distance = index.wrapping_sub(self.first_index);
+        let of_index = if self.uses_indices() { distance.wrapping_shr(self.index_shift) } else { 0 };
+        of_key.wrapping_shl(self.index_bits) | of_index
+    }
+}
+
+#[cfg(all(test, not(target_arch = "nvptx64")))]
+mod tests {
+    extern crate std;
+
+    use super::*;
+    use crate::primitives::ordered_key::KeyOrder;
+    use cluster_topk_abi::key_order::{Direction, KeyType};
+    use std::vec::Vec;
+
+    const BUCKETS: u32 = 1024;
+
+    /// The buckets of keys from the best to the worst, and the most keys of a bucket.
+    fn buckets(keys: &[f32], direction: Direction) -> (Vec<u32>, usize) {
+        let order = KeyOrder::<u32>::by(KeyType::F32, direction);
+        let mut ordered: Vec<u32> = keys.iter().map(|key| order.ordered(key.to_bits())).collect();
+        ordered.sort_unstable();
+        let (least, greatest) = (ordered[0], ordered[ordered.len() - 1]);
+        let distribution = Distribution::of_floats(least, greatest, order.zero(), 13, BUCKETS);
+        let buckets: Vec<u32> = (0..).zip(&ordered).map(|(at, &key)| distribution.bucket(key, at)).collect();
+        let most = buckets.chunk_by(|one, next| one == next).map(<[u32]>::len).max();
+        (buckets, most.unwrap_or(0))
+    }
+
+    /// Three integers as floats: each has 256 buckets for its indices. Values that differ in more bits than there are buckets have no such map.
+    #[test]
+    fn equal_low_bits_leave_buckets_for_the_indices() {
+        let [one, two, three] = [1f32, 2.0, 3.0].map(f32::to_bits);
+        let distribution = Distribution::of_multiples((one, three), 22, 13, BUCKETS).unwrap();
+        let items = [(one, 0), (one, 8191), (two, 31), (two, 32), (three, 8191)];
+        assert_eq!(items.map(|(key, index)| distribution.bucket(key, index)), [0, 255, 512, 513, 1023]);
+        let fits = |greatest: u32| Distribution::of_multiples((0, greatest << 4), 4, 13, BUCKETS).is_some();
+        assert_eq!([BUCKETS - 1, BUCKETS].map(fits), [true, false]);
+    }
+
+    /// Buckets are in the order of keys, and keys of both signs are spread over them as evenly as those of one.
+    #[test]
+    fn floats_are_spread_over_the_buckets() {
+        let of = |from: f32, to: f32| -> Vec<f32> {
+            (0..2000).map(|nth| from + (to - from) * nth as f32 / 1999.0).collect()
+        };
+        for (from, to) in [(1.0, 2.0), (0.5, 8.0), (-1.0, 1.0), (-0.01, 3.0), (-3.0, 0.01), (-1e-30, 1e-20)] {
+            for direction in [Direction::Largest, Direction::Smallest] {
+                let (buckets, most) = buckets(&of(from, to), direction);
+                assert!(buckets.is_sorted() && buckets.last() < Some(&BUCKETS), "{from} {to}");
+                assert!(most <= 32, "{from} {to}: {most} keys in one bucket");
+            }
+        }
+        for keys in [
+            &[f32::NEG_INFINITY, -0.0, 0.0, 1e-40, f32::MAX][..],
+            &[-1e-45, 0.0, 1e-45],
+            &[0.0],
+            &[-1.0, 1.0],
+        ] {
+            let (buckets, _) = buckets(keys, Direction::Largest);
+            assert!(buckets.is_sorted() && buckets.last() < Some(&BUCKETS), "{keys:?}");
+        }
+    }
+}
