@@ -21,6 +21,13 @@ fn benchmark(arguments: &[&str]) -> String {
     text
 }
 
+/// The words of each line of the stage clock: the kernel, the stage, its cycles, and so on.
+fn stages(text: &str) -> impl Iterator<Item = Vec<&str>> {
+    text.lines()
+        .filter_map(|line| line.strip_prefix("# stage "))
+        .map(|line| line.split_whitespace().collect())
+}
+
 #[test]
 fn the_gpu_benchmark_checks_its_results() {
     let text = benchmark(&["--contract", "nondet", "--contract", "smaller-stable", "f32,3,500,7"]);
@@ -36,9 +43,7 @@ fn the_gpu_benchmark_checks_its_results() {
 fn the_stage_clock_counts_the_stages_of_each_block() {
     // The cycles of a stage, and how often blocks come to it in a call.
     let stage = |text: &str, name: &str| -> (u32, f64) {
-        let lines = text.lines().filter_map(|line| line.strip_prefix("# stage "));
-        let words =
-            lines.map(|line| line.split_whitespace().collect::<Vec<_>>()).find(|words| words[1] == name);
+        let words = stages(text).find(|words| words[1] == name);
         let words = words.unwrap_or_else(|| panic!("no stage {name}:\n{text}"));
         (words[2].parse().unwrap(), words[4].parse().unwrap())
     };
@@ -60,10 +65,11 @@ fn the_stage_clock_counts_the_stages_of_each_block() {
 fn equal_keys_do_not_delay_the_first_thread() {
     let cycles = |shape, distribution| -> f64 {
         let text = benchmark(&["--stage-clock", "--distribution", distribution, shape]);
-        let lines = text.lines().filter_map(|line| line.strip_prefix("# stage "));
-        let stages = lines.map(|line| line.split_whitespace().collect::<Vec<_>>());
         // The wait at a barrier of several blocks depends on the schedule.
-        stages.filter(|words| words[1] != "barrier").map(|words| words[2].parse::<f64>().unwrap()).sum()
+        stages(&text)
+            .filter(|words| words[1] != "barrier")
+            .map(|words| words[2].parse::<f64>().unwrap())
+            .sum()
     };
     for shape in ["f32,256,4096,64", "f32,4,32768,2048"] {
         let ratio = cycles(shape, "all-equal") / cycles(shape, "normal");
