@@ -177,7 +177,7 @@ pub enum Error {
         "this request needs a workspace of {required} bytes: pass a `u8` device buffer of that size to `Request::workspace`"
     )]
     WorkspaceMissing {
-        /// The bytes needed, as `Request::workspace_bytes` says.
+        /// The bytes needed. `Request::workspace_bytes` says more if faster kernels need more.
         required: u64,
     },
     /// There is no CUDA driver on this machine.

@@ -74,6 +74,15 @@ pub(crate) fn launch(demand: &Demand, overlaps: bool, limits: &ClusterLimits) ->
     Some(Launch { kernel, shape, selecting_bytes: 0, tile, worker })
 }
 
+/// Whether the baseline would sort the items by its bitonic network, since they do not fit the shared memory of its bucket sort.
+pub(crate) fn sorts_by_network(demand: &Demand, limits: &ClusterLimits) -> bool {
+    let Some(tile) = baseline_tile_for(demand.max_segment_size) else { return false };
+    let threads =
+        tile.threads_for(u32::try_from(demand.num_segments).unwrap_or(u32::MAX), limits.multiprocessors);
+    let memory = BlockMemory::of(word_bytes(demand.key_width), threads, tile.capacity / threads);
+    demand.sorts && demand.max_k.min(demand.max_segment_size) > memory.sorted_capacity().into()
+}
+
 /// The launch of several segments per warp; `None` unless there are many short segments of contiguous keys, and k is small.
 fn by_subwarps(demand: &Demand, segments: u32, limits: &ClusterLimits) -> Option<Launch> {
     let are_many = segments / SubwarpTile::MIN_SEGMENTS_PER_MULTIPROCESSOR >= limits.multiprocessors;

@@ -20,7 +20,7 @@ pub(crate) struct Choice {
     pub(super) why: &'static str,
     /// The launch that sorts the selected items, if the selecting kernel does not.
     pub(super) order: Option<sort::Launch>,
-    /// Bytes of a workspace with which the grid backend would serve the request, which is expected to be faster.
+    /// Bytes of a workspace with which another backend would serve the request, which is expected to be faster.
     pub(super) wanted_workspace: Option<u64>,
 }
 
@@ -55,6 +55,15 @@ impl Choice {
                 self.order.map_or(0, |order| order.workspace_bytes)
             }
             Selecting::Grid(launch) => self.grid_workspace().saturating_add(launch.plan.workspace.bytes()),
+        }
+    }
+
+    /// `faster` if the call has the workspace that it needs. Otherwise this choice, which then notes how much is wanted.
+    fn or_faster(self, faster: Self, workspace: WorkspaceGiven) -> Self {
+        let needed = faster.workspace_bytes();
+        match workspace {
+            WorkspaceGiven::Bytes(given) if given < needed => Self { wanted_workspace: Some(needed), ..self },
+            WorkspaceGiven::AsNeeded | WorkspaceGiven::Bytes(_) => faster,
         }
     }
 
@@ -93,62 +102,87 @@ impl Gpu {
         workspace: WorkspaceGiven,
     ) -> Result<Choice, Error> {
         let Extent { num_segments, max_size, max_k, .. } = extent;
-        let width = numbers.key_type.width();
-        let demand = |sorts| Demand {
-            key_width: width,
+        let demand = Demand {
+            key_width: numbers.key_type.width(),
             max_segment_size: max_size,
             num_segments,
             loads: Loads::of_stride(numbers.element_stride as u64),
             max_k,
-            sorts,
+            sorts: numbers.contract.is_sorted(),
         };
+        let is_automatic = forced == BackendOverride::Automatic;
         match backend::select(self.capability, max_size, forced)? {
             (Backend::Baseline, why) => {
-                // Bulk copies came with clusters.
-                let overlaps = self.capability.cluster_capable() && all_is_known(numbers);
-                let launch = baseline::launch(&demand(numbers.contract.is_sorted()), overlaps, &self.limits);
-                let too_long =
-                    || format!("the baseline covers {BASELINE_MAX_SEGMENT_SIZE} keys, not {max_size}");
-                let launch = launch.ok_or_else(|| Error::Unsupported { reason: too_long() })?;
-                let launch = Selecting::Baseline(launch);
-                Ok(Choice { launch, why, order: None, wanted_workspace: None })
+                let is_known = all_is_known(numbers);
+                let baseline = self.by_baseline(&demand, is_known, why)?;
+                // The network takes 1.5 to 2.8 times the instructions of the other backends (`device/MEASUREMENTS.md`), all in one block. If the host
+                // knows only upper bounds, the items may be few.
+                if !(is_automatic && is_known && baseline::sorts_by_network(&demand, &self.limits)) {
+                    return Ok(baseline);
+                }
+                let why = "more items than the baseline sorts by buckets";
+                let faster = if self.capability.cluster_capable() {
+                    self.by_clusters(&demand, why).0
+                } else {
+                    self.by_grid(&demand, why)
+                };
+                Ok(baseline.or_faster(faster, workspace))
             }
-            (backend, why) => {
-                let (items, sizing) = (max_k.min(max_size), self.policy.sizing);
-                let grid = |why| {
-                    // As many items as the cluster kernel sorts; the launch is searched for, whatever the caps on clusters.
-                    let by = SortedBy::of(numbers.contract.is_sorted(), items, ClusterSizing::Searched);
-                    let demand = demand(by == SortedBy::SelectingKernel);
-                    let launch = grid::Launch::of(&self.policy, &demand, &self.limits);
-                    let order = sort::launch(width, num_segments, items, by, self.limits.multiprocessors);
-                    Choice { launch: Selecting::Grid(launch), why, order, wanted_workspace: None }
-                };
-                if backend == Backend::Grid {
-                    return Ok(grid(why));
+            (Backend::Grid, why) => Ok(self.by_grid(&demand, why)),
+            (Backend::Cluster, why) => {
+                let (clusters, is_grid_faster) = self.by_clusters(&demand, why);
+                if !(is_automatic && is_grid_faster) {
+                    return Ok(clusters);
                 }
-                let by = SortedBy::of(numbers.contract.is_sorted(), items, sizing);
-                let demand = demand(by == SortedBy::SelectingKernel);
-                let order = sort::launch(width, num_segments, items, by, self.limits.multiprocessors);
-                let chosen = choose_kernel(&self.policy, &demand, &self.limits);
-                let mut wanted_workspace = None;
-                if forced == BackendOverride::Automatic && chosen.is_grid_faster {
-                    let grid = grid("expected to be faster than clusters");
-                    let needed = grid.workspace_bytes();
-                    match workspace {
-                        WorkspaceGiven::Bytes(given) if given < needed => wanted_workspace = Some(needed),
-                        WorkspaceGiven::AsNeeded | WorkspaceGiven::Bytes(_) => return Ok(grid),
-                    }
-                }
-                let launch = match cluster_rows::Launch::of(chosen.cluster, &demand) {
-                    Some(launch) => Selecting::ClusterRows(launch),
-                    None => {
-                        let kernel = cluster::kernel(width, cluster::Family::planned(sizing));
-                        Selecting::Cluster { kernel, demand }
-                    }
-                };
-                Ok(Choice { launch, why, order, wanted_workspace })
+                Ok(clusters
+                    .or_faster(self.by_grid(&demand, "expected to be faster than clusters"), workspace))
             }
         }
+    }
+
+    /// The kernel of the baseline. `is_known` says whether the host knows all lengths and k.
+    fn by_baseline(&self, demand: &Demand, is_known: bool, why: &'static str) -> Result<Choice, Error> {
+        // Bulk copies came with clusters.
+        let overlaps = self.capability.cluster_capable() && is_known;
+        let launch = baseline::launch(demand, overlaps, &self.limits).ok_or_else(|| Error::Unsupported {
+            reason: format!(
+                "the baseline covers {BASELINE_MAX_SEGMENT_SIZE} keys, not {}",
+                demand.max_segment_size
+            ),
+        })?;
+        Ok(Choice { launch: Selecting::Baseline(launch), why, order: None, wanted_workspace: None })
+    }
+
+    /// The kernels of the cluster backend, and whether the grid backend is expected to be faster.
+    fn by_clusters(&self, demand: &Demand, why: &'static str) -> (Choice, bool) {
+        let sizing = self.policy.sizing;
+        let (demand, order) = self.with_order(demand, sizing);
+        let chosen = choose_kernel(&self.policy, &demand, &self.limits);
+        let launch = match cluster_rows::Launch::of(chosen.cluster, &demand) {
+            Some(launch) => Selecting::ClusterRows(launch),
+            None => {
+                let kernel = cluster::kernel(demand.key_width, cluster::Family::planned(sizing));
+                Selecting::Cluster { kernel, demand }
+            }
+        };
+        (Choice { launch, why, order, wanted_workspace: None }, chosen.is_grid_faster)
+    }
+
+    /// The kernels of the grid backend.
+    fn by_grid(&self, demand: &Demand, why: &'static str) -> Choice {
+        // As many items as the cluster kernel sorts; the launch is searched for, whatever the caps on clusters.
+        let (demand, order) = self.with_order(demand, ClusterSizing::Searched);
+        let launch = Selecting::Grid(grid::Launch::of(&self.policy, &demand, &self.limits));
+        Choice { launch, why, order, wanted_workspace: None }
+    }
+
+    /// Divides a request's demand into that on the selecting kernel, and the launch that sorts the items if that kernel does not.
+    fn with_order(&self, demand: &Demand, sizing: ClusterSizing) -> (Demand, Option<sort::Launch>) {
+        let items = demand.max_k.min(demand.max_segment_size);
+        let by = SortedBy::of(demand.sorts, items, sizing);
+        let order =
+            sort::launch(demand.key_width, demand.num_segments, items, by, self.limits.multiprocessors);
+        (Demand { sorts: by == SortedBy::SelectingKernel, ..*demand }, order)
     }
 
     /// A kernel, loaded on first use. A capture does not allow to load one.

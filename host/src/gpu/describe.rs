@@ -66,6 +66,7 @@ impl Gpu {
             order: choice.order.as_ref().map(order_plan),
             further_kernels: Vec::new(),
             workspace_bytes: choice.workspace_bytes(),
+            wanted_workspace: choice.wanted_workspace,
         }
     }
 
@@ -103,7 +104,6 @@ impl Gpu {
                 reread_chunks: 0,
                 streams: false,
                 sorted_items: launch.sorted,
-                wanted_workspace: choice.wanted_workspace,
             }),
             ..self.describe_launch(choice, Backend::Cluster, "a cluster per segment", launch.shape)
         }
@@ -129,7 +129,6 @@ impl Gpu {
                 reread_chunks: plan.reread_chunks_per_rank(),
                 streams: plan.streams,
                 sorted_items: cluster::sorted_items(demand),
-                wanted_workspace: choice.wanted_workspace,
             }),
             ..self.describe_launch(choice, Backend::Cluster, "a cluster per segment", shape)
         })

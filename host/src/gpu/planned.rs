@@ -49,6 +49,15 @@ impl Planned {
         self.indirect.as_ref().map_or(selecting, |indirect| indirect.workspace_bytes(selecting))
     }
 
+    /// Bytes of a workspace with which faster kernels would select or sort, if there are any.
+    fn wanted_workspace(&self) -> Option<u64> {
+        let selecting = self.choice.wanted_workspace;
+        let Some(indirect) = &self.indirect else { return selecting };
+        let sorting = indirect.sorting.as_ref().and_then(|(_, choice)| choice.wanted_workspace);
+        let wanted = selecting.max(sorting)?;
+        Some(indirect.workspace_bytes(wanted.max(self.choice.workspace_bytes())))
+    }
+
     /// The kernels before and after those that select and sort.
     pub(super) fn further_kernels(&self) -> ArrayVec<KernelName, 4> {
         let width = self.numbers.key_type.width();
@@ -166,15 +175,10 @@ impl Gpu {
         if let EnginePlan::Gpu(gpu) = &mut plan.engine {
             gpu.further_kernels = planned.further_kernels().iter().map(|kernel| kernel.entry).collect();
             gpu.workspace_bytes = planned.workspace_bytes();
-            if let Some(indirect) = indirect {
-                if let Some((_, choice)) = &indirect.sorting {
-                    gpu.further_kernels.push(choice.kernel().entry);
-                    gpu.further_kernels.extend(choice.order.map(|order| order.kernel.entry));
-                }
-                let wanted = gpu.cluster.as_mut().and_then(|cluster| cluster.wanted_workspace.as_mut());
-                if let Some(bytes) = wanted {
-                    *bytes = indirect.workspace_bytes(*bytes);
-                }
+            gpu.wanted_workspace = planned.wanted_workspace();
+            if let Some(Indirect { sorting: Some((_, choice)), .. }) = indirect {
+                gpu.further_kernels.push(choice.kernel().entry);
+                gpu.further_kernels.extend(choice.order.map(|order| order.kernel.entry));
             }
         }
         Ok(plan)

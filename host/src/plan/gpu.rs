@@ -37,8 +37,11 @@ pub struct GpuPlan {
     /// The entry points of further kernels. A request with a mask, for example, has one that collects the eligible keys and one that writes the
     /// items. Others find and count k-th keys, sort by index, or rewrite indices.
     pub further_kernels: Vec<&'static str>,
-    /// What [`Request::workspace_bytes`](crate::Request::workspace_bytes) says.
+    /// Bytes of the workspace that these kernels need.
     pub workspace_bytes: u64,
+    /// Bytes of a larger workspace with which other kernels would serve the request, if these are expected to be faster:
+    /// [`Request::workspace`](crate::Request::workspace).
+    pub wanted_workspace: Option<u64>,
 }
 
 /// The launch that sorts what the cluster or the grid backend has selected.
@@ -93,9 +96,6 @@ pub struct ClusterPlan {
     /// The most items of a segment that the selecting kernel sorts itself, in the shared memory of one block of the cluster; 0 if the
     /// output is unsorted, or a second launch sorts it.
     pub sorted_items: u32,
-    /// Bytes of a workspace with which the grid backend would serve the request, if that is expected to be faster:
-    /// [`Request::workspace`](crate::Request::workspace).
-    pub wanted_workspace: Option<u64>,
 }
 
 /// The decisions of the grid backend beyond those of every GPU launch.
@@ -162,6 +162,13 @@ impl fmt::Display for GpuPlan {
         if !self.further_kernels.is_empty() {
             write!(f, "\nfurther   kernels {}", self.further_kernels.join(", "))?;
         }
+        if let Some(bytes) = self.wanted_workspace {
+            let gain = match self.backend {
+                Backend::Baseline => "a second kernel could sort the items",
+                Backend::Cluster | Backend::Grid => "all multiprocessors could work on a segment",
+            };
+            write!(f, "\nfaster    with a workspace of {bytes} bytes: {gain}")?;
+        }
         match self.workspace_bytes {
             0 => Ok(()),
             bytes => write!(f, "\nworkspace {bytes} bytes"),
@@ -205,13 +212,7 @@ impl fmt::Display for ClusterPlan {
                 "\norder     by one block of the cluster, in shared memory: up to {items} items a segment"
             )?;
         }
-        match self.wanted_workspace {
-            Some(bytes) => write!(
-                f,
-                "\nfaster    with a workspace of {bytes} bytes: all multiprocessors could work on a segment"
-            ),
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 
@@ -258,6 +259,7 @@ mod tests {
             order: None,
             further_kernels: Vec::new(),
             workspace_bytes: 0,
+            wanted_workspace: None,
         }
     }
 
@@ -272,7 +274,6 @@ mod tests {
             reread_chunks: 3,
             streams: false,
             sorted_items: 0,
-            wanted_workspace: None,
         };
         assert_eq!(
             plan(Some(cluster.clone())).to_string(),

@@ -71,6 +71,7 @@ structures! {
         order,
         further_kernels,
         workspace_bytes,
+        wanted_workspace,
     }
     OrderPlan {
         kernel,
@@ -90,7 +91,6 @@ structures! {
         reread_chunks,
         streams,
         sorted_items,
-        wanted_workspace,
     }
     GridPlan { blocks_per_segment, segments_at_once, holds_keys, sorted_items, workspace_bytes, }
 }
@@ -150,7 +150,6 @@ mod tests {
             reread_chunks: 0,
             streams: false,
             sorted_items: 0,
-            wanted_workspace: None,
         };
         let plan = GpuPlan {
             compute_capability: ComputeCapability::new(9, 0),
@@ -168,6 +167,7 @@ mod tests {
             order: None,
             further_kernels: Vec::new(),
             workspace_bytes: 0,
+            wanted_workspace: None,
         };
         let value = to_value(EnginePlan::Gpu(plan)).unwrap();
         let gpu = &value["gpu"];

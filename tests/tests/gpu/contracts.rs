@@ -4,6 +4,7 @@ use super::device::Device;
 use super::harness::Tests;
 use super::special::DIRECTIONS;
 use cluster_topk_abi::policy::BlockMemory;
+use cluster_topk_tests::cover::MAX_LENGTH;
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::harness::run;
@@ -64,11 +65,16 @@ pub(crate) fn rows<K: TestKey>(
     let expected =
         |tie| keys.chunks(len).map(|row| sorted(selected(row, k, direction, tie))).collect::<Vec<_>>();
     let (smaller, larger) = (expected(Tie::Smaller), expected(Tie::Larger));
-    for requirement in requirements {
+    // The library leaves the sorting of many items to other backends. Without a workspace the baseline does it.
+    let baseline = (len <= MAX_LENGTH && k > 4096).then(|| device.runner.on_baseline());
+    let runners = || std::iter::once(&device.runner).chain(&baseline);
+    for (requirement, runner) in
+        requirements.into_iter().flat_map(|one| runners().map(move |runner| (one, runner)))
+    {
         let form = Form::Rows { count, size: Number::plain(len), pitch: None };
         let written = Written::KeysAndIndices(IndexType::U32);
         let request = Request { seed, requirement, direction, written, form, ..Request::single(k) };
-        let answer = run(&device.runner, &request, &keys);
+        let answer = run(runner, &request, &keys);
         let expected = match requirement.membership() {
             Pair::NotGuaranteed => continue,
             Pair::Larger => &larger,

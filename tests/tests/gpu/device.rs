@@ -82,7 +82,7 @@ impl Device {
             let mut others = Requirement::meanings().filter(|requirement| *requirement != SERVED);
             let nth = request.seed as usize + request.k.upper() + keys.len();
             let requirement = others.nth(nth % 14).expect("there are more");
-            run(&self.runner, &Request { requirement, ..request.clone() }, keys);
+            run(&self.runner.on_baseline(), &Request { requirement, ..request.clone() }, keys);
         }
         run(&self.runner, request, keys)
     }

@@ -30,6 +30,7 @@ const HOST_CODE: &[&str] = &[
     "sharded::workspaces",
     "streams::buffers_of_another_stream",
     "streams::four_threads_on_one_engine",
+    "workspace::",
 ];
 
 /// Whether a test runs on the emulated driver.

@@ -1,18 +1,80 @@
-//! What becomes of a call with a wrong workspace: the typed error, and nothing written.
+//! Workspaces: a wrong one gives a typed error and nothing is written; an optional one selects faster kernels.
 
 use super::device::Device;
 use super::errors::Buffers;
 use super::harness::{Outcome, Skip, Tests};
 use cluster_topk::cudarc::driver::{CudaContext, DevicePtr};
+use cluster_topk::env::BackendOverride;
 use cluster_topk::gpu::DeviceViewMut;
+use cluster_topk::plan::Backend;
 use cluster_topk::prelude::*;
-use cluster_topk::{BufferName, Error};
-use cluster_topk_abi::policy::CLUSTER_SORTS_UP_TO;
+use cluster_topk::requirement::Requirements;
+use cluster_topk::{BufferName, Error, Gpu};
+use cluster_topk_abi::policy::{BlockMemory, CLUSTER_SORTS_UP_TO};
+use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::runner::gpu::of_gpu;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("errors::a_wrong_workspace", workspace);
     tests.add_skippable("errors::the_workspace_that_a_plan_suggests", suggested);
+    tests.add("workspace::many_sorted_items_of_short_segments", |device| {
+        let gpu = device.runner.gpu();
+        for gpu in [gpu.clone(), gpu.clone().treated_as(8, 0)] {
+            many_items(&gpu, (GpuToGpu, PreferSmallerIndex, StableSorted));
+            many_items(&gpu, (GpuToGpu, PreferSmallerIndex, SortedByIndex));
+        }
+    });
+    tests.add("workspace::none_for_what_the_baseline_sorts_fast", baseline_needs_none);
+}
+
+/// More items than the baseline sorts by buckets: it sorts them until the workspace suffices for the order kernel. The output is the CPU's either way.
+fn many_items(gpu: &Gpu, requirement: impl Requirements) {
+    const K: usize = 5200;
+    let on_host: Vec<f32> = keys(&mut rng(0), Distribution::Boundary, 6000);
+    let mut expected = vec![0u32; K];
+    max_indices(&on_host, K, &mut expected).run(&Env::cpu().require(requirement)).expect("it is served");
+
+    let (env, stream) = (Env::gpu(gpu.clone()).require(requirement), gpu.stream());
+    let keys = stream.clone_htod(&on_host).expect("the GPU has room");
+    let mut best = stream.alloc_zeros::<u32>(K).expect("the GPU has room");
+    let bytes = max_indices(&keys, K, &mut best).workspace_bytes(&env).expect("it is served");
+    for (given, wanted) in [(bytes - 1, Some(bytes as u64)), (bytes, None)] {
+        stream.memset_zeros(&mut best).expect("the GPU failed");
+        let mut workspace = stream.alloc_zeros::<u8>(given).expect("the GPU has room");
+        let request = max_indices(&keys, K, &mut best).workspace(&mut workspace);
+        let plan = request.plan(&env).expect("it is served");
+        let text = plan.to_string();
+        assert_eq!(of_gpu(&plan).wanted_workspace, wanted, "{text}");
+        assert_eq!(
+            text.contains(&format!("faster    with a workspace of {bytes} bytes")),
+            wanted.is_some(),
+            "{text}"
+        );
+        assert_eq!(text.contains("order_32"), wanted.is_none(), "{text}");
+        request.run(&env).expect("it is served");
+        assert!(stream.clone_dtoh(&best).expect("the GPU failed") == expected, "{text}");
+    }
+}
+
+/// The baseline keeps short segments if its buckets hold the items, if they are not sorted, if they may be few, or if it is forced.
+fn baseline_needs_none(device: &'static Device) {
+    let (env, stream) = (Env::gpu(device.runner.gpu().clone()), device.stream());
+    let keys = stream.alloc_zeros::<f32>(16_384).expect("the GPU has room");
+    let mut best = stream.alloc_zeros::<u32>(8000).expect("the GPU has room");
+    let most = BlockMemory::of(4, 1024, 16).sorted_capacity() as usize;
+    assert_eq!(max_indices(&keys, most, &mut best).workspace_bytes(&env), Ok(0));
+    assert!(max_indices(&keys, most + 1, &mut best).workspace_bytes(&env).expect("it is served") > 0);
+
+    let offsets = stream.clone_htod(&[0u32, 10]).expect("the GPU has room");
+    assert_eq!(max_indices(Segments::ragged(&keys, &offsets), 8000, &mut best).workspace_bytes(&env), Ok(0));
+    let request = max_indices(&keys, 8000, &mut best);
+    assert_eq!(
+        request.workspace_bytes(&env.clone().require((GpuToGpu, PreferSmallerIndex, Unsorted))),
+        Ok(0)
+    );
+    assert_eq!(request.workspace_bytes(&env.clone().backend(BackendOverride::ForceBaseline)), Ok(0));
+    let plan = request.plan(&env).expect("it is served without a workspace");
+    assert_eq!((of_gpu(&plan).backend, of_gpu(&plan).workspace_bytes), (Backend::Baseline, 0));
 }
 
 /// A plan without a workspace says with how much the call would be faster. That must be enough for all steps of the call.
@@ -25,8 +87,8 @@ fn suggested(device: &'static Device) -> Outcome {
     let keys = stream.alloc_zeros::<f32>(1 << 24).expect("the GPU has room");
     let mut best = stream.alloc_zeros::<u32>(K).expect("the GPU has room");
     let plan = max_indices(&keys, K, &mut best).plan(&env).expect("it is served");
-    let cluster = of_gpu(&plan).cluster.as_ref().expect("the segment is long");
-    let Some(bytes) = cluster.wanted_workspace else {
+    assert!(of_gpu(&plan).cluster.is_some(), "{plan}");
+    let Some(bytes) = of_gpu(&plan).wanted_workspace else {
         return Err(Skip("clusters use all multiprocessors of this device".into()));
     };
     let mut workspace = stream.alloc_zeros::<u8>(bytes as usize).expect("the GPU has room");

@@ -55,6 +55,13 @@ impl GpuRunner {
         Self { gpu, env, backend, caps, launched: Arc::default() }
     }
 
+    /// A runner on this one's stream that forces the baseline.
+    #[must_use]
+    pub fn on_baseline(&self) -> Self {
+        let (runner, backend) = (Self::on(self.gpu.clone()), BackendOverride::ForceBaseline);
+        Self { env: runner.env.backend(backend), backend, launched: self.launched.clone(), ..runner }
+    }
+
     /// A runner on this one's stream that forces the cluster backend, under caps.
     ///
     /// # Panics
