@@ -18,6 +18,10 @@ use crate::primitives::warp_sort::sort;
 use crate::stages::cutoff::Preference;
 use cluster_topk_abi::params::Flags;
 
+/// The most items that a lane sorts.
+const SORTED_PER_LANE: usize = 4;
+/// The largest k that [`Candidates::write_best`] takes.
+pub(super) const MAX_K: u32 = SORTED_PER_LANE as u32 * WARP;
 /// Candidates of a lane if they are few: those at `lane`, `lane + 32`, ….
 const FEW_PER_LANE: usize = (FEW / WARP) as usize;
 /// Candidates of a lane otherwise.
@@ -33,7 +37,7 @@ impl<W: OrderedKey> Candidates<W> {
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together. `k` is at most 128. There are `k` to `capacity` candidates, all within `bound`, and a barrier has followed the
+    /// All lanes of a warp call it together. `k` is at most [`MAX_K`]. There are `k` to `capacity` candidates, all within `bound`, and a barrier has followed the
     /// last [`add`](Self::add).
     #[inline(always)]
     pub(super) unsafe fn write_best<K>(
@@ -90,7 +94,7 @@ impl<W: OrderedKey> Candidates<W> {
                 unsafe { self.sort::<2>(k) };
             } else {
                 // SAFETY: as above.
-                unsafe { self.sort::<4>(k) };
+                unsafe { self.sort::<SORTED_PER_LANE>(k) };
             }
         }
         for own in strided(thread::lane(), k, WARP) {

@@ -20,7 +20,7 @@
 //! loads the selected keys once more, and derives both its buckets and their limits from that one load.
 
 use super::block_sort::write_selected;
-use super::block_tile::{Partitioned, Search, Tile};
+use super::block_tile::{Partitioned, Tile};
 use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::arch::{Scalar, begin_stage, block};
@@ -141,13 +141,7 @@ pub(super) unsafe fn select<K, const ITEMS: usize, const GROUPS: usize, const TH
                 }
             }
             // SAFETY: as above.
-            let Search { interval, is_exact, staged } = unsafe { tile.search(&bound, staged) };
-            let mut items = tile.partition(interval, k, staged);
-            if !is_exact {
-                // SAFETY: as above.
-                (items.within, _) = unsafe { tile.choose_ties(items.within, interval.k, params.flags) };
-            }
-            items
+            unsafe { tile.best(&bound, staged, (k, params.flags)) }.items
         } else {
             Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
         };

@@ -1,7 +1,7 @@
 //! Writes the best of the keys that a block holds as candidates. Kernels whose blocks hold all keys of a segment together select from the
 //! candidates of all blocks.
 
-use super::block_tile::{Bound, Partitioned, Search, Tile, list_items};
+use super::block_tile::{Partitioned, Tile, list_items};
 use super::candidates::Staged;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, thread};
@@ -9,7 +9,7 @@ use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::strided;
-use cluster_topk_abi::params::{Flags, KernelParams};
+use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{BlockMemory, SegmentLines};
 
 /// The most candidates that have room in place of the histogram, each as a 16-bit number.
@@ -104,7 +104,7 @@ where
             }
         }
         // SAFETY: as above.
-        let best = unsafe { best(tile, &bound, staged, (k, call.flags)) };
+        let best = unsafe { tile.best(&bound, staged, (k, call.flags)) };
         (out.last, out.last_tie) = (best.last, best.last_tie);
         best.items
     } else {
@@ -137,34 +137,4 @@ fn list_staged<W: OrderedKey, const ITEMS: usize, const THREADS: u32>(
     if own > 0 {
         list_items::<THREADS>(staged.items, count.fetch_add(0, own), list);
     }
-}
-
-/// This thread's items among the best of the block, and the last that is among them.
-struct Best<W> {
-    items: Partitioned,
-    last: W,
-    last_tie: u32,
-}
-
-/// Finds the `k` best of the block's keys, of which the k-th lies within `bound`.
-///
-/// # Safety
-///
-/// As for [`Tile::search`].
-#[inline(always)]
-unsafe fn best<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
-    tile: &Tile<W, ITEMS, GROUPS, THREADS, true>,
-    bound: &Bound<W>,
-    staged: Option<Staged<W, ITEMS, THREADS>>,
-    (k, flags): (u32, Flags),
-) -> Best<W> {
-    // SAFETY: the caller's promise.
-    let Search { interval, is_exact, staged } = unsafe { tile.search(bound, staged) };
-    let mut items = tile.partition(interval, k, staged);
-    let mut last_tie = u32::MAX;
-    if !is_exact {
-        // SAFETY: as above.
-        (items.within, last_tie) = unsafe { tile.choose_ties(items.within, interval.k, flags) };
-    }
-    Best { items, last: interval.greatest, last_tie }
 }

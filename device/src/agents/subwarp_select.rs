@@ -15,6 +15,7 @@ use crate::arch::{Vec16, thread, warp};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
+use crate::primitives::set::Set;
 use crate::primitives::ties::Ties;
 use crate::primitives::{subwarp, subwarp_reduce};
 use cluster_topk_abi::params::{Flags, KernelParams};
@@ -133,13 +134,13 @@ impl<K: Key + core::ops::BitXor<Output = K>, const ITEMS: usize, const LANES: u3
         let kth = unsafe { subwarp::kth_least::<_, ITEMS, LANES>(&self.held, k) };
         // The padding ties with the k-th key if that is the worst there can be.
         let are_keys = !u32::MAX.unbounded_shl(if k == 0 { 0 } else { self.count });
-        let mut items = self.items_where(|ordered| ordered <= kth) & are_keys;
+        let mut items = Set::matching(&self.held, |ordered| ordered <= kth).low_word() & are_keys;
         // SAFETY: as above.
         let (mut offset, mut total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
         // SAFETY: as above.
         if !unsafe { warp::all(warp::ALL, total == k) } {
             // A segment of this warp has more ties than it selects.
-            let tied = self.items_where(|ordered| ordered == kth) & are_keys;
+            let tied = Set::matching(&self.held, |ordered| ordered == kth).low_word() & are_keys;
             items ^= tied;
             // SAFETY: as above; the branch is the same in all lanes.
             (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
@@ -152,18 +153,6 @@ impl<K: Key + core::ops::BitXor<Output = K>, const ITEMS: usize, const LANES: u3
             items ^= 1 << item;
             offset += 1;
         }
-    }
-
-    /// The items whose ordered key passes a test, as a bit mask.
-    #[inline(always)]
-    fn items_where(&self, test: impl Fn(K::Ordered) -> bool) -> u32 {
-        let mut items = 0;
-        for (item, &ordered) in self.held.iter().enumerate() {
-            if test(ordered) {
-                items |= 1 << item;
-            }
-        }
-        items
     }
 
     /// Fills `list` with the indices of the preferred ties. `tied` is the bit mask of this lane's ties.

@@ -1,6 +1,7 @@
 //! Keys in the registers of a warp, and the steps of [`warp_select`](super::warp_select) on them: bounding the k-th key, finding it, and
 //! assigning output offsets.
 
+use super::best_candidates::MAX_K;
 use super::warp_bound::{bisect_within, kth_distinct};
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp;
@@ -17,6 +18,8 @@ const K_OF_ONE: u32 = 16;
 const K_OF_FOUR: u32 = 32;
 /// The largest k that [`DELEGATES`] per lane bound well, if there are more keys than delegates.
 const K_OF_ALL: u32 = 128;
+// The warp selects from candidates if it has a bound, or if the segment has few keys.
+const _: () = assert!(K_OF_ALL <= MAX_K && WarpMemory::FEW <= MAX_K);
 
 /// The ordered keys of a segment: item `i` of lane `l` is key `32 i + l`.
 pub(super) struct Tile<W, const ITEMS: usize> {

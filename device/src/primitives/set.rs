@@ -22,6 +22,24 @@ impl Set {
         Self { low: bits(count), high: if ITEMS > 32 { bits(count.saturating_sub(32)) } else { 0 } }
     }
 
+    /// The items whose values pass a test.
+    #[inline(always)]
+    pub fn matching<T: Copy, const ITEMS: usize>(values: &[T; ITEMS], test: impl Fn(T) -> bool) -> Self {
+        let mut items = Self::EMPTY;
+        for (item, &value) in values.iter().enumerate() {
+            if test(value) {
+                items.insert(item);
+            }
+        }
+        items
+    }
+
+    /// The bit mask of items 0 to 31.
+    #[inline(always)]
+    pub fn low_word(self) -> u32 {
+        self.low
+    }
+
     /// Adds an item.
     #[inline(always)]
     pub fn insert(&mut self, item: usize) {

@@ -7,8 +7,8 @@ mod search;
 
 pub(super) use bound::Bound;
 pub(super) use scatter::{Partitioned, list_items};
-pub(super) use search::Search;
 
+use super::best_candidates::MAX_K;
 use super::block_candidates::Boundary;
 use super::block_pass::{BUCKETS, Pass};
 use super::candidates::{Candidates, FEW, MANY, Staged};
@@ -88,7 +88,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// The largest k for which one warp selects from the candidates. Beyond that it takes longer than all threads do, if `all_can`.
     pub(super) const fn max_k_of_warp(all_can: bool) -> u32 {
         // With 64 keys a thread, 8,192 segments of 16,384 keys take 203 µs if one warp selects 128 items, and 170 µs if all threads select 130.
-        if ITEMS >= 64 && all_can { 64 } else { 128 }
+        if ITEMS >= 64 && all_can { 64 } else { MAX_K }
     }
 
     /// The most candidates of which one warp selects. If there are few segments, with more threads each, it takes longer than all threads do.

@@ -1,6 +1,7 @@
 //! Decides which keys of a tile are selected once the k-th is known, chooses among ties, and assigns output offsets.
 
-use super::Tile;
+use super::search::Search;
+use super::{Bound, Tile};
 use crate::agents::block_pass::{BUCKETS, Pass};
 use crate::agents::candidates::Staged;
 use crate::arch::shared::Shared;
@@ -24,12 +25,44 @@ pub(in crate::agents) struct Partitioned {
     pub(in crate::agents) first_within: u32,
 }
 
+/// A thread's items among the best of the block, and where these end.
+pub(in crate::agents) struct Best<W> {
+    pub(in crate::agents) items: Partitioned,
+    /// No selected key is worse.
+    pub(in crate::agents) last: W,
+    /// The index of the last selected tie, or `u32::MAX` if all ties are selected or the call may select any.
+    pub(in crate::agents) last_tie: u32,
+}
+
 impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
     Tile<W, ITEMS, GROUPS, THREADS, ALONE>
 {
+    /// Finds the `k` best of the block's keys, of which the k-th lies within `bound`.
+    ///
+    /// # Safety
+    ///
+    /// As for [`search`](Self::search).
+    #[inline(always)]
+    pub(in crate::agents) unsafe fn best(
+        &self,
+        bound: &Bound<W>,
+        staged: Option<Staged<W, ITEMS, THREADS>>,
+        (k, flags): (u32, Flags),
+    ) -> Best<W> {
+        // SAFETY: the caller's promise.
+        let Search { interval, is_exact, staged } = unsafe { self.search(bound, staged) };
+        let mut items = self.partition(interval, k, staged);
+        let mut last_tie = u32::MAX;
+        if !is_exact {
+            // SAFETY: as above; the branch is the same in all threads.
+            (items.within, last_tie) = unsafe { Self::choose_ties(items.within, interval.k, flags) };
+        }
+        Best { items, last: interval.greatest, last_tie }
+    }
+
     /// Partitions this thread's keys by the interval that holds the `k`-th. Only the `staged` keys are read, if there are any.
     #[inline(always)]
-    pub(in crate::agents) fn partition(
+    fn partition(
         &self,
         interval: KeyInterval<W>,
         k: u32,
@@ -46,10 +79,10 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
                 }
             });
         } else {
-            within = self.items_where(|ordered| ordered <= interval.greatest);
+            within = Set::matching(&self.held, |ordered| ordered <= interval.greatest);
             // If many keys equal the best one, none is better than the interval.
             if interval.k < k {
-                better = self.items_where(|ordered| ordered < interval.least);
+                better = Set::matching(&self.held, |ordered| ordered < interval.least);
             }
         }
         Partitioned {
@@ -59,18 +92,6 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// This thread's items that pass a test.
-    #[inline(always)]
-    fn items_where(&self, test: impl Fn(W) -> bool) -> Set {
-        let mut items = Set::EMPTY;
-        for (item, &ordered) in self.held.iter().enumerate() {
-            if test(ordered) {
-                items.insert(item);
-            }
-        }
-        items
-    }
-
     /// Drops ties that the call does not select, of which it needs `k`. Returns those that are left to this thread, and the index of the last selected
     /// tie, or `u32::MAX` if the call may select any.
     ///
@@ -78,7 +99,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     ///
     /// All threads of the block call it together, with their own ties; there are at least `k` in all. Each has passed the barrier that ends the search.
     #[inline(always)]
-    pub(in crate::agents) unsafe fn choose_ties(&self, tied: Set, k: u32, flags: Flags) -> (Set, u32) {
+    unsafe fn choose_ties(tied: Set, k: u32, flags: Flags) -> (Set, u32) {
         if Ties::matter(flags) {
             // SAFETY: the caller's promise.
             unsafe { Self::preferred_ties(tied, k, Ties::of(flags)) }

@@ -9,13 +9,13 @@ use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::OrderedKey;
 
 /// The result of a search for the k-th key.
-pub(in crate::agents) struct Search<W, const ITEMS: usize, const THREADS: u32> {
+pub(super) struct Search<W, const ITEMS: usize, const THREADS: u32> {
     /// The interval that holds the k-th key. What is better is selected.
-    pub(in crate::agents) interval: KeyInterval<W>,
+    pub(super) interval: KeyInterval<W>,
     /// Whether all keys of the interval are selected. Otherwise it is a single value, and some of the ties are.
-    pub(in crate::agents) is_exact: bool,
+    pub(super) is_exact: bool,
     /// This thread's keys within the bound, if only these were read: all that are in the interval or better.
-    pub(in crate::agents) staged: Option<Staged<W, ITEMS, THREADS>>,
+    pub(super) staged: Option<Staged<W, ITEMS, THREADS>>,
 }
 
 impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
@@ -28,7 +28,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// All threads of the block call it together, with the same bound and their staged keys; a barrier has followed the last use of
     /// the histogram.
     #[inline(always)]
-    pub(in crate::agents) unsafe fn search(
+    pub(super) unsafe fn search(
         &self,
         bound: &Bound<W>,
         staged: Option<Staged<W, ITEMS, THREADS>>,
