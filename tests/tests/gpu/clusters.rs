@@ -9,7 +9,7 @@ use cluster_topk::env::BackendOverride;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{Backend, GpuPlan, Plan, WidthReason};
 use cluster_topk::prelude::*;
-use cluster_topk_tests::cover::{MAX_LENGTH, PAIRS, STAGE_CAPS, WIDTH_CAPS};
+use cluster_topk_tests::cover::{PAIRS, STAGE_CAPS, WIDTH_CAPS};
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::harness::run;
@@ -201,17 +201,15 @@ fn plans(device: &'static Device) -> Outcome {
     let stream = device.stream();
     let keys = stream.alloc_zeros::<f32>(64 * 131_072).expect("the GPU has room");
     let mut out = stream.alloc_zeros::<f32>(64 * 64).expect("the GPU has room");
-    let mut plan = |caps: ClusterCaps, count: usize, len: usize| -> (Plan, GpuPlan) {
-        let gpu = device.runner.gpu().clone().with_cluster_caps(caps).expect("the caps are usable");
-        // The baseline serves what a block holds.
-        let choice =
-            if len > MAX_LENGTH { BackendOverride::Automatic } else { BackendOverride::ForceCluster };
-        let env = Env::gpu(gpu).require((GpuToGpu, PreferLargerIndex, Unsorted)).backend(choice);
-        let plan =
-            max_keys(Segments::rows(&keys, count, len), 64, &mut out).plan(&env).expect("it is served");
-        let gpu = of_gpu(&plan).clone();
-        (plan, gpu)
-    };
+    let mut plan =
+        |caps: ClusterCaps, choice: BackendOverride, count: usize, len: usize| -> (Plan, GpuPlan) {
+            let gpu = device.runner.gpu().clone().with_cluster_caps(caps).expect("the caps are usable");
+            let env = Env::gpu(gpu).require((GpuToGpu, PreferLargerIndex, Unsorted)).backend(choice);
+            let plan =
+                max_keys(Segments::rows(&keys, count, len), 64, &mut out).plan(&env).expect("it is served");
+            let gpu = of_gpu(&plan).clone();
+            (plan, gpu)
+        };
     for max_cluster_width in WIDTH_CAPS {
         for max_resident_chunks in STAGE_CAPS {
             for (count, len) in [(1, 100), (64, 8192), (64, 20_000), (5, 131_072), (64, 131_072)] {
@@ -221,12 +219,11 @@ fn plans(device: &'static Device) -> Outcome {
                     read_once_max_k: 0,
                     ..ClusterCaps::NONE
                 };
-                let (plan, gpu) = plan(caps, count, len);
-                let cluster = gpu.cluster.as_ref().expect("it is forced, or the segments are long");
+                // Forced, since a small GPU takes the grid backend for 64 segments.
+                let (plan, gpu) = plan(caps, BackendOverride::ForceCluster, count, len);
+                let cluster = gpu.cluster.as_ref().expect("it is forced");
                 println!("{plan}");
-                assert_eq!(gpu.backend, Backend::Cluster);
-                let long = "longer segments than the baseline covers";
-                assert_eq!(gpu.why, if len > MAX_LENGTH { long } else { "forced" });
+                assert_eq!((gpu.backend, gpu.why), (Backend::Cluster, "forced"));
                 let chunks = (len * size_of::<f32>()).div_ceil(CHUNK) as u32;
                 assert!(gpu.cluster_width <= chunks.next_power_of_two(), "{plan}");
                 assert_eq!(cluster.chunks_per_block, chunks.div_ceil(gpu.cluster_width), "{plan}");
@@ -243,7 +240,8 @@ fn plans(device: &'static Device) -> Outcome {
         }
     }
     // Few segments and a small k: the blocks hold all keys in registers.
-    let (plan, gpu) = plan(ClusterCaps::NONE, 1, 20_000);
+    let (plan, gpu) = plan(ClusterCaps::NONE, BackendOverride::Automatic, 1, 20_000);
+    assert_eq!(gpu.why, "longer segments than the baseline covers");
     let cluster = gpu.cluster.as_ref().expect("the segment is long");
     assert_eq!((cluster.width_reason, gpu.cluster_width), (WidthReason::Registers, 8), "{plan}");
     assert!(plan.to_string().contains("in registers: up to"), "{plan}");

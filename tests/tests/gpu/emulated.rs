@@ -11,11 +11,13 @@ const MARK: &str = "CLUSTER_TOPK_EMULATED_DRIVER";
 
 /// Tests of the host code, by the beginnings of their names. The others test kernels, which `tests/emulated` does in less time.
 const HOST_CODE: &[&str] = &[
+    "clusters::what_a_plan_says",
     "errors::",
     "few::",
     "graphs::a",
     "host_memory::",
     "lifetimes::",
+    "order::what_a_plan_says",
     "quick::dependent_launches",
     "quick::graph",
     "quick::the_worked_example",
