@@ -5,11 +5,12 @@ use super::device::Device;
 use super::harness::{Outcome, Tests};
 use super::ties::normal;
 use cluster_topk::cudarc::driver::sys::CUdevice_attribute;
+use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
 use cluster_topk::env::BackendOverride;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{Backend, GpuPlan, Plan, WidthReason};
 use cluster_topk::prelude::*;
-use cluster_topk_tests::cover::{PAIRS, STAGE_CAPS, WIDTH_CAPS};
+use cluster_topk_tests::cover::{MAX_LENGTH, PAIRS, STAGE_CAPS, WIDTH_CAPS};
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::harness::run;
@@ -210,6 +211,10 @@ fn plans(device: &'static Device) -> Outcome {
             let gpu = of_gpu(&plan).clone();
             (plan, gpu)
         };
+    // A small GPU takes the grid backend for 64 segments.
+    let multiprocessors = stream.context().attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT);
+    let is_large = multiprocessors.expect("the driver knows it") >= 132;
+    let long = "longer segments than the baseline covers";
     for max_cluster_width in WIDTH_CAPS {
         for max_resident_chunks in STAGE_CAPS {
             for (count, len) in [(1, 100), (64, 8192), (64, 20_000), (5, 131_072), (64, 131_072)] {
@@ -219,11 +224,15 @@ fn plans(device: &'static Device) -> Outcome {
                     read_once_max_k: 0,
                     ..ClusterCaps::NONE
                 };
-                // Forced, since a small GPU takes the grid backend for 64 segments.
-                let (plan, gpu) = plan(caps, BackendOverride::ForceCluster, count, len);
-                let cluster = gpu.cluster.as_ref().expect("it is forced");
+                let (choice, why) = if is_large && len > MAX_LENGTH {
+                    (BackendOverride::Automatic, long)
+                } else {
+                    (BackendOverride::ForceCluster, "forced")
+                };
+                let (plan, gpu) = plan(caps, choice, count, len);
+                let cluster = gpu.cluster.as_ref().expect("it is forced, or the segments are long");
                 println!("{plan}");
-                assert_eq!((gpu.backend, gpu.why), (Backend::Cluster, "forced"));
+                assert_eq!((gpu.backend, gpu.why), (Backend::Cluster, why));
                 let chunks = (len * size_of::<f32>()).div_ceil(CHUNK) as u32;
                 assert!(gpu.cluster_width <= chunks.next_power_of_two(), "{plan}");
                 assert_eq!(cluster.chunks_per_block, chunks.div_ceil(gpu.cluster_width), "{plan}");
@@ -241,7 +250,7 @@ fn plans(device: &'static Device) -> Outcome {
     }
     // Few segments and a small k: the blocks hold all keys in registers.
     let (plan, gpu) = plan(ClusterCaps::NONE, BackendOverride::Automatic, 1, 20_000);
-    assert_eq!(gpu.why, "longer segments than the baseline covers");
+    assert_eq!(gpu.why, long);
     let cluster = gpu.cluster.as_ref().expect("the segment is long");
     assert_eq!((cluster.width_reason, gpu.cluster_width), (WidthReason::Registers, 8), "{plan}");
     assert!(plan.to_string().contains("in registers: up to"), "{plan}");
