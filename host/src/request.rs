@@ -181,7 +181,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///   it for few segments of more than 16,384 keys.
     /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item in a
     ///   [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same for more than about 5,000 items of a
-    ///   shorter segment, if the host knows `k` and the lengths; such a call also works without, but slower.
+    ///   shorter segment, if the host knows `k` and the lengths; such a call also works without, but is expected to be slower.
     /// * Requests with a [`mask`](Self::mask), [`always_first`](Self::always_first), [`always_last`](Self::always_last),
     ///   [`nan_order`](Self::nan_order), [`kth_keys`](Self::kth_keys) or its counts, and [`Segments::axis`](crate::Segments::axis): for
     ///   each key up to 4 bytes and the width of a key, and for each item 4 bytes. Segments of unequal length, except ragged ones, each count as

@@ -58,7 +58,12 @@ impl GpuRunner {
     /// A runner on this one's stream that forces the baseline.
     #[must_use]
     pub fn on_baseline(&self) -> Self {
-        let (runner, backend) = (Self::on(self.gpu.clone()), BackendOverride::ForceBaseline);
+        self.forcing(self.gpu.clone(), BackendOverride::ForceBaseline)
+    }
+
+    /// A runner on `gpu` that forces a backend, and notes its kernels with those of this one.
+    fn forcing(&self, gpu: Gpu, backend: BackendOverride) -> Self {
+        let runner = Self::on(gpu);
         Self { env: runner.env.backend(backend), backend, launched: self.launched.clone(), ..runner }
     }
 
@@ -70,9 +75,7 @@ impl GpuRunner {
     #[must_use]
     pub fn on_clusters(&self, caps: ClusterCaps) -> Self {
         let gpu = self.gpu.clone().with_cluster_caps(caps).expect("the caps are usable");
-        let runner = Self::on(gpu);
-        let backend = BackendOverride::ForceCluster;
-        Self { env: runner.env.backend(backend), backend, caps, launched: self.launched.clone(), ..runner }
+        Self { caps, ..self.forcing(gpu, BackendOverride::ForceCluster) }
     }
 
     /// A runner on this one's stream that forces the grid backend, whose blocks hold all keys of a segment if they can and `may_hold_keys`.
@@ -85,8 +88,7 @@ impl GpuRunner {
         let read_once_max_k = if may_hold_keys { ClusterCaps::NONE.read_once_max_k } else { 0 };
         let caps = ClusterCaps { read_once_max_k, ..ClusterCaps::NONE };
         let gpu = self.gpu.clone().with_cluster_caps(caps).expect("the caps are usable");
-        let (runner, backend) = (Self::on(gpu), BackendOverride::ForceGrid);
-        Self { env: runner.env.backend(backend), backend, launched: self.launched.clone(), ..runner }
+        self.forcing(gpu, BackendOverride::ForceGrid)
     }
 
     /// A runner on this one's stream that treats the device as one of compute capability 8.0.
