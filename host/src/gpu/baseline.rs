@@ -20,6 +20,8 @@ pub(crate) struct Launch {
     pub(crate) tile: u64,
     /// Who works on a segment, in a plan's words.
     pub(crate) worker: &'static str,
+    /// Whether a block sorts the items by its bitonic network, since they do not fit the shared memory of its bucket sort.
+    pub(crate) sorts_by_network: bool,
 }
 
 /// The launch for a demand, or `None` where no block holds a segment. `overlaps` says whether blocks may read a segment while they select from
@@ -51,11 +53,12 @@ pub(crate) fn launch(demand: &Demand, overlaps: bool, limits: &ClusterLimits) ->
             selecting_bytes,
             tile: u64::from(items) * 32,
             worker: "a warp per segment",
+            sorts_by_network: false,
         });
     }
     let threads = tile.threads_for(segments, limits.multiprocessors);
     let selected = max_k.min(max_size) as u32;
-    let shared_bytes = block_memory(width, tile, threads, selected, sorts);
+    let (shared_bytes, sorts_by_network) = block_memory(width, tile, threads, selected, sorts);
     let kernel = if threads == tile.threads {
         // To copy all keys as they are, blocks need not hold them.
         if overlaps
@@ -71,16 +74,7 @@ pub(crate) fn launch(demand: &Demand, overlaps: bool, limits: &ClusterLimits) ->
     };
     let shape = LaunchShape { blocks: segments, threads, shared_bytes, cluster_width: 1 };
     let (tile, worker) = (tile.capacity.into(), "a thread block per segment");
-    Some(Launch { kernel, shape, selecting_bytes: 0, tile, worker })
-}
-
-/// Whether the baseline would sort the items by its bitonic network, since they do not fit the shared memory of its bucket sort.
-pub(crate) fn sorts_by_network(demand: &Demand, limits: &ClusterLimits) -> bool {
-    let Some(tile) = baseline_tile_for(demand.max_segment_size) else { return false };
-    let threads =
-        tile.threads_for(u32::try_from(demand.num_segments).unwrap_or(u32::MAX), limits.multiprocessors);
-    let memory = BlockMemory::of(word_bytes(demand.key_width), threads, tile.capacity / threads);
-    demand.sorts && demand.max_k.min(demand.max_segment_size) > memory.sorted_capacity().into()
+    Some(Launch { kernel, shape, selecting_bytes: 0, tile, worker, sorts_by_network })
 }
 
 /// The launch of several segments per warp; `None` unless there are many short segments of contiguous keys, and k is small.
@@ -101,13 +95,25 @@ fn by_subwarps(demand: &Demand, segments: u32, limits: &ClusterLimits) -> Option
         selecting_bytes: 0,
         tile: tile.capacity.into(),
         worker: "a part of a warp per segment",
+        sorts_by_network: false,
     })
 }
 
-/// Shared memory with which a block of `threads` threads selects up to `selected` items, to be sorted or not.
-const fn block_memory(width: KeyWidth, tile: BaselineTile, threads: u32, selected: u32, sorts: bool) -> u32 {
+/// The bytes of shared memory with which a block of `threads` threads selects up to `selected` items, to be sorted or not, and
+/// [`Launch::sorts_by_network`].
+const fn block_memory(
+    width: KeyWidth,
+    tile: BaselineTile,
+    threads: u32,
+    selected: u32,
+    sorts: bool,
+) -> (u32, bool) {
     let memory = BlockMemory::of(word_bytes(width), threads, tile.capacity / threads);
-    if sorts { memory.sorted_bytes(selected) } else { memory.bytes(selected) }
+    if sorts {
+        (memory.sorted_bytes(selected), selected > memory.sorted_capacity())
+    } else {
+        (memory.bytes(selected), false)
+    }
 }
 
 /// The launch of blocks that select up to `selected` items from one segment after another, to be sorted or not; `None` if all segments are worked on at
@@ -120,7 +126,7 @@ fn pipelined(
     limits: &ClusterLimits,
 ) -> Option<Launch> {
     let (threads, resident) = tile.pipelined(width)?;
-    let selecting_bytes = block_memory(width, tile, threads, selected, sorts);
+    let (selecting_bytes, sorts_by_network) = block_memory(width, tile, threads, selected, sorts);
     let kernel = pipeline_kernel(width, tile.capacity)?;
     let selecting_bytes = selecting_bytes.next_multiple_of(16);
     let shared_bytes = selecting_bytes + StageMemory::of(width.bytes(), tile.capacity).bytes;
@@ -130,7 +136,7 @@ fn pipelined(
     }
     let shape = LaunchShape { blocks, threads, shared_bytes, cluster_width: 1 };
     let worker = "a thread block for one segment after another";
-    Some(Launch { kernel, shape, selecting_bytes, tile: tile.capacity.into(), worker })
+    Some(Launch { kernel, shape, selecting_bytes, tile: tile.capacity.into(), worker, sorts_by_network })
 }
 
 /// Finds a kernel of a family: there is one for each key width and each number of the list.
@@ -286,6 +292,25 @@ mod tests {
             by_warps.map(|(segments, size, k, sorts)| entry(segments, size, k, sorts)),
             ["warp_32x32"; 3]
         );
+    }
+
+    /// The limit depends on the threads of the kernel that is launched.
+    #[test]
+    fn the_network_sorts_what_the_launched_block_has_no_room_for() {
+        for (width, segments, size, overlaps, entry, most) in [
+            (KeyWidth::W32, 1, 16_384, true, "wide_32x16384", 5150),
+            (KeyWidth::W32, 1000, 16_384, false, "block_32x16384", 5160),
+            (KeyWidth::W64, 1000, 16_384, false, "block_64x16384", 4625),
+            (KeyWidth::W64, 1000, 16_384, true, "pipeline_64x16384", 4633),
+        ] {
+            let of = |max_k, sorts| {
+                let demand = Demand { sorts, ..demand(width, segments, size, max_k) };
+                launch(&demand, overlaps, &ClusterLimits::H200).unwrap()
+            };
+            assert_eq!(of(most, true).kernel.entry, entry);
+            let launches = [of(most, true), of(most + 1, true), of(most + 1, false)];
+            assert_eq!(launches.map(|launch| launch.sorts_by_network), [false, true, false], "{entry}");
+        }
     }
 
     /// A warp's memory for each warp; more threads where all blocks run at once.

@@ -114,10 +114,12 @@ impl Gpu {
         match backend::select(self.capability, max_size, forced)? {
             (Backend::Baseline, why) => {
                 let is_known = all_is_known(numbers);
-                let baseline = self.by_baseline(&demand, is_known, why)?;
+                let launch = self.baseline_launch(&demand, is_known)?;
+                let baseline =
+                    Choice { launch: Selecting::Baseline(launch), why, order: None, wanted_workspace: None };
                 // The network takes 1.5 to 2.8 times the instructions of the other backends (`device/MEASUREMENTS.md`), all in one block. If the host
                 // knows only upper bounds, the items may be few.
-                if !(is_automatic && is_known && baseline::sorts_by_network(&demand, &self.limits)) {
+                if !(is_automatic && is_known && launch.sorts_by_network) {
                     return Ok(baseline);
                 }
                 let why = "more items than the baseline sorts by buckets";
@@ -140,17 +142,16 @@ impl Gpu {
         }
     }
 
-    /// The kernel of the baseline. `is_known` says whether the host knows all lengths and k.
-    fn by_baseline(&self, demand: &Demand, is_known: bool, why: &'static str) -> Result<Choice, Error> {
+    /// The launch of the baseline. `is_known` says whether the host knows all lengths and k.
+    fn baseline_launch(&self, demand: &Demand, is_known: bool) -> Result<baseline::Launch, Error> {
         // Bulk copies came with clusters.
         let overlaps = self.capability.cluster_capable() && is_known;
-        let launch = baseline::launch(demand, overlaps, &self.limits).ok_or_else(|| Error::Unsupported {
+        baseline::launch(demand, overlaps, &self.limits).ok_or_else(|| Error::Unsupported {
             reason: format!(
                 "the baseline covers {BASELINE_MAX_SEGMENT_SIZE} keys, not {}",
                 demand.max_segment_size
             ),
-        })?;
-        Ok(Choice { launch: Selecting::Baseline(launch), why, order: None, wanted_workspace: None })
+        })
     }
 
     /// The kernels of the cluster backend, and whether the grid backend is expected to be faster.
