@@ -41,13 +41,14 @@ impl Preference {
     }
 
     /// The vectors of `count` keys, the first of which begins with key `head`, that have a key of preference `greatest` or less: the number of the
-    /// first, and an upper bound on how many there are.
+    /// first, and an upper bound on how many there are. Vector `number` is one of them if `number.wrapping_sub(first)` is less than the bound.
     #[inline(always)]
     pub fn vectors_within(self, greatest: u32, head: u32, count: u32) -> (u32, u32) {
         if self.is_reversed {
             // The last key of a vector is preferred to its others.
             let least = self.last.saturating_sub(greatest);
-            (least.saturating_sub(head) / count, u32::MAX)
+            // Segments have fewer than 2^31 keys, so the difference of every vector before the first wraps to more than this.
+            (least.saturating_sub(head) / count, 1 << 31)
         } else if greatest < head {
             (0, 0)
         } else {
@@ -85,5 +86,31 @@ impl<W: OrderedKey> Cutoff<W> {
     #[inline(always)]
     pub fn admits(self, ordered: W, preference: u32) -> bool {
         ordered < self.ordered || (ordered == self.ordered && preference <= self.preference)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn vectors_within_are_those_with_a_preferred_key() {
+        for flags in [Flags::empty(), Flags::PREFER_LARGER_INDEX] {
+            for (len, count, head) in [(40, 4, 0), (41, 4, 3), (99, 16, 5), (i32::MAX as u32, 2, 1)] {
+                let (preference, vectors) = (Preference::of(flags, len), (len - head) / count);
+                let both_ends = |end: u32| (0..end.min(50)).flat_map(move |nth| [nth, end - 1 - nth]);
+                for greatest in both_ends(len) {
+                    let (first, bound) = preference.vectors_within(greatest, head, count);
+                    for number in both_ends(vectors) {
+                        let mut indices = (0..count).map(|lane| head + number * count + lane);
+                        assert_eq!(
+                            number.wrapping_sub(first) < bound,
+                            indices.any(|index| preference.of_index(index) <= greatest),
+                            "vector {number} of {len} keys, preferences up to {greatest}, {flags:?}"
+                        );
+                    }
+                }
+            }
+        }
     }
 }

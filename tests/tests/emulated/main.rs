@@ -25,6 +25,7 @@ mod probe;
 mod read_once;
 mod register_tile;
 mod runner;
+mod runs;
 mod soak;
 mod stages;
 mod stream;

@@ -8,7 +8,7 @@ use cluster_topk_abi::policy::{ClusterFilter, GridPolicy};
 use cluster_topk_emulate::{Report, Schedule};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Request};
+use cluster_topk_tests::request::{Direction, Order, Pair, Request, Requirement};
 
 /// Checks that `run` takes less than twice as many operations for sorted or equal keys as for random ones. Each further pass over all keys would
 /// add about as many as the filter takes.
@@ -16,15 +16,19 @@ fn reads_once<K: TestKey>(len: usize, k: usize, run: impl Fn(&Request, &[K]) -> 
     let random: Vec<K> = keys(&mut rng(1), Distribution::Bits, len);
     let mut sorted = random.clone();
     sorted.sort_unstable_by(|one, other| one.key_cmp(*other));
-    let operations =
-        |keys: &[K], direction| run(&Request { direction, ..Request::single(k) }, keys).unwrap().operations;
-    let limit = 2 * operations(&random, Direction::Largest);
-    for (name, keys, direction) in [
-        ("best last", &sorted, Direction::Largest),
-        ("best first", &sorted, Direction::Smallest),
-        ("equal", &vec![random[0]; len], Direction::Largest),
+    let operations = |keys: &[K], direction, pair| {
+        let requirement = Requirement::of(pair, Order::StableSorted);
+        run(&Request { direction, requirement, ..Request::single(k) }, keys).unwrap().operations
+    };
+    let limit = 2 * operations(&random, Direction::Largest, Pair::Smaller);
+    let equal = vec![random[0]; len];
+    for (name, keys, direction, pair) in [
+        ("best last", &sorted, Direction::Largest, Pair::Smaller),
+        ("best first", &sorted, Direction::Smallest, Pair::Smaller),
+        ("equal", &equal, Direction::Largest, Pair::Smaller),
+        ("equal, larger indices", &equal, Direction::Largest, Pair::Larger),
     ] {
-        let operations = operations(keys, direction);
+        let operations = operations(keys, direction, pair);
         assert!(operations < limit, "{k} of {len} keys of {} bits, {name}: {operations} of {limit}", K::BITS);
     }
 }
