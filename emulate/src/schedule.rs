@@ -34,9 +34,13 @@ pub struct Schedule {
 
 impl Schedule {
     /// Seed `seed` under the mode that its low digits choose, so that counting seeds covers all modes.
+    ///
+    /// The order of the modes rotates after each round. Otherwise a test that chooses among five requests by the same seed would run each under
+    /// one mode only.
     #[must_use]
     pub const fn nth(seed: u64) -> Self {
-        Self { mode: Mode::ALL[(seed % Mode::ALL.len() as u64) as usize], seed }
+        let modes = Mode::ALL.len() as u64;
+        Self { mode: Mode::ALL[((seed % modes + seed / modes) % modes) as usize], seed }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Keys of every distribution that has broken a selection somewhere.
 
-use super::pick;
+use super::{log_uniform, pick};
 use crate::key::TestKey;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -28,11 +28,13 @@ pub enum Distribution {
     FewDistinct,
     /// Mostly one key, a few outliers.
     Outliers,
+    /// Runs of equal keys, some short and some long. A sample of neighbouring keys misjudges how many each value has.
+    Runs,
 }
 
 impl Distribution {
-    /// All ten.
-    pub const ALL: [Self; 10] = [
+    /// All of them. Tests choose a distribution and a tie-break by remainders of one seed, and a prime count makes every combination occur.
+    pub const ALL: [Self; 11] = [
         Self::Bits,
         Self::Special,
         Self::Boundary,
@@ -43,17 +45,30 @@ impl Distribution {
         Self::LastBits,
         Self::FewDistinct,
         Self::Outliers,
+        Self::Runs,
     ];
 
     /// The ones that tie a lot.
-    pub const TIES: [Self; 6] =
-        [Self::Special, Self::Boundary, Self::AllEqual, Self::LastBits, Self::FewDistinct, Self::Outliers];
+    pub const TIES: [Self; 7] = [
+        Self::Special,
+        Self::Boundary,
+        Self::AllEqual,
+        Self::LastBits,
+        Self::FewDistinct,
+        Self::Outliers,
+        Self::Runs,
+    ];
 
     /// A distribution; a third of them from [`TIES`](Self::TIES).
     pub fn random(rng: &mut StdRng) -> Self {
         if rng.random_bool(1.0 / 3.0) { pick(rng, &Self::TIES) } else { pick(rng, &Self::ALL) }
     }
 }
+
+const _: () = {
+    let count = Distribution::ALL.len();
+    assert!(!count.is_multiple_of(2) && !count.is_multiple_of(3) && !count.is_multiple_of(5));
+};
 
 /// Zeros, extremes, and for floats infinities, subnormals and NaNs of both signs with payloads.
 #[must_use]
@@ -135,6 +150,16 @@ pub(crate) fn generate<K: TestKey>(rng: &mut StdRng, distribution: Distribution,
         Distribution::Outliers => {
             let usual = any(rng);
             (0..n).map(|_| if rng.random_bool(0.02) { any(rng) } else { usual }).collect()
+        }
+        Distribution::Runs => {
+            let few: Vec<K> = (0..rng.random_range(2..=16))
+                .map(|_| if rng.random() { any(rng) } else { pick(rng, &specials) })
+                .collect();
+            let (mut some, longest) = (Vec::new(), n / pick(rng, &[1, 1, 8]));
+            while some.len() < n {
+                some.resize(n.min(some.len() + 1 + log_uniform(rng, longest)), pick(rng, &few));
+            }
+            some
         }
     };
     match distribution {

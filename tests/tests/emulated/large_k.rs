@@ -45,7 +45,7 @@ fn all_keys_are_looked_at_twice() {
     for seed in 0..40 * times() {
         let chunks = 20 + seed as u32 % 40;
         let len = chunks * CHUNK;
-        let k = [len / 16, len / 8, len / 3, len / 2, len - len / 9][seed as usize % 5] as usize;
+        let k = [len / 16, len / 8, len / 3, len / 2, len - len / 9][seed as usize / 2 % 5] as usize;
         let report = report("Wide", shape(1, 4), &spread(seed, len), k, PAIRS[seed as usize % 5], seed);
         assert_eq!(report.bulk_copies, copies(chunks.into(), 4, 2), "seed {seed}: {len} keys, k = {k}");
     }

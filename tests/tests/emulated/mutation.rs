@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Seeds within which every removal is noticed.
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 55;
 
 const ANY: Requirement = Requirement::of(Pair::NotGuaranteed, Order::Unsorted);
 const SORTED: [Requirement; 2] = [Requirement::DEFAULT, Requirement::of(Pair::Larger, Order::StableSorted)];
@@ -32,7 +32,12 @@ fn one<K: cluster_topk_tests::key::TestKey>(
 ) -> Result<Report, String> {
     let rng = &mut rng(seed);
     let len = agent.capacity as usize - seed as usize % 7;
-    let keys: Vec<K> = keys(rng, Distribution::ALL[seed as usize % 10], len);
+    let keys: Vec<K> = if seed % 10 == 5 {
+        // Only every other warp has ties.
+        (0..len as u64).map(|index| K::from_bits64(index / 32 % 2)).collect()
+    } else {
+        keys(rng, Distribution::ALL[seed as usize % Distribution::ALL.len()], len)
+    };
     let k = [1, len / 8 + 1, len / 20 + 1, len / 3 + 1, len - 1][seed as usize / 3 % 5];
     let request = Request { requirement, seed, ..Request::single(k) };
     let options = Options { mutation, ..Schedule::nth(seed).into() };
@@ -219,7 +224,9 @@ fn by_grid<K: cluster_topk_tests::key::TestKey>(
     let form = Form::Rows { count: 2, size: Number::plain(len), pitch: None };
     let request = Request { requirement: Requirement::of(pair, order), form, seed, ..Request::single(k) };
     let options = Options { mutation, ..grid::cooperative(Schedule::nth(seed)) };
-    let shape = grid::Shape { groups: 1, members: 3, candidates: [0, 100, 2000][seed as usize % 3] };
+    // A single block whose candidates overflow sorts items that its other warps have stored.
+    let members = if seed % 24 == 6 { 1 } else { 3 };
+    let shape = grid::Shape { groups: 1, members, candidates: [0, 100, 2000][seed as usize % 3] };
     let emulated = grid::Emulated { agent, shape, schedule: options.schedule };
     judge(&request, &keys, |inputs, out| emulated.launch(options, &request, inputs, out))
 }
