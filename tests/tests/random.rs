@@ -1,7 +1,7 @@
 //! Random requests over random keys: at least ten thousand per key type.
 
 use cluster_topk_tests::each_key_type;
-use cluster_topk_tests::generators::{case, short_segments, with_mapped_indices};
+use cluster_topk_tests::generators::{case, log_uniform, rng, short_segments, skewed, with_mapped_indices};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::runner::cpu::CpuRunner;
@@ -40,12 +40,24 @@ fn short_segments_agree<K: TestKey>() {
     }
 }
 
+/// Long segments whose keys mislead a sample, or the maxima of groups.
+fn skewed_segments_agree<K: TestKey>() {
+    let runner = CpuRunner::default();
+    for i in 0..300 {
+        let seed = (K::TYPE as u64) << 32 | i;
+        let len = 500 + log_uniform(&mut rng(seed), 1 << 17);
+        let case = skewed::<K>(seed, len);
+        run(&runner, &case.request, &case.keys);
+    }
+}
+
 macro_rules! agrees {
     ($name:ident, $t:ty) => {
         #[test]
         fn $name() {
             agree::<$t>();
             short_segments_agree::<$t>();
+            skewed_segments_agree::<$t>();
         }
     };
 }

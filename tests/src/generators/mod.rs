@@ -4,12 +4,14 @@ mod index_map;
 mod keys;
 mod requests;
 mod short;
+mod skewed;
 
 pub use index_map::with_mapped_indices;
 pub(crate) use keys::generate;
 pub use keys::{Distribution, keys, specials};
 pub use requests::{Case, case};
 pub use short::short_segments;
+pub use skewed::skewed;
 
 use rand::RngExt;
 use rand::rngs::StdRng;

@@ -26,6 +26,7 @@ mod read_once;
 mod register_tile;
 mod runner;
 mod runs;
+mod skewed;
 mod soak;
 mod stages;
 mod stream;

@@ -1,7 +1,10 @@
 //! As many seeds as fit the time: `cargo xtask soak --minutes 30`.
 
 use crate::register_tile::cases;
-use crate::{cluster, cluster_filter, cluster_tile, contracts, grid, grid_tile, matrix, pipeline, probe};
+use crate::{
+    cluster, cluster_filter, cluster_tile, contracts, grid, grid_tile, matrix, pipeline, probe, skewed,
+};
+use cluster_topk::Key;
 use cluster_topk_emulate::Schedule;
 use std::time::{Duration, Instant};
 
@@ -27,6 +30,8 @@ fn soak() {
                 cases::<cluster_tile::Emulated, $key>(seed..seed + 4, 1000);
                 cases::<cluster_filter::Emulated, $key>(seed..seed + 4, 1000);
                 cases::<grid_tile::Emulated, $key>(seed..seed + 4, 1000);
+                // Each type has seeds of its own, so that the types get different cases.
+                skewed::every_agent::<$key>(16 * seed + <$key as Key>::TYPE as u64);
             };
         }
         cluster_topk_tests::each_key_type!(every);

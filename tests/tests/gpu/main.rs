@@ -33,6 +33,7 @@ mod order;
 mod routing;
 mod sets;
 mod sharded;
+mod skewed;
 mod slow;
 mod special;
 mod streams;
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
     contracts::add(&mut tests);
     special::add(&mut tests);
     ties::add(&mut tests);
+    skewed::add(&mut tests);
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);
