@@ -2,6 +2,7 @@
 #pragma once
 #include <cuda_bf16.h>
 
+#include <cmath>
 #include <cstdint>
 #include <cstring>
 
@@ -63,6 +64,9 @@ __global__ void make_keys(T* keys, size_t count, size_t length, Distribution dis
                 break;
             case Distribution::FewDistinct:
                 value = float(random & 3);
+                break;
+            case Distribution::Masked:
+                value = random >> 54 == 0 ? float(normcdfinv(uniform)) : -INFINITY;
                 break;
             case Distribution::Clustered:
                 bits = (Format<T>::ONE & Bits(~LOW)) | (bits & LOW);

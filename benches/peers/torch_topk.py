@@ -9,7 +9,7 @@ The first row, `read-ceiling`, is torch.amax over 1 GiB: how fast keys can be re
 import argparse
 import sys
 
-DISTRIBUTIONS = ["normal", "uniform-bits", "sorted", "reversed", "all-equal", "clustered", "few-distinct"]
+DISTRIBUTIONS = ["normal", "uniform-bits", "sorted", "reversed", "all-equal", "clustered", "few-distinct", "masked"]
 
 parser = argparse.ArgumentParser()
 parser.add_argument("shapes", nargs="*")
@@ -61,6 +61,8 @@ def fill(rows):
             rows.fill_(1)
         case "few-distinct":
             rows.random_(0, 4)
+        case "masked":
+            rows.normal_().masked_fill_(torch.empty_like(rows, dtype=torch.bool).bernoulli_(1023 / 1024), -torch.inf)
         case "clustered":
             rows.view(bits).random_(0, low + 1).bitwise_or_(one & ~low)
         case "uniform-bits":

@@ -21,11 +21,13 @@ pub enum Distribution {
     Clustered,
     /// Four keys, over and over, in random order.
     FewDistinct,
+    /// One key in 1,024 is [`Normal`](Self::Normal), and the others are the lowest number, −∞ for floats: scores under a mask.
+    Masked,
 }
 
 impl Distribution {
     /// All of them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Normal,
         Self::UniformBits,
         Self::Sorted,
@@ -33,6 +35,7 @@ impl Distribution {
         Self::AllEqual,
         Self::Clustered,
         Self::FewDistinct,
+        Self::Masked,
     ];
 
     /// The name in tables.
@@ -46,6 +49,7 @@ impl Distribution {
             Self::AllEqual => "all-equal",
             Self::Clustered => "clustered",
             Self::FewDistinct => "few-distinct",
+            Self::Masked => "masked",
         }
     }
 
@@ -66,6 +70,8 @@ impl Distribution {
                 Self::AllEqual => K::at_deviation(1.0),
                 Self::Clustered => K::clustered(rng.random()),
                 Self::FewDistinct => K::at_deviation(f64::from(rng.random_range(0..4))),
+                Self::Masked if rng.random_ratio(1, 1024) => K::at_deviation(deviation(&mut rng)),
+                Self::Masked => K::at_deviation(f64::NEG_INFINITY),
             })
             .collect();
         match self {

@@ -23,7 +23,7 @@ pub(crate) struct Arguments {
     /// The key type of all shapes, instead of their own.
     #[arg(long)]
     dtype: Option<Dtype>,
-    /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered, few-distinct or all.
+    /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered, few-distinct, masked or all.
     #[arg(long, default_value = "normal")]
     distribution: String,
     /// How long the segments are; but for full ones, the GPU reads their lengths.
