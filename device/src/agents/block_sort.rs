@@ -1,5 +1,5 @@
 //! Writes items of a block in the order of key and index, by the [stage that selects and sorts](crate::stages::select). If that declines, since too many
-//! items share a bucket, a bitonic network sorts them.
+//! items share a bucket, it tries again with the ties apart, or a bitonic network sorts them.
 
 use super::block_pass::BUCKETS;
 use crate::arch::shared::Shared;
@@ -12,7 +12,8 @@ use crate::primitives::segment::Segment;
 use crate::primitives::sort::sort;
 use crate::primitives::strided;
 use crate::source::{Candidates, Source};
-use crate::stages::select::BucketSelect;
+use crate::stages::select::{BucketSelect, Coverage, Outcome};
+use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
 /// The stage for segments of up to 65,535 keys.
@@ -68,7 +69,18 @@ pub(super) unsafe fn write_selected<K, const THREADS: u32>(
             .unwrap_or(distribution);
     }
     // SAFETY: as above.
-    unsafe { write_best(segment, key_order, items, &stage, distribution) };
+    if unsafe { stage.write_sorted(segment, key_order, &items, distribution) } {
+        return;
+    }
+    // All items are selected, so the tie-break does not matter.
+    let call = (segment, Flags::SORTED);
+    // SAFETY: as above; the branches are the same in all threads.
+    let outcome =
+        unsafe { stage.write_ties_apart(call, key_order, &items, Coverage::Best, (least, greatest)) };
+    if !matches!(outcome, Outcome::Written) {
+        // SAFETY: as above.
+        unsafe { write_by_network(segment, key_order, items) };
+    }
 }
 
 /// The number of low bits in which the ordered keys of all items agree. One barrier.
@@ -119,30 +131,27 @@ pub(super) unsafe fn write_candidates<K, const THREADS: u32>(
     unsafe { block::sync() };
     let distribution = Distribution::of(least, greatest, segment.len().wrapping_sub(1).bit_length(), BUCKETS);
     // SAFETY: as above.
-    unsafe { write_best(segment, key_order, candidates, &stage, distribution) };
+    if !unsafe { stage.write_sorted(segment, key_order, &candidates, distribution) } {
+        // SAFETY: as above; the branch is the same in all threads.
+        unsafe { write_by_network(segment, key_order, candidates) };
+    }
 }
 
-/// Writes the best of the candidates by the stage, or by the network if it declines.
+/// Sorts the candidates by the network, and writes the best.
 ///
 /// # Safety
 ///
-/// As for [`BucketSelect::write_sorted`]. If the call prefers larger indices, all candidates are selected.
+/// All threads of the block call it together, after the stage has declined. If the call prefers larger indices, all candidates are selected.
 #[inline(always)]
-unsafe fn write_best<K, const THREADS: u32>(
+unsafe fn write_by_network<K, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
     candidates: Listed<K::Ordered, THREADS>,
-    stage: &Stage<K::Ordered, THREADS>,
-    distribution: Distribution<K::Ordered>,
 ) where
     K: Key + core::ops::BitXor<Output = K>,
 {
-    // SAFETY: the caller's promise, here and below.
-    if unsafe { stage.write_sorted(segment, key_order, &candidates, distribution) } {
-        return;
-    }
     let Listed { items, count } = candidates;
-    // SAFETY: as above; the branch is the same in all threads.
+    // SAFETY: the caller's promise.
     unsafe { sort::<THREADS>(count, |low, high| items.exchange(low, high)) };
     for at in strided(opaque(thread::index()), segment.selected(), THREADS) {
         segment.write_ordered(at, items.index(at), items.ordered(at), key_order);

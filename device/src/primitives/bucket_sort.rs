@@ -10,7 +10,7 @@
 //! This takes five to seven barriers, where a sorting network takes O(log² n). If a bucket has many items, because the keys
 //! are far from evenly distributed, counting would take quadratic time, and the [network](super::sort) sorts all items.
 
-use super::distribution::Distribution;
+use super::distribution::{BucketMap, Distribution};
 use super::extremes::{block_extremes, extremes_words};
 use super::items::Items;
 use super::ordered_key::OrderedKey;

@@ -2,7 +2,13 @@
 
 use super::ordered_key::{Key, KeyOrder, OrderedKey};
 
-/// The map from items to buckets, which keeps their order.
+/// A map from items to buckets that keeps their order.
+pub trait BucketMap<W>: Copy {
+    /// The bucket of an item.
+    fn bucket(self, ordered: W, index: u32) -> u32;
+}
+
+/// The map whose buckets have equal widths.
 #[derive(Clone, Copy, Debug)]
 pub struct Distribution<W> {
     least: W,
@@ -93,16 +99,63 @@ impl<W: OrderedKey> Distribution<W> {
             Self::of(least, greatest, index_bits, buckets)
         }
     }
+}
 
-    /// The bucket of an item.
+impl<W: OrderedKey> BucketMap<W> for Distribution<W> {
     #[inline(always)]
-    pub fn bucket(self, ordered: W, index: u32) -> u32 {
+    fn bucket(self, ordered: W, index: u32) -> u32 {
         let (first, more) = self.joined;
         let skipped = ordered.max(first).minus(first).min(more);
         let of_key = ordered.minus(self.least).minus(skipped).shr(self.key_shift).low();
         let distance = index.wrapping_sub(self.first_index);
         let of_index = if self.uses_indices() { distance.wrapping_shr(self.index_shift) } else { 0 };
         of_key.wrapping_shl(self.index_bits) | of_index
+    }
+}
+
+/// The map for items of which many have the worst key and a few are much better, such as scores under a mask. The better items get the first half of
+/// the buckets, and the ties the second half, by index.
+#[derive(Clone, Copy, Debug)]
+pub struct TiesApart<W, const BUCKETS: u32> {
+    better: Distribution<W>,
+    /// The worst of the better keys.
+    last_better: W,
+    /// The key of the ties.
+    tied: W,
+    /// Low bits of a tie's index that do not count.
+    index_shift: u32,
+}
+
+impl<W: OrderedKey, const BUCKETS: u32> TiesApart<W, BUCKETS> {
+    /// For better keys from `least` to `last_better` with indices of `index_bits` bits, and ties at `tied` with indices up to `last_tie`.
+    #[inline(always)]
+    pub fn of<K>(
+        (least, last_better): (W, W),
+        key_order: KeyOrder<K>,
+        index_bits: u32,
+        (tied, last_tie): (W, u32),
+    ) -> Self
+    where
+        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
+    {
+        Self {
+            better: Distribution::of_keys(least, last_better, key_order, index_bits, BUCKETS / 2),
+            last_better,
+            tied,
+            index_shift: last_tie.bit_length().saturating_sub(const { (BUCKETS / 2).ilog2() }),
+        }
+    }
+}
+
+impl<W: OrderedKey, const BUCKETS: u32> BucketMap<W> for TiesApart<W, BUCKETS> {
+    /// A cutoff between the better keys and the ties gets a bucket of the last better key.
+    #[inline(always)]
+    fn bucket(self, ordered: W, index: u32) -> u32 {
+        if ordered == self.tied {
+            BUCKETS / 2 + index.wrapping_shr(self.index_shift).min(BUCKETS / 2 - 1)
+        } else {
+            self.better.bucket(ordered.min(self.last_better), index)
+        }
     }
 }
 
@@ -138,6 +191,17 @@ mod tests {
         assert_eq!(items.map(|(key, index)| distribution.bucket(key, index)), [0, 255, 512, 513, 1023]);
         let fits = |greatest: u32| Distribution::of_multiples((0, greatest << 4), 4, 13, BUCKETS).is_some();
         assert_eq!([BUCKETS - 1, BUCKETS].map(fits), [true, false]);
+    }
+
+    /// The better keys and the ties are each spread over their half, and a key between them stays in the first.
+    #[test]
+    fn ties_get_buckets_of_their_own() {
+        let order = KeyOrder::<u32>::by(KeyType::F32, Direction::Largest);
+        let [two, one, zero, tied] =
+            [2.0, 1.0, 0.0, f32::NEG_INFINITY].map(|key| order.ordered(key.to_bits()));
+        let map = TiesApart::<u32, BUCKETS>::of((two, one), order, 20, (tied, 2047));
+        let items = [(two, 9), (one, 9), (zero, 9), (tied, 0), (tied, 4), (tied, 2047), (tied, 1 << 19)];
+        assert_eq!(items.map(|(key, index)| map.bucket(key, index)), [0, 256, 256, 512, 513, 1023, 1023]);
     }
 
     /// Buckets are in the order of keys, and keys of both signs are spread over them as evenly as those of one.

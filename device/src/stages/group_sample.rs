@@ -60,6 +60,7 @@ impl GroupSample {
         self,
         keys: &Keys<'_, K, THREADS>,
         rank: u32,
+        preference: Preference,
         to: Records<K::Ordered>,
     ) where
         K: Key + core::ops::BitXor<Output = K>,
@@ -71,12 +72,15 @@ impl GroupSample {
         let nth = part.wrapping_shl(NEIGHBOURS).wrapping_add(neighbour);
         let number = self.parts.vector(nth & self.parts.count().wrapping_sub(1));
         let [vector] = keys.load([number]);
-        let own = if nth < self.parts.count() { keys.best_of(vector) } else { K::Ordered::WORST };
+        let is_sampled = nth < self.parts.count();
+        let own = if is_sampled { keys.best_of(vector) } else { K::Ordered::WORST };
         // SAFETY: the caller's promise, here and below.
         let best = unsafe { own.warp_min() };
         // SAFETY: as above.
-        let lanes = unsafe { warp::ballot(warp::ALL, own == best) };
-        if thread::lane() == lanes.trailing_zeros() {
+        let lanes = unsafe { warp::ballot(warp::ALL, own == best && is_sampled) };
+        // The preferred one of equal keys, or a bound among ties would admit far too many. Lane 0 writes for a warp beyond the sample.
+        let lane = if preference.is_reversed() { (lanes | 1).ilog2() } else { lanes.trailing_zeros() % WARP };
+        if thread::lane() == lane {
             // With the index of the vector's first key, as in a block's sample.
             to.set(rank * const { warps(THREADS) } + thread::warp_index(), best, keys.index_of(number));
         }

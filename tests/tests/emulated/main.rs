@@ -14,6 +14,7 @@ mod grid_tile;
 mod group_order;
 mod hostile;
 mod large_k;
+mod masked;
 mod matrix;
 mod mutation;
 mod order;

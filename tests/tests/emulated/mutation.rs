@@ -349,9 +349,14 @@ fn ordering() {
 #[test]
 fn ordering_by_groups() {
     let run = |seed: u64, mutation| {
-        let len = 1700 - seed as usize % 7;
         let distribution = Distribution::ALL[seed as usize / 2 % Distribution::ALL.len()];
-        let keys: Vec<f32> = keys(&mut rng(seed), distribution, 2 * len);
+        let keys: Vec<f32> = if seed == 53 {
+            // Twenty buckets, each a little too large for shared memory: radix passes sort them.
+            (0..12_000).map(|index| f32::from_bits(((index % 20) << 18) + index)).collect()
+        } else {
+            keys(&mut rng(seed), distribution, 2 * (1700 - seed as usize % 7))
+        };
+        let len = keys.len() / 2;
         let form = Form::Rows { count: 2, size: Number::plain(len), pitch: None };
         let request =
             Request { requirement: SORTED[seed as usize % 2], form, seed, ..Request::single(len - 100) };

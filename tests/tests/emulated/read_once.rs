@@ -72,3 +72,14 @@ fn small_blocks() {
         by_small_blocks::<f32>(1 << 18, k);
     }
 }
+
+/// So many blocks take the sample together.
+#[test]
+fn many_blocks() {
+    let shape = grid::Shape { groups: 1, members: GridPolicy::SAMPLING_TOGETHER, candidates: 8000 };
+    let runner = grid::Emulated { agent: &grid::AGENTS[1], shape, schedule: Schedule::nth(1) };
+    reads_once::<f32>(1 << 18, 3, |request, keys| {
+        let options = grid::cooperative(runner.schedule);
+        judge(request, keys, |inputs, out| runner.launch(options, request, inputs, out))
+    });
+}

@@ -138,9 +138,9 @@ fn text_faults(module: &Module, text: &str) -> Vec<String> {
 /// removed them. The wide kernel for keys of 64 bits, the pipelined kernels, and on some architectures kernels for short segments, spill a few values
 /// once or twice a segment: their loops over keys are unrolled. The grid and batch kernels, which have 64 registers a thread, spill outside of the
 /// loops over keys, but for those that go over all keys again when a sample was misleading. So do the filter kernels: up to 14 times a warp for a
-/// segment, with keys of 8 bits up to 104 times in 2,400 instructions. The kernels that sort by groups spill outside of their loops over items: 69 times a
-/// warp for a segment, with keys of 64 bits on sm_90. Look again before raising a limit.
-const COLD_SPILLS: [(&str, &str, u32); 34] = [
+/// segment, with keys of 8 bits up to 104 times in 2,400 instructions. The kernels that sort by groups spill about 60 times a
+/// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. Look again before raising a limit.
+const COLD_SPILLS: [(&str, &str, u32); 36] = [
     ("cluster_", "sm_", 128),
     ("cluster_64", "sm_120", 192),
     ("portable_64", "sm_120", 192),
@@ -151,17 +151,19 @@ const COLD_SPILLS: [(&str, &str, u32); 34] = [
     ("large_", "sm_120", 960),
     ("portable_", "sm_", 128),
     ("wide_64", "sm_", 220),
-    ("wide_64", "sm_120", 320),
-    ("pipeline_", "sm_", 300),
-    ("pipeline_", "sm_120", 740),
+    ("wide_64", "sm_120", 380),
+    ("pipeline_", "sm_", 320),
+    ("pipeline_", "sm_120", 760),
     ("block_", "sm_90", 50),
     ("block_", "sm_120", 8),
     ("warp_", "sm_80", 120),
     ("warp_", "sm_120", 100),
-    ("grid_", "sm_", 1380),
-    ("grid_8", "sm_80", 1760),
+    ("grid_", "sm_", 1390),
+    ("grid_8", "sm_80", 1830),
     ("batch_", "sm_", 880),
+    ("batch_8", "sm_80", 990),
     ("group_order_", "sm_", 640),
+    ("group_order_64", "sm_120", 1200),
     ("short_tile_8", "sm_", 130),
     ("short_tile_8", "sm_120", 300),
     ("short_tile_16", "sm_", 32),

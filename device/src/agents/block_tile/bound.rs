@@ -3,15 +3,16 @@
 use super::Tile;
 use crate::agents::block_pass::BUCKETS;
 use crate::arch::{begin_stage, block, thread};
+use crate::primitives::block_exclusive_sum;
 use crate::primitives::extremes::block_extremes;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::OrderedKey;
 
 /// The bound that the delegates give for the k-th key.
 pub(in crate::agents) struct Bound<W> {
-    /// The interval that holds it.
+    /// The interval that holds it. It starts at the best key, unless `delegates` is `u32::MAX`.
     pub(in crate::agents) interval: KeyInterval<W>,
-    /// The delegates within it; `u32::MAX` if they do not bound the k-th key, or if many of them equal the best one.
+    /// At least as many as there are delegates within it; `u32::MAX` if they do not bound the k-th key, or if many of them equal it.
     pub(in crate::agents) delegates: u32,
 }
 
@@ -63,8 +64,22 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             // SAFETY: as above; at least as many delegates lie within the interval: those of the k best groups.
             let bucket = unsafe { pass.find(of_delegates.k) };
             let left = of_delegates.k.wrapping_sub(bucket.before);
+            let (is_first, last) = (delegates == u32::MAX, of_delegates.greatest);
             of_delegates = of_delegates.narrowed(bucket.index, shift, left);
             delegates = k.wrapping_sub(left).wrapping_add(bucket.count);
+            if is_first && of_delegates.greatest == last {
+                // Half of the delegates are in the last bucket. Often they equal the worst one, as under a mask.
+                // SAFETY: as above.
+                let better = unsafe { self.count_better(last) };
+                if better < k {
+                    let interval = KeyInterval { least: last, greatest: last, k: k - better };
+                    return Bound { interval, delegates: u32::MAX };
+                }
+                if better - k <= slack {
+                    (of_delegates.greatest, delegates) =
+                        (last.minus(W::shifted(1, 0)), delegates.min(better));
+                }
+            }
             if slack == u32::MAX || delegates <= k.wrapping_add(slack) {
                 break;
             }
@@ -78,6 +93,21 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             }
         }
         Bound { interval: KeyInterval { greatest: of_delegates.greatest, ..interval }, delegates }
+    }
+
+    /// The number of the block's keys that are better than `limit`. One barrier.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together. A barrier has followed the last scan, and one follows before the next.
+    #[inline(always)]
+    unsafe fn count_better(&self, limit: W) -> u32 {
+        let mut own = 0;
+        for &ordered in &self.held {
+            own += u32::from(ordered < limit);
+        }
+        // SAFETY: the caller's promise.
+        unsafe { block_exclusive_sum::<THREADS>(Self::pass().scratch, own) }.1
     }
 
     /// The range of the delegates' histogram. It holds at least `k` delegates if there are `2 k` or more.

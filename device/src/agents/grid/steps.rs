@@ -56,7 +56,7 @@ where
         };
         let delegates = self.buffer(&self.grid);
         // SAFETY: as above; as many records as candidates have room.
-        unsafe { of_group.delegate(keys, self.grid.rank(), delegates) };
+        unsafe { of_group.delegate(keys, self.grid.rank(), preference, delegates) };
         begin_stage!("barrier");
         // SAFETY: as above.
         unsafe { self.grid.sync() };

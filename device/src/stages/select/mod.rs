@@ -6,15 +6,16 @@
 //! 3. *Write.* A candidate of the boundary counts those of its bucket that precede it, which gives its output offset. For sorted output every
 //!    candidate does so. Otherwise the others keep their place in the list.
 //!
-//! Counting takes quadratic time. So if such a bucket has many candidates, nothing is written, and the caller uses radix passes or a sorting
-//! network instead.
+//! Counting takes quadratic time. So if such a bucket has many candidates, the steps are repeated with separate buckets for the ties at the worst
+//! key. If that does not help, nothing is written, and the caller uses radix passes or a sorting network instead.
 
 mod buckets;
+mod ties;
 
 use super::cutoff::{Cutoff, Preference};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
-use crate::primitives::distribution::Distribution;
+use crate::primitives::distribution::{BucketMap, Distribution};
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
@@ -141,16 +142,17 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         }
         let distribution = Distribution::of_keys(least, greatest, key_order, last.bit_length(), BUCKETS);
         let limits = Limits { least, greatest, last };
+        let call = (segment, segment.flags());
         // SAFETY: as above.
-        unsafe {
-            self.write(
-                (segment, segment.flags()),
-                || segment.pairs_row(),
-                key_order,
-                candidates,
-                coverage,
-                (limits, distribution),
-            )
+        let outcome = unsafe {
+            self.write(call, || segment.pairs_row(), key_order, candidates, coverage, (limits, distribution))
+        };
+        match outcome {
+            // SAFETY: as above.
+            Outcome::Declined { .. } => unsafe {
+                self.write_ties_apart(call, key_order, candidates, coverage, (least, greatest))
+            },
+            Outcome::Written | Outcome::Incomplete => outcome,
         }
     }
 
@@ -209,7 +211,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         key_order: KeyOrder<K>,
         candidates: &S,
         coverage: Coverage<W>,
-        (Limits { least, greatest, last }, distribution): (Limits<W>, Distribution<W>),
+        (Limits { least, greatest, last }, distribution): (Limits<W>, impl BucketMap<W>),
     ) -> Outcome<W>
     where
         K: Key<Ordered = W> + core::ops::BitXor<Output = K>,

@@ -6,9 +6,12 @@
 //!
 //! 1. *Load.* Each block loads the keys of its part of the items, and stores them with their indices in the second half of the row.
 //! 2. *Distribute.* The interval of all keys is divided into buckets. A histogram, summed over the blocks, gives the start of each bucket,
-//!    and every item moves to its bucket, in the first half of the row.
-//! 3. *Sort.* Each block sorts runs of whole buckets in shared memory, and writes them to the output. A run that does not fit, since many
-//!    keys lie close together, is sorted by [radix passes](crate::primitives::radix_sort) between the halves.
+//!    and every item moves to its bucket, in the first half of the row. If a bucket would get too many items, a sample of the items gives the
+//!    limits of the buckets instead.
+//! 3. *Sort.* Each block sorts runs of whole buckets in shared memory, and writes them to the output. A run that does not fit
+//!    is sorted by [radix passes](crate::primitives::radix_sort) between the halves.
+
+mod distribute;
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -21,10 +24,11 @@ use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::radix_sort::{self, Range, Records, radix_sort};
 use crate::primitives::segment::Segment;
-use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
+use crate::primitives::strided;
 use crate::stages::order::ITEMS;
 use cluster_topk_abi::params::GroupOrderParams;
 use cluster_topk_abi::policy::{GridPolicy, GridWorkspace, GroupOrderMemory, OrderMemory, OrderPolicy};
+use distribute::{distribute, own_items};
 
 /// Sorts and writes the items of the segments of this block's group.
 ///
@@ -116,7 +120,7 @@ unsafe fn sort<K, const THREADS: u32, const BUCKETS: u32>(
         unsafe { grid.sync() };
     };
     let distribution = Distribution::of_indices(least, greatest, indices, BUCKETS);
-    // SAFETY: as above; this thread has written its items, and reads only these.
+    // SAFETY: as above; finding the extremes took a barrier of the group.
     let starts = unsafe { distribute(grid, memory, (second, first), k, distribution) };
 
     // Runs of about as many items as each block gets, and of whole buckets.
@@ -175,105 +179,6 @@ unsafe fn group_extremes<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
     }
     // SAFETY: as above.
     unsafe { block_extremes::<W, THREADS>(extremes, least, greatest) }
-}
-
-/// Moves the `count` records of the group from `from` to `to`, each to its bucket. Returns the start of each bucket, and the end of the last. Two
-/// barriers of the group.
-///
-/// # Safety
-///
-/// All threads of the group call it together. Each has written its [`own_items`] of `from`.
-#[inline(always)]
-unsafe fn distribute<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
-    grid: &mut Grid<THREADS, BUCKETS>,
-    memory: &GroupOrderMemory,
-    (from, to): (Records<W>, Records<W>),
-    count: u32,
-    distribution: Distribution<W>,
-) -> Shared<u32> {
-    // SAFETY: the caller's promise, here and below.
-    unsafe { grid.clear() };
-    for at in own_items(grid, count) {
-        let (ordered, index) = from.get(at);
-        grid.count(distribution.bucket(ordered, index));
-    }
-    // SAFETY: behind the group's own memory.
-    let starts = unsafe { Shared::<u32>::carve(memory.starts, BUCKETS + 1) };
-    // SAFETY: behind the starts.
-    let next = unsafe { Shared::<u32>::carve(memory.next, BUCKETS) };
-    // SAFETY: as above.
-    unsafe { block::sync() };
-    for bucket in strided(thread::index(), BUCKETS, THREADS) {
-        next.store(bucket, grid.histogram().load(bucket));
-    }
-    // SAFETY: as above.
-    unsafe { grid.sum() };
-    // SAFETY: as above.
-    unsafe { find_starts::<THREADS, BUCKETS>(grid.histogram(), starts, memory.order) };
-    for bucket in strided(thread::index(), BUCKETS, THREADS) {
-        let own = next.load(bucket);
-        if own > 0 {
-            next.store(bucket, starts.load(bucket).wrapping_add(grid.claim_in_bucket(bucket, own)));
-        }
-    }
-    // SAFETY: as above.
-    unsafe { block::sync() };
-    for at in own_items(grid, count) {
-        let (ordered, index) = from.get(at);
-        let place = next.fetch_add(distribution.bucket(ordered, index), 1);
-        // There are as many places as items.
-        if place < count {
-            to.set(place, ordered, index);
-        }
-    }
-    // SAFETY: as above.
-    unsafe { grid.sync() };
-    starts
-}
-
-/// The items of this thread among `count` items of the group.
-#[inline(always)]
-fn own_items<const THREADS: u32, const BUCKETS: u32>(
-    grid: &Grid<THREADS, BUCKETS>,
-    count: u32,
-) -> impl Iterator<Item = u32> + use<THREADS, BUCKETS> {
-    strided(grid.rank() * THREADS + thread::index(), count, grid.size() * THREADS)
-}
-
-/// Turns the sizes of all buckets into their starts, and the end of the last.
-///
-/// # Safety
-///
-/// All threads of the block call it together; nobody else uses the starts, and the scratch `scratch` bytes into shared memory.
-#[inline(always)]
-unsafe fn find_starts<const THREADS: u32, const BUCKETS: u32>(
-    sizes: Shared<u32>,
-    starts: Shared<u32>,
-    scratch: u32,
-) {
-    let per_thread = const { BUCKETS.div_ceil(THREADS) };
-    let first = thread::index() * per_thread;
-    let mut sum = 0u32;
-    if first < BUCKETS {
-        for bucket in first..first + per_thread {
-            sum = sum.wrapping_add(sizes.load(bucket));
-        }
-    }
-    // SAFETY: the caller's promise.
-    let scratch = unsafe { Shared::carve(scratch, const { block_scan_scratch(THREADS) }) };
-    // SAFETY: as above.
-    let (mut start, all) = unsafe { block_exclusive_sum::<THREADS>(scratch, sum) };
-    if first < BUCKETS {
-        for bucket in first..first + per_thread {
-            starts.store(bucket, start);
-            start = start.wrapping_add(sizes.load(bucket));
-        }
-    }
-    if thread::index() == 0 {
-        starts.store(BUCKETS, all);
-    }
-    // SAFETY: as above.
-    unsafe { block::sync() };
 }
 
 /// The least start of a bucket that is at least `place`; `k`, the end of the last one, if there is none. Any thread.
