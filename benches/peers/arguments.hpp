@@ -11,7 +11,7 @@
 #include <vector>
 
 enum class Distribution { Normal, UniformBits, Sorted, Reversed, AllEqual, Clustered, FewDistinct, Masked };
-inline const std::string DISTRIBUTIONS[] = {"normal",    "uniform-bits", "sorted",      "reversed",
+inline const std::string DISTRIBUTIONS[] = {"normal",    "uniform-bits", "sorted",       "reversed",
                                             "all-equal", "clustered",    "few-distinct", "masked"};
 
 // nondet: any set; det: a reproducible one; smaller: ties go to the smaller index. Unsorted where nothing is
