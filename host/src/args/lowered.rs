@@ -119,6 +119,22 @@ macro_rules! int_view {
                     $(Self::$variant(view) => view.get(i).map(|&value| value as i128),)*
                 }
             }
+
+            /// Calls `visit` with the position and the value of each integer at `positions`, until it fails. Unlike a loop over
+            /// [`get`](Self::get), it branches on the type once.
+            #[inline(always)]
+            pub(crate) fn try_for_each<E>(
+                &self,
+                positions: core::ops::Range<usize>,
+                mut visit: impl FnMut(usize, i128) -> Result<(), E>,
+            ) -> Result<(), E> {
+                match self {
+                    $(Self::$variant(view) => {
+                        let values = view.get(positions.start..).unwrap_or_default();
+                        positions.zip(values).try_for_each(|(i, &value)| visit(i, value as i128))
+                    })*
+                }
+            }
         }
     };
 }

@@ -67,7 +67,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
             let base = shape.repeats_first_segments(first, lanes.len());
             if !(base.is_some() && holds_first_segments) {
                 let lookup = if base.is_some() { 0 } else { first };
-                (lookup..).zip(&mut *lanes).for_each(|(number, lane)| *lane = shape.segment(number));
+                shape.look_up(lookup, lanes);
                 (extremes, holds_first_segments) = (Extremes::of(lanes), base.is_some());
             }
             let base = base.unwrap_or(0);

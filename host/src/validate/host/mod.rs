@@ -7,6 +7,7 @@ use crate::args::{IntView, Lowered};
 use crate::call::Form;
 use crate::memory::{HostMemory, Memory};
 use cluster_topk_abi::params::Axis;
+use core::convert::Infallible;
 
 /// The checked shape of a call: every segment lies within the key buffer, every row within the outputs.
 #[derive(Clone, Copy, Debug)]
@@ -133,6 +134,21 @@ impl HostShape<'_> {
             }
             _ => None,
         }
+    }
+
+    /// Stores the segments from `first` on in `out`. The call must have that many.
+    pub(crate) fn look_up(&self, first: usize, out: &mut [HostSegment]) {
+        let Layout::Ragged { offsets, stride } = self.layout else {
+            return (first..).zip(out).for_each(|(i, to)| *to = self.segment(i));
+        };
+        let mut start = offsets.get(first).unwrap_or(0) as usize;
+        let Ok(()) = offsets.try_for_each::<Infallible>(first + 1..first + 1 + out.len(), |next, end| {
+            let (i, end) = (next - 1, end as usize);
+            out[i - first] =
+                HostSegment { start: start.saturating_mul(stride), len: end - start, k: self.k.get(i) };
+            start = end;
+            Ok(())
+        });
     }
 
     /// Segment `i`, `i` < number of segments.

@@ -30,9 +30,7 @@ fn resolve<'a>(
         },
         Source::Sequence(view) => {
             long_enough(buffer, segments as u128, view.len())?;
-            for (segment, value) in (0..segments).filter_map(|i| Some((i, view.get(i)?))) {
-                check(Some(segment), value, lo, hi)?;
-            }
+            view.try_for_each(0..segments, |segment, value| check(Some(segment), value, lo, hi).map(drop))?;
             Ok(Values::Each(view))
         }
     }
@@ -51,7 +49,7 @@ impl<'a> HostShape<'a> {
 
         let max_k = usable_bounds(ArgumentName::K, call.k.lo, call.k.hi)?;
         // The keys that a segment may hold as declared: by these the outputs are measured, so that their lengths do not depend on the data.
-        let mut axis = Axis::NONE;
+        let (mut axis, mut longest) = (Axis::NONE, None);
         let (num_segments, bound, layout) = match &call.form {
             Form::Axis { outer, length, inner, element_stride, max_length } => {
                 let lines;
@@ -72,7 +70,7 @@ impl<'a> HostShape<'a> {
             Form::Ragged { offsets, max_length } => {
                 let segments = segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
                 let bound = declared_length(*max_length)?;
-                check_offsets(offsets, segments, strided_keys, bound)?;
+                longest = Some(check_offsets(offsets, strided_keys, bound)?);
                 (segments, bound.min(strided_keys), Layout::Ragged { offsets: *offsets, stride })
             }
             Form::Windows { begins, ends, max_length } => {
@@ -103,7 +101,7 @@ impl<'a> HostShape<'a> {
 
         let mut shape =
             Self { num_segments, max_size: 0, max_k, total_keys: 0, output, keys_output, axis, layout, k };
-        shape.max_size = shape.longest() as u64;
+        shape.max_size = longest.unwrap_or_else(|| shape.longest()) as u64;
         if let Some(PageTable { entries, page_size }) = &call.index_map.pages {
             // With an offset the indices may lie anywhere.
             let length = if call.index_map.offset.is_none() { shape.max_size } else { 0 };
@@ -191,26 +189,23 @@ impl<'a> HostShape<'a> {
     }
 }
 
-fn check_offsets(
-    offsets: &IntView<'_, HostMemory>,
-    segments: usize,
-    keys: u64,
-    max_length: u64,
-) -> Result<(), Error> {
-    let all = (0..offsets.len()).filter_map(|i| Some((i, offsets.get(i)?)));
-    for (index, offset) in all {
-        if !(0..=i128::from(keys)).contains(&offset) {
-            return Err(Error::OffsetOutOfRange { index, offset, limit: keys });
-        }
-    }
-    for segment in 0..segments {
-        let (Some(start), Some(end)) = (offsets.get(segment), offsets.get(segment + 1)) else { continue };
+/// Checks the offsets of ragged segments, and returns the length of the longest.
+fn check_offsets(offsets: &IntView<'_, HostMemory>, keys: u64, max_length: u64) -> Result<usize, Error> {
+    offsets.try_for_each(0..offsets.len(), |index, offset| {
+        let is_within = (0..=i128::from(keys)).contains(&offset);
+        if is_within { Ok(()) } else { Err(Error::OffsetOutOfRange { index, offset, limit: keys }) }
+    })?;
+    let (mut start, mut longest) = (offsets.get(0).unwrap_or(0), 0);
+    offsets.try_for_each(1..offsets.len(), |index, end| {
+        let segment = index - 1;
         if start > end {
             return Err(Error::OffsetsNotMonotone { segment, start, end });
         }
-        known_size(Some(segment), end - start, 0, max_length.into())?;
-    }
-    Ok(())
+        longest = longest.max(known_size(Some(segment), end - start, 0, max_length.into())?);
+        start = end;
+        Ok(())
+    })?;
+    Ok(longest)
 }
 
 /// Segments by begin and end lie within the keys, but for empty ones.
