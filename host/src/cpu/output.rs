@@ -202,6 +202,7 @@ impl<'o, K: Key> RowsOut<'o, K> {
     /// Writes the rows of a batch, from the current row on. `inputs` say where its segments lie in `values`.
     ///
     /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
+    #[inline(always)]
     pub(super) fn write_batch(
         &mut self,
         pitches: Pitches,
@@ -209,11 +210,10 @@ impl<'o, K: Key> RowsOut<'o, K> {
         (inputs, values): (&[HostSegment], StridedValues<'_>),
     ) {
         if let Some(out) = self.keys.as_deref_mut() {
-            let key = |start, index| keys[start + usize::from(index) * items.stride];
-            items.write(out, self.row.keys, pitches.keys, key);
+            items.write_keys(out, self.row.keys, pitches.keys, keys);
         }
         let items = BatchItems { segments: inputs, ..items };
-        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, values);
+        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, &values);
     }
 
     /// Replaces the first `selected` indices by what `map` makes of them, cut to the type of the output.

@@ -16,14 +16,24 @@ pub(in crate::cpu) struct BatchItems<'b> {
     pub(in crate::cpu) fewest_items: usize,
 }
 
+// The functions that are not inlined take references. To copy a struct that was just stored field by field, the processor would wait for those stores.
 impl BatchItems<'_> {
+    /// Writes the selected ones of `keys` to the rows that start at element `first` of `out`.
+    #[inline(never)]
+    pub(in crate::cpu) fn write_keys<K: Copy>(&self, out: &mut [K], first: usize, pitch: usize, keys: &[K]) {
+        match self.stride {
+            1 => self.write(out, first, pitch, |start, index| keys[start + usize::from(index)]),
+            stride => self.write(out, first, pitch, |start, index| keys[start + usize::from(index) * stride]),
+        }
+    }
+
     /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments count from that of `values`.
     pub(in crate::cpu) fn write_payload(
-        self,
+        &self,
         out: &mut RowPayload<'_>,
         first: usize,
         pitch: usize,
-        values: StridedValues<'_>,
+        values: &StridedValues<'_>,
     ) {
         match out {
             RowPayload::None => {}
@@ -38,19 +48,15 @@ impl BatchItems<'_> {
 
     /// Writes the rows that start at element `first` of `out`. `item` gets the start of an item's segment, and its index.
     #[inline(always)]
-    pub(in crate::cpu) fn write<T>(
-        self,
-        out: &mut [T],
-        first: usize,
-        pitch: usize,
-        item: impl Fn(usize, u16) -> T,
-    ) {
+    fn write<T>(self, out: &mut [T], first: usize, pitch: usize, item: impl Fn(usize, u16) -> T) {
         let is_dense = self.segments.len() == LANES && self.fewest_items == pitch;
         // For few items, a loop of unknown length takes longer than writing them.
         match (is_dense, pitch) {
             (true, 1) => self.write_dense::<T, 1>(&mut out[first..], item),
             (true, 2) => self.write_dense::<T, 2>(&mut out[first..], item),
+            (true, 3) => self.write_dense::<T, 3>(&mut out[first..], item),
             (true, 4) => self.write_dense::<T, 4>(&mut out[first..], item),
+            (true, 5) => self.write_dense::<T, 5>(&mut out[first..], item),
             (true, 6) => self.write_dense::<T, 6>(&mut out[first..], item),
             (true, 8) => self.write_dense::<T, 8>(&mut out[first..], item),
             _ => self.for_each(first, pitch, |to, start, index| out[to] = item(start, index)),
@@ -61,10 +67,10 @@ impl BatchItems<'_> {
     #[inline(always)]
     fn write_dense<T, const K: usize>(self, out: &mut [T], item: impl Fn(usize, u16) -> T) {
         let (rows, segments) = (&mut out.as_chunks_mut::<K>().0[..LANES], &self.segments[..LANES]);
-        let indices = self.indices.as_chunks::<K>().0[0];
+        let indices = &self.indices[..K];
         for lane in 0..LANES {
             let start = segments[lane].start;
-            for (to, indices) in rows[lane].iter_mut().zip(&indices) {
+            for (to, indices) in rows[lane].iter_mut().zip(indices) {
                 *to = item(start, indices[lane]);
             }
         }

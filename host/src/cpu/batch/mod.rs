@@ -86,12 +86,9 @@ impl<R: Pooled> BatchSelector<R> {
     ) -> BatchItems<'s> {
         let Extremes { fewest_items, most_items, .. } = batch.extremes;
         let indices = &mut self.indices[..most_items];
-        let found = match &mut self.transposed {
-            Some(transposed) => transposed.select(simd, batch, indices),
+        match &mut self.transposed {
+            Some(transposed) => transposed.select(simd, batch, &mut self.packed, indices),
             None => batch.select_long(&mut self.packed, indices),
-        };
-        if found != [most_items as u16; LANES] {
-            batch.select_zeros(found, indices);
         }
         if rules.by_index || !rules.selects_in_output_order() {
             batch.reorder(rules.by_index, indices);
@@ -107,19 +104,24 @@ pub(super) struct Extremes {
     pub(super) longest: usize,
     pub(super) fewest_items: usize,
     pub(super) most_items: usize,
+    /// The elements from the start of each segment to that of the next, if these are all the same.
+    pub(super) pitch: Option<usize>,
 }
 
 impl Extremes {
-    #[inline(always)]
+    /// There is at least one segment. This is not inlined: with AVX2, LLVM would gather the fields into vectors, which takes longer.
+    #[inline(never)]
     pub(super) fn of(segments: &[HostSegment]) -> Self {
-        let lengths = || segments.iter().map(|segment| segment.len);
-        let items = segments.iter().map(|segment| segment.k.min(segment.len));
-        Self {
-            shortest: lengths().min().unwrap_or(0),
-            longest: lengths().max().unwrap_or(0),
-            fewest_items: items.clone().min().unwrap_or(0),
-            most_items: items.max().unwrap_or(0),
+        let mut distances = segments.array_windows().map(|[a, b]| b.start.wrapping_sub(a.start));
+        let pitch = distances.next().filter(|&first| distances.all(|distance| distance == first));
+        let mut all =
+            Self { shortest: usize::MAX, longest: 0, fewest_items: usize::MAX, most_items: 0, pitch };
+        for &HostSegment { len, k, .. } in segments {
+            (all.shortest, all.longest) = (all.shortest.min(len), all.longest.max(len));
+            (all.fewest_items, all.most_items) =
+                (all.fewest_items.min(k.min(len)), all.most_items.max(k.min(len)));
         }
+        all
     }
 }
 
@@ -174,14 +176,13 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         &behind[..count.min(behind.len())]
     }
 
-    /// Selects by [`Method::Tournament`], and returns what [`tournament::select`] does.
+    /// Selects by [`Method::Tournament`].
     #[inline(never)]
-    fn select_long(self, packed: &mut PackedSelector, indices: &mut [PerSegment<u16>]) -> PerSegment<u16> {
+    fn select_long(self, packed: &mut PackedSelector, indices: &mut [PerSegment<u16>]) {
         // With registers of 128 bits, the networks took up to 1.5 times as long as a tournament.
-        if self.select_if_sorted(indices) || (has_wide_registers() && packed.select(self, indices)) {
-            return [indices.len() as u16; LANES];
+        if !(self.select_if_sorted(indices) || (has_wide_registers() && packed.select(self, indices))) {
+            self.complete(tournament::select(self, indices), indices);
         }
-        tournament::select(self, indices)
     }
 
     /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key and then by the smaller index.
@@ -204,8 +205,15 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
     /// Completes `indices` with keys of rank zero, where a segment has `found` too few others.
     ///
     /// [`transposed`] and [`tournament`] remove a key by setting its rank to zero, so they cannot find these keys.
+    #[inline(always)]
+    pub(super) fn complete(self, found: PerSegment<u16>, indices: &mut [PerSegment<u16>]) {
+        if found != [indices.len() as u16; LANES] {
+            self.select_zeros(found, indices);
+        }
+    }
+
     #[inline(never)]
-    pub(super) fn select_zeros(self, found: PerSegment<u16>, indices: &mut [PerSegment<u16>]) {
+    fn select_zeros(self, found: PerSegment<u16>, indices: &mut [PerSegment<u16>]) {
         for (lane, (segment, found)) in self.segments.iter().zip(found).enumerate() {
             let mut offset = usize::from(found);
             let missing = segment.k.min(segment.len).saturating_sub(offset);

@@ -3,8 +3,11 @@
 //! The keys of a batch are transposed, so that one vector holds the same position of all segments. A *sweep* over these vectors finds the best
 //! remaining key of every segment, which is then removed. Sweeps have no branch that depends on the keys, and no reduction across lanes.
 //!
+//! For several items, [sorting networks](super::packed) are tried before the sweeps.
+//!
 //! [Adjacent](crate::cpu::gather) segments lie in this order already.
 
+use super::packed::PackedSelector;
 use super::sorted::select_first;
 use super::{Batch, Extremes, LANES, PerSegment};
 use crate::cpu::Ties;
@@ -12,7 +15,7 @@ use crate::cpu::gather::are_adjacent;
 use crate::cpu::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::ranks::Ranks;
 use crate::cpu::scratch::Pooled;
-use crate::cpu::simd::{Block, Lane, Simd, Tile, transpose};
+use crate::cpu::simd::{Block, Lane, Simd};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
@@ -43,15 +46,14 @@ impl<R: Pooled> Transposed<R> {
     }
 
     /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
-    ///
-    /// Returns how many of them are valid. The keys that are missing have rank zero.
     #[inline(always)]
-    pub(super) fn select<K: Key<Ordered = R>>(
+    pub(super) fn select<S: Simd, K: Key<Ordered = R>>(
         &mut self,
-        simd: impl Simd,
+        simd: S,
         batch: Batch<'_, K>,
+        packed: &mut PackedSelector,
         indices: &mut [PerSegment<u16>],
-    ) -> PerSegment<u16> {
+    ) {
         if batch.stride == 1 {
             self.transpose(simd, batch);
         } else {
@@ -61,8 +63,10 @@ impl<R: Pooled> Transposed<R> {
         let (k, longest) = (indices.len(), batch.extremes.longest);
         // For descending keys the test takes about as long as one sweep. For random keys it ends at the first comparison.
         if k > 1 && batch.ties == Ties::First && is_descending(simd, &self.ranks[..longest]) {
-            select_first(indices);
-            return [k as u16; LANES];
+            return select_first(indices);
+        }
+        if packed.select_transposed::<S, K>(batch, &mut self.ranks, indices) {
+            return;
         }
         let mut found = [0; LANES];
         for (offset, indices) in indices.iter_mut().enumerate() {
@@ -75,7 +79,7 @@ impl<R: Pooled> Transposed<R> {
                 self.remove(simd, &positions, longest);
             }
         }
-        found
+        batch.complete(found, indices);
     }
 
     /// Sets the rank at one position of each lane to zero. The positions are below `longest`.
@@ -105,28 +109,30 @@ impl<R: Pooled> Transposed<R> {
         let bits: &[R] = bytemuck::cast_slice(keys);
         let in_tail = |keys_left| self.tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
         let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); LANES];
-        for (lane, row) in rows.iter_mut().enumerate() {
-            let rest = segments.get(lane).and_then(|segment| bits.get(segment.start..)).unwrap_or_default();
-            *row = rest.first_chunk().unwrap_or_else(|| {
-                core::hint::cold_path();
-                in_tail(rest.len())
-            });
+        // Evenly spaced rows need one bounds check for all.
+        let window = bits.get(segments[0].start..).and_then(<[R]>::first_chunk::<{ LANES * MAX_LEN }>);
+        if let (Some(window), Some(pitch @ ..=MAX_LEN)) = (window, batch.extremes.pitch) {
+            for (lane, row) in rows.iter_mut().enumerate() {
+                *row = window[lane * pitch..].first_chunk().expect("the window holds all rows");
+            }
+        } else {
+            for (lane, row) in rows.iter_mut().enumerate() {
+                let rest =
+                    segments.get(lane).and_then(|segment| bits.get(segment.start..)).unwrap_or_default();
+                *row = rest.first_chunk().unwrap_or_else(|| {
+                    core::hint::cold_path();
+                    in_tail(rest.len())
+                });
+            }
         }
         let (side, lanes) = (Block::<S, R>::LEN, R::Vector::<S>::LEN);
-        // If segments are adjacent, the keys of the next batch follow the last segment.
+        // Unless the segments are far apart, the keys of later batches follow the last one.
         let next = Ranks::new(batch.keys_from(&segments[segments.len() - 1]), order);
         for start in (0..longest.min(MAX_LEN).div_ceil(side)).map(|tile| tile * side) {
-            for line in (0..LANES * side).step_by(LINE / size_of::<R>()) {
-                next.prefetch(start * LANES + line);
-            }
+            next.prefetch_ahead(start * LANES, LANES * side);
             for (number, rows) in rows.chunks_exact(lanes).enumerate() {
-                let mut tiles = [[Block::<S, R>::splat(simd, R::ZERO); LANES]; 4];
-                for tile in 0..lanes / side {
-                    tiles[tile] = transpose_tile(simd, &rows[tile * side..], start);
-                }
-                let [a, b, c, d] = &tiles;
-                for (i, ranks) in self.ranks[start..][..side].iter_mut().enumerate() {
-                    let column = R::concat::<S>([a[i], b[i], c[i], d[i]]);
+                let columns = transpose_tiles(simd, rows, start);
+                for (ranks, &column) in self.ranks[start..][..side].iter_mut().zip(&columns) {
                     order.ranks::<K, S, _>(column).store_slice(&mut ranks[number * lanes..][..lanes]);
                 }
             }
@@ -180,15 +186,28 @@ impl<R: Pooled> Transposed<R> {
     }
 }
 
-/// The columns of the square tile that starts at column `start` of `rows`.
+/// The columns of `rows` from column `start` on, as many as a [`Block`] has keys. There is a row for each lane of a vector.
+///
+/// Each block of the vectors holds a square tile, so one shuffle works on several tiles.
 #[inline(always)]
-fn transpose_tile<S: Simd, R: Lane>(simd: S, rows: &[&[R; MAX_LEN]], start: usize) -> Tile<S, R> {
-    let side = Block::<S, R>::LEN;
-    let mut tile = [Block::<S, R>::splat(simd, R::ZERO); LANES];
+fn transpose_tiles<S: Simd, R: Lane>(simd: S, rows: &[&[R; MAX_LEN]], start: usize) -> [R::Vector<S>; LANES] {
+    let (side, lanes) = (Block::<S, R>::LEN, R::Vector::<S>::LEN);
+    let mut tiles = [R::Vector::<S>::splat(simd, R::ZERO); LANES];
     for row in 0..side {
-        tile[row] = SimdBase::from_slice(simd, &rows[row][start..start + side]);
+        let mut blocks = [Block::<S, R>::splat(simd, R::ZERO); 4];
+        for tile in 0..lanes / side {
+            blocks[tile] = SimdBase::from_slice(simd, &rows[tile * side + row][start..start + side]);
+        }
+        tiles[row] = R::concat::<S>(blocks);
     }
-    transpose::<S, R>(tile)
+    for _ in 0..side.ilog2() {
+        let before = tiles;
+        for row in 0..side / 2 {
+            (tiles[2 * row], tiles[2 * row + 1]) =
+                R::interleave_blocks::<S>(before[row], before[row + side / 2]);
+        }
+    }
+    tiles
 }
 
 /// Whether no rank is above the one before it, in any lane.

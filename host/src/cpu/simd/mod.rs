@@ -24,19 +24,24 @@ pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
     fearless_simd::dispatch!(level, simd => work.call(simd))
 }
 
-/// Whether a register of the instruction set holds at least 256 bits.
+/// Whether a register of the instruction set `S` holds at least 256 bits.
+pub(super) const fn is_wide<S: Simd>() -> bool {
+    S::u8s::LEN >= 32
+}
+
+/// [`is_wide`] for the instruction set that [`dispatch`] chooses.
 #[inline(always)]
 pub(super) fn has_wide_registers() -> bool {
-    struct RegisterBytes;
-    impl Vectorized for RegisterBytes {
-        type Output = usize;
+    struct IsWide;
+    impl Vectorized for IsWide {
+        type Output = bool;
 
         #[inline(always)]
-        fn call<S: Simd>(self, _simd: S) -> usize {
-            S::u8s::LEN
+        fn call<S: Simd>(self, _simd: S) -> bool {
+            is_wide::<S>()
         }
     }
-    dispatch(RegisterBytes) >= 32
+    dispatch(IsWide)
 }
 
 /// A rank that has a vector type.
@@ -50,12 +55,35 @@ pub(super) trait Lane: Ranked + SimdIntElement {
     /// Concatenates as many of `blocks` as a vector holds.
     fn concat<S: Simd>(blocks: [Block<S, Self>; 4]) -> Self::Vector<S>;
 
+    /// Interleaves each block of `a` with the same block of `b`. The first vector has the low halves, and the second the high ones.
+    ///
+    /// x86 has an instruction for each, but fearless_simd only interleaves whole vectors. LLVM finds the instruction if their blocks are then reordered.
+    fn interleave_blocks<S: Simd>(a: Self::Vector<S>, b: Self::Vector<S>) -> Pair<Self::Vector<S>>;
+
     /// The highest 32 bits of each rank; a narrower rank is followed by zeros. With 8 ranks, both vectors hold the same.
     fn high_words<S: Simd>(ranks: Self::Unpacked<S>) -> [u32x8<S>; 2];
 }
 
 /// A vector of 16 bytes.
 pub(super) type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
+
+type Pair<V> = (V, V);
+
+macro_rules! interleave_two_blocks {
+    ($a:expr, $b:expr) => {{
+        let (first, second) = $a.interleave($b);
+        let (first, second) = (first.split(), second.split());
+        (first.0.combine(second.0), first.1.combine(second.1))
+    }};
+}
+
+macro_rules! interleave_four_blocks {
+    ($a:expr, $b:expr) => {{
+        let (a, b) = ($a.split(), $b.split());
+        let (first, second) = (interleave_two_blocks!(a.0, b.0), interleave_two_blocks!(a.1, b.1));
+        (first.0.combine(second.0), first.1.combine(second.1))
+    }};
+}
 
 impl Lane for u8 {
     type Vector<S: Simd> = u8x16<S>;
@@ -64,6 +92,11 @@ impl Lane for u8 {
     #[inline(always)]
     fn concat<S: Simd>([a, ..]: [Block<S, Self>; 4]) -> u8x16<S> {
         a
+    }
+
+    #[inline(always)]
+    fn interleave_blocks<S: Simd>(a: u8x16<S>, b: u8x16<S>) -> Pair<u8x16<S>> {
+        a.interleave(b)
     }
 
     #[inline(always)]
@@ -83,6 +116,11 @@ impl Lane for u16 {
     }
 
     #[inline(always)]
+    fn interleave_blocks<S: Simd>(a: u16x16<S>, b: u16x16<S>) -> Pair<u16x16<S>> {
+        interleave_two_blocks!(a, b)
+    }
+
+    #[inline(always)]
     fn high_words<S: Simd>(ranks: u16x16<S>) -> [u32x8<S>; 2] {
         let (low, high) = ranks.widen();
         [low << 16, high << 16]
@@ -99,6 +137,11 @@ impl Lane for u32 {
     }
 
     #[inline(always)]
+    fn interleave_blocks<S: Simd>(a: u32x16<S>, b: u32x16<S>) -> Pair<u32x16<S>> {
+        interleave_four_blocks!(a, b)
+    }
+
+    #[inline(always)]
     fn high_words<S: Simd>(ranks: u32x8<S>) -> [u32x8<S>; 2] {
         [ranks; 2]
     }
@@ -111,6 +154,11 @@ impl Lane for u64 {
     #[inline(always)]
     fn concat<S: Simd>([a, b, c, d]: [Block<S, Self>; 4]) -> u64x8<S> {
         a.combine(b).combine(c.combine(d))
+    }
+
+    #[inline(always)]
+    fn interleave_blocks<S: Simd>(a: u64x8<S>, b: u64x8<S>) -> Pair<u64x8<S>> {
+        interleave_four_blocks!(a, b)
     }
 
     #[inline(always)]

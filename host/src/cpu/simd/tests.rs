@@ -18,6 +18,8 @@ thread_local! {
 const SHAPES: &[(usize, usize, usize)] = &[
     // Transposed batches: a buffer that is shorter than the tail, and each `k` that has a loop of its own.
     (17, 3, 2), (17, 5, 2), (35, 8, 1), (35, 20, 4), (33, 64, 8), (17, 61, 9),
+    // Transposed batches that are loaded by their pitch, with sorting networks of each size.
+    (150, 8, 1), (100, 13, 3), (70, 20, 5), (35, 59, 13),
     // Sorting networks of each size.
     (35, 100, 3), (35, 128, 6), (32, 256, 8), (35, 130, 13),
     // Tournaments.

@@ -2,10 +2,13 @@
 //!
 //! The high 24 bits of a packed key are a *prefix* of its rank. If two of the best keys have the same prefix, their whole ranks are compared afterwards.
 //! That corrects their order, and detects if a better key was left out. In that case a [`tournament`](super::tournament) selects from the batch.
+//!
+//! Segments of up to 64 keys take the same networks after they are [`transposed`].
 
 mod network;
 #[cfg(test)]
 mod tests;
+mod transposed;
 
 use super::{Batch, LANES, PerSegment};
 use crate::cpu::Ties;
@@ -16,7 +19,7 @@ use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use core::cmp::Reverse;
 use fearless_simd::{Select, SimdBase, SimdMask, SimdNarrow, SimdSplit, u32x8, u32x16};
-use network::{Largest, WIDTH};
+use network::{AcrossLanes, Largest, WIDTH};
 
 /// The most items of a segment.
 const MAX_K: usize = 16;
@@ -24,6 +27,8 @@ const MAX_K: usize = 16;
 const MAX_LEN: usize = 256;
 /// The bits of a packed key that hold its index.
 const INDEX_BITS: u32 = MAX_LEN as u32 - 1;
+/// The number of the other bits.
+const PREFIX_BITS: u32 = INDEX_BITS.count_zeros();
 /// The most credit. It pays for two failed batches.
 const MAX_CREDIT: i32 = 2 * LANES as i32;
 
@@ -35,6 +40,8 @@ type Best = [PerSegment<u32>; MAX_K + 1];
 pub(super) struct PackedSelector {
     /// A segment earns 1, or costs 1 if it has to be read again. While the credit is negative, batches are skipped, and each of these earns 1.
     credit: i32,
+    /// It is kept here because clearing it for each batch would take time.
+    best: Best,
 }
 
 impl PackedSelector {
@@ -45,14 +52,18 @@ impl PackedSelector {
         batch: Batch<'_, K>,
         indices: &mut [PerSegment<u16>],
     ) -> bool {
-        if batch.extremes.longest > max_len::<K>(indices.len()) {
-            return false;
-        }
+        batch.extremes.longest <= max_len::<K>(indices.len())
+            && self.on_credit(|best| attempt(batch, best, indices))
+    }
+
+    /// Makes an [`attempt`] unless the credit is negative, and returns whether that succeeded.
+    #[inline(always)]
+    fn on_credit(&mut self, attempt: impl FnOnce(&mut Best) -> Option<i32>) -> bool {
         if self.credit < 0 {
             self.credit += 1;
             return false;
         }
-        let read_again = attempt(batch, indices);
+        let read_again = attempt(&mut self.best);
         self.credit = (self.credit + LANES as i32 - 2 * read_again.unwrap_or(LANES as i32)).min(MAX_CREDIT);
         read_again.is_some()
     }
@@ -73,8 +84,11 @@ const fn max_len<K>(k: usize) -> usize {
 ///
 /// It fails if a better key was left out, or if a segment's last chunk would end beyond the buffer.
 #[inline(never)]
-fn attempt<K: Key<Ordered: Pooled>>(batch: Batch<'_, K>, indices: &mut [PerSegment<u16>]) -> Option<i32> {
-    let best = &mut [[0; LANES]; MAX_K + 1];
+fn attempt<K: Key<Ordered: Pooled>>(
+    batch: Batch<'_, K>,
+    best: &mut Best,
+    indices: &mut [PerSegment<u16>],
+) -> Option<i32> {
     match indices.len() {
         ..=4 => dispatch(Selection::<_, 4> { batch, best }),
         5..=8 => dispatch(Selection::<_, 8> { batch, best }),
@@ -119,23 +133,20 @@ impl<K: Key<Ordered: Pooled>, const N: usize> Vectorized for Selection<'_, K, N>
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> Option<()> {
         let Self { batch, best } = self;
-        for (first, segments) in (0..).step_by(WIDTH).zip(batch.segments.chunks(WIDTH)) {
-            let mut parts = [Largest::<S, N>::empty(simd); WIDTH];
-            for (part, segment) in parts.iter_mut().zip(segments) {
+        // Otherwise LLVM unrolls the loop over the chunks, and copies the table to the stack.
+        let low_bytes = core::hint::black_box(&low_bytes(batch.ties)[..]);
+        let mut across_lanes = AcrossLanes::<S, N>::new(simd);
+        for lane in 0..batch.segments.len().next_multiple_of(WIDTH) {
+            let mut largest = Largest::empty(simd);
+            if let Some(segment) = batch.segments.get(lane) {
                 let keys = Ranks::new(batch.keys_from(segment), batch.order);
-                let mut largest = Largest::empty(simd);
                 for start in (0..segment.len).step_by(N * WIDTH) {
-                    let chunk = Largest::of(simd, pack(simd, keys, start, segment.len, batch.ties)?);
+                    let chunk = Largest::of(simd, pack(simd, keys, start, segment.len, low_bytes)?);
                     if start == 0 { largest = chunk } else { largest.merge(&chunk) }
                 }
-                *part = largest;
             }
-            let Largest { sorted, next } = Largest::across_lanes(simd, &mut parts);
-            for (packed, to) in sorted.iter().zip(&mut *best) {
-                packed.store_slice(&mut to[first..][..WIDTH]);
-            }
-            if is_truncated::<K>() {
-                next.store_slice(&mut best[N][first..][..WIDTH]);
+            if let Some(merged) = across_lanes.add(simd, lane % WIDTH, largest) {
+                merged.store(best, lane + 1 - WIDTH, is_truncated::<K>());
             }
         }
         Some(())
@@ -151,12 +162,12 @@ fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
     keys: Ranks<'_, K>,
     start: usize,
     len: usize,
-    ties: Ties,
+    low_bytes: &[u32],
 ) -> Option<[u32x8<S>; N]> {
     let bits: &[R] = bytemuck::cast_slice(keys.keys.get(start..start + N * WIDTH)?);
     keys.prefetch_ahead(start, N * WIDTH);
     let (lanes, zero) = (R::Unpacked::<S>::LEN, u32x8::splat(simd, 0));
-    let (mut packed, low_bytes) = ([zero; N], &low_bytes(ties)[start..][..N * WIDTH]);
+    let (mut packed, low_bytes) = ([zero; N], &low_bytes[start..][..N * WIDTH]);
     for vector in 0..N * WIDTH / lanes {
         let ranks = keys.order.ranks::<K, S, _>(SimdBase::from_slice(simd, &bits[vector * lanes..][..lanes]));
         let words = R::high_words::<S>(ranks);
@@ -174,6 +185,19 @@ fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
     Some(packed)
 }
 
+/// Stores the indices of the best packed keys. Returns a bit for each segment in which one of them has the same prefix as the next.
+#[inline(always)]
+fn unpack(simd: impl Simd, best: &Best, ties: Ties, indices: &mut [PerSegment<u16>]) -> u64 {
+    let (inverted, mut tied) = (low_bytes(ties)[0], 0);
+    for (indices, [packed, next]) in indices.iter_mut().zip(best.array_windows()) {
+        let (packed, next) = (u32x16::from_slice(simd, packed), u32x16::from_slice(simd, next));
+        tied |= (packed ^ next).simd_le(INDEX_BITS).to_bitmask();
+        let (low, high) = ((packed & INDEX_BITS) ^ inverted).split();
+        low.narrow(high).store_slice(indices);
+    }
+    tied
+}
+
 /// Stores the indices of the best packed keys, in the order of the whole ranks.
 ///
 /// It returns the number of segments that it had to read again, or `None` if a better key was left out.
@@ -189,15 +213,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Unpacking<'_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> Option<i32> {
         let Self { batch, best, indices } = self;
-        let inverted = low_bytes(batch.ties)[0];
-        // A bit for each segment in which two neighbours have the same prefix.
-        let mut tied = 0;
-        for (indices, [packed, next]) in indices.iter_mut().zip(best.array_windows()) {
-            let (packed, next) = (u32x16::from_slice(simd, packed), u32x16::from_slice(simd, next));
-            tied |= (packed ^ next).simd_le(INDEX_BITS).to_bitmask();
-            let (low, high) = ((packed & INDEX_BITS) ^ inverted).split();
-            low.narrow(high).store_slice(indices);
-        }
+        let mut tied = unpack(simd, best, batch.ties, indices);
         tied &= if is_truncated::<K>() { (1 << batch.segments.len()) - 1 } else { 0 };
         let mut read_again = 0;
         while tied != 0 {

@@ -2,8 +2,9 @@
 //!
 //! A comparator is one maximum and one minimum of two vectors. No branch depends on the numbers.
 
+use super::Best;
 use crate::cpu::simd::Simd;
-use fearless_simd::{SimdBase, u32x8};
+use fearless_simd::{Select, SimdBase, u32x8};
 
 /// The lanes of a vector. With 16, the networks took about as long with AVX-512, and up to twice as long with AVX2, which has too few registers for them.
 pub(super) const WIDTH: usize = 8;
@@ -59,23 +60,27 @@ impl<S: Simd, const N: usize> Largest<S, N> {
         self.compare_at_distance::<1>();
     }
 
-    /// Merges the lanes of each of `parts`. Lane `i` of the result has the largest numbers of part `i`.
+    /// Merges the lanes of `self` that lie `DISTANCE` apart, and likewise those of `other`. The results for `other` go to the lanes whose number has
+    /// the bit `DISTANCE`.
     #[inline(always)]
-    pub(super) fn across_lanes(simd: S, parts: &mut [Self; WIDTH]) -> &Self {
-        // A step merges neighbouring lanes of two parts, so that these fit one vector.
-        for step in 1..=WIDTH.ilog2() {
-            for pair in 0..WIDTH >> step {
-                let (a, b) = (&parts[2 * pair], &parts[2 * pair + 1]);
-                let (mut even, mut odd) = (Self::empty(simd), Self::empty(simd));
-                for i in 0..N {
-                    (even.sorted[i], odd.sorted[i]) = a.sorted[i].deinterleave(b.sorted[i]);
-                }
-                (even.next, odd.next) = a.next.deinterleave(b.next);
-                even.merge(&odd);
-                parts[pair] = even;
-            }
+    fn merge_lanes<const DISTANCE: usize>(&mut self, simd: S, other: &Self) {
+        let mut partners = *self;
+        for i in 0..N {
+            (self.sorted[i], partners.sorted[i]) = pair::<S, DISTANCE>(simd, self.sorted[i], other.sorted[i]);
         }
-        &parts[0]
+        (self.next, partners.next) = pair::<S, DISTANCE>(simd, self.next, other.next);
+        self.merge(&partners);
+    }
+
+    /// Stores the numbers in the lanes of `best` from `first` on. If the next number is not stored, the compiler drops its computation.
+    #[inline(always)]
+    pub(super) fn store(&self, best: &mut Best, first: usize, with_next: bool) {
+        for (numbers, to) in self.sorted.iter().zip(&mut *best) {
+            numbers.store_slice(&mut to[first..][..WIDTH]);
+        }
+        if with_next {
+            self.next.store_slice(&mut best[N][first..][..WIDTH]);
+        }
     }
 
     #[inline(always)]
@@ -93,4 +98,44 @@ impl<S: Simd, const N: usize> Largest<S, N> {
         let sorted = &mut self.sorted;
         (sorted[a], sorted[b]) = (sorted[a].max(sorted[b]), sorted[a].min(sorted[b]));
     }
+}
+
+/// Merges the lanes of each of [`WIDTH`] parts, which arrive one at a time. It works like a binary counter: its entries hold 1, 2 and 4 merged parts.
+pub(super) struct AcrossLanes<S: Simd, const N: usize>([Largest<S, N>; 3]);
+
+impl<S: Simd, const N: usize> AcrossLanes<S, N> {
+    #[inline(always)]
+    pub(super) fn new(simd: S) -> Self {
+        Self([Largest::empty(simd); _])
+    }
+
+    /// Adds part `number`. After the last part it returns the result, whose lane `i` has the largest numbers of part `i`.
+    #[inline(always)]
+    pub(super) fn add(&mut self, simd: S, number: usize, mut part: Largest<S, N>) -> Option<Largest<S, N>> {
+        macro_rules! carry {
+            ($($level:literal)*) => {$(
+                if number >> $level & 1 == 0 {
+                    self.0[$level] = part;
+                    return None;
+                }
+                let later = part;
+                part = self.0[$level];
+                part.merge_lanes::<{ 1 << $level }>(simd, &later);
+            )*};
+        }
+        carry!(0 1 2);
+        Some(part)
+    }
+}
+
+/// Takes the lanes of `b` whose number has the bit `DISTANCE`, and the others of `a`. The second vector has their partners, `DISTANCE` lanes away.
+#[inline(always)]
+fn pair<S: Simd, const DISTANCE: usize>(simd: S, a: u32x8<S>, b: u32x8<S>) -> (u32x8<S>, u32x8<S>) {
+    let is_of_a = (u32x8::from_slice(simd, &[0, 1, 2, 3, 4, 5, 6, 7]) & DISTANCE as u32).simd_eq(0);
+    let partners = match DISTANCE {
+        1 => is_of_a.select(a.slide_within_blocks::<1>(a), b.slide_within_blocks::<3>(b)),
+        2 => a.slide_within_blocks::<2>(b),
+        _ => a.slide::<4>(b),
+    };
+    (is_of_a.select(a, b), partners)
 }

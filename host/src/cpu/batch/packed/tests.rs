@@ -3,6 +3,7 @@
 use super::*;
 use crate::cpu::batch::Extremes;
 use crate::cpu::ranks::Order;
+use crate::cpu::simd::Lane;
 use crate::validate::HostSegment;
 use fearless_simd::Level;
 use rand::prelude::*;
@@ -43,6 +44,7 @@ fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
     let mut random = StdRng::seed_from_u64(1);
     // Failures, successes with a corrected order, and successes that read a segment again.
     let mut seen = [0; 3];
+    let mut best = Best::default();
     for _ in 0..10_000 {
         let (len, k) = (random.random_range(1..=256), random.random_range(1..=MAX_K));
         let (ties, lane) =
@@ -69,7 +71,8 @@ fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
         let (expected, by_prefix) = (best_by(0), best_by(8));
         let is_same_set = by_prefix.iter().all(|index| expected.contains(index));
         let mut indices = vec![[0; LANES]; k.min(len)];
-        let Some(read_again) = attempt(batch(&keys, &segments[..=lane], ties), &mut indices) else {
+        let Some(read_again) = attempt(batch(&keys, &segments[..=lane], ties), &mut best, &mut indices)
+        else {
             assert!(!is_same_set, "{keys:?}");
             seen[0] += 1;
             continue;
@@ -79,6 +82,61 @@ fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
         seen[2] += read_again;
     }
     assert!(seen.iter().all(|&count| count > 100), "{seen:?}");
+}
+
+/// Every lane has different prefixes, except that in half of the cases one lane has few. Its dropped bits are all the same, or one of them varies.
+fn check_transposed<R: Lane>() {
+    let mut random = StdRng::seed_from_u64(1);
+    let dropped = 8 * size_of::<R>() as u32 - PREFIX_BITS;
+    // Failures, successes without equal prefixes among the best keys, and successes with them.
+    let mut seen = [0; 3];
+    let mut best = Best::default();
+    for _ in 0..10_000 {
+        let len = random.random_range(2..=64);
+        let k = random.random_range(2..=MAX_K.min(len));
+        let ties = *[Ties::First, Ties::Last].choose(&mut random).unwrap();
+        let mut rows: PerSegment<Vec<u64>> = core::array::from_fn(|lane| {
+            let mut row: Vec<u64> = (1..=len as u64).map(|prefix| prefix << dropped | lane as u64).collect();
+            row.shuffle(&mut random);
+            row
+        });
+        let row = rows.choose_mut(&mut random).unwrap();
+        if random.random() {
+            let (prefixes, varying) = (random.random_range(1..200), random.random_range(1..=2));
+            let bit = random.random_range(0..dropped);
+            row.fill_with(|| {
+                random.random_range(0..prefixes) << dropped | random.random_range(0..varying) << bit
+            });
+        }
+        let mut prefixes: Vec<u64> = row.iter().map(|rank| rank >> dropped).chain([0]).collect();
+        prefixes.sort_unstable_by(|a, b| b.cmp(a));
+        let is_tied = prefixes[..=k].array_windows().any(|[a, b]| a == b);
+        let loses_bits = row.iter().any(|rank| (rank ^ row[0]).trailing_zeros() < dropped);
+        // The ranks beyond the segments are left from other batches.
+        let mut ranks = core::array::from_fn(|index| {
+            rows.each_ref().map(|row| row.get(index).map_or(R::ONES, |&rank| R::from_u64(rank)))
+        });
+        let mut indices = vec![[0; LANES]; k];
+        let succeeds = transposed::attempt(&mut ranks, len, ties, &mut best, &mut indices);
+        assert_eq!(succeeds, !is_tied || (!loses_bits && prefixes[k - 1] > 0), "{k} of {rows:?}");
+        seen[usize::from(succeeds) + usize::from(succeeds && is_tied)] += 1;
+        for (lane, row) in rows.iter().enumerate().filter(|_| succeeds) {
+            let mut expected: Vec<u16> = (0..len).map(|step| ties.nth(step, len) as u16).collect();
+            expected.sort_by_key(|&index| !row[usize::from(index)]);
+            assert_eq!(
+                indices.iter().map(|indices| indices[lane]).collect::<Vec<_>>(),
+                expected[..k],
+                "{row:?}"
+            );
+        }
+    }
+    assert!(seen.iter().all(|&count| count > 100), "{seen:?}");
+}
+
+#[test]
+fn a_transposed_attempt_fails_only_if_equal_prefixes_may_hide_the_order() {
+    check_transposed::<u32>();
+    check_transposed::<u64>();
 }
 
 #[test]
