@@ -135,7 +135,7 @@ impl<R: Lane> Vectorized for Transposition<'_, R> {
                 for (index, row) in (index..).zip(&mut tile[..side]) {
                     *row = SimdBase::from_slice(simd, &keys[index * stride + segment..][..side]);
                 }
-                for (segment, row) in (segment..).zip(&transpose::<S, R>(tile)[..side]) {
+                for (segment, row) in (segment..).zip(&transpose(tile, side, SimdBase::interleave)[..side]) {
                     row.store_slice(&mut out[segment * pitch + index..][..side]);
                 }
             }

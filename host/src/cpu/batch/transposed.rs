@@ -15,7 +15,7 @@ use crate::cpu::gather::are_adjacent;
 use crate::cpu::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::ranks::Ranks;
 use crate::cpu::scratch::Pooled;
-use crate::cpu::simd::{Block, Lane, Simd};
+use crate::cpu::simd::{Block, Lane, Simd, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
@@ -200,14 +200,7 @@ fn transpose_tiles<S: Simd, R: Lane>(simd: S, rows: &[&[R; MAX_LEN]], start: usi
         }
         tiles[row] = R::concat::<S>(blocks);
     }
-    for _ in 0..side.ilog2() {
-        let before = tiles;
-        for row in 0..side / 2 {
-            (tiles[2 * row], tiles[2 * row + 1]) =
-                R::interleave_blocks::<S>(before[row], before[row + side / 2]);
-        }
-    }
-    tiles
+    transpose(tiles, side, R::interleave_blocks::<S>)
 }
 
 /// Whether no rank is above the one before it, in any lane.

@@ -176,17 +176,21 @@ pub(super) const fn tile_side<K>() -> usize {
     16 / size_of::<K>()
 }
 
+/// Transposes the square tiles in the first `side` of `rows`. `interleave` interleaves two rows within each tile.
 #[inline(always)]
-pub(super) fn transpose<S: Simd, R: Lane>(mut tile: Tile<S, R>) -> Tile<S, R> {
-    let side = Block::<S, R>::LEN;
+pub(super) fn transpose<V: Copy>(
+    mut rows: [V; 16],
+    side: usize,
+    interleave: impl Fn(V, V) -> Pair<V>,
+) -> [V; 16] {
     // A perfect shuffle rotates the bits of (row, column) by one.
     for _ in 0..side.ilog2() {
-        let before = tile;
+        let before = rows;
         for row in 0..side / 2 {
-            (tile[2 * row], tile[2 * row + 1]) = before[row].interleave(before[row + side / 2]);
+            (rows[2 * row], rows[2 * row + 1]) = interleave(before[row], before[row + side / 2]);
         }
     }
-    tile
+    rows
 }
 
 /// The largest of `ranks`. `N` is a multiple of 16.
