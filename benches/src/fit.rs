@@ -4,8 +4,8 @@ use crate::results::{self, Row};
 use crate::shape::Shape;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
-    ClusterKernel, ClusterLimits, Demand, Loads, choose_kernel, cluster_time, grid_time, plan_cluster,
-    plan_cluster_filter, plan_grid_tile,
+    ClusterKernel, ClusterLimits, Demand, GridMethod, Loads, choose_grid, choose_kernel, cluster_time,
+    grid_prefilter_time, grid_time, plan_cluster, plan_cluster_filter, plan_grid_prefilter,
 };
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, CostModel};
 use std::fmt;
@@ -41,6 +41,8 @@ pub enum Choice {
     Grid,
     /// The grid backend, by blocks that hold all keys in registers.
     GridTile,
+    /// The grid backend, by blocks that prefilter the keys.
+    GridPrefilter,
     /// A cluster for each segment, whose blocks stage chunks.
     Cluster {
         /// Its blocks.
@@ -58,11 +60,16 @@ pub enum Choice {
 }
 
 impl Choice {
-    /// Reads the end of a row's name: `-grid`, `-grid-tile`, `-cluster-tile`, `-filter-w2` for clusters of 2 blocks, or `-cluster-w4-s5` for
+    /// Reads the end of a row's name: `-grid`, `-grid-tile`, `-grid-prefilter`, `-cluster-tile`, `-filter-w2` for clusters of 2 blocks, or `-cluster-w4-s5` for
     /// clusters of 4 blocks with 5 stages each.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let named = [("-grid", Self::Grid), ("-grid-tile", Self::GridTile), ("-cluster-tile", Self::Tile)];
+        let named = [
+            ("-grid", Self::Grid),
+            ("-grid-tile", Self::GridTile),
+            ("-grid-prefilter", Self::GridPrefilter),
+            ("-cluster-tile", Self::Tile),
+        ];
         if let Some((_, choice)) = named.into_iter().find(|(end, _)| name.ends_with(end)) {
             return Some(choice);
         }
@@ -74,12 +81,23 @@ impl Choice {
     }
 }
 
+impl From<GridMethod> for Choice {
+    fn from(method: GridMethod) -> Self {
+        match method {
+            GridMethod::Sample => Self::Grid,
+            GridMethod::Registers => Self::GridTile,
+            GridMethod::Prefilter => Self::GridPrefilter,
+        }
+    }
+}
+
 impl fmt::Display for Choice {
     /// The end of a row's name, without the hyphen in front.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Grid => f.write_str("grid"),
             Self::GridTile => f.write_str("grid-tile"),
+            Self::GridPrefilter => f.write_str("grid-prefilter"),
             Self::Cluster { width, stages } => write!(f, "cluster-w{width}-s{stages}"),
             Self::Tile => f.write_str("cluster-tile"),
             Self::Filter { width } => write!(f, "filter-w{width}"),
@@ -135,7 +153,7 @@ impl Case {
     fn choice_under(&self, policy: &ClusterPolicy, limits: &ClusterLimits) -> Choice {
         let chosen = choose_kernel(policy, &self.demand, limits);
         if chosen.is_grid_faster {
-            return plan_grid_tile(policy, &self.demand, limits).map_or(Choice::Grid, |_| Choice::GridTile);
+            return choose_grid(policy, &self.demand, limits).0.method.into();
         }
         match chosen.cluster {
             ClusterKernel::Tile(_) => Choice::Tile,
@@ -181,6 +199,10 @@ impl Case {
         let estimate = |choice| match choice {
             Choice::Grid => Some(grid_time(&self.demand, limits)),
             Choice::GridTile => Some(costs.grid_tile),
+            Choice::GridPrefilter => {
+                let plan = plan_grid_prefilter(&ClusterPolicy::DEFAULT, &self.demand, limits)?;
+                Some(grid_prefilter_time(&plan, &self.demand, limits))
+            }
             Choice::Filter { width } => {
                 let plan = plan_cluster_filter(&ClusterPolicy::DEFAULT, &self.demand, limits)?;
                 (plan.width == width).then_some(plan.time)

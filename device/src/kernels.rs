@@ -8,8 +8,8 @@ use crate::agents::cluster::{self, DefaultTuning, LargeK, Streaming};
 #[cfg(feature = "cluster")]
 use crate::agents::{block_pipeline, cluster_filter, cluster_tile};
 use crate::agents::{
-    block_select, collect, grid, grid_tile, group_order, kth, map_indices, nearest, order, place_candidates,
-    probe, route, subwarp_select, warp_select, write_items,
+    block_select, collect, grid, grid_prefilter, grid_tile, group_order, kth, map_indices, nearest, order,
+    place_candidates, probe, route, subwarp_select, warp_select, write_items,
 };
 use crate::params::{NearestParams, ProbeParams};
 use cluster_topk_abi::params::{
@@ -324,6 +324,14 @@ kernels! {
     any / "grid-tile-32", threads 512, blocks 1: grid_tile_32(GridParams) = grid_tile::run::<u32, 32, 4, 512>;
     /// Several blocks per segment, which hold up to 8,192 keys of 64 bits each.
     any / "grid-tile-64", threads 512, blocks 1: grid_tile_64(GridParams) = grid_tile::run::<u64, 16, 4, 512>;
+    /// Several blocks per segment of any number of keys of 8 bits, which they read once without a sample.
+    any / "grid-prefilter-8", threads 512, blocks 1: grid_prefilter_8(GridParams) = grid_prefilter::run::<u8, 512>;
+    /// Several blocks per segment of any number of keys of 16 bits, which they read once without a sample.
+    any / "grid-prefilter-16", threads 512, blocks 1: grid_prefilter_16(GridParams) = grid_prefilter::run::<u16, 512>;
+    /// Several blocks per segment of any number of keys of 32 bits, which they read once without a sample.
+    any / "grid-prefilter-32", threads 512, blocks 1: grid_prefilter_32(GridParams) = grid_prefilter::run::<u32, 512>;
+    /// Several blocks per segment of any number of keys of 64 bits, which they read once without a sample.
+    any / "grid-prefilter-64", threads 512, blocks 1: grid_prefilter_64(GridParams) = grid_prefilter::run::<u64, 512>;
     /// A block of 256 threads per segment of any number of keys of 8 bits: for many segments.
     any / "batch-8", threads BATCH_THREADS, blocks BATCH_BLOCKS: batch_8(GridParams) = grid::run_single::<u8, BATCH_THREADS, 1024>;
     /// A block of 256 threads per segment of any number of keys of 16 bits: for many segments.

@@ -176,8 +176,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// It is 0 except on the GPU engine, for four kinds of request:
     ///
-    /// * Few long segments, for which the grid backend uses the whole GPU: for each segment that is worked on at once, 25 KiB and a candidate
-    ///   buffer of at most 456 KiB. On sm_90 and newer the call also works without, on clusters; the [plan](Self::plan) says so. Older GPUs need
+    /// * Few long segments, for which the grid backend uses the whole GPU: for each segment that is worked on at once, 25 KiB and candidate
+    ///   buffers of at most 800 KiB. On sm_90 and newer the call also works without, on clusters; the [plan](Self::plan) says so. Older GPUs need
     ///   it for few segments of more than 16,384 keys.
     /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item in a
     ///   [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same for more than about 5,000 items of a

@@ -18,11 +18,11 @@ pub struct GridParams {
     pub members: u32,
     /// Candidates that a block has room for.
     pub candidates: u32,
-    /// Which of its two launches this is, for the kernel whose blocks hold all keys. The other kernels ignore it.
+    /// Which of its two launches this is, for the kernels whose blocks hold or prefilter all keys. The other kernels ignore it.
     pub step: GridStep,
 }
 
-/// A launch of the grid kernel whose blocks hold all keys.
+/// A launch of a grid kernel whose blocks hold or prefilter all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum GridStep {

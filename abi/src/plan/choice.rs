@@ -1,8 +1,9 @@
 //! Chooses between the kernels for segments that are too long for the baseline.
 
 use super::{
-    ClusterFilterPlan, ClusterLimits, ClusterTilePlan, Demand, cluster_time, grid_policy, grid_time,
-    plan_cluster_filter, plan_cluster_tile, plan_grid_tile,
+    ClusterFilterPlan, ClusterLimits, ClusterTilePlan, Demand, GridMethod, GridPlan, cluster_time,
+    grid_policy, grid_prefilter_time, grid_time, plan_cluster_filter, plan_cluster_tile, plan_grid,
+    plan_grid_prefilter, plan_grid_tile,
 };
 use crate::policy::{ClusterPolicy, ClusterSizing, RegisterTile};
 use core::cell::LazyCell;
@@ -63,11 +64,28 @@ pub fn choose_kernel(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLi
     if filter.is_some() && grid_policy(demand, limits).is_batch() && demand.max_k <= SMALL_BLOCKS_MAX_K {
         return KernelChoice { cluster, is_grid_faster: true };
     }
-    let holds_keys = plan_grid_tile(policy, demand, limits).is_some();
-    let grid = if holds_keys { limits.costs.grid_tile } else { grid_time(demand, limits) };
-    let is_grid_faster = filter.is_none_or(|plan| grid < plan.time)
+    let (plan, grid) = choose_grid(policy, demand, limits);
+    // Clusters that hold all keys have no estimate. Only more blocks that do the same were measured to be faster.
+    let may_be_faster = plan.method == GridMethod::Registers || !matches!(cluster, ClusterKernel::Tile(_));
+    let is_grid_faster = may_be_faster
+        && filter.is_none_or(|plan| grid < plan.time)
         && staging.is_some_and(|staging| grid + grid / 20 < staging);
     KernelChoice { cluster, is_grid_faster }
+}
+
+/// The launch with which the grid backend serves the demand, and its estimated time in nanoseconds: blocks that hold all keys if they can, otherwise the
+/// faster of the others.
+#[must_use]
+pub fn choose_grid(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLimits) -> (GridPlan, u64) {
+    let prefilter = plan_grid_prefilter(policy, demand, limits);
+    let prefilter = prefilter.map(|plan| (plan, grid_prefilter_time(&plan, demand, limits)));
+    let holding = || plan_grid_tile(policy, demand, limits).map(|plan| (plan, limits.costs.grid_tile));
+    let sampling = grid_time(demand, limits);
+    prefilter
+        .filter(|_| policy.forces_prefilter)
+        .or_else(holding)
+        .or(prefilter.filter(|(_, time)| *time < sampling))
+        .unwrap_or_else(|| (plan_grid(grid_policy(demand, limits), demand, limits), sampling))
 }
 
 #[cfg(test)]

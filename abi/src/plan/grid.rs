@@ -6,6 +6,29 @@ use crate::arith;
 use crate::policy::{
     ClusterPolicy, ClusterShape, CostModel, GridMemory, GridPolicy, GridWorkspace, word_bytes,
 };
+use core::fmt;
+
+/// How the blocks of the grid backend find the candidates of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum GridMethod {
+    /// They bound the k-th key by a sample, and keep the keys within the bound. Several blocks of a segment wait for each other, so all run at once.
+    Sample,
+    /// They hold all keys in registers. A second launch selects from the best keys of each block.
+    Registers,
+    /// Each block keeps the best keys of small groups while it reads, and finds its own best keys by these. A second launch selects from them; all its
+    /// blocks run at once.
+    Prefilter,
+}
+
+impl fmt::Display for GridMethod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Sample => "sample",
+            Self::Registers => "registers",
+            Self::Prefilter => "prefilter",
+        })
+    }
+}
 
 /// A launch of the grid backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +43,8 @@ pub struct GridPlan {
     pub block_keys: u32,
     /// Selected items of a segment that a block has room for; 0 if it writes them without a list.
     pub listed: u32,
-    /// Whether the blocks [hold all keys](super::plan_grid_tile) of a segment.
-    pub holds_keys: bool,
+    /// Which kernel it is.
+    pub method: GridMethod,
     /// Items of a segment that the kernel sorts, at most.
     pub sorted: u32,
     /// Dynamic shared memory of a block, in bytes.
@@ -81,7 +104,7 @@ pub const fn plan_grid(policy: GridPolicy, demand: &Demand, limits: &ClusterLimi
         members,
         block_keys: candidates,
         listed,
-        holds_keys: false,
+        method: GridMethod::Sample,
         sorted,
         dynamic_smem_bytes: GridMemory::of(policy, word, candidates, listed).bytes,
         workspace: GridWorkspace::of(policy, word, groups, members, candidates),
@@ -94,7 +117,7 @@ const fn room(policy: GridPolicy, word_bytes: u32, listed: u32, limits: &Cluster
     (limits.smem_per_block_optin_bytes.saturating_sub(without) / if word_bytes > 4 { 12 } else { 8 }) as u64
 }
 
-/// What the grid backend takes by estimate, in nanoseconds.
+/// What a launch of [`plan_grid`] takes by estimate, in nanoseconds.
 #[must_use]
 pub const fn grid_time(demand: &Demand, limits: &ClusterLimits) -> u64 {
     let CostModel { grid_wave, grid_kib, grid_kilo_item, .. } = limits.costs;

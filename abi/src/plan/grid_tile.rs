@@ -1,6 +1,6 @@
 //! Plans a launch of the grid kernel whose blocks hold all keys in registers.
 
-use super::{ClusterLimits, Demand, GridPlan};
+use super::{ClusterLimits, Demand, GridMethod, GridPlan};
 use crate::policy::{ClusterPolicy, GridTileWorkspace, GridWorkspace, RegisterTile, SegmentLines};
 
 /// Plans a launch in which all blocks run at once, with as few for each segment as hold it. None if the policy does not allow that blocks hold all
@@ -33,7 +33,7 @@ pub fn plan_grid_tile(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterL
         members: blocks,
         block_keys: tile.capacity(),
         listed: k,
-        holds_keys: true,
+        method: GridMethod::Registers,
         sorted,
         dynamic_smem_bytes,
         workspace: GridWorkspace {

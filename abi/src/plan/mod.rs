@@ -37,13 +37,15 @@ mod cluster_filter;
 mod cluster_tile;
 mod estimate;
 mod grid;
+mod grid_prefilter;
 mod grid_tile;
 mod search;
 
-pub use choice::{ClusterKernel, KernelChoice, choose_kernel};
+pub use choice::{ClusterKernel, KernelChoice, choose_grid, choose_kernel};
 pub use cluster_filter::{ClusterFilterPlan, plan_cluster_filter};
 pub use cluster_tile::{ClusterTilePlan, plan_cluster_tile};
-pub use grid::{GridPlan, cluster_time, grid_policy, grid_time, plan_grid};
+pub use grid::{GridMethod, GridPlan, cluster_time, grid_policy, grid_time, plan_grid};
+pub use grid_prefilter::{grid_prefilter_time, plan_grid_prefilter};
 pub use grid_tile::plan_grid_tile;
 
 use core::fmt;

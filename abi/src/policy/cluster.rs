@@ -42,7 +42,7 @@ pub struct ClusterPolicy {
     /// Segments up to this many keys take the single-block path where they fit it: up to 2^31 − 1.
     pub single_block_max_seg_size: u32,
     /// The largest k for which the blocks of a cluster may read all keys once, holding or filtering them: up to 4,096, or 0 for never. With 0 those
-    /// of the grid backend do not hold keys in registers, either.
+    /// of the grid backend always take a sample.
     pub read_once_max_k: u32,
     /// Chunks that a block must own to join the effective cluster: at least 1, which drops blocks without any.
     pub min_chunks_per_block: u32,
@@ -55,6 +55,8 @@ pub struct ClusterPolicy {
     /// otherwise stage them in as much shared memory as the caps allow. If the caps or the device do not allow this width, no launch is found.
     /// Portable launches and those of single blocks for short segments are not searched for.
     pub forced_width: Option<u32>,
+    /// Likewise, and for tests: the blocks of the grid backend prefilter their keys if they can, whatever the estimates.
+    pub forces_prefilter: bool,
 }
 
 impl ClusterPolicy {
@@ -75,6 +77,7 @@ impl ClusterPolicy {
         max_cluster_width: None,
         max_resident_chunks: None,
         forced_width: None,
+        forces_prefilter: false,
     };
 
     /// The widest cluster of the kernels that read all keys once, for `k` selected items; `None` if the policy leaves them to other kernels. Whether a

@@ -1,4 +1,4 @@
-//! The agents (as in CUB): the code of the kernels. The first nine select the k best keys of each segment; most others prepare or finish
+//! The agents (as in CUB): the code of the kernels. The first ten select the k best keys of each segment; most others prepare or finish
 //! their work.
 //!
 //! | module | threads per segment | used for |
@@ -9,6 +9,7 @@
 //! | `block_pipeline` | a thread block | the same, for many segments (sm_90) |
 //! | [`grid`] | any number of thread blocks | any number of keys |
 //! | [`grid_tile`] | any number of thread blocks | small k of few segments that fit their registers |
+//! | [`grid_prefilter`] | any number of thread blocks | k up to 4,096 of few longer segments |
 //! | `cluster` | a thread-block cluster | any number of keys (sm_90) |
 //! | `cluster_filter` | a thread-block cluster | k up to 4,096 of many segments (sm_90) |
 //! | `cluster_tile` | a thread-block cluster | k up to 4,096 of few segments that fit their registers (sm_90) |
@@ -29,7 +30,7 @@
 //! The *best* keys are the smallest or the largest, as the call asks. *Ties* are keys that equal the k-th best. An *item* is a key with its
 //! index. An *ordered key* is a key mapped to an unsigned integer, so that the best key is the least.
 //!
-//! [`grid`] and `cluster_filter` are built from the [`stages`](crate::stages), which are the same for every group of blocks; [`grid_tile`] and
+//! [`grid`], [`grid_prefilter`] and `cluster_filter` are built from the [`stages`](crate::stages), which are the same for every group of blocks; [`grid_tile`] and
 //! `cluster_tile` end with them, and [`block_select`] and `block_pipeline` sort with one. The other selecting kernels have steps of their own.
 
 mod best_candidates;
@@ -51,6 +52,8 @@ mod cluster_rows;
 pub mod cluster_tile;
 pub mod collect;
 pub mod grid;
+pub mod grid_prefilter;
+mod grid_rows;
 pub mod grid_tile;
 pub mod group_order;
 pub mod kth;

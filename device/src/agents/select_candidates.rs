@@ -1,4 +1,4 @@
-//! Selects the k best keys of a segment from the candidates of several blocks: the last step of the kernels whose blocks hold all keys in registers.
+//! Selects the k best keys of a segment from the candidates of several blocks: the last step of the kernels that read the keys once.
 //!
 //! A block sends more candidates than it is likely to have of the k best, but not k. So a key that is no candidate can be one of the k best. That
 //! is found out, and then all keys are selected from instead, which takes longer.
@@ -110,9 +110,49 @@ pub(super) unsafe fn select_best_of_blocks<K, S, const THREADS: u32>(
 pub(super) unsafe fn select_candidates<K, S, const THREADS: u32>(
     call: &KernelParams,
     segment: &Segment<'_, K>,
-    mut candidates: Option<S>,
+    candidates: Option<S>,
     coverage: Coverage<K::Ordered>,
 ) where
+    K: Key + core::ops::BitXor<Output = K>,
+    S: Source<K::Ordered>,
+{
+    // SAFETY: the caller's promise.
+    unsafe { select::<K, S, THREADS, true>(call, segment, candidates, coverage) };
+}
+
+/// [`select_candidates`] that returns false, without writing any item, instead of selecting from all keys.
+///
+/// # Safety
+///
+/// As for [`select_candidates`].
+#[inline(always)]
+pub(super) unsafe fn select_if_complete<K, S, const THREADS: u32>(
+    call: &KernelParams,
+    segment: &Segment<'_, K>,
+    candidates: S,
+    coverage: Coverage<K::Ordered>,
+) -> bool
+where
+    K: Key + core::ops::BitXor<Output = K>,
+    S: Source<K::Ordered>,
+{
+    // SAFETY: the caller's promise.
+    unsafe { select::<K, S, THREADS, false>(call, segment, Some(candidates), coverage) }
+}
+
+/// [`select_candidates`] if it `FALLS_BACK` on all keys, otherwise [`select_if_complete`].
+///
+/// # Safety
+///
+/// As for these.
+#[inline(always)]
+unsafe fn select<K, S, const THREADS: u32, const FALLS_BACK: bool>(
+    call: &KernelParams,
+    segment: &Segment<'_, K>,
+    mut candidates: Option<S>,
+    coverage: Coverage<K::Ordered>,
+) -> bool
+where
     K: Key + core::ops::BitXor<Output = K>,
     S: Source<K::Ordered>,
 {
@@ -127,8 +167,9 @@ pub(super) unsafe fn select_candidates<K, S, const THREADS: u32>(
         let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
         // SAFETY: as above.
         match unsafe { select.write_best(segment, key_order, source, coverage) } {
-            Outcome::Written => return,
-            Outcome::Incomplete => candidates = None,
+            Outcome::Written => return true,
+            Outcome::Incomplete if FALLS_BACK => candidates = None,
+            Outcome::Incomplete => return false,
             Outcome::Declined { least, greatest } => search = Search { least, greatest, ..all },
         }
     }
@@ -144,6 +185,9 @@ pub(super) unsafe fn select_candidates<K, S, const THREADS: u32>(
         // SAFETY: as above.
         if source.candidates.is_none() || unsafe { coverage.has_best(|last| last.includes(cutoff)) } {
             break cutoff;
+        }
+        if !FALLS_BACK {
+            return false;
         }
         (source.candidates, search) = (None, all);
     };
@@ -162,4 +206,5 @@ pub(super) unsafe fn select_candidates<K, S, const THREADS: u32>(
         // SAFETY: as above.
         unsafe { sort.write_sorted(segment, key_order, segment.selected().min(sort.capacity)) };
     }
+    true
 }

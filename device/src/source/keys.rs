@@ -11,7 +11,7 @@ use crate::arch::Vec16;
 use crate::arch::bulk;
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
-use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 
 /// A vector in registers.
@@ -52,6 +52,18 @@ impl<'p, K: Key + core::ops::BitXor<Output = K>, const THREADS: u32> Keys<'p, K,
         Self { segment: *segment, aligned, key_order, head, vectors, rank, members }
     }
 
+    /// The number of this block among those that divide the keys.
+    #[inline(always)]
+    pub fn rank(&self) -> u32 {
+        self.rank
+    }
+
+    /// The number of these blocks.
+    #[inline(always)]
+    pub fn members(&self) -> u32 {
+        self.members
+    }
+
     /// The number of vectors of the whole segment.
     #[inline(always)]
     pub fn vectors(&self) -> u32 {
@@ -75,16 +87,6 @@ impl<'p, K: Key + core::ops::BitXor<Output = K>, const THREADS: u32> Keys<'p, K,
                 Vec16::gather(|lane| self.segment.load_key(self.index_of(number) + lane as u32))
             })
         }
-    }
-
-    /// The best of a vector's keys, ordered.
-    #[inline(always)]
-    pub fn best_of(&self, vector: Vec16) -> K::Ordered {
-        let mut best = K::Ordered::WORST;
-        for lane in 0..K::PER_VEC16 {
-            best = best.min(self.key_order.ordered(vector.get(lane)));
-        }
-        best
     }
 
     /// Calls `each` with this thread's vectors, [`BATCH`] at a time. Any thread.

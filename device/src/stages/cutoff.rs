@@ -28,6 +28,13 @@ impl Preference {
         self.is_reversed
     }
 
+    /// The same direction for `len` other things, such as vectors.
+    #[inline(always)]
+    #[must_use]
+    pub fn among(self, len: u32) -> Self {
+        Self { last: len.wrapping_sub(1), ..self }
+    }
+
     /// The preference of the item of key `index`.
     #[inline(always)]
     pub fn of_index(self, index: u32) -> u32 {

@@ -73,7 +73,7 @@ impl GroupSample {
         let number = self.parts.vector(nth & self.parts.count().wrapping_sub(1));
         let [vector] = keys.load([number]);
         let is_sampled = nth < self.parts.count();
-        let own = if is_sampled { keys.best_of(vector) } else { K::Ordered::WORST };
+        let own = if is_sampled { keys.key_order.best_of(vector) } else { K::Ordered::WORST };
         // SAFETY: the caller's promise, here and below.
         let best = unsafe { own.warp_min() };
         // SAFETY: as above.

@@ -5,6 +5,7 @@
 //! | [`sample`] | estimates a bound on the k-th item from a sample of the keys |
 //! | [`group_sample`] | the same, from more keys, by a group of many blocks together |
 //! | [`filter`] | reads all keys once and keeps those within the bound |
+//! | [`prefilter`] | instead of these: reads all keys of a block once and keeps its best, bounded by delegates |
 //! | [`select`] | selects and sorts the candidates of one block in a single pass; if it declines, the next three follow |
 //! | [`refine`] | finds the k-th item exactly, by histograms |
 //! | [`scatter`] | gives each selected item its output offset |
@@ -16,6 +17,7 @@ pub mod cutoff;
 pub mod filter;
 pub mod group_sample;
 pub mod order;
+pub mod prefilter;
 pub mod refine;
 pub mod sample;
 pub mod scatter;

@@ -181,18 +181,29 @@ where
     };
     let best = sample.best(preference);
     sample.delegate = takes_best.then_some(best);
-    // The histogram ends at a key that `rank` sampled keys reach: the threads form at least `rank` groups, and it is the worst of their best keys.
-    // Larger groups give a better key, and so narrower buckets and fewer atomic operations.
-    let mut reached = best.0;
+    // SAFETY: the caller's promise.
+    let reached = unsafe { reached_by::<_, THREADS>(best.0, rank) };
+    let reached = if rank <= THREADS { reached.min(K::ONES.widened()) } else { K::ONES.widened() };
+    // SAFETY: the caller's promise; there are more keys than the rank says.
+    unsafe { bound::<_, _, _, THREADS>(alone, &sample, (best.0, reached), (rank, preference), extremes) }
+}
+
+/// The best key of a few neighbouring threads, of which each has its `best`. The threads form at least `rank` such groups, if they are as many. So `rank`
+/// keys are within the worst result, where a histogram can end. Larger groups give a better key, and so narrower buckets and fewer atomic operations.
+///
+/// # Safety
+///
+/// All threads of the block call it together with the same `rank`.
+#[inline(always)]
+pub(super) unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
+    let mut reached = best;
     for step in 0..2 {
         if rank <= THREADS >> (step + 1) {
             // SAFETY: the caller's promise; the branch is the same in the whole block.
             reached = reached.min(unsafe { warp::shuffle_xor(warp::ALL, reached, 1 << step) });
         }
     }
-    let reached = if rank <= THREADS { reached.min(K::ONES.widened()) } else { K::ONES.widened() };
-    // SAFETY: the caller's promise; there are more keys than the rank says.
-    unsafe { bound::<_, _, _, THREADS>(alone, &sample, (best.0, reached), (rank, preference), extremes) }
+    reached
 }
 
 /// Bounds the item of rank `rank` of a sample. None of this thread's items is better than `least`, and at least `rank` items are within the

@@ -35,7 +35,7 @@ pub struct ClusterCaps {
     pub single_block_max_seg_size: u32,
     /// The largest k for which the thread blocks of a cluster may read all keys once, instead of chunk by chunk in every pass: up to 4,096, or 0 for
     /// never. They hold them in registers, if segments are few, and otherwise keep those within a bound from a sample; unless other caps concern
-    /// chunks. With 0 the thread blocks of the grid backend do not hold keys in registers, either.
+    /// chunks. With 0 the thread blocks of the grid backend always take a sample.
     pub read_once_max_k: u32,
     /// The fewest chunks for which another thread block is used: at least 1.
     pub min_chunks_per_block: u32,

@@ -84,7 +84,7 @@ impl Gpu {
             grid: Some(GridPlan {
                 blocks_per_segment: launch.plan.members,
                 segments_at_once: launch.plan.groups,
-                holds_keys: launch.plan.holds_keys,
+                method: launch.plan.method,
                 sorted_items: launch.plan.sorted,
                 workspace_bytes: choice.workspace_bytes(),
             }),

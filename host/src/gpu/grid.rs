@@ -4,8 +4,8 @@ use super::driver::LaunchShape;
 use super::kernel_names::{KernelName, kernel_for};
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{GridParams, GridStep, KernelParams};
-use cluster_topk_abi::plan::{ClusterLimits, Demand, GridPlan, grid_policy, plan_grid, plan_grid_tile};
-use cluster_topk_abi::policy::{ClusterPolicy, GridPolicy};
+use cluster_topk_abi::plan::{ClusterLimits, Demand, GridMethod, GridPlan, choose_grid};
+use cluster_topk_abi::policy::ClusterPolicy;
 
 /// The kernel and its plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,18 +15,27 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
-    /// The launch for a demand: by blocks that hold all keys, if the policy allows that and they can.
+    /// The launch for a demand.
     pub(super) fn of(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLimits) -> Self {
-        if let Some(plan) = plan_grid_tile(policy, demand, limits) {
-            return Self { kernel: holding_kernel(demand.key_width), plan };
-        }
-        let policy = grid_policy(demand, limits);
-        Self { kernel: kernel(demand.key_width, policy), plan: plan_grid(policy, demand, limits) }
+        let (plan, _) = choose_grid(policy, demand, limits);
+        Self { kernel: kernel(demand.key_width, &plan), plan }
     }
 
-    /// Whether its blocks wait for each other, so that all must run at once.
-    pub(super) const fn is_cooperative(&self) -> bool {
-        self.plan.members > 1 && !self.plan.holds_keys
+    /// Bytes at the front of the workspace that must be zero before the first launch.
+    pub(super) const fn zeroed_bytes(&self) -> u64 {
+        match self.plan.method {
+            GridMethod::Sample => self.plan.workspace.zeroed_bytes(),
+            GridMethod::Registers | GridMethod::Prefilter => 0,
+        }
+    }
+
+    /// Whether the blocks of a step wait for each other, so that all must run at once.
+    pub(super) const fn is_cooperative(&self, step: GridStep) -> bool {
+        match self.plan.method {
+            GridMethod::Sample => self.plan.members > 1,
+            GridMethod::Registers => false,
+            GridMethod::Prefilter => matches!(step, GridStep::Select),
+        }
     }
 
     /// Its shape.
@@ -46,21 +55,25 @@ impl Launch {
         GridParams { call, workspace, groups, members, candidates, step: GridStep::Gather }
     }
 
-    /// The launch that follows the one with `params`, if the blocks hold all keys: a block for each segment selects from their candidates.
+    /// The launch that follows the one with `params`, if there is one: it selects from the candidates of all blocks.
     pub(super) fn second(&self, params: GridParams) -> Option<(LaunchShape, GridParams)> {
-        let shape = LaunchShape { blocks: self.plan.groups, ..self.shape() };
-        self.plan.holds_keys.then_some((shape, GridParams { step: GridStep::Select, ..params }))
+        let shape = match self.plan.method {
+            GridMethod::Sample => return None,
+            GridMethod::Registers => LaunchShape { blocks: self.plan.groups, ..self.shape() },
+            GridMethod::Prefilter => self.shape(),
+        };
+        Some((shape, GridParams { step: GridStep::Select, ..params }))
     }
 }
 
-/// The kernel for keys of this width whose blocks hold all keys of a segment.
-const fn holding_kernel(width: KeyWidth) -> KernelName {
-    kernel_for!(width, "grid-tile", "grid_tile")
-}
-
-/// The kernel for keys of this width that reads them from memory. It serves every contract and form.
-const fn kernel(width: KeyWidth, policy: GridPolicy) -> KernelName {
-    if policy.is_batch() { kernel_for!(width, "batch", "batch") } else { kernel_for!(width, "grid", "grid") }
+/// The kernel of a plan for keys of this width.
+const fn kernel(width: KeyWidth, plan: &GridPlan) -> KernelName {
+    match plan.method {
+        GridMethod::Sample if plan.policy.is_batch() => kernel_for!(width, "batch", "batch"),
+        GridMethod::Sample => kernel_for!(width, "grid", "grid"),
+        GridMethod::Registers => kernel_for!(width, "grid-tile", "grid_tile"),
+        GridMethod::Prefilter => kernel_for!(width, "grid-prefilter", "grid_prefilter"),
+    }
 }
 
 #[cfg(test)]
@@ -101,7 +114,7 @@ mod tests {
                         let shape = launch.shape();
                         assert_eq!(kernel.max_threads, shape.threads);
                         let blocks = launch.plan.policy.blocks_per_multiprocessor();
-                        assert!(launch.plan.holds_keys || kernel.min_blocks == blocks);
+                        assert!(launch.plan.method != GridMethod::Sample || kernel.min_blocks == blocks);
                         let resident = launch.plan.members == 1 || shape.blocks <= multiprocessors;
                         assert!(shape.blocks > 0 && resident, "{demand:?} {launch:?}");
                         assert!(shape.shared_bytes <= smem, "{demand:?} {launch:?}");
@@ -109,7 +122,12 @@ mod tests {
                         let params = launch.params(CALL, 1 << 20);
                         assert_eq!(u64::from(params.call.order_items), if max_k <= 2048 { max_k } else { 0 });
                         let second = launch.second(params).map(|(shape, _)| u64::from(shape.blocks));
-                        assert_eq!(second, launch.plan.holds_keys.then_some(num_segments));
+                        let expected = match launch.plan.method {
+                            GridMethod::Sample => None,
+                            GridMethod::Registers => Some(num_segments),
+                            GridMethod::Prefilter => Some(shape.blocks.into()),
+                        };
+                        assert_eq!(second, expected);
                         assert_eq!(params.groups * params.members, shape.blocks);
                     }
                 }
@@ -117,6 +135,6 @@ mod tests {
         }
         let of_grid =
             |kernel: &&Kernel| ["grid_", "batch_"].iter().any(|family| kernel.entry.starts_with(family));
-        assert_eq!(KERNELS.iter().filter(of_grid).count(), 12);
+        assert_eq!(KERNELS.iter().filter(of_grid).count(), 16);
     }
 }

@@ -201,6 +201,13 @@ impl Gpu {
         Self { policy: ClusterPolicy { forced_width: Some(width), ..self.policy }, ..self }
     }
 
+    /// The same engine, whose grid backend [prefilters](ClusterPolicy::forces_prefilter) if it can. For the same measurements, and for tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_forced_prefilter(self) -> Self {
+        Self { policy: ClusterPolicy { forces_prefilter: true, ..self.policy }, ..self }
+    }
+
     /// The same engine with modules of its own, whose PTX passes through `edit` before it is loaded. For the benchmark's stage clock.
     ///
     /// # Safety

@@ -67,19 +67,16 @@ impl Gpu {
         if let Selecting::Grid(grid) = &choice.launch {
             let address = workspace + choice.grid_workspace();
             let params = grid.params(*params, address);
-            let exchange = Exchange { address, bytes: grid.plan.workspace.zeroed_bytes() };
             // SAFETY: the caller's promise, here and below.
-            unsafe { self.clear(exchange) }?;
-            if grid.is_cooperative() {
-                // SAFETY: as above.
-                unsafe { function.launch_cooperatively(&self.stream, *shape, &params) }?;
-            } else {
-                // SAFETY: as above.
-                unsafe { function.launch(&self.stream, *shape, &params) }?;
-            }
-            if let Some((shape, params)) = grid.second(params) {
-                // SAFETY: as above.
-                unsafe { function.launch(&self.stream, shape, &params) }?;
+            unsafe { self.clear(Exchange { address, bytes: grid.zeroed_bytes() }) }?;
+            for (shape, params) in [(*shape, params)].into_iter().chain(grid.second(params)) {
+                if grid.is_cooperative(params.step) {
+                    // SAFETY: as above.
+                    unsafe { function.launch_cooperatively(&self.stream, shape, &params) }?;
+                } else {
+                    // SAFETY: as above.
+                    unsafe { function.launch(&self.stream, shape, &params) }?;
+                }
             }
         } else {
             // SAFETY: as above.

@@ -1,6 +1,6 @@
 //! The GPU part of a plan.
 
-use super::{Backend, Waves, WidthReason};
+use super::{Backend, GridMethod, Waves, WidthReason};
 use cluster_topk_abi::arch::ComputeCapability;
 use core::fmt;
 
@@ -108,9 +108,8 @@ pub struct GridPlan {
     pub blocks_per_segment: u32,
     /// Segments that are worked on at once.
     pub segments_at_once: u32,
-    /// Whether the blocks hold all keys of a segment in registers; the kernel is then launched a second time, to select from the best keys of each.
-    /// Otherwise they bound the k-th key by a sample, and wait for each other, so that all run at once.
-    pub holds_keys: bool,
+    /// How they find the candidates of a segment.
+    pub method: GridMethod,
     /// The most items of a segment that the selecting kernel sorts itself; 0 if the output is unsorted, or a second launch sorts it.
     pub sorted_items: u32,
     /// Bytes of the workspace that it uses, with those of the second launch.
@@ -219,8 +218,11 @@ impl fmt::Display for ClusterPlan {
 impl fmt::Display for GridPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\nsegments  up to {} at once", self.segments_at_once)?;
-        if self.holds_keys {
-            write!(f, "\nkeys      in registers; a second launch selects from the best of each block")?;
+        let second = "a second launch selects from the best of each block";
+        match self.method {
+            GridMethod::Sample => {}
+            GridMethod::Registers => write!(f, "\nkeys      in registers; {second}")?,
+            GridMethod::Prefilter => write!(f, "\nkeys      read once, without a sample; {second}")?,
         }
         if self.sorted_items > 0 {
             write!(
@@ -342,27 +344,28 @@ mod tests {
 
     #[test]
     fn a_grid_plan_says_how_many_blocks_work_on_a_segment() {
-        let grid = |holds_keys, sorted_items| {
+        let grid = |method, sorted_items| {
             let grid = Some(GridPlan {
                 blocks_per_segment: 33,
                 segments_at_once: 4,
-                holds_keys,
+                method,
                 sorted_items,
                 workspace_bytes: 0,
             });
             GpuPlan { backend: Backend::Grid, why: "forced", grid, ..plan(None) }.to_string()
         };
         assert_eq!(
-            grid(false, 0),
+            grid(GridMethod::Sample, 0),
             "backend   grid: 33 thread blocks per segment (forced)\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel cluster_32\n\
              segments  up to 4 at once"
         );
         let order = "\norder     by one block of a segment, in shared memory: up to 1 items a segment";
-        assert_eq!(grid(false, 1), grid(false, 0) + order);
+        assert_eq!(grid(GridMethod::Sample, 1), grid(GridMethod::Sample, 0) + order);
         assert_eq!(
-            grid(true, 0),
-            grid(false, 0) + "\nkeys      in registers; a second launch selects from the best of each block"
+            grid(GridMethod::Registers, 0),
+            grid(GridMethod::Sample, 0)
+                + "\nkeys      in registers; a second launch selects from the best of each block"
         );
     }
 

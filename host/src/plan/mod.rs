@@ -8,7 +8,7 @@ mod gpu;
 #[cfg(feature = "serde")]
 mod serialize;
 
-pub use cluster_topk_abi::plan::{Waves, WidthReason};
+pub use cluster_topk_abi::plan::{GridMethod, Waves, WidthReason};
 pub use cluster_topk_abi::selector::Backend;
 pub use gpu::{ClusterPlan, GpuPlan, GridPlan, OrderPlan};
 

@@ -92,7 +92,7 @@ structures! {
         streams,
         sorted_items,
     }
-    GridPlan { blocks_per_segment, segments_at_once, holds_keys, sorted_items, workspace_bytes, }
+    GridPlan { blocks_per_segment, segments_at_once, method => Text(method), sorted_items, workspace_bytes, }
 }
 
 impl Serialize for EnginePlan {

@@ -1,9 +1,9 @@
 //! Any number of blocks per segment.
 
 use cluster_topk_abi::params::{GridParams, GroupOrderParams};
-use cluster_topk_abi::policy::GridPolicy;
+use cluster_topk_abi::policy::{GridPolicy, Prefilter};
 use cluster_topk_device::agents::grid::{run, run_single};
-use cluster_topk_device::agents::group_order;
+use cluster_topk_device::agents::{grid_prefilter, group_order};
 
 /// The agent with its compile-time parameters.
 #[derive(Clone, Copy, Debug)]
@@ -79,3 +79,14 @@ macro_rules! agents {
     };
 }
 agents! { 32 x 16, 64 x 128 }
+
+const fn prefilter<const THREADS: u32>() -> Agent {
+    use grid_prefilter::run;
+    Agent {
+        policy: GridPolicy { threads: THREADS, ..Prefilter::POLICY },
+        kernels: [run::<u8, THREADS>, run::<u16, THREADS>, run::<u32, THREADS>, run::<u64, THREADS>],
+    }
+}
+
+/// Small blocks that prefilter their keys.
+pub static PREFILTER_AGENTS: &[Agent] = &[prefilter::<32>(), prefilter::<64>()];

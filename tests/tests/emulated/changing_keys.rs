@@ -8,7 +8,7 @@ use crate::cluster::{self, Emulated, Family, PAIRS, Shape};
 use crate::params::{Prepared, output_widths, prepare};
 use crate::register_tile::Holder;
 use crate::times;
-use crate::{cluster_filter, cluster_tile, grid, grid_tile, ordered, subwarp};
+use crate::{cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, ordered, subwarp};
 use cluster_topk_abi::params::{Flags, KernelParams, OrderParams};
 use cluster_topk_abi::policy::{OrderMemory, SubwarpTile, Workspace};
 use cluster_topk_emulate::{Launch, Memory, Options, Schedule, Use, launch};
@@ -230,6 +230,33 @@ fn by_grid_tiles<K: TestKey>(seeds: core::ops::Range<u64>) {
         }
         check_rows(&case, &prepared, &out);
     }
+}
+
+/// Several blocks for each segment, which prefilter their keys and load some of them again.
+fn by_prefilters<K: TestKey>(seeds: core::ops::Range<u64>) {
+    for seed in seeds {
+        let (rng, case) = (&mut rng(seed), any_case::<K>(seed));
+        let (mut prepared, out) = prepared(rng, &case);
+        let runner = grid_prefilter::Emulated::random::<K>(seed, prepared.max_size);
+        let items = prepared.max_k.min(prepared.max_size);
+        let is_sorted = prepared.params.flags.contains(Flags::SORTED);
+        if prepared.params.num_segments == 0 || is_sorted && items > u64::from(runner.order::<K>().capacity())
+        {
+            continue;
+        }
+        for (kernel, shape, params) in runner.configure::<K>(&mut prepared) {
+            let options = Options { cooperative: true, ..options(seed) };
+            run(&mut prepared.memory, shape, options, kernel, params, &(shape, &case.request));
+        }
+        check_rows(&case, &prepared, &out);
+    }
+}
+
+#[test]
+fn blocks_that_prefilter() {
+    by_prefilters::<u8>(0..100 * times());
+    by_prefilters::<f32>(0..200 * times());
+    by_prefilters::<i64>(0..100 * times());
 }
 
 #[test]

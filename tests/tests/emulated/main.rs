@@ -10,6 +10,7 @@ mod cluster_filter;
 mod cluster_tile;
 mod contracts;
 mod grid;
+mod grid_prefilter;
 mod grid_tile;
 mod group_order;
 mod hostile;

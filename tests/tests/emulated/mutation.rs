@@ -8,8 +8,8 @@ use crate::cluster::Family;
 use crate::register_tile::largest_in_one_block;
 use crate::runner::judge;
 use crate::{
-    bucket_sort, cluster, cluster_filter, cluster_tile, grid, grid_tile, group_order, ordered, pipeline,
-    probe, runner, subwarp,
+    bucket_sort, cluster, cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, group_order,
+    ordered, pipeline, probe, runner, subwarp,
 };
 use cluster_topk_emulate::{Mutation, Options, Report, Schedule, Site};
 use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
@@ -328,6 +328,49 @@ fn grid_selection_in_registers() {
         let runner = grid_tile::Emulated { agent, blocks: 3, schedule: options.schedule };
         judge(request, keys, |inputs, out| runner.launch(options, request, inputs, out))
     });
+}
+
+/// The prefilter, and the broadcast before the fallback. Keys of 8 bits overflow the rows.
+#[test]
+fn grid_that_prefilters() {
+    let run = |seed: u64, mutation| {
+        let (len, blocks) = (if seed % 10 == 4 { 300 } else { 3000 } - seed as usize % 7, 3);
+        let distribution = Distribution::ALL[seed as usize / 2 % Distribution::ALL.len()];
+        let pair = [Pair::Larger, Pair::Smaller, Pair::NotGuaranteed][seed as usize % 3];
+        let request =
+            Request { requirement: Requirement::of(pair, Order::Unsorted), seed, ..Request::single(60) };
+        let options = Options { mutation, ..grid::cooperative(Schedule::nth(seed)) };
+        let runner = grid_prefilter::Emulated {
+            agent: &grid_prefilter::AGENTS[1],
+            blocks,
+            schedule: options.schedule,
+        };
+        if seed % 10 == 8 {
+            let (request, keys) = (
+                Request { k: Number::plain(1000), ..request },
+                grid_prefilter::largest_in_one_block(seed, len, 9),
+            );
+            let runner = grid_prefilter::Emulated { blocks: 9, ..runner };
+            judge(&request, &keys, |inputs, out| runner.launch(options, &request, inputs, out))
+        } else if seed.is_multiple_of(2) {
+            let keys: Vec<f32> = keys(&mut rng(seed), distribution, len);
+            judge(&request, &keys, |inputs, out| runner.launch(options, &request, inputs, out))
+        } else {
+            let keys: Vec<u8> = keys(&mut rng(seed), distribution, 4 * len);
+            judge(&request, &keys, |inputs, out| runner.launch(options, &request, inputs, out))
+        }
+    };
+    // The sites of the other stages are left to the tests above.
+    let is_own =
+        |site: &Site| site.at.file().ends_with("prefilter.rs") || site.op.name() == "block::sync_any";
+    let (count, unnoticed) = survivors(|seed, mutation| {
+        let mut report = run(seed, mutation)?;
+        report.sites.retain(is_own);
+        report.scoped.retain(is_own);
+        Ok(report)
+    });
+    assert_eq!(unnoticed, []);
+    assert!(count >= 4, "{count} sites");
 }
 
 #[test]

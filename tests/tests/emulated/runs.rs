@@ -2,7 +2,7 @@
 //! Random keys almost never take this path.
 
 use crate::register_tile::Holder;
-use crate::{cluster_filter, cluster_tile, grid, grid_tile};
+use crate::{cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile};
 use cluster_topk_emulate::Schedule;
 use cluster_topk_tests::harness;
 use cluster_topk_tests::key::TestKey;
@@ -49,6 +49,11 @@ fn grids() {
         shape: grid::Shape { groups: 1, members: 1 + seed as u32 % 3, candidates: 1000 },
         schedule: Schedule::nth(seed),
     });
+}
+
+#[test]
+fn grids_that_prefilter() {
+    every_width(4000, |seed| grid_prefilter::Emulated::random::<f32>(seed, 4000));
 }
 
 #[test]

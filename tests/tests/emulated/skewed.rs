@@ -2,7 +2,7 @@
 
 use crate::agents::agents;
 use crate::register_tile::Holder;
-use crate::{cluster, cluster_filter, cluster_tile, grid, grid_tile, runner, times};
+use crate::{cluster, cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, runner, times};
 use cluster_topk_abi::policy::{GridPolicy, OrderPolicy};
 use cluster_topk_emulate::Schedule;
 use cluster_topk_tests::generators::{Case, pick, rng, skewed};
@@ -55,6 +55,10 @@ fn grid_tiles<K: TestKey>(seed: u64) {
     by_holder::<grid_tile::Emulated, K>(seed, 300..4000);
 }
 
+fn grid_prefilters<K: TestKey>(seed: u64) {
+    by_holder::<grid_prefilter::Emulated, K>(seed, 2000..12_000);
+}
+
 fn cluster_filters<K: TestKey>(seed: u64) {
     by_holder::<cluster_filter::Emulated, K>(seed, 2000..12_000);
 }
@@ -95,6 +99,7 @@ tests! {
     by_clusters: clusters,
     by_cluster_tiles: cluster_tiles,
     by_grid_tiles: grid_tiles,
+    by_grid_prefilters: grid_prefilters,
     by_cluster_filters: cluster_filters,
     by_grids: grids
 }

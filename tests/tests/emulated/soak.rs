@@ -2,7 +2,8 @@
 
 use crate::register_tile::cases;
 use crate::{
-    cluster, cluster_filter, cluster_tile, contracts, grid, grid_tile, matrix, pipeline, probe, skewed,
+    cluster, cluster_filter, cluster_tile, contracts, grid, grid_prefilter, grid_tile, matrix, pipeline,
+    probe, skewed,
 };
 use cluster_topk::Key;
 use cluster_topk_emulate::Schedule;
@@ -30,6 +31,7 @@ fn soak() {
                 cases::<cluster_tile::Emulated, $key>(seed..seed + 4, 1000);
                 cases::<cluster_filter::Emulated, $key>(seed..seed + 4, 1000);
                 cases::<grid_tile::Emulated, $key>(seed..seed + 4, 1000);
+                cases::<grid_prefilter::Emulated, $key>(seed..seed + 4, 1000);
                 // Each type has seeds of its own, so that the types get different cases.
                 skewed::every_agent::<$key>(16 * seed + <$key as Key>::TYPE as u64);
             };

@@ -129,6 +129,7 @@ fn of<K: TestKey>(device: &Device) {
         (&runner.on_clusters(ClusterCaps::PORTABLE), 1, 50, SERVED),
         (&runner.on_grid(true), 1, 50, SERVED),
         (&runner.on_grid(false), 1, 50, SERVED),
+        (&runner.prefiltering(), 1, 50, SERVED),
         (&runner.on_grid(true), 2 * multiprocessors, 50, SERVED),
         // More items than the selecting kernel sorts, whichever it is, and more than one block does.
         (&runner.on_clusters(ClusterCaps::NONE), 1, 3000, Requirement::DEFAULT),

@@ -30,6 +30,7 @@ mod limits;
 mod long;
 mod matrix;
 mod order;
+mod prefilter;
 mod routing;
 mod sets;
 mod sharded;
@@ -66,6 +67,7 @@ fn main() -> ExitCode {
     special::add(&mut tests);
     ties::add(&mut tests);
     skewed::add(&mut tests);
+    prefilter::add(&mut tests);
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);

@@ -1,6 +1,6 @@
 //! Fitted to the measurements in `benches/fit/`. `cargo xtask plan fit` writes this file.
 
-use super::{CostModel, FilterCosts, Time};
+use super::{CostModel, FilterCosts, PrefilterCosts, Time};
 
 pub(super) const MODEL: CostModel = CostModel {
     wave: Time { alone: 101, sharing: 129 },
@@ -18,6 +18,7 @@ pub(super) const MODEL: CostModel = CostModel {
     grid_kib: 32,
     grid_kilo_item: 8521,
     grid_tile: 13500,
+    prefilter: PrefilterCosts { fixed: 1000000, kilo_item: 3000, mebibyte: 40000 },
     filter: FilterCosts {
         fixed: 8636,
         doubling: 249,

@@ -21,14 +21,27 @@ use std::path::PathBuf;
 /// The most stages with which two blocks fit a multiprocessor of an H200.
 const STAGES_OF_TWO_BLOCKS: u32 = 5;
 
-/// Backends, caps and forced cluster widths that together lead to all launches. Several may lead to the same one.
-fn restrictions() -> Vec<(Backend, ClusterCaps, Option<u32>)> {
+/// What is forced besides the backend.
+#[derive(Clone, Copy)]
+enum Forced {
+    Nothing,
+    Prefilter,
+    /// The width of clusters.
+    Width(u32),
+}
+
+/// Backends, caps and what else is forced, which together lead to all launches. Several may lead to the same one.
+fn restrictions() -> Vec<(Backend, ClusterCaps, Forced)> {
     let (none, staging) = (ClusterCaps::NONE, ClusterCaps { read_once_max_k: 0, ..ClusterCaps::NONE });
     let two_blocks = ClusterCaps { max_resident_chunks: Some(STAGES_OF_TWO_BLOCKS), ..staging };
-    let mut all =
-        vec![(Backend::Grid, none, None), (Backend::Grid, staging, None), (Backend::Cluster, none, None)];
+    let mut all = vec![
+        (Backend::Grid, none, Forced::Nothing),
+        (Backend::Grid, none, Forced::Prefilter),
+        (Backend::Grid, staging, Forced::Nothing),
+        (Backend::Cluster, none, Forced::Nothing),
+    ];
     for caps in [none, staging, two_blocks] {
-        all.extend(CLUSTER_WIDTHS.map(|width| (Backend::Cluster, caps, Some(width))));
+        all.extend(CLUSTER_WIDTHS.map(|width| (Backend::Cluster, caps, Forced::Width(width))));
     }
     all
 }
@@ -40,14 +53,18 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     unforced: Setting,
 ) -> Result<Vec<Row>, Box<dyn Error>> {
     let (mut measured, mut rows) = (Vec::new(), Vec::new());
-    for (backend, caps, width) in restrictions() {
+    for (backend, caps, forced) in restrictions() {
         let setting = Setting { backend, caps, ..unforced };
         let gpu = gpu.clone().with_cluster_caps(caps)?;
-        let gpu = width.into_iter().fold(gpu, Gpu::with_forced_width);
+        let gpu = match forced {
+            Forced::Nothing => gpu,
+            Forced::Prefilter => gpu.with_forced_prefilter(),
+            Forced::Width(width) => gpu.with_forced_width(width),
+        };
         let plan = match input.plan(&gpu, setting) {
             // The segments are too short for this width, or the device has no such clusters.
             Err(error)
-                if width.is_some()
+                if matches!(forced, Forced::Width(_))
                     && matches!(error.downcast_ref(), Some(Unsupported { .. } | TooManySegments { .. })) =>
             {
                 continue;
@@ -102,7 +119,7 @@ impl FitFile {
 fn choice_of(plan: &Plan) -> Option<Choice> {
     let EnginePlan::Gpu(plan) = &plan.engine else { return None };
     if let Some(grid) = &plan.grid {
-        return Some(if grid.holds_keys { Choice::GridTile } else { Choice::Grid });
+        return Some(grid.method.into());
     }
     let (cluster, width) = (plan.cluster.as_ref()?, plan.cluster_width);
     Some(match cluster.width_reason {

@@ -122,16 +122,16 @@ impl Global<u32> {
         device::atomic(space, address, 4, Atomic::Add(value.into()), Scope::Device) as u32
     }
 
-    /// Loads element `index` again and again until its value has `passed`: PTX `ld.relaxed.gpu.global.u32`. Any thread. The launch is
+    /// Loads element `index` again and again until its value has `passed`, and returns that: PTX `ld.relaxed.gpu.global.u32`. Any thread. The launch is
     /// cooperative, so that the blocks it waits for run.
     #[track_caller]
-    pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) {
+    pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) -> u32 {
         device::check_cooperative();
         loop {
             let (space, address) = self.place(index, Op::LoadRelaxed);
             let value = device::atomic_load(space, address, 4, Scope::Device, device::LoadOrder::Relaxed);
             if passed(value as u32) {
-                return;
+                return value as u32;
             }
         }
     }

@@ -138,12 +138,12 @@ impl Global<u32> {
         old
     }
 
-    /// Loads element `index` again and again until its value has `passed`: PTX `ld.relaxed.gpu.global.u32`. Any thread. The launch is
+    /// Loads element `index` again and again until its value has `passed`, and returns that: PTX `ld.relaxed.gpu.global.u32`. Any thread. The launch is
     /// cooperative, so that the blocks it waits for run.
     ///
     /// With the feature `bounded-waits` it gives up after ten seconds, by PTX `trap`: the launch fails, and does not hang.
     #[inline(always)]
-    pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) {
+    pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) -> u32 {
         #[cfg(feature = "bounded-waits")]
         let timeout = Timeout::new();
         loop {
@@ -154,7 +154,7 @@ impl Global<u32> {
                      options(nostack, preserves_flags));
             }
             if passed(value) {
-                return;
+                return value;
             }
             #[cfg(feature = "bounded-waits")]
             timeout.check();

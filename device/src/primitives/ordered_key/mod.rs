@@ -8,7 +8,7 @@
 use super::warp_sort::Item;
 use crate::arch::shared::Shared;
 use crate::arch::warp::Shuffle;
-use crate::arch::{Scalar, opaque};
+use crate::arch::{Scalar, Vec16, opaque};
 use cluster_topk_abi::key_order::{Direction, KeyBits, KeyMasks, KeyType};
 use cluster_topk_abi::params::KernelParams;
 
@@ -256,6 +256,31 @@ impl<K: Key + core::ops::BitXor<Output = K>> KeyOrder<K> {
     pub fn total_order(self, key: K) -> K::Ordered {
         let (m1, m2) = (self.masks.m1.widened(), self.masks.m2.widened());
         key.widened().mapped(K::WIDTH.bits() - 1, m1, m2, self.direction.widened())
+    }
+
+    /// The best ordered key of a vector, in two instructions for each key.
+    ///
+    /// All keys are flipped as those with the better sign are. That is right for all integers. Floats with the worse sign then come last, but in
+    /// reverse order. So if there are no others, the greatest is the best.
+    #[inline(always)]
+    pub fn best_of(self, vector: Vec16) -> K::Ordered {
+        let flip = self.limit(K::Ordered::BEST).flip;
+        let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
+        let mut add = |flipped: K::Ordered| (least, greatest) = (least.min(flipped), greatest.max(flipped));
+        for nth in 0..K::PER_VEC16 {
+            add(if K::BYTES < 4 {
+                // A narrow key is compared in the highest bits of a word, whatever the others hold.
+                let (word, lane) = (nth as u32 * K::BYTES / 4, nth as u32 * K::BYTES % 4);
+                K::Ordered::shifted((vector.0[word as usize] ^ flip.low()) << (8 * lane), 0)
+            } else {
+                vector.get::<K>(nth).widened() ^ flip
+            });
+        }
+        let below = 8 * (<K::Ordered as Scalar>::BYTES - K::BYTES);
+        let (least, greatest) = (least.shr(below), greatest.shr(below));
+        let reversed = K::Ordered::truncate(self.masks.m1.widen() & !self.masks.m2.widen());
+        let has_better_sign = K::BYTES == 1 || reversed == K::Ordered::BEST || least <= reversed;
+        self.merge_zeros(if has_better_sign { least } else { greatest ^ reversed })
     }
 
     /// The ordered key of both zeros, if keys are floats. For integers it is the greatest value.

@@ -3,7 +3,7 @@
 extern crate std;
 
 use super::{Key, KeyOrder, Limit, OrderedKey};
-use crate::arch::Scalar;
+use crate::arch::{Scalar, Vec16};
 use cluster_topk_abi::key_order::{Direction, KeyType};
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::requirement::Contract;
@@ -21,7 +21,7 @@ fn admits<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
     low == 1
 }
 
-/// Limits around every key tell the keys up to it, and those before it, from the others, as the ordered keys do.
+/// Limits around every key tell the keys up to it, and those before it, from the others, as the ordered keys do. So does the best of a vector.
 fn limits_agree<K: Key + core::ops::BitXor<Output = K>>(types: &[KeyType], keys: &[u64]) {
     let keys: Vec<K> = keys.iter().map(|&bits| <K as Scalar>::truncate(bits)).collect();
     for &key_type in types {
@@ -44,6 +44,10 @@ fn limits_agree<K: Key + core::ops::BitXor<Output = K>>(types: &[KeyType], keys:
                         || std::format!("{key_type:?} {direction:?} {:x?}", [key, other].map(Scalar::widen));
                     assert_eq!(ordered.cmp(&cutoff), reference(key).cmp(&reference(other)), "{}", case());
                     assert_eq!(admits(within, key, other), ordered <= cutoff, "{}", case());
+                    for place in 0..K::PER_VEC16 {
+                        let vector = Vec16::gather(|lane| if lane == place { key } else { other });
+                        assert!(order.best_of(vector) == ordered.min(cutoff), "{}, at {place}", case());
+                    }
                     if cutoff != K::Ordered::BEST {
                         assert_eq!(admits(better, key, other), ordered < cutoff, "{}", case());
                     }

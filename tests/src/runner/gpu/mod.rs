@@ -78,17 +78,23 @@ impl GpuRunner {
         Self { caps, ..self.forcing(gpu, BackendOverride::ForceCluster) }
     }
 
-    /// A runner on this one's stream that forces the grid backend, whose blocks hold all keys of a segment if they can and `may_hold_keys`.
+    /// A runner on this one's stream that forces the grid backend, whose blocks hold or prefilter the keys if they can and `may_read_once`.
     ///
     /// # Panics
     ///
     /// Never: the caps are usable.
     #[must_use]
-    pub fn on_grid(&self, may_hold_keys: bool) -> Self {
-        let read_once_max_k = if may_hold_keys { ClusterCaps::NONE.read_once_max_k } else { 0 };
+    pub fn on_grid(&self, may_read_once: bool) -> Self {
+        let read_once_max_k = if may_read_once { ClusterCaps::NONE.read_once_max_k } else { 0 };
         let caps = ClusterCaps { read_once_max_k, ..ClusterCaps::NONE };
         let gpu = self.gpu.clone().with_cluster_caps(caps).expect("the caps are usable");
         self.forcing(gpu, BackendOverride::ForceGrid)
+    }
+
+    /// A runner on this one's stream that forces the grid backend, whose blocks prefilter the keys if they can.
+    #[must_use]
+    pub fn prefiltering(&self) -> Self {
+        self.forcing(self.gpu.clone().with_forced_prefilter(), BackendOverride::ForceGrid)
     }
 
     /// A runner on this one's stream that treats the device as one of compute capability 8.0.
