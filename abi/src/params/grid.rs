@@ -2,8 +2,8 @@ use super::{KernelParams, OrderParams};
 
 /// A call as the grid kernel receives it. 296 bytes, aligned to 8.
 ///
-/// The launch has `groups` times `members` blocks. A group works on one segment at a time; where there are more segments than groups, it
-/// goes on with the next.
+/// The launch has `groups` times `members` blocks. There is a group for each segment, except under [`BATCH`](crate::policy::GridPolicy::BATCH), whose
+/// blocks go on with further segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct GridParams {

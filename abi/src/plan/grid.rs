@@ -35,7 +35,7 @@ impl fmt::Display for GridMethod {
 pub struct GridPlan {
     /// The policy that the kernel is compiled with.
     pub policy: GridPolicy,
-    /// Groups of blocks, each of which works on one segment at a time.
+    /// Groups of blocks: one for each segment, or under [`GridPolicy::BATCH`] at most as many as run at once.
     pub groups: u32,
     /// Blocks of a group. If there are several that do not hold their keys, all blocks of the launch must run at once.
     pub members: u32,
@@ -79,7 +79,9 @@ pub const fn plan_grid(policy: GridPolicy, demand: &Demand, limits: &ClusterLimi
 
     let multiprocessors = arith::max(limits.multiprocessors as u64, 1) as u32;
     let blocks = multiprocessors * policy.blocks_per_multiprocessor();
-    let groups = arith::max(arith::min(demand.num_segments, blocks as u64), 1) as u32;
+    // Segments beyond the limit of a launch would have more output than a GPU has memory: see `grid_policy`.
+    let most = if policy.is_batch() { blocks } else { i32::MAX as u32 };
+    let groups = arith::max(arith::min(demand.num_segments, most as u64), 1) as u32;
     let members = if policy.is_batch() {
         1
     } else {
@@ -194,6 +196,20 @@ pub(super) mod tests {
             plan_grid(GridPolicy::BATCH, &demand(512, length, k, false), &ClusterLimits::H200).block_keys
         };
         assert_eq!((room(1 << 17, 1), room(1000, 10), room(10, 1)), (4096, 1000, 256));
+    }
+
+    /// Only the small blocks go on with further segments.
+    #[test]
+    fn large_blocks_select_from_one_segment() {
+        let blocks = |policy, segments| {
+            let plan = plan_grid(policy, &demand(segments, 1 << 20, 2048, true), &ClusterLimits::H200);
+            (plan.groups, plan.members)
+        };
+        assert_eq!(
+            [3, 67, 5000].map(|segments| blocks(GridPolicy::DEFAULT, segments)),
+            [(3, 44), (67, 1), (5000, 1)]
+        );
+        assert_eq!(blocks(GridPolicy::BATCH, 5000), (528, 1));
     }
 
     /// With 99 KiB a list of 4,096 items would leave room for fewer than 4,096 candidates, so that every segment would be read again.

@@ -31,7 +31,7 @@ pub struct CostModel {
     pub grid_kilo_item: u64,
     /// A call of the grid backend whose blocks hold all keys in registers, in nanoseconds.
     pub grid_tile: u64,
-    /// The grid kernel whose blocks prefilter their keys.
+    /// The grid kernel whose blocks prefilter their keys. Without measurements its fixed cost is so high that it is not chosen.
     pub prefilter: PrefilterCosts,
     /// The clusters that read the keys once.
     pub filter: FilterCosts,

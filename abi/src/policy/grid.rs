@@ -151,7 +151,7 @@ impl GroupOrderMemory {
 ///
 /// The front, [`exchange_bytes`](Self::exchange_bytes) for each group, must be zero when the kernel starts. It holds a counter of arrivals
 /// and three areas that barriers take in turn, each with a few numbers and a histogram. Behind it each group has two buffers for
-/// candidates, which segments take in turn.
+/// candidates, which barriers take in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GridWorkspace {
     /// Bytes of the front for each group.

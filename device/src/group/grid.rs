@@ -77,13 +77,6 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
         Self { rank: 0, size: 1, ..*self }
     }
 
-    /// The same block as a member of `size` blocks.
-    #[inline(always)]
-    #[must_use]
-    pub fn of_size(&self, size: u32) -> Self {
-        Self { size, ..*self }
-    }
-
     /// The area between barrier `barrier` and the next one.
     #[inline(always)]
     fn area(&self, barrier: u32) -> Global<u32> {
@@ -155,12 +148,6 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
         let area = self.area(self.barriers.wrapping_sub(1));
         let wide = |first: u64| u64::from(area.load(first)) | u64::from(area.load(first + 1)) << 32;
         (wide(LIMITS), wide(LIMITS + 2))
-    }
-
-    /// Copies the number of passed barriers from `other`, a copy of this group that has gone on.
-    #[inline(always)]
-    pub fn copy_barrier_count(&mut self, other: &Self) {
-        self.barriers = other.barriers;
     }
 
     /// [`Group::claim`] by means of `counter`. The group has several members.

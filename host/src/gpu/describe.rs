@@ -83,7 +83,10 @@ impl Gpu {
             keys_per_worker: u64::from(launch.plan.members) * u64::from(launch.plan.block_keys),
             grid: Some(GridPlan {
                 blocks_per_segment: launch.plan.members,
-                segments_at_once: launch.plan.groups,
+                segments_at_once: launch
+                    .plan
+                    .groups
+                    .min(self.limits.multiprocessors * launch.plan.policy.blocks_per_multiprocessor()),
                 method: launch.plan.method,
                 sorted_items: launch.plan.sorted,
                 workspace_bytes: choice.workspace_bytes(),

@@ -10,6 +10,8 @@ use cluster_topk_device::agents::{grid_prefilter, group_order};
 pub struct Agent {
     /// Threads and buckets.
     pub policy: GridPolicy,
+    /// Whether its groups are single blocks, which go on with further segments.
+    pub is_single: bool,
     kernels: [unsafe fn(&GridParams); 4],
 }
 
@@ -40,12 +42,14 @@ impl OrderAgent {
 /// The agent as the kernels are compiled.
 pub static DEFAULT: Agent = Agent {
     policy: GridPolicy::DEFAULT,
+    is_single: false,
     kernels: [run::<u8, 1024, 2048>, run::<u16, 1024, 2048>, run::<u32, 1024, 2048>, run::<u64, 1024, 2048>],
 };
 
 /// The agent for many segments as its kernels are compiled.
 pub static BATCH: Agent = Agent {
     policy: GridPolicy::BATCH,
+    is_single: true,
     kernels: [
         run_single::<u8, 256, 1024>,
         run_single::<u16, 256, 1024>,
@@ -54,11 +58,24 @@ pub static BATCH: Agent = Agent {
     ],
 };
 
+/// The agent for many segments under a tiny policy.
+pub static SINGLE: Agent = Agent {
+    policy: GridPolicy { threads: 64, buckets: 128 },
+    is_single: true,
+    kernels: [
+        run_single::<u8, 64, 128>,
+        run_single::<u16, 64, 128>,
+        run_single::<u32, 64, 128>,
+        run_single::<u64, 64, 128>,
+    ],
+};
+
 macro_rules! agents {
     ($($threads:literal x $buckets:literal),*) => {
         /// Agents of tiny policies, whose corners come up in segments of a few hundred keys.
         pub static AGENTS: &[Agent] = &[$(Agent {
             policy: GridPolicy { threads: $threads, buckets: $buckets },
+            is_single: false,
             kernels: [
                 run::<u8, $threads, $buckets>,
                 run::<u16, $threads, $buckets>,
@@ -84,6 +101,7 @@ const fn prefilter<const THREADS: u32>() -> Agent {
     use grid_prefilter::run;
     Agent {
         policy: GridPolicy { threads: THREADS, ..Prefilter::POLICY },
+        is_single: false,
         kernels: [run::<u8, THREADS>, run::<u16, THREADS>, run::<u32, THREADS>, run::<u64, THREADS>],
     }
 }

@@ -10,7 +10,7 @@ use cluster_topk_abi::params::{Flags, GridParams, GridStep};
 use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads, grid_policy, plan_grid};
 use cluster_topk_abi::policy::{CostModel, GridMemory, GridPolicy, GridWorkspace};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Rule, Schedule, Use};
-pub(crate) use cluster_topk_test_kernels::grid::{AGENTS, Agent, BATCH, DEFAULT};
+pub(crate) use cluster_topk_test_kernels::grid::{AGENTS, Agent, BATCH, DEFAULT, SINGLE};
 use cluster_topk_tests::generators::{Distribution, case, keys, pick, rng};
 use cluster_topk_tests::harness;
 use cluster_topk_tests::key::TestKey;
@@ -22,6 +22,7 @@ use rand::RngExt;
 /// How the agent is launched.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
+    /// Groups of an agent that goes on with further segments. The others have one for each segment.
     pub(crate) groups: u32,
     pub(crate) members: u32,
     /// Candidates of a block, beyond one for each thread.
@@ -69,6 +70,8 @@ impl Emulated {
     ) -> (unsafe fn(&GridParams), Launch, GridParams) {
         let Agent { policy, .. } = self.agent;
         let (Shape { groups, members, candidates }, word) = (self.shape, size_of::<K>().max(4) as u32);
+        let (groups, members) =
+            if self.agent.is_single { (groups, 1) } else { (prepared.params.num_segments, members) };
         let items = prepared.max_k.min(prepared.max_size) as u32;
         let sorted = if prepared.params.flags.contains(Flags::SORTED) { items } else { 0 };
         assert!(sorted <= policy.order().capacity(), "{sorted} items");
@@ -110,7 +113,7 @@ runs_by_launch!(Emulated, cooperative, |own| "{:?} {:?}", own.agent.policy, own.
 pub(crate) fn cases<K: TestKey>(seeds: core::ops::Range<u64>, max_keys: usize) {
     for seed in seeds {
         let case = case::<K>(seed, max_keys);
-        let agent = &AGENTS[seed as usize % AGENTS.len()];
+        let agent = if seed % 7 == 3 { &SINGLE } else { &AGENTS[seed as usize % AGENTS.len()] };
         let orders = orders(&case.request, agent.policy.order());
         let requirement =
             Requirement::of(PAIRS[seed as usize % 5], orders[seed as usize / 10 % orders.len()]);

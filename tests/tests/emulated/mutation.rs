@@ -64,6 +64,19 @@ fn survivors(run: impl Fn(u64, Option<Mutation>) -> Result<Report, String>) -> (
     (mutations.len(), unnoticed)
 }
 
+/// [`survivors`] of the sites that are `wanted`.
+fn survivors_among(
+    wanted: impl Fn(&Site) -> bool,
+    run: impl Fn(u64, Option<Mutation>) -> Result<Report, String>,
+) -> (usize, Vec<Mutation>) {
+    survivors(|seed, mutation| {
+        let mut report = run(seed, mutation)?;
+        report.sites.retain(&wanted);
+        report.scoped.retain(&wanted);
+        Ok(report)
+    })
+}
+
 fn agent(name: &str) -> &'static Agent {
     AGENTS.iter().find(|agent| agent.name.contains(name)).expect("an agent of that name")
 }
@@ -248,6 +261,16 @@ fn grid_selection() {
     assert!(count >= 22, "{count} sites");
 }
 
+/// The barrier between two segments of the same block.
+#[test]
+fn grid_of_single_blocks() {
+    let run = |seed, mutation| {
+        let order = if seed % 8 < 4 { Order::Unsorted } else { Order::StableSorted };
+        by_grid::<f32>(&grid::SINGLE, order, seed, mutation)
+    };
+    assert_eq!(survivors_among(|site| site.at.file().ends_with("grid/mod.rs"), run), (1, Vec::new()));
+}
+
 /// One segment of which an order agent sorts `k` items; what its launch did, or that something is wrong.
 fn by_order<K: cluster_topk_tests::key::TestKey>(
     agent: &'static ordered::Agent,
@@ -363,12 +386,7 @@ fn grid_that_prefilters() {
     // The sites of the other stages are left to the tests above.
     let is_own =
         |site: &Site| site.at.file().ends_with("prefilter.rs") || site.op.name() == "block::sync_any";
-    let (count, unnoticed) = survivors(|seed, mutation| {
-        let mut report = run(seed, mutation)?;
-        report.sites.retain(is_own);
-        report.scoped.retain(is_own);
-        Ok(report)
-    });
+    let (count, unnoticed) = survivors_among(is_own, run);
     assert_eq!(unnoticed, []);
     assert!(count >= 4, "{count} sites");
 }

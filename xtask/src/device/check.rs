@@ -140,7 +140,7 @@ fn text_faults(module: &Module, text: &str) -> Vec<String> {
 /// loops over keys, but for those that go over all keys again when a sample was misleading. So do the filter kernels: up to 14 times a warp for a
 /// segment, with keys of 8 bits up to 104 times in 2,400 instructions. The kernels that sort by groups spill about 60 times a
 /// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. Look again before raising a limit.
-const COLD_SPILLS: [(&str, &str, u32); 36] = [
+const COLD_SPILLS: [(&str, &str, u32); 35] = [
     ("cluster_", "sm_", 128),
     ("cluster_64", "sm_120", 192),
     ("portable_64", "sm_120", 192),
@@ -158,8 +158,7 @@ const COLD_SPILLS: [(&str, &str, u32); 36] = [
     ("block_", "sm_120", 8),
     ("warp_", "sm_80", 120),
     ("warp_", "sm_120", 100),
-    ("grid_", "sm_", 1390),
-    ("grid_8", "sm_80", 1830),
+    ("grid_", "sm_", 1000),
     ("batch_", "sm_", 880),
     ("batch_8", "sm_80", 990),
     ("group_order_", "sm_", 640),

@@ -35,59 +35,43 @@ const COUNT: u32 = 2;
 /// The most keys for each thread of a block in segments that one block of a group selects from alone.
 const SHORT: u32 = 16;
 
-/// Selects from the segments of this block's group.
+/// Selects from the segment of this block's group.
+///
+/// There is no loop over segments. With one, the compiler computes much in advance and spills it, which delays the first load by microseconds.
 ///
 /// # Safety
 ///
-/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with blocks of `THREADS` threads, as many as [`GridParams`] says, and the dynamic
-/// shared memory of [`GridMemory`]; cooperatively if groups have several members. `params` describes live device memory, and the part of the
-/// workspace that [`GridWorkspace`] names is zero.
+/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks of `THREADS` threads as [`GridParams`] says,
+/// and the dynamic shared memory of [`GridMemory`]; cooperatively if groups have several members. `params` describes live device memory, and the part of
+/// the workspace that [`GridWorkspace`] names is zero.
 #[inline(always)]
 pub unsafe fn run<K, const THREADS: u32, const BUCKETS: u32>(params: &GridParams)
 where
     K: Key + core::ops::BitXor<Output = K>,
 {
     // SAFETY: the caller's promise.
-    unsafe { run_in_groups::<K, THREADS, BUCKETS>(params, params.members.max(1)) }
+    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.members.max(1)) };
+    if worker.group < params.call.num_segments {
+        // SAFETY: as above; the whole group is here.
+        unsafe { worker.select(worker.group) };
+    }
 }
 
-/// [`run`] for groups of one block, without the code for larger ones.
+/// [`run`] for groups of one block, without the code for larger ones. Each selects from one segment after another.
 ///
 /// # Safety
 ///
-/// As for [`run`]; [`GridParams::members`] is 1.
+/// As for [`run`], but with any number of groups; [`GridParams::members`] is 1.
 #[inline(always)]
 pub unsafe fn run_single<K, const THREADS: u32, const BUCKETS: u32>(params: &GridParams)
 where
     K: Key + core::ops::BitXor<Output = K>,
 {
     // SAFETY: the caller's promise.
-    unsafe { run_in_groups::<K, THREADS, BUCKETS>(params, 1) }
-}
-
-/// [`run`] for groups of `members` blocks.
-///
-/// # Safety
-///
-/// As for [`run`].
-#[inline(always)]
-unsafe fn run_in_groups<K, const THREADS: u32, const BUCKETS: u32>(params: &GridParams, members: u32)
-where
-    K: Key + core::ops::BitXor<Output = K>,
-{
-    let (group, rank) = (thread::block_index() / members, thread::block_index() % members);
-    // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0 here.
-    let memory = GridMemory::of(Worker::<K, THREADS, BUCKETS>::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
-    let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
-    let exchange = params.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
-    // SAFETY: the caller's promise.
-    let grid = unsafe { Grid::<THREADS, BUCKETS>::new(rank, members, exchange, &memory) };
-    let mut worker =
-        Worker::<K, THREADS, BUCKETS> { params, grid, group, members, of: core::marker::PhantomData };
-
-    let mut number = group;
+    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1) };
+    let mut number = worker.group;
     while number < params.call.num_segments {
-        // SAFETY: the caller's promise; the group stays together.
+        // SAFETY: the caller's promise; the whole block is here.
         unsafe { worker.select(number) };
         number = number.saturating_add(params.groups.max(1));
         // Some threads may still be reading the candidates.
@@ -105,18 +89,33 @@ struct Worker<'p, K, const THREADS: u32, const BUCKETS: u32> {
     grid: Grid<THREADS, BUCKETS>,
     /// The number of its group.
     group: u32,
-    /// The blocks of a group.
-    members: u32,
     of: core::marker::PhantomData<K>,
 }
 
-impl<K, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCKETS>
+impl<'p, K, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, BUCKETS>
 where
     K: Key + core::ops::BitXor<Output = K>,
 {
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
     /// Where the scratch of scans and reductions starts.
     const SCRATCH: u32 = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0).scratch;
+
+    /// This block, in a group of `members`.
+    ///
+    /// # Safety
+    ///
+    /// As for [`run`].
+    #[inline(always)]
+    unsafe fn new(params: &'p GridParams, members: u32) -> Self {
+        let (group, rank) = (thread::block_index() / members, thread::block_index() % members);
+        // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0 here.
+        let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
+        let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
+        let exchange = params.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
+        // SAFETY: the caller's promise.
+        let grid = unsafe { Grid::new(rank, members, exchange, &memory) };
+        Self { params, grid, group, of: core::marker::PhantomData }
+    }
 
     /// This block's shared memory, and how many selected items it has room for.
     #[inline(always)]
@@ -138,7 +137,7 @@ where
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group call it together; only once if it has several blocks.
     #[inline(always)]
     unsafe fn select(&mut self, number: u32) {
         let call = &self.params.call;
@@ -160,7 +159,6 @@ where
         }
         // SAFETY: the caller's promise; a block that is alone is a group.
         unsafe { self.select_together(&segment, k) };
-        self.grid = self.grid.of_size(self.members);
     }
 
     /// Selects the `k` best keys of a segment, at least one.
@@ -199,6 +197,5 @@ where
         let cutoff = unsafe { refine(&mut group, &source, preference, search) };
         // SAFETY: as above.
         unsafe { self.write(segment, &mut group, &source, (cutoff, preference)) };
-        self.grid.copy_barrier_count(&group);
     }
 }
