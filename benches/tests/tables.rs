@@ -2,7 +2,7 @@
 
 use cluster_topk_benches::results::{self, Row, rounded};
 
-/// The kernels of today, and all peers.
+/// The latest run with all peers.
 const PEERS: &[u8] = include_bytes!("../results/h200-peers.csv");
 /// Shapes of serving, and other k, distributions and lengths.
 const SERVING: &[u8] = include_bytes!("../results/h200-serving.csv");
