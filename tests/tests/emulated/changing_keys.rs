@@ -7,6 +7,7 @@ use crate::agents::{agents, configure};
 use crate::cluster::{self, Emulated, Family, PAIRS, Shape};
 use crate::params::{Prepared, output_widths, prepare};
 use crate::register_tile::Holder;
+use crate::runner::Step;
 use crate::times;
 use crate::{cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, ordered, subwarp};
 use cluster_topk_abi::params::{Flags, KernelParams, OrderParams};
@@ -215,38 +216,33 @@ fn by_rows<K: TestKey, R: Holder>(
 
 /// Several blocks for each segment, which hold all keys.
 fn by_grid_tiles<K: TestKey>(seeds: core::ops::Range<u64>) {
-    for seed in seeds {
-        let (rng, case) = (&mut rng(seed), any_case::<K>(seed));
-        let (mut prepared, out) = prepared(rng, &case);
-        let runner = grid_tile::Emulated::random::<K>(seed, prepared.max_size);
-        let items = prepared.max_k.min(prepared.max_size);
-        let is_sorted = prepared.params.flags.contains(Flags::SORTED);
-        if prepared.params.num_segments == 0 || is_sorted && items > u64::from(runner.order::<K>().capacity())
-        {
-            continue;
-        }
-        for (kernel, shape, params) in runner.configure::<K>(&mut prepared) {
-            run(&mut prepared.memory, shape, options(seed), kernel, params, &(shape, &case.request));
-        }
-        check_rows(&case, &prepared, &out);
-    }
+    by_two_launches::<K, grid_tile::Emulated>(seeds, grid_tile::Emulated::configure::<K>, options);
 }
 
 /// Several blocks for each segment, which prefilter their keys and load some of them again.
 fn by_prefilters<K: TestKey>(seeds: core::ops::Range<u64>) {
+    let options = |seed| Options { cooperative: true, ..options(seed) };
+    by_two_launches::<K, grid_prefilter::Emulated>(seeds, grid_prefilter::Emulated::configure::<K>, options);
+}
+
+/// Several blocks for each segment, from whose candidates a second launch selects.
+fn by_two_launches<K: TestKey, R: Holder>(
+    seeds: core::ops::Range<u64>,
+    configure: impl Fn(&R, &mut Prepared) -> [Step; 2],
+    options: impl Fn(u64) -> Options,
+) {
     for seed in seeds {
         let (rng, case) = (&mut rng(seed), any_case::<K>(seed));
         let (mut prepared, out) = prepared(rng, &case);
-        let runner = grid_prefilter::Emulated::random::<K>(seed, prepared.max_size);
+        let runner = R::random::<K>(seed, prepared.max_size);
         let items = prepared.max_k.min(prepared.max_size);
         let is_sorted = prepared.params.flags.contains(Flags::SORTED);
         if prepared.params.num_segments == 0 || is_sorted && items > u64::from(runner.order::<K>().capacity())
         {
             continue;
         }
-        for (kernel, shape, params) in runner.configure::<K>(&mut prepared) {
-            let options = Options { cooperative: true, ..options(seed) };
-            run(&mut prepared.memory, shape, options, kernel, params, &(shape, &case.request));
+        for (kernel, shape, params) in configure(&runner, &mut prepared) {
+            run(&mut prepared.memory, shape, options(seed), kernel, params, &(shape, &case.request));
         }
         check_rows(&case, &prepared, &out);
     }

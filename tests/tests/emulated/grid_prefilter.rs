@@ -2,13 +2,13 @@
 
 use crate::cluster::PAIRS;
 use crate::grid::cooperative;
-use crate::params::{Prepared, prepare};
-use crate::register_tile::{Holder, cases, long};
-use crate::runner::{judge, launch_prepared, runs_by_launch};
+use crate::params::Prepared;
+use crate::register_tile::{Holder, cases, largest_in_one_block, long};
+use crate::runner::{Step, judge, launch_twice, runs_by_launch};
 use crate::times;
 use cluster_topk_abi::params::{GridParams, GridStep};
 use cluster_topk_abi::policy::{GridMemory, GridWorkspace, OrderPolicy, Prefilter};
-use cluster_topk_emulate::{Fault, Launch, Op, Options, Report, Schedule, Use, launch};
+use cluster_topk_emulate::{Fault, Launch, Op, Options, Report, Schedule, Use};
 use cluster_topk_test_kernels::grid::Agent;
 pub(crate) use cluster_topk_test_kernels::grid::PREFILTER_AGENTS as AGENTS;
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
@@ -16,9 +16,6 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Order, Request, Requirement};
 use cluster_topk_tests::runner::{Inputs, Outputs};
 use rand::RngExt;
-
-/// A kernel, its launch and its parameters.
-type Step = (unsafe fn(&GridParams), Launch, GridParams);
 
 /// Runs requests by the agent in an emulated launch.
 #[derive(Clone, Copy)]
@@ -57,7 +54,6 @@ impl Emulated {
         })
     }
 
-    /// The report is that of the second launch, with the sites of both.
     pub(crate) fn launch<K: TestKey>(
         &self,
         options: Options,
@@ -65,17 +61,7 @@ impl Emulated {
         inputs: Inputs<'_, K>,
         out: &mut Outputs<K>,
     ) -> Result<Report, Box<Fault>> {
-        let mut prepared = prepare(request, inputs, out);
-        if prepared.params.num_segments == 0 {
-            return Ok(Report::default());
-        }
-        let [(kernel, shape, params), second] = self.configure::<K>(&mut prepared);
-        let ordinary = Options { cooperative: false, ..options };
-        // SAFETY: the launch has the agent's shape, and the parameters describe buffers that live as long.
-        let first = launch(&mut prepared.memory, shape, ordinary, move || unsafe { kernel(&params) })?;
-        let mut report = launch_prepared(second, prepared, options, request, inputs, out)?;
-        report.sites.extend(first.sites);
-        Ok(report)
+        launch_twice(|prepared| self.configure::<K>(prepared), options, request, inputs, out)
     }
 
     /// Judges a request, and tells whether the kernel fell back on a sample. Only then a barrier of the group is passed.
@@ -143,13 +129,6 @@ fn no_distribution_needs_the_fallback() {
     groups_of_vectors::<half::bf16>();
     groups_of_vectors::<f32>();
     groups_of_vectors::<u64>();
-}
-
-/// `len` different keys of 32 bits, of which one of `blocks` blocks gets the largest.
-pub(crate) fn largest_in_one_block(seed: u64, len: usize, blocks: u32) -> Vec<f32> {
-    let (line, own) = (4 * Prefilter::LINE as usize, seed as usize % blocks as usize);
-    let key = |index: usize| if index / line % blocks as usize == own { len + index } else { index };
-    (0..len).map(|index| key(index) as f32).collect()
 }
 
 /// A block has more of the k best than it writes.

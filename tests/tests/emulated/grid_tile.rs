@@ -1,13 +1,13 @@
 //! The grid agent whose blocks hold all keys in registers, with small tiles.
 
 use crate::cluster::PAIRS;
-use crate::params::{Prepared, prepare};
+use crate::params::Prepared;
 use crate::register_tile::{Holder, cases, largest_in_one_block, long, order, width_of};
-use crate::runner::{launch_prepared, runs_by_launch};
+use crate::runner::{Step, launch_twice, runs_by_launch};
 use crate::times;
 use cluster_topk_abi::params::{GridParams, GridStep};
 use cluster_topk_abi::policy::{GridTileWorkspace, OrderPolicy, SegmentLines};
-use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use, launch};
+use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use};
 use cluster_topk_test_kernels::register_tile::Agent;
 pub(crate) use cluster_topk_test_kernels::register_tile::GRIDS as AGENTS;
 use cluster_topk_tests::generators::{pick, rng};
@@ -15,9 +15,6 @@ use cluster_topk_tests::harness;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Order, Request, Requirement};
 use cluster_topk_tests::runner::{Inputs, Outputs};
-
-/// A kernel, its launch and its parameters.
-type Step = (unsafe fn(&GridParams), Launch, GridParams);
 
 /// Runs requests by the agent in an emulated launch.
 #[derive(Clone, Copy)]
@@ -63,16 +60,7 @@ impl Emulated {
         inputs: Inputs<'_, K>,
         out: &mut Outputs<K>,
     ) -> Result<Report, Box<Fault>> {
-        let mut prepared = prepare(request, inputs, out);
-        if prepared.params.num_segments == 0 {
-            return Ok(Report::default());
-        }
-        let [(kernel, shape, params), second] = self.configure::<K>(&mut prepared);
-        // SAFETY: the launch has the agent's shape, and the parameters describe buffers that live as long.
-        let first = launch(&mut prepared.memory, shape, options, move || unsafe { kernel(&params) })?;
-        let mut report = launch_prepared(second, prepared, options, request, inputs, out)?;
-        report.sites.extend(first.sites);
-        Ok(report)
+        launch_twice(|prepared| self.configure::<K>(prepared), options, request, inputs, out)
     }
 }
 

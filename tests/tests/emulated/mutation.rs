@@ -369,10 +369,8 @@ fn grid_that_prefilters() {
             schedule: options.schedule,
         };
         if seed % 10 == 8 {
-            let (request, keys) = (
-                Request { k: Number::plain(1000), ..request },
-                grid_prefilter::largest_in_one_block(seed, len, 9),
-            );
+            let (request, keys) =
+                (Request { k: Number::plain(1000), ..request }, largest_in_one_block(seed, len, 9));
             let runner = grid_prefilter::Emulated { blocks: 9, ..runner };
             judge(&request, &keys, |inputs, out| runner.launch(options, &request, inputs, out))
         } else if seed.is_multiple_of(2) {

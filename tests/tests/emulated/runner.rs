@@ -3,7 +3,7 @@
 use crate::agents::{Agent, configure};
 use crate::params::{Prepared, output_widths, prepare};
 use cluster_topk::Error;
-use cluster_topk_abi::params::KernelParams;
+use cluster_topk_abi::params::{GridParams, KernelParams};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, launch};
 use cluster_topk_tests::check::check;
 use cluster_topk_tests::key::TestKey;
@@ -118,6 +118,30 @@ pub(crate) fn launch_prepared<K: TestKey, P: Copy + 'static>(
     // SAFETY: the launch has the agent's shape, and the parameters describe buffers that live as long.
     let report = launch(&mut prepared.memory, shape, options, move || unsafe { kernel(&params) })?;
     collect(&prepared, request, inputs, out);
+    Ok(report)
+}
+
+/// A launch of a grid kernel: the kernel, its shape and its parameters.
+pub(crate) type Step = (unsafe fn(&GridParams), Launch, GridParams);
+
+/// Runs a request by the two launches that `configure` gives. The first is never cooperative. The report is that of the second, with the sites of both.
+pub(crate) fn launch_twice<K: TestKey>(
+    configure: impl FnOnce(&mut Prepared) -> [Step; 2],
+    options: Options,
+    request: &Request,
+    inputs: Inputs<'_, K>,
+    out: &mut Outputs<K>,
+) -> Result<Report, Box<Fault>> {
+    let mut prepared = prepare(request, inputs, out);
+    if prepared.params.num_segments == 0 {
+        return Ok(Report::default());
+    }
+    let [(kernel, shape, params), second] = configure(&mut prepared);
+    let ordinary = Options { cooperative: false, ..options };
+    // SAFETY: the launch has the agent's shape, and the parameters describe buffers that live as long.
+    let first = launch(&mut prepared.memory, shape, ordinary, move || unsafe { kernel(&params) })?;
+    let mut report = launch_prepared(second, prepared, options, request, inputs, out)?;
+    report.sites.extend(first.sites);
     Ok(report)
 }
 

@@ -4,8 +4,6 @@
 use super::device::Device;
 use super::harness::{Outcome, Tests};
 use super::ties::normal;
-use cluster_topk::cudarc::driver::sys::CUdevice_attribute;
-use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
 use cluster_topk::env::BackendOverride;
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{Backend, GpuPlan, Plan, WidthReason};
@@ -82,9 +80,7 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
     let widest = launched.iter().map(|&(_, width)| width).max();
     println!("# widths up to {} launched", widest.unwrap_or(0));
     // A slice of a GPU may have no room for the widest.
-    let context = device.stream().context();
-    let sms = context.attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT);
-    if device.runner.gpu().compute_capability().major == 9 && sms.is_ok_and(|sms| sms > 100) {
+    if device.runner.gpu().compute_capability().major == 9 && device.multiprocessors() > 100 {
         assert_eq!(widest, Some(16));
     }
     Ok(())
@@ -212,8 +208,7 @@ fn plans(device: &'static Device) -> Outcome {
             (plan, gpu)
         };
     // A small GPU takes the grid backend for 64 segments.
-    let multiprocessors = stream.context().attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT);
-    let is_large = multiprocessors.expect("the driver knows it") >= 132;
+    let is_large = device.multiprocessors() >= 132;
     let long = "longer segments than the baseline covers";
     for max_cluster_width in WIDTH_CAPS {
         for max_resident_chunks in STAGE_CAPS {

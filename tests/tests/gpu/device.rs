@@ -1,6 +1,7 @@
 //! The device that all tests share.
 
 use super::harness::{Outcome, Skip};
+use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
 use cluster_topk::cudarc::driver::{CudaContext, CudaStream};
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::{Error, Gpu};
@@ -110,6 +111,12 @@ impl Device {
         let order = [Order::Unsorted, Order::Sorted, Order::StableSorted][which / PAIRS.len() % 3];
         let requirement = Requirement::of(PAIRS[which % PAIRS.len()], order);
         Request { requirement, ..request.clone() }
+    }
+
+    /// The number of its multiprocessors.
+    pub(crate) fn multiprocessors(&self) -> usize {
+        let count = self.stream().context().attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT);
+        count.expect("the driver knows it") as usize
     }
 
     /// Whether the device launches clusters.

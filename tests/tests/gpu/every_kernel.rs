@@ -3,7 +3,6 @@
 
 use super::device::{Device, SERVED};
 use super::harness::{Outcome, Tests};
-use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
@@ -49,14 +48,9 @@ pub(crate) fn add(tests: &mut Tests) {
     });
 }
 
-fn multiprocessors(device: &Device) -> usize {
-    device.stream().context().attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT).expect("it is known")
-        as usize
-}
-
 /// So many segments that short ones share warps. The last warp has one.
 fn enough_for_subwarps(device: &Device) -> usize {
-    SubwarpTile::MIN_SEGMENTS_PER_MULTIPROCESSOR as usize * multiprocessors(device) + 1
+    SubwarpTile::MIN_SEGMENTS_PER_MULTIPROCESSOR as usize * device.multiprocessors() + 1
 }
 
 /// The kernels of subwarps with aligned and other keys, and with random contracts and outputs.
@@ -89,7 +83,7 @@ fn every_kernel(device: &'static Device) -> Outcome {
 
 fn of<K: TestKey>(device: &Device) {
     let runner = &device.runner;
-    let multiprocessors = multiprocessors(device);
+    let multiprocessors = device.multiprocessors();
     // The baseline, by the longest segment that there could be. Few segments get more threads each: as long as all blocks run at once, which is
     // at most four on a multiprocessor.
     for tile in [64, 128, 256, 512, 1024, 2048, 4096, 8192, 16_384] {

@@ -2,7 +2,6 @@
 
 use super::device::Device;
 use super::harness::Tests;
-use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
@@ -51,8 +50,7 @@ fn every_distribution<K: TestKey>(device: &Device, count: usize, len: usize) {
 /// Rows with two blocks each. In every other row the first block has all of the best keys, in different vectors, so that it sends too few.
 fn falls_back(device: &Device) {
     const LEN: usize = 40_000;
-    let multiprocessors = device.stream().context().attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT);
-    let count = multiprocessors.expect("it is known") as usize / 2;
+    let count = device.multiprocessors() / 2;
     let key = |at: usize| {
         let (row, index) = (at / LEN, at % LEN);
         let is_large = index % 4 == 0 && (row % 2 == 1 || index / 32 % 2 == 0);
