@@ -16,6 +16,11 @@
 //! | what does a kernel receive | [`params`] |
 //! | what if a value in device memory is wrong | [`sanitize`] |
 //!
+//! # What stays as it is
+//!
+//! [`layout`], [`key_order`] and [`requirement`] are public: later versions add to them and deprecate, but remove nothing. So are the types that
+//! the crate `cluster-topk` shows in its API. **All other modules are internal**, and may change in any version.
+//!
 //! # Two kinds of function
 //!
 //! Functions that a kernel calls with run-time values are *total*: they index nothing, divide by nothing that could be
@@ -29,6 +34,7 @@
 
 pub mod arch;
 mod arith;
+mod deprecated;
 pub mod key_order;
 pub mod layout;
 pub mod params;

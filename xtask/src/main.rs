@@ -1,6 +1,7 @@
 //! Maintenance tasks: `cargo xtask --help`.
 #![forbid(unsafe_code)]
 
+mod api;
 mod device;
 mod gather;
 mod mutants;
@@ -26,6 +27,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Check that every public item and feature of the released API is still there.
+    Api(api::Api),
     /// The device code: build it to PTX, check it with ptxas.
     #[command(subcommand)]
     Device(device::Command),
@@ -48,6 +51,7 @@ enum Command {
 
 fn main() -> Result<()> {
     match Cli::parse().command {
+        Command::Api(arguments) => api::run(&arguments),
         Command::Device(command) => device::run(command),
         Command::Gather(arguments) => gather::run(&arguments),
         Command::Mutants(arguments) => mutants::run(&arguments),

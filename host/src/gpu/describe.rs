@@ -98,7 +98,9 @@ impl Gpu {
     fn describe_cluster_rows<K: Key>(&self, choice: &Choice, launch: &cluster_rows::Launch) -> GpuPlan {
         GpuPlan {
             keys_per_worker: launch.keys(),
+            #[allow(deprecated, reason = "programs may read `why`")]
             cluster: Some(ClusterPlan {
+                why: choice.why,
                 width_reason: launch.reason,
                 waves: launch.waves(),
                 chunk_bytes: launch.block_keys.saturating_mul(size_of::<K>() as u32),
@@ -123,7 +125,9 @@ impl Gpu {
             kernel: runs.entry,
             keys_per_worker: u64::from(cluster_width) * u64::from(plan.stages) * chunk_keys,
             cluster_width,
+            #[allow(deprecated, reason = "programs may read `why`")]
             cluster: Some(ClusterPlan {
+                why: choice.why,
                 width_reason: plan.reason,
                 waves: plan.waves,
                 chunk_bytes: self.policy.chunk_bytes,

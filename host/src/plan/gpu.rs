@@ -78,6 +78,9 @@ pub struct OrderPlan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterPlan {
+    /// Why this backend.
+    #[deprecated(since = "0.2.0", note = "read `GpuPlan::why`")]
+    pub why: &'static str,
     /// Why this width.
     pub width_reason: WidthReason,
     /// The waves in which the segments are served; unknown if the driver was not asked: under
@@ -267,7 +270,9 @@ mod tests {
 
     #[test]
     fn a_cluster_plan_says_everything() {
+        #[allow(deprecated, reason = "`why` has to be set")]
         let mut cluster = ClusterPlan {
+            why: "",
             width_reason: WidthReason::LeastTime,
             waves: Some(Waves { clusters: 8, count: 2 }),
             chunk_bytes: 16_384,

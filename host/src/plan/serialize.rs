@@ -26,11 +26,12 @@ impl Serialize for WavesOf<'_> {
 }
 
 macro_rules! structures {
-    ($($type:ident { $($field:ident $(=> $value:expr)?,)* })*) => {$(
+    ($($type:ident $(without $left_out:ident)? { $($field:ident $(=> $value:expr)?,)* })*) => {$(
         impl Serialize for $type {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 // Names every field, so that none is forgotten.
-                let Self { $($field),* } = self;
+                #[allow(deprecated, reason = "such fields are left out")]
+                let Self { $($left_out: _,)? $($field),* } = self;
                 let mut out = serializer.serialize_struct(stringify!($type), [$(stringify!($field)),*].len())?;
                 $(
                     $(let $field = &$value;)?
@@ -82,7 +83,7 @@ structures! {
         in_shared_memory,
         workspace_bytes,
     }
-    ClusterPlan {
+    ClusterPlan without why {
         width_reason => Text(width_reason),
         waves => waves.as_ref().map(WavesOf),
         chunk_bytes,
@@ -141,7 +142,9 @@ mod tests {
 
     #[test]
     fn so_is_that_of_a_gpu() {
+        #[allow(deprecated, reason = "`why` has to be set")]
         let cluster = ClusterPlan {
+            why: "",
             width_reason: WidthReason::SingleBlock,
             waves: Some(Waves { clusters: 8, count: 2 }),
             chunk_bytes: 16_384,
