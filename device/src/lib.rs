@@ -6,7 +6,7 @@
 //! * `primitives`: scans, reductions and searches by a warp or a block, in terms of `arch`.
 //! * `group` and `source`: the thread blocks that work on a segment together, and where each reads its keys.
 //! * `stages`: the steps of a selection, for any group and any source.
-//! * [`top_k`]: the same for kernels of your own, which compute their keys.
+//! * [`top_k`]: the same for kernels in this crate that compute their keys.
 //! * `agents`: what a warp, a block, a cluster or a group does for its segments, in terms of these.
 //! * [`kernels`]: the entry points, each an agent with its compile-time parameters chosen, and the table of their
 //!   launch bounds.

@@ -108,7 +108,8 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
 
     /// Scales the weights of each token to the sum `sum`, up to rounding.
     ///
-    /// The sum before scaling must be finite and not 0, as that of sigmoid or softmax scores is.
+    /// Weights whose sum is 0 stay as they are: a sigmoid reaches 0, and a bias can select such experts. Any other finite sum is scaled, however
+    /// small.
     pub fn weight_sum(self, sum: f32) -> Self {
         Self { weight_sum: Some(sum), ..self }
     }

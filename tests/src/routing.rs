@@ -43,6 +43,16 @@ impl Case {
         Self { router, tokens, scores, bias, weight_sum }
     }
 
+    /// A bias selects the first two of four experts. Their scores are 0, cancel each other, or are as small as can be; with the weights that they get.
+    #[must_use]
+    pub fn of_vanishing_sums() -> (Self, [f32; 6]) {
+        let router = GroupedRouter { experts: 4, groups: 1, best_groups: 1, k: 2 };
+        let least = f32::from_bits(1);
+        let scores = [[0.0, 0.0, 0.9, 0.9], [0.5, -0.5, 0.9, 0.9], [least, 3.0 * least, 0.9, 0.9]].concat();
+        let bias = Some(vec![12.0, 11.0, 0.0, 0.0]);
+        (Self { router, tokens: 3, scores, bias, weight_sum: Some(2.5) }, [0.0, 0.0, 0.5, -0.5, 0.625, 1.875])
+    }
+
     /// The experts of all tokens and their weights, by sorting everything.
     #[must_use]
     pub fn expected(&self) -> (Vec<u32>, Vec<f32>) {
@@ -69,7 +79,9 @@ impl Case {
             let mut own: Vec<f32> = order[..k].iter().map(|&expert| scores[expert]).collect();
             if let Some(all) = self.weight_sum {
                 let sum = own.iter().fold(0.0, |sum, weight| sum + weight);
-                own.iter_mut().for_each(|weight| *weight = *weight / sum * all);
+                if sum != 0.0 {
+                    own.iter_mut().for_each(|weight| *weight = *weight / sum * all);
+                }
             }
             selected.extend(order[..k].iter().map(|&expert| expert as u32));
             weights.extend(own);

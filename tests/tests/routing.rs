@@ -25,6 +25,16 @@ fn tokens_go_to_the_best_experts_of_the_best_groups() {
 }
 
 #[test]
+fn weights_stay_finite_where_their_sum_vanishes() {
+    let (case, expected) = Case::of_vanishing_sums();
+    let (mut experts, mut weights) = ([9; 6], [9.0; 6]);
+    let routing = case.router.route(&case.scores, case.tokens, &mut experts, &mut weights);
+    routing.bias(case.bias.as_ref().unwrap()).weight_sum(2.5).run(&Env::cpu()).unwrap();
+    assert_eq!(weights, expected);
+    case.check(&experts, &weights);
+}
+
+#[test]
 fn many_tokens_are_shared_by_threads() {
     let router = GroupedRouter { experts: 16, groups: 4, best_groups: 2, k: 3 };
     let scores: Vec<f32> = (0..16 * 5000u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 8) as f32).collect();

@@ -36,6 +36,13 @@ impl RouterShape {
         let sum = one + other;
         if sum.is_nan() { f32::NEG_INFINITY } else { sum }
     }
+
+    /// One of the weights whose sum is `sum`, scaled so that it becomes `wanted`. No factor does that for a sum of 0, so the weight stays.
+    #[must_use]
+    #[inline(always)]
+    pub const fn scaled(weight: f32, sum: f32, wanted: f32) -> f32 {
+        if sum == 0.0 { weight } else { weight / sum * wanted }
+    }
 }
 
 /// Parameters of the kernel `route`. 64 bytes, aligned to 8.

@@ -5,7 +5,7 @@
 //! candidates of the boundary, and writes the best of them.
 //!
 //! Sorted output is left to the [stage that selects and sorts](crate::stages::select). For unsorted output that stage executes more instructions than the
-//! steps here: see `device/MEASUREMENTS.md`, "The baseline on the shared stage".
+//! steps here, and the keys would have to stay in registers in case it declines.
 
 use super::block_pass::Pass;
 use super::block_sort::{Listed, write_candidates};

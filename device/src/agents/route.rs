@@ -88,7 +88,7 @@ pub unsafe fn run<const THREADS: u32>(params: &RouteParams) {
             // SAFETY: as above.
             sum += f32::from_bits(unsafe { warp::shuffle(ALL, weight.to_bits(), rank) });
         }
-        weight = weight / sum * params.weight_sum;
+        weight = RouterShape::scaled(weight, sum, params.weight_sum);
     }
     if let Some((_, expert)) = selected {
         let (to, all) = (

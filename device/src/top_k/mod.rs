@@ -1,4 +1,4 @@
-//! Top-k for kernels of your own: the `k` best of any number of items that threads compute, such as scores that need never be written to global
+//! Top-k for kernels in this crate: the `k` best of any number of items that threads compute, such as scores that need never be written to global
 //! memory.
 //!
 //! | items of | type | `k` | the items come out |

@@ -39,7 +39,7 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
             if let Some(all) = weight_sum {
                 // From 0.0 on, one after the other, as on the GPU.
                 let sum = weights.iter().fold(0.0, |sum, weight| sum + weight);
-                weights.iter_mut().for_each(|weight| *weight = *weight / sum * all);
+                weights.iter_mut().for_each(|weight| *weight = RouterShape::scaled(*weight, sum, all));
             }
         }
     };

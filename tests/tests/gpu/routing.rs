@@ -11,17 +11,17 @@ use cluster_topk_tests::routing::Case;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("routing::few_tokens", |_| random(0..60));
+    tests.add("routing::vanishing_sums", |device| check(device.runner.gpu(), &Case::of_vanishing_sums().0));
     tests.add("routing::many_routers", |_| random(60..3000));
     tests.add("routing::captured_and_refused", |_| captured_and_refused());
 }
 
 fn random(seeds: core::ops::Range<u64>) {
     let gpu = Gpu::new(0).expect("there is a device");
-    seeds.for_each(|seed| check(&gpu, seed));
+    seeds.for_each(|seed| check(&gpu, &Case::random(seed)));
 }
 
-fn check(gpu: &Gpu, seed: u64) {
-    let case = Case::random(seed);
+fn check(gpu: &Gpu, case: &Case) {
     if case.tokens == 0 || case.router.k == 0 {
         // There are no empty buffers on a device.
         return;

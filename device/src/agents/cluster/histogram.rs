@@ -162,7 +162,8 @@ impl<K: Key, T: Tuning> Group<K, T> {
         // SAFETY: as above.
         unsafe { warp::sync(warp::ALL) };
         if thread::lane() == 0 {
-            // Each block stores its own minimum: a 64-bit atomic minimum in shared memory would be a loop of compare-and-swap.
+            // Each block stores its own minimum: a 64-bit atomic minimum in distributed shared memory gave wrong answers on an H200. The local one
+            // is a loop of compare-and-swap, which the remote one does not seem to respect.
             if self.is_single() {
                 memory.least_of_ranks().store(0, least);
             } else {

@@ -165,6 +165,8 @@ impl<T: Scalar> Shared<T> {
 }
 
 /// Relaxed atomic operations. Each names the threads among which it is one: its scope is part of the instruction.
+///
+/// `AtomicU32` would give atomics on generic addresses, which are slower.
 impl Shared<u32> {
     /// Adds to element `index`, as one step for the block's threads: PTX `red.relaxed.cta.shared.add.u32`. Any thread.
     #[inline(always)]
