@@ -16,6 +16,7 @@ fn plan(policy: &ClusterPolicy, demand: &Demand) -> Result<ClusterPlan, NoPlan> 
         smem_per_block_optin_bytes: 0,
         max_cluster_width: 0,
         multiprocessors: 1,
+        cooperative: true,
         costs: CostModel::H200,
     };
     plan_cluster(policy, demand, &limits, |shape| unreachable!("asked about {shape:?}"))

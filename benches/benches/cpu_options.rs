@@ -46,7 +46,7 @@ fn options(criterion: &mut Criterion) {
         let segments = Segments::rows(&keys, rows, length);
         time!("plain", segments);
         for (percent, words) in &masks {
-            time!(format!("mask {percent} %"), segments, mask(Mask::per_segment(words)));
+            time!(format!("mask {percent} %"), segments, mask(Mask::rows(words, length.div_ceil(32))));
         }
         time!("nan_order", segments, nan_order(NanOrder::Last));
         time!("always_first", segments, always_first(1));

@@ -227,6 +227,7 @@ const fn h200(costs: CostModel) -> ClusterLimits {
         smem_per_block_optin_bytes: 227 << 10,
         max_cluster_width: 16,
         multiprocessors: 132,
+        cooperative: true,
         costs,
     }
 }

@@ -62,7 +62,7 @@ fn by_three_calls(scores: &[f32], bias: &[f32]) -> Result<Vec<u32>, Error> {
     // The best experts of these groups.
     let mut experts = vec![0u32; TOKENS * K];
     max_indices(Segments::rows(&biased, TOKENS, EXPERTS), K, &mut experts)
-        .mask(Mask::per_segment(&mask))
+        .mask(Mask::rows(&mask, GROUPS * words))
         .run(&env)?;
     Ok(experts)
 }

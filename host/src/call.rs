@@ -2,10 +2,10 @@
 
 use crate::args::{IntView, LIMIT, Lowered};
 use crate::key::{Direction, Key, KeyType, NanOrder};
-use crate::mask::Mask;
 use crate::memory::{HostMemory, Memory};
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, OutputOrdering};
+use crate::table::{Mask, PageTable};
 use cluster_topk_abi::params::RouterShape;
 use cluster_topk_abi::selector::BackendOverride;
 
@@ -150,7 +150,7 @@ impl<M: Memory> Eligible<'_, M> {
 #[derive(Clone, Copy)]
 pub(crate) struct IndexMap<'i, M: Memory> {
     pub(crate) offset: Option<Lowered<'i, M>>,
-    pub(crate) pages: Option<PageTable<'i, M>>,
+    pub(crate) pages: Option<Pages<'i, M>>,
 }
 
 impl<M: Memory> IndexMap<'_, M> {
@@ -163,10 +163,10 @@ impl<M: Memory> IndexMap<'_, M> {
     }
 }
 
-/// For each segment a row of entries, as long as all others: page `p` of the segment holds the keys from `row[p] * page_size` on.
+/// Page `p` of a segment holds the keys from `row[p] * page_size` on, where `row` is the segment's row of the table.
 #[derive(Clone, Copy)]
-pub(crate) struct PageTable<'i, M: Memory> {
-    pub(crate) entries: IntView<'i, M>,
+pub(crate) struct Pages<'i, M: Memory> {
+    pub(crate) table: PageTable<'i, M>,
     pub(crate) page_size: usize,
 }
 

@@ -103,12 +103,12 @@ pub enum Error {
         /// The upper bound given.
         hi: i128,
     },
-    /// The rows of the output would overlap.
-    #[error("{argument} is {given}: with more than one segment it must be at least {required}")]
+    /// The rows of an output would overlap, or those of a mask or page table do not cover the longest segment.
+    #[error("{argument} is {given}: it must be at least {required}, the elements that a row may need")]
     PitchTooSmall {
         /// Which pitch.
         argument: ArgumentName,
-        /// The items a row may need.
+        /// The elements that a row may need.
         required: u64,
         /// The pitch given.
         given: u64,
@@ -289,6 +289,22 @@ pub enum Error {
         /// The reason the system gave.
         source: ThreadPoolError,
     },
+    /// The CUDA driver is older than the device code needs on this GPU. Versions are the driver's numbers: 11080 for CUDA 11.8.
+    #[error("the driver supports CUDA {}, and this GPU needs one for CUDA {} or newer", cuda(*.found), cuda(*.required))]
+    DriverTooOld {
+        /// The newest CUDA that the driver supports.
+        found: u32,
+        /// The oldest that is enough.
+        required: u32,
+    },
+    /// The driver's compiler for PTX is missing, disabled or too old, or has failed.
+    #[error(
+        "the driver cannot compile PTX ({code}): it needs its library `libnvidia-ptxjitcompiler`, and `CUDA_DISABLE_PTX_JIT` and `CUDA_DISABLE_JIT` unset"
+    )]
+    Jit {
+        /// The driver's error name.
+        code: String,
+    },
 }
 
 /// Why a pool of threads could not be started. Two are equal if they read the same.
@@ -302,6 +318,10 @@ impl PartialEq for ThreadPoolError {
     }
 }
 impl Eq for ThreadPoolError {}
+
+fn cuda(version: u32) -> String {
+    format!("{}.{}", version / 1000, version % 1000 / 10)
+}
 
 fn of_segment(segment: Option<usize>) -> String {
     segment.map(|segment| format!(" of segment {segment}")).unwrap_or_default()
@@ -378,6 +398,16 @@ names! {
         BestGroups = "the number of groups that serve a token",
         /// How many tokens are routed.
         Tokens = "the number of tokens",
+        /// The words of a row of the mask.
+        MaskPitch = "the pitch of the mask",
+        /// The entries of a row of the page table.
+        PageTablePitch = "the pitch of the page table",
+        /// An index as it would be written, after offset and page table.
+        OutputIndex = "an output index",
+        /// The sum of index and offset that a page table translates.
+        PagedIndex = "a paged index",
+        /// How many multiprocessors an engine plans for.
+        Multiprocessors = "the number of multiprocessors",
     }
 }
 

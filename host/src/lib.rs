@@ -40,7 +40,7 @@
 //! | `nccl` | no | [`sharded`] calls through NCCL: `sharded::Nccl` | [`sharded`] connects threads, and GPUs through host memory |
 //! | `cust` | no | streams and buffers of the crate cust, which needs a CUDA toolkit to build | |
 //!
-//! Requirements, target architectures, errors and plans are the same in every build.
+//! Requirements, target architectures and plans are the same in every build. So are errors, except that `Error::Driver` needs the feature `gpu`.
 #![deny(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "gpu"), allow(dead_code, unused_imports, reason = "the GPU engine uses them"))]
@@ -57,7 +57,6 @@ pub mod gpu;
 mod graph;
 mod key;
 pub mod manual;
-mod mask;
 pub mod memory;
 mod owned;
 mod payload;
@@ -67,6 +66,7 @@ pub mod requirement;
 pub mod routing;
 pub mod segments;
 pub mod sharded;
+mod table;
 mod validate;
 
 #[cfg(feature = "gpu")]
@@ -81,14 +81,14 @@ pub use error::{ArgumentName, BufferName, Error, ShardError, ShardTerm, ThreadPo
 pub use gpu::Gpu;
 pub use half;
 pub use key::{Direction, Key, KeyType, NanOrder};
-pub use mask::{Mask, MaskWord};
 pub use owned::{Ragged, topk};
 pub use payload::{Index, Payload};
 pub use plan::Plan;
 pub use request::Request;
 pub use segments::Segments;
+pub use table::{Mask, MaskWord, PageTable};
 
-/// What most calls need, for `use cluster_topk::prelude::*`. `Gpu`, `Mask` and `NanOrder` are in the crate's root.
+/// What most calls need, for `use cluster_topk::prelude::*`. `Gpu`, `Mask`, `PageTable` and `NanOrder` are in the crate's root.
 pub mod prelude {
     pub use crate::args::{Constant, Deferred, DeferredSequence, Immediate, constant};
     pub use crate::entry::{

@@ -231,7 +231,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
 
     /// What [`run`](Self::run) would do, and why, without doing it.
     ///
-    /// For the cluster backend this loads the kernel, as [`prepare`](Self::prepare) does: the driver is asked how many clusters run at once.
+    /// This may load kernels, as [`prepare`](Self::prepare) does: the cluster backend asks the driver how many clusters run at once, and
+    /// [`Env::best_available`] whether it can compile them.
     ///
     /// # Errors
     ///

@@ -46,9 +46,8 @@ pub fn check_layout<K: TestKey>(
     let mut local = out.clone();
     for (i, segment) in layout.segments.iter().enumerate() {
         let first = i * layout.pitch;
-        let place = (i, layout.segments.len());
         let selected = first..first + segment.k.min(segment.len);
-        local.map_indices(selected, |index| request.index_map.undone(place, index));
+        local.map_indices(selected, |index| request.index_map.undone(i, index));
     }
     K::check(request, layout, keys, &local)
 }

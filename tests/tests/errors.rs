@@ -1,6 +1,6 @@
 //! Errors of the CPU engine, their fields, and that nothing was written.
 //!
-//! `ThreadPool` is not provoked: it takes a system that refuses threads. `Unaligned` and `Overlap` cannot happen to slices.
+//! `threads.rs` provokes `ThreadPool`. `Unaligned` and `Overlap` cannot happen to slices.
 
 use cluster_topk::args::Immediate;
 use cluster_topk::prelude::*;
@@ -66,6 +66,7 @@ fn short_inputs() {
 
 /// Masks and page tables cover the longest segment, whatever says how long it is.
 #[test]
+#[allow(deprecated, reason = "`page_table` keeps working")]
 fn masks_and_page_tables() {
     let (keys, cpu) = ([1; 40], Env::cpu());
     let all_forms = |mask: &[u32], table: &[u32]| {

@@ -7,7 +7,7 @@ use std::path::Path;
 const LIBRARY: &[&[&str]] = &[
     &["memory", "error", "requirement"],
     &["key", "args", "payload"],
-    &["mask"],
+    &["table"],
     &["call"],
     &["segments", "validate", "plan"],
     &["cpu", "gpu"],

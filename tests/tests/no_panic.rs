@@ -119,14 +119,16 @@ fn call(garbage: Garbage) -> bool {
 }
 
 /// The methods that most calls do without, each in half of the calls. Whether the call went through.
+#[allow(deprecated, reason = "the forms that guess a pitch keep working")]
 fn call_with_methods(Garbage { seed, keys, values, out }: Garbage) -> bool {
     let rng = &mut rng(seed);
     let mut number = |small: f64| {
         if rng.random_bool(small) { rng.random_range(0..5) } else { pick(rng, &NUMBERS) }
     };
     let shape = [(); 3].map(|()| number(0.9) as usize);
-    let [stride, k, first, last, pitch, keys_pitch, page] = [(); 7].map(|()| number(0.9) as usize);
-    let (offset, choice) = (number(0.7), [(); 8].map(|()| number(1.0) % 2 == 0));
+    let [stride, k, first, last, pitch, keys_pitch, page, table_pitch] =
+        [(); 8].map(|()| number(0.9) as usize);
+    let (offset, choice) = (number(0.7), [(); 9].map(|()| number(1.0) % 2 == 0));
     let table: Vec<i64> = (0..values as i64 / 2).map(|_| number(0.5)).collect();
 
     let keys: Vec<i16> = (0..keys as i16).map(|i| i.wrapping_mul(7919) % 5).collect();
@@ -136,7 +138,8 @@ fn call_with_methods(Garbage { seed, keys, values, out }: Garbage) -> bool {
     let segments = Segments::axis(&keys, shape).element_stride(stride);
     let mut request = max_keys_and_indices(segments, k, &mut keys_out, &mut indices);
     if choice[0] {
-        request = request.mask(if choice[1] { Mask::shared(&words) } else { Mask::per_segment(&words) });
+        let each = if choice[8] { Mask::rows(&words, table_pitch) } else { Mask::per_segment(&words) };
+        request = request.mask(if choice[1] { Mask::shared(&words) } else { each });
     }
     if choice[2] {
         request = request.always_first(first).always_last(last);
@@ -145,7 +148,10 @@ fn call_with_methods(Garbage { seed, keys, values, out }: Garbage) -> bool {
         request = request.index_offsets(offset);
     }
     if choice[4] {
-        request = request.page_table(&table, page);
+        request = match choice[8] {
+            true => request.paged(cluster_topk::PageTable::rows(&table, table_pitch), page),
+            false => request.page_table(&table, page),
+        };
     }
     if choice[5] {
         request = request.kth_keys(&mut kth).better_counts(&mut better).tie_counts(&mut ties);

@@ -372,3 +372,35 @@ fn errors_are_found_before_keys_are_exchanged() {
     });
     assert_eq!(alone, [Ok(()), Err(ShardError::Left.into())]);
 }
+
+/// A rank whose next sum is made, and reported as failed, once `.1` is set.
+struct Failing(Threads, Cell<bool>);
+
+impl Communicator for Failing {
+    fn place(&self) -> Place {
+        self.0.place()
+    }
+    fn all_reduce_sum(&self, words: &mut [u32]) -> Result<(), Error> {
+        self.0.all_reduce_sum(words)?;
+        if self.1.take() { Err(ShardError::Communicator { reason: "lost".into() }.into()) } else { Ok(()) }
+    }
+    fn leave(&self) {
+        self.0.leave();
+    }
+}
+
+/// The repeated call of rank 0 would be combined with the next one of rank 1.
+#[test]
+fn no_call_follows_an_error_behind_an_exchange() {
+    let answers = each_rank(2, |rank| {
+        let (is_first, env, mut best) = (rank.place().rank == 0, Env::cpu(), [0]);
+        let sharded =
+            Sharded::agree(Failing(rank, Cell::new(false)), &max_keys(&[1], 1, &mut best), &env).unwrap();
+        sharded.communicator().1.set(is_first);
+        // The communicator outlives the other rank's wait.
+        ([(); 2].map(|()| sharded.run(max_keys(&[1], 1, &mut best), &env)), sharded)
+    });
+    let lost = ShardError::Communicator { reason: "lost".into() };
+    assert_eq!(answers[0].0, [Err(lost.into()), Err(ShardError::OutOfStep.into())]);
+    assert_eq!(answers[1].0, [Ok(()), Err(ShardError::Left.into())]);
+}

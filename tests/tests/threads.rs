@@ -1,5 +1,6 @@
 //! Neither the number of threads nor the batch changes an answer.
 
+use cluster_topk::env::Cpu;
 use cluster_topk_tests::generators::{Distribution, case, keys, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
@@ -162,4 +163,27 @@ fn sets_are_nested() {
             }
         }
     }
+}
+
+/// In a process of its own, whose threads ask for more stack than there is address space.
+#[test]
+fn without_threads_the_caller_does_the_work() {
+    const STACK: &str = "1152921504606846976";
+    if std::env::var("RUST_MIN_STACK").as_deref() != Ok(STACK) {
+        let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+        again
+            .args(["--test-threads=1", "without_threads_the_caller_does_the_work"])
+            .env("RUST_MIN_STACK", STACK);
+        let output = again.output().unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        return assert!(output.status.success() && text.contains("1 passed"), "{text}");
+    }
+    let keys: Vec<u32> = (0..1 << 20).collect();
+    for rows in [1, 1024] {
+        let length = keys.len() / rows;
+        let (best, _) = cluster_topk::topk(&keys, rows, length, 1).unwrap();
+        assert!(best.into_iter().eq((1..=rows).map(|row| (row * length - 1) as u32)));
+    }
+    assert_eq!(Cpu::new().threads(), 1);
+    assert!(matches!(Cpu::with_threads(2), Err(cluster_topk::Error::ThreadPool { threads: 2, .. })));
 }

@@ -28,7 +28,7 @@ pub fn plan_cluster_filter(
     if demand.sorts && k > ClusterFilter::SORTS_UP_TO.into() {
         return None;
     }
-    let widest = policy.read_once_width(k)?;
+    let widest = policy.read_once_width(k)?.min(limits.max_cluster_width);
     let plan = |width| {
         let row_len = ClusterFilter::row_len(demand.key_width, k as u32, len, width);
         let filter = ClusterFilter::of(demand.key_width);

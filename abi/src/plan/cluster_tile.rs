@@ -25,7 +25,8 @@ pub fn plan_cluster_tile(
     tile: RegisterTile,
 ) -> Option<ClusterTilePlan> {
     let k = demand.max_k.min(demand.max_segment_size);
-    let widest = policy.read_once_width(k).filter(|_| policy.forced_width.is_none())?;
+    let widest =
+        policy.read_once_width(k).filter(|_| policy.forced_width.is_none())?.min(limits.max_cluster_width);
     // At most 4,096 items of a segment that fits its cluster.
     let (k, len) = (k as u32, u32::try_from(demand.max_segment_size).ok()?);
     let candidates = |width| ClusterRows::candidates(SegmentLines::of(len, 0, width), k, len);

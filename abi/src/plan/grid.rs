@@ -87,7 +87,7 @@ pub const fn plan_grid(policy: GridPolicy, demand: &Demand, limits: &ClusterLimi
     } else {
         // A row is a vector of 16 bytes for each thread.
         let rows = arith::div_ceil(len as u64 * demand.key_width.bytes() as u64, 16 * policy.threads as u64);
-        arith::max(arith::min((blocks / groups) as u64, rows), 1) as u32
+        arith::max(arith::min(limits.cooperating_blocks(groups as u64) as u64, rows), 1) as u32
     };
 
     let least = if policy.threads > sorted { policy.threads } else { sorted };
@@ -128,7 +128,7 @@ pub const fn grid_time(demand: &Demand, limits: &ClusterLimits) -> u64 {
     let multiprocessors = arith::max(limits.multiprocessors as u64, 1);
     let segments = arith::max(demand.num_segments, 1);
     let groups = arith::min(segments, multiprocessors);
-    let members = arith::max(multiprocessors / groups, 1);
+    let members = limits.cooperating_blocks(groups) as u64;
     let wave = grid_wave + (grid_kib * kib + grid_kilo_item * kilo_items) / members;
     arith::div_ceil(segments, groups).saturating_mul(wave)
 }

@@ -21,7 +21,8 @@ pub fn plan_grid_prefilter(
     let k = demand.max_k.min(len.into()) as u32;
     let (key_bytes, word) = (demand.key_width.bytes(), word_bytes(demand.key_width));
     let threads = Prefilter::POLICY.threads;
-    let blocks = (limits.multiprocessors / segments).min(MAX_BLOCKS).min(len / (16 / key_bytes) / threads);
+    let blocks =
+        limits.cooperating_blocks(segments.into()).min(MAX_BLOCKS).min(len / (16 / key_bytes) / threads);
     if policy.read_once_max_k == 0 || blocks < 2 || k > GridPolicy::MAX_LISTED {
         return None;
     }

@@ -129,10 +129,12 @@ impl Demand {
 pub struct ClusterLimits {
     /// Most dynamic shared memory of one thread block after an opt-in, in bytes.
     pub smem_per_block_optin_bytes: u32,
-    /// The widest cluster to ask the driver about, non-portable widths included.
+    /// The widest cluster that may run. Kernels that stage chunks ask the driver about each width up to it; the others have at most 8 blocks.
     pub max_cluster_width: u32,
     /// Multiprocessors: at least 1.
     pub multiprocessors: u32,
+    /// Whether a launch may be cooperative: all its blocks run at once, and wait for each other.
+    pub cooperative: bool,
     /// What launches are estimated by.
     pub costs: CostModel,
 }
@@ -143,8 +145,16 @@ impl ClusterLimits {
         smem_per_block_optin_bytes: 227 << 10,
         max_cluster_width: MAX_CLUSTER_WIDTH,
         multiprocessors: 132,
+        cooperative: true,
         costs: CostModel::H200,
     };
+
+    /// The most blocks that can wait for each other on each of `segments` segments, with a multiprocessor for each block: at least 1.
+    #[must_use]
+    pub const fn cooperating_blocks(&self, segments: u64) -> u32 {
+        let share = self.multiprocessors as u64 / arith::max(segments, 1);
+        if self.cooperative { arith::max(share, 1) as u32 } else { 1 }
+    }
 
     /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic shared memory each.
     #[must_use]

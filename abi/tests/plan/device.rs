@@ -45,6 +45,7 @@ impl Device {
             smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
             max_cluster_width: table.max_cluster_width,
             multiprocessors: self.key_groups.iter().sum::<u64>() as u32,
+            cooperative: true,
             costs: CostModel::H200,
         }
     }

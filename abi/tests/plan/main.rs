@@ -315,6 +315,7 @@ fn no_plan() {
         smem_per_block_optin_bytes: 20_000,
         max_cluster_width: 8,
         multiprocessors: 132,
+        cooperative: true,
         costs: CostModel::H200,
     };
     let required = TileGeometry::of(&policy, KeyWidth::W64, 0).bytes_for_stages(1);

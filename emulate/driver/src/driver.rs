@@ -17,8 +17,14 @@ pub(crate) type Refused<T = ()> = Result<T, CUresult>;
 pub(crate) const TOTAL_BYTES: usize = 1 << 30;
 
 /// The number in an environment variable, or a default.
-fn setting(name: &str, usual: u32) -> u32 {
+pub(crate) fn setting(name: &str, usual: u32) -> u32 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
+}
+
+/// Ends a program that would wait for ever on a GPU.
+pub(crate) fn hang(why: &str) -> ! {
+    eprintln!("emulated driver: the program hangs: {why}");
+    std::process::abort()
 }
 
 /// The device as programs see it.
@@ -28,6 +34,10 @@ pub(crate) struct Device {
     pub(crate) capability: u32,
     /// Few, since a launch that takes the whole device is emulated thread by thread: `EMULATED_MULTIPROCESSORS`.
     pub(crate) multiprocessors: u32,
+    /// The most blocks of a cluster: `EMULATED_CLUSTER_WIDTH`.
+    pub(crate) cluster_width: u32,
+    /// How many such devices there are: `EMULATED_DEVICES`.
+    pub(crate) count: u32,
 }
 
 impl Device {
@@ -36,6 +46,8 @@ impl Device {
         *DEVICE.get_or_init(|| Self {
             capability: setting("EMULATED_CAPABILITY", 90),
             multiprocessors: setting("EMULATED_MULTIPROCESSORS", 8),
+            cluster_width: setting("EMULATED_CLUSTER_WIDTH", 16),
+            count: setting("EMULATED_DEVICES", 1),
         })
     }
 }
@@ -57,7 +69,12 @@ pub(crate) struct Driver {
     pub(crate) buffers: BTreeMap<u64, Allocation>,
     /// Host memory that copies use while the program goes on, by address, with its length.
     pub(crate) pinned: BTreeMap<usize, usize>,
-    pub(crate) primary: Option<usize>,
+    /// The primary context of each device that has one yet.
+    pub(crate) primary: HashMap<i32, usize>,
+    /// The device of each context.
+    pub(crate) devices: HashMap<usize, i32>,
+    /// Streams that wait for another rank, by the communicator that they wait in.
+    pub(crate) stalled: HashMap<usize, usize>,
     pub(crate) streams: HashMap<usize, Stream>,
     /// The default streams of threads, by context.
     pub(crate) per_thread: HashMap<(usize, ThreadId), usize>,

@@ -1,6 +1,6 @@
 //! Launches: what the driver checks when it is asked, and the launch itself.
 
-use crate::driver::{Device, Driver, Refused};
+use crate::driver::{Device, Driver, Refused, hang, setting};
 use cluster_topk_emulate::{self as emulate, Options, Schedule, launch};
 use cluster_topk_emulated_ptx::{Kernel, Module, profile};
 use core::ffi::c_void;
@@ -96,7 +96,7 @@ impl Shape {
         let clusters = Device::get().capability >= 90;
         let most = if function.non_portable { 16 } else { PORTABLE_WIDTH };
         let fixed = kernel.cluster_width.is_none_or(|width| width == self.width);
-        if self.width > most
+        if self.width > most.min(Device::get().cluster_width)
             || self.width > 1 && !clusters
             || !fixed
             || !self.blocks.is_multiple_of(self.width)
@@ -134,6 +134,10 @@ impl Launch {
         let fixed = if let Body::Kernel(kernel) = function.body { kernel.cluster_width } else { None };
         let shape = Shape { width: fixed.unwrap_or(shape.width), ..shape };
         shape.check(&function)?;
+        let at_once = if shape.cooperative { shape.blocks } else { shape.width };
+        if at_once > setting("EMULATED_FREE_MULTIPROCESSORS", u32::MAX) {
+            hang(&format!("a launch needs {at_once} multiprocessors at once, and another kernel holds some"));
+        }
         let mut parameter = [].into();
         if let Body::Kernel(kernel) = function.body {
             // SAFETY: the caller's promise.

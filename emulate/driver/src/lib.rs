@@ -1,11 +1,23 @@
 //! The CUDA driver's C interface over an emulated GPU: tests of the host code run with it where there is no GPU.
 //!
-//! A program that loads this library in place of `libcuda.so` gets one device, of compute capability 9.0 and with 8 multiprocessors unless
-//! `EMULATED_CAPABILITY` (such as 80) and `EMULATED_MULTIPROCESSORS` say otherwise. It runs the PTX that a program
+//! A program loads this library in place of `libcuda.so`, and of NCCL. It runs the PTX that a program
 //! loads, by `cluster-topk-emulated-ptx`, in launches of `cluster-topk-emulate`. That checks shared memory and barriers in full, and accesses to
 //! device memory for their bounds. If `EMULATED_PROFILE` names a directory, it prints how many
 //! instructions each launch has executed, and writes there how often each line of the kernel was: `cargo xtask device sass KERNEL --profile FILE`
 //! prints the machine code with these counts.
+//!
+//! | variable | default | what it sets |
+//! | --- | --- | --- |
+//! | `EMULATED_DEVICES` | 1 | the number of devices |
+//! | `EMULATED_CAPABILITY` | 90 | their compute capability |
+//! | `EMULATED_MULTIPROCESSORS` | 8 | their multiprocessors |
+//! | `EMULATED_FREE_MULTIPROCESSORS` | all | those that no other kernel holds for ever |
+//! | `EMULATED_CLUSTER_WIDTH` | 16 | the most blocks of a cluster |
+//! | `EMULATED_DRIVER_VERSION` | 13000 | the driver's version |
+//! | `EMULATED_JIT_FAILS` | | a text: PTX that contains it is not compiled |
+//! | `EMULATED_PEERS` | | how the other ranks of NCCL fail: `api/nccl.rs` |
+//!
+//! A program that would wait for ever on a GPU is aborted with a message.
 //!
 //! # What is checked
 //!
@@ -26,7 +38,7 @@
 //! # What is missing
 //!
 //! The driver has only the functions that cudarc's safe API, the library and its tests call. There is no managed memory, no explicit memory
-//! pool, no texture, no timing and no second device. A program that calls a missing function stops with an error that names it.
+//! pool, no texture and no timing. A program that calls a missing function stops with an error that names it.
 
 #![allow(unsafe_code, reason = "a C interface")]
 

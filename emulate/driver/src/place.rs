@@ -10,7 +10,7 @@ pub fn library() -> Option<PathBuf> {
     library.exists().then_some(library)
 }
 
-/// Puts the shared library into `folder` under the name that programs look for: what starts with the folder in `LD_LIBRARY_PATH` uses it.
+/// Puts the shared library into `folder` under the names by which programs look for the driver and for NCCL: what starts with the folder in `LD_LIBRARY_PATH` uses it.
 ///
 /// The folder should have nothing else in it. Beside the programs, where cargo has them look for libraries, the name would hide the driver of a
 /// machine that has one.
@@ -21,12 +21,14 @@ pub fn library() -> Option<PathBuf> {
 pub fn place(folder: &Path) -> io::Result<()> {
     let library = library().ok_or(io::ErrorKind::NotFound)?;
     fs::create_dir_all(folder)?;
-    let link = folder.join("libcuda.so");
-    if fs::read_link(&link).ok().as_ref() == Some(&library) {
-        return Ok(());
+    for name in ["libcuda.so", "libnccl.so.2"] {
+        let link = folder.join(name);
+        if fs::read_link(&link).ok().as_ref() != Some(&library) {
+            let _ = fs::remove_file(&link);
+            make_link(&library, &link)?;
+        }
     }
-    let _ = fs::remove_file(&link);
-    make_link(&library, &link)
+    Ok(())
 }
 
 #[cfg(unix)]

@@ -1,6 +1,6 @@
 //! Streams and events, and when work is done: see the crate's documentation.
 
-use crate::driver::{CONTEXT, Driver, Refused};
+use crate::driver::{CONTEXT, Driver, Refused, hang};
 use crate::launch::Launch;
 use core::ffi::c_void;
 use cudarc::driver::sys::{CUresult, CUstream};
@@ -135,6 +135,10 @@ impl Driver {
         Point { stream, count: self.streams.get(&stream).map_or(0, Stream::enqueued) }
     }
 
+    pub(crate) fn is_stalled(&self, stream: usize) -> bool {
+        self.stalled.values().any(|&stalled| stalled == stream)
+    }
+
     pub(crate) fn is_done(&self, point: Point) -> bool {
         // A stream that is gone has been waited for.
         self.streams.get(&point.stream).is_none_or(|stream| stream.done >= point.count)
@@ -221,6 +225,9 @@ impl Driver {
     /// Waits until a stream has come to a point.
     pub(crate) fn finish(&mut self, point: Point) -> Refused {
         self.check()?;
+        if self.is_stalled(point.stream) {
+            hang("it waits for a stream that waits for another rank");
+        }
         self.reach(point)?;
         self.advance()
     }

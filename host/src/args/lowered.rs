@@ -120,6 +120,16 @@ macro_rules! int_view {
                 }
             }
 
+            /// The least and the greatest of the integers at `positions`, which exist.
+            pub(crate) fn extremes(&self, positions: core::ops::RangeInclusive<usize>) -> [i128; 2] {
+                match self {
+                    $(Self::$variant(view) => {
+                        let wider = |[least, greatest]: [$t; 2], &value: &$t| [least.min(value), greatest.max(value)];
+                        view[positions].iter().fold([<$t>::MAX, <$t>::MIN], wider).map(|value| value as i128)
+                    })*
+                }
+            }
+
             /// Calls `visit` with the position and the value of each integer at `positions`, until it fails. Unlike a loop over
             /// [`get`](Self::get), it branches on the type once.
             #[inline(always)]

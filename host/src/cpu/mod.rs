@@ -64,7 +64,7 @@ pub struct Cpu {
 }
 
 impl Cpu {
-    /// The CPU engine on rayon's global pool, or on the calling thread without the feature `rayon`.
+    /// The CPU engine on rayon's global pool, or on the calling thread without the feature `rayon`, or if the pool's threads cannot be started.
     #[must_use]
     pub const fn new() -> Self {
         Self { pool: Pool::GLOBAL }
@@ -258,8 +258,8 @@ fn scratch_bytes<K: Key>(strategy: CpuStrategy, size: usize, k: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use crate::mask::Mask;
     use crate::plan::EnginePlan;
+    use crate::table::Mask;
     use crate::{Env, Segments, max_keys};
 
     #[test]

@@ -3,7 +3,17 @@
 use super::Cpu;
 use crate::error::{Error, ThreadPoolError};
 use rayon::prelude::*;
-use std::sync::Arc;
+use std::error::Error as _;
+use std::sync::{Arc, LazyLock};
+
+/// Starts rayon's global pool, unless that has been done. Where its threads cannot be started, every other use of it panics.
+static HAS_GLOBAL_POOL: LazyLock<bool> =
+    LazyLock::new(|| match rayon::ThreadPoolBuilder::new().build_global() {
+        Ok(()) => true,
+        Err(error) if error.source().is_some() => false,
+        // Somebody else has tried, and only a panic tells that they failed.
+        Err(_) => std::panic::catch_unwind(rayon::current_num_threads).is_ok(),
+    });
 
 /// The caller's pool; none stands for rayon's global one.
 #[derive(Clone, Debug, Default)]
@@ -13,7 +23,14 @@ impl Pool {
     pub(super) const GLOBAL: Self = Self(None);
 
     pub(super) fn threads(&self) -> usize {
-        self.0.as_ref().map_or_else(rayon::current_num_threads, |pool| pool.current_num_threads())
+        match &self.0 {
+            Some(pool) => pool.current_num_threads(),
+            None if rayon::current_thread_index().is_some() || *HAS_GLOBAL_POOL => {
+                rayon::current_num_threads()
+            }
+            // With one thread the engine calls nothing of rayon.
+            None => 1,
+        }
     }
 
     /// Runs `work` where the functions of this module use this pool.

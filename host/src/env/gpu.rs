@@ -60,8 +60,8 @@ impl Engine<DeviceMemory> for Gpu {
 /// Runs a request on the GPU if there is one that serves it, otherwise on the CPU engine.
 ///
 /// Buffers are in host memory. On the GPU a call copies them to the device, and waits for the results to be copied back. For many calls
-/// on the same data keep the buffers on the device and use [`Gpu`]. If they do not fit its memory, the CPU engine runs the call. A plan does not foresee
-/// that, since the memory may be taken at any time. Without the feature `gpu` this is the CPU engine.
+/// on the same data keep the buffers on the device and use [`Gpu`]. If the driver cannot compile the kernels, or the buffers do not fit the device, the CPU engine
+/// runs the call. A plan does not foresee the latter, since the memory may be taken at any time. Without the feature `gpu` this is the CPU engine.
 #[derive(Clone, Debug)]
 pub struct BestAvailable {
     cpu: Cpu,
@@ -81,7 +81,7 @@ impl BestAvailable {
         Self { cpu: Cpu::new(), gpu: gpu.map_err(|why_not| why_not.to_string().into()) }
     }
 
-    /// The GPU and what serves the request on it, or why it is not the best available for this request.
+    /// The GPU and what serves the request on it, with the kernels loaded, or why it is not the best available for this request.
     fn choose<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,
@@ -89,8 +89,13 @@ impl BestAvailable {
         spec: &Spec,
     ) -> Result<(&Gpu, Planned), String> {
         let gpu = self.gpu.as_ref().map_err(ToString::to_string)?;
-        let planned = gpu.plan_kernels_for_host_call(call, shape, spec);
-        Ok((gpu, planned.map_err(|why_not| why_not.to_string())?))
+        let planned =
+            gpu.plan_kernels_for_host_call(call, shape, spec).map_err(|why_not| why_not.to_string())?;
+        match gpu.load(&planned) {
+            Err(why_not @ Error::Jit { .. }) => Err(why_not.to_string()),
+            // Any other error comes again, to a caller who returns it.
+            _ => Ok((gpu, planned)),
+        }
     }
 }
 

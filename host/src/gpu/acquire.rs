@@ -23,8 +23,8 @@ pub(super) fn acquire<'s, K: Key>(
     if let (Some(offset), Some(to)) = (&call.index_map.offset, &mut numbers.index_offset) {
         number(offset, to, BufferName::IndexOffsets, streams)?;
     }
-    if let (Some(table), Some(to)) = (&call.index_map.pages, &mut numbers.page_table) {
-        integers(&table.entries, &mut to.entries, BufferName::PageTable, streams)?;
+    if let (Some(pages), Some(to)) = (&call.index_map.pages, &mut numbers.page_table) {
+        integers(&pages.table.entries, &mut to.entries, BufferName::PageTable, streams)?;
     }
     match (&call.form, &mut numbers.segments) {
         (Form::Rows { size, .. }, SegmentsForm::Rows { size: to, .. }) => {

@@ -55,7 +55,7 @@ impl ClusterCaps {
 
     /// Clusters of 8 blocks with at most 48 KiB of shared memory each, and no other restriction.
     ///
-    /// Every GPU with clusters can launch that. Planning does not call the driver, so the plan does not state how many clusters run at once;
+    /// Every GPU with clusters can launch that, except a partition of very few multiprocessors, whose driver refuses the call. Planning does not call the driver, so the plan does not state how many clusters run at once;
     /// no kernel attribute is changed; and the launch needs no attributes, since the cluster width is compiled into these kernels. Segments
     /// that do not fit shared memory are read from global memory in each pass, which is slower.
     ///

@@ -117,7 +117,7 @@ impl Gpu {
                 let launch = self.baseline_launch(&demand, is_known)?;
                 let baseline =
                     Choice { launch: Selecting::Baseline(launch), why, order: None, wanted_workspace: None };
-                // The network takes 1.5 to 2.8 times the instructions of the other backends (`device/MEASUREMENTS.md`), all in one block. If the host
+                // The network takes 1.5 to 2.8 times the instructions of the other backends, all in one block. If the host
                 // knows only upper bounds, the items may be few.
                 if !(is_automatic && is_known && launch.sorts_by_network) {
                     return Ok(baseline);
@@ -181,8 +181,7 @@ impl Gpu {
     fn with_order(&self, demand: &Demand, sizing: ClusterSizing) -> (Demand, Option<sort::Launch>) {
         let items = demand.max_k.min(demand.max_segment_size);
         let by = SortedBy::of(demand.sorts, items, sizing);
-        let order =
-            sort::launch(demand.key_width, demand.num_segments, items, by, self.limits.multiprocessors);
+        let order = sort::launch(demand.key_width, demand.num_segments, items, by, &self.limits);
         (Demand { sorts: by == SortedBy::SelectingKernel, ..*demand }, order)
     }
 

@@ -166,6 +166,7 @@ mod tests {
             smem_per_block_optin_bytes: 0,
             max_cluster_width: 0,
             multiprocessors: 1,
+            cooperative: true,
             costs: CostModel::H200,
         };
         for key_width in KeyWidth::ALL {

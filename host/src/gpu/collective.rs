@@ -1,18 +1,41 @@
 //! What a [sharded](crate::sharded) call needs of a GPU beside its two selections: a workspace that it divides itself, and copies.
 #![allow(unsafe_code, reason = "addresses that the caller vouches for")]
 
+use super::acquire::acquire;
 use super::driver::{self, failed};
+use super::lowering::{DeviceCall, DeviceShape, lower};
 use super::memory::{DeviceViewMut, Readable};
 use super::stream_order::{Lifetimes, StreamOrder};
 use super::{DeviceMemory, Gpu};
 use crate::call::{Call, Spec};
 use crate::error::{BufferName, Error};
 use crate::key::Key;
+use crate::requirement::Contract;
 use cudarc::driver::{CudaSlice, DeviceRepr, result};
 
 impl Gpu {
+    /// Refuses a call for any fault of its buffers, among them a workspace of `workspace_bytes` bytes. Launches nothing.
+    pub(crate) fn check_buffers<K: Key>(
+        &self,
+        call: &mut Call<'_, '_, K, DeviceMemory>,
+        workspace_bytes: u64,
+        lifetimes: Lifetimes,
+    ) -> Result<(), Error> {
+        self.check_capture(lifetimes)?;
+        self.make_current()?;
+        if workspace_bytes == 0 {
+            call.workspace = None;
+        }
+        let mut numbers = DeviceCall::of(call, Contract::WEAKEST);
+        let shape = DeviceShape::of(&numbers)?;
+        let mut streams = StreamOrder::new(&self.stream, lifetimes);
+        acquire(call, &mut numbers, &mut streams)?;
+        lower(&numbers, &shape, workspace_bytes)?;
+        streams.begin()
+    }
+
     /// Has `work` enqueue copies and calls that use the workspace and a table, whose addresses it gets. They are ordered with the streams that own
-    /// the two buffers, as a call's buffers are.
+    /// the two buffers, as a call's buffers are. [`check_buffers`](Self::check_buffers) comes first.
     pub(crate) fn with_workspace(
         &self,
         workspace: &mut DeviceViewMut<'_, u8>,
@@ -20,8 +43,6 @@ impl Gpu {
         lifetimes: Lifetimes,
         work: impl FnOnce(u64, Option<u64>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        self.check_capture(lifetimes)?;
-        self.make_current()?;
         let mut streams = StreamOrder::new(&self.stream, lifetimes);
         let address = workspace.source.address(&mut streams, BufferName::Workspace)?;
         let table = match table {
@@ -98,10 +119,10 @@ impl Gpu {
         done
     }
 
-    /// Waits until the stream has done all its work.
+    /// Whether the stream has done all its work.
     #[cfg(feature = "nccl")]
-    pub(crate) fn wait(&self) -> Result<(), Error> {
-        driver::wait_for(&self.stream)
+    pub(crate) fn is_idle(&self) -> Result<bool, Error> {
+        driver::is_idle(&self.stream)
     }
 
     /// A copy of the data in device memory, which is freed in the order of the stream.

@@ -6,14 +6,14 @@ use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use core::ffi::c_void;
 #[cfg(feature = "cust")]
 use cudarc::driver::CudaEvent;
-use cudarc::driver::sys::{
-    self, CUfunction_attribute, CUlaunchAttribute, CUlaunchAttributeValue, CUlaunchConfig,
-};
+use cudarc::driver::sys::{self, CUfunction_attribute, CUlaunchAttribute, CUlaunchAttributeValue, CUresult};
+// The compiler shows the next line, comment included, if cudarc has taken its bindings from an nvcc before 11.8.
 use cudarc::driver::{CudaContext, CudaStream, DriverError, result};
 use libloading::Library;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::sync::{Arc, Mutex, PoisonError};
+use sys::CUlaunchConfig; // Not found? Build with CUDARC_CUDA_VERSION=11080.
 
 /// Dynamic shared memory that every kernel may use without opting in, in bytes.
 const WITHOUT_OPT_IN: u32 = 48 << 10;
@@ -23,6 +23,26 @@ pub(super) fn present() -> bool {
     let mut names = ["libcuda.so.1", "libcuda.so", "nvcuda.dll"].into_iter();
     // SAFETY: opens the driver's library, which runs no more than its initialisers.
     names.any(|name| unsafe { Library::new(name) }.is_ok())
+}
+
+/// The newest CUDA that the driver supports: 11080 for 11.8.
+pub(super) fn version() -> Result<u32, Error> {
+    let mut version = 0;
+    // SAFETY: the place is there to be written.
+    unsafe { sys::cuDriverGetVersion(&raw mut version) }.result().map_err(failed("cuDriverGetVersion"))?;
+    Ok(version.unsigned_abs())
+}
+
+/// The error of a module that is not loaded.
+fn not_loaded(call: &'static str) -> impl Fn(DriverError) -> Error {
+    move |error| match error.0 {
+        CUresult::CUDA_ERROR_JIT_COMPILER_NOT_FOUND
+        | CUresult::CUDA_ERROR_JIT_COMPILATION_DISABLED
+        | CUresult::CUDA_ERROR_UNSUPPORTED_PTX_VERSION
+        | CUresult::CUDA_ERROR_INVALID_PTX
+        | CUresult::CUDA_ERROR_NO_BINARY_FOR_GPU => Error::Jit { code: format!("{:?}", error.0) },
+        _ => failed(call)(error),
+    }
 }
 
 /// Turns a driver's answer into the library's error.
@@ -38,42 +58,9 @@ pub(super) fn failed(call: &'static str) -> impl Fn(DriverError) -> Error {
 
 /// A loaded module; unloaded when dropped.
 #[derive(Debug)]
-pub(super) struct Module {
+struct Module {
     raw: sys::CUmodule,
     context: Arc<CudaContext>,
-    is_dependent: bool,
-}
-
-// SAFETY: a module handle may be used from any thread; the driver locks.
-unsafe impl Send for Module {}
-// SAFETY: as above.
-unsafe impl Sync for Module {}
-
-impl Module {
-    /// Compiles and loads a module's PTX. `is_dependent` says that its kernels begin with `griddepcontrol.wait`.
-    pub(super) fn load(context: &Arc<CudaContext>, ptx: String, is_dependent: bool) -> Result<Self, Error> {
-        context.bind_to_thread().map_err(failed("cuCtxSetCurrent"))?;
-        let image = CString::new(ptx).map_err(|_| Error::DeviceCodeMissing { remedy: super::REMEDY })?;
-        // SAFETY: the image is a string that ends in a zero byte, as the driver wants PTX.
-        let raw = unsafe { result::module::load_data(image.as_ptr().cast()) }
-            .map_err(failed("cuModuleLoadData"))?;
-        Ok(Self { raw, context: context.clone(), is_dependent })
-    }
-
-    /// Looks an entry point up.
-    pub(super) fn function(self: &Arc<Self>, entry: &str) -> Result<Function, Error> {
-        let name = CString::new(entry).map_err(|_| Error::DeviceCodeMissing { remedy: super::REMEDY })?;
-        // SAFETY: the module is loaded, and stays so for as long as the function holds it.
-        let raw =
-            unsafe { result::module::get_function(self.raw, name) }.map_err(failed("cuModuleGetFunction"))?;
-        let allowed = Allowed { dynamic_shared: WITHOUT_OPT_IN, non_portable: false };
-        Ok(Function {
-            raw,
-            module: self.clone(),
-            allowed: Mutex::new(allowed),
-            active_clusters: Mutex::default(),
-        })
-    }
 }
 
 impl Drop for Module {
@@ -87,11 +74,12 @@ impl Drop for Module {
     }
 }
 
-/// An entry point of a loaded module.
+/// A loaded kernel, with a module of its own.
 #[derive(Debug)]
 pub(super) struct Function {
     raw: sys::CUfunction,
-    module: Arc<Module>,
+    module: Module,
+    is_dependent: bool,
     allowed: Mutex<Allowed>,
     /// Answers of the occupancy query, by launch shape. They do not change while the function is loaded, and there are few shapes: one for
     /// each cluster width, number of chunks, and power of two of items to sort.
@@ -107,7 +95,7 @@ struct Allowed {
     non_portable: bool,
 }
 
-// SAFETY: a function handle may be used from any thread; the driver locks.
+// SAFETY: the handles of a function and of its module may be used from any thread; the driver locks.
 unsafe impl Send for Function {}
 // SAFETY: as above.
 unsafe impl Sync for Function {}
@@ -127,6 +115,27 @@ pub(crate) struct LaunchShape {
 }
 
 impl Function {
+    /// Compiles and loads the kernel `entry`. `is_dependent` says that it begins with `griddepcontrol.wait`.
+    pub(super) fn load(
+        context: &Arc<CudaContext>,
+        ptx: String,
+        entry: &str,
+        is_dependent: bool,
+    ) -> Result<Self, Error> {
+        context.bind_to_thread().map_err(failed("cuCtxSetCurrent"))?;
+        let text = |text| CString::new(text).map_err(|_| Error::DeviceCodeMissing { remedy: super::REMEDY });
+        let (image, name) = (text(ptx)?, text(entry.to_owned())?);
+        // SAFETY: the image is a string that ends in a zero byte, as the driver wants PTX.
+        let raw = unsafe { result::module::load_data(image.as_ptr().cast()) }
+            .map_err(not_loaded("cuModuleLoadData"))?;
+        let module = Module { raw, context: context.clone() };
+        // SAFETY: the module is loaded, and stays so for as long as the function holds it.
+        let raw =
+            unsafe { result::module::get_function(raw, name) }.map_err(not_loaded("cuModuleGetFunction"))?;
+        let allowed = Mutex::new(Allowed { dynamic_shared: WITHOUT_OPT_IN, non_portable: false });
+        Ok(Self { raw, module, is_dependent, allowed, active_clusters: Mutex::default() })
+    }
+
     /// Sets the attributes that the shape needs. Limits are only ever raised, since another thread may be launching.
     pub(super) fn allow(&self, shape: LaunchShape) -> Result<(), Error> {
         let mut allowed = self.allowed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -166,7 +175,7 @@ impl Function {
         let answer =
             unsafe { sys::cuOccupancyMaxActiveClusters(&raw mut clusters, self.raw, &raw const config) };
         let answer = match answer {
-            sys::CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE => 0,
+            CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE => 0,
             answer => {
                 answer.result().map_err(failed("cuOccupancyMaxActiveClusters"))?;
                 u32::try_from(clusters).unwrap_or(0)
@@ -191,7 +200,7 @@ impl Function {
         let cluster = cluster_attribute(shape);
         let mut attributes = [cluster, cluster];
         let mut count = usize::from(shape.cluster_width > 1);
-        if self.module.is_dependent {
+        if self.is_dependent {
             attributes[count] = dependent_attribute();
             count += 1;
         }
@@ -341,8 +350,20 @@ pub(super) fn wait_for(stream: &CudaStream) -> Result<(), Error> {
     unsafe { result::stream::synchronize(stream.cu_stream()) }.map_err(failed("cuStreamSynchronize"))
 }
 
+/// Whether the stream has done all its work.
+#[cfg(feature = "nccl")]
+pub(super) fn is_idle(stream: &CudaStream) -> Result<bool, Error> {
+    // SAFETY: the stream holds its context alive.
+    unsafe { result::ctx::set_current(stream.context().cu_ctx()) }.map_err(failed("cuCtxSetCurrent"))?;
+    // SAFETY: the handle is the stream's own.
+    match unsafe { sys::cuStreamQuery(stream.cu_stream()) } {
+        CUresult::CUDA_ERROR_NOT_READY => Ok(false),
+        answer => answer.result().map(|()| true).map_err(failed("cuStreamQuery")),
+    }
+}
+
 /// Calls `f` while captures do not forbid this thread to wait for the device.
-fn relaxed<T>(f: impl FnOnce() -> T) -> Result<T, Error> {
+pub(super) fn relaxed<T>(f: impl FnOnce() -> T) -> Result<T, Error> {
     let mut mode = sys::CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_RELAXED;
     let mut exchange = || {
         // SAFETY: the place is there to be read and written.

@@ -94,6 +94,7 @@ mod tests {
             smem_per_block_optin_bytes,
             max_cluster_width: 1,
             multiprocessors,
+            cooperative: true,
             costs: CostModel::H200,
         };
         let holds_nothing = &ClusterPolicy { read_once_max_k: 0, ..ClusterPolicy::DEFAULT };

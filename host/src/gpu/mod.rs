@@ -34,6 +34,7 @@ mod cluster_rows;
 mod collective;
 #[cfg(feature = "cust")]
 pub mod cust;
+mod default_stream;
 mod describe;
 mod driver;
 mod grid;
@@ -45,6 +46,7 @@ pub mod lowering;
 mod memory;
 mod modules;
 mod planned;
+mod probe;
 mod raw;
 mod route;
 mod run;
@@ -61,11 +63,11 @@ pub(crate) use planned::Planned;
 pub(crate) use staged::run as run_staged;
 pub(crate) use stream_order::Lifetimes;
 
-use crate::error::Error;
-use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
+use crate::error::{ArgumentName, Error};
+use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::plan::ClusterLimits;
-use cluster_topk_abi::policy::{ClusterPolicy, CostModel};
-use cudarc::driver::sys::{CUdevice_attribute, CUresult};
+use cluster_topk_abi::policy::ClusterPolicy;
+use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use modules::{Edit, Modules};
 use std::panic::RefUnwindSafe;
@@ -101,10 +103,12 @@ impl Gpu {
     ///
     /// # Errors
     ///
-    /// [`Error::DeviceCodeMissing`], [`Error::NoDriver`], [`Error::NoDevice`], [`Error::UnsupportedArchitecture`], or
-    /// [`Error::Driver`] if the driver does not initialise or the context cannot be made.
+    /// [`Error::DeviceCodeMissing`], [`Error::NoDriver`], [`Error::NoDevice`], [`Error::UnsupportedArchitecture`],
+    /// [`Error::DriverTooOld`], [`Error::Jit`], or [`Error::Driver`] if the driver does not initialise or the context cannot be made.
     pub fn new(ordinal: usize) -> Result<Self, Error> {
-        Self::on(Self::primary_context(ordinal)?.default_stream())
+        let context = Self::primary_context(ordinal)?;
+        default_stream::guard_new(&context)?;
+        Self::on(context.default_stream())
     }
 
     /// The primary context of device `ordinal`, current on this thread.
@@ -115,6 +119,7 @@ impl Gpu {
         if !driver::present() {
             return Err(Error::NoDriver);
         }
+        probe::check_driver(None)?;
         let count = number_of_devices(CudaContext::device_count()).map_err(driver::failed("cuInit"))?;
         if ordinal >= count {
             return Err(Error::NoDevice { ordinal, count });
@@ -122,11 +127,12 @@ impl Gpu {
         CudaContext::new(ordinal).map_err(driver::failed("cuDevicePrimaryCtxRetain"))
     }
 
-    /// The device and context of `stream`, on that stream.
+    /// The device and context of `stream`, on that stream. The first engine on the default stream of a `CudaContext` object
+    /// [may wait for it](crate::manual::streams#the-default-stream).
     ///
     /// # Errors
     ///
-    /// [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::PerThreadStream`], or [`Error::Driver`].
+    /// [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`], [`Error::Jit`], [`Error::PerThreadStream`], or [`Error::Driver`].
     pub fn on(stream: Arc<CudaStream>) -> Result<Self, Error> {
         if !modules::any() {
             return Err(Error::DeviceCodeMissing { remedy: REMEDY });
@@ -135,28 +141,10 @@ impl Gpu {
             return Err(Error::PerThreadStream { buffer: None });
         }
         let context = stream.context();
-        let (major, minor) = context.compute_capability().map_err(driver::failed("cuDeviceGetAttribute"))?;
-        let capability = ComputeCapability::new(major as u8, minor as u8);
-        if !capability.at_least(ComputeCapability::new(8, 0)) {
-            let reason = "the kernels need sm_80 or newer".into();
-            return Err(Error::UnsupportedArchitecture { capability: capability.to_string(), reason });
-        }
-        let attribute = |attribute| {
-            let value = context.attribute(attribute).map_err(driver::failed("cuDeviceGetAttribute"))?;
-            Ok::<u32, Error>(value.unsigned_abs())
-        };
-        let multiprocessors = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT)?;
-        let optin = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN)?;
-        let limits = ClusterLimits {
-            smem_per_block_optin_bytes: optin,
-            // A device that the table does not know is asked for every width.
-            max_cluster_width: capability
-                .limits()
-                .map_or(MAX_CLUSTER_WIDTH, |limits| limits.max_cluster_width),
-            multiprocessors,
-            costs: CostModel::H200,
-        };
+        let capability = probe::capability(context)?;
         let modules = Modules::of(context);
+        let limits = probe::limits(context, capability, &modules)?;
+        default_stream::guard(&stream)?;
         Ok(Self {
             stream,
             capability,
@@ -174,6 +162,32 @@ impl Gpu {
     /// [`Error::BadClusterCaps`] if a field is outside its range.
     pub fn with_cluster_caps(self, caps: ClusterCaps) -> Result<Self, Error> {
         Ok(Self { policy: caps.policy()?, ..self })
+    }
+
+    /// The same engine, planned as if the device had at most `multiprocessors`, so that a kernel beside it can keep the others.
+    ///
+    /// No launch then needs more multiprocessors at once. A launch whose blocks do not wait for each other may still have more blocks, which the GPU
+    /// runs wherever there is room. [`manual::streams`](crate::manual::streams#beside-other-kernels) says when this is needed.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutOfBounds`] for 0.
+    pub fn with_max_multiprocessors(mut self, multiprocessors: u32) -> Result<Self, Error> {
+        if multiprocessors == 0 {
+            let (argument, hi) = (ArgumentName::Multiprocessors, u32::MAX.into());
+            return Err(Error::OutOfBounds { argument, segment: None, lo: 1, hi, value: 0 });
+        }
+        self.limits.multiprocessors = self.limits.multiprocessors.min(multiprocessors);
+        self.limits.max_cluster_width = self.limits.max_cluster_width.min(multiprocessors);
+        Ok(self)
+    }
+
+    /// The same engine, which makes no cooperative launch: no block waits for one outside its cluster. Results are the same; few long segments take
+    /// longer, most of all before sm_90, where one block may have to read a whole segment.
+    #[must_use]
+    pub fn without_cooperative_launches(mut self) -> Self {
+        self.limits.cooperative = false;
+        self
     }
 
     /// The same engine with *programmatic dependent launch*: the GPU sets a kernel up while the one before it in the stream still runs. The kernel

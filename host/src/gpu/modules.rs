@@ -1,6 +1,6 @@
-//! The embedded device code, and the modules that are loaded from it.
+//! The embedded device code, and the kernels that are loaded from it.
 
-use super::driver::{Function, Module};
+use super::driver::Function;
 use super::kernel_names::KernelName;
 use crate::error::Error;
 use cudarc::driver::CudaContext;
@@ -27,9 +27,10 @@ pub(super) fn any() -> bool {
     !MODULES.is_empty()
 }
 
+const MISSING: Error = Error::DeviceCodeMissing { remedy: super::REMEDY };
+
 /// The PTX of module `name`.
 fn ptx(name: &str) -> Result<String, Error> {
-    const MISSING: Error = Error::DeviceCodeMissing { remedy: super::REMEDY };
     let module = MODULES.iter().find(|module| module.name == name).ok_or(MISSING)?;
     let mut decoder = StreamingDecoder::new(module.compressed).map_err(|_| MISSING)?;
     let mut ptx = String::new();
@@ -38,17 +39,26 @@ fn ptx(name: &str) -> Result<String, Error> {
     Ok(ptx)
 }
 
-/// The same kernels for programmatic dependent launch, on sm_90 and newer. A kernel may then start while the one before it in the stream still runs,
-/// and its first instruction waits for that one's end.
+/// What a kernel's PTX begins with.
+const ENTRY: &str = ".visible .entry ";
+
+/// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and share only the module's head.
+fn alone(module: &str, entry: &str) -> Option<String> {
+    let mut parts = module.split(ENTRY);
+    let head = parts.next()?;
+    let kernel = parts.find(|kernel| kernel.strip_prefix(entry).is_some_and(|rest| rest.starts_with('(')))?;
+    Some([head, ENTRY, kernel].concat())
+}
+
+/// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one before it in the stream still runs,
+/// and its first instruction waits for that one's end. It does not release the next kernel early: that made some shapes slower.
 fn dependent(ptx: &str) -> String {
     const WAIT: &str = "\n{\n\tgriddepcontrol.wait;\n";
     let ptx = ptx.replacen(".target sm_80", ".target sm_90", 1).replacen(".version 7.4", ".version 7.8", 1);
-    let mut parts = ptx.split(".entry ");
-    let head = parts.next().unwrap_or_default().to_owned();
-    parts.fold(head, |text, kernel| text + ".entry " + &kernel.replacen("\n{\n", WAIT, 1))
+    ptx.replacen("\n{\n", WAIT, 1)
 }
 
-/// A change to the PTX of every module before it is loaded.
+/// A change to the PTX of every kernel before it is loaded.
 pub(super) struct Edit(pub(super) Box<dyn Fn(&str) -> String + Send + Sync + RefUnwindSafe>);
 
 impl fmt::Debug for Edit {
@@ -57,13 +67,22 @@ impl fmt::Debug for Edit {
     }
 }
 
-/// The modules loaded into one context, each on first use. The flag beside a name says whether the kernels are the [`dependent`] ones.
+/// A kernel that is loaded on first use.
+#[derive(Debug, Default)]
+struct Slot {
+    /// Held during a load, so that no second thread compiles the same kernel.
+    loading: Mutex<()>,
+    /// A failure of the compiler is kept, since another attempt takes as long. Other errors, such as a lack of memory, may pass.
+    loaded: OnceLock<Result<Arc<Function>, Error>>,
+}
+
+/// The kernels loaded into one context. Different ones are compiled side by side.
 #[derive(Debug)]
 pub(super) struct Modules {
     context: Arc<CudaContext>,
     edit: Option<Edit>,
-    loaded: Mutex<HashMap<(&'static str, bool), Arc<Module>>>,
-    functions: Mutex<HashMap<(&'static str, bool), Arc<Function>>>,
+    /// By entry point, and by whether the kernel is the [`dependent`] one.
+    slots: Mutex<HashMap<(&'static str, bool), Arc<Slot>>>,
 }
 
 impl Modules {
@@ -86,77 +105,84 @@ impl Modules {
 
     /// Modules that no other engine has.
     pub(super) fn new(context: &Arc<CudaContext>, edit: Option<Edit>) -> Arc<Self> {
-        Arc::new(Self {
-            context: context.clone(),
-            edit,
-            loaded: Mutex::default(),
-            functions: Mutex::default(),
+        Arc::new(Self { context: context.clone(), edit, slots: Mutex::default() })
+    }
+
+    fn slot(&self, entry: &'static str, is_dependent: bool) -> Arc<Slot> {
+        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        slots.entry((entry, is_dependent)).or_default().clone()
+    }
+
+    /// A kernel, if it is loaded already.
+    pub(super) fn ready(&self, kernel: KernelName, is_dependent: bool) -> Option<Arc<Function>> {
+        self.slot(kernel.entry, is_dependent).loaded.get()?.as_ref().ok().cloned()
+    }
+
+    /// A kernel, loaded if need be: for programmatic dependent launch if it `is_dependent`.
+    pub(super) fn function(&self, kernel: KernelName, is_dependent: bool) -> Result<Arc<Function>, Error> {
+        self.load(kernel.entry, is_dependent, || {
+            let mut text = alone(&ptx(kernel.module)?, kernel.entry).ok_or(MISSING)?;
+            if let Some(Edit(edit)) = &self.edit {
+                text = edit(&text);
+            }
+            Ok(if is_dependent { dependent(&text) } else { text })
         })
     }
 
-    /// An entry point, if its module is loaded already.
-    pub(super) fn ready(&self, kernel: KernelName, is_dependent: bool) -> Option<Arc<Function>> {
-        let functions = self.functions.lock().unwrap_or_else(PoisonError::into_inner);
-        functions.get(&(kernel.entry, is_dependent)).cloned()
+    /// A kernel that is not embedded.
+    pub(super) fn own(
+        &self,
+        entry: &'static str,
+        ptx: impl FnOnce() -> String,
+    ) -> Result<Arc<Function>, Error> {
+        self.load(entry, false, || Ok(ptx()))
     }
 
-    /// An entry point, its module loaded if need be: for programmatic dependent launch if it is `is_dependent`.
-    pub(super) fn function(&self, kernel: KernelName, is_dependent: bool) -> Result<Arc<Function>, Error> {
-        if let Some(function) = self.ready(kernel, is_dependent) {
-            return Ok(function);
+    fn load(
+        &self,
+        entry: &'static str,
+        is_dependent: bool,
+        ptx: impl FnOnce() -> Result<String, Error>,
+    ) -> Result<Arc<Function>, Error> {
+        let slot = self.slot(entry, is_dependent);
+        let _loading = slot.loading.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(loaded) = slot.loaded.get() {
+            return loaded.clone();
         }
-        let KernelName { module, entry } = kernel;
-        // Locked during the load, so that no second thread compiles the same module.
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let module = match loaded.get(&(module, is_dependent)) {
-            Some(module) => module.clone(),
-            None => {
-                let mut text = ptx(module)?;
-                if let Some(Edit(edit)) = &self.edit {
-                    text = edit(&text);
-                }
-                if is_dependent {
-                    text = dependent(&text);
-                }
-                let new = Arc::new(Module::load(&self.context, text, is_dependent)?);
-                loaded.insert((module, is_dependent), new.clone());
-                new
+        match Function::load(&self.context, ptx()?, entry, is_dependent) {
+            loaded @ (Ok(_) | Err(Error::Jit { .. })) => {
+                slot.loaded.get_or_init(|| loaded.map(Arc::new)).clone()
             }
-        };
-        let mut functions = self.functions.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(function) = functions.get(&(entry, is_dependent)) {
-            return Ok(function.clone());
+            Err(error) => Err(error),
         }
-        let function = Arc::new(module.function(entry)?);
-        functions.insert((entry, is_dependent), function.clone());
-        Ok(function)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{MODULES, dependent, ptx};
+    use super::{MODULES, alone, dependent, ptx};
+    use crate::gpu::probe::empty_kernel;
+    use cluster_topk_abi::arch::ComputeCapability;
     use cluster_topk_device::KERNELS;
 
     /// There are no modules while those in git are older than the sources: the build says so.
     #[test]
-    fn every_module_unpacks_to_its_kernels() {
+    fn every_kernel_is_cut_from_its_module() {
         for module in MODULES {
             let text = ptx(module.name).expect("it is there");
             let kernels = || KERNELS.iter().filter(|kernel| kernel.module == module.name);
-            assert!(kernels().count() > 0, "{}", module.name);
+            assert!(kernels().count() > 0 && !text.contains(".func"), "{}", module.name);
             for kernel in kernels() {
-                let entry = format!(".entry {}(", kernel.entry);
-                assert!(text.contains(&entry), "{} lacks {}", module.name, kernel.entry);
+                let own = alone(&text, kernel.entry).expect(kernel.entry);
+                assert!(own.contains(&format!(".entry {}(", kernel.entry)), "{}", kernel.entry);
+                assert_eq!(own.matches(".entry").count(), 1, "{}", kernel.entry);
+                // A driver that compiles the empty kernel reads this version, too.
+                let empty = empty_kernel(ComputeCapability::new(8 + u8::from(kernel.needs_cluster), 0));
+                assert!(empty.lines().take(2).all(|line| own.contains(line)), "{}", kernel.entry);
+                let dependent = dependent(&own);
+                let waits = dependent.matches("{\n\tgriddepcontrol.wait;\n").count();
+                assert_eq!((waits, dependent.contains(".target sm_80")), (1, false), "{}", kernel.entry);
             }
-            let dependent = dependent(&text);
-            let waits = dependent.matches("{\n\tgriddepcontrol.wait;\n").count();
-            assert_eq!(
-                (waits, dependent.contains(".target sm_80")),
-                (kernels().count(), false),
-                "{}",
-                module.name
-            );
         }
     }
 }

@@ -31,6 +31,9 @@ impl Gpu {
         if unsafe { driver::context_of(stream) }? != context.cu_ctx() {
             return Err(Error::NotPrimaryContext);
         }
+        if stream.is_null() {
+            super::default_stream::guard_new(&context)?;
+        }
         // SAFETY: the stream lies in this context, and lives for as long as the caller promises. Work that is given to it here and
         // elsewhere is in the order of the calls: it is one stream.
         Self::on(unsafe { context.wrap_borrowed_stream(stream) })

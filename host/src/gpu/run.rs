@@ -71,7 +71,7 @@ impl Gpu {
     }
 
     /// Refuses a call to run while the stream is being captured, and one to capture while it is not.
-    pub(super) fn check_capture(&self, lifetimes: Lifetimes) -> Result<(), Error> {
+    pub(crate) fn check_capture(&self, lifetimes: Lifetimes) -> Result<(), Error> {
         match (driver::is_capturing(&self.stream)?, lifetimes) {
             (true, Lifetimes::Ordered) => Err(Error::Capturing),
             (false, Lifetimes::Captured) => Err(Error::NotCapturing),

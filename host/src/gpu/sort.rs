@@ -5,6 +5,7 @@ use super::driver::LaunchShape;
 use super::kernel_names::{KernelName, kernel_for};
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{GroupOrderParams, OrderParams};
+use cluster_topk_abi::plan::ClusterLimits;
 use cluster_topk_abi::policy::{
     GridPolicy, GridWorkspace, GroupOrderMemory, OrderMemory, OrderPolicy, SortedBy, Workspace, word_bytes,
 };
@@ -35,12 +36,13 @@ impl Groups {
     const ITEMS_PER_BLOCK: u64 = 512;
 
     /// Groups for few segments of many items each.
-    fn of(segments: u64, workspace: Workspace, multiprocessors: u32) -> Option<Self> {
+    fn of(segments: u64, workspace: Workspace, limits: &ClusterLimits) -> Option<Self> {
         let items = u64::from(workspace.items);
         if items <= OrderPolicy::DEFAULT.capacity().into() || segments == 0 {
             return None;
         }
-        let members = (u64::from(multiprocessors) / segments).min(items / Self::ITEMS_PER_BLOCK) as u32;
+        let members =
+            u64::from(limits.cooperating_blocks(segments)).min(items / Self::ITEMS_PER_BLOCK) as u32;
         // Each member has four buckets for its words.
         let members = members.min(GridPolicy::DEFAULT.buckets / 4);
         // The segments are fewer than the multiprocessors.
@@ -76,7 +78,7 @@ pub(crate) fn launch(
     segments: u64,
     items: u64,
     by: SortedBy,
-    multiprocessors: u32,
+    limits: &ClusterLimits,
 ) -> Option<Launch> {
     match by {
         SortedBy::NotSorted | SortedBy::SelectingKernel => return None,
@@ -84,7 +86,7 @@ pub(crate) fn launch(
     }
     let policy = OrderPolicy::DEFAULT;
     let workspace = Workspace::of(policy, word_bytes(width), items);
-    if let Some(groups) = Groups::of(segments, workspace, multiprocessors) {
+    if let Some(groups) = Groups::of(segments, workspace, limits) {
         let kernel = kernel_for!(width, "group-order", "group_order");
         let shape = LaunchShape {
             blocks: groups.groups * groups.members,
@@ -119,7 +121,13 @@ mod tests {
     }
 
     fn of(width: KeyWidth, segments: u64, items: u64, sorted: bool) -> Option<Launch> {
-        launch(width, segments, items, SortedBy::of(sorted, items, ClusterSizing::Searched), 132)
+        launch(
+            width,
+            segments,
+            items,
+            SortedBy::of(sorted, items, ClusterSizing::Searched),
+            &ClusterLimits::H200,
+        )
     }
 
     #[test]
@@ -174,7 +182,14 @@ mod tests {
     #[test]
     fn groups_are_as_large_as_it_pays() {
         let sort = |segments, items, multiprocessors| {
-            launch(KeyWidth::W32, segments, items, SortedBy::OrderKernel, multiprocessors).unwrap()
+            launch(
+                KeyWidth::W32,
+                segments,
+                items,
+                SortedBy::OrderKernel,
+                &ClusterLimits { multiprocessors, ..ClusterLimits::H200 },
+            )
+            .unwrap()
         };
         for (segments, items, multiprocessors, members) in [
             (1, 100_000, 132, 132),

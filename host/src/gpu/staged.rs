@@ -5,12 +5,12 @@ use super::driver::{self, failed};
 use super::memory::{DeviceMemory, DeviceView, DeviceViewMut};
 use super::{Gpu, Lifetimes};
 use crate::args::{IntView, Lowered, Source};
-use crate::call::{Call, Eligible, Form, IndexMap, KthOut, PageTable, PayloadOut, Spec};
+use crate::call::{Call, Eligible, Form, IndexMap, KthOut, Pages, PayloadOut, Spec};
 use crate::error::Error;
 use crate::key::Key;
-use crate::mask::Mask;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
+use crate::table::{Mask, PageTable};
 use crate::validate::HostShape;
 use bytemuck::Pod;
 use cudarc::driver::{CudaSlice, DevicePtr};
@@ -158,8 +158,8 @@ impl<'o> Staging<'_, 'o> {
     fn index_map(&mut self, map: IndexMap<'_, HostMemory>) -> Result<IndexMap<'static, DeviceMemory>, Error> {
         let offset = map.offset.map(|offset| self.number(&offset)).transpose()?;
         let pages = match map.pages {
-            Some(PageTable { entries, page_size }) => {
-                Some(PageTable { entries: self.integers(entries)?, page_size })
+            Some(Pages { table: PageTable { entries, rows }, page_size }) => {
+                Some(Pages { table: PageTable { entries: self.integers(entries)?, rows }, page_size })
             }
             None => None,
         };

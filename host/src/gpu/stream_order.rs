@@ -70,6 +70,7 @@ impl<'s> StreamOrder<'s> {
             }
             Lifetimes::Captured => Ok(()),
             Lifetimes::Ordered => {
+                super::default_stream::guard(owner)?;
                 // Without event tracking the order among streams is the user's, by cudarc's own rule.
                 if owner != self.engine && context.is_event_tracking() && !self.owners.contains(owner) {
                     // Who waits for a stream that is being captured becomes part of the capture.

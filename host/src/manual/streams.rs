@@ -30,11 +30,30 @@
 //! **Without event tracking** (`CudaContext::disable_event_tracking`, an unsafe function) cudarc leaves the order among streams to you,
 //! and so does this library: a call does not synchronise with owners. Buffers on the engine's own stream need no synchronisation.
 //!
+//! # The default stream
+//!
+//! Its handle stands for the default stream of whichever context is current, and cudarc makes a buffer's context current before it frees the buffer
+//! only if the `CudaContext` object counts several streams. The library sees to that for every object whose default stream it meets, as an engine's
+//! stream or as an owner. So a buffer may be dropped on any thread, and after work on another device. cudarc records events from then on; with an object
+//! that you made, the host waits for its default stream once. Without event tracking, call `bind_to_thread` before you drop such a buffer.
+//!
 //! # The per-thread default stream
 //!
 //! `CudaContext::per_thread_stream` is one handle for another stream on each thread. A buffer used on one thread and dropped on a second
 //! would be freed out of order, so neither engines nor buffers may belong to it:
 //! [`Error::PerThreadStream`](crate::Error::PerThreadStream).
+//!
+//! # Beside other kernels
+//!
+//! For few long segments, and to sort many items of few segments, the engine makes *cooperative* launches, whose blocks wait for each other on up
+//! to all multiprocessors. Such a launch stalls until they are all free. If a communication or persistent kernel holds some, and waits for work
+//! behind the call, the two deadlock. On every architecture:
+//!
+//! * [`Gpu::without_cooperative_launches`](crate::Gpu::without_cooperative_launches) rules these launches out.
+//! * [`Gpu::with_max_multiprocessors`](crate::Gpu::with_max_multiprocessors) keeps them, and the width of clusters, within a number of
+//!   multiprocessors. A [portable](crate::gpu::ClusterCaps::PORTABLE) launch has clusters of 8 in any case.
+//!
+//! Ask for the size of the workspace with the engine that runs the call.
 //!
 //! # CUDA graphs
 //!

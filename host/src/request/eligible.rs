@@ -2,14 +2,14 @@
 
 use super::Request;
 use crate::key::{Key, NanOrder};
-use crate::mask::Mask;
 use crate::memory::Memory;
+use crate::table::Mask;
 
 impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// Selects only keys whose bit in `mask` is set.
     ///
-    /// If fewer than `k` bits of a segment are set, the rest of its output row is unchanged, or filled by [`fill_with`](Request::fill_with). Indices
-    /// count all keys of the segment.
+    /// If fewer than `k` bits of a segment are set, the rest of its output row is unchanged, unless [`fill_with`](Request::fill_with) fills it up to
+    /// the `k` of that segment. Indices count all keys of the segment.
     ///
     /// The GPU engine first copies the keys that may be selected to the [`workspace`](Self::workspace). This takes another pass over the keys.
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {

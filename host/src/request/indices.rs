@@ -2,10 +2,11 @@
 
 use super::{Indices, KeysAndIndices, Request};
 use crate::args::{Integer, OffsetArg};
-use crate::call::PageTable;
+use crate::call::Pages;
 use crate::key::Key;
 use crate::memory::{Input, Memory};
 use crate::payload::Index;
+use crate::table::{PageTable, TableRows};
 
 /// Outputs with indices among them: [`Indices`] and [`KeysAndIndices`].
 #[diagnostic::on_unimplemented(
@@ -28,7 +29,9 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     ///
     /// Indices can then count from the start of the key buffer, for example: for ragged segments pass their offsets. Selection, tie-break and output order do not change,
     /// nor does the index that [`fill_with`](Request::fill_with) writes.
-    /// A sum that the output's type cannot hold wraps around: it keeps its low 32 or 64 bits.
+    ///
+    /// If a key that may be selected would get an index that the output's type cannot hold, the call returns
+    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds). Where that depends on numbers in device memory, the index keeps its low 32 or 64 bits instead.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -52,32 +55,38 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// Translates the indices of each segment through a page table, as the caches of language models have them: the index `i` becomes
     /// `row[i / page_size] * page_size + i % page_size`, where `row` is the segment's row of the table.
     ///
-    /// The table is a row-major array with a row for each segment, which must cover the longest one and have at least one
-    /// entry. If segments share their pages, repeat the row. Neither the selection nor fill values change, and results that do not fit the output's type
-    /// wrap around.
+    /// With [`index_offsets`](Self::index_offsets) the sum of index and offset is translated. Neither the selection nor fill values change.
     ///
-    /// With [`index_offsets`](Self::index_offsets) the sum of index and offset is translated, as an `i64`. These sums, and lengths in device memory,
-    /// are not checked: an index beyond the last page is mapped to key `i % page_size` of that page, a negative one counts as 0.
+    /// A row has at least one entry, and covers the keys of its segment that may be selected; the output's type holds their translated indices.
+    /// Otherwise the call returns an error. Numbers in device memory are not checked: an index beyond the last page is mapped to key
+    /// `i % page_size` of that page, a negative one counts as 0, and the result keeps its low 32 or 64 bits.
     ///
     /// ```
-    /// use cluster_topk::prelude::*;
+    /// use cluster_topk::{PageTable, prelude::*};
     /// let scores = [3, 1, 4, 1, 5, 9, 2, 6];
     /// // The keys and values of the eight tokens lie in two pages of four: 7 and 2.
     /// let mut slots = [0u32; 3];
-    /// max_indices(&scores, 3, &mut slots).page_table(&[7, 2], 4).run(&Env::cpu())?;
+    /// max_indices(&scores, 3, &mut slots).paged(PageTable::rows(&[7, 2], 2), 4).run(&Env::cpu())?;
     /// assert_eq!(slots, [2 * 4 + 1, 2 * 4 + 3, 2 * 4]); // 9, 6 and 5
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
-    pub fn page_table<T: Integer>(
-        mut self,
-        table: impl Input<'i, Elem = T, Memory = M>,
-        page_size: usize,
-    ) -> Self
+    pub fn paged(mut self, table: PageTable<'i, M>, page_size: usize) -> Self
     where
         O: WithIndices,
     {
-        let entries = T::int_view::<M>(table.into_view());
-        self.call.index_map.pages = Some(PageTable { entries, page_size });
+        self.call.index_map.pages = Some(Pages { table, page_size });
         self
+    }
+
+    /// [`paged`](Self::paged) with a table whose pitch is the number of entries divided by the number of segments.
+    #[deprecated(
+        since = "0.2.0",
+        note = "it guesses the pitch, and reads wrong rows from a buffer for more segments: write `paged(PageTable::rows(table, pitch), page_size)`"
+    )]
+    pub fn page_table<T: Integer>(self, table: impl Input<'i, Elem = T, Memory = M>, page_size: usize) -> Self
+    where
+        O: WithIndices,
+    {
+        self.paged(PageTable { rows: TableRows::Divided, ..PageTable::rows(table, 0) }, page_size)
     }
 }

@@ -3,7 +3,7 @@
 
 use super::candidates::Candidates;
 use super::memory::{Prepared, ShardMemory, Specs};
-use super::steps::{enqueue, plan, scratch_bytes};
+use super::steps::{enqueue, load, scratch_bytes};
 use super::workspace::Workspace;
 use super::{Communicator, Place};
 use crate::call::Call;
@@ -25,12 +25,21 @@ pub trait DeviceCommunicator: Communicator {
     /// There are as many words of the engine's device at the address, which nobody else uses until the stream has done it.
     #[doc(hidden)]
     unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error>;
+
+    /// Refuses an engine for which no sum can be enqueued.
+    #[doc(hidden)]
+    fn check_engine(&self, _gpu: &Gpu) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 impl<C: DeviceCommunicator + ?Sized> DeviceCommunicator for &C {
     unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error> {
         // SAFETY: the caller's promise.
         unsafe { (**self).all_reduce_sum_on_device(gpu, address, words) }
+    }
+    fn check_engine(&self, gpu: &Gpu) -> Result<(), Error> {
+        (**self).check_engine(gpu)
     }
 }
 
@@ -72,6 +81,9 @@ impl<C: Communicator> Communicator for ThroughHost<C> {
     fn bandwidth_delay(&self) -> usize {
         self.0.bandwidth_delay()
     }
+    fn leave(&self) {
+        self.0.leave();
+    }
 }
 
 impl<C: Communicator> DeviceCommunicator for ThroughHost<C> {
@@ -104,15 +116,9 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         candidates: &Candidates,
         specs: &Specs,
     ) -> Result<Prepared, Error> {
-        let scratch = scratch_bytes(gpu, call, candidates, specs)?;
-        plan(call, candidates, specs, scratch, |call, spec| gpu.prepare(call, spec))?;
-        let table = if candidates.samples().is_some() {
-            gpu.prepare_candidates::<K>()?;
-            Some(candidates.lists())
-        } else {
-            candidates.offsets()
-        };
-        Ok(Prepared { is_on_device: true, table: table.map(|words| gpu.upload(&words)).transpose()? })
+        load(gpu, call, candidates, specs, scratch_bytes(gpu, call, candidates, specs)?)?;
+        let table = candidates.samples().map_or_else(|| candidates.offsets(), |_| Some(candidates.lists()));
+        Ok(Prepared::on_device(table.map(|words| gpu.upload(&words)).transpose()?))
     }
 
     #[allow(private_interfaces, reason = "a sealed link between modules")]

@@ -74,7 +74,7 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
         engine: &E,
         call: Call<'_, '_, K, Self>,
         candidates: &Candidates,
-        _prepared: &Prepared,
+        prepared: &Prepared,
         specs: &Specs,
     ) -> Result<(), Error> {
         let width = candidates.payload().bytes();
@@ -86,6 +86,7 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
                 let mut lists = Items::zeros::<K>(candidates.segments() * own, width);
                 let (keys, payload) = lists.parts::<K>();
                 select_own(engine, &call, candidates, &specs.own, keys, payload)?;
+                prepared.begin_exchange();
                 let sampled = exchange_samples::<K>(communicator, candidates, samples, &lists)?;
                 let of_ranks = candidates.lists();
                 let best = |row: &[K]| best_samples(row, samples, &of_ranks, call.direction);
@@ -101,6 +102,7 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
                 let (keys, payload) = (&mut keys[own..], &mut payload[own * width..]);
                 select_own(engine, &call, candidates, &specs.own, keys, payload)?;
             }
+            prepared.begin_exchange();
             all.add_up(communicator)?;
         }
         let merging = candidates.merging_call(call, all.keys(), all.payload(), counts.as_deref());

@@ -4,9 +4,10 @@ use super::Communicator;
 use super::candidates::{Candidates, merging_contract, own_contract};
 use crate::call::{Call, Spec};
 use crate::env::{BackendOverride, Engine};
-use crate::error::Error;
+use crate::error::{Error, ShardError};
 use crate::key::Key;
 use crate::memory::Memory;
+use core::sync::atomic::{AtomicBool, Ordering};
 
 /// The contracts of the two selections.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +36,49 @@ pub(crate) struct Prepared {
     /// [`Candidates::offsets`] in device memory, or with samples [`Candidates::lists`].
     #[cfg(feature = "gpu")]
     pub(super) table: Option<cudarc::driver::CudaSlice<u32>>,
+    /// Set from the first exchange of a call until the call has succeeded.
+    is_exchanging: AtomicBool,
+}
+
+impl Prepared {
+    /// For buffers in device memory.
+    #[cfg(feature = "gpu")]
+    pub(super) fn on_device(table: Option<cudarc::driver::CudaSlice<u32>>) -> Self {
+        Self { is_on_device: true, table, is_exchanging: AtomicBool::new(false) }
+    }
+
+    /// Called before each all-reduce: from here on the call cannot be repeated.
+    pub(super) fn begin_exchange(&self) {
+        self.is_exchanging.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes a call, unless an earlier one has ended between its first exchange and its success.
+    pub(super) fn in_step(
+        &self,
+        communicator: &impl Communicator,
+        call: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        if self.is_exchanging.load(Ordering::Relaxed) {
+            return Err(ShardError::OutOfStep.into());
+        }
+        let done = call();
+        if done.is_ok() {
+            self.is_exchanging.store(false, Ordering::Relaxed);
+        } else if self.is_exchanging.load(Ordering::Relaxed) {
+            communicator.leave();
+        }
+        done
+    }
+}
+
+#[cfg(feature = "gpu")]
+impl Drop for Prepared {
+    fn drop(&mut self) {
+        // cudarc may free the table in whichever context is current. An error has nowhere to go.
+        if let Some(table) = &self.table {
+            table.context().record_err(table.context().bind_to_thread());
+        }
+    }
 }
 
 /// A kind of memory in which a communicator `C` connects engines `E`: host memory for every [`Communicator`], device memory for those that

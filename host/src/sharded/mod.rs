@@ -145,6 +145,10 @@ pub trait Communicator {
     fn bandwidth_delay(&self) -> usize {
         1 << 20
     }
+
+    /// Called when a call has failed on this rank after it had begun to exchange data. The rank takes part in no further sum: refuse them, and
+    /// tell the other ranks if you can. By default nothing happens.
+    fn leave(&self) {}
 }
 
 impl<C: Communicator + ?Sized> Communicator for &C {
@@ -156,6 +160,9 @@ impl<C: Communicator + ?Sized> Communicator for &C {
     }
     fn bandwidth_delay(&self) -> usize {
         (**self).bandwidth_delay()
+    }
+    fn leave(&self) {
+        (**self).leave();
     }
 }
 
@@ -227,8 +234,11 @@ impl<C: Communicator> Sharded<C> {
     /// # Errors
     ///
     /// Those of [`Request::run`], [`ShardError::NotAgreed`], and those of the communicator. **Other ranks may wait for one that has an error.**
-    /// With [`Threads`] they stop waiting when it drops its communicator. After an error repeat the same call, or drop the communicator on every rank:
-    /// another call would be combined with the one that the others still wait in.
+    /// With [`Threads`] they stop waiting when it drops its communicator, with `Nccl` at their time limit.
+    ///
+    /// Arguments and buffers are checked before anything is exchanged. After such an error repeat the call with right ones, or drop the communicator
+    /// on every rank. If the communicator or the driver fails once the exchange has begun, all further calls return [`ShardError::OutOfStep`]: they
+    /// would be combined with other calls of the other ranks.
     pub fn run<'i, K, M, S, O, E, R, A, D, B>(
         &self,
         request: Request<'i, '_, K, M, S, O>,
@@ -247,14 +257,10 @@ impl<C: Communicator> Sharded<C> {
         let spec = Request::<K, M, S, O>::spec(env);
         let call = request.call;
         self.check(&call, &spec)?;
-        M::run(
-            &self.communicator,
-            &env.engine,
-            call,
-            &self.candidates,
-            &self.prepared,
-            &Specs::of(&spec, &self.candidates),
-        )
+        let Self { communicator, candidates, prepared, .. } = self;
+        let specs = Specs::of(&spec, candidates);
+        prepared
+            .in_step(communicator, || M::run(communicator, &env.engine, call, candidates, prepared, &specs))
     }
 
     /// The size of the workspace that [`run`](Self::run) needs, in bytes: 0 except on the GPU engine. Pass it by [`Request::workspace`].
@@ -288,6 +294,12 @@ impl<C: Communicator> Sharded<C> {
     fn check<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>, spec: &Spec) -> Result<(), Error> {
         Terms::of(call, spec)?.must_be(&self.terms)?;
         self.candidates.fit_outputs(call)
+    }
+
+    /// The communicator.
+    #[must_use]
+    pub const fn communicator(&self) -> &C {
+        &self.communicator
     }
 
     /// The index in the whole segment of the first key of this rank's shard.

@@ -1,18 +1,16 @@
 //! The steps of a sharded call on a GPU.
 #![allow(unsafe_code, reason = "parts of the workspace are addresses; see the arguments there")]
 
-use super::candidates::{ALIGN, Candidates};
+use super::candidates::Candidates;
 use super::device::DeviceCommunicator;
 use super::memory::{Prepared, Specs};
 use super::workspace::{Bytes, Items, Workspace};
 use crate::args::{LIMIT, Lowered, Source};
 use crate::call::{Call, Eligible, Form, IndexMap, KthOut, PayloadOut, Spec};
-use crate::error::{BufferName, Error, ShardError, ShardTerm};
+use crate::error::{Error, ShardError, ShardTerm};
 use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu, Lifetimes, Sampled};
 use crate::key::{Direction, Key};
-use crate::memory::Memory;
 use crate::payload::IndexOut;
-use crate::validate::long_enough;
 use cluster_topk_abi::params::Samples;
 
 /// A buffer of that length, for calls that are planned and never launched.
@@ -22,7 +20,7 @@ const fn nowhere<'a, T>(len: usize) -> DeviceViewMut<'a, T> {
 }
 
 /// Has `each` look at both selections, which are complete as far as planning goes: it does not depend on payloads.
-pub(super) fn plan<K: Key>(
+fn plan<K: Key>(
     call: &Call<'_, '_, K, DeviceMemory>,
     candidates: &Candidates,
     specs: &Specs,
@@ -71,6 +69,18 @@ pub(super) fn scratch_bytes<K: Key>(
     Ok(usize::try_from(scratch).unwrap_or(usize::MAX))
 }
 
+/// Loads the kernels of a call whose selections have `scratch` bytes.
+pub(super) fn load<K: Key>(
+    gpu: &Gpu,
+    call: &Call<'_, '_, K, DeviceMemory>,
+    candidates: &Candidates,
+    specs: &Specs,
+    scratch: usize,
+) -> Result<(), Error> {
+    plan(call, candidates, specs, scratch, |call, spec| gpu.prepare(call, spec))?;
+    candidates.samples().map_or(Ok(()), |_| gpu.prepare_candidates::<K>())
+}
+
 /// Enqueues the two selections and what is between them.
 ///
 /// # Safety
@@ -91,18 +101,15 @@ pub(super) unsafe fn enqueue<K: Key>(
     }
     let parts = Workspace::of(candidates, scratch_bytes(gpu, &call, candidates, specs)?);
     let required = parts.bytes();
-    let mut workspace = match call.workspace.take() {
-        Some(workspace) => workspace,
-        // There are no candidates, and at most rows to fill.
-        None if required == 0 => nowhere(0),
-        None => return Err(Error::WorkspaceMissing { required: required as u64 }),
-    };
-    long_enough(BufferName::Workspace, required as u128, DeviceMemory::view_mut_len::<u8>(&workspace))?;
+    // Whatever can be refused is refused here: behind an all-reduce the other ranks have gone on, and the call cannot be repeated.
+    communicator.check_engine(gpu)?;
+    gpu.check_buffers(&mut call, required as u64, lifetimes)?;
+    load(gpu, &call, candidates, specs, parts.scratch)?;
+
+    // Without one there are no candidates, and at most rows to fill.
+    let mut workspace = call.workspace.take().filter(|_| required > 0).unwrap_or_else(|| nowhere(0));
     gpu.with_workspace(&mut workspace, prepared.table.as_ref(), lifetimes, |address, table| {
-        if !address.is_multiple_of(ALIGN as u64) {
-            return Err(Error::Unaligned { buffer: BufferName::Workspace, address, required: ALIGN });
-        }
-        // SAFETY: the workspace belongs to this call and is as long; `with_workspace` orders what follows with all else that is done to it.
+        // SAFETY: the workspace belongs to this call, and is as long and aligned; `with_workspace` orders what follows with all else that is done to it.
         let workspace = unsafe { Bytes::new(address, required) };
         let (all, rest) = workspace.split(parts.candidates);
         let (counts, rest) = rest.split(parts.counts);
@@ -123,6 +130,7 @@ pub(super) unsafe fn enqueue<K: Key>(
                 let copying = Copying { gpu, candidates, samples, direction: call.direction, lifetimes };
                 // SAFETY: the caller's promise.
                 unsafe { copying.samples::<K>(lists, sampled) }?;
+                prepared.begin_exchange();
                 // SAFETY: the workspace is this call's.
                 unsafe { communicator.all_reduce_sum_on_device(gpu, sampled.address, sampled.bytes / 4) }?;
                 // SAFETY: the caller's promise.
@@ -136,6 +144,7 @@ pub(super) unsafe fn enqueue<K: Key>(
                 // SAFETY: the caller's promise; the workspace is one of the call's buffers.
                 unsafe { select_own(gpu, &call, candidates, specs, own, scratch, lifetimes) }?;
             }
+            prepared.begin_exchange();
             // SAFETY: the workspace is this call's.
             unsafe { communicator.all_reduce_sum_on_device(gpu, all.address, all.bytes / 4) }?;
         }

@@ -134,12 +134,17 @@ impl Communicator for Threads {
     fn bandwidth_delay(&self) -> usize {
         256 << 10
     }
+
+    /// The others get [`ShardError::Left`] instead of waiting.
+    fn leave(&self) {
+        self.meeting.lock().left = true;
+        self.meeting.changed.notify_all();
+    }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.meeting.lock().left = true;
-        self.meeting.changed.notify_all();
+        self.leave();
     }
 }
 

@@ -102,4 +102,5 @@ impl Items {
     }
 }
 
-const _: () = assert!(ALIGN.is_multiple_of(16));
+// Every call checks its workspace for this alignment.
+const _: () = assert!(ALIGN == cluster_topk_abi::policy::Workspace::ALIGN as usize);

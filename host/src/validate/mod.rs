@@ -5,12 +5,13 @@
 mod host;
 #[cfg(test)]
 mod host_tests;
+mod tables;
 
 pub(crate) use host::{HostSegment, HostShape};
+pub(crate) use tables::{IndexRange, mask_words, pages_per_segment};
 
 use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
-use crate::mask::MaskRows;
 use cluster_topk_abi::params::Axis;
 
 /// The bounds of an argument: 0 ≤ hi ≤ 2^31 − 1 and lo ≤ hi. A lower bound below 0 is no fault.
@@ -73,37 +74,6 @@ pub(crate) fn row_elements(rows: u64, pitch: u64, size: u64, stride: usize) -> u
         return 0;
     }
     u128::from(rows - 1) * u128::from(pitch) + u128::from(size - 1) * stride as u128 + 1
-}
-
-/// The elements of `buffer` for each segment, where it holds a row for each, all of one length, which must be `needed` at least.
-fn row_of_each(buffer: BufferName, elements: usize, segments: u64, needed: u64) -> Result<u64, Error> {
-    if segments > 0 && !(elements as u64).is_multiple_of(segments) {
-        return Err(Error::UnevenRows { buffer, elements, segments });
-    }
-    long_enough(buffer, u128::from(segments) * u128::from(needed), elements)?;
-    Ok(elements as u64 / segments.max(1))
-}
-
-/// The entries of a page table for each segment, the longest of which has `length` keys as far as the host knows.
-pub(crate) fn pages_per_segment(
-    entries: usize,
-    page_size: usize,
-    segments: u64,
-    length: u64,
-) -> Result<u64, Error> {
-    if page_size == 0 || page_size as u64 > LIMIT as u64 {
-        let (lo, hi, value) = (1, LIMIT.into(), page_size as i128);
-        return Err(Error::OutOfBounds { argument: ArgumentName::PageSize, segment: None, lo, hi, value });
-    }
-    // One entry at least: an engine reads the last one for an index beyond.
-    row_of_each(BufferName::PageTable, entries, segments, length.div_ceil(page_size as u64).max(1))
-}
-
-/// The words of a mask for each segment, the longest of which has `length` keys as far as the host knows.
-pub(crate) fn mask_words(words: usize, rows: MaskRows, segments: u64, length: u64) -> Result<u64, Error> {
-    // One row, if there are segments that need it.
-    let rows = if rows == MaskRows::Shared { segments.min(1) } else { segments };
-    row_of_each(BufferName::Mask, words, rows, length.div_ceil(32))
 }
 
 /// The size of a request, as far as the host knows. Engine, backend and launch are chosen by it.
@@ -278,28 +248,6 @@ mod tests {
         let given = |given| long_enough(BufferName::Keys, 5, given);
         assert_eq!((given(5), given(6)), (Ok(()), Ok(())));
         assert_eq!(given(4), Err(Error::BufferTooShort { buffer: BufferName::Keys, required: 5, given: 4 }));
-    }
-
-    #[test]
-    fn tables_have_a_row_for_each_segment() {
-        let too_short = |buffer, required, given| Err(Error::BufferTooShort { buffer, required, given });
-        let pages = |entries, page_size, length| pages_per_segment(entries, page_size, 3, length);
-        assert_eq!((pages(12, 10, 40), pages(12, 10, 0)), (Ok(4), Ok(4)));
-        assert_eq!(pages(12, 10, 41), too_short(BufferName::PageTable, 15, 12));
-        assert_eq!(pages(0, 10, 0), too_short(BufferName::PageTable, 3, 0));
-        assert_eq!(pages_per_segment(12, 10, 0, 40), Ok(12));
-        let buffer = BufferName::PageTable;
-        assert_eq!(pages(13, 10, 1), Err(Error::UnevenRows { buffer, elements: 13, segments: 3 }));
-        for page_size in [0, 1 << 31] {
-            assert!(matches!(pages(12, page_size, 1), Err(Error::OutOfBounds { lo: 1, .. })));
-        }
-
-        let mask = |words, rows, length| mask_words(words, rows, 3, length);
-        assert_eq!((mask(6, MaskRows::Each, 64), mask(6, MaskRows::Each, 0)), (Ok(2), Ok(2)));
-        assert_eq!(mask(6, MaskRows::Each, 65), too_short(BufferName::Mask, 9, 6));
-        assert_eq!((mask(7, MaskRows::Shared, 224), mask(0, MaskRows::Shared, 0)), (Ok(7), Ok(0)));
-        assert_eq!(mask(7, MaskRows::Shared, 225), too_short(BufferName::Mask, 8, 7));
-        assert!(matches!(mask(7, MaskRows::Each, 1), Err(Error::UnevenRows { .. })));
     }
 
     /// Along the middle axis of an array of shape [2, 5, 3], every second element of the buffer.

@@ -36,8 +36,11 @@ macro_rules! eligible_request {
                 .always_last(case.last)
                 .nan_order(case.nans);
                 if case.mask.is_some() {
-                    $request =
-                        $request.mask(if case.each { Mask::per_segment($mask) } else { Mask::shared($mask) });
+                    $request = $request.mask(if case.each {
+                        Mask::rows($mask, case.mask_pitch)
+                    } else {
+                        Mask::shared($mask)
+                    });
                 }
                 if case.tells_kth {
                     $request = $request.kth_keys($kth).better_counts($better).tie_counts($ties);
@@ -89,7 +92,7 @@ pub fn outputs_agree<E: Engine<HostMemory>>(env: &Env<E>) {
                 DeferredSequence::new(&ks).bounds(0..=MOST),
                 $(&mut $out),*
             )
-            .mask(Mask::per_segment(&words))
+            .mask(Mask::rows(&words, 700usize.div_ceil(32)))
             .run(env)
             .expect("it is in order")
         };

@@ -48,6 +48,7 @@ pub struct Case<K> {
     /// Words for all segments or, where `each`, for each.
     pub mask: Option<Vec<u32>>,
     pub each: bool,
+    pub mask_pitch: usize,
     pub first: usize,
     pub last: usize,
     pub nans: NanOrder,
@@ -100,7 +101,9 @@ impl<K: TestKey> Case<K> {
         let (determinism, tie_break) = pick(rng, &contracts);
         let ordering = pick(rng, &OutputOrdering::ALL);
         let each = rng.random();
-        let words = row.div_ceil(32) * if each { segments } else { 1 };
+        // As a server has it: wider than the segments are long, and for more of them.
+        let mask_pitch = row.div_ceil(32) + seed as usize % 2;
+        let words = mask_pitch * if each { segments + seed as usize % 3 } else { 1 };
         let density = rng.random_range(0..3);
         let word = |rng: &mut StdRng| match density {
             0 => any(rng),
@@ -123,6 +126,7 @@ impl<K: TestKey> Case<K> {
             contract: Contract { determinism, tie_break, ordering },
             mask: rng.random_bool(0.7).then(|| (0..words).map(|_| word(rng)).collect()),
             each,
+            mask_pitch,
             first: pick(rng, &ends_of_rows),
             last: pick(rng, &ends_of_rows),
             nans: pick(rng, &NanOrder::ALL),
@@ -208,7 +212,7 @@ impl<K: TestKey> Case<K> {
 
     fn allows(&self, segment: usize, index: usize) -> bool {
         let Some(words) = &self.mask else { return true };
-        let row = if self.each { words.len() / self.begins.len() } else { 0 };
+        let row = if self.each { self.mask_pitch } else { 0 };
         words[segment * row + index / 32] >> (index % 32) & 1 == 1
     }
 

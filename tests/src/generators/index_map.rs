@@ -2,40 +2,48 @@
 
 use super::{pick, rng};
 use crate::layout::Layout;
-use crate::request::{Bound, IndexMap, Int, Number, Pages, Request};
+use crate::request::{Bound, IndexMap, IndexType, Int, Number, Pages, Request, Written};
+use core::ops::RangeInclusive;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-/// The same request over `keys` keys with its indices mapped somehow, if it writes any: by an offset of any type and value, by a page table, or
+/// The same request over `keys` keys with its indices mapped somehow, if it writes any: by an offset of any type and of any value that the output holds, by a page table, or
 /// both. Each map, and none, in a quarter of the cases.
 #[must_use]
 pub fn with_mapped_indices(request: Request, keys: usize) -> Request {
     let rng = &mut rng(!request.seed);
     let segments = Layout::of(&request, keys).segments;
     let longest = segments.iter().map(|segment| segment.len).max().unwrap_or(0);
-    if !request.written.indices() {
-        return request;
-    }
+    let (Written::Indices(index) | Written::KeysAndIndices(index)) = request.written else { return request };
+    let (least, most): (i128, i128) = match index {
+        IndexType::U32 => (0, u32::MAX.into()),
+        IndexType::I32 => (i32::MIN.into(), i32::MAX.into()),
+        IndexType::I64 => (i64::MIN.into(), i64::MAX.into()),
+    };
     let index_map = match rng.random_range(0..4) {
         0 => IndexMap::NONE,
-        1 => IndexMap { offset: Some(offset(rng, segments.len(), None)), pages: None },
+        1 => IndexMap {
+            offset: Some(offset(rng, segments.len(), least..=most - longest as i128)),
+            pages: None,
+        },
         2 => IndexMap { offset: None, pages: Some(pages(rng, segments.len(), longest)) },
         _ => IndexMap {
-            offset: Some(offset(rng, segments.len(), Some(20))),
+            offset: Some(offset(rng, segments.len(), 0..=20)),
             pages: Some(pages(rng, segments.len(), longest + 20)),
         },
     };
     Request { index_map, ..request }
 }
 
-/// Any number, or one of 0 to `most`: for all segments, or for each.
-fn offset(rng: &mut StdRng, segments: usize, most: Option<i128>) -> Number {
+/// Numbers within `range`, half of them small: one for all segments, or one for each.
+fn offset(rng: &mut StdRng, segments: usize, range: RangeInclusive<i128>) -> Number {
     let int = pick(rng, &Int::ALL);
     let least = if int.signed() { -int.max() - 1 } else { 0 };
+    let (least, most) = (least.max(*range.start()), int.max().min(*range.end()));
     let any = |rng: &mut StdRng| {
-        let small = rng.random_range(0..=most.unwrap_or(100));
-        if most.is_some() || rng.random() { small } else { rng.random_range(least..=int.max()) }
+        let range = if rng.random() { 0..=most.min(100) } else { least..=most };
+        rng.random_range(range)
     };
     match rng.random_range(0..3) {
         0 => Number::Immediate(any(rng), int, None),
@@ -50,9 +58,9 @@ fn pages(rng: &mut StdRng, segments: usize, longest: usize) -> Pages {
     let row = longest.div_ceil(page_size).max(1) + rng.random_range(0..3);
     let int = pick(rng, &Int::ALL);
     let mut pages: Vec<i128> = (0..127).collect();
-    let entries = (0..segments).flat_map(|_| {
+    let entries = (0..segments + rng.random_range(0..3)).flat_map(|_| {
         pages.shuffle(rng);
         pages[..row].to_vec()
     });
-    Pages { entries: entries.collect(), int, page_size }
+    Pages { entries: entries.collect(), pitch: row, int, page_size }
 }

@@ -15,8 +15,10 @@ pub struct IndexMap {
 /// A page table whose rows hold no page twice, so that an index can be told from what it was mapped to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pages {
-    /// A row for each segment.
+    /// A row for each segment, and maybe more.
     pub entries: Vec<i128>,
+    /// Entries of a row.
+    pub pitch: usize,
     /// Their type.
     pub int: Int,
     /// Keys of a page.
@@ -41,14 +43,13 @@ impl IndexMap {
         [self.offset.as_ref().map_or_else(none, Number::stored), pages.unwrap_or_else(none)]
     }
 
-    /// The index that segment `segment` of `segments` maps to `mapped`. −1 if there is none.
+    /// The index that segment `segment` maps to `mapped`. −1 if there is none.
     #[must_use]
-    pub fn undone(&self, (segment, segments): (usize, usize), mapped: i64) -> i64 {
+    pub fn undone(&self, segment: usize, mapped: i64) -> i64 {
         let sum = match &self.pages {
             None => mapped,
-            Some(Pages { entries, page_size, .. }) => {
-                let (row, size) = (entries.len() / segments, *page_size as i64);
-                let row = &entries[segment * row..(segment + 1) * row];
+            Some(Pages { entries, pitch, page_size, .. }) => {
+                let (row, size) = (&entries[segment * pitch..][..*pitch], *page_size as i64);
                 let Some(page) = row.iter().position(|page| *page == (mapped / size).into()) else {
                     return -1;
                 };

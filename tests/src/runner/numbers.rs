@@ -155,8 +155,8 @@ impl<'a, S: Stored<'a>> Mapped<'a, S> {
         if let Some((offset, ints)) = self.offset {
             request = request.index_offsets(lower_offset(offset, ints));
         }
-        if let Some((Pages { int, page_size, .. }, ints)) = self.pages {
-            request = with_int!(*int, T => request.page_table(ints.get::<T>(), *page_size));
+        if let Some((Pages { int, page_size, pitch, .. }, ints)) = self.pages {
+            request = with_int!(*int, T => request.paged(cluster_topk::PageTable::rows(ints.get::<T>(), *pitch), *page_size));
         }
         request
     }

@@ -214,6 +214,7 @@ fn as_planned<K: TestKey>(
                 .smem_per_block_optin_bytes,
             max_cluster_width: 1,
             multiprocessors: 3,
+            cooperative: true,
             costs: CostModel::H200,
         };
         let demand = Demand {

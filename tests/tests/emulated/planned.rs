@@ -56,6 +56,7 @@ impl Planned {
             smem_per_block_optin_bytes: device.smem_per_block_optin_bytes,
             max_cluster_width: device.max_cluster_width,
             multiprocessors: 132,
+            cooperative: true,
             costs: CostModel::H200,
         };
         plan_cluster(&self.policy, &demand, &limits, |shape| 132 / shape.cluster_width)

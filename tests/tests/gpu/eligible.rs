@@ -4,7 +4,7 @@ use super::device::Device;
 use super::harness::Tests;
 use cluster_topk::env::BestAvailable;
 use cluster_topk::prelude::*;
-use cluster_topk::{Gpu, Mask, NanOrder, cudarc};
+use cluster_topk::{Gpu, Mask, NanOrder, PageTable, cudarc};
 use cluster_topk_tests::eligible::{Case, UNTOUCHED, outputs_agree};
 use cluster_topk_tests::eligible_request;
 use cluster_topk_tests::key::TestKey;
@@ -102,17 +102,17 @@ fn as_many_buffers_as_there_can_be() {
     let copied = |numbers: &[u32]| stream.clone_htod(numbers).expect("the GPU has room");
     let keys = copied(&[3, 1, 4, 1, /**/ 5, 9, 2, 6]);
     let (begins, ends, ks) = (copied(&[0, 4]), copied(&[4, 8]), copied(&[2, 1]));
-    let (mask, offsets) = (copied(&[0b0111, 0b1101]), copied(&[1, 0]));
-    let pages = copied(&[5, 6, 7, /**/ 8, 9, 10]);
+    let (mask, offsets) = (copied(&[0b0111, 0b1101, 0, 0]), copied(&[1, 0]));
+    let pages = copied(&[5, 6, 7, /**/ 8, 9, 10, /**/ 0, 0, 0]);
     let [mut best, mut slots] = [(); 2].map(|()| copied(&[0; 6]));
     let [mut kth, mut better, mut ties] = [(); 3].map(|()| copied(&[0; 2]));
     macro_rules! request {
         () => {{
             let k = DeferredSequence::new(&ks).bounds(0..=3);
             max_keys_and_indices(Segments::windows(&keys, &begins, &ends), k, &mut best, &mut slots)
-                .mask(Mask::per_segment(&mask))
+                .mask(Mask::rows(&mask, 1))
                 .index_offsets(DeferredSequence::new(&offsets))
-                .page_table(&pages, 2)
+                .paged(PageTable::rows(&pages, 3), 2)
                 .kth_keys(&mut kth)
                 .better_counts(&mut better)
                 .tie_counts(&mut ties)

@@ -23,10 +23,13 @@ const HOST_CODE: &[&str] = &[
     "quick::the_worked_example",
     "routing::captured_and_refused",
     "routing::few_tokens",
+    "routing::vanishing_sums",
     "sharded::keys_and_indices",
     "sharded::long_shards",
     "sharded::narrow_keys_with_values",
+    "sharded::one_rank_of_nccl",
     "sharded::other_memory",
+    "sharded::refused_before_the_exchange",
     "sharded::samples",
     "sharded::samples_out_of_order",
     "sharded::workspaces",
@@ -51,17 +54,19 @@ pub(crate) fn is_wanted(forced: bool) -> bool {
     !is_used() && library().is_some() && (forced || no_gpu())
 }
 
-/// Runs this program again with the emulated driver in place of CUDA's.
-pub(crate) fn run(arguments: &[String]) -> io::Result<ExitCode> {
+/// This program with the emulated driver in place of CUDA's.
+pub(crate) fn command() -> io::Result<Command> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("emulated-driver");
     place(&folder)?;
     let before = env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
     let folders = env::join_paths(std::iter::once(folder).chain(env::split_paths(&before)));
-    let folders = folders.map_err(io::Error::other)?;
-    let status = Command::new(env::current_exe()?)
-        .args(arguments.get(1..).unwrap_or_default())
-        .env("LD_LIBRARY_PATH", folders)
-        .env(MARK, "1")
-        .status()?;
+    let mut command = Command::new(env::current_exe()?);
+    command.env("LD_LIBRARY_PATH", folders.map_err(io::Error::other)?).env(MARK, "1");
+    Ok(command)
+}
+
+/// Runs this program again with the emulated driver.
+pub(crate) fn run(arguments: &[String]) -> io::Result<ExitCode> {
+    let status = command()?.args(arguments.get(1..).unwrap_or_default()).status()?;
     Ok(status.code().map_or(ExitCode::FAILURE, |code| ExitCode::from(code as u8)))
 }

@@ -6,7 +6,7 @@ use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, DevicePtr};
 use cluster_topk::env::{BackendOverride, ForceBaseline};
 use cluster_topk::gpu::{ClusterCaps, DeviceView, DeviceViewMut};
 use cluster_topk::prelude::*;
-use cluster_topk::{ArgumentName, BufferName, Error, Gpu};
+use cluster_topk::{ArgumentName, BufferName, Error, Gpu, Mask, PageTable};
 
 const KEYS: [f32; 12] = [3.0, 1.0, 4.0, 1.0, 5.0, 9.0, 2.0, 6.0, 5.0, 3.0, 5.0, 8.0];
 
@@ -16,6 +16,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("errors::caps_outside_their_range", caps);
     tests.add("errors::short_buffers", short);
     tests.add("errors::bad_numbers", numbers);
+    tests.add("errors::offsets_beyond_the_index_type", offsets);
+    tests.add("errors::rows_without_a_pitch", rows_without_a_pitch);
     tests.add("errors::unaligned_buffers", unaligned);
     tests.add("errors::overlapping_buffers", overlap);
     tests.add("errors::buffers_of_another_context", wrong_context);
@@ -288,4 +290,63 @@ fn wrong_context(device: &'static Device) {
     // SAFETY: the stream outlives the call, which makes no engine.
     let refused = unsafe { Gpu::on_raw(0, stream.cu_stream().cast()) };
     assert!(matches!(refused, Err(Error::NotPrimaryContext)), "{refused:?}");
+}
+
+/// What the host knows is refused; what only the device knows keeps its low bits.
+fn offsets(device: &'static Device) {
+    let (mut buffers, stream) = (Buffers::new(device), device.stream());
+    let env = Env::gpu(device.runner.gpu().clone());
+    let (last_key, pages) =
+        (stream.clone_htod(&[1u32 << 11]).unwrap(), stream.clone_htod(&[5u8, 6]).unwrap());
+    macro_rules! with_offset {
+        ($offset:expr) => {
+            max_indices(&buffers.keys, 1, &mut buffers.indices_out).index_offsets($offset)
+        };
+    }
+    for offset in [5_000_000_000, -1, i64::from(u32::MAX) - 10] {
+        refused!(
+            buffers,
+            &env,
+            with_offset!(offset),
+            Error::OutOfBounds { argument: ArgumentName::OutputIndex, .. }
+        );
+    }
+    for offset in [1i64 << 32, -12] {
+        refused!(
+            buffers,
+            &env,
+            with_offset!(offset).mask(Mask::shared(&last_key)),
+            Error::OutOfBounds { argument: ArgumentName::OutputIndex, .. }
+        );
+    }
+    refused!(
+        buffers,
+        &env,
+        with_offset!(1).paged(PageTable::rows(&pages, 2), 6),
+        Error::OutOfBounds { argument: ArgumentName::PagedIndex, .. }
+    );
+    assert!(with_offset!(-11).mask(Mask::shared(&last_key)).plan(&env).is_ok());
+
+    with_offset!(u32::MAX - 11).run(&env).unwrap();
+    assert_eq!(stream.clone_dtoh(&buffers.indices_out).unwrap()[0], u32::MAX - 6);
+    for (offset, index) in [((1 << 32) + 2, 7), (u64::MAX, 4)] {
+        let offset = stream.clone_htod(&[offset]).unwrap();
+        with_offset!(Deferred::new(&offset)).run(&env).unwrap();
+        assert_eq!(stream.clone_dtoh(&buffers.indices_out).unwrap()[0], index);
+    }
+}
+
+/// Lengths of type `u8` without bounds make rows 255 elements apart, of which the second is not there.
+fn rows_without_a_pitch(device: &'static Device) {
+    let (mut buffers, lengths) = (Buffers::new(device), device.stream().clone_htod(&[6u8, 6]).unwrap());
+    refused!(
+        buffers,
+        &Env::gpu(device.runner.gpu().clone()),
+        max_indices(
+            Segments::rows(&buffers.keys, 2, DeferredSequence::new(&lengths)),
+            1,
+            &mut buffers.indices_out
+        ),
+        Error::BufferTooShort { buffer: BufferName::Keys, .. }
+    );
 }

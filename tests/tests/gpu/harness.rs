@@ -53,6 +53,32 @@ impl Tests {
         }));
     }
 
+    /// Adds a test that runs in a process of its own, on the emulated driver with these settings.
+    pub(crate) fn add_on_emulated(
+        &mut self,
+        name: &str,
+        settings: &[(&'static str, &'static str)],
+        test: fn(),
+    ) {
+        /// Marks that process.
+        const MARK: &str = "CLUSTER_TOPK_SETTINGS_ARE_MADE";
+        let (own, settings) = (name.to_owned(), settings.to_vec());
+        self.trials.push(Trial::ignorable_test(name, move || {
+            if std::env::var_os(MARK).is_some() {
+                test();
+            } else if emulated_driver::library().is_none() {
+                return Ok(Completion::ignored_with("it needs the emulated driver"));
+            } else {
+                let output =
+                    emulated::command()?.args(["--exact", &own]).envs(settings).env(MARK, "1").output()?;
+                if !output.status.success() {
+                    return Err(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into());
+                }
+            }
+            Ok(Completion::Completed)
+        }));
+    }
+
     pub(crate) fn into_trials(self) -> Vec<Trial> {
         self.trials
     }

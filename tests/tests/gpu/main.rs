@@ -28,7 +28,9 @@ mod large_k;
 mod lifetimes;
 mod limits;
 mod long;
+mod machines;
 mod matrix;
+mod nccl;
 mod order;
 mod prefilter;
 mod routing;
@@ -85,6 +87,8 @@ fn main() -> ExitCode {
     host_memory::add(&mut tests);
     routing::add(&mut tests);
     sharded::add(&mut tests);
+    machines::add(&mut tests);
+    nccl::add(&mut tests);
 
     let mut arguments = Arguments::from_iter(arguments);
     // Tests share a stream, and what they print should stand beside their names.

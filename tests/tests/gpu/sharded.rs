@@ -1,12 +1,12 @@
 //! Sharded calls on device buffers: several ranks on one GPU, which meet in host memory, and one rank of NCCL.
 
 use super::device::{Device, untracked};
-use super::emulated;
 use super::harness::{Outcome, Skip, Tests};
 use super::long::LongKey;
 use bytemuck::cast_slice;
-use cluster_topk::cudarc::driver::CudaContext;
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
+use cluster_topk::cudarc::driver::{CudaContext, DevicePtr};
+use cluster_topk::gpu::DeviceViewMut;
 use cluster_topk::prelude::*;
 use cluster_topk::sharded::{Communicator, Nccl, NcclId, Place, Sharded, Threads, ThroughHost};
 use cluster_topk::{Error, Gpu, ShardError, ShardTerm};
@@ -31,6 +31,7 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add("sharded::narrow_keys_with_values", |_| narrow_keys_with_values());
     tests.add("sharded::workspaces", |_| workspaces());
+    tests.add("sharded::refused_before_the_exchange", |_| refused_before_the_exchange());
     tests.add("sharded::other_memory", |_| other_memory());
     tests.add("sharded::samples_out_of_order", |_| samples_out_of_order());
     tests.add("sharded::long_shards", |_| keys_and_indices::<f32>(&[9000, 17_000], 1, 2500));
@@ -213,11 +214,36 @@ fn workspaces() {
     });
 }
 
+/// Rank 0 first passes outputs that are refused. Its right call is then combined with the first call of rank 1.
+fn refused_before_the_exchange() {
+    let answers = each_rank(2, |communicator, gpu| {
+        let (rank, env, stream) = (communicator.place().rank, Env::gpu(gpu.clone()), gpu.stream());
+        let keys = stream.clone_htod(&[[3u32, 1, 2], [0, 7, 1]][rank]).unwrap();
+        let mut best = stream.alloc_zeros::<u32>(3).unwrap();
+        let sharded = Sharded::agree(communicator, &max_keys(&keys, 2, &mut best), &env).unwrap();
+        let bytes = sharded.workspace_bytes(&max_keys(&keys, 2, &mut best), &env).unwrap();
+        let mut workspace = stream.alloc_zeros::<u8>(bytes).unwrap();
+        if rank == 0 {
+            let (unaligned, shared) = (best.device_ptr(stream).0 + 1, workspace.device_ptr(stream).0);
+            let mut run = |address| {
+                // SAFETY: the call is refused.
+                let out = unsafe { DeviceViewMut::<u32>::from_raw(address, 2) };
+                sharded.run(max_keys(&keys, 2, out).workspace(&mut workspace), &env)
+            };
+            assert!(matches!(run(unaligned), Err(Error::Unaligned { .. })));
+            assert!(matches!(run(shared), Err(Error::Overlap { .. })));
+            let mut per_thread = stream.context().per_thread_stream().alloc_zeros::<u32>(2).unwrap();
+            let refused = sharded.run(max_keys(&keys, 2, &mut per_thread).workspace(&mut workspace), &env);
+            assert!(matches!(refused, Err(Error::PerThreadStream { .. })), "{refused:?}");
+        }
+        sharded.run(max_keys(&keys, 2, &mut best).workspace(&mut workspace), &env).unwrap();
+        stream.clone_dtoh(&best).unwrap()
+    });
+    assert_eq!(answers, [[7, 3, 0]; 2]);
+}
+
 /// NCCL's own communicator, with a call that runs and one that is captured and launched over other keys.
 fn one_rank_of_nccl(_: &'static Device) -> Outcome {
-    if emulated::is_used() {
-        return Err(Skip("NCCL needs a GPU".into()));
-    }
     let id = match NcclId::new() {
         Err(Error::Shard(error @ (ShardError::NoNccl | ShardError::NcclTooOld { .. }))) => {
             return Err(Skip(error.to_string()));

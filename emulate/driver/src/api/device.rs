@@ -1,14 +1,18 @@
 //! The driver, its device, and contexts.
 
 use super::{answer, give};
-use crate::driver::{CONTEXT, Device, Driver, TOTAL_BYTES};
+use crate::driver::{CONTEXT, Device, Driver, TOTAL_BYTES, setting};
 use crate::launch::SHARED_BYTES_PER_BLOCK;
 use crate::stream::Stream;
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use cudarc::driver::sys::{CUcontext, CUdevice, CUdevice_attribute as Attribute, CUresult};
 
-/// The one device.
-const DEVICE: CUdevice = 0;
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn cuDriverGetVersion(version: *mut c_int) -> CUresult {
+    // SAFETY: the driver's own rule.
+    unsafe { give(version, setting("EMULATED_DRIVER_VERSION", 13_000) as c_int) };
+    CUresult::CUDA_SUCCESS
+}
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuInit(_flags: c_uint) -> CUresult {
@@ -18,17 +22,17 @@ pub unsafe extern "C" fn cuInit(_flags: c_uint) -> CUresult {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDeviceGetCount(count: *mut c_int) -> CUresult {
     // SAFETY: the driver's own rule.
-    unsafe { give(count, 1) };
+    unsafe { give(count, Device::get().count as c_int) };
     CUresult::CUDA_SUCCESS
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDeviceGet(device: *mut CUdevice, ordinal: c_int) -> CUresult {
-    if ordinal != 0 {
+    if !(0..Device::get().count as c_int).contains(&ordinal) {
         return CUresult::CUDA_ERROR_INVALID_DEVICE;
     }
     // SAFETY: the driver's own rule.
-    unsafe { give(device, DEVICE) };
+    unsafe { give(device, ordinal) };
     CUresult::CUDA_SUCCESS
 }
 
@@ -85,18 +89,19 @@ pub unsafe extern "C" fn cuMemGetInfo_v2(free: *mut usize, total: *mut usize) ->
 }
 
 /// A context with its default stream, whose key is the context's handle.
-fn create(driver: &mut Driver) -> usize {
+fn create(driver: &mut Driver, device: CUdevice) -> usize {
     let context = driver.handle();
+    driver.devices.insert(context, device);
     driver.streams.insert(context, Stream::new(context, false));
     context
 }
 
 /// The primary context lives for as long as the process.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn cuDevicePrimaryCtxRetain(context: *mut CUcontext, _device: CUdevice) -> CUresult {
+pub unsafe extern "C" fn cuDevicePrimaryCtxRetain(context: *mut CUcontext, device: CUdevice) -> CUresult {
     answer(|driver| {
-        let primary = driver.primary.unwrap_or_else(|| create(driver));
-        driver.primary = Some(primary);
+        let primary = driver.primary.get(&device).copied().unwrap_or_else(|| create(driver, device));
+        driver.primary.insert(device, primary);
         // SAFETY: the driver's own rule.
         unsafe { give(context, primary as CUcontext) };
         Ok(())
@@ -119,10 +124,10 @@ pub unsafe extern "C" fn cuCtxCreate_v3(
     _affinity: *mut c_void,
     _count: c_int,
     _flags: c_uint,
-    _device: CUdevice,
+    device: CUdevice,
 ) -> CUresult {
     answer(|driver| {
-        let new = create(driver);
+        let new = create(driver, device);
         CONTEXT.set(new);
         // SAFETY: the driver's own rule.
         unsafe { give(context, new as CUcontext) };
@@ -170,10 +175,10 @@ pub unsafe extern "C" fn cuCtxGetCurrent(context: *mut CUcontext) -> CUresult {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuCtxGetDevice(device: *mut CUdevice) -> CUresult {
-    answer(|_| {
-        Driver::current_context()?;
+    answer(|driver| {
+        let of = driver.devices[&Driver::current_context()?];
         // SAFETY: the driver's own rule.
-        unsafe { give(device, DEVICE) };
+        unsafe { give(device, of) };
         Ok(())
     })
 }

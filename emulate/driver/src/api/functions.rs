@@ -20,6 +20,9 @@ pub unsafe extern "C" fn cuModuleLoadData(module: *mut CUmodule, image: *const c
         if !text.contains(".version") {
             return Err(CUresult::CUDA_ERROR_INVALID_IMAGE);
         }
+        if std::env::var("EMULATED_JIT_FAILS").is_ok_and(|part| text.contains(&part)) {
+            return Err(CUresult::CUDA_ERROR_JIT_COMPILER_NOT_FOUND);
+        }
         let new = driver.handle();
         driver.modules.insert(new, text.into());
         // SAFETY: the driver's own rule.

@@ -77,7 +77,9 @@ pub unsafe extern "C" fn cuPointerGetAttribute(
                 give(value.cast(), found.1.context)
             },
             // SAFETY: as above.
-            CUpointer_attribute::CU_POINTER_ATTRIBUTE_DEVICE_ORDINAL => unsafe { give(value.cast(), 0i32) },
+            CUpointer_attribute::CU_POINTER_ATTRIBUTE_DEVICE_ORDINAL => unsafe {
+                give(value.cast(), driver.devices[&found.1.context])
+            },
             _ => return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED),
         }
         Ok(())

@@ -8,6 +8,7 @@ mod events;
 mod functions;
 mod graphs;
 mod memory;
+mod nccl;
 mod streams;
 
 use crate::driver::{Driver, Refused};

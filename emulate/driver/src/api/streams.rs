@@ -78,6 +78,9 @@ pub unsafe extern "C" fn cuStreamQuery(stream: CUstream) -> CUresult {
         driver.check()?;
         let stream = driver.stream(stream)?;
         driver.not_captured(stream)?;
+        if driver.is_stalled(stream) {
+            return Err(CUresult::CUDA_ERROR_NOT_READY);
+        }
         let end = driver.end(stream);
         if driver.is_done(end) {
             return Ok(());

@@ -46,7 +46,7 @@ impl Method {
         if len <= transposed::MAX_LEN {
             return Some(Self::Transposed);
         }
-        // For more items a tournament gains little, and loses if keys tie. The figures are in `docs/cpu-performance.md`. All segments of a
+        // For more items a tournament gains little, and loses if keys tie. All segments of a
         // batch take as many rounds as the one with the most items, so the limit is highest for rows of one length and one `k`.
         let max_k = match (len, size_of::<K>()) {
             (_, ..=4) if shape.is_uniform() => (len / 2).clamp(64, MAX_K),

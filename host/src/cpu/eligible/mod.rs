@@ -10,7 +10,6 @@ use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use crate::call::Eligible;
 use crate::key::{Direction, Key, KeyType};
-use crate::mask::{Mask, MaskRows};
 use crate::memory::HostMemory;
 use crate::validate::HostSegment;
 use cluster_topk_abi::key_order::KeyBits;
@@ -48,11 +47,9 @@ impl<'a> Eligibility<'a> {
         (key, direction): (KeyType, Direction),
         segments: usize,
     ) -> Self {
-        let words = mask.as_ref().map(Mask::words);
-        let pitch = match (&mask, &words) {
-            (Some(Mask { rows: MaskRows::Each, .. }), Some(words)) => words.len() / segments.max(1),
-            _ => 0,
-        };
+        let pitch = mask.map_or(0, |mask| mask.rows.pitch(mask.words.len(), segments));
+        // Spare rows would mislead `is_sparse`.
+        let words = mask.map(|mask| if pitch > 0 { &mask.words()[..segments * pitch] } else { mask.words() });
         Self { always_first: first, always_last: last, words, pitch, shift: nans.shift(key, direction) }
     }
 

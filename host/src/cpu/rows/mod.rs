@@ -12,7 +12,7 @@ use super::ranks::{Order, Ranks};
 use super::scratch::Pooled;
 use super::select::{Rules, select_with_scratch, select_without_scratch};
 use super::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers};
-use crate::call::{Call, Fill, IndexMap, PageTable};
+use crate::call::{Call, Fill, IndexMap, Pages};
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
 use crate::requirement::Contract;
@@ -191,9 +191,9 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         let IndexMap { offset, pages } = &self.index_map;
         let offset = offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0);
         let index = index.wrapping_add(offset as i64);
-        let Some(PageTable { entries, page_size }) = pages else { return index };
-        let pages = entries.len() / self.shape.num_segments;
-        let entry = |page| entries.get(segment * pages + page as usize).unwrap_or(0) as i64;
+        let Some(Pages { table, page_size }) = pages else { return index };
+        let pages = table.rows.pitch(table.entries.len(), self.shape.num_segments);
+        let entry = |page| table.entries.get(segment * pages + page as usize).unwrap_or(0) as i64;
         abi::PageTable::translate(pages as u64, *page_size as u32, index, entry)
     }
 

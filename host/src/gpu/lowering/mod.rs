@@ -19,12 +19,12 @@ pub(super) use params::{READ, WRITTEN};
 pub use shape::DeviceShape;
 
 use crate::args::{self, IntView};
-use crate::call::{Call, Eligible, Form, PayloadOut};
+use crate::call::{Call, Eligible, Form, Pages, PayloadOut};
 use crate::key::{Direction, Key, KeyType, NanOrder};
-use crate::mask::MaskRows;
 use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::Contract;
+use crate::table::TableRows;
 use cluster_topk_abi::params::{ScalarType, ValueKind};
 
 /// A run of elements in device memory.
@@ -191,7 +191,7 @@ impl KthRegions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EligibleKeys {
     /// The words of the mask, and whether all segments share them.
-    pub(crate) mask: Option<(Integers, MaskRows)>,
+    pub(crate) mask: Option<(Integers, TableRows)>,
     /// Keys at the front of each segment that are always selected.
     pub first: u32,
     /// Keys at its end.
@@ -224,6 +224,7 @@ impl EligibleKeys {
 pub struct PageTable {
     /// The entries.
     pub entries: Integers,
+    pub(crate) rows: TableRows,
     /// Keys of a page.
     pub page_size: usize,
 }
@@ -319,11 +320,11 @@ impl DeviceCall {
             },
             eligible: EligibleKeys::of::<K, M>(&call.eligible),
             index_offset: call.index_map.offset.as_ref().map(number),
-            page_table: call
-                .index_map
-                .pages
-                .as_ref()
-                .map(|table| PageTable { entries: integers(&table.entries), page_size: table.page_size }),
+            page_table: call.index_map.pages.as_ref().map(|Pages { table, page_size }| PageTable {
+                entries: integers(&table.entries),
+                rows: table.rows,
+                page_size: *page_size,
+            }),
             output_pitch: call.pitch,
             keys_pitch: call.keys_pitch,
             fill,

@@ -5,7 +5,7 @@ use super::{
     PayloadRegions, Region, SegmentsForm,
 };
 use crate::error::{BufferName, Error};
-use crate::mask::MaskRows;
+use crate::table::TableRows;
 use crate::validate::{long_enough, no_overlap};
 use arrayvec::ArrayVec;
 use cluster_topk_abi::params::{
@@ -132,8 +132,8 @@ fn eligibility(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) ->
     // No segment is so long that it needs more.
     let count = shape.mask_words.min(1 << 26) as u32;
     let pitch = match rows {
-        MaskRows::Shared => 0,
-        MaskRows::Each => shape.mask_words,
+        TableRows::Shared => 0,
+        TableRows::Pitched(_) | TableRows::Divided => shape.mask_words,
     };
     // An empty mask may lie at 0, which stands for none. It is not read.
     let mask = integers(buffers, BufferName::Mask, &words)?.max(4);
@@ -157,7 +157,7 @@ fn mapped_indices(
     };
     offset.scalar = wrapping(offset.scalar);
     let pages = match &call.page_table {
-        Some(PageTable { entries, page_size }) => abi::PageTable {
+        Some(PageTable { entries, page_size, .. }) => abi::PageTable {
             address: integers(buffers, BufferName::PageTable, entries)?,
             pages: shape.pages,
             page_size: *page_size as u32,

@@ -1,12 +1,13 @@
 //! What the host can check of a call whose numbers may lie in device memory.
 
 use super::{DeviceCall, KthRegions, Number, NumberSource, PageTable, PayloadRegions, SegmentsForm};
+use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::validate::{
-    Extent, OutputRows, along_axis, declared_length, elements_along, known_k, known_size, long_enough,
-    mask_words, output_along, pages_per_segment, row_elements, segment_count, usable_bounds,
+    Extent, IndexRange, OutputRows, along_axis, declared_length, elements_along, known_k, known_size,
+    long_enough, mask_words, output_along, pages_per_segment, row_elements, segment_count, usable_bounds,
 };
-use cluster_topk_abi::params::Axis;
+use cluster_topk_abi::params::{Axis, ValueKind};
 
 /// The checked shape of a call. What lies in device memory counts as its upper bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +57,19 @@ impl DeviceShape {
             SegmentsForm::Rows { count, size, pitch } => {
                 let segments = segment_count(*count, 1)?;
                 let bound = upper_bound(ArgumentName::SegmentSize, BufferName::Sizes, size, segments)?;
-                let pitch = pitch.map_or(bound, |pitch| pitch as u64);
-                if let NumberSource::Immediate(_) = size.source {
-                    reached = row_elements(segments, pitch, bound, stride);
-                    long_enough(BufferName::Keys, reached, keys)?;
+                let (is_stated, pitch) = (pitch.is_some(), pitch.map_or(bound, |pitch| pitch as u64));
+                match size.source {
+                    NumberSource::Immediate(_) => {
+                        reached = row_elements(segments, pitch, bound, stride);
+                        long_enough(BufferName::Keys, reached, keys)?;
+                    }
+                    // Without pitch or bounds the pitch is the largest value of the lengths' type. Kernels would take rows that begin
+                    // behind the keys for empty ones.
+                    NumberSource::Deferred(lengths) | NumberSource::Sequence(lengths) => {
+                        if !is_stated && bound == lengths.scalar.max() && bound < LIMIT as u64 {
+                            long_enough(BufferName::Keys, (segments.saturating_sub(1) * pitch).into(), keys)?;
+                        }
+                    }
                 }
                 (segments, size.source.at_most(bound), pitch)
             }
@@ -87,14 +97,14 @@ impl DeviceShape {
         }
         let known_size = if reached > 0 { max_size } else { 0 };
         let pages = match &call.page_table {
-            Some(PageTable { entries, page_size }) => {
+            Some(PageTable { entries, rows, page_size }) => {
                 let length = if call.index_offset.is_none() { known_size } else { 0 };
-                pages_per_segment(entries.region.len, *page_size, num_segments, length)?
+                pages_per_segment((entries.region.len, *rows), *page_size, num_segments, length)?
             }
             None => 0,
         };
         let mask_words = match &call.eligible.mask {
-            Some((words, rows)) => mask_words(words.region.len, *rows, num_segments, known_size)?,
+            Some((words, rows)) => mask_words((words.region.len, *rows), num_segments, known_size)?,
             None => 0,
         };
         let filled = call.fill.is_some();
@@ -105,6 +115,9 @@ impl DeviceShape {
             long_enough(BufferName::KeysOut, keys_out.elements, out.len)?;
         }
         let values = check_buffers(call, num_segments, reached, elements)?;
+        if num_segments > 0 && max_k > 0 && max_size > 0 {
+            check_offset(call, pages, known_size, max_size)?;
+        }
         Ok(Self {
             num_segments,
             max_size,
@@ -125,6 +138,26 @@ impl DeviceShape {
         let Self { num_segments, max_size, max_k, output_pitch, .. } = *self;
         Extent { num_segments, max_size, max_k, output_pitch }
     }
+}
+
+/// Refuses an offset that the host knows, if it is certain that a key which may be selected has no place in the page table, or gets an index that
+/// the output cannot hold. `known_size` is 0 where only the device knows the lengths.
+fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -> Result<(), Error> {
+    let Some(Number { source: NumberSource::Immediate(offset), .. }) = call.index_offset else {
+        return Ok(());
+    };
+    let sums = match (&call.page_table, &call.payload) {
+        (Some(table), _) => IndexRange::of_pages(pages, table.page_size),
+        (None, PayloadRegions::Index { kind: ValueKind::IndexU32, .. }) => IndexRange::U32,
+        (None, PayloadRegions::Index { kind: ValueKind::IndexI32, .. }) => IndexRange::I32,
+        (None, _) => IndexRange::I64,
+    };
+    if call.eligible.mask.is_some() {
+        // The mask may leave any key: it is enough if one has an index.
+        return sums.holds(None, (*sums.range.start()).clamp(offset, offset + i128::from(max_size - 1)));
+    }
+    sums.holds(None, offset)?;
+    sums.holds(None, offset + i128::from(known_size.saturating_sub(1)))
 }
 
 /// Checks the lengths of values and of outputs other than keys, and returns the number of values, or `usize::MAX` without values.

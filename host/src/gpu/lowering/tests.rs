@@ -190,22 +190,22 @@ fn offsets_of_indices_and_page_tables_reach_the_kernel() {
     };
     assert_eq!(mapped(&CALL), Ok(None));
     let offset = |source| Some(Number { source, lo: 0, hi: 0 });
-    let immediate = DeviceCall { index_offset: offset(NumberSource::Immediate(-7)), ..CALL };
+    let immediate = DeviceCall { index_offset: offset(NumberSource::Immediate(7)), ..CALL };
     let pages = abi::PageTable::NONE;
-    assert_eq!(mapped(&immediate), Ok(Some(IndexMap { offset: ScalarSource::immediate(-7), pages })));
+    assert_eq!(mapped(&immediate), Ok(Some(IndexMap { offset: ScalarSource::immediate(7), pages })));
     let each = |len| Integers { region: region(6, len), scalar: ScalarType::U64 };
     let of_each = |len| DeviceCall { index_offset: offset(NumberSource::Sequence(each(len))), ..CALL };
     let found = mapped(&of_each(3)).unwrap().unwrap().offset;
     assert_eq!((found.address, found.len, found.scalar), (6 << 20, 3, ScalarType::I64));
     too_short(&of_each(2), BufferName::IndexOffsets, 3);
 
-    let table = |len, page_size| Some(PageTable { entries: each(len), page_size });
+    let table = |len, page_size| Some(PageTable { entries: each(len), rows: TableRows::Divided, page_size });
     let paged = |len, page_size| DeviceCall { page_table: table(len, page_size), ..CALL };
     let pages = abi::PageTable { address: 6 << 20, pages: 4, page_size: 2, scalar: ScalarType::I64, ..pages };
     assert_eq!(mapped(&paged(12, 2)), Ok(Some(IndexMap { offset: ScalarSource::immediate(0), pages })));
     // Five keys a segment take three pages of two, if nothing is added to their indices.
     too_short(&paged(6, 2), BufferName::PageTable, 9);
-    assert!(mapped(&DeviceCall { index_offset: immediate.index_offset, ..paged(6, 2) }).is_ok());
+    assert!(mapped(&DeviceCall { index_offset: of_each(3).index_offset, ..paged(6, 2) }).is_ok());
     assert!(matches!(mapped(&paged(13, 2)), Err(Error::UnevenRows { .. })));
 }
 
@@ -310,7 +310,7 @@ fn what_needs_further_kernels() {
     let lowered = lower(&call, &DeviceShape::of(&call).unwrap(), 0).unwrap();
     assert_eq!(lowered.kth, [4 << 20, 0, 5 << 20]);
 
-    let mask = Some((Integers { region: region(4, 3), scalar: ScalarType::U32 }, MaskRows::Shared));
+    let mask = Some((Integers { region: region(4, 3), scalar: ScalarType::U32 }, TableRows::Shared));
     assert!(EligibleKeys { nans: NanOrder::Last, ..EligibleKeys::ALL }.keeps_indices());
     assert!(!EligibleKeys { mask, ..EligibleKeys::ALL }.keeps_indices());
     assert!(!EligibleKeys { first: 1, ..EligibleKeys::ALL }.keeps_indices());
@@ -328,8 +328,8 @@ fn what_may_be_selected_reaches_the_kernel() {
     };
     for (mask, address, words, pitch) in [
         (None, 0, 0, 0),
-        (Some((words(3), MaskRows::Shared)), 4 << 20, 3, 0),
-        (Some((words(9), MaskRows::Each)), 4 << 20, 3, 3),
+        (Some((words(3), TableRows::Shared)), 4 << 20, 3, 0),
+        (Some((words(9), TableRows::Divided)), 4 << 20, 3, 3),
     ] {
         let eligible = EligibleKeys { mask, first: 1, last: 2, ..EligibleKeys::ALL };
         let call = DeviceCall { eligible, ..call };
@@ -343,7 +343,7 @@ fn what_may_be_selected_reaches_the_kernel() {
 /// The mask of segments whose lengths only the device knows may end before the longest segment that there could be.
 #[test]
 fn masks_are_checked_where_the_lengths_are_known() {
-    let mask = Some((Integers { region: region(4, 1), scalar: ScalarType::U32 }, MaskRows::Shared));
+    let mask = Some((Integers { region: region(4, 1), scalar: ScalarType::U32 }, TableRows::Shared));
     let eligible = EligibleKeys { mask, ..EligibleKeys::ALL };
     let offsets = Integers { region: region(5, 4), scalar: ScalarType::U32 };
     let ragged = SegmentsForm::Ragged { offsets, max_length: None };

@@ -1,5 +1,6 @@
 //! A call whose numbers all lie in host memory, resolved segment by segment.
 
+mod indices;
 mod resolve;
 
 use super::OutputRows;

@@ -2,11 +2,11 @@
 
 use super::{HostShape, Layout, Values, window};
 use crate::args::{IntView, Lowered, Source};
-use crate::call::{Call, Form, KthOut, PageTable, PayloadOut};
+use crate::call::{Call, Form, KthOut, Pages, PayloadOut};
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
-use crate::mask::Mask;
 use crate::memory::HostMemory;
+use crate::table::Mask;
 use crate::validate::{
     along_axis, declared_length, elements_along, known_k, known_size, long_enough, mask_words, output_along,
     pages_per_segment, row_elements, segment_count, usable_bounds,
@@ -102,13 +102,13 @@ impl<'a> HostShape<'a> {
         let mut shape =
             Self { num_segments, max_size: 0, max_k, total_keys: 0, output, keys_output, axis, layout, k };
         shape.max_size = longest.unwrap_or_else(|| shape.longest()) as u64;
-        if let Some(PageTable { entries, page_size }) = &call.index_map.pages {
+        if let Some(Pages { table, page_size }) = &call.index_map.pages {
             // With an offset the indices may lie anywhere.
             let length = if call.index_map.offset.is_none() { shape.max_size } else { 0 };
-            pages_per_segment(entries.len(), *page_size, num_segments as u64, length)?;
+            pages_per_segment((table.entries.len(), table.rows), *page_size, num_segments as u64, length)?;
         }
         if let Some(Mask { words, rows }) = &call.eligible.mask {
-            mask_words(words.len(), *rows, num_segments as u64, shape.max_size)?;
+            mask_words((words.len(), *rows), num_segments as u64, shape.max_size)?;
         }
         let elements = shape.count_keys(stride);
         long_enough(BufferName::Keys, elements, keys)?;
@@ -116,6 +116,7 @@ impl<'a> HostShape<'a> {
             long_enough(BufferName::Values, elements, input.len() / width)?;
         }
         shape.check_outputs(call)?;
+        shape.check_indices(call)?;
         Ok(shape)
     }
 

@@ -5,5 +5,5 @@ use cluster_topk::prelude::*;
 
 fn main() {
     let mut best = [0; 2];
-    let _request = max_keys(&[3, 1, 2], 2, &mut best).page_table(&[7, 2], 2);
+    let _request = max_keys(&[3, 1, 2], 2, &mut best).paged(cluster_topk::PageTable::rows(&[7, 2], 2), 2);
 }

@@ -69,7 +69,7 @@ impl PackedSelector {
     }
 }
 
-/// Up to this length, networks select `k` items faster than a tournament. The figures are in `docs/cpu-performance.md`.
+/// Up to this length, networks select `k` items faster than a tournament.
 ///
 /// The networks keep 4, 8 or 16 keys, so `k` = 5 takes as long as `k` = 8.
 const fn max_len<K>(k: usize) -> usize {

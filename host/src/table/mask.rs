@@ -1,5 +1,6 @@
 //! Which keys of a segment may be selected.
 
+use super::TableRows;
 use crate::args::{IntView, Integer};
 use crate::memory::{HostMemory, Input, Memory};
 
@@ -14,14 +15,14 @@ use crate::memory::{HostMemory, Input, Memory};
 /// let mut best = [0u32; 4];
 /// max_indices(Segments::rows(&scores, 2, 3), 2, &mut best).mask(Mask::shared(&[0b110u32])).run(&Env::cpu())?;
 /// assert_eq!(best, [1, 2, 1, 2]);
-/// max_indices(Segments::rows(&scores, 2, 3), 2, &mut best).mask(Mask::per_segment(&[0b101u32, 0b011])).run(&Env::cpu())?;
+/// max_indices(Segments::rows(&scores, 2, 3), 2, &mut best).mask(Mask::rows(&[0b101u32, 0b011], 1)).run(&Env::cpu())?;
 /// assert_eq!(best, [0, 2, 0, 1]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 #[derive(Clone, Copy)]
 pub struct Mask<'a, M: Memory> {
     pub(crate) words: IntView<'a, M>,
-    pub(crate) rows: MaskRows,
+    pub(crate) rows: TableRows,
 }
 
 impl<'a> Mask<'a, HostMemory> {
@@ -36,26 +37,27 @@ impl<'a> Mask<'a, HostMemory> {
     }
 }
 
-/// Which segments a mask is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MaskRows {
-    /// All segments share it.
-    Shared,
-    /// A row of words for each segment, all of one length.
-    Each,
-}
-
 impl<'a, M: Memory> Mask<'a, M> {
     /// The same bits for all segments.
     #[must_use]
     pub fn shared<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>) -> Self {
-        Self { words: W::int_view::<M>(words.into_view()), rows: MaskRows::Shared }
+        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Shared }
     }
 
-    /// A mask for each segment: a row-major array of words, one row per segment.
+    /// A row of `pitch` words for each segment. The buffer may have more rows than the call has segments.
+    #[must_use]
+    pub fn rows<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>, pitch: usize) -> Self {
+        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Pitched(pitch) }
+    }
+
+    /// A row for each segment, whose pitch is the number of words divided by the number of segments.
+    #[deprecated(
+        since = "0.2.0",
+        note = "it guesses the pitch, and reads wrong rows from a buffer for more segments: write `Mask::rows(words, pitch)`"
+    )]
     #[must_use]
     pub fn per_segment<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>) -> Self {
-        Self { words: W::int_view::<M>(words.into_view()), rows: MaskRows::Each }
+        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Divided }
     }
 }
 

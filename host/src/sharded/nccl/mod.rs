@@ -1,0 +1,335 @@
+//! Ranks that NCCL connects.
+#![allow(unsafe_code, reason = "calls NCCL's C interface")]
+
+mod library;
+
+use super::device::DeviceCommunicator;
+use super::memory::Specs;
+use super::steps::enqueue;
+use super::{Communicator, Place, Sharded};
+use crate::args::Argument;
+use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
+use crate::error::{Error, ShardError};
+use crate::gpu::{DeviceMemory, Gpu, Lifetimes};
+use crate::key::Key;
+use crate::request::Request;
+use crate::requirement::Requirements;
+use core::borrow::Borrow;
+use core::ffi::{c_int, c_void};
+use core::marker::PhantomData;
+use core::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
+use cudarc::driver::DevicePtr;
+use library::{Config, Functions, IN_PROGRESS, SUM, UINT32};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// How long a communicator without a time limit waits for its stream when it is dropped. Generous, since an abort spoils the calls under way.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// What ranks that shall be connected have in common. One rank makes it, and sends it to the others: it is plain data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(C)]
+pub struct NcclId([u8; 128]);
+
+impl NcclId {
+    /// A new one.
+    ///
+    /// # Errors
+    ///
+    /// [`ShardError::NoNccl`], [`ShardError::NcclTooOld`] or [`ShardError::Nccl`].
+    pub fn new() -> Result<Self, Error> {
+        let nccl = Functions::get()?;
+        let mut id = Self([0; 128]);
+        // SAFETY: `ncclUniqueId` is a structure of 128 bytes.
+        let code = unsafe { (nccl.get_unique_id)(&raw mut id) };
+        nccl.check("ncclGetUniqueId", code)?;
+        Ok(id)
+    }
+}
+
+/// A rank that NCCL connects with the others: one for each GPU, in one process or in several (feature `nccl`).
+///
+/// ```no_run
+/// use cluster_topk::sharded::{Nccl, NcclId, Place, Sharded};
+/// use cluster_topk::{Gpu, prelude::*};
+///
+/// # let receive_from_rank_0 = || NcclId::new();
+/// let place = Place { rank: 1, ranks: 2 };
+/// let id = if place.rank == 0 { NcclId::new()? } else { receive_from_rank_0()? };
+/// let gpu = Gpu::new(place.rank)?;
+/// let communicator = Nccl::with_time_limit(&gpu, place, id, std::time::Duration::from_secs(60))?;
+///
+/// let (env, stream) = (Env::gpu(gpu.clone()), gpu.stream());
+/// let logits = stream.clone_htod(&vec![0.5f32; 16 * 64_000])?; // this rank's half of the vocabulary
+/// let mut best = stream.alloc_zeros::<u32>(16 * 50)?;
+/// let shard = Segments::rows(&logits, 16, 64_000);
+///
+/// // Once.
+/// let request = max_indices(shard, 50, &mut best);
+/// let sharded = Sharded::agree(communicator, &request, &env)?;
+/// let bytes = sharded.workspace_bytes(&request, &env)?;
+/// let mut workspace = stream.alloc_zeros::<u8>(bytes)?;
+/// // For every token; enqueued, not waited for.
+/// sharded.run(max_indices(shard, 50, &mut best).workspace(&mut workspace), &env)?;
+/// sharded.communicator().wait()?; // unlike a wait for the stream, it ends if another rank has failed
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// Everything is enqueued on the stream of the engine that the communicator was made for. If another rank fails, that stream stands still until
+/// the communicator is aborted. [`wait`](Self::wait) does that when NCCL reports the failure or the time limit has passed. Dropping a communicator
+/// waits in the same way, for ten minutes if it has no time limit.
+#[derive(Debug)]
+pub struct Nccl {
+    /// Null once it is aborted.
+    communicator: AtomicPtr<c_void>,
+    nccl: &'static Functions,
+    place: Place,
+    gpu: Gpu,
+    time_limit: Option<Duration>,
+    /// Whether [`Communicator::leave`] was called.
+    has_left: AtomicBool,
+    /// Whether a graph may hold a call.
+    is_captured: AtomicBool,
+    /// NCCL lets a communicator be used by any thread, but by one at a time.
+    not_sync: PhantomData<*mut ()>,
+}
+
+// SAFETY: see `not_sync`.
+unsafe impl Send for Nccl {}
+
+impl Nccl {
+    /// Connects this rank with the others. Every rank calls this, with the same `id`; it waits for the others without a time limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ShardError::NoSuchRank`], [`ShardError::NoNccl`], [`ShardError::NcclTooOld`], or [`ShardError::Nccl`], for example where two ranks have
+    /// the same GPU.
+    pub fn new(gpu: &Gpu, place: Place, id: NcclId) -> Result<Self, Error> {
+        Self::connect(gpu, place, id, None)
+    }
+
+    /// As [`new`](Self::new), but each wait for other ranks, here and later, takes at most `limit`. Needs NCCL 2.14.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`new`](Self::new), and [`ShardError::TimedOut`].
+    pub fn with_time_limit(gpu: &Gpu, place: Place, id: NcclId, limit: Duration) -> Result<Self, Error> {
+        Self::connect(gpu, place, id, Some(limit))
+    }
+
+    fn connect(gpu: &Gpu, place: Place, id: NcclId, time_limit: Option<Duration>) -> Result<Self, Error> {
+        let Place { rank, ranks } = place;
+        let (Ok(count), true) = (c_int::try_from(ranks), rank < ranks) else {
+            return Err(ShardError::NoSuchRank { rank, ranks }.into());
+        };
+        let nccl = Functions::get()?;
+        gpu.make_current()?;
+        let (mut communicator, mut config) = (core::ptr::null_mut(), Config::NOT_BLOCKING);
+        let code = if time_limit.is_some() {
+            let init = nccl
+                .comm_init_rank_config
+                .ok_or(ShardError::NcclTooOld { function: "ncclCommInitRankConfig" })?;
+            // SAFETY: the place is there to be written, and NCCL copies the configuration.
+            unsafe { init(&raw mut communicator, count, id, rank as c_int, &raw mut config) }
+        } else {
+            // SAFETY: the place is there to be written.
+            unsafe { (nccl.comm_init_rank)(&raw mut communicator, count, id, rank as c_int) }
+        };
+        nccl.check("ncclCommInitRank", code)?;
+        let (has_left, is_captured) = Default::default();
+        let (communicator, gpu) = (AtomicPtr::new(communicator), gpu.clone());
+        let new =
+            Self { communicator, nccl, place, gpu, time_limit, has_left, is_captured, not_sync: PhantomData };
+        new.poll("ncclCommInitRank", time_limit, || Ok(true))?;
+        Ok(new)
+    }
+
+    /// Waits until the engine's stream has done all its work. After an error the communicator is aborted.
+    ///
+    /// # Errors
+    ///
+    /// [`ShardError::Nccl`] if NCCL reports a failure, of another rank for example; [`ShardError::TimedOut`]; [`ShardError::OutOfStep`] after an
+    /// abort; [`Error::Driver`]. [`Error::Capturing`] aborts nothing.
+    pub fn wait(&self) -> Result<(), Error> {
+        self.wait_at_most(self.time_limit)
+    }
+
+    fn wait_at_most(&self, limit: Option<Duration>) -> Result<(), Error> {
+        self.gpu.check_capture(Lifetimes::Ordered)?;
+        self.poll("ncclAllReduce", limit, || self.gpu.is_idle())
+    }
+
+    /// Ends the sums that are under way, so that the stream goes on. The outputs of their calls are unspecified. Further calls return
+    /// [`ShardError::OutOfStep`], and graphs that hold calls must not be launched again.
+    pub fn abort(&self) {
+        self.release(self.nccl.comm_abort);
+    }
+
+    fn handle(&self) -> Result<*mut c_void, Error> {
+        Some(self.communicator.load(Relaxed))
+            .filter(|handle| !handle.is_null())
+            .ok_or(ShardError::OutOfStep.into())
+    }
+
+    /// Waits until NCCL is done with `call` and `is_done` holds. Aborts the communicator if that fails.
+    fn poll(
+        &self,
+        call: &'static str,
+        limit: Option<Duration>,
+        is_done: impl Fn() -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let (handle, started) = (self.handle()?, Instant::now());
+        let has_ended = || {
+            // First, so that a failure which ends the work is seen.
+            let (is_done, mut state) = (is_done()?, 0);
+            // SAFETY: the communicator is alive, and the place is there to be written.
+            self.nccl.check("ncclCommGetAsyncError", unsafe {
+                (self.nccl.comm_get_async_error)(handle, &raw mut state)
+            })?;
+            self.nccl.check(call, state)?;
+            match limit {
+                _ if is_done && state != IN_PROGRESS => Ok(true),
+                Some(limit) if started.elapsed() >= limit => Err(Error::from(ShardError::TimedOut { limit })),
+                _ => Ok(false),
+            }
+        };
+        while !has_ended().inspect_err(|_| self.abort())? {
+            // Most waits are shorter than a sleep.
+            match started.elapsed() {
+                waited if waited < Duration::from_millis(1) => thread::yield_now(),
+                waited => thread::sleep((waited / 16).min(Duration::from_millis(10))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Frees the communicator by `end`, on another thread: NCCL waits there until every graph that holds a call is destroyed, and may wait for
+    /// other ranks. If no thread can be started, the communicator stays.
+    fn release(&self, end: unsafe extern "C" fn(*mut c_void) -> c_int) {
+        let Ok(handle) = self.handle().map(AtomicPtr::new) else { return };
+        self.communicator.store(core::ptr::null_mut(), Relaxed);
+        let (done, has_ended) = mpsc::channel();
+        // SAFETY: nobody else has the communicator any more.
+        let _detached = thread::Builder::new().spawn(move || done.send(unsafe { end(handle.into_inner()) }));
+        if !self.is_captured.load(Relaxed) {
+            // Errors have nowhere to go.
+            let _ = has_ended.recv_timeout(self.time_limit.unwrap_or(PATIENCE));
+        }
+    }
+}
+
+impl Communicator for Nccl {
+    fn place(&self) -> Place {
+        self.place
+    }
+
+    /// By way of the GPU.
+    fn all_reduce_sum(&self, words: &mut [u32]) -> Result<(), Error> {
+        if words.is_empty() {
+            return Ok(());
+        }
+        // Copies from and to ordinary memory may wait for the stream, without a limit.
+        self.wait()?;
+        let copy = self.gpu.upload(words)?;
+        let address = copy.device_ptr(self.gpu.stream()).0;
+        // SAFETY: the copy is as long, and is freed in the order of the stream.
+        unsafe { self.all_reduce_sum_on_device(&self.gpu, address, words.len()) }?;
+        self.wait()?;
+        // SAFETY: as above.
+        unsafe { self.gpu.read(address, words) }
+    }
+
+    /// 8 MiB: an estimate for the two kernels and the all-reduce that samples take, some 40 µs, on GPUs that NVLink connects.
+    fn bandwidth_delay(&self) -> usize {
+        8 << 20
+    }
+
+    /// Sums that are enqueued go on, since other ranks need them.
+    fn leave(&self) {
+        self.has_left.store(true, Relaxed);
+    }
+}
+
+impl DeviceCommunicator for Nccl {
+    unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error> {
+        self.check_engine(gpu)?;
+        gpu.make_current()?;
+        let at = core::ptr::without_provenance_mut::<c_void>(address as usize);
+        let (handle, stream) = (self.handle()?, gpu.stream().cu_stream().cast());
+        // SAFETY: the communicator is alive, and by the caller's promise the words are. In place is allowed.
+        let code = unsafe { (self.nccl.all_reduce)(at, at, words, UINT32, SUM, handle, stream) };
+        self.nccl.check("ncclAllReduce", code).inspect_err(|_| self.abort())?;
+        // Until NCCL is done with the call, the sum is not on the stream.
+        self.poll("ncclAllReduce", self.time_limit, || Ok(true))
+    }
+
+    fn check_engine(&self, gpu: &Gpu) -> Result<(), Error> {
+        if gpu.stream() != self.gpu.stream() {
+            return Err(ShardError::OtherStream.into());
+        }
+        if self.has_left.load(Relaxed) { Err(ShardError::OutOfStep.into()) } else { self.handle().map(drop) }
+    }
+}
+
+impl Drop for Nccl {
+    fn drop(&mut self) {
+        match self.wait_at_most(Some(self.time_limit.unwrap_or(PATIENCE))) {
+            Ok(()) => self.release(self.nccl.comm_destroy),
+            Err(_) => self.abort(),
+        }
+    }
+}
+
+impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
+    /// Adds the call to the CUDA graph that the engine's stream is being captured into, as [`Request::capture`] does. All ranks capture it, and launch
+    /// their graphs equally often. [`agree`](Self::agree) has loaded the kernels.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`run`](Self::run) and of [`Request::capture`].
+    ///
+    /// # Safety
+    ///
+    /// That of [`Request::capture`]. Until the last launch has completed, this object and its communicator exist, too, and the communicator is
+    /// not aborted before a launch.
+    pub unsafe fn capture<'i, K, S, O, R, A, D, B>(
+        &self,
+        request: Request<'i, '_, K, DeviceMemory, S, O>,
+        env: &Env<Gpu, R, A, D, B>,
+    ) -> Result<(), Error>
+    where
+        K: Key,
+        S: Argument<'i, DeviceMemory>,
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        let spec = Request::<K, DeviceMemory, S, O>::spec(env);
+        let call = request.call;
+        self.check(&call, &spec)?;
+        let (gpu, specs) = (env.engine(), Specs::of(&spec, &self.candidates));
+        let Self { communicator, candidates, prepared, .. } = self;
+        communicator.borrow().is_captured.store(true, Relaxed);
+        // SAFETY: the caller's promise.
+        prepared.in_step(communicator, || unsafe {
+            enqueue(communicator, gpu, call, candidates, prepared, &specs, Lifetimes::Captured)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether there is NCCL here or not, nothing panics.
+    #[test]
+    fn nccl_that_is_missing_is_an_error() {
+        match NcclId::new() {
+            Ok(id) => assert_ne!(id, NcclId([0; 128])),
+            Err(Error::Shard(error)) => println!("{error}"),
+            Err(other) => panic!("{other}"),
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Checks of masks, page tables, and the indices that offsets and page tables lead to.
+
+use super::long_enough;
+use crate::args::LIMIT;
+use crate::error::{ArgumentName, BufferName, Error};
+use crate::table::TableRows;
+use core::ops::RangeInclusive;
+
+/// The elements of a row of a table, which must be `needed` at least. `names` are those of its buffer and its pitch.
+fn row_width(
+    (buffer, argument): (BufferName, ArgumentName),
+    (elements, rows): (usize, TableRows),
+    segments: u64,
+    needed: u64,
+) -> Result<u64, Error> {
+    let required = match rows {
+        TableRows::Shared => u128::from(segments.min(1) * needed),
+        TableRows::Pitched(pitch) if segments > 0 && (pitch as u64) < needed => {
+            return Err(Error::PitchTooSmall { argument, required: needed, given: pitch as u64 });
+        }
+        TableRows::Pitched(pitch) => u128::from(segments) * pitch as u128,
+        TableRows::Divided if segments > 0 && !(elements as u64).is_multiple_of(segments) => {
+            return Err(Error::UnevenRows { buffer, elements, segments });
+        }
+        TableRows::Divided => u128::from(segments) * u128::from(needed),
+    };
+    long_enough(buffer, required, elements)?;
+    Ok(rows.width(elements, segments as usize) as u64)
+}
+
+/// The entries of a row of a page table. The longest segment has `length` keys as far as the host knows.
+pub(crate) fn pages_per_segment(
+    table: (usize, TableRows),
+    page_size: usize,
+    segments: u64,
+    length: u64,
+) -> Result<u64, Error> {
+    IndexRange { argument: ArgumentName::PageSize, range: 1..=LIMIT.into() }
+        .holds(None, page_size as i128)?;
+    // One entry at least: an engine reads the last one for an index beyond.
+    let needed = length.div_ceil(page_size as u64).max(1);
+    row_width((BufferName::PageTable, ArgumentName::PageTablePitch), table, segments, needed)
+}
+
+/// The words of a row of a mask. The longest segment has `length` keys as far as the host knows.
+pub(crate) fn mask_words(mask: (usize, TableRows), segments: u64, length: u64) -> Result<u64, Error> {
+    row_width((BufferName::Mask, ArgumentName::MaskPitch), mask, segments, length.div_ceil(32))
+}
+
+/// The values that an index may have on its way to the output.
+#[derive(Clone, Debug)]
+pub(crate) struct IndexRange {
+    argument: ArgumentName,
+    pub(crate) range: RangeInclusive<i128>,
+}
+
+impl IndexRange {
+    pub(crate) const U32: Self = Self::output(0, u32::MAX as i128);
+    pub(crate) const I32: Self = Self::output(i32::MIN as i128, i32::MAX as i128);
+    pub(crate) const I64: Self = Self::output(i64::MIN as i128, i64::MAX as i128);
+
+    const fn output(lo: i128, hi: i128) -> Self {
+        Self { argument: ArgumentName::OutputIndex, range: lo..=hi }
+    }
+
+    /// What a row of a page table translates. Engines hold the sum of index and offset as an `i64`.
+    pub(crate) fn of_pages(pages: u64, page_size: usize) -> Self {
+        let last = (i128::from(pages) * page_size as i128 - 1).min(i64::MAX.into());
+        Self { argument: ArgumentName::PagedIndex, range: 0..=last }
+    }
+
+    pub(crate) fn holds(&self, segment: Option<usize>, value: i128) -> Result<(), Error> {
+        let (argument, lo, hi) = (self.argument, *self.range.start(), *self.range.end());
+        if self.range.contains(&value) {
+            Ok(())
+        } else {
+            Err(Error::OutOfBounds { argument, segment, lo, hi, value })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use TableRows::{Divided, Pitched, Shared};
+
+    fn too_short(buffer: BufferName, required: u128, given: u128) -> Result<u64, Error> {
+        Err(Error::BufferTooShort { buffer, required, given })
+    }
+
+    #[test]
+    fn tables_have_a_row_for_each_segment() {
+        let pages = |entries, page_size, length| pages_per_segment((entries, Divided), page_size, 3, length);
+        assert_eq!((pages(12, 10, 40), pages(12, 10, 0)), (Ok(4), Ok(4)));
+        assert_eq!(pages(12, 10, 41), too_short(BufferName::PageTable, 15, 12));
+        assert_eq!(pages(0, 10, 0), too_short(BufferName::PageTable, 3, 0));
+        assert_eq!(pages_per_segment((12, Divided), 10, 0, 40), Ok(12));
+        let buffer = BufferName::PageTable;
+        assert_eq!(pages(13, 10, 1), Err(Error::UnevenRows { buffer, elements: 13, segments: 3 }));
+        for page_size in [0, 1 << 31] {
+            assert!(matches!(pages(12, page_size, 1), Err(Error::OutOfBounds { lo: 1, .. })));
+        }
+
+        let mask = |words, rows, length| mask_words((words, rows), 3, length);
+        assert_eq!((mask(6, Divided, 64), mask(6, Divided, 0)), (Ok(2), Ok(2)));
+        assert_eq!(mask(6, Divided, 65), too_short(BufferName::Mask, 9, 6));
+        assert_eq!((mask(7, Shared, 224), mask(0, Shared, 0)), (Ok(7), Ok(0)));
+        assert_eq!(mask(7, Shared, 225), too_short(BufferName::Mask, 8, 7));
+        assert!(matches!(mask(7, Divided, 1), Err(Error::UnevenRows { .. })));
+    }
+
+    #[test]
+    fn a_stated_pitch_covers_the_longest_segment() {
+        let narrow = |argument, required, given| Err(Error::PitchTooSmall { argument, required, given });
+        let mask = |words, length| mask_words((words, Pitched(2)), 3, length);
+        assert_eq!([mask(6, 64), mask(7, 64), mask(600, 1)], [Ok(2), Ok(2), Ok(2)]);
+        assert_eq!(mask(5, 1), too_short(BufferName::Mask, 6, 5));
+        assert_eq!(mask(600, 65), narrow(ArgumentName::MaskPitch, 3, 2));
+        let pages = |pitch, segments, length| pages_per_segment((100, Pitched(pitch)), 10, segments, length);
+        assert_eq!([pages(4, 3, 40), pages(0, 0, 40)], [Ok(4), Ok(0)]);
+        assert_eq!(pages(4, 3, 41), narrow(ArgumentName::PageTablePitch, 5, 4));
+        assert_eq!(pages(0, 3, 0), narrow(ArgumentName::PageTablePitch, 1, 0));
+    }
+}
