@@ -25,8 +25,8 @@ pub(crate) enum ReadError {
     ColumnByColumn,
     #[error("the array is a single number: one or more dimensions are required")]
     NoDimension,
-    #[error("the shape {shape:?} has more entries than can be addressed")]
-    TooLarge { shape: Vec<u64> },
+    #[error("the array is too large for the memory")]
+    TooLarge,
     #[error("name a tensor with --tensor; the file has{tensors}")]
     TensorNotNamed { tensors: String },
     #[error("there is no tensor `{name}`; the file has{tensors}")]

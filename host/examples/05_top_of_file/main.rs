@@ -16,8 +16,10 @@
 //!
 //! The last dimension of an array is a row; all dimensions before it count rows. Standard output gets a line `row,rank,index,key` per item.
 //! With `--npy` two arrays are written instead, which keep the dimensions before the last.
+//! Every NaN ranks above +∞, as in NumPy. Of equal entries the first is preferred.
 
 mod error;
+mod options;
 mod read;
 mod table;
 #[cfg(test)]
@@ -26,70 +28,77 @@ mod write;
 
 use clap::Parser;
 use cluster_topk::prelude::*;
+use options::Options;
 use std::error::Error;
-use std::path::PathBuf;
+use std::io::{self, Write};
 use std::process::ExitCode;
-use table::{Entry, Table, with_entries};
-
-/// Selects the largest or smallest entries of each row of an array.
-#[derive(Parser)]
-struct Options {
-    /// A `.csv`, `.npy` or `.safetensors` file
-    file: PathBuf,
-    /// How many entries of each row
-    #[arg(long, default_value_t = 5)]
-    k: u32,
-    /// The smallest entries instead of the largest
-    #[arg(long)]
-    smallest: bool,
-    /// The tensor of a `.safetensors` file; may be left out if the file has only one
-    #[arg(long, value_name = "NAME")]
-    tensor: Option<String>,
-    /// Write `values.npy` and `indices.npy` into this folder instead of CSV to standard output
-    #[arg(long, value_name = "FOLDER")]
-    npy: Option<PathBuf>,
-    /// Print to standard error which engine runs, how, and why
-    #[arg(long)]
-    plan: bool,
-}
+use table::{Entry, Shape, Table, with_entries, zeros};
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
+    run(&Options::parse(), &mut io::stdout().lock(), &mut io::stderr())
+}
+
+/// The program, with the standard streams as arguments.
+fn run(options: &Options, stdout: &mut dyn Write, stderr: &mut dyn Write) -> ExitCode {
+    // Not by `eprintln`, which panics where nobody listens.
+    let mut say = |message: String| drop(writeln!(stderr, "{message}"));
+    match top_of_file(options, stdout, &mut say) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            eprintln!("error: {e}");
+            say(format!("error: {e}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(options: &Options) -> Result<(), Box<dyn Error>> {
-    let table = read::file(&options.file, options.tensor.as_deref())
-        .map_err(|e| format!("{}: {e}", options.file.display()))?;
-    with_entries!(&table.entries, entries => top(entries, &table, options))
+fn top_of_file(
+    options: &Options,
+    stdout: &mut dyn Write,
+    say: &mut dyn FnMut(String),
+) -> Result<(), Box<dyn Error>> {
+    let name = options.file.display();
+    let Table { shape, entries } =
+        read::file(&options.file, options.tensor.as_deref()).map_err(|e| format!("{name}: {e}"))?;
+    if shape.len() == 0 {
+        say(format!("note: {name}: the file is empty: it holds no numbers"));
+    }
+    with_entries!(entries, entries => top(entries, &shape, options, stdout, say))
 }
 
-/// Selects from the rows of `table`, whose entries are `entries`, and writes the answer.
-fn top<K: Entry>(entries: &[K], table: &Table, options: &Options) -> Result<(), Box<dyn Error>> {
-    let &Table { rows, columns, .. } = table;
+/// Selects from the rows of an array, and writes the answer.
+fn top<K: Entry>(
+    mut entries: Vec<K>,
+    shape: &Shape,
+    options: &Options,
+    stdout: &mut dyn Write,
+    say: &mut dyn FnMut(String),
+) -> Result<(), Box<dyn Error>> {
+    // `nan_order` would put all NaNs at one end, but still order them there by sign and payload.
+    entries.iter_mut().for_each(|entry| *entry = entry.with_plain_nan());
+    // An array without entries may have more rows or columns than a call takes.
+    let (rows, columns) = if entries.is_empty() { (0, 0) } else { (shape.rows, shape.columns) };
     // A row has `columns` entries to give, so the output needs no more room.
-    let k = columns.min(options.k as usize);
-    let mut keys = vec![K::zeroed(); rows * k];
-    let mut indices = vec![0u32; rows * k];
+    let k = shape.columns.min(options.k as usize);
+    let mut keys = zeros::<K>(rows * k)?;
+    let mut indices = zeros::<u32>(rows * k)?;
     let env = Env::best_available();
-    let segments = Segments::rows(entries, rows, columns);
+    let segments = Segments::rows(&entries, rows, columns);
     let request = if options.smallest {
         min_keys_and_indices(segments, k, &mut keys, &mut indices)
     } else {
         max_keys_and_indices(segments, k, &mut keys, &mut indices)
     };
     if options.plan {
-        eprintln!("{}", request.plan(&env)?);
+        say(request.plan(&env)?.to_string());
     }
     request.run(&env)?;
 
     match &options.npy {
-        Some(folder) => write::npy(folder, &table.leading, k, &keys, &indices),
-        None => write::csv(k, &keys, &indices),
+        Some(folder) => write::npy(folder, &shape.leading, k, &keys, &indices),
+        None => match write::csv(stdout, k, &keys, &indices) {
+            // The reader has seen enough, as `head` has after ten lines.
+            Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            result => result.map_err(|e| format!("standard output: {e}").into()),
+        },
     }
 }

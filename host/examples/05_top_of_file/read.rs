@@ -1,7 +1,7 @@
 //! Reads the three formats.
 
 use crate::error::ReadError;
-use crate::table::{Entries, Table};
+use crate::table::{Entries, Shape, Table};
 use cluster_topk::half::{bf16, f16};
 use indicatif::{ProgressBar, ProgressStyle};
 use npyz::{DType, NpyFile, NpyHeader, Order, TypeChar};
@@ -55,7 +55,7 @@ pub(crate) fn csv(reader: impl Read) -> Result<Table, ReadError> {
             })?);
         }
     }
-    Table::new(&[rows, columns], entries.into())
+    Ok(Table { shape: Shape::new(&[rows, columns])?, entries: entries.into() })
 }
 
 /// Reads an array from a `.npy` file of `bytes` bytes.
@@ -87,14 +87,14 @@ pub(crate) fn npy(mut reader: impl BufRead + Seek, bytes: u64) -> Result<Table, 
         (TypeChar::Float, 8) => file.into_vec::<f64>()?.into(),
         _ => return Err(ReadError::Type(element.to_string())),
     };
-    Table::new(&shape, entries)
+    Ok(Table { shape: Shape::new(&shape)?, entries })
 }
 
 /// Whether a file of `bytes` bytes holds an array of this shape from byte `start` on.
 fn check_length(start: u64, shape: &[u64], size: u64, bytes: u64) -> Result<(), ReadError> {
     let data = shape.iter().try_fold(size, |product, &size| product.checked_mul(size));
     let required = data.and_then(|data| data.checked_add(start));
-    let required = required.ok_or_else(|| ReadError::TooLarge { shape: shape.to_vec() })?;
+    let required = required.ok_or(ReadError::TooLarge)?;
     if required > bytes { Err(ReadError::Truncated { required, given: bytes }) } else { Ok(()) }
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn safetensors(
         other => return Err(ReadError::Type(other.to_string())),
     };
     let shape: Vec<u64> = tensor.shape.iter().map(|&size| size as u64).collect();
-    Table::new(&shape, entries)
+    Ok(Table { shape: Shape::new(&shape)?, entries })
 }
 
 /// A line for each tensor, by name.

@@ -7,15 +7,14 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-/// A line for each entry, to standard output; `k` entries are a row.
-pub(crate) fn csv<K: Entry>(k: usize, keys: &[K], indices: &[u32]) -> Result<(), Box<dyn Error>> {
-    let mut out = csv::Writer::from_writer(io::stdout().lock());
-    out.write_record(["row", "rank", "index", "key"])?;
+/// A line for each entry; `k` entries are a row.
+pub(crate) fn csv<K: Entry>(out: &mut dyn Write, k: usize, keys: &[K], indices: &[u32]) -> io::Result<()> {
+    let mut out = BufWriter::new(out);
+    writeln!(out, "row,rank,index,key")?;
     for (i, (key, index)) in keys.iter().zip(indices).enumerate() {
-        out.write_record([(i / k).to_string(), (i % k).to_string(), index.to_string(), key.to_string()])?;
+        writeln!(out, "{},{},{index},{key}", i / k, i % k)?;
     }
-    out.flush()?;
-    Ok(())
+    out.flush()
 }
 
 /// `values.npy` and `indices.npy` in `folder`, both of the shape `leading` × `k`.

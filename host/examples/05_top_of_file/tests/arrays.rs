@@ -41,11 +41,11 @@ fn read_safetensors(file: &[u8], name: Option<&str>) -> Result<Table, ReadError>
 #[test]
 fn the_last_dimension_is_a_row() {
     let table = read_npy(&npy_file(&[2, 3, 4], Order::C, 0..24)).unwrap();
-    assert_eq!((table.leading, table.rows, table.columns), (vec![2, 3], 6, 4));
+    assert_eq!((table.shape.leading, table.shape.rows, table.shape.columns), (vec![2, 3], 6, 4));
     assert_eq!(table.entries, Entries::I16((0..24).collect()));
 
     let table = read_npy(&npy_file(&[4], Order::Fortran, 0..4)).unwrap();
-    assert_eq!((table.leading, table.rows, table.columns), (vec![], 1, 4));
+    assert_eq!((table.shape.leading, table.shape.rows, table.shape.columns), (vec![], 1, 4));
 
     let error = read_npy(&npy_file(&[], Order::C, [7])).unwrap_err();
     assert!(matches!(error, ReadError::NoDimension), "{error}");
@@ -56,7 +56,7 @@ fn columns_are_refused_unless_they_are_rows() {
     let error = read_npy(&npy_file(&[2, 3], Order::Fortran, 0..6)).unwrap_err();
     assert!(matches!(error, ReadError::ColumnByColumn), "{error}");
     let table = read_npy(&npy_file(&[1, 3], Order::Fortran, 0..3)).unwrap();
-    assert_eq!((table.rows, table.columns), (1, 3));
+    assert_eq!((table.shape.rows, table.shape.columns), (1, 3));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_header_may_announce_anything() {
 fn a_tensor_is_read_by_its_name() {
     let file = safetensors_file();
     let table = read_safetensors(&file, Some("scores")).unwrap();
-    assert_eq!((table.leading, table.rows, table.columns), (vec![2, 2], 4, 1));
+    assert_eq!((table.shape.leading, table.shape.rows, table.shape.columns), (vec![2, 2], 4, 1));
     assert_eq!(table.entries, Entries::Bf16([1.5, -2.0, f32::INFINITY, 0.25].map(bf16::from_f32).into()));
 
     let error = read_safetensors(&file, Some("flags")).unwrap_err();
@@ -108,7 +108,7 @@ fn a_tensor_is_read_by_its_name() {
 #[test]
 fn csv_errors_name_the_place() {
     let table = read::csv(&b"1, nan\n-0.0, 2e3\n"[..]).unwrap();
-    assert_eq!((table.rows, table.columns), (2, 2));
+    assert_eq!((table.shape.rows, table.shape.columns), (2, 2));
     let error = read::csv(&b"1,2\n3,x\n"[..]).unwrap_err();
     assert_eq!(error.to_string(), "line 2, column 2: `x` is not a number");
     let error = read::csv(&b"1,2\n3\n"[..]).unwrap_err();
