@@ -30,19 +30,20 @@ use clap::Parser;
 use cluster_topk::prelude::*;
 use options::Options;
 use std::error::Error;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
+use std::path::Path;
 use std::process::ExitCode;
 use table::{Entry, Shape, Table, with_entries, zeros};
 
 fn main() -> ExitCode {
-    run(&Options::parse(), &mut io::stdout().lock(), &mut io::stderr())
+    run(&Options::parse(), &mut io::stdin().lock(), &mut io::stdout().lock(), &mut io::stderr())
 }
 
 /// The program, with the standard streams as arguments.
-fn run(options: &Options, stdout: &mut dyn Write, stderr: &mut dyn Write) -> ExitCode {
+fn run(options: &Options, stdin: &mut dyn Read, stdout: &mut dyn Write, stderr: &mut dyn Write) -> ExitCode {
     // Not by `eprintln`, which panics where nobody listens.
     let mut say = |message: String| drop(writeln!(stderr, "{message}"));
-    match top_of_file(options, stdout, &mut say) {
+    match top_of_file(options, stdin, stdout, &mut say) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
             say(format!("error: {e}"));
@@ -53,12 +54,13 @@ fn run(options: &Options, stdout: &mut dyn Write, stderr: &mut dyn Write) -> Exi
 
 fn top_of_file(
     options: &Options,
+    stdin: &mut dyn Read,
     stdout: &mut dyn Write,
     say: &mut dyn FnMut(String),
 ) -> Result<(), Box<dyn Error>> {
-    let name = options.file.display();
-    let Table { shape, entries } =
-        read::file(&options.file, options.tensor.as_deref()).map_err(|e| format!("{name}: {e}"))?;
+    let path = options.file.as_deref().filter(|path| path.as_os_str() != "-");
+    let name = path.map_or("standard input".into(), Path::to_string_lossy);
+    let Table { shape, entries } = read::table(path, stdin, options).map_err(|e| format!("{name}: {e}"))?;
     if shape.len() == 0 {
         say(format!("note: {name}: the file is empty: it holds no numbers"));
     }

@@ -56,7 +56,7 @@ pub(crate) trait Entry: Key + Display {
 macro_rules! entries {
     ($($name:ident($entry:ty) as $stored:ty $(, $nan:expr)?;)*) => {
         /// The entries of an array.
-        #[derive(Debug, PartialEq)]
+        #[derive(Debug)]
         pub(crate) enum Entries {
             $($name(Vec<$entry>),)*
         }
