@@ -4,19 +4,34 @@
 //! cargo run --release --package cluster-topk --example 05_top_of_file -- --k 3 scores.csv
 //! cargo run --release --package cluster-topk --example 05_top_of_file -- --k 3 --smallest host/examples/data/digits.npy
 //! cargo run --release --package cluster-topk --example 05_top_of_file -- --tensor lm_head.weight model.safetensors
+//! cut -f 2- scores.tsv | cargo run --release --package cluster-topk --example 05_top_of_file -- --k 3
 //! ```
 //!
-//! It reads three formats:
+//! It reads a file or standard input, and tells the format by the first bytes:
 //!
 //! | format | contents |
 //! | --- | --- |
-//! | `.csv` | numbers, no header, rows of one length |
-//! | `.npy` | an array of integers or floats |
-//! | `.safetensors` | tensors of integers or floats, of which `--tensor` names one |
+//! | text, such as `.csv` or `.tsv` | rows of numbers, all of one length, in UTF-8 or UTF-16 |
+//! | `.npy` | an array of integers or floats, in any order of dimensions and bytes |
+//! | `.npz`, `.safetensors` | arrays of integers or floats, of which `--tensor` names one |
 //!
 //! The last dimension of an array is a row; all dimensions before it count rows. Standard output gets a line `row,rank,index,key` per item.
 //! With `--npy` two arrays are written instead, which keep the dimensions before the last.
 //! Every NaN ranks above +∞, as in NumPy. Of equal entries the first is preferred.
+//!
+//! In text, semicolons, tabs, commas or spaces separate the cells. Blank lines, comments (`# …`) and empty columns at the end are skipped. A line of
+//! names at the top is a header, and if its first cell is empty, the first column holds labels. Numbers are read as f64, or as i64 or u64 if an
+//! integer is beyond 2^53. Where a file can be read in two ways, the program stops and names the option that decides:
+//!
+//! | file | option |
+//! | --- | --- |
+//! | starts with `0,1,2,…`, as pandas names columns | `--header` or `--no-header` |
+//! | has lines such as `0,5` or `1,05`, or cells such as `1,234` | `--decimal-comma` or `--delimiter` |
+//! | has empty cells | `--missing` |
+//! | has integers beyond 2^53 among fractions | `--floats` |
+//!
+//! Lines such as `1,5` are two integers, with a note on standard error. A column of numeric labels that has a name is recognised only by
+//! `--row-labels`. What comes through a pipe is first copied to a temporary file.
 
 mod error;
 mod options;
@@ -60,9 +75,11 @@ fn top_of_file(
 ) -> Result<(), Box<dyn Error>> {
     let path = options.file.as_deref().filter(|path| path.as_os_str() != "-");
     let name = path.map_or("standard input".into(), Path::to_string_lossy);
-    let Table { shape, entries } = read::table(path, stdin, options).map_err(|e| format!("{name}: {e}"))?;
+    let mut note = |text| say(format!("note: {name}: {text}"));
+    let Table { shape, entries } =
+        read::table(path, stdin, options, &mut note).map_err(|e| format!("{name}: {e}"))?;
     if shape.len() == 0 {
-        say(format!("note: {name}: the file is empty: it holds no numbers"));
+        note("the file is empty: it holds no numbers".into());
     }
     with_entries!(entries, entries => top(entries, &shape, options, stdout, say))
 }

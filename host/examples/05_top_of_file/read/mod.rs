@@ -23,11 +23,12 @@ enum Format {
     Text,
 }
 
-/// Reads the file at `path`, or else `stdin`.
+/// Reads the file at `path`, or else `stdin`. `note` is told of every guess that a user may want to correct.
 pub(crate) fn table(
     path: Option<&Path>,
     stdin: &mut dyn Read,
     options: &Options,
+    note: &mut dyn FnMut(String),
 ) -> Result<Table, ReadError> {
     let file = match path.map(File::open).transpose()? {
         Some(mut file) => {
@@ -46,12 +47,13 @@ pub(crate) fn table(
     progress.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let mut reader = BufReader::with_capacity(1 << 16, progress.wrap_read(file));
     let tensor = options.tensor.as_deref();
+    let mut note = |text| progress.suspend(|| note(text));
     let table = match format(reader.fill_buf()?, path) {
         Format::Npy | Format::Text if tensor.is_some() => Err(ReadError::OneArray),
         Format::Npy => numpy::npy(reader, bytes),
         Format::Npz => numpy::npz(reader, tensor),
         Format::Safetensors => safetensors::read(reader, bytes, tensor),
-        Format::Text => text::read(reader),
+        Format::Text => text::read(reader, &options.text, &mut note),
     };
     progress.finish_and_clear();
     table

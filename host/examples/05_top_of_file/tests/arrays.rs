@@ -91,7 +91,7 @@ fn an_array_is_held_once() {
     let view = TensorView::new(Dtype::F64, vec![3, 1 << 17], &data).unwrap();
     for file in [serialize([("a", view)], None).unwrap(), npy("'<f8'", "True", "(3, 131072)", &data)] {
         let options = clap::Parser::parse_from(["top", "-"]);
-        let read = || drop(crate::read::table(None, &mut &file[..], &options).unwrap());
+        let read = || drop(crate::read::table(None, &mut &file[..], &options, &mut drop).unwrap());
         let peak = allocation_counter::measure(read).bytes_max;
         assert!((3 << 20..7 << 19).contains(&peak), "{peak}");
     }

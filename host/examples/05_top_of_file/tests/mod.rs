@@ -3,6 +3,7 @@
 mod arrays;
 mod input;
 mod output;
+mod text;
 
 use crate::options::Options;
 use clap::Parser;
