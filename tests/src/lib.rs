@@ -18,3 +18,12 @@ pub mod request;
 pub mod routing;
 pub mod runner;
 pub mod worked_example;
+
+// The Rust code of the pages in `docs/` runs from here, since the package `cluster-topk` does not contain them.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/guide.md")]
+struct Guide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/gpu.md")]
+struct Gpu;

@@ -1,4 +1,4 @@
-//! The table in README.md of what the GPU engine serves is the selector's own answer.
+//! The table in docs/gpu.md of what the GPU engine serves is the selector's own answer.
 
 use cluster_topk_abi::MAX_SEGMENT_SIZE;
 use cluster_topk_abi::arch::ComputeCapability;
@@ -7,7 +7,7 @@ use cluster_topk_abi::requirement::{Contract, Determinism, OutputOrdering, TieBr
 use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Backend, BackendOverride, select};
 use std::collections::BTreeSet;
 
-const README: &str = include_str!("../../README.md");
+const PAGE: &str = include_str!("../../docs/gpu.md");
 
 /// The architectures that a program can declare.
 const ARCHITECTURES: [(u8, u8); 8] = [(8, 0), (8, 6), (8, 7), (8, 9), (9, 0), (10, 0), (10, 3), (12, 0)];
@@ -94,9 +94,9 @@ fn table() -> String {
 }
 
 #[test]
-fn the_readme_says_what_the_selector_answers() {
+fn the_page_says_what_the_selector_answers() {
     let table = table();
-    assert!(README.contains(&table), "README.md is to contain this table:\n\n{table}");
+    assert!(PAGE.contains(&table), "docs/gpu.md is to contain this table:\n\n{table}");
 }
 
 /// A row speaks for every length between the one before and its own.
