@@ -5,6 +5,7 @@
 //! | [`shape`], [`sets`], [`lengths`], [`distribution`], [`bench_key`] | what is selected from |
 //! | [`contract`] | what is promised and written |
 //! | [`results`], [`comparison`] | rows of measurements, and their table beside those of other libraries' programs (`peers/`) |
+//! | [`tables`] | the tables of the documentation, from the files in `results/` |
 //! | [`fit`] | the planner's choices beside what was measured |
 //! | [`stage_marks`] | the instructions of the stage clock |
 //! | [`std_peer`], [`ratios`] | the standard library's way, for the benchmark of the CPU engine |
@@ -23,3 +24,4 @@ pub mod sets;
 pub mod shape;
 pub mod stage_marks;
 pub mod std_peer;
+pub mod tables;

@@ -4,6 +4,12 @@ use core::fmt;
 use std::collections::HashMap;
 use std::time::Duration;
 
+/// The geometric mean of some ratios; NaN if there are none.
+#[must_use]
+pub fn geometric_mean(ratios: &[f64]) -> f64 {
+    (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp()
+}
+
 /// What is measured, but for how.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Case {
@@ -110,7 +116,7 @@ impl fmt::Display for Ratios {
         if all.is_empty() {
             return Ok(());
         }
-        let mean = (all.iter().map(|ratio| ratio.ln()).sum::<f64>() / all.len() as f64).exp();
+        let mean = geometric_mean(&all);
         let least = all.iter().copied().min_by(f64::total_cmp).unwrap_or(1.0);
         writeln!(
             f,

@@ -66,6 +66,87 @@ impl Row {
         let dtype = if dtype == "f32" { String::new() } else { format!("{dtype} ") };
         format!("{dtype}{} × {}, {}", grouped(*segments), grouped(*length), grouped(*k))
     }
+
+    /// Its distribution, unless that is the normal one, and its lengths, unless all segments are full.
+    pub fn unusual(&self) -> impl Iterator<Item = &str> {
+        [(&self.distribution, "normal"), (&self.lengths, "full")]
+            .into_iter()
+            .filter_map(|(value, usual)| (value != usual).then_some(value.as_str()))
+    }
+
+    /// The bytes of keys that the call reads per microsecond, if it reads full segments once.
+    #[must_use]
+    pub fn bytes_per_microsecond(&self) -> f64 {
+        let size = match self.dtype.as_str() {
+            "u8" => 1,
+            "f16" | "bf16" => 2,
+            "u64" | "f64" => 8,
+            _ => 4,
+        };
+        (self.segments * self.length * size) as f64 / self.microseconds
+    }
+}
+
+/// A CSV file of a comparison. Comments of the form `# field: text` describe it.
+#[derive(Clone, Debug)]
+pub struct Run {
+    /// The GPU and its driver.
+    pub machine: Option<String>,
+    /// The commit that was measured.
+    pub commit: Option<String>,
+    /// How it was measured, in Markdown.
+    pub command: Option<String>,
+    /// The versions of the other libraries.
+    pub peers: Option<String>,
+    /// The measurements.
+    pub rows: Vec<Row>,
+}
+
+impl Run {
+    /// Reads the text of a file.
+    ///
+    /// # Errors
+    ///
+    /// If it is no CSV file of rows.
+    pub fn parse(text: &str) -> Result<Self, csv::Error> {
+        let field = |name: &str| {
+            let start = format!("# {name}:");
+            let value = text.lines().find_map(|line| line.strip_prefix(&start))?.trim();
+            (!value.is_empty()).then(|| value.to_owned())
+        };
+        Ok(Self {
+            machine: field("machine"),
+            commit: field("commit"),
+            command: field("command"),
+            peers: field("peers"),
+            rows: read(text.as_bytes())?,
+        })
+    }
+
+    /// The machine and the commit, as far as the file names them.
+    #[must_use]
+    pub fn origin(&self) -> String {
+        let commit = self.commit.iter().map(|commit| format!("commit {commit}"));
+        self.machine.iter().cloned().chain(commit).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The bytes per microsecond of a plain read, if the torch program has measured one.
+    #[must_use]
+    pub fn read_ceiling(&self) -> Option<f64> {
+        self.rows.iter().find(|row| row.name == "read-ceiling").map(Row::bytes_per_microsecond)
+    }
+}
+
+/// The library that [`Name::who`] stands for. Both programs of CUB give `CUB`.
+#[must_use]
+pub fn library(who: &str) -> &str {
+    match who {
+        "ours" => "cluster-topk",
+        "cub" | "cub-single" => "CUB",
+        "flashinfer" => "FlashInfer",
+        "raft" => "RAFT",
+        other => other,
+    }
 }
 
 /// What a row's name says.

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 pub enum Set {
     /// One or two shapes of each kind.
     Quick,
-    /// Those of the comparison with CUB in `device/MEASUREMENTS.md`.
+    /// The general comparison with the peers: 256 to 1,048,576 keys, 1 to 262,144 segments.
     Peers,
     /// Sparse attention: 8 to 512 rows of up to 262,144 scores.
     Attention,

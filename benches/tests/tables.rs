@@ -1,96 +1,67 @@
-//! The tables of GPU times in README.md and device/MEASUREMENTS.md say what was measured in `results/`.
+//! The tables of GPU times in the documentation.
 
-use cluster_topk_benches::results::{self, Row, rounded};
+use cluster_topk_benches::results::Run;
+use cluster_topk_benches::tables::{Figures, fill, stale_pages};
+use std::path::Path;
 
-/// The latest run with all peers.
-const PEERS: &[u8] = include_bytes!("../results/h200-peers.csv");
-/// Shapes of serving, and other k, distributions and lengths.
-const SERVING: &[u8] = include_bytes!("../results/h200-serving.csv");
-/// Earlier kernels, and CUB.
-const MEASURED: &[u8] = include_bytes!("../results/h200-cub.csv");
-const MEASUREMENTS: &str = include_str!("../../device/MEASUREMENTS.md");
-const README: &str = include_str!("../../README.md");
+const DESCRIPTION: &str = "# machine: a GPU\n# commit: 1234567\n# command: `bench`\n";
 
-/// Those that the streaming kernel served, by their length and `k`. The table marks them.
-const STREAMED: [(usize, usize, usize); 2] = [(512, 131_072, 2048), (128, 1_048_576, 1024)];
-
-/// What README.md shows.
-const IN_README: [(usize, usize, usize); 10] = [
-    (65_536, 256, 8),
-    (16_384, 4096, 64),
-    (8192, 16_384, 256),
-    (1, 32_768, 2048),
-    (256, 131_072, 64),
-    (64, 131_072, 2048),
-    (512, 131_072, 2048),
-    (16, 1_048_576, 1024),
-    (128, 1_048_576, 1024),
-    (256, 1_048_576, 100),
-];
-
-/// A table with a row for each of `shapes`, which `label` names, and a column for each of `names`. `may_lack` says where a figure may be missing.
-fn table(
-    (head, names): (&str, &[&str]),
-    (shapes, rows): (&[&Row], &[Row]),
-    label: impl Fn(&Row) -> String,
-    may_lack: impl Fn(&str, &Row) -> bool,
-) -> String {
-    let mut text = format!("| segments × keys, k | {head} |\n| --- |{}\n", " --- |".repeat(names.len()));
-    for shape in shapes {
-        let time = |name: &&str| {
-            let row = rows.iter().find(|row| row.common_name() == *name && row.case() == shape.case());
-            match row {
-                Some(row) => rounded(row.microseconds),
-                None if may_lack(name, shape) => String::new(),
-                None => panic!("no {name} for {}", label(shape)),
-            }
-        };
-        let times: Vec<String> = names.iter().map(time).collect();
-        text += &format!("| {} | {} |\n", label(shape), times.join(" | "));
-    }
-    text
-}
-
-const fn size(row: &Row) -> (usize, usize, usize) {
-    (row.segments, row.length, row.k)
-}
-
-/// The rows of this library that select any set, unsorted.
-fn ours(rows: &[Row]) -> Vec<&Row> {
-    rows.iter().filter(|row| row.name == "ours-pairs-nondet").collect()
+fn run(description: &str, rows: &str) -> (String, Run) {
+    let text = format!("{description}name,dtype,segments,length,k,distribution,lengths,microseconds\n{rows}");
+    ("a.csv".into(), Run::parse(&text).unwrap())
 }
 
 #[test]
-fn tables_say_what_was_measured() {
-    let is_measured = |table: &str| {
-        assert!(MEASUREMENTS.contains(table), "device/MEASUREMENTS.md is to contain this table:\n\n{table}");
-    };
-    let rows = results::read(MEASURED).expect("the file is CSV");
-    let head = "nondeterministic | deterministic | CUB, nondeterministic | CUB, deterministic";
-    let names = ["ours-pairs-nondet", "ours-pairs-det", "cub-pairs-nondet", "cub-pairs-smaller"];
-    let label = |row: &Row| row.shape() + if STREAMED.contains(&size(row)) { " (s)" } else { "" };
-    is_measured(&table((head, &names), (&ours(&rows), &rows), label, |_, _| false));
+fn the_pages_say_what_was_measured() {
+    let stale = stale_pages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap();
+    let pages: Vec<&str> = stale.iter().map(|(page, _)| *page).collect();
+    assert!(pages.is_empty(), "{pages:?} differ from benches/results: run `cargo xtask tables`");
+}
 
-    let rows = results::read(PEERS).expect("the file is CSV");
-    let head = "cluster-topk | CUB | FlashInfer | RAFT | torch";
-    let names = ["ours", "cub", "flashinfer", "raft", "torch"].map(|name| format!("{name}-pairs-nondet"));
-    let names = names.each_ref().map(String::as_str);
-    let has_no_such_keys = |name: &str, row: &Row| name.starts_with("raft") && row.dtype == "bf16";
-    is_measured(&table((head, &names), (&ours(&rows), &rows), Row::shape, has_no_such_keys));
-    let shown = IN_README.map(|shown| {
-        let row = ours(&rows).into_iter().find(|row| row.dtype == "f32" && size(row) == shown);
-        row.expect("it was measured")
-    });
-    let some = table((head, &names), (&shown, &rows), Row::shape, |_, _| false);
-    assert!(README.contains(&some), "README.md is to contain this table:\n\n{some}");
+#[test]
+fn each_case_stands_once_beside_the_peers_of_its_run() {
+    let first = "\
+ours-pairs-nondet,f32,1,1000,5,normal,full,10
+cub-pairs-nondet-rt,f32,1,1000,5,normal,full,90
+cub-single-pairs-nondet,f32,1,1000,5,normal,full,80
+flashinfer-index-nondet,f32,1,1000,5,normal,full,1
+ours-pairs-smaller-stable,f32,1,1000,5,normal,full,12
+";
+    let second = "\
+ours-pairs-nondet,f32,1,1000,5,normal,full,11
+raft-pairs-nondet,f32,1,1000,5,normal,full,2
+ours-pairs-nondet,bf16,2,1000,5,normal,short,10
+flashinfer-pairs-nondet,bf16,2,1000,5,normal,short,5
+";
+    let runs = [run(DESCRIPTION, first), run(DESCRIPTION, second)];
+    let figures = Figures::of(&runs).unwrap();
+    let rows = |name| figures.table(name).unwrap().lines().skip(2).map(String::from).collect::<Vec<_>>();
 
-    let rows = results::read(SERVING).expect("the file is CSV");
-    let label = |row: &Row| {
-        let unusual = [(&row.distribution, "normal"), (&row.lengths, "full")];
-        let words =
-            unusual.iter().filter(|(value, usual)| value != usual).map(|(value, _)| format!(", {value}"));
-        row.shape() + &words.collect::<String>()
-    };
-    // The peers do not serve all of them.
-    is_measured(&table((head, &names), (&ours(&rows), &rows), label, |name, _| !name.starts_with("ours")));
+    // CUB's faster program counts. Indices alone are less than pairs, and no peer has sorted.
+    assert_eq!(
+        rows("others"),
+        ["| 1 × 1,000, 5 | 10.0 | 80.0 |", "| 1 × 1,000, 5, pairs-smaller-stable | 12.0 |  |"]
+    );
+    assert_eq!(rows("lengths"), ["| bf16 2 × 1,000, 5, short | 10.0 | 5.0 |"]);
+    assert_eq!(rows("losses"), ["| bf16 2 × 1,000, 5, short | FlashInfer | 2.000 |"]);
+    assert_eq!(rows("means").last().unwrap(), "| all | 2 | 2.00 | 8.00 |");
+    assert_eq!(figures.table("headline").unwrap_err(), "no run has f32,65536,256,8");
+    assert_eq!(figures.table("other").unwrap_err(), "there is no table `other`");
+}
+
+/// `gpu-bench` leaves the commit empty.
+#[test]
+fn a_run_names_its_commit() {
+    let runs = [run("# machine: a GPU\n# commit:\n# command: `bench`\n", "")];
+    assert_eq!(Figures::of(&runs).unwrap_err(), "a.csv needs a line `# commit: …`");
+}
+
+#[test]
+fn only_the_text_between_markers_changes() {
+    let table = |name: &str| Ok(format!("new {name}\n"));
+    let page = |old| format!("before\n<!-- table: a -->\n{old}<!-- end -->\nafter\n");
+    assert_eq!(fill(&page("old\n"), table), Ok(page("new a\n")));
+    for open in ["<!-- table: b -->\n".to_owned(), format!("<!-- table: b -->\n{}", page(""))] {
+        assert_eq!(fill(&open, table).unwrap_err(), "the table `b` has no line `<!-- end -->`");
+    }
 }

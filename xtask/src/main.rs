@@ -13,6 +13,7 @@ mod soak;
 #[path = "../../host/source_hash.rs"]
 mod source_hash;
 mod sweep;
+mod tables;
 mod workspace;
 
 use anyhow::Result;
@@ -47,6 +48,8 @@ enum Command {
     Soak(soak::Soak),
     /// Build the GPU benchmark with other block sizes, occupancies or chunk sizes, to compare them in one run.
     Sweep(sweep::Sweep),
+    /// Write the documentation's tables of GPU times from the files in `benches/results`.
+    Tables(tables::Tables),
 }
 
 fn main() -> Result<()> {
@@ -60,5 +63,6 @@ fn main() -> Result<()> {
         Command::Plot(arguments) => plot::run(&arguments),
         Command::Soak(arguments) => soak::run(&arguments),
         Command::Sweep(arguments) => sweep::run(&arguments),
+        Command::Tables(arguments) => tables::run(&arguments),
     }
 }

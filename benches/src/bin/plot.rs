@@ -2,13 +2,12 @@
 //!
 //! One SVG file for each way in which a shape can grow while the rest of it stays: by length, by the number of segments, by `k`; and one for each shape
 //! that was measured with several distributions of keys. Each shows the time per call, and how fast keys are read, as a part of the read ceiling
-//! where the file holds one (`read-ceiling`, from the torch program). The file's first line, if it is a comment, says where the figures come from,
-//! and stands below the title.
+//! where the file holds one (`read-ceiling`, from the torch program). The machine and the commit that the file names stand below the title.
 
 use clap::Parser;
 use cluster_topk_benches::contract::{Order, Outputs, Pair};
 use cluster_topk_benches::distribution::Distribution;
-use cluster_topk_benches::results::{self, Name, Row, grouped};
+use cluster_topk_benches::results::{Name, Row, Run, grouped, library};
 use plotters::coord::Shift;
 use plotters::coord::combinators::{BindKeyPoints, LogCoord};
 use plotters::prelude::*;
@@ -111,14 +110,7 @@ type Lines<'a> = BTreeMap<&'a str, Vec<(f64, f64)>>;
 /// A row's name in words: `cub-pairs-smaller` becomes `CUB, ties to the smaller index`.
 fn words(name: &str) -> String {
     let Some(Name { who, outputs, contract }) = Name::parse(name) else { return name.into() };
-    let who = match who {
-        "ours" => "cluster-topk",
-        "cub" => "CUB",
-        "cub-single" => "CUB, one segment at a time",
-        "flashinfer" => "FlashInfer",
-        "raft" => "RAFT",
-        other => other,
-    };
+    let who = if who == "cub-single" { "CUB, one segment at a time" } else { library(who) };
     let set = match contract.pair {
         Pair::Nondet => "nondeterministic",
         Pair::RunToRun | Pair::Det => "deterministic",
@@ -147,15 +139,12 @@ fn colour(name: &str) -> PaletteColor<Palette99> {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let Arguments { csv, out } = Arguments::parse();
-    let text = fs::read_to_string(csv)?;
-    let rows = results::read(text.as_bytes())?;
-    let origin = text.lines().next().and_then(|line| line.strip_prefix("# ")).unwrap_or_default();
-    let bytes_per_us = |row: &Row| bytes(row) / row.microseconds;
-    let ceiling = rows.iter().find(|row| row.name == "read-ceiling").map(bytes_per_us);
+    let run = Run::parse(&fs::read_to_string(csv)?)?;
+    let (origin, ceiling) = (run.origin(), run.read_ceiling());
     fs::create_dir_all(&out)?;
 
     let mut pictures: BTreeMap<(String, String, &str), Vec<&Row>> = BTreeMap::new();
-    for row in rows.iter().filter(|row| Name::parse(&row.name).is_some()) {
+    for row in run.rows.iter().filter(|row| Name::parse(&row.name).is_some()) {
         for axis in Axis::ALL {
             let (title, file) = axis.rest(row);
             pictures.entry((file, title, axis.name())).or_default().push(row);
@@ -179,26 +168,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         let times = lines(&|row| row.microseconds);
         let (label, speeds) = match ceiling {
             Some(ceiling) => {
-                ("part of the read ceiling, %", lines(&|row| bytes_per_us(row) / ceiling * 100.0))
+                ("part of the read ceiling, %", lines(&|row| row.bytes_per_microsecond() / ceiling * 100.0))
             }
-            None => ("keys read, GB/s", lines(&|row| bytes_per_us(row) * 1e-3)),
+            None => ("keys read, GB/s", lines(&|row| row.bytes_per_microsecond() * 1e-3)),
         };
         let path = out.join(format!("{axis_name}-{file}.svg"));
-        draw(&path, [title, origin], axis, [("microseconds per call", &times), (label, &speeds)])?;
+        draw(&path, [title, &origin], axis, [("microseconds per call", &times), (label, &speeds)])?;
         println!("{}", path.display());
     }
     Ok(())
-}
-
-/// The bytes of the keys that a call reads at least once.
-fn bytes(row: &Row) -> f64 {
-    let size = match row.dtype.as_str() {
-        "u8" => 1,
-        "f16" | "bf16" => 2,
-        "u64" | "f64" => 8,
-        _ => 4,
-    };
-    (row.segments * row.length * size) as f64
 }
 
 fn draw(

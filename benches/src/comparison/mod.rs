@@ -3,8 +3,10 @@
 //! Every program prints lines of `name,dtype,segments,length,k,distribution,microseconds`, and `# skipped …` for what it leaves out. One
 //! that fails costs its own rows and no others. Another build of our benchmark can be such a program: its rows get its name instead of `ours`.
 
+mod line;
 mod table;
 
+pub use line::Line;
 pub use table::Table;
 
 use crate::results::Row;

@@ -39,7 +39,9 @@ pub(crate) fn run(arguments: &Arguments, peers: &Path) -> Result<(), Box<dyn Err
     let measured = comparison::measure(programs, arguments.lengths.name(), limit);
     let mut file = File::create(&arguments.csv)?;
     let options: Vec<String> = std::env::args().skip(1).collect();
-    writeln!(file, "# {}: gpu-bench {}", machine(), options.join(" "))?;
+    // The fields of a `results::Run`. This program does not know its commit, nor the versions of the peers.
+    writeln!(file, "# machine: {}\n# commit:", machine())?;
+    writeln!(file, "# command: `./gpu-bench {}`\n# peers:", options.join(" "))?;
     results::write(&measured.rows, file)?;
     println!("{}", Table(&measured));
     println!("All {} rows are in {}.", measured.rows.len(), arguments.csv.display());

@@ -1,0 +1,48 @@
+//! One of our measurements beside those of the peers.
+
+use crate::results::{Name, Row};
+use std::collections::BTreeMap;
+
+/// One of our rows, and what the peers took for the same.
+#[derive(Debug)]
+pub struct Line<'a> {
+    /// Our row.
+    pub ours: &'a Row,
+    /// The peers by name, with the fastest call of each that does all that ours does.
+    pub peers: BTreeMap<&'a str, f64>,
+}
+
+impl<'a> Line<'a> {
+    /// A line for each of our rows, in their order.
+    #[must_use]
+    pub fn all(rows: &'a [Row]) -> Vec<Self> {
+        let named = rows.iter().filter_map(|row| Some((row, Name::parse(&row.name)?)));
+        let (ours, peers): (Vec<_>, Vec<_>) = named.partition(|(_, name)| name.who == "ours");
+        let line = |(ours, name): (&'a Row, Name<'_>)| {
+            let mut fastest = BTreeMap::new();
+            for (peer, theirs) in &peers {
+                if peer.case() == ours.case() && theirs.includes(name) {
+                    let time = fastest.entry(theirs.who).or_insert(peer.microseconds);
+                    if peer.microseconds < *time {
+                        *time = peer.microseconds;
+                    }
+                }
+            }
+            Self { ours, peers: fastest }
+        };
+        ours.into_iter().map(line).collect()
+    }
+
+    /// The fastest peer, and its time over ours.
+    #[must_use]
+    pub fn fastest(&self) -> Option<(&'a str, f64)> {
+        let (who, time) = self.peers.iter().min_by(|a, b| a.1.total_cmp(b.1))?;
+        Some((who, time / self.ours.microseconds))
+    }
+
+    /// The time of the fastest peer over ours.
+    #[must_use]
+    pub fn ratio(&self) -> Option<f64> {
+        self.fastest().map(|(_, ratio)| ratio)
+    }
+}

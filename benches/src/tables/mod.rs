@@ -1,0 +1,70 @@
+//! The tables of GPU times in the documentation, written from the CSV files in `benches/results`.
+//!
+//! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`. [`Figures::table`] lists the names.
+
+mod figures;
+
+pub use figures::Figures;
+
+use crate::results::Run;
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+
+/// The pages with tables, from the root of the workspace.
+const PAGES: [&str; 2] = ["README.md", "docs/gpu-performance.md"];
+const RESULTS: &str = "benches/results";
+const END: &str = "<!-- end -->";
+
+/// The pages whose tables differ from the measurements, each with the text that it should have. `root` is the root of the workspace.
+///
+/// # Errors
+///
+/// If a file cannot be read, a run is not described, or a page has a wrong marker.
+pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn Error>> {
+    let read = |file: &str| fs::read_to_string(root.join(file)).map_err(|error| format!("{file}: {error}"));
+    let mut runs = Vec::new();
+    for entry in fs::read_dir(root.join(RESULTS))? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name.ends_with(".csv") {
+            let run = Run::parse(&read(&format!("{RESULTS}/{name}"))?);
+            let run = run.map_err(|error| format!("{name}: {error}"))?;
+            runs.push((name, run));
+        }
+    }
+    runs.sort_by(|a, b| a.0.cmp(&b.0));
+    let figures = Figures::of(&runs)?;
+
+    let mut stale = Vec::new();
+    for page in PAGES {
+        let text = read(page)?;
+        let filled = fill(&text, |name| figures.table(name)).map_err(|error| format!("{page}: {error}"))?;
+        if filled != text {
+            stale.push((page, filled));
+        }
+    }
+    Ok(stale)
+}
+
+/// `page` with what `table` gives between each pair of markers.
+///
+/// # Errors
+///
+/// Those of `table`, and if a table has no end.
+pub fn fill(page: &str, table: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
+    fn name_in(line: &str) -> Option<&str> {
+        line.strip_prefix("<!-- table: ")?.strip_suffix(" -->")
+    }
+    let (mut text, mut lines) = (String::new(), page.lines());
+    while let Some(line) = lines.next() {
+        text += &format!("{line}\n");
+        if let Some(name) = name_in(line) {
+            // The end of the next table will not do: the prose between the two would be lost.
+            if lines.find(|line| *line == END || name_in(line).is_some()) != Some(END) {
+                return Err(format!("the table `{name}` has no line `{END}`"));
+            }
+            text += &format!("{}{END}\n", table(name)?);
+        }
+    }
+    Ok(text)
+}
