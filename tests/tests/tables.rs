@@ -31,17 +31,21 @@ fn the_deprecated_forms_divide_their_buffers() {
 
 #[test]
 fn offsets_keep_indices_within_their_type() {
-    let (rows, env, name) = (Segments::rows(&KEYS, 2, 2), Env::cpu(), ArgumentName::OutputIndex);
+    let (env, name) = (Env::cpu(), ArgumentName::OutputIndex);
     macro_rules! edges {
         ($index:ty) => {{
             let (least, most, mut best) = (<$index>::MIN, <$index>::MAX, [9 as $index; 4]);
             let range = (i128::from(least), i128::from(most));
             let offsets = [least, most];
-            let refused =
-                max_indices(rows, 2, &mut best).index_offsets(DeferredSequence::new(&offsets)).run(&env);
+            let refused = max_indices(Segments::rows(&KEYS, 2, 2), 2, &mut best)
+                .index_offsets(DeferredSequence::new(&offsets))
+                .run(&env);
             assert_eq!((refused, best), (outside(name, 1, range, range.1 + 1), [9; 4]));
             let offsets = [least, most - 1];
-            max_indices(rows, 2, &mut best).index_offsets(DeferredSequence::new(&offsets)).run(&env).unwrap();
+            max_indices(Segments::rows(&KEYS, 2, 2), 2, &mut best)
+                .index_offsets(DeferredSequence::new(&offsets))
+                .run(&env)
+                .unwrap();
             assert_eq!(best, [least + 1, least, most, most - 1]);
         }};
     }
@@ -49,12 +53,16 @@ fn offsets_keep_indices_within_their_type() {
     edges!(i32);
     edges!(i64);
     let (mut best, range) = ([9u32; 2], (0, u32::MAX.into()));
-    let far = max_indices(rows, 1, &mut best).index_offsets(5_000_000_000u64).run(&env);
+    let far =
+        max_indices(Segments::rows(&KEYS, 2, 2), 1, &mut best).index_offsets(5_000_000_000u64).run(&env);
     assert_eq!(far, outside(name, 0, range, 5_000_000_000));
-    assert_eq!(max_indices(rows, 1, &mut best).index_offsets(-1).run(&env), outside(name, 0, range, -1));
+    assert_eq!(
+        max_indices(Segments::rows(&KEYS, 2, 2), 1, &mut best).index_offsets(-1).run(&env),
+        outside(name, 0, range, -1)
+    );
     // Key 0 is masked out, and the second segment has no item.
-    let (ks, offsets) = (DeferredSequence::new(&[1u8, 0]), DeferredSequence::new(&[-1, -7]));
-    max_indices(rows, ks, &mut best)
+    let (ks, offsets) = (DeferredSequence::new(&[1u8, 0]).bounds(0..=1), DeferredSequence::new(&[-1, -7]));
+    max_indices(Segments::rows(&KEYS, 2, 2), ks, &mut best)
         .output_pitch(1)
         .mask(Mask::shared(&[2u32]))
         .index_offsets(offsets)

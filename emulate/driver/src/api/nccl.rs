@@ -48,7 +48,7 @@ impl Communicator {
     }
 
     /// Frees a communicator once no graph holds a call of it.
-    fn free(self: Box<Self>) -> c_int {
+    fn free(self) -> c_int {
         while self.is_captured && !Driver::lock().graphs.is_empty() {
             std::thread::sleep(Duration::from_millis(10));
         }
