@@ -175,35 +175,48 @@ impl<'o> Columns<'o> {
 
     fn copy(&mut self, rows: &mut [u8], towards: Towards) {
         // A copy of a constant size takes one or two instructions instead of a call.
-        macro_rules! by_width {
-            ($($width:literal)*) => {
-                match self.layout.width {
-                    $($width => self.copy_elements::<$width>(rows.as_chunks_mut().0, towards),)*
-                    _ => unreachable!("keys, indices and values have 1 to 16 bytes"),
-                }
-            };
+        match self.layout.width {
+            1 => self.copy_elements::<1>(rows, 1, towards),
+            2 => self.copy_elements::<2>(rows, 1, towards),
+            4 => self.copy_elements::<4>(rows, 1, towards),
+            8 => self.copy_elements::<8>(rows, 1, towards),
+            width => self.copy_elements::<1>(rows, width, towards),
         }
-        by_width!(1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16);
     }
 
-    fn copy_elements<const WIDTH: usize>(&mut self, rows: &mut [[u8; WIDTH]], towards: Towards) {
+    /// An element consists of `pieces` pieces of `WIDTH` bytes.
+    fn copy_elements<const WIDTH: usize>(&mut self, rows: &mut [u8], pieces: usize, towards: Towards) {
+        let rows = rows.as_chunks_mut::<WIDTH>().0;
         let Layout { pitch, inner, row, .. } = self.layout;
         // `slice` has the items at `offset` of the columns from `first` on.
         let mut copy = |first: usize, offset: usize, slice: &mut [[u8; WIDTH]]| {
+            if WIDTH == 1 && pieces > 1 {
+                let rows = rows[first * row * pieces..].chunks_exact_mut(row * pieces);
+                for (item, row) in slice.chunks_exact_mut(pieces).zip(rows) {
+                    let in_row = &mut row[offset * pieces..][..pieces];
+                    match towards {
+                        Towards::Output => item.copy_from_slice(in_row),
+                        Towards::Rows => in_row.copy_from_slice(item),
+                    }
+                }
+                return;
+            }
             let items = slice.iter_mut().zip(rows[first * row..].chunks_exact_mut(row));
             match towards {
                 Towards::Output => items.for_each(|(item, row)| *item = row[offset]),
                 Towards::Rows => items.for_each(|(item, row)| row[offset] = *item),
             }
         };
-        let columns = |part: &[&mut [u8]]| part.first().map_or(0, |slice| slice.len() / WIDTH);
+        let columns = |part: &[&mut [u8]]| part.first().map_or(0, |slice| slice.len() / WIDTH / pieces);
         let (body_start, tail_start) = (columns(&self.head), self.count - columns(&self.tail));
         for (first, part) in [(0, &mut self.head), (tail_start, &mut self.tail)] {
             (0..).zip(part).for_each(|(offset, slice)| copy(first, offset, slice.as_chunks_mut().0));
         }
         let (body, mut matrix) = (self.body.as_chunks_mut().0, 0);
         for first in (body_start..tail_start).step_by(inner) {
-            (0..row).for_each(|offset| copy(first, offset, &mut body[matrix + offset * inner..][..inner]));
+            (0..row).for_each(|offset| {
+                copy(first, offset, &mut body[(matrix + offset * inner) * pieces..][..inner * pieces])
+            });
             matrix += pitch * inner;
         }
     }

@@ -25,11 +25,10 @@ pub(super) fn above<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     if workers == Workers::One {
         return dispatch(Above { ranks, keys: 0..ranks.len(), bound, rules, out });
     }
-    let stripes: Vec<Vec<W>> = parallel::map(ranks.len().div_ceil(STRIPE), |stripe| {
-        let mut out = Vec::new();
+    let mut stripes = vec![Vec::new(); ranks.len().div_ceil(STRIPE)];
+    parallel::for_each_chunk(&mut stripes, 1, |stripe, out| {
         let keys = stripe * STRIPE..ranks.len().min((stripe + 1) * STRIPE);
-        dispatch(Above { ranks, keys, bound, rules, out: &mut out });
-        out
+        dispatch(Above { ranks, keys, bound, rules, out: &mut out[0] });
     });
     stripes.iter().for_each(|stripe| out.extend_from_slice(stripe));
 }
@@ -111,40 +110,45 @@ pub(super) fn equal_to<K: Key<Ordered: Pooled>>(
     bound: K::Ordered,
     wanted: usize,
     ties: Ties,
-    found: impl FnMut(usize),
+    mut found: impl FnMut(usize),
 ) -> usize {
-    dispatch(EqualTo { ranks, keys, bound, wanted, ties, found })
+    let mut left = wanted;
+    let visit = &mut |start, mut equal| {
+        while equal != 0 && left > 0 {
+            found(start + ties.take_bit(&mut equal));
+            left -= 1;
+        }
+        left > 0
+    };
+    if wanted > 0 {
+        dispatch(EqualTo { ranks, keys, bound, ties, visit });
+    }
+    wanted - left
 }
 
-/// The work of [`equal_to`].
-struct EqualTo<'a, K: Key, F> {
+/// The search of [`equal_to`], which is compiled once for all its callers.
+struct EqualTo<'a, K: Key> {
     ranks: Ranks<'a, K>,
     keys: Range<usize>,
     bound: K::Ordered,
-    wanted: usize,
     ties: Ties,
-    found: F,
+    /// Gets the first key of a block and a bit for each equal one, and says whether more are wanted.
+    visit: &'a mut dyn FnMut(usize, u64) -> bool,
 }
 
-impl<K: Key<Ordered: Pooled>, F: FnMut(usize)> Vectorized for EqualTo<'_, K, F> {
-    type Output = usize;
+impl<K: Key<Ordered: Pooled>> Vectorized for EqualTo<'_, K> {
+    type Output = ();
 
     #[inline(always)]
-    fn call<S: Simd>(self, simd: S) -> usize {
-        let Self { ranks, keys, bound, wanted, ties, mut found } = self;
-        let mut left = wanted;
+    fn call<S: Simd>(self, simd: S) {
+        let Self { ranks, keys, bound, ties, visit } = self;
         let blocks = keys.len().div_ceil(BLOCK);
         for step in 0..blocks {
-            if left == 0 {
-                break;
-            }
             let start = keys.start + ties.nth(step, blocks) * BLOCK;
-            let mut equal = ranks.prefix(keys.end).bitmask(simd, start, Predicate::Equal(bound));
-            while equal != 0 && left > 0 {
-                found(start + ties.take_bit(&mut equal));
-                left -= 1;
+            let equal = ranks.prefix(keys.end).bitmask(simd, start, Predicate::Equal(bound));
+            if equal != 0 && !visit(start, equal) {
+                return;
             }
         }
-        wanted - left
     }
 }

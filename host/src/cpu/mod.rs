@@ -168,27 +168,31 @@ fn threads(cpu: &Cpu, shape: &HostShape<'_>) -> usize {
 macro_rules! select_rows {
     ($($($type:ident)|+ => $held:ty),*) => {
         /// [`rows::run`] for the type of the keys. Signed integers are held as unsigned ones, and all floats of 16 bits as `f16`: their orders
-        /// differ by a mask. Each function is compiled with this crate and not with every crate that calls.
+        /// differ by a mask.
+        ///
+        /// The engine takes long to compile for one type. So it is compiled with the crate that calls it, for that crate's types alone, unless
+        /// the feature `precompiled` has it compiled with this crate for all.
         fn select_rows<'i, K: Key>(
             call: Call<'i, '_, K, HostMemory>,
             shape: &HostShape<'i>,
             contract: Contract,
             workers: (&Pool, usize),
         ) {
-            match K::TYPE {
-                $($(KeyType::$type)|+ => {
-                    fn held<'i>(
-                        key: KeyType,
-                        call: Call<'i, '_, $held, HostMemory>,
-                        shape: &HostShape<'i>,
-                        contract: Contract,
-                        workers: (&Pool, usize),
-                    ) {
-                        rows::run(key, call, shape, contract, workers);
-                    }
-                    held(K::TYPE, call.held_as(), shape, contract, workers);
-                })*
-            }
+            // No code is generated behind a constant that is false.
+            $(if const { matches!(K::TYPE, $(KeyType::$type)|+) } {
+                #[cfg_attr(feature = "precompiled", inline(never))]
+                #[cfg_attr(not(feature = "precompiled"), inline)]
+                fn held<'i>(
+                    key: KeyType,
+                    call: Call<'i, '_, $held, HostMemory>,
+                    shape: &HostShape<'i>,
+                    contract: Contract,
+                    workers: (&Pool, usize),
+                ) {
+                    rows::run(key, call, shape, contract, workers);
+                }
+                return held(K::TYPE, call.held_as(), shape, contract, workers);
+            })*
         }
     };
 }

@@ -1,10 +1,12 @@
 //! The threads of the CPU engine: a rayon pool. `serial.rs` has the same functions for a build without the feature `rayon`.
+//!
+//! Work reaches rayon as a trait object, so that its generic code is compiled once.
 
 use super::Cpu;
 use crate::error::{Error, ThreadPoolError};
 use rayon::prelude::*;
 use std::error::Error as _;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 /// Starts rayon's global pool, unless that has been done. Where its threads cannot be started, every other use of it panics.
 static HAS_GLOBAL_POOL: LazyLock<bool> =
@@ -35,6 +37,12 @@ impl Pool {
 
     /// Runs `work` where the functions of this module use this pool.
     pub(super) fn install<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let (mut work, mut result) = (Some(work), None);
+        self.install_dyn(&mut || result = work.take().map(|work| work()));
+        result.expect("the work is done once")
+    }
+
+    fn install_dyn(&self, work: &mut (dyn FnMut() + Send)) {
         match &self.0 {
             Some(pool) => pool.install(work),
             None => work(),
@@ -43,14 +51,14 @@ impl Pool {
 
     /// Runs `work` on the calling thread and, at the same time, on up to `others` threads of the pool. A call that has little work ends about as
     /// soon as if the calling thread were alone, since it does not wait for a thread to wake up before it starts.
-    pub(super) fn run_beside(&self, others: usize, work: impl Fn() + Sync) {
-        fn share<'s>(scope: &rayon::Scope<'s>, others: usize, work: &'s (impl Fn() + Sync)) {
+    pub(super) fn run_beside(&self, others: usize, work: &(dyn Fn() + Sync)) {
+        fn share<'s>(scope: &rayon::Scope<'s>, others: usize, work: &'s (dyn Fn() + Sync)) {
             (0..others).for_each(|_| scope.spawn(|_| work()));
             work();
         }
         match &self.0 {
-            Some(pool) => pool.in_place_scope(|scope| share(scope, others, &work)),
-            None => rayon::in_place_scope(|scope| share(scope, others, &work)),
+            Some(pool) => pool.in_place_scope(|scope| share(scope, others, work)),
+            None => rayon::in_place_scope(|scope| share(scope, others, work)),
         }
     }
 }
@@ -80,12 +88,17 @@ pub(super) fn for_each_chunk<T: Send>(
     len: usize,
     work: impl Fn(usize, &mut [T]) + Send + Sync,
 ) {
-    items.par_chunks_mut(len).enumerate().for_each(|(i, chunk)| work(i, chunk));
-}
-
-/// The results of `work` for 0 up to `count`, in this order.
-pub(super) fn map<T: Send>(count: usize, work: impl Fn(usize) -> T + Send + Sync) -> Vec<T> {
-    (0..count).into_par_iter().map(work).collect()
+    fn repeat(count: usize, work: &(dyn Fn() + Sync)) {
+        (0..count).into_par_iter().for_each(|_| work());
+    }
+    let count = items.len().div_ceil(len);
+    let chunks = Mutex::new(items.chunks_mut(len).enumerate());
+    repeat(count, &|| {
+        let next = chunks.lock().unwrap_or_else(PoisonError::into_inner).next();
+        if let Some((number, chunk)) = next {
+            work(number, chunk);
+        }
+    });
 }
 
 pub(super) fn sort_descending<T: Ord + Send>(items: &mut [T]) {

@@ -15,17 +15,13 @@ impl Pool {
         work()
     }
 
-    pub(super) fn run_beside(&self, _others: usize, work: impl Fn()) {
+    pub(super) fn run_beside(&self, _others: usize, work: &dyn Fn()) {
         work();
     }
 }
 
 pub(super) fn for_each_chunk<T>(items: &mut [T], len: usize, work: impl Fn(usize, &mut [T])) {
     items.chunks_mut(len).enumerate().for_each(|(i, chunk)| work(i, chunk));
-}
-
-pub(super) fn map<T>(count: usize, work: impl Fn(usize) -> T) -> Vec<T> {
-    (0..count).map(work).collect()
 }
 
 pub(super) fn sort_descending<T: Ord>(items: &mut [T]) {

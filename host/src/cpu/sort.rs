@@ -4,7 +4,7 @@ use super::scratch::Pooled;
 use super::select::Candidate;
 use super::{Workers, parallel};
 
-/// This many items or more are sorted by several threads.
+/// This many items or more are sorted by several threads, unless a radix sort serves them: on two threads that was faster.
 const PARALLEL_SORT: usize = 1 << 16;
 
 /// Whether one thread sorts this many items with ranks of type `R` by a radix sort. That allocates a copy of the items.
@@ -15,7 +15,10 @@ pub(super) const fn uses_radix_sort<R>(items: usize) -> bool {
 /// Sorts the best item to the front.
 pub(super) fn sort_descending<R: Pooled, W: Candidate<R>>(items: &mut [W], workers: Workers) {
     let by_comparison = |items: &mut [W]| items.sort_unstable_by(|a, b| b.cmp(a));
-    if workers == Workers::Pool && items.len() >= PARALLEL_SORT {
+    if const { !uses_radix_sort::<R>(PARALLEL_SORT) }
+        && workers == Workers::Pool
+        && items.len() >= PARALLEL_SORT
+    {
         return parallel::sort_descending(items);
     }
     // The comparison sort only has to reverse ascending items.

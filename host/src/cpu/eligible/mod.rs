@@ -126,9 +126,12 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
         if self.words.is_empty() || !positions.iter().any(is_zero) {
             return;
         }
-        // The sort is stable, so the other positions keep their order.
-        positions.sort_by_key(is_zero);
-        let nonzero = positions.partition_point(|position| !is_zero(position));
+        // The other positions move to the front, and keep their order.
+        let mut nonzero = 0;
+        for from in 0..positions.len() {
+            positions[nonzero] = positions[from];
+            nonzero += usize::from(!is_zero(&positions[from]));
+        }
         let mut missing = nonzero..positions.len();
         for step in 0..self.words.len() {
             let word = ties.nth(step, self.words.len());

@@ -116,7 +116,7 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
     }
     let untaken = Mutex::new(Some(all));
     let work = || context.serial(iter::from_fn(|| context.take(&untaken)));
-    if threads > 1 { pool.run_beside(threads.min(tasks) - 1, work) } else { work() }
+    if threads > 1 { pool.run_beside(threads.min(tasks) - 1, &work) } else { work() }
 }
 
 /// Calls `select` with the segments of each task, and with ordinary rows for their outputs.

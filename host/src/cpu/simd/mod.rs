@@ -15,13 +15,56 @@ pub(super) trait Vectorized {
     fn call<S: Simd>(self, simd: S) -> Self::Output;
 }
 
-/// Does `work` with the best instruction set of this processor.
+/// The best instruction set of this processor.
+#[inline(always)]
+fn level() -> Level {
+    #[cfg(test)]
+    if let Some(level) = tests::LEVEL.get() {
+        return level;
+    }
+    Level::new()
+}
+
+/// Does `work` with the best of AVX-512, AVX2 and SSE2. SSE4.2 would be one more copy of all code, for processors from before 2013.
+#[cfg(target_arch = "x86_64")]
 #[inline(always)]
 pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
-    let level = Level::new();
-    #[cfg(test)]
-    let level = tests::LEVEL.get().unwrap_or(level);
-    fearless_simd::dispatch!(level, simd => work.call(simd))
+    match level() {
+        Level::Avx512(simd) => vectorize(simd, work),
+        Level::Avx2(simd) => vectorize(simd, work),
+        level => vectorize(level.as_sse2().expect("SSE2 is part of x86-64"), work),
+    }
+}
+
+/// Does `work` with the best instruction set of this processor.
+#[cfg(not(target_arch = "x86_64"))]
+#[inline(always)]
+pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
+    fearless_simd::dispatch!(level(), simd => work.call(simd))
+}
+
+/// Does `work` if the processor has [wide](is_wide) registers. It is not compiled for narrower ones.
+#[inline(always)]
+pub(super) fn dispatch_wide<W: Vectorized>(work: W) -> Option<W::Output> {
+    match level() {
+        #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
+        Level::Avx512(simd) => Some(vectorize(simd, work)),
+        #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
+        Level::Avx2(simd) => Some(vectorize(simd, work)),
+        _ => {
+            drop(work);
+            None
+        }
+    }
+}
+
+#[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
+#[inline(always)]
+fn vectorize<S: Simd, W: Vectorized>(simd: S, work: W) -> W::Output {
+    simd.vectorize(
+        #[inline(always)]
+        || work.call(simd),
+    )
 }
 
 /// Whether a register of the instruction set `S` holds at least 256 bits.
@@ -32,16 +75,13 @@ pub(super) const fn is_wide<S: Simd>() -> bool {
 /// [`is_wide`] for the instruction set that [`dispatch`] chooses.
 #[inline(always)]
 pub(super) fn has_wide_registers() -> bool {
-    struct IsWide;
-    impl Vectorized for IsWide {
-        type Output = bool;
+    struct Nothing;
+    impl Vectorized for Nothing {
+        type Output = ();
 
-        #[inline(always)]
-        fn call<S: Simd>(self, _simd: S) -> bool {
-            is_wide::<S>()
-        }
+        fn call<S: Simd>(self, _simd: S) {}
     }
-    dispatch(IsWide)
+    dispatch_wide(Nothing).is_some()
 }
 
 /// A rank that has a vector type.

@@ -133,8 +133,6 @@ fn every_instruction_set_of_this_processor_selects_the_same() {
     let levels = [
         Some(Level::baseline()),
         #[cfg(target_arch = "x86_64")]
-        best.as_sse4_2().map(Level::Sse4_2),
-        #[cfg(target_arch = "x86_64")]
         best.as_avx2().map(Level::Avx2),
         Some(best),
     ];

@@ -14,10 +14,9 @@ use super::{Batch, LANES, PerSegment};
 use crate::cpu::Ties;
 use crate::cpu::ranks::{BLOCK, Ranks};
 use crate::cpu::scratch::Pooled;
-use crate::cpu::simd::{Predicate, Simd, Vectorized, dispatch};
+use crate::cpu::simd::{Predicate, Simd, Vectorized, dispatch_wide};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
-use core::cmp::Reverse;
 use fearless_simd::{Select, SimdBase, SimdMask, SimdNarrow, SimdSplit, u32x8, u32x16};
 use network::{AcrossLanes, Largest, WIDTH};
 
@@ -90,11 +89,11 @@ fn attempt<K: Key<Ordered: Pooled>>(
     indices: &mut [PerSegment<u16>],
 ) -> Option<i32> {
     match indices.len() {
-        ..=4 => dispatch(Selection::<_, 4> { batch, best }),
-        5..=8 => dispatch(Selection::<_, 8> { batch, best }),
-        _ => dispatch(Selection::<_, MAX_K> { batch, best }),
+        ..=4 => dispatch_wide(Selection::<_, 4> { batch, best })?,
+        5..=8 => dispatch_wide(Selection::<_, 8> { batch, best })?,
+        _ => dispatch_wide(Selection::<_, MAX_K> { batch, best })?,
     }?;
-    dispatch(Unpacking { batch, best, indices })
+    dispatch_wide(Unpacking { batch, best, indices })?
 }
 
 /// Whether a prefix has fewer bits than a rank.
@@ -198,6 +197,19 @@ fn unpack(simd: impl Simd, best: &Best, ties: Ties, indices: &mut [PerSegment<u1
     tied
 }
 
+/// Sorts items that are nearly sorted, by descending rank. Equal keys stay in the order of the tie-break. Returns whether one has moved.
+#[inline]
+fn sort_few<R: Ord>(items: &mut [(R, u16)]) -> bool {
+    let mut has_moved = false;
+    for mut place in 1..items.len() {
+        while place > 0 && items[place - 1].0 < items[place].0 {
+            items.swap(place - 1, place);
+            (place, has_moved) = (place - 1, true);
+        }
+    }
+    has_moved
+}
+
 /// Stores the indices of the best packed keys, in the order of the whole ranks.
 ///
 /// It returns the number of segments that it had to read again, or `None` if a better key was left out.
@@ -225,9 +237,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Unpacking<'_, K> {
             for (item, indices) in items.iter_mut().zip(&*indices) {
                 *item = (ranks.rank(indices[lane].into()), indices[lane]);
             }
-            if !items.is_sorted_by_key(|&(rank, _)| Reverse(rank)) {
-                // The sort is stable, so equal keys stay in the order of the tie-break.
-                items.sort_by_key(|&(rank, _)| Reverse(rank));
+            if sort_few(items) {
                 indices.iter_mut().zip(&*items).for_each(|(to, &(_, index))| to[lane] = index);
             }
             // A key that was left out can be better than the last item only if it has the same prefix.

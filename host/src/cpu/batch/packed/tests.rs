@@ -1,9 +1,10 @@
 //! The networks, and keys that have the same prefix. `simd/tests.rs` covers the key types and the instruction sets.
+//! Keys are packed only where the processor has wide registers.
 
 use super::*;
 use crate::cpu::batch::Extremes;
 use crate::cpu::ranks::Order;
-use crate::cpu::simd::Lane;
+use crate::cpu::simd::{Lane, has_wide_registers};
 use crate::validate::HostSegment;
 use fearless_simd::Level;
 use rand::prelude::*;
@@ -41,6 +42,9 @@ fn batch<'b>(keys: &'b [u32], segments: &'b [HostSegment], ties: Ties) -> Batch<
 /// The keys have few prefixes and few values of the low bits, so that many rows have equal keys, and unequal ones with the same prefix.
 #[test]
 fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
+    if !has_wide_registers() {
+        return;
+    }
     let mut random = StdRng::seed_from_u64(1);
     // Failures, successes with a corrected order, and successes that read a segment again.
     let mut seen = [0; 3];
@@ -135,12 +139,18 @@ fn check_transposed<R: Lane>() {
 
 #[test]
 fn a_transposed_attempt_fails_only_if_equal_prefixes_may_hide_the_order() {
+    if !has_wide_registers() {
+        return;
+    }
     check_transposed::<u32>();
     check_transposed::<u64>();
 }
 
 #[test]
 fn batches_are_skipped_after_a_failure() {
+    if !has_wide_registers() {
+        return;
+    }
     let segments = [HostSegment { start: 0, len: 128, k: 8 }; LANES];
     let [small, large]: [Vec<u32>; 2] = [0, 8].map(|shift| (0..128).map(|key| key << shift).collect());
     let mut packed = PackedSelector::default();

@@ -7,7 +7,7 @@ use super::{
 use crate::cpu::Ties;
 use crate::cpu::batch::Batch;
 use crate::cpu::batch::transposed::MAX_LEN;
-use crate::cpu::simd::{Lane, Simd, Vectorized, dispatch, is_wide};
+use crate::cpu::simd::{Lane, Simd, Vectorized, dispatch_wide, is_wide};
 use crate::key::Key;
 use fearless_simd::{SimdBase, SimdMask, u32x8, u32x16};
 
@@ -21,9 +21,12 @@ impl PackedSelector {
         indices: &mut [PerSegment<u16>],
     ) -> bool {
         // One item takes a single sweep, and keys of 8 or 16 bits would fill more registers if they were packed.
-        let is_faster = is_wide::<S>() && is_truncated::<K>() && (2..=MAX_K).contains(&indices.len());
+        if const { !(is_wide::<S>() && is_truncated::<K>()) } {
+            return false;
+        }
         let (len, ties) = (batch.extremes.longest, batch.ties);
-        is_faster && self.on_credit(|best| attempt(ranks, len, ties, best, indices).then_some(0))
+        (2..=MAX_K).contains(&indices.len())
+            && self.on_credit(|best| attempt(ranks, len, ties, best, indices).then_some(0))
     }
 }
 
@@ -37,9 +40,9 @@ pub(super) fn attempt<R: Lane>(
     indices: &mut [PerSegment<u16>],
 ) -> bool {
     match indices.len() {
-        ..=4 => dispatch(Selection::<_, 4> { ranks, len, ties, best, indices }),
-        5..=8 => dispatch(Selection::<_, 8> { ranks, len, ties, best, indices }),
-        _ => dispatch(Selection::<_, MAX_K> { ranks, len, ties, best, indices }),
+        ..=4 => dispatch_wide(Selection::<_, 4> { ranks, len, ties, best, indices }).unwrap_or(false),
+        5..=8 => dispatch_wide(Selection::<_, 8> { ranks, len, ties, best, indices }).unwrap_or(false),
+        _ => dispatch_wide(Selection::<_, MAX_K> { ranks, len, ties, best, indices }).unwrap_or(false),
     }
 }
 
