@@ -26,7 +26,8 @@ fn main() -> std::io::Result<()> {
             Vec::new()
         }
     };
-    let mut text = String::from("/// The device modules of this build.\nstatic MODULES: &[Embedded] = &[\n");
+    let mut text =
+        String::from("/// The device modules of this build.\npub(super) static MODULES: &[Embedded] = &[\n");
     for path in modules {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         let name = file.trim_end_matches(".ptx.zst");

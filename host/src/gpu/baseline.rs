@@ -161,7 +161,7 @@ kernels! { pipeline_kernel: "pipeline" [8192 16384] }
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_topk_device::{KERNELS, Kernel};
+    use crate::gpu::built::{KERNELS, Kernel};
 
     fn demand(key_width: KeyWidth, num_segments: u64, max_segment_size: u64, max_k: u64) -> Demand {
         let loads = Loads::Bulk;
@@ -230,7 +230,7 @@ mod tests {
         let families = ["subwarp", "warp", "block", "wide", "pipeline"];
         let of_baseline = |kernel: &&Kernel| families.iter().any(|family| kernel.entry.starts_with(family));
         for kernel in KERNELS.iter().filter(of_baseline) {
-            assert!(used.contains(kernel.entry), "{}", kernel.entry);
+            assert!(used.contains(&*kernel.entry), "{}", kernel.entry);
         }
         assert_eq!(KERNELS.iter().filter(of_baseline).count(), used.len());
     }

@@ -127,10 +127,10 @@ pub(super) fn set_params(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gpu::built::KERNELS;
     use cluster_topk_abi::plan::Loads;
     use cluster_topk_abi::policy as abi;
     use cluster_topk_abi::policy::CostModel;
-    use cluster_topk_device::KERNELS;
 
     /// Every entry names a kernel that is built as it is launched.
     #[test]
@@ -154,7 +154,7 @@ mod tests {
         let of_clusters = |kernel: &str| {
             ["cluster_", "stream_", "large_", "portable_"].iter().any(|family| kernel.starts_with(family))
         };
-        let kernels = KERNELS.iter().filter(|kernel| of_clusters(kernel.entry));
+        let kernels = KERNELS.iter().filter(|kernel| of_clusters(&kernel.entry));
         assert_eq!(kernels.count(), 4 * KeyWidth::ALL.len());
     }
 

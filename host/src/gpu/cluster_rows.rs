@@ -81,11 +81,11 @@ impl Launch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gpu::built::{KERNELS, Kernel};
     use cluster_topk_abi::key_order::{Direction, KeyType};
     use cluster_topk_abi::plan::{ClusterLimits, Loads, plan_cluster_tile};
     use cluster_topk_abi::policy::ClusterPolicy;
     use cluster_topk_abi::requirement::Contract;
-    use cluster_topk_device::{KERNELS, Kernel};
 
     fn demand(key_width: KeyWidth, num_segments: u64, max_segment_size: u64, max_k: u64) -> Demand {
         Demand { key_width, max_segment_size, num_segments, loads: Loads::Bulk, max_k, sorts: true }

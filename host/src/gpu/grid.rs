@@ -79,11 +79,11 @@ const fn kernel(width: KeyWidth, plan: &GridPlan) -> KernelName {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gpu::built::{KERNELS, Kernel};
     use cluster_topk_abi::key_order::{Direction, KeyType};
     use cluster_topk_abi::plan::Loads;
     use cluster_topk_abi::policy::CostModel;
     use cluster_topk_abi::requirement::Contract;
-    use cluster_topk_device::{KERNELS, Kernel};
 
     const CALL: KernelParams = KernelParams::empty(KeyType::F32, Direction::Largest, Contract::WEAKEST);
 

@@ -7,18 +7,6 @@ pub(crate) struct KernelName {
     pub(crate) entry: &'static str,
 }
 
-#[cfg(test)]
-impl KernelName {
-    /// The kernel of that name, which is built for its module.
-    #[track_caller]
-    pub(super) fn built(self) -> &'static cluster_topk_device::Kernel {
-        let kernel = cluster_topk_device::KERNELS.iter().find(|kernel| kernel.entry == self.entry);
-        let kernel = kernel.unwrap_or_else(|| panic!("no kernel has the name {}", self.entry));
-        assert_eq!(kernel.module, self.module, "{}", self.entry);
-        kernel
-    }
-}
-
 /// The name of a kernel for keys of `$width`: `kernel_for!(width, "grid-tile", "grid_tile")` is `grid_tile_32` of the module `grid-tile-32` for 32 bits.
 /// A suffix of the entry point may follow.
 macro_rules! kernel_for {

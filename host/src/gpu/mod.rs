@@ -26,6 +26,8 @@
 mod acquire;
 mod backend;
 mod baseline;
+#[cfg(test)]
+mod built;
 mod candidates;
 mod caps;
 mod choice;
@@ -64,6 +66,7 @@ pub(crate) use staged::run as run_staged;
 pub(crate) use stream_order::Lifetimes;
 
 use crate::error::{ArgumentName, Error};
+use crate::key::Key;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::plan::ClusterLimits;
 use cluster_topk_abi::policy::ClusterPolicy;
@@ -235,6 +238,20 @@ impl Gpu {
         edit: impl Fn(&str) -> String + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
         Self { modules: Modules::new(self.stream.context(), Some(Edit(Box::new(edit)))), ..self }
+    }
+
+    /// Loads all kernels for keys of the size of `K`, side by side on all processors. For a server that warms up before it knows its calls;
+    /// [`Request::prepare`](crate::Request::prepare) loads only those of one call.
+    ///
+    /// [`SortedByIndex`](crate::requirement::SortedByIndex) may also use the kernels for `u32`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Capturing`], [`Error::Jit`] or [`Error::Driver`].
+    pub fn prepare_all<K: Key>(&self) -> Result<(), Error> {
+        self.check_capture(Lifetimes::Ordered)?;
+        let has_clusters = self.capability.at_least(ComputeCapability::new(9, 0));
+        self.modules.load_all(K::TYPE.width(), has_clusters, self.dependent_launches)
     }
 
     /// The stream that calls are enqueued on.

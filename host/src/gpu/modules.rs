@@ -3,19 +3,21 @@
 use super::driver::Function;
 use super::kernel_names::KernelName;
 use crate::error::Error;
+use cluster_topk_abi::key_order::KeyWidth;
 use cudarc::driver::CudaContext;
 use ruzstd::decoding::StreamingDecoder;
 use std::collections::HashMap;
-use std::fmt;
 use std::io::Read;
-use std::panic::RefUnwindSafe;
+use std::num::NonZero;
+use std::panic::{RefUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::{fmt, iter, thread};
 
 /// A PTX module in the library.
 #[derive(Debug)]
 pub(super) struct Embedded {
     /// Its agent family and key width.
-    name: &'static str,
+    pub(super) name: &'static str,
     /// The PTX, compressed by zstd.
     compressed: &'static [u8],
 }
@@ -30,7 +32,7 @@ pub(super) fn any() -> bool {
 const MISSING: Error = Error::DeviceCodeMissing { remedy: super::REMEDY };
 
 /// The PTX of module `name`.
-fn ptx(name: &str) -> Result<String, Error> {
+pub(super) fn ptx(name: &str) -> Result<String, Error> {
     let module = MODULES.iter().find(|module| module.name == name).ok_or(MISSING)?;
     let mut decoder = StreamingDecoder::new(module.compressed).map_err(|_| MISSING)?;
     let mut ptx = String::new();
@@ -40,7 +42,12 @@ fn ptx(name: &str) -> Result<String, Error> {
 }
 
 /// What a kernel's PTX begins with.
-const ENTRY: &str = ".visible .entry ";
+pub(super) const ENTRY: &str = ".visible .entry ";
+
+/// The entry points of a module.
+fn entries(module: &str) -> impl Iterator<Item = &str> {
+    module.split(ENTRY).skip(1).filter_map(|kernel| kernel.split('(').next())
+}
 
 /// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and share only the module's head.
 fn alone(module: &str, entry: &str) -> Option<String> {
@@ -81,8 +88,8 @@ struct Slot {
 pub(super) struct Modules {
     context: Arc<CudaContext>,
     edit: Option<Edit>,
-    /// By entry point, and by whether the kernel is the [`dependent`] one.
-    slots: Mutex<HashMap<(&'static str, bool), Arc<Slot>>>,
+    /// By entry point: the plain kernels, and the [`dependent`] ones.
+    slots: Mutex<[HashMap<String, Arc<Slot>>; 2]>,
 }
 
 impl Modules {
@@ -108,9 +115,10 @@ impl Modules {
         Arc::new(Self { context: context.clone(), edit, slots: Mutex::default() })
     }
 
-    fn slot(&self, entry: &'static str, is_dependent: bool) -> Arc<Slot> {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        slots.entry((entry, is_dependent)).or_default().clone()
+    fn slot(&self, entry: &str, is_dependent: bool) -> Arc<Slot> {
+        let slots = &mut self.slots.lock().unwrap_or_else(PoisonError::into_inner)[usize::from(is_dependent)];
+        // Only the first use allocates.
+        slots.get(entry).cloned().unwrap_or_else(|| slots.entry(entry.into()).or_default().clone())
     }
 
     /// A kernel, if it is loaded already.
@@ -120,12 +128,49 @@ impl Modules {
 
     /// A kernel, loaded if need be: for programmatic dependent launch if it `is_dependent`.
     pub(super) fn function(&self, kernel: KernelName, is_dependent: bool) -> Result<Arc<Function>, Error> {
-        self.load(kernel.entry, is_dependent, || {
-            let mut text = alone(&ptx(kernel.module)?, kernel.entry).ok_or(MISSING)?;
-            if let Some(Edit(edit)) = &self.edit {
-                text = edit(&text);
-            }
-            Ok(if is_dependent { dependent(&text) } else { text })
+        self.load(kernel.entry, is_dependent, || self.text(&ptx(kernel.module)?, kernel.entry, is_dependent))
+    }
+
+    /// What the driver gets to compile for a kernel of `module`.
+    fn text(&self, module: &str, entry: &str, is_dependent: bool) -> Result<String, Error> {
+        let mut text = alone(module, entry).ok_or(MISSING)?;
+        if let Some(Edit(edit)) = &self.edit {
+            text = edit(&text);
+        }
+        Ok(if is_dependent { dependent(&text) } else { text })
+    }
+
+    /// Loads every kernel that can serve keys of `width`, with a thread for each processor.
+    pub(super) fn load_all(
+        &self,
+        width: KeyWidth,
+        has_clusters: bool,
+        is_dependent: bool,
+    ) -> Result<(), Error> {
+        let bits = |module: &Embedded| module.name.rsplit('-').next()?.parse::<u32>().ok();
+        let mut modules = Vec::new();
+        for module in
+            MODULES.iter().filter(|module| bits(module).is_none_or(|bits| bits == 8 * width.bytes()))
+        {
+            modules.extend(
+                Some(ptx(module.name)?).filter(|text| has_clusters || text.contains(".target sm_80")),
+            );
+        }
+        let kernels =
+            Mutex::new(modules.iter().flat_map(|module| entries(module).map(move |entry| (module, entry))));
+        let next = || kernels.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let work = || {
+            iter::from_fn(next).try_for_each(|(module, entry)| {
+                self.load(entry, is_dependent, || self.text(module, entry, is_dependent)).map(drop)
+            })
+        };
+        thread::scope(|scope| {
+            // If no thread can be started, the caller's does all the work.
+            let others = 1..thread::available_parallelism().map_or(1, NonZero::get);
+            let others: Vec<_> =
+                others.flat_map(|_| thread::Builder::new().spawn_scoped(scope, work)).collect();
+            work()?;
+            others.into_iter().try_for_each(|other| other.join().unwrap_or_else(|panic| resume_unwind(panic)))
         })
     }
 
@@ -140,7 +185,7 @@ impl Modules {
 
     fn load(
         &self,
-        entry: &'static str,
+        entry: &str,
         is_dependent: bool,
         ptx: impl FnOnce() -> Result<String, Error>,
     ) -> Result<Arc<Function>, Error> {
@@ -161,11 +206,10 @@ impl Modules {
 #[cfg(test)]
 mod tests {
     use super::{MODULES, alone, dependent, ptx};
+    use crate::gpu::built::KERNELS;
     use crate::gpu::probe::empty_kernel;
     use cluster_topk_abi::arch::ComputeCapability;
-    use cluster_topk_device::KERNELS;
 
-    /// There are no modules while those in git are older than the sources: the build says so.
     #[test]
     fn every_kernel_is_cut_from_its_module() {
         for module in MODULES {
@@ -173,7 +217,7 @@ mod tests {
             let kernels = || KERNELS.iter().filter(|kernel| kernel.module == module.name);
             assert!(kernels().count() > 0 && !text.contains(".func"), "{}", module.name);
             for kernel in kernels() {
-                let own = alone(&text, kernel.entry).expect(kernel.entry);
+                let own = alone(&text, &kernel.entry).expect(&kernel.entry);
                 assert!(own.contains(&format!(".entry {}(", kernel.entry)), "{}", kernel.entry);
                 assert_eq!(own.matches(".entry").count(), 1, "{}", kernel.entry);
                 // A driver that compiles the empty kernel reads this version, too.

@@ -112,8 +112,8 @@ pub(crate) fn launch(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gpu::built::KERNELS;
     use cluster_topk_abi::policy::{CLUSTER_SORTS_UP_TO, ClusterSizing};
-    use cluster_topk_device::KERNELS;
 
     /// The fewest items that the order kernel sorts.
     fn few() -> u64 {

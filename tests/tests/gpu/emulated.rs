@@ -15,6 +15,7 @@ const HOST_CODE: &[&str] = &[
     "errors::",
     "few::",
     "graphs::a",
+    "graphs::prepare_all",
     "host_memory::",
     "lifetimes::",
     "order::what_a_plan_says",

@@ -52,6 +52,7 @@ pub(crate) fn add(tests: &mut Tests) {
         Ok(())
     });
     tests.add("graphs::two_graphs_replayed_at_once", two_graphs);
+    tests.add("graphs::prepare_all_serves_every_call_of_its_type", |_| all_prepared());
     tests.add("graphs::an_unprepared_call_is_refused", |_| unprepared(|runner| runner));
     tests.add_skippable("graphs::an_unprepared_call_on_clusters_is_refused", |device| {
         device.has_clusters()?;
@@ -286,4 +287,27 @@ fn tracked(_: &'static Device) {
     // Without a capture it works as ever.
     batch.call(runner.env(), How::Run).expect("the call is fine");
     batch.check(&stream, &filled);
+}
+
+fn all_prepared() {
+    let context = CudaContext::new_non_primary(0, 0).expect("a second context can be made");
+    let stream = untracked(&context);
+    let env = Env::gpu(Gpu::on(stream.clone()).expect("the device is there"));
+    let mut batches =
+        [Batch::new(&stream, 20, 500), Batch::new(&stream, 3, 12_000), Batch::sorted(&env, 2, 40_000)];
+    stream.synchronize().expect("the GPU failed");
+    env.engine().prepare_all::<u8>().expect("the kernels load");
+    begin(&stream);
+    assert_eq!(env.engine().prepare_all::<f32>(), Err(Error::Capturing));
+    assert_eq!(batches[0].call(&env, How::Capture), Err(Error::NotPrepared));
+    drop(end(&stream));
+    env.engine().prepare_all::<f32>().expect("the kernels load");
+    for batch in &mut batches {
+        let filled = batch.fill(&stream, 1);
+        stream.synchronize().expect("the GPU failed");
+        begin(&stream);
+        batch.call(&env, How::Capture).expect("its kernels are loaded");
+        end(&stream).expect("the capture holds a launch").launch().expect("the GPU failed");
+        batch.check(&stream, &filled);
+    }
 }
