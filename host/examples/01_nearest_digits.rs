@@ -11,25 +11,20 @@
 //! Under the default contract the one with the smaller index is kept and written first, on every engine, every time: the
 //! accuracy printed at the end does not vary by a single image.
 
+mod data;
+
 use cluster_topk::prelude::*;
+use data::squared_distance;
 use std::error::Error;
-use std::path::Path;
 
 const SIDE: usize = 8;
-const PIXELS: usize = SIDE * SIDE;
 const NEIGHBOURS: usize = 7;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // In the checkout; or beside the program, where it was gathered to run elsewhere.
-    let folders = [Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(".")].map(|at| at.join("examples/data"));
-    let data = folders.iter().find(|at| at.is_dir()).unwrap_or(&folders[0]);
-    let images = read_npy(&data.join("digits.npy"), &[None, Some(PIXELS)])?;
-    let images: Vec<&[u8]> = images.chunks_exact(PIXELS).collect();
-    let labels = read_npy(&data.join("digits-labels.npy"), &[Some(images.len())])?;
-
+    let (images, labels) = data::digits();
     let (queries, known): (Vec<usize>, Vec<usize>) = (0..images.len()).partition(|i| i % 6 == 0);
 
-    // The keys: one row per query, one distance per known image. 64 pixels of at most 16: a u16 holds their squares.
+    // The keys: one row per query, one distance per known image.
     let distances: Vec<u16> = queries
         .iter()
         .flat_map(|&query| known.iter().map(move |&other| (query, other)))
@@ -72,23 +67,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let percent = 100.0 * right as f64 / queries.len() as f64;
     println!("{right} of {} digits classified correctly ({percent:.1} %)", queries.len());
     Ok(())
-}
-
-/// Reads a `.npy` file of bytes; `None` in the expected shape stands for any length.
-fn read_npy(path: &Path, shape: &[Option<usize>]) -> Result<Vec<u8>, Box<dyn Error>> {
-    let in_file = |e: &dyn std::fmt::Display| format!("{}: {e}", path.display());
-    let bytes = std::fs::read(path).map_err(|e| in_file(&e))?;
-    let npy = npyz::NpyFile::new(&bytes[..]).map_err(|e| in_file(&e))?;
-    let given = npy.shape().to_vec();
-    let fits = |(&given, wanted): (&u64, &Option<usize>)| wanted.is_none_or(|wanted| wanted as u64 == given);
-    if given.len() != shape.len() || !given.iter().zip(shape).all(fits) {
-        return Err(in_file(&format_args!("unexpected shape {given:?}")).into());
-    }
-    Ok(npy.into_vec().map_err(|e| in_file(&e))?)
-}
-
-fn squared_distance(a: &[u8], b: &[u8]) -> u16 {
-    a.iter().zip(b).map(|(&a, &b)| u16::from(a.abs_diff(b)).pow(2)).sum()
 }
 
 /// The most frequent digit; of equally frequent ones, that of the nearest neighbour.

@@ -7,27 +7,34 @@
 //! The threads stand for the machines or GPUs of a large index. No thread sees the images of another one; they exchange the distances and numbers
 //! of their best candidates. The answer does not depend on how many shards there are, not even where images are equally far away.
 
-use clap::Parser;
+mod data;
+
 use cluster_topk::prelude::*;
 use cluster_topk::sharded::{Communicator, Place, Sharded, Threads};
+use lexopt::prelude::*;
 use std::error::Error;
-use std::path::Path;
 
-const PIXELS: usize = 64;
 const NEIGHBOURS: usize = 7;
 
-#[derive(Parser)]
-struct Arguments {
-    /// Number of shards, each on a thread of its own.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
-    ranks: u16,
-}
+const USAGE: &str =
+    "--ranks N: the number of shards, from 1 to 256, each on a thread of its own (default: 4)";
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let ranks = usize::from(Arguments::parse().ranks);
-    let images = read_npy("digits.npy")?;
-    let images: Vec<&[u8]> = images.chunks_exact(PIXELS).collect();
-    let labels = read_npy("digits-labels.npy")?;
+    let (mut arguments, mut ranks) = (lexopt::Parser::from_env(), 4);
+    while let Some(argument) = arguments.next()? {
+        match argument {
+            Long("ranks") => ranks = arguments.value()?.parse()?,
+            Short('h') | Long("help") => {
+                println!("{USAGE}");
+                return Ok(());
+            }
+            _ => return Err(argument.unexpected().into()),
+        }
+    }
+    if !(1..=256).contains(&ranks) {
+        return Err(USAGE.into());
+    }
+    let (images, labels) = data::digits();
     // Every sixth image is a query; the index holds the others.
     let (queries, index): (Vec<usize>, Vec<usize>) = (0..images.len()).partition(|i| i % 6 == 0);
 
@@ -36,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let shard = &index[index.len() * number / ranks..index.len() * (number + 1) / ranks];
         let pairs = queries.iter().flat_map(|&query| shard.iter().map(move |&other| (query, other)));
         let distances: Vec<u16> =
-            pairs.map(|(query, other)| distance(images[query], images[other])).collect();
+            pairs.map(|(query, other)| data::squared_distance(images[query], images[other])).collect();
 
         let env = Env::cpu();
         let mut nearest = vec![0u32; queries.len() * NEIGHBOURS];
@@ -67,16 +74,4 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     println!("{right} of {} digits classified correctly", queries.len());
     Ok(())
-}
-
-/// Reads a `.npy` file of bytes.
-fn read_npy(name: &str) -> Result<Vec<u8>, Box<dyn Error>> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/data").join(name);
-    let bytes = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(npyz::NpyFile::new(&bytes[..])?.into_vec()?)
-}
-
-/// The squared distance of two images.
-fn distance(a: &[u8], b: &[u8]) -> u16 {
-    a.iter().zip(b).map(|(&a, &b)| u16::from(a.abs_diff(b)).pow(2)).sum()
 }

@@ -29,7 +29,7 @@ const PROGRAMS: [(&str, &str, &str, &str); 8] = [
     ("cluster-topk", "example", "06_token_sampler", "examples/token-sampler"),
     ("cluster-topk", "example", "07_expert_router", "examples/expert-router"),
     ("cluster-topk", "example", "08_sparse_attention", "examples/sparse-attention"),
-    ("cluster-topk", "example", "09_vector_search", "examples/vector-search"),
+    ("vector-search", "bin", "vector-search", "examples/vector-search"),
     ("cluster-topk", "example", "11_grouped_router", "examples/grouped-router"),
 ];
 
@@ -59,8 +59,9 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
     replace(out)?;
     fs::write(out.join(SCRIPT), SCRIPT_TEXT)?;
     fs::set_permissions(out.join(SCRIPT), fs::Permissions::from_mode(0o755))?;
-    let data = out.join("examples/data");
-    fs::create_dir_all(&data)?;
+    fs::create_dir_all(out.join("examples"))?;
+    // An example holds the data set, whose licence asks for credit.
+    fs::copy(workspace::root().join("host/examples/data/README.md"), out.join("examples/data.md"))?;
     let mut total = 0;
     for ((.., name), program) in PROGRAMS.iter().zip(programs) {
         total +=
@@ -68,10 +69,6 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
     }
     if arguments.peers {
         total += peers::gather(&out.join("peers"))?;
-    }
-    for file in fs::read_dir(workspace::root().join("host/examples/data"))? {
-        let file = file?;
-        total += fs::copy(file.path(), data.join(file.file_name()))?;
     }
     fs::write(out.join(README), README_TEXT)?;
     println!("{}: {:.1} MB; run {SCRIPT} there", out.display(), total as f64 / 1e6);

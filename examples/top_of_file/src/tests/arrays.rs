@@ -5,11 +5,11 @@ use safetensors::tensor::{Dtype, TensorView, serialize};
 use std::io;
 
 /// `save(array([[1, 2], [3, 0]], 'f4').T)`
-pub(super) const TRANSPOSED: &[u8] = include_bytes!("../cases/transposed.npy");
+pub(super) const TRANSPOSED: &[u8] = include_bytes!("../../cases/transposed.npy");
 /// `savez(scores=[1.0, 2.0])`
-pub(super) const ONE_ARRAY: &[u8] = include_bytes!("../cases/one_array.npz");
+pub(super) const ONE_ARRAY: &[u8] = include_bytes!("../../cases/one_array.npz");
 /// `savez_compressed(scores=array([[1, 5, 2], [9, 3, 4]], 'f4').T, ids=array([7, 2**64 - 1, 8], 'u8'))`
-const TWO_ARRAYS: &[u8] = include_bytes!("../cases/two_arrays_deflated.npz");
+const TWO_ARRAYS: &[u8] = include_bytes!("../../cases/two_arrays_deflated.npz");
 
 /// `scores`, which is `[[[1.5, -2]], [[0.25, inf]]]` in bf16, and `flags`, three booleans.
 pub(super) fn two_tensors() -> Vec<u8> {

@@ -5,7 +5,8 @@ use std::{fs, io};
 
 #[test]
 fn a_nan_of_either_sign_is_the_largest() {
-    for file in [include_bytes!("../cases/nan_from_division.npy"), include_bytes!("../cases/nan_literal.npy")]
+    for file in
+        [include_bytes!("../../cases/nan_from_division.npy"), include_bytes!("../../cases/nan_literal.npy")]
     {
         assert_eq!(top("a.npy", file, "--k 1"), "0,0,1,NaN");
         assert_eq!(top("a.npy", file, "--k 1 --smallest"), "0,0,0,1");

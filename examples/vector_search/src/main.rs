@@ -1,7 +1,7 @@
 //! Vector search: the 10 most similar of 100,000 vectors for each of 1,000 queries, by an index that looks at a part of them.
 //!
 //! ```text
-//! cargo run --release --package cluster-topk --example 09_vector_search
+//! cargo run --release --package vector-search
 //! ```
 //!
 //! To compare a query with every vector is exact and slow. An inverted-file index groups similar vectors into lists, and a search probes only

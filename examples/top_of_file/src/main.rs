@@ -1,10 +1,10 @@
 //! Selects the top of each row of an array in a file, and writes it as CSV or as `.npy` files.
 //!
 //! ```text
-//! cargo run --release --package cluster-topk --example 05_top_of_file -- --k 3 scores.csv
-//! cargo run --release --package cluster-topk --example 05_top_of_file -- --k 3 --smallest host/examples/data/digits.npy
-//! cargo run --release --package cluster-topk --example 05_top_of_file -- --tensor lm_head.weight model.safetensors
-//! cut -f 2- scores.tsv | cargo run --release --package cluster-topk --example 05_top_of_file -- --k 3
+//! cargo run --release --package top-of-file -- --k 3 scores.csv
+//! cargo run --release --package top-of-file -- --k 3 --smallest host/examples/data/digits.npy
+//! cargo run --release --package top-of-file -- --tensor lm_head.weight model.safetensors
+//! cut -f 2- scores.tsv | cargo run --release --package top-of-file -- --k 3
 //! ```
 //!
 //! It reads a file or standard input, and tells the format by the first bytes:
