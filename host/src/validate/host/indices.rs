@@ -47,7 +47,8 @@ impl HostShape<'_> {
     /// Refuses a call in which a key that may be selected has no place in the page table, or gets an index that the output cannot hold.
     pub(super) fn check_indices<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>) -> Result<(), Error> {
         let output = match &call.payload {
-            _ if call.index_map.is_none() => return Ok(()),
+            // Empty segments may be billions.
+            _ if call.index_map.is_none() || self.max_size == 0 || self.max_k == 0 => return Ok(()),
             PayloadOut::Index(IndexOut::U32(_)) => IndexRange::U32,
             PayloadOut::Index(IndexOut::I32(_)) => IndexRange::I32,
             _ => IndexRange::I64,
