@@ -31,14 +31,14 @@ fn cubin_path(module: &Module, arch: &str) -> Result<PathBuf> {
 }
 
 /// Assembles everything and prints a table; fails with all faults found.
-pub(crate) fn check(bless: bool) -> Result<()> {
+pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
     let manifest = build::compile_all(false, &[])?;
     let tools = CudaTools::fetch()?;
     let mut faults: Vec<String> = prebuilt::fault(&manifest)?.into_iter().collect();
     let mut found = Expected::new();
     println!(
-        "{:<28} {:>7} {:>5} {:>6} {:>6} {:>6} {:>6} {:>6} {:>8}",
-        "kernel", "arch", "regs", "shared", "stack", "spills", "block", "clus", "instr"
+        "{:<28} {:>7} {:>5} {:>6} {:>6} {:>6} {:>6} {:>6}",
+        "kernel", "arch", "regs", "shared", "stack", "spills", "block", "clus"
     );
     let mut assemblies = Vec::new();
     for module in &manifest.modules {
@@ -52,35 +52,37 @@ pub(crate) fn check(bless: bool) -> Result<()> {
             let alone = ptx.module(&[(&entry.name, String::new())])?;
             found.entry(target.name.to_owned()).or_default().insert(entry.name.clone(), sites::count(&alone));
         }
-        assemblies.extend(target.assembled_for.iter().map(|arch| (module, *arch)));
+        let arches =
+            target.assembled_for.iter().filter(|&&arch| all || arch == "sm_90" || module.name.contains("32"));
+        assemblies.extend(arches.map(|arch| (module, *arch, text.contains("cp.async.bulk.shared"))));
     }
     let assembled: Vec<_> = assemblies
         .par_iter()
-        .map(|(module, arch)| {
+        .map(|&(module, arch, has_copies)| {
             let cubin = cubin_path(module, arch)?;
-            Ok((assemble(&tools, &module.path(), arch, &cubin)?, codes(&tools, &cubin)?))
+            let kernels = assemble(&tools, &module.path(), arch, &cubin)?;
+            // To disassemble takes as long as to assemble.
+            Ok((kernels, if has_copies { copy_sites(&tools, &cubin)? } else { BTreeMap::new() }))
         })
         .collect::<Result<_>>()?;
-    for ((module, arch), (kernels, codes)) in assemblies.into_iter().zip(assembled) {
+    for ((module, arch, _), (kernels, copy_sites)) in assemblies.into_iter().zip(assembled) {
         for (name, usage) in kernels {
             faults.extend(usage_faults(&name, arch, usage));
             let of_ptx = found.get(&module.target).and_then(|k| k.get(&name));
             let (block, cluster) = of_ptx.map(sites::barriers).unwrap_or_default();
-            let code = codes.get(&name).copied().unwrap_or_default();
+            let assembled = copy_sites.get(&name).copied().unwrap_or_default();
             let copies = of_ptx.and_then(|sites| sites.get(sites::COPY)).copied().unwrap_or(0);
-            if code.copies != copies {
+            if assembled != copies {
                 faults.push(format!(
-                    "{name} ({arch}): bulk copies start at {} sites of the machine code, {copies} of the PTX",
-                    code.copies
+                    "{name} ({arch}): bulk copies start at {assembled} sites of the machine code, {copies} of the PTX"
                 ));
             }
             println!(
-                "{name:<28} {arch:>7} {:>5} {:>6} {:>6} {:>6} {block:>6} {cluster:>6} {:>8}",
+                "{name:<28} {arch:>7} {:>5} {:>6} {:>6} {:>6} {block:>6} {cluster:>6}",
                 usage.registers,
                 usage.shared,
                 usage.stack,
                 usage.spill_stores + usage.spill_loads,
-                code.instructions,
             );
         }
     }
@@ -224,27 +226,16 @@ fn changes(expected: &Expected, found: &Expected) -> Vec<String> {
         .collect()
 }
 
-/// What a kernel's machine code consists of.
-#[derive(Clone, Copy, Debug, Default)]
-struct Code {
-    /// Instructions.
-    instructions: u32,
-    /// Those that start a bulk copy to shared memory.
-    copies: u32,
-}
-
-/// The machine code per kernel.
-fn codes(tools: &CudaTools, cubin: &std::path::Path) -> Result<BTreeMap<String, Code>> {
+/// How many instructions of each kernel start a bulk copy to shared memory.
+fn copy_sites(tools: &CudaTools, cubin: &std::path::Path) -> Result<BTreeMap<String, u32>> {
     let listing = process::stdout(tools.nvdisasm().args(["--print-code"]).arg(cubin))?;
-    let mut counts = BTreeMap::<String, Code>::new();
+    let mut counts = BTreeMap::new();
     let mut current = String::new();
     for line in listing.lines() {
         if let Some(name) = section(line) {
             current = name.to_owned();
-        } else if line.trim_start().starts_with("/*") && !line.contains("NOP") {
-            let code = counts.entry(current.clone()).or_default();
-            code.instructions += 1;
-            code.copies += u32::from(line.contains(" UBLKCP"));
+        } else if line.contains(" UBLKCP") {
+            *counts.entry(current.clone()).or_default() += 1;
         }
     }
     Ok(counts)

@@ -38,6 +38,11 @@ pub(crate) struct Entry {
 }
 
 impl Module {
+    /// Whether the library has it. It never launches the probes and the examples.
+    pub(crate) fn is_embedded(&self) -> bool {
+        !["probe", "example"].iter().any(|family| self.name.starts_with(family))
+    }
+
     pub(crate) fn path(&self) -> PathBuf {
         workspace::device_dir().join(&self.target).join(&self.name).with_extension("ptx")
     }

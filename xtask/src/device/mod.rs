@@ -6,6 +6,7 @@
 
 mod build;
 mod check;
+mod compare;
 mod cuda_tools;
 mod debian;
 mod manifest;
@@ -45,6 +46,17 @@ pub(crate) enum Command {
         /// Write the counts found to `device/expected-barriers.toml` instead of comparing.
         #[arg(long)]
         bless: bool,
+        /// Assemble every kernel for every architecture. Otherwise only those for 32-bit keys are; the others for sm_90.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Compile, then list the kernels whose machine code differs from that of an earlier build, up to names and labels.
+    Compare {
+        /// A copy of the earlier `host/prebuilt`.
+        before: PathBuf,
+        /// The architecture to assemble for: sm_90 or a newer one.
+        #[arg(long, default_value = "sm_90")]
+        arch: String,
     },
     /// Run clippy over the device code as it is compiled for GPUs.
     Lint,
@@ -67,7 +79,8 @@ pub(crate) fn run(command: Command) -> Result<()> {
             let features: &[&str] = if bounded_waits { &["bounded-waits"] } else { &[] };
             build::build(force, features)
         }
-        Command::Check { bless } => check::check(bless),
+        Command::Check { bless, all } => check::check(bless, all),
+        Command::Compare { before, arch } => compare::compare(&before, &arch),
         Command::Lint => build::lint(),
         Command::Sass { entry, arch, profile } => sass::sass(&entry, &arch, profile.as_deref()),
     }

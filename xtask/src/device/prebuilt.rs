@@ -5,6 +5,7 @@ use super::manifest::Manifest;
 use super::source_hash::{hash_of, source_hash};
 use crate::workspace;
 use anyhow::{Context, Result};
+use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
@@ -58,12 +59,9 @@ pub(crate) fn is_current() -> Result<bool> {
     Ok(Statement::read().is_some_and(|statement| statement.source_hash == hash))
 }
 
-/// The compressed modules by file name. The library never launches the probes and the examples.
+/// The compressed modules by file name.
 fn compressed(manifest: &Manifest) -> Result<BTreeMap<String, Vec<u8>>> {
-    let modules = manifest
-        .modules
-        .iter()
-        .filter(|module| !["probe", "example"].iter().any(|family| module.name.starts_with(family)));
+    let modules = manifest.modules.par_iter().filter(|module| module.is_embedded());
     let compress = |module: &super::manifest::Module| {
         let ptx = fs::read(module.path()).with_context(|| format!("no {}", module.path().display()))?;
         Ok((format!("{}.ptx.zst", module.name), zstd::bulk::compress(&ptx, LEVEL)?))
@@ -106,7 +104,7 @@ pub(crate) fn write(manifest: &Manifest) -> Result<()> {
 
 /// What is wrong with the modules there, if they are not those just compiled.
 pub(crate) fn fault(manifest: &Manifest) -> Result<Option<String>> {
-    const REMEDY: &str = "`cargo xtask device build` renews the modules under host/prebuilt, which belong into the same commit";
+    const REMEDY: &str = "`cargo xtask device build` renews the modules under host/prebuilt";
     let Some(statement) = Statement::read() else {
         return Ok(Some(format!("there are no modules; {REMEDY}")));
     };
