@@ -12,7 +12,7 @@ const LONG_EVERY: u64 = 20;
 
 fn agree<K: TestKey>() {
     let runner = CpuRunner::default();
-    for i in 0..CASES {
+    for i in 0..cluster_topk_tests::generators::some(CASES) {
         let seed = u64::from(K::BITS) << 40 | u64::from(K::NAME.as_bytes()[0]) << 32 | i;
         let max = if i % LONG_EVERY == 0 { 1 << 20 } else { 1 << 11 };
         let case = case::<K>(seed, max);

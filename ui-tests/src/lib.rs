@@ -8,7 +8,7 @@
 //!
 //! A trait bound is checked wherever types are. A `const` assertion inside a generic function is evaluated when code is
 //! generated for it, so `cargo check` passes over it, and in code that nothing calls even a build does. trybuild runs
-//! `cargo check` unless its set holds a passing case: every set here holds one. [`TOPICS`] says which topic is of which
+//! `cargo check` unless its set holds a passing case: the set of the assertions holds one. [`TOPICS`] says which topic is of which
 //! kind, and a test compares that with the messages. A `const` item of the caller's own, such as
 //! `const ROW: StaticBounds<0, 4096> = StaticBounds::new();`, is evaluated by `cargo check` too.
 //!

@@ -1,6 +1,6 @@
 //! Compiles what must not compile, and what must. The crate's documentation says how to run it.
 
-use cluster_topk_ui_tests::{TOPICS, Topic};
+use cluster_topk_ui_tests::{Found, TOPICS, Topic};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
@@ -101,12 +101,16 @@ fn mistakes_do_not_compile_and_their_messages_are_as_pinned() {
     }
 }
 
-/// One set, so that the dependencies are built once and the passing cases make trybuild generate code.
+/// Two sets. Mistakes that `cargo check` finds are checked in one call; beside the others, the passing cases make trybuild generate code.
 fn run_trybuild(root: &Path) {
-    let cases = trybuild::TestCases::new();
-    cases.pass(PASS);
-    for topic in TOPICS {
-        cases.compile_fail(root.join(topic.name).join("*.rs"));
+    for generates_code in [false, true] {
+        let cases = trybuild::TestCases::new();
+        if generates_code {
+            cases.pass(PASS);
+        }
+        for topic in TOPICS.iter().filter(|topic| (topic.found == Found::ByAssertion) == generates_code) {
+            cases.compile_fail(root.join(topic.name).join("*.rs"));
+        }
     }
 }
 

@@ -180,8 +180,8 @@ macro_rules! select_rows {
         ) {
             // No code is generated behind a constant that is false.
             $(if const { matches!(K::TYPE, $(KeyType::$type)|+) } {
-                #[cfg_attr(feature = "precompiled", inline(never))]
-                #[cfg_attr(not(feature = "precompiled"), inline)]
+                #[cfg_attr(all(feature = "precompiled", not(test)), inline(never))]
+                #[cfg_attr(any(test, not(feature = "precompiled")), inline)]
                 fn held<'i>(
                     key: KeyType,
                     call: Call<'i, '_, $held, HostMemory>,

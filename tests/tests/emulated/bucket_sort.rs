@@ -1,6 +1,6 @@
 //! The sort by buckets alone: costs in, places and items out.
 
-use crate::times;
+use crate::some;
 use cluster_topk_abi::policy::{OrderMemory, OrderPolicy};
 use cluster_topk_device::arch::global::Global;
 use cluster_topk_device::arch::{Scalar, block, thread};
@@ -164,7 +164,7 @@ pub(crate) fn one<W: OrderedKey, I: Scalar, const THREADS: u32, const PER_THREAD
 
 fn many<W: OrderedKey, I: Scalar, const THREADS: u32, const PER_THREAD: usize>(seeds: u64) {
     let capacity = THREADS * PER_THREAD as u32;
-    for seed in 0..seeds * times() {
+    for seed in 0..some(seeds) {
         for count in [1, 2, 31, capacity / 3 + 1, capacity / 2, capacity / 2 + 1, capacity - 1, capacity] {
             let count = count.clamp(1, capacity);
             let spread = SPREADS[seed as usize % 5];

@@ -8,7 +8,7 @@ use crate::cluster::{self, Emulated, Family, PAIRS, Shape};
 use crate::params::{Prepared, output_widths, prepare};
 use crate::register_tile::Holder;
 use crate::runner::Step;
-use crate::times;
+use crate::some;
 use crate::{cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, ordered, subwarp};
 use cluster_topk_abi::params::{Flags, KernelParams, OrderParams};
 use cluster_topk_abi::policy::{OrderMemory, SubwarpTile, Workspace};
@@ -250,71 +250,71 @@ fn by_two_launches<K: TestKey, R: Holder>(
 
 #[test]
 fn blocks_that_prefilter() {
-    by_prefilters::<u8>(0..100 * times());
-    by_prefilters::<f32>(0..200 * times());
-    by_prefilters::<i64>(0..100 * times());
+    by_prefilters::<u8>(0..some(100));
+    by_prefilters::<f32>(0..some(200));
+    by_prefilters::<i64>(0..some(100));
 }
 
 #[test]
 fn blocks_that_hold_all_keys() {
-    by_grid_tiles::<u8>(0..100 * times());
-    by_grid_tiles::<f32>(0..200 * times());
-    by_grid_tiles::<i64>(0..100 * times());
+    by_grid_tiles::<u8>(0..some(100));
+    by_grid_tiles::<f32>(0..some(200));
+    by_grid_tiles::<i64>(0..some(100));
 }
 
 #[test]
 fn clusters_that_hold_all_keys() {
-    by_cluster_tiles::<u8>(0..100 * times());
-    by_cluster_tiles::<f32>(0..200 * times());
-    by_cluster_tiles::<i64>(0..100 * times());
+    by_cluster_tiles::<u8>(0..some(100));
+    by_cluster_tiles::<f32>(0..some(200));
+    by_cluster_tiles::<i64>(0..some(100));
 }
 
 #[test]
 fn clusters_that_read_once() {
-    by_cluster_filters::<u8>(0..100 * times());
-    by_cluster_filters::<f32>(0..200 * times());
-    by_cluster_filters::<i64>(0..100 * times());
+    by_cluster_filters::<u8>(0..some(100));
+    by_cluster_filters::<f32>(0..some(200));
+    by_cluster_filters::<i64>(0..some(100));
 }
 
 #[test]
 fn groups_of_blocks() {
-    by_groups::<u8>(0..100 * times());
-    by_groups::<f32>(0..200 * times());
-    by_groups::<i64>(0..100 * times());
+    by_groups::<u8>(0..some(100));
+    by_groups::<f32>(0..some(200));
+    by_groups::<i64>(0..some(100));
 }
 
 #[test]
 fn warps_and_blocks() {
-    by_warps_and_blocks::<u8>(0..100 * times());
-    by_warps_and_blocks::<f32>(0..100 * times());
-    by_warps_and_blocks::<i64>(0..100 * times());
+    by_warps_and_blocks::<u8>(0..some(100));
+    by_warps_and_blocks::<f32>(0..some(100));
+    by_warps_and_blocks::<i64>(0..some(100));
 }
 
 #[test]
 fn clusters_of_resident_keys() {
-    by_clusters::<u8>(Family::Resident, 0..60 * times());
-    by_clusters::<f32>(Family::Resident, 0..120 * times());
-    by_clusters::<i64>(Family::Resident, 0..60 * times());
+    by_clusters::<u8>(Family::Resident, 0..some(60));
+    by_clusters::<f32>(Family::Resident, 0..some(120));
+    by_clusters::<i64>(Family::Resident, 0..some(60));
 }
 
 #[test]
 fn clusters_that_stream() {
-    by_clusters::<u8>(Family::Streaming, 0..60 * times());
-    by_clusters::<f32>(Family::Streaming, 0..120 * times());
-    by_clusters::<i64>(Family::Streaming, 0..60 * times());
+    by_clusters::<u8>(Family::Streaming, 0..some(60));
+    by_clusters::<f32>(Family::Streaming, 0..some(120));
+    by_clusters::<i64>(Family::Streaming, 0..some(60));
 }
 
 #[test]
 fn clusters_for_large_k() {
-    by_clusters::<u8>(Family::LargeK, 0..60 * times());
-    by_clusters::<f32>(Family::LargeK, 0..120 * times());
-    by_clusters::<i64>(Family::LargeK, 0..60 * times());
+    by_clusters::<u8>(Family::LargeK, 0..some(60));
+    by_clusters::<f32>(Family::LargeK, 0..some(120));
+    by_clusters::<i64>(Family::LargeK, 0..some(60));
 }
 
 #[test]
 fn subwarps() {
     for agent in subwarp::agents::<f32>() {
-        for seed in 0..60 * times() {
+        for seed in 0..some(60) {
             let case = short_segments::<f32>(seed, 9, agent.capacity as usize, 8);
             let (mut prepared, out) = prepared(&mut rng(seed), &case);
             let mut params = prepared.params;

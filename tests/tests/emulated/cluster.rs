@@ -2,7 +2,7 @@
 
 use crate::params::prepare;
 use crate::runner::{run_prepared, runs_by_launch};
-use crate::times;
+use crate::some;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
 use cluster_topk_abi::params::{Flags, KernelParams};
@@ -157,7 +157,7 @@ macro_rules! every_form {
     ($name:ident, $key:ty) => {
         #[test]
         fn $name() {
-            cases::<$key>(0..250 * times(), 600);
+            cases::<$key>(0..some(250), 600);
         }
     };
 }
@@ -184,16 +184,16 @@ fn long<K: TestKey>(seeds: core::ops::Range<u64>) {
 
 #[test]
 fn long_segments() {
-    long::<u8>(0..60 * times());
-    long::<half::f16>(0..60 * times());
-    long::<f32>(0..120 * times());
-    long::<i64>(0..60 * times());
+    long::<u8>(0..some(60));
+    long::<half::f16>(0..some(60));
+    long::<f32>(0..some(120));
+    long::<i64>(0..some(60));
 }
 
 /// Whatever the width, the stages and the schedule: the set of a deterministic request is that of the tie-break.
 #[test]
 fn sets_do_not_depend_on_the_launch() {
-    for seed in 0..20 * times() {
+    for seed in 0..some(20) {
         let rng = &mut rng(seed);
         let keys: Vec<f32> = keys(rng, Distribution::ALL[seed as usize % Distribution::ALL.len()], 700);
         for pair in [Pair::RunToRun, Pair::GpuToGpu] {
@@ -218,7 +218,7 @@ fn sets_do_not_depend_on_the_launch() {
 #[test]
 fn one_case_under_many_schedules() {
     for mode in Mode::ALL {
-        for seed in 0..40 * times() {
+        for seed in 0..some(40) {
             let rng = &mut rng(3);
             let keys: Vec<f32> = keys(rng, Distribution::ALL[4], 400);
             for (pair, agent) in [(Pair::NotGuaranteed, &AGENTS[2]), (Pair::Larger, &AGENTS[1])] {

@@ -3,7 +3,7 @@
 use crate::params::{Prepared, prepare};
 use crate::register_tile::{Holder, cases, long, two_barriers, width_of};
 use crate::runner::{judge, run_prepared, runs_by_launch};
-use crate::times;
+use crate::some;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{ClusterRows, GridPolicy, OrderPolicy};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule};
@@ -83,7 +83,7 @@ macro_rules! every_form {
     ($name:ident, $key:ty) => {
         #[test]
         fn $name() {
-            cases::<Emulated, $key>(0..250 * times(), 600);
+            cases::<Emulated, $key>(0..some(250), 600);
         }
     };
 }
@@ -116,8 +116,8 @@ fn short_segments_without_a_barrier_of_the_cluster() {
 
 #[test]
 fn long_segments() {
-    long::<Emulated, u8>(0..60 * times());
-    long::<Emulated, half::f16>(0..60 * times());
-    long::<Emulated, f32>(0..120 * times());
-    long::<Emulated, i64>(0..60 * times());
+    long::<Emulated, u8>(0..some(60));
+    long::<Emulated, half::f16>(0..some(60));
+    long::<Emulated, f32>(0..some(120));
+    long::<Emulated, i64>(0..some(60));
 }

@@ -3,7 +3,7 @@
 use crate::cluster::{PAIRS, orders};
 use crate::params::{Prepared, prepare};
 use crate::runner::{launch_prepared, runs_by_launch};
-use crate::times;
+use crate::some;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{Flags, GridParams, GridStep};
@@ -127,7 +127,7 @@ macro_rules! every_form {
     ($name:ident, $key:ty) => {
         #[test]
         fn $name() {
-            cases::<$key>(0..150 * times(), 600);
+            cases::<$key>(0..some(150), 600);
         }
     };
 }
@@ -157,10 +157,10 @@ fn long<K: TestKey>(seeds: core::ops::Range<u64>) {
 
 #[test]
 fn long_segments() {
-    long::<u8>(0..40 * times());
-    long::<half::f16>(0..40 * times());
-    long::<f32>(0..80 * times());
-    long::<i64>(0..40 * times());
+    long::<u8>(0..some(40));
+    long::<half::f16>(0..some(40));
+    long::<f32>(0..some(80));
+    long::<i64>(0..some(40));
 }
 
 /// So many blocks for a segment that they take its sample together, unless k is too large for that.
@@ -184,10 +184,10 @@ fn sampled_together<K: TestKey>(seeds: core::ops::Range<u64>) {
 
 #[test]
 fn many_blocks_sample_together() {
-    sampled_together::<u8>(0..20 * times());
-    sampled_together::<half::bf16>(0..20 * times());
-    sampled_together::<f32>(0..40 * times());
-    sampled_together::<i64>(0..20 * times());
+    sampled_together::<u8>(0..some(20));
+    sampled_together::<half::bf16>(0..some(20));
+    sampled_together::<f32>(0..some(40));
+    sampled_together::<i64>(0..some(20));
 }
 
 /// An agent as its kernels are compiled, launched as the library plans it for `num_segments` segments on a device of few multiprocessors. One of
@@ -236,17 +236,17 @@ fn as_planned<K: TestKey>(
 
 #[test]
 fn as_the_library_plans_it() {
-    as_planned::<u8>(&DEFAULT, 1, &[70_000], 0..2 * times());
-    as_planned::<f32>(&DEFAULT, 1, &[17_000, 50_000], 0..6 * times());
-    as_planned::<u64>(&DEFAULT, 1, &[17_000], 0..3 * times());
+    as_planned::<u8>(&DEFAULT, 1, &[70_000], 0..some(2));
+    as_planned::<f32>(&DEFAULT, 1, &[17_000, 50_000], 0..some(6));
+    as_planned::<u64>(&DEFAULT, 1, &[17_000], 0..some(3));
 }
 
 #[test]
 fn a_block_for_each_segment() {
-    as_planned::<u8>(&BATCH, 6, &[70_000], 0..4 * times());
-    as_planned::<half::bf16>(&BATCH, 6, &[17_000], 0..4 * times());
-    as_planned::<f32>(&BATCH, 6, &[300, 5000, 17_000, 50_000], 0..20 * times());
-    as_planned::<u64>(&BATCH, 6, &[17_000], 0..6 * times());
+    as_planned::<u8>(&BATCH, 6, &[70_000], 0..some(4));
+    as_planned::<half::bf16>(&BATCH, 6, &[17_000], 0..some(4));
+    as_planned::<f32>(&BATCH, 6, &[300, 5000, 17_000, 50_000], 0..some(20));
+    as_planned::<u64>(&BATCH, 6, &[17_000], 0..some(6));
 }
 
 /// A block may wait for others only if these are known to run.

@@ -5,7 +5,7 @@ use crate::grid::cooperative;
 use crate::params::Prepared;
 use crate::register_tile::{Holder, cases, largest_in_one_block, long};
 use crate::runner::{Step, judge, launch_twice, runs_by_launch};
-use crate::times;
+use crate::some;
 use cluster_topk_abi::params::{GridParams, GridStep};
 use cluster_topk_abi::policy::{GridMemory, GridWorkspace, OrderPolicy, Prefilter};
 use cluster_topk_emulate::{Fault, Launch, Op, Options, Report, Schedule, Use};
@@ -92,7 +92,7 @@ macro_rules! every_form {
     ($name:ident, $key:ty) => {
         #[test]
         fn $name() {
-            cases::<Emulated, $key>(0..60 * times(), 600);
+            cases::<Emulated, $key>(0..some(60), 600);
         }
     };
 }
@@ -100,15 +100,15 @@ cluster_topk_tests::each_key_type!(every_form);
 
 #[test]
 fn long_segments() {
-    long::<Emulated, u8>(0..60 * times());
-    long::<Emulated, half::f16>(0..60 * times());
-    long::<Emulated, f32>(0..120 * times());
-    long::<Emulated, i64>(0..60 * times());
+    long::<Emulated, u8>(0..some(60));
+    long::<Emulated, half::f16>(0..some(60));
+    long::<Emulated, f32>(0..some(120));
+    long::<Emulated, i64>(0..some(60));
 }
 
 /// Groups of several vectors, with each distribution and tie-break. The fallback would hide a prefilter that keeps too little, so it must not happen.
 fn groups_of_vectors<K: TestKey>() {
-    for seed in 0..60 * times() {
+    for seed in 0..some(60) {
         let rng = &mut rng(seed);
         let runner =
             Emulated { agent: &AGENTS[0], blocks: pick(rng, &[3, 5]), schedule: Schedule::nth(seed) };
@@ -134,7 +134,7 @@ fn no_distribution_needs_the_fallback() {
 /// A block has more of the k best than it writes.
 #[test]
 fn missing_candidates_are_found() {
-    for seed in 0..30 * times() {
+    for seed in 0..some(30) {
         let runner = Emulated { agent: &AGENTS[1], blocks: 9, schedule: Schedule::nth(seed) };
         let requirement = Requirement::of(PAIRS[seed as usize % 5], Order::Unsorted);
         let request = Request { requirement, seed, ..Request::single(900 + seed as usize % 7 * 30) };
@@ -145,7 +145,7 @@ fn missing_candidates_are_found() {
 /// The best keys lie in a single group of a thread, so that one delegate stands for them all.
 #[test]
 fn whole_groups_are_reloaded() {
-    for seed in 0..20 * times() {
+    for seed in 0..some(20) {
         let runner = Emulated { agent: &AGENTS[0], blocks: 2, schedule: Schedule::nth(seed) };
         let (period, start) = (4 * 2 * 32 * Prefilter::DELEGATES as usize, 37 * seed as usize);
         let key =

@@ -4,7 +4,7 @@ use crate::cluster::PAIRS;
 use crate::params::Prepared;
 use crate::register_tile::{Holder, cases, largest_in_one_block, long, order, width_of};
 use crate::runner::{Step, launch_twice, runs_by_launch};
-use crate::times;
+use crate::some;
 use cluster_topk_abi::params::{GridParams, GridStep};
 use cluster_topk_abi::policy::{GridTileWorkspace, OrderPolicy, SegmentLines};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use};
@@ -90,7 +90,7 @@ macro_rules! every_form {
     ($name:ident, $key:ty) => {
         #[test]
         fn $name() {
-            cases::<Emulated, $key>(0..250 * times(), 600);
+            cases::<Emulated, $key>(0..some(250), 600);
         }
     };
 }
@@ -98,16 +98,16 @@ cluster_topk_tests::each_key_type!(every_form);
 
 #[test]
 fn long_segments() {
-    long::<Emulated, u8>(0..60 * times());
-    long::<Emulated, half::f16>(0..60 * times());
-    long::<Emulated, f32>(0..120 * times());
-    long::<Emulated, i64>(0..60 * times());
+    long::<Emulated, u8>(0..some(60));
+    long::<Emulated, half::f16>(0..some(60));
+    long::<Emulated, f32>(0..some(120));
+    long::<Emulated, i64>(0..some(60));
 }
 
 /// A block has more of the k best than it writes.
 #[test]
 fn missing_candidates_are_found() {
-    for seed in 0..30 * times() {
+    for seed in 0..some(30) {
         let runner = Emulated { agent: &AGENTS[1], blocks: 5, schedule: Schedule::nth(seed) };
         let requirement = Requirement::of(PAIRS[seed as usize % 5], Order::Unsorted);
         let k = 60 + seed as usize % 7 * 30;

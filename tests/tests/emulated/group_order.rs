@@ -5,7 +5,7 @@ use crate::grid::cooperative;
 use crate::ordered::by_oracle;
 use crate::params::prepare;
 use crate::runner::{judge, launch_prepared, runs_by_launch};
-use crate::times;
+use crate::some;
 use cluster_topk_abi::params::{GroupOrderParams, OrderParams};
 use cluster_topk_abi::policy::{GridWorkspace, GroupOrderMemory, Workspace};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use};
@@ -89,7 +89,7 @@ macro_rules! every_form {
     ($name:ident, $key:ty) => {
         #[test]
         fn $name() {
-            cases::<$key>(0..60 * times());
+            cases::<$key>(0..some(60));
         }
     };
 }
@@ -114,9 +114,9 @@ fn many_items() {
             harness::run(&grouped(seed), &request, &keys);
         }
     }
-    of::<u8>(0..20 * times());
-    of::<f32>(0..40 * times());
-    of::<f64>(0..30 * times());
+    of::<u8>(0..some(20));
+    of::<f32>(0..some(40));
+    of::<f64>(0..some(30));
 }
 
 /// The selected ties are the first or the last keys of a long segment. The buckets divide only their indices, so every run fits shared memory.

@@ -1,7 +1,7 @@
 //! The search for large k: how often it looks at all keys, and what it does where its guess is wrong or its lists are too short.
 
 use crate::cluster::{Emulated, Family, PAIRS, Shape, agent};
-use crate::times;
+use crate::some;
 use cluster_topk_emulate::{Report, Schedule};
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
 use cluster_topk_tests::key::TestKey;
@@ -42,7 +42,7 @@ const SAMPLES: u32 = 128;
 /// Once by the first pass, whose range the sample suggests, and once to put what is better and to list the rest.
 #[test]
 fn all_keys_are_looked_at_twice() {
-    for seed in 0..40 * times() {
+    for seed in 0..some(40) {
         let chunks = 20 + seed as u32 % 40;
         let len = chunks * CHUNK;
         let k = [len / 16, len / 8, len / 3, len / 2, len - len / 9][seed as usize / 2 % 5] as usize;
@@ -62,7 +62,7 @@ fn many_ties_take_one_pass() {
         let report = report("Wide", shape(1, 4), &keys, len / 2, Pair::NotGuaranteed, seed);
         assert!(report.bulk_copies <= copies(chunks as u64, 4, 2), "seed {seed}: {values:?}");
     }
-    for seed in 0..5 * times() {
+    for seed in 0..some(5) {
         // The greatest and the least key have only one neighbour.
         for values in [[1 << 30, 1 << 31], [u32::MAX, 0], [0, u32::MAX], [77_777_777, 0]] {
             one::<u32>(seed, values);
@@ -78,7 +78,7 @@ fn a_range_that_misses_the_kth_costs_a_pass() {
     let chunks = 40;
     let len = chunks * CHUNK;
     let apart = len / (SAMPLES / 8);
-    for seed in 0..20 * times() {
+    for seed in 0..some(20) {
         let (lowest, highest) = (seed % 2 == 0, seed % 2 == 1);
         let mut keys = spread(seed, len);
         for (at, key) in (0..).zip(&mut keys) {
@@ -98,7 +98,7 @@ fn a_range_that_misses_the_kth_costs_a_pass() {
 #[test]
 fn lists_that_are_too_short() {
     let mut again = 0;
-    for seed in 0..60 * times() {
+    for seed in 0..some(60) {
         let (name, len) = [("OneLine", 500), ("TwoLines", 2400), ("Wide", 9000)][seed as usize % 3];
         let mut keys: Vec<u32> = (0..len).map(|key| key / 3).collect();
         if seed % 2 == 0 {
@@ -134,7 +134,7 @@ fn barriers_of_the_cluster() {
 /// Keys of which many are equal, in every distribution, with k from one to all but one.
 #[test]
 fn every_distribution() {
-    for seed in 0..100 * times() {
+    for seed in 0..some(100) {
         let name = ["OneLine", "TwoLines", "Wide"][seed as usize % 3];
         let distribution = Distribution::ALL[seed as usize % Distribution::ALL.len()];
         let keys: Vec<u32> = keys(&mut rng(seed), distribution, 700 + seed as usize);
@@ -159,7 +159,7 @@ fn chunks_of_several_rows() {
         let shape = shape(pick(rng, &[1, 1, 2, 3, 16]), pick(rng, &[1, 2, 3]));
         report(name, shape, &keys, k, pick(rng, &PAIRS), seed);
     }
-    for seed in 0..60 * times() {
+    for seed in 0..some(60) {
         one::<u8>(seed);
         one::<half::bf16>(seed);
         one::<f32>(seed);

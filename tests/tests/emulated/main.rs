@@ -1,6 +1,6 @@
 //! The agents of the device crate, run on the CPU under the emulator's scheduler and judged by the oracle.
 //!
-//! A failure names the agent, the schedule and the request; all three replay it. `EMULATED_SEEDS` multiplies the seeds.
+//! A failure names the agent, the schedule and the request; all three replay it. `cargo xtask soak` runs all seeds.
 
 mod agents;
 mod bucket_sort;
@@ -37,6 +37,8 @@ mod ties;
 mod top_k;
 mod warp_sort;
 
+use cluster_topk_tests::generators::some;
+
 /// The part of a key type in `all` seeds, in runs of `run`. A kernel is made for a width of keys and a flag says how their bits are ordered, so the
 /// types of a width share the seeds.
 fn seeds<K: cluster_topk::Key>(all: u64, run: u64) -> impl Iterator<Item = u64> {
@@ -52,10 +54,7 @@ fn seeds<K: cluster_topk::Key>(all: u64, run: u64) -> impl Iterator<Item = u64> 
         T::U32 | T::U64 => (3, 1),
         T::I32 | T::I64 => (3, 2),
     };
-    (0..all * times()).filter(move |seed| seed / run % types == own)
-}
-
-/// How many times the usual number of seeds.
-fn times() -> u64 {
-    std::env::var("EMULATED_SEEDS").ok().and_then(|times| times.parse().ok()).unwrap_or(1)
+    let own: Vec<u64> = (0..all).filter(|seed| seed / run % types == own).collect();
+    let count = some(own.len() as u64);
+    own.into_iter().take(count as usize)
 }

@@ -2,7 +2,7 @@
 
 use crate::agents::agents;
 use crate::runner::Emulated;
-use crate::{seeds, times};
+use crate::{seeds, some};
 use cluster_topk::Key as _;
 use cluster_topk_emulate::{Mode, Schedule};
 use cluster_topk_tests::generators::case;
@@ -75,16 +75,16 @@ pub(crate) fn full_tiles<K: TestKey>(seeds: core::ops::Range<u64>) {
 
 #[test]
 fn full_tiles_of_every_width() {
-    full_tiles::<u8>(0..15 * times());
-    full_tiles::<half::f16>(0..15 * times());
-    full_tiles::<f32>(0..15 * times());
-    full_tiles::<i64>(0..15 * times());
+    full_tiles::<u8>(0..some(15));
+    full_tiles::<half::f16>(0..some(15));
+    full_tiles::<f32>(0..some(15));
+    full_tiles::<i64>(0..some(15));
 }
 
 #[test]
 fn one_case_under_many_schedules() {
     for mode in Mode::ALL {
-        for seed in 0..60 * times() {
+        for seed in 0..some(60) {
             let case = case::<f32>(7, 200);
             for agent in agents(f32::TYPE.width(), longest(&case.request, case.keys.len()))
                 .filter(|a| a.threads <= 128)

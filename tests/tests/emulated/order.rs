@@ -2,7 +2,7 @@
 
 use crate::cluster::{PAIRS, any_agent};
 use crate::ordered::{AGENTS, Ordered, Selection};
-use crate::times;
+use crate::some;
 use cluster_topk_abi::policy::{OrderPolicy, Workspace};
 use cluster_topk_emulate::{Mode, Schedule};
 use cluster_topk_tests::generators::{Distribution, case, keys, pick, rng};
@@ -48,7 +48,7 @@ macro_rules! every_form {
     ($name:ident, $key:ty) => {
         #[test]
         fn $name() {
-            cases::<$key>(0..200 * times(), 400);
+            cases::<$key>(0..some(200), 400);
         }
     };
 }
@@ -101,7 +101,7 @@ macro_rules! ties_of {
         mod $name {
             #[test]
             fn ties() {
-                super::ties::<$key>(0..12 * super::times());
+                super::ties::<$key>(0..super::some(12));
             }
         }
     };
@@ -160,7 +160,7 @@ fn many_items() {
 /// Rows that give few and many items in one call.
 #[test]
 fn a_k_of_each_segment() {
-    for seed in 0..40 * times() {
+    for seed in 0..some(40) {
         let rng = &mut rng(seed);
         let (count, length) = (6, 300);
         let ks = (0..count).map(|_| pick(rng, &[0, 1, 20, 32, 33, 128, 150, 299, 300, 310])).collect();
@@ -182,7 +182,7 @@ fn a_k_of_each_segment() {
 #[test]
 fn one_case_under_many_schedules() {
     for mode in Mode::ALL {
-        for seed in 0..20 * times() {
+        for seed in 0..some(20) {
             let keys: Vec<f32> = keys(&mut rng(3), Distribution::ALL[4], 400);
             for (agent, k) in [(&AGENTS[1], 100), (&AGENTS[1], 300), (&AGENTS[0], 37)] {
                 let request = Request { requirement: requirement(seed), ..Request::single(k) };
@@ -208,7 +208,7 @@ fn the_workspace_is_a_few_bytes_an_item() {
 /// Numbers in device memory that are wrong: the answer may be wrong for their segments, but no access leaves a buffer.
 #[test]
 fn wrong_numbers() {
-    for seed in 0..60 * times() {
+    for seed in 0..some(60) {
         let rng = &mut rng(seed);
         let (count, longest) = (5, 150);
         let mut junk = || {

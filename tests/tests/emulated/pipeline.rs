@@ -2,7 +2,7 @@
 
 use crate::params::prepare;
 use crate::runner::{run_prepared, runs_by_launch};
-use crate::times;
+use crate::some;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::StageMemory;
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule};
@@ -81,8 +81,8 @@ pub(crate) fn cases<K: TestKey>(seeds: core::ops::Range<u64>) {
 
 #[test]
 fn rows_one_after_another() {
-    cases::<u8>(0..80 * times());
-    cases::<half::bf16>(0..80 * times());
-    cases::<f32>(0..120 * times());
-    cases::<i64>(0..80 * times());
+    cases::<u8>(0..some(80));
+    cases::<half::bf16>(0..some(80));
+    cases::<f32>(0..some(120));
+    cases::<i64>(0..some(80));
 }

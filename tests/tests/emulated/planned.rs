@@ -5,7 +5,7 @@
 
 use crate::params::{Prepared, prepare};
 use crate::runner::run_prepared;
-use crate::times;
+use crate::some;
 use cluster_topk::Error;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
@@ -131,10 +131,10 @@ fn portable_and_long<K: TestKey>(seeds: core::ops::Range<u64>) {
 
 #[test]
 fn portable_long_segments() {
-    portable_and_long::<u8>(3..3 + 2 * times());
-    portable_and_long::<half::f16>(0..4 * times());
-    portable_and_long::<f32>(0..8 * times());
-    portable_and_long::<i64>(0..5 * times());
+    portable_and_long::<u8>(3..3 + some(2));
+    portable_and_long::<half::f16>(0..some(4));
+    portable_and_long::<f32>(0..some(8));
+    portable_and_long::<i64>(0..some(5));
 }
 
 /// Segments of every kind in one launch: what one block takes alone, what leaves blocks idle, what does not fit.
@@ -142,7 +142,7 @@ fn portable_long_segments() {
 fn portable_segments_beside_one_another() {
     let chunk = CHUNK / size_of::<f32>();
     let lengths = [0, 9 * chunk + 70, 1, chunk, chunk + 33, 3, 8 * chunk, 31];
-    for seed in 0..5 * times() {
+    for seed in 0..some(5) {
         let mut offsets = vec![seed as i128 % 33];
         for len in lengths {
             offsets.push(offsets[offsets.len() - 1] + len as i128);

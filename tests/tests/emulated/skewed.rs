@@ -2,7 +2,7 @@
 
 use crate::agents::agents;
 use crate::register_tile::Holder;
-use crate::{cluster, cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, runner, times};
+use crate::{cluster, cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, runner, some};
 use cluster_topk_abi::policy::{GridPolicy, OrderPolicy};
 use cluster_topk_emulate::Schedule;
 use cluster_topk_tests::generators::{Case, pick, rng, skewed};
@@ -85,7 +85,7 @@ macro_rules! tests {
 
         $(#[test]
         fn $name() {
-            for seed in (0..40 * times()).map(|nth| 4 * nth) {
+            for seed in (0..some(40)).map(|nth| 4 * nth) {
                 $case::<u8>(seed);
                 $case::<half::bf16>(seed + 1);
                 $case::<f32>(seed + 2);

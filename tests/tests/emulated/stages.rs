@@ -4,7 +4,7 @@ use crate::cluster::PAIRS;
 use crate::grid::cooperative;
 use crate::params::prepare;
 use crate::runner::run_prepared;
-use crate::times;
+use crate::some;
 use cluster_topk::Error;
 use cluster_topk_abi::policy::{GridMemory, GridWorkspace};
 use cluster_topk_emulate::{Launch, Schedule, Use};
@@ -87,8 +87,8 @@ fn both<K: TestKey>(seeds: core::ops::Range<u64>) {
 
 #[test]
 fn every_group_selects_the_same_items() {
-    both::<u8>(0..40 * times());
-    both::<half::f16>(0..40 * times());
-    both::<f32>(0..80 * times());
-    both::<i64>(0..40 * times());
+    both::<u8>(0..some(40));
+    both::<half::f16>(0..some(40));
+    both::<f32>(0..some(80));
+    both::<i64>(0..some(40));
 }

@@ -1,7 +1,7 @@
 //! Chunks that pass through their stages: each corner of the schedule by itself, and how much is copied.
 
 use crate::cluster::{AGENTS, Agent, Emulated, Family, PAIRS, Shape, agent, any_agent};
-use crate::times;
+use crate::some;
 use cluster_topk_emulate::{Report, Schedule};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::key::TestKey;
@@ -74,7 +74,7 @@ fn every_number_of_chunks_beside_the_stages() {
 fn edges<K: TestKey>(name: &str) {
     let agent = agent(name);
     let line = agent.policy.load_align_bytes as usize / size_of::<K>();
-    for seed in 0..(line * line) as u64 * times().min(3) {
+    for seed in 0..(line * line) as u64 {
         let (head, tail) = (seed as usize % line, seed as usize / line % line);
         let len = (line - head) + len_of(5, 1, agent, size_of::<K>() as u32) + tail;
         let distribution = Distribution::ALL[seed as usize % Distribution::ALL.len()];
@@ -149,7 +149,7 @@ fn a_crowd_is_not_listed() {
 fn a_sample_is_looked_at_before_the_stream() {
     let agent = agent("Wide");
     let stages = 8;
-    for seed in 0..20 * times() {
+    for seed in 0..some(20) {
         let chunks = 12 + seed as u32 % 30;
         let len = len_of(chunks, 1, agent, 4);
         let some: Vec<u32> = keys(&mut rng(seed), Distribution::Bits, len);
@@ -165,7 +165,7 @@ fn a_sample_is_looked_at_before_the_stream() {
 /// Lengths and k that only the device knows: some segments of a launch stream, others fit, others are empty.
 #[test]
 fn segments_of_all_lengths_beside_one_another() {
-    for seed in 0..40 * times() {
+    for seed in 0..some(40) {
         let agent = &AGENTS[any_agent(seed)];
         let chunk = agent.policy.chunk_bytes as usize / 4;
         let lengths = [9 * chunk + 1, 0, 2 * chunk, 1, 30 * chunk, chunk - 1, 3 * chunk];

@@ -1,6 +1,6 @@
 //! The sort in the registers of a warp.
 
-use crate::times;
+use crate::some;
 use cluster_topk_device::arch::global::Global;
 use cluster_topk_device::arch::thread::{self, WARP};
 use cluster_topk_device::primitives::ordered_key::OrderedKey;
@@ -62,7 +62,7 @@ fn one<W: OrderedKey, const N: usize>(seed: u64) {
 
 #[test]
 fn every_number_of_items() {
-    for seed in 0..40 * times() {
+    for seed in 0..some(40) {
         one::<u32, 1>(seed);
         one::<u32, 2>(seed);
         one::<u32, 4>(seed);
