@@ -1,11 +1,11 @@
 //! Launches: what the driver checks when it is asked, and the launch itself.
 
 use crate::driver::{Device, Driver, Refused, hang, setting};
+use crate::work;
 use cluster_topk_emulate::{self as emulate, Options, Schedule, launch};
 use cluster_topk_emulated_ptx::{Kernel, Module, profile};
 use core::ffi::c_void;
 use cudarc::driver::sys::CUresult;
-use std::path::Path;
 use std::sync::Arc;
 
 /// Shared memory of a multiprocessor, and the most that a block may have of it, in bytes.
@@ -170,21 +170,11 @@ impl Driver {
         let options = Options { cooperative, patience, ..usual };
         let parameter = of.parameter.clone();
         let body = move || kernel.run(&parameter);
+        let buffers: Vec<u64> = self.buffers.keys().copied().collect();
         let run = || launch(&mut self.memory, shape, options, body);
-        let result = if let Some(directory) = std::env::var_os("EMULATED_PROFILE") {
-            let (result, profile) = profile(kernel, run);
-            eprintln!(
-                "{}: {} instructions in {} warps",
-                kernel.name(),
-                profile.instructions(),
-                profile.warps
-            );
-            let file = Path::new(&directory).join(kernel.name()).with_extension("csv");
-            let rows: String =
-                profile.lines.iter().map(|(line, count)| format!("{line},{count}\n")).collect();
-            if let Err(error) = std::fs::write(&file, rows) {
-                eprintln!("emulated driver: {}: {error}", file.display());
-            }
+        let result = if work::is_counted() {
+            let (result, profile) = profile(kernel, &buffers, run);
+            work::launched(kernel.name(), cooperative, &profile);
             result
         } else {
             run()

@@ -33,6 +33,7 @@
 //! | `stream` | streams, events, and when work is done |
 //! | `capture` | captures into graphs |
 //! | `launch` | checks of a launch, and the launch itself |
+//! | `work` | what launches execute and read, for profiles and tests |
 //! | `place` | how a program gets this driver |
 //!
 //! # What is missing
@@ -48,6 +49,7 @@ mod driver;
 mod launch;
 mod place;
 mod stream;
+mod work;
 pub use place::{library, place};
 
 #[cfg(test)]

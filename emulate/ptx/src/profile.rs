@@ -6,13 +6,18 @@
 use crate::Kernel;
 use cluster_topk_emulate::device;
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-/// For a warp, by block and number, how often it has executed each instruction.
-type Warps = HashMap<(u32, u32), Vec<u32>>;
+/// What has been counted so far.
+#[derive(Default)]
+struct Counts {
+    /// For a warp, by block and number, how often it has executed each instruction.
+    warps: HashMap<(u32, u32), Vec<u32>>,
+    read: BTreeMap<u64, u64>,
+}
 
 thread_local! {
-    static WARPS: RefCell<Option<Warps>> = const { RefCell::new(None) };
+    static COUNTS: RefCell<Option<Counts>> = const { RefCell::new(None) };
 }
 
 /// What [`profile`] has counted.
@@ -22,6 +27,10 @@ pub struct Profile {
     pub warps: usize,
     /// For each line of the text with an instruction, how often warps have executed it.
     pub lines: Vec<(u32, u64)>,
+    /// The instructions of the block whose warps have executed the most.
+    pub busiest_block: u64,
+    /// The bytes that were loaded from each buffer in global memory, by its address.
+    pub read: BTreeMap<u64, u64>,
 }
 
 impl Profile {
@@ -32,29 +41,47 @@ impl Profile {
     }
 }
 
-/// Counts while `launch` runs, which launches `kernel` on this thread.
-pub fn profile<R>(kernel: &Kernel, launch: impl FnOnce() -> R) -> (R, Profile) {
-    WARPS.set(Some(HashMap::new()));
+/// Counts while `launch` runs, which launches `kernel` on this thread. `buffers` are the addresses at which those in global memory begin.
+pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) -> (R, Profile) {
+    COUNTS
+        .set(Some(Counts { read: buffers.iter().map(|&buffer| (buffer, 0)).collect(), ..Counts::default() }));
     let result = launch();
-    let warps = WARPS.take().unwrap_or_default();
+    let Counts { warps, read } = COUNTS.take().unwrap_or_default();
     let total = |at: usize| warps.values().map(|counts| u64::from(counts[at])).sum();
     let lines =
         kernel.code.iter().enumerate().map(|(at, instruction)| (instruction.line, total(at))).collect();
-    (result, Profile { warps: warps.len(), lines })
+    let mut blocks = HashMap::<u32, u64>::new();
+    for ((block, _), counts) in &warps {
+        *blocks.entry(*block).or_default() += counts.iter().copied().map(u64::from).sum::<u64>();
+    }
+    let busiest_block = blocks.into_values().max().unwrap_or(0);
+    (result, Profile { warps: warps.len(), lines, busiest_block, read })
 }
 
 /// A count for each instruction of a kernel, if this thread profiles.
 pub(crate) fn counts(kernel: &Kernel) -> Option<Vec<u32>> {
-    WARPS.with_borrow(Option::is_some).then(|| vec![0; kernel.code.len()])
+    COUNTS.with_borrow(Option::is_some).then(|| vec![0; kernel.code.len()])
 }
 
 /// Adds the counts of one lane to those of its warp.
 pub(crate) fn add(lane: &[u32]) {
     let warp = (device::block_index(), device::thread_index() / 32);
-    WARPS.with_borrow_mut(|warps| {
-        let all = warps.as_mut().map(|warps| warps.entry(warp).or_insert_with(|| vec![0; lane.len()]));
+    COUNTS.with_borrow_mut(|counts| {
+        let all =
+            counts.as_mut().map(|counts| counts.warps.entry(warp).or_insert_with(|| vec![0; lane.len()]));
         for (most, count) in all.into_iter().flatten().zip(lane) {
             *most = (*most).max(*count);
+        }
+    });
+}
+
+/// Counts a load from global memory.
+pub(crate) fn read(address: u64, bytes: u32) {
+    COUNTS.with_borrow_mut(|counts| {
+        if let Some((_, read)) =
+            counts.as_mut().and_then(|counts| counts.read.range_mut(..=address).next_back())
+        {
+            *read += u64::from(bytes);
         }
     });
 }
@@ -90,10 +117,11 @@ $L_1:
             move || kernel.run(&[0; 8])
         };
         let options = Options::new(Schedule::nth(0));
-        let (result, profile) = profile(kernel, || launch(&mut Memory::new(), shape, options, run));
+        let (result, profile) = profile(kernel, &[], || launch(&mut Memory::new(), shape, options, run));
         assert!(result.is_ok());
         assert_eq!(profile.warps, 4);
         assert_eq!(profile.instructions(), 4 * (1 + 3 * 32 + 1));
+        assert_eq!(profile.busiest_block, profile.instructions() / 2);
         assert_eq!(profile.lines[1], (8, 4 * 32));
     }
 }

@@ -141,7 +141,11 @@ impl Thread<'_> {
         match *operation {
             Operation::Load(memory, of, ref targets, address) => {
                 let (space, address) = place(memory, self.address(address));
-                let wide = device::load(space, address, of.bytes() * targets.len() as u32);
+                let bytes = of.bytes() * targets.len() as u32;
+                if matches!(memory, Memory::Global) {
+                    profile::read(address, bytes);
+                }
+                let wide = device::load(space, address, bytes);
                 for (number, &to) in targets.iter().enumerate() {
                     self.set(to, (wide >> (of.bits as usize * number)) as u64 & of.mask());
                 }
@@ -209,6 +213,7 @@ impl Thread<'_> {
             }
             Operation::BulkCopy(to, from, bytes, barrier) => {
                 let bytes = self.get(bytes) as u32;
+                profile::read(self.address(from), bytes);
                 mbarrier::bulk_copy(self.shared(to), bytes, self.address(from), bytes, self.shared(barrier));
             }
             Operation::BulkPrefetch(from, bytes) => {

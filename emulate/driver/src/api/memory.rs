@@ -209,6 +209,7 @@ pub unsafe extern "C" fn cuMemcpyDtoDAsync_v2(
 fn fill(to: CUdeviceptr, pattern: &[u8], count: usize, stream: CUstream) -> CUresult {
     answer(|driver| {
         let stream = driver.stream(stream)?;
+        crate::work::filled(pattern.len() * count);
         driver.enqueue(stream, Op::Fill { to, pattern: pattern.into(), count })
     })
 }
