@@ -3,9 +3,7 @@
 use super::search::Search;
 use super::{ClusterLimits, Demand};
 use crate::arith;
-use crate::policy::{
-    ClusterPolicy, ClusterShape, CostModel, GridMemory, GridPolicy, GridWorkspace, word_bytes,
-};
+use crate::policy::{ClusterPolicy, CostModel, GridMemory, GridPolicy, GridWorkspace, word_bytes};
 use core::fmt;
 
 /// How the blocks of the grid backend find the candidates of a segment.
@@ -141,13 +139,7 @@ pub fn cluster_time(policy: &ClusterPolicy, demand: &Demand, limits: &ClusterLim
     }
     let search = Search::new(policy, demand, limits.smem_per_block_optin_bytes).ok()?;
     // About what the driver answers. It is not asked, since that loads the kernel, which another backend may make superfluous.
-    let mut clusters = |shape: ClusterShape| {
-        let share = limits.have_room(2, shape.dynamic_smem_bytes);
-        let blocks = limits.multiprocessors << u32::from(share);
-        // Wide clusters leave multiprocessors over, since each lies within one part of the device.
-        let blocks = if shape.cluster_width > 2 { blocks - blocks / 16 } else { blocks };
-        arith::max((blocks / shape.cluster_width).into(), 1) as u32
-    };
+    let mut clusters = |shape| limits.clusters_at_once(shape);
     let (_, time) = search.least_time(limits, &mut clusters).ok()?;
     Some(time.saturating_mul(limits.costs.unit))
 }

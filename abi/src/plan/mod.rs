@@ -156,6 +156,14 @@ impl ClusterLimits {
         if self.cooperative { arith::max(share, 1) as u32 } else { 1 }
     }
 
+    /// About how many clusters of the radix kernels run at once. Only the driver knows exactly.
+    pub fn clusters_at_once(&self, shape: ClusterShape) -> u32 {
+        let blocks = self.multiprocessors << u32::from(self.have_room(2, shape.dynamic_smem_bytes));
+        // Wide clusters leave multiprocessors over, since each lies within one part of the device.
+        let blocks = if shape.cluster_width > 2 { blocks - blocks / 16 } else { blocks };
+        (blocks / shape.cluster_width).max(1)
+    }
+
     /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic shared memory each.
     #[must_use]
     pub const fn have_room(&self, blocks: u32, bytes: u32) -> bool {

@@ -6,8 +6,9 @@ use super::lowering::{DeviceCall, all_is_known};
 use super::{Gpu, backend, baseline, cluster, cluster_rows, grid, sort};
 use crate::error::Error;
 use crate::validate::Extent;
-use cluster_topk_abi::plan::{ClusterPlan, Demand, Loads, choose_kernel};
-use cluster_topk_abi::policy::{ClusterSizing, SortedBy};
+use cluster_topk_abi::arch::ComputeCapability;
+use cluster_topk_abi::plan::{ClusterLimits, ClusterPlan, Demand, Loads, choose_kernel};
+use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, SortedBy};
 use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Backend, BackendOverride};
 use std::sync::Arc;
 
@@ -92,6 +93,13 @@ impl WorkspaceGiven {
     }
 }
 
+/// What the choice of kernels depends on, beside the request.
+pub(super) struct Planner {
+    pub(super) capability: ComputeCapability,
+    pub(super) limits: ClusterLimits,
+    pub(super) policy: ClusterPolicy,
+}
+
 impl Gpu {
     /// Chooses the kernels. Loads nothing and does not call the driver.
     pub(crate) fn choose(
@@ -110,10 +118,23 @@ impl Gpu {
             max_k,
             sorts: numbers.contract.is_sorted(),
         };
+        let Self { capability, limits, policy, .. } = *self;
+        Planner { capability, limits, policy }.choose_for(&demand, all_is_known(numbers), forced, workspace)
+    }
+}
+
+impl Planner {
+    /// `is_known` says whether the host knows all lengths and k.
+    pub(super) fn choose_for(
+        &self,
+        &demand: &Demand,
+        is_known: bool,
+        forced: BackendOverride,
+        workspace: WorkspaceGiven,
+    ) -> Result<Choice, Error> {
         let is_automatic = forced == BackendOverride::Automatic;
-        match backend::select(self.capability, max_size, forced)? {
+        match backend::select(self.capability, demand.max_segment_size, forced)? {
             (Backend::Baseline, why) => {
-                let is_known = all_is_known(numbers);
                 let launch = self.baseline_launch(&demand, is_known)?;
                 let baseline =
                     Choice { launch: Selecting::Baseline(launch), why, order: None, wanted_workspace: None };
@@ -184,7 +205,9 @@ impl Gpu {
         let order = sort::launch(demand.key_width, demand.num_segments, items, by, &self.limits);
         (Demand { sorts: by == SortedBy::SelectingKernel, ..*demand }, order)
     }
+}
 
+impl Gpu {
     /// A kernel, loaded on first use. A capture does not allow to load one.
     pub(super) fn function(&self, kernel: KernelName) -> Result<Arc<Function>, Error> {
         match self.modules.ready(kernel, self.dependent_launches) {

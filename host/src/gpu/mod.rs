@@ -45,6 +45,8 @@ mod indirect;
 mod kernel_names;
 #[doc(hidden)]
 pub mod lowering;
+#[cfg(test)]
+mod map_of_plans;
 mod memory;
 mod modules;
 mod planned;
