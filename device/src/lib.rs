@@ -42,12 +42,14 @@
 // `core`'s intrinsics are the only way to dynamic shared memory; the crate is built with one known compiler.
 #![cfg_attr(target_arch = "nvptx64", allow(internal_features))]
 
-pub mod agents;
+pub mod apps;
 pub mod arch;
 pub mod group;
 pub mod kernels;
-pub mod params;
+pub mod output;
 pub mod primitives;
+pub mod select;
+pub mod sort;
 pub mod source;
 pub mod stages;
 pub mod top_k;

@@ -88,10 +88,13 @@ impl<W: OrderedKey> Distribution<W> {
 
     /// The map that suits the keys of a call.
     #[inline(always)]
-    pub fn of_keys<K>(least: W, greatest: W, key_order: KeyOrder<K>, index_bits: u32, buckets: u32) -> Self
-    where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
-    {
+    pub fn of_keys<K: Key<Ordered = W>>(
+        least: W,
+        greatest: W,
+        key_order: KeyOrder<K>,
+        index_bits: u32,
+        buckets: u32,
+    ) -> Self {
         if const { K::BYTES >= 4 } {
             Self::of_floats(least, greatest, key_order.zero(), index_bits, buckets)
         } else {
@@ -129,15 +132,12 @@ pub struct TiesApart<W, const BUCKETS: u32> {
 impl<W: OrderedKey, const BUCKETS: u32> TiesApart<W, BUCKETS> {
     /// For better keys from `least` to `last_better` with indices of `index_bits` bits, and ties at `tied` with indices up to `last_tie`.
     #[inline(always)]
-    pub fn of<K>(
+    pub fn of<K: Key<Ordered = W>>(
         (least, last_better): (W, W),
         key_order: KeyOrder<K>,
         index_bits: u32,
         (tied, last_tie): (W, u32),
-    ) -> Self
-    where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
-    {
+    ) -> Self {
         Self {
             better: Distribution::of_keys(least, last_better, key_order, index_bits, BUCKETS / 2),
             last_better,

@@ -19,7 +19,6 @@ pub mod extremes;
 pub mod interval;
 pub mod items;
 pub mod ordered_key;
-pub mod output;
 pub mod radix_sort;
 mod reduce;
 mod scan;

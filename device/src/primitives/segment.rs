@@ -40,16 +40,16 @@ pub fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
 /// A segment, as the threads that work on it see it.
 #[derive(Clone, Copy, Debug)]
 pub struct Segment<'p, K> {
-    pub(super) params: &'p KernelParams,
-    pub(super) keys: Global<K>,
-    pub(super) range: SegmentRange,
+    pub(crate) params: &'p KernelParams,
+    pub(crate) keys: Global<K>,
+    pub(crate) range: SegmentRange,
     /// Its number among all segments.
     number: u64,
     /// Items of its output row: k, at most.
-    pub(super) row_len: u32,
+    pub(crate) row_len: u32,
 }
 
-impl<'p, K: Key + core::ops::BitXor<Output = K>> Segment<'p, K> {
+impl<'p, K: Key> Segment<'p, K> {
     /// Segment `segment`, below the number of segments. Any thread.
     ///
     /// Every thread reads the segment's numbers for itself, and threads that disagree about them would wait at different

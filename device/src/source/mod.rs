@@ -3,13 +3,13 @@
 //! The [`stages`](crate::stages) read items through the trait [`Source`], so that the same code works on all keys of the block's part of
 //! the segment, in global memory ([`Keys`]), and on the candidates that a filter has kept, in shared memory ([`Candidates`]).
 
-mod candidates;
-mod keys;
+mod global;
+mod list;
 pub mod marks;
 mod remaining;
 
-pub use candidates::Candidates;
-pub use keys::{Keys, Loaded};
+pub use global::{Keys, Loaded};
+pub use list::Candidates;
 pub use remaining::Remaining;
 
 /// The vectors of a thread that are loaded before the first is used.

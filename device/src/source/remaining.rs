@@ -10,9 +10,8 @@ pub struct Remaining<'s, 'p, K: Key, S, const THREADS: u32> {
     pub keys: &'s Keys<'p, K, THREADS>,
 }
 
-impl<K, S, const THREADS: u32> Source<K::Ordered> for Remaining<'_, '_, K, S, THREADS>
+impl<K: Key, S, const THREADS: u32> Source<K::Ordered> for Remaining<'_, '_, K, S, THREADS>
 where
-    K: Key + core::ops::BitXor<Output = K>,
     S: Source<K::Ordered>,
 {
     #[inline(always)]

@@ -19,15 +19,12 @@ use crate::source::{Keys, Loaded, marks};
 ///
 /// All threads of the block call it together; nobody else uses the candidates and `count`, a word.
 #[inline(always)]
-pub unsafe fn filter<K, const THREADS: u32>(
+pub unsafe fn filter<K: Key, const THREADS: u32>(
     keys: &Keys<'_, K, THREADS>,
     (cutoff, preference): (Cutoff<K::Ordered>, Preference),
     (candidates, capacity): (Items<K::Ordered, u32>, u32),
     count: Shared<u32>,
-) -> u32
-where
-    K: Key + core::ops::BitXor<Output = K>,
-{
+) -> u32 {
     begin_stage!("filter");
     if thread::index() == 0 {
         count.store(0, 0);
@@ -81,13 +78,11 @@ where
 
 /// Completes this thread's part of the first `count` candidates, which have indices only.
 #[inline(always)]
-fn add_keys<K, const THREADS: u32>(
+fn add_keys<K: Key, const THREADS: u32>(
     keys: &Keys<'_, K, THREADS>,
     candidates: Items<K::Ordered, u32>,
     count: u32,
-) where
-    K: Key + core::ops::BitXor<Output = K>,
-{
+) {
     let mut next = thread::index();
     while next < count {
         // Beyond the end the first key is loaded again: without a branch all loads are in flight together.

@@ -13,12 +13,10 @@
 //!
 //! They pass their results on as a [`cutoff`]: the worst item that is still selected, or kept as a candidate.
 
+pub mod bound;
 pub mod cutoff;
 pub mod filter;
-pub mod group_sample;
-pub mod order;
-pub mod prefilter;
 pub mod refine;
-pub mod sample;
 pub mod scatter;
 pub mod select;
+pub mod sort;

@@ -3,7 +3,8 @@
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{BlockMemory, SubwarpTile, WarpMemory, word_bytes};
-use cluster_topk_device::agents::{block_pipeline, block_select, subwarp_select, warp_select};
+use cluster_topk_device::select::block::pipelined;
+use cluster_topk_device::select::{block, subwarp, warp};
 
 /// An agent with its compile-time parameters, and how it is launched.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +59,7 @@ macro_rules! agents {
         /// Every agent.
         pub static AGENTS: &[Agent] = &[$(
             $(Agent {
-                name: concat!("warp_select::run::<", stringify!($key), ", ", $items, ", ", $warps, ">"),
+                name: concat!("warp::run::<", stringify!($key), ", ", $items, ", ", $warps, ">"),
                 width: KeyWidth::$width,
                 capacity: 32 * $items,
                 threads: 32 * $warps,
@@ -66,9 +67,9 @@ macro_rules! agents {
                 shared_bytes: |selected, sorted| {
                     $warps * WarpMemory::of(word_bytes(KeyWidth::$width), $items).bytes(selected, sorted)
                 },
-                run: warp_select::run::<$key, $items, $warps>,
+                run: warp::run::<$key, $items, $warps>,
             },)*
-            $(block_agent!(block_select: $width $key, $held / $groups x $threads),)*
+            $(block_agent!(block: $width $key, $held / $groups x $threads),)*
         )*];
     };
 }
@@ -96,11 +97,11 @@ agents! {
 
 /// Agents whose blocks select from one segment after another. Their launches also need a stage.
 pub static PIPELINES: &[Agent] = &[
-    block_agent!(block_pipeline: W8 u8, 8 / 1 x 32),
-    block_agent!(block_pipeline: W16 u16, 4 / 2 x 64),
-    block_agent!(block_pipeline: W32 u32, 2 / 1 x 32),
-    block_agent!(block_pipeline: W32 u32, 16 / 2 x 64),
-    block_agent!(block_pipeline: W64 u64, 4 / 2 x 64),
+    block_agent!(pipelined: W8 u8, 8 / 1 x 32),
+    block_agent!(pipelined: W16 u16, 4 / 2 x 64),
+    block_agent!(pipelined: W32 u32, 2 / 1 x 32),
+    block_agent!(pipelined: W32 u32, 16 / 2 x 64),
+    block_agent!(pipelined: W64 u64, 4 / 2 x 64),
 ];
 
 macro_rules! subwarps {
@@ -109,13 +110,13 @@ macro_rules! subwarps {
         pub static SUBWARPS: &[Agent] = &[$($({
             const TILE: SubwarpTile = SubwarpTile::ALL[$tile];
             Agent {
-                name: concat!("subwarp_select::run::<", stringify!($key), "> with tile ", $tile),
+                name: concat!("subwarp::run::<", stringify!($key), "> with tile ", $tile),
                 width: KeyWidth::$width,
                 capacity: TILE.capacity,
                 threads: SubwarpTile::THREADS,
                 segments: TILE.segments(),
                 shared_bytes: |_, _| TILE.shared_bytes(),
-                run: subwarp_select::run::<$key, { (TILE.capacity / TILE.lanes) as usize }, { TILE.lanes }>,
+                run: subwarp::run::<$key, { (TILE.capacity / TILE.lanes) as usize }, { TILE.lanes }>,
             }
         },)*)*];
     };

@@ -2,7 +2,7 @@
 
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::ClusterPolicy;
-use cluster_topk_device::agents::cluster::{DefaultTuning, LargeK, Streaming, Tuning, run};
+use cluster_topk_device::select::cluster_radix::{DefaultTuning, LargeK, Streaming, Tuning, run};
 
 macro_rules! tunings {
     ($($name:ident: $threads:literal threads, $chunk:literal bytes a chunk, $line:literal a line, $bits:literal bits, $stages:literal stages, $list:literal listed;)*) => {

@@ -3,7 +3,7 @@
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{ClusterFilter, word_bytes};
-use cluster_topk_device::agents::cluster_filter;
+use cluster_topk_device::select::gather::sampled_cluster;
 
 /// The agent with a number of threads.
 #[derive(Clone, Copy, Debug)]
@@ -31,10 +31,10 @@ const fn agent<const THREADS: u32>() -> Agent {
     Agent {
         threads: THREADS,
         kernels: [
-            cluster_filter::run::<u8, THREADS>,
-            cluster_filter::run::<u16, THREADS>,
-            cluster_filter::run::<u32, THREADS>,
-            cluster_filter::run::<u64, THREADS>,
+            sampled_cluster::run::<u8, THREADS>,
+            sampled_cluster::run::<u16, THREADS>,
+            sampled_cluster::run::<u32, THREADS>,
+            sampled_cluster::run::<u64, THREADS>,
         ],
     }
 }

@@ -2,8 +2,9 @@
 
 use cluster_topk_abi::params::{GridParams, GroupOrderParams};
 use cluster_topk_abi::policy::{GridPolicy, Prefilter};
-use cluster_topk_device::agents::grid::{run, run_single};
-use cluster_topk_device::agents::{grid_prefilter, group_order};
+use cluster_topk_device::select::gather::cooperative::{run, run_single};
+use cluster_topk_device::select::gather::delegates_workspace;
+use cluster_topk_device::sort::grid as sort_grid;
 
 /// The agent with its compile-time parameters.
 #[derive(Clone, Copy, Debug)]
@@ -87,10 +88,10 @@ macro_rules! agents {
         pub static ORDER_AGENTS: &[OrderAgent] = &[$(OrderAgent {
             policy: GridPolicy { threads: $threads, buckets: $buckets },
             kernels: [
-                group_order::run::<u8, $threads, $buckets>,
-                group_order::run::<u16, $threads, $buckets>,
-                group_order::run::<u32, $threads, $buckets>,
-                group_order::run::<u64, $threads, $buckets>,
+                sort_grid::run::<u8, $threads, $buckets>,
+                sort_grid::run::<u16, $threads, $buckets>,
+                sort_grid::run::<u32, $threads, $buckets>,
+                sort_grid::run::<u64, $threads, $buckets>,
             ],
         }),*];
     };
@@ -98,7 +99,7 @@ macro_rules! agents {
 agents! { 32 x 16, 64 x 128 }
 
 const fn prefilter<const THREADS: u32>() -> Agent {
-    use grid_prefilter::run;
+    use delegates_workspace::run;
     Agent {
         policy: GridPolicy { threads: THREADS, ..Prefilter::POLICY },
         is_single: false,

@@ -2,7 +2,7 @@
 
 use cluster_topk_abi::params::OrderParams;
 use cluster_topk_abi::policy::OrderPolicy;
-use cluster_topk_device::agents::order::run;
+use cluster_topk_device::sort::block::run;
 
 /// The agent with its compile-time parameters.
 #[derive(Clone, Copy, Debug)]

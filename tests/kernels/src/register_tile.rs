@@ -3,7 +3,7 @@
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{GridParams, KernelParams};
 use cluster_topk_abi::policy::{RegisterTile, word_bytes};
-use cluster_topk_device::agents::{cluster_tile, grid_tile};
+use cluster_topk_device::select::gather::{held_cluster, held_workspace};
 
 /// An agent with its compile-time parameters. Its kernels take parameters of type `P`.
 #[derive(Clone, Copy, Debug)]
@@ -46,9 +46,9 @@ macro_rules! agents {
 }
 agents! {
     /// Clusters of small tiles, whose corners come up in segments of a few hundred keys.
-    CLUSTERS(KernelParams) = cluster_tile: 2 / 1 x 32, 4 / 2 x 64, 16 / 8 x 32
+    CLUSTERS(KernelParams) = held_cluster: 2 / 1 x 32, 4 / 2 x 64, 16 / 8 x 32
 }
 agents! {
     /// The same for any number of blocks.
-    GRIDS(GridParams) = grid_tile: 2 / 1 x 32, 4 / 2 x 64, 16 / 4 x 32
+    GRIDS(GridParams) = held_workspace: 2 / 1 x 32, 4 / 2 x 64, 16 / 4 x 32
 }

@@ -12,7 +12,6 @@ use cluster_topk_device::source::Keys;
 use cluster_topk_device::stages::cutoff::Preference;
 use cluster_topk_device::stages::refine::{Search, refine};
 use cluster_topk_device::stages::scatter::scatter;
-use core::ops::BitXor;
 
 /// The policy of all kernels here.
 pub const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
@@ -22,7 +21,7 @@ const BUCKETS: u32 = 128;
 /// Finds the k-th item of the one segment among all of its keys, and writes what is within it.
 unsafe fn select<K, G>(params: &KernelParams, group: &mut G, memory: &GridMemory)
 where
-    K: Key + BitXor<Output = K>,
+    K: Key,
     G: Group,
 {
     // SAFETY: the parameters describe live device memory.
@@ -45,7 +44,7 @@ where
 /// # Safety
 ///
 /// One cluster of blocks of [`POLICY`]'s threads with the memory of [`GridMemory`]; one segment, of which at least one key is selected.
-pub unsafe fn by_cluster<K: Key + BitXor<Output = K>>(params: &KernelParams) {
+pub unsafe fn by_cluster<K: Key>(params: &KernelParams) {
     let memory = GridMemory::of(POLICY, K::Ordered::BYTES, 0, 0);
     // SAFETY: the whole cluster is here.
     unsafe { cluster::sync() };
@@ -62,7 +61,7 @@ pub unsafe fn by_cluster<K: Key + BitXor<Output = K>>(params: &KernelParams) {
 /// # Safety
 ///
 /// As for [`by_cluster`], but for the cluster: `params.stages` blocks in a cooperative launch, whose exchange lies at `params.values_in`.
-pub unsafe fn by_grid<K: Key + BitXor<Output = K>>(params: &KernelParams) {
+pub unsafe fn by_grid<K: Key>(params: &KernelParams) {
     let memory = GridMemory::of(POLICY, K::Ordered::BYTES, 0, 0);
     let (rank, size) = (thread::block_index(), params.stages);
     // SAFETY: the caller's promise.

@@ -1,8 +1,7 @@
 //! The probe kernels: radix passes by a block, and by a cluster that stages its keys by bulk copies.
 
-use cluster_topk_device::agents::probe;
-use cluster_topk_device::params::ProbeParams;
 use cluster_topk_emulate::{Fault, Launch, Memory, Options, Report, Schedule, Use, launch};
+use cluster_topk_test_kernels::probe::{self, ProbeParams};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
 

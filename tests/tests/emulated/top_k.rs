@@ -1,11 +1,10 @@
 //! The functions for kernels with a top-k of their own, and the example of such a kernel.
 
-use cluster_topk_device::agents::nearest::{Best, run};
 use cluster_topk_device::arch::global::Global;
 use cluster_topk_device::arch::{cluster, thread};
-use cluster_topk_device::params::NearestParams;
 use cluster_topk_device::top_k::{BlockTopK, WarpTopK};
 use cluster_topk_emulate::{Launch, Memory, Schedule, Use, launch};
+use cluster_topk_test_kernels::nearest::{Best, NearestParams, run};
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
 

@@ -1,6 +1,6 @@
 //! `device build`.
 
-use super::manifest::{Entry, Manifest, Module};
+use super::manifest::{Manifest, Module};
 use super::prebuilt;
 use super::ptx::Ptx;
 use super::source_hash::{hash_of, source_hash};
@@ -62,11 +62,29 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
 fn compile(toolchain: &Toolchain, library: &Path, target: &Target, features: &[&str]) -> Result<String> {
     let started = Instant::now();
     let mut cargo = cargo(toolchain, library, target, features, "rustc");
-    process::run(cargo.args(["--crate-type", "cdylib", "--", "--emit=asm"]))?;
+    process::run(cargo.args([
+        "--lib",
+        "--features",
+        "entry-points",
+        "--crate-type",
+        "cdylib",
+        "--",
+        "--emit=asm",
+    ]))?;
     let assembly = target_dir(target).join("nvptx64-nvidia-cuda/release/deps/cluster_topk_device.s");
     let text = fs::read_to_string(&assembly).with_context(|| format!("no PTX at {}", assembly.display()))?;
     println!("{}: compiled in {:.1} s", target.name, started.elapsed().as_secs_f64());
     Ok(text)
+}
+
+/// Compiles the example of a kernel that uses `top_k`; its PTX.
+pub(crate) fn example() -> Result<String> {
+    let (toolchain, target) = (Toolchain::find()?, &TARGETS[0]);
+    let mut cargo = cargo(&toolchain, &rust_src::find(&toolchain)?, target, &[], "rustc");
+    let assembly = workspace::device_dir().join("nearest.ptx");
+    let emit = format!("--emit=asm={}", assembly.display());
+    process::run(cargo.args(["--example", "nearest", "--crate-type", "cdylib", "--", &emit]))?;
+    Ok(fs::read_to_string(&assembly)?)
 }
 
 /// Runs clippy over the device crate as each target compiles it: elsewhere most of it is not there to be looked at.
@@ -74,7 +92,13 @@ pub(crate) fn lint() -> Result<()> {
     let toolchain = Toolchain::find()?;
     let library = rust_src::find(&toolchain)?;
     TARGETS.par_iter().try_for_each(|target| {
-        process::run(cargo(&toolchain, &library, target, &[], "clippy").args(["--", "-Dwarnings"]))
+        process::run(cargo(&toolchain, &library, target, &[], "clippy").args([
+            "--lib",
+            "--features",
+            "entry-points",
+            "--",
+            "-Dwarnings",
+        ]))
     })
 }
 
@@ -106,7 +130,7 @@ fn cargo(toolchain: &Toolchain, library: &Path, target: &Target, features: &[&st
     let mut cargo = toolchain.cargo();
     cargo
         .current_dir(workspace::root())
-        .args([verb, "--quiet", "--package", "cluster-topk-device", "--lib", "--release"])
+        .args([verb, "--quiet", "--package", "cluster-topk-device", "--release"])
         .args(["--target", "nvptx64-nvidia-cuda", "-Zbuild-std=core"])
         .args(["--features", &target.features(features).join(",")])
         .env("__CARGO_TESTS_ONLY_SRC_ROOT", library)
@@ -144,21 +168,10 @@ fn split(target: &Target, text: &str) -> Result<Vec<Module>> {
         let module = Module {
             target: target.name.to_owned(),
             name: name.to_owned(),
-            entries: kernels.iter().map(|kernel| Entry::of(kernel)).collect(),
+            entries: kernels.iter().map(|kernel| kernel.entry.to_owned()).collect(),
         };
         fs::write(module.path(), ptx.module(&bounds)?)?;
         modules.push(module);
     }
     Ok(modules)
-}
-
-impl Entry {
-    fn of(kernel: &Kernel) -> Self {
-        Self {
-            name: kernel.entry.to_owned(),
-            max_threads: kernel.max_threads,
-            min_blocks: kernel.min_blocks,
-            cluster_width: kernel.cluster_width,
-        }
-    }
 }

@@ -35,6 +35,7 @@ pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
     let manifest = build::compile_all(false, &[])?;
     let tools = CudaTools::fetch()?;
     let mut faults: Vec<String> = prebuilt::fault(&manifest)?.into_iter().collect();
+    faults.extend(text_faults("the example", &build::example()?));
     let mut found = Expected::new();
     println!(
         "{:<28} {:>7} {:>5} {:>6} {:>6} {:>6} {:>6} {:>6}",
@@ -45,12 +46,12 @@ pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
         let target = TARGETS.iter().find(|target| target.name == module.target);
         let target = target.with_context(|| format!("the manifest names a target {}", module.target))?;
         let text = fs::read_to_string(module.path())?;
-        faults.extend(text_faults(module, &text));
+        faults.extend(text_faults(&module.name, &text));
         let ptx = Ptx::parse(&text)?;
         for entry in &module.entries {
             // With the functions that it calls, if any were not inlined.
-            let alone = ptx.module(&[(&entry.name, String::new())])?;
-            found.entry(target.name.to_owned()).or_default().insert(entry.name.clone(), sites::count(&alone));
+            let alone = ptx.module(&[(entry, String::new())])?;
+            found.entry(target.name.to_owned()).or_default().insert(entry.clone(), sites::count(&alone));
         }
         let arches =
             target.assembled_for.iter().filter(|&&arch| all || arch == "sm_90" || module.name.contains("32"));
@@ -109,7 +110,7 @@ fn read_expected() -> Result<Expected> {
 }
 
 /// Faults that show in the PTX: local memory, and what panics leave. Of each kind the first line, and how many.
-fn text_faults(module: &Module, text: &str) -> Vec<String> {
+fn text_faults(place: &str, text: &str) -> Vec<String> {
     let mut faults: BTreeMap<&str, (String, u32)> = BTreeMap::new();
     for (number, line) in text.lines().enumerate() {
         let code = line.split("//").next().unwrap_or_default().trim();
@@ -124,7 +125,6 @@ fn text_faults(module: &Module, text: &str) -> Vec<String> {
         };
         faults.entry(kind).or_insert_with(|| (format!("line {}: {code}", number + 1), 0)).1 += 1;
     }
-    let place = format!("{}/{}.ptx", module.target, module.name);
     faults
         .into_iter()
         .map(|(kind, (first, lines))| format!("{place}: {kind} in {lines} lines, first {first}"))
@@ -248,12 +248,11 @@ pub(super) fn section(line: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Expected, Module, changes, text_faults};
+    use super::{Expected, changes, text_faults};
 
     #[test]
     fn local_memory_panics_and_traps_are_faults() {
-        let module = Module { target: "sm_90".to_owned(), name: "m".to_owned(), entries: Vec::new() };
-        let faults = |text| text_faults(&module, text).len();
+        let faults = |text| text_faults("m", text).len();
         assert_eq!(faults("\tld.shared.u32 %r1, [%r2];\n\tret; // panic, trap\n"), 0);
         assert_eq!(faults("\t.local .align 4 .b8 __local_depot0[32];\n\tst.local.b32 [%rd1], 3;\n"), 1);
         assert_eq!(faults("\tcall.uni _RNvNtC4core9panicking18panic_bounds_check, (param0);\n\ttrap;\n"), 2);

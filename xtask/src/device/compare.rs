@@ -29,7 +29,7 @@ pub(crate) fn compare(before: &Path, arch: &str) -> Result<()> {
     {
         old.extend(kernels(&String::from_utf8(zstd::decode_all(fs::File::open(file?.path())?)?)?)?);
     }
-    for module in build::compile_all(false, &[])?.modules.iter().filter(|module| module.is_embedded()) {
+    for module in build::compile_all(false, &[])?.modules {
         new.extend(kernels(&fs::read_to_string(module.path())?)?);
     }
     let all = new.len();

@@ -25,24 +25,10 @@ pub(crate) struct Manifest {
 pub(crate) struct Module {
     pub(crate) target: String,
     pub(crate) name: String,
-    pub(crate) entries: Vec<Entry>,
-}
-
-/// An entry point and the bounds of its launches.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
-    pub(crate) name: String,
-    pub(crate) max_threads: u32,
-    pub(crate) min_blocks: u32,
-    pub(crate) cluster_width: Option<u32>,
+    pub(crate) entries: Vec<String>,
 }
 
 impl Module {
-    /// Whether the library has it. It never launches the probes and the examples.
-    pub(crate) fn is_embedded(&self) -> bool {
-        !["probe", "example"].iter().any(|family| self.name.starts_with(family))
-    }
-
     pub(crate) fn path(&self) -> PathBuf {
         workspace::device_dir().join(&self.target).join(&self.name).with_extension("ptx")
     }

@@ -61,7 +61,7 @@ pub(crate) fn is_current() -> Result<bool> {
 
 /// The compressed modules by file name.
 fn compressed(manifest: &Manifest) -> Result<BTreeMap<String, Vec<u8>>> {
-    let modules = manifest.modules.par_iter().filter(|module| module.is_embedded());
+    let modules = manifest.modules.par_iter();
     let compress = |module: &super::manifest::Module| {
         let ptx = fs::read(module.path()).with_context(|| format!("no {}", module.path().display()))?;
         Ok((format!("{}.ptx.zst", module.name), zstd::bulk::compress(&ptx, LEVEL)?))

@@ -27,12 +27,7 @@ enum Kind {
 
 /// The directives that state a kernel's launch bounds.
 pub(crate) fn launch_bounds(kernel: &Kernel) -> String {
-    let mut directives =
-        format!(".maxntid {}, 1, 1\n.minnctapersm {}\n", kernel.max_threads, kernel.min_blocks);
-    if let Some(width) = kernel.cluster_width {
-        directives += &format!(".reqnctapercluster {width}, 1, 1\n");
-    }
-    directives
+    format!(".maxntid {}, 1, 1\n.minnctapersm {}\n", kernel.max_threads, kernel.min_blocks)
 }
 
 impl<'a> Ptx<'a> {

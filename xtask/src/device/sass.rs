@@ -21,7 +21,7 @@ pub(crate) fn sass(entry: &str, arch: &str, profile: Option<&Path>) -> Result<()
     let serves = |module: &&Module| {
         let target = TARGETS.iter().find(|target| target.name == module.target);
         target.is_some_and(|target| target.assembled_for.contains(&arch))
-            && module.entries.iter().any(|e| e.name == entry)
+            && module.entries.iter().any(|e| e == entry)
     };
     let module =
         manifest.modules.iter().find(serves).with_context(|| format!("no kernel {entry} for {arch}"))?;

@@ -123,7 +123,7 @@ ordered_keys! {
 }
 
 /// The bits of a key as they lie in memory. Kernels are compiled for each width, not for each key type.
-pub trait Key: Scalar + KeyBits {
+pub trait Key: Scalar + KeyBits + core::ops::BitXor<Output = Self> {
     /// The type of its ordered key.
     type Ordered: OrderedKey;
     /// The bits, zero-extended.
@@ -178,7 +178,7 @@ pub struct KeyOrder<K: Key> {
     direction: K,
 }
 
-impl<K: Key + core::ops::BitXor<Output = K>> KeyOrder<K> {
+impl<K: Key> KeyOrder<K> {
     /// The map that the parameters ask for.
     #[inline(always)]
     pub fn of(params: &KernelParams) -> Self {

@@ -22,7 +22,7 @@ fn admits<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
 }
 
 /// Limits around every key tell the keys up to it, and those before it, from the others, as the ordered keys do. So does the best of a vector.
-fn limits_agree<K: Key + core::ops::BitXor<Output = K>>(types: &[KeyType], keys: &[u64]) {
+fn limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
     let keys: Vec<K> = keys.iter().map(|&bits| <K as Scalar>::truncate(bits)).collect();
     for &key_type in types {
         for direction in [Direction::Largest, Direction::Smallest] {

@@ -15,11 +15,11 @@ mod ties;
 use super::cutoff::{Cutoff, Preference};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
+use crate::output::writer::PairsRow;
 use crate::primitives::distribution::{BucketMap, Distribution};
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
-use crate::primitives::output::PairsRow;
 use crate::primitives::segment::Segment;
 use crate::primitives::{clear, strided};
 use crate::source::Source;
@@ -117,7 +117,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     /// least one item, and no more than there are candidates, or than the memory is for. The candidates do not change, and have distinct indices of
     /// the segment.
     #[inline(always)]
-    pub unsafe fn write_best<K, S>(
+    pub unsafe fn write_best<K: Key<Ordered = W>, S>(
         &self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
@@ -125,7 +125,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         coverage: Coverage<W>,
     ) -> Outcome<W>
     where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
         S: Source<W>,
     {
         begin_stage!("select");
@@ -170,7 +169,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     /// As for [`write_best`](Self::write_best). A barrier has followed [`clear`](Self::clear). All threads have the same `distribution`, which maps
     /// each candidate to one of the buckets.
     #[inline(always)]
-    pub unsafe fn write_sorted<K, S>(
+    pub unsafe fn write_sorted<K: Key<Ordered = W>, S>(
         &self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
@@ -178,7 +177,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         distribution: Distribution<W>,
     ) -> bool
     where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
         S: Source<W>,
     {
         // The widest limits. With these flags and this coverage they only go into the outcome.
@@ -214,7 +212,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         (Limits { least, greatest, last }, distribution): (Limits<W>, impl BucketMap<W>),
     ) -> Outcome<W>
     where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
+        K: Key<Ordered = W>,
         S: Source<W>,
     {
         let k = segment.selected();

@@ -18,7 +18,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     ///
     /// As for [`write_best`](Self::write_best). The first attempt has just declined.
     #[inline(always)]
-    pub unsafe fn write_ties_apart<K, S>(
+    pub unsafe fn write_ties_apart<K: Key<Ordered = W>, S>(
         &self,
         (segment, flags): (&Segment<'_, K>, Flags),
         key_order: KeyOrder<K>,
@@ -27,7 +27,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         (least, greatest): (W, W),
     ) -> Outcome<W>
     where
-        K: Key<Ordered = W> + core::ops::BitXor<Output = K>,
         S: Source<W>,
     {
         if least == greatest {

@@ -1,0 +1,196 @@
+//! Compacts the *eligible* keys of each segment, which are those that may be selected, before a selecting kernel reads them. They stay in the order
+//! of their indices, and are stored as unsigned integers of the same order, with NaNs where the call wants them. Calls with a mask, with keys that
+//! are always selected, with an order for NaNs, with a k-th key to be written, or with segments along an axis need this.
+//!
+//! Each block takes a part of a segment. A key's position among the collected keys is the number of eligible keys before it, so each block first
+//! counts the set bits of the mask before its part. In long segments many blocks would read the same words for this. There a first launch counts the
+//! bits of each part, and the blocks add up these counts.
+
+use crate::arch::global::Global;
+use crate::arch::shared::Shared;
+use crate::arch::thread::{self, WARP};
+use crate::arch::{block, warp};
+use crate::primitives::ordered_key::Key;
+use crate::primitives::segment::Segment;
+use crate::primitives::{block_exclusive_sum, block_reduce_add, strided, warps};
+use cluster_topk_abi::params::{CollectParams, Eligibility};
+use cluster_topk_abi::policy::CollectMemory;
+
+/// The words of a mask whose keys a warp loads before it stores the first.
+const BATCH: usize = 4;
+
+/// Compacts the eligible keys of a segment, or only counts those of each part.
+///
+/// # Safety
+///
+/// Launched with [`CollectParams::blocks_per_segment`] blocks of `THREADS` threads for each segment, and the dynamic shared memory of
+/// [`CollectMemory`]. `THREADS` is a multiple of 32. `params` describes live device memory.
+#[inline(always)]
+pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
+    let blocks_per_segment = params.blocks_per_segment.max(1);
+    let number = u64::from(thread::block_index() / blocks_per_segment);
+    // SAFETY: the caller's promise.
+    let segment = unsafe { Segment::<K>::of(&params.call, number) }.along(params.axis);
+    let mask = Mask::of(&params.eligible, &segment, number);
+
+    // A tile has a word of the mask for each thread. An empty segment has one, too: its block writes that there are no keys.
+    let tiles = segment.len().div_ceil(const { CollectMemory::keys(THREADS) }).max(1);
+    let tiles_of_part = tiles.div_ceil(blocks_per_segment);
+    let part = thread::block_index() % blocks_per_segment;
+    let first = part * tiles_of_part;
+    let end = (first + tiles_of_part).min(tiles);
+    if first >= end {
+        return;
+    }
+    // SAFETY: the launch provides the memory.
+    let sums = unsafe { Shared::carve(const { CollectMemory::of(THREADS) }.sums, const { warps(THREADS) }) };
+    // SAFETY: there is a number for each block, if the address is not 0.
+    let counts = unsafe { Global::<u32>::new(params.counts, u64::MAX) };
+    if params.only_counts != 0 {
+        let own = mask.count(first * THREADS + thread::index(), end * THREADS, THREADS);
+        // SAFETY: the whole block is here: what was branched on is the same for all its threads.
+        let count = unsafe { block_reduce_add::<THREADS>(sums, own) };
+        if thread::index() == 0 {
+            counts.store(thread::block_index().into(), count);
+        }
+        return;
+    }
+
+    let mut before = 0;
+    if !mask.is_there {
+        if thread::index() == 0 {
+            before =
+                (first * const { CollectMemory::keys(THREADS) }).min(mask.end).max(mask.first) - mask.first;
+        }
+    } else if params.counts != 0 {
+        for block in strided(thread::block_index() - part + thread::index(), thread::block_index(), THREADS) {
+            before += counts.load(block.into());
+        }
+    } else {
+        before = mask.count(thread::index(), first * THREADS, THREADS);
+    }
+    // SAFETY: as above.
+    let mut before = unsafe { block_reduce_add::<THREADS>(sums, before) };
+    for tile in first..end {
+        // Some threads may still be reading what the last tile, or the sum, has left in shared memory.
+        // SAFETY: as above.
+        unsafe { block::sync() };
+        // SAFETY: as above.
+        before += unsafe { collect::<K, THREADS>(params, &segment, &mask, number, (tile, before)) };
+    }
+}
+
+/// Collects the eligible keys of a tile of a segment, 32 for each thread: `before` precede them. Returns their number.
+///
+/// # Safety
+///
+/// All threads of the block call it together, with what the launch has promised. Nobody uses the shared memory.
+#[inline(always)]
+unsafe fn collect<K: Key, const THREADS: u32>(
+    params: &CollectParams,
+    segment: &Segment<'_, K>,
+    mask: &Mask,
+    number: u64,
+    (tile, before): (u32, u32),
+) -> u32 {
+    let (call, to) = (&params.call, &params.to);
+    let first_word = tile * THREADS;
+    let own = mask.word(first_word + thread::index());
+
+    let memory = const { CollectMemory::of(THREADS) };
+    // SAFETY: the launch provides the memory.
+    let words = unsafe { Shared::carve(CollectMemory::WORDS, THREADS) };
+    // SAFETY: as above.
+    let places = unsafe { Shared::carve(memory.places, THREADS) };
+    // SAFETY: as above.
+    let sums = unsafe { Shared::carve(memory.sums, const { warps(THREADS) }) };
+    // SAFETY: the caller's promise; what was branched on is the same in the whole block.
+    let (own_before, total) = unsafe { block_exclusive_sum::<THREADS>(sums, own.count_ones()) };
+    words.store(thread::index(), own);
+    places.store(thread::index(), before + own_before);
+    // SAFETY: as above.
+    unsafe { block::sync() };
+
+    let start = if to.pitch == 0 { segment.begin() } else { number.wrapping_mul(to.pitch) };
+    if thread::index() == 0 && (first_word + THREADS) * WARP >= segment.len() {
+        let segments = u64::from(call.num_segments);
+        // SAFETY: the launch provides two numbers for each segment.
+        let spans = unsafe { Global::new(to.spans, 2 * segments) };
+        // SAFETY: and one `k`.
+        let ks = unsafe { Global::new(to.ks, segments) };
+        spans.store(number, start);
+        spans.store(segments + number, start + u64::from(before + total));
+        let (first, last) = params.eligible.ends(segment.len());
+        ks.store(number, segment.row_len().saturating_sub(first + last));
+    }
+
+    let masks = K::narrow_masks(call.key_masks);
+    // SAFETY: there is a place for every key of every segment.
+    let keys = unsafe { Global::<K>::new(to.keys, u64::MAX) };
+    // SAFETY: as above.
+    let indices = unsafe { Global::<u32>::new(to.indices, u64::MAX) };
+    let mut word = thread::warp_index() * BATCH as u32;
+    while word < THREADS {
+        let bits: [u32; BATCH] = core::array::from_fn(|nth| words.load(word + nth as u32));
+        // The same in the whole warp.
+        if bits != [0; BATCH] {
+            let index = |nth: usize| (first_word + word + nth as u32) * WARP + thread::lane();
+            // Also keys that are not eligible: without a branch all loads are in flight together.
+            let loaded: [K; BATCH] =
+                core::array::from_fn(|nth| segment.load_key(index(nth).min(segment.len().wrapping_sub(1))));
+            for nth in 0..BATCH {
+                if bits[nth].wrapping_shr(thread::lane()) & 1 != 0 {
+                    let below = (bits[nth] & warp::lanes_below()).count_ones();
+                    let place = start + u64::from(places.load(word + nth as u32) + below);
+                    // The shift moves NaNs to the end of the order where the call wants them.
+                    let ordered = loaded[nth].to_ordered(masks).to_u64().wrapping_add(params.shift);
+                    keys.store(place, K::from_u64(ordered));
+                    if to.indices != 0 {
+                        indices.store(place, index(nth));
+                    }
+                }
+            }
+        }
+        word += const { BATCH as u32 * warps(THREADS) };
+    }
+    total
+}
+
+/// The mask of a segment, cut to the keys between those that are always selected.
+struct Mask {
+    /// Its words; none if all keys are eligible.
+    row: Global<u32>,
+    is_there: bool,
+    first: u32,
+    end: u32,
+}
+
+impl Mask {
+    #[inline(always)]
+    fn of<K: Key>(eligible: &Eligibility, segment: &Segment<'_, K>, number: u64) -> Self {
+        let (first, last) = eligible.ends(segment.len());
+        let at = eligible.mask.wrapping_add(number.wrapping_mul(eligible.pitch).wrapping_mul(4));
+        // SAFETY: the host checked that the buffer holds so many words for each segment.
+        let row = unsafe { Global::new(at, eligible.words.into()) };
+        Self { row, is_there: eligible.mask != 0, first, end: segment.len() - last }
+    }
+
+    /// The number of eligible keys in the words `first`, `first + step`, … below `end`.
+    #[inline(always)]
+    fn count(&self, first: u32, end: u32, step: u32) -> u32 {
+        strided(first, end, step).map(|word| self.word(word).count_ones()).sum()
+    }
+
+    /// The eligible ones of keys `32 * word` and the next 31, a bit each.
+    #[inline(always)]
+    fn word(&self, word: u32) -> u32 {
+        let bits = if !self.is_there {
+            u32::MAX
+        } else if u64::from(word) < self.row.len() {
+            self.row.load(word.into())
+        } else {
+            0
+        };
+        Eligibility::within(bits, word, self.first, self.end)
+    }
+}

@@ -1,0 +1,6 @@
+//! Kernels that run before or after a selection, or instead of one.
+
+pub mod compact;
+pub mod map_indices;
+pub mod route;
+pub mod shard_candidates;

@@ -1,0 +1,177 @@
+//! Copies what one of several GPUs, the *ranks*, contributes to a top-k over all of them. Each rank has selected the k best items of its shard, in
+//! sorted order: its *list*. The kernel copies the first items of the list, those that can be among the k best of all ranks, to this rank's part of a
+//! row, which is zero elsewhere. An all-reduce by sum then gives all ranks the whole row.
+//!
+//! How many items these are, and where each rank's part begins, follows from [`Samples`]: every n-th item of each list. The ranks exchange these
+//! first, and this kernel copies them, too.
+
+use crate::arch::block;
+use crate::arch::global::Global;
+use crate::arch::shared::Shared;
+use crate::arch::thread;
+use crate::primitives::ordered_key::{Key, KeyOrder};
+use crate::primitives::segment::Segment;
+use crate::primitives::{block_reduce_add, block_reduce_scratch, strided};
+use cluster_topk_abi::params::{CandidateParams, Samples};
+
+/// Copies the candidates of a segment, by [`CandidateParams::blocks_per_segment`] blocks.
+///
+/// # Safety
+///
+/// Launched with so many blocks of `THREADS` threads for each segment, and [`CandidateParams::SHARED_BYTES`] of dynamic shared memory; `params`
+/// describes live device memory.
+#[inline(always)]
+pub unsafe fn run<K: Key, const THREADS: u32>(params: &CandidateParams) {
+    let blocks_per_segment = params.blocks_per_segment.max(1);
+    let number = u64::from(thread::block_index() / blocks_per_segment);
+    // SAFETY: the caller's promise.
+    let list = unsafe { Segment::<K>::of(&params.call, number) };
+    let (first, items) = if params.keys == 0 {
+        (0, list.selected().into())
+    } else {
+        // SAFETY: the whole block is here: what was branched on is the same for all its threads.
+        let Candidates { first, own, all } = unsafe { candidates::<K, THREADS>(params, number) };
+        if thread::block_index().is_multiple_of(blocks_per_segment) && thread::index() == 0 {
+            // SAFETY: the host provides a number for each segment.
+            unsafe { Global::<u32>::new(params.counts, list.num_segments().into()) }.store(number, all);
+        }
+        // A row has room for the most candidates that sorted samples leave.
+        let room = params.samples.max_candidates();
+        let first = u64::from(first).min(room);
+        (first, u64::from(own.min(list.selected())).min(room - first))
+    };
+    let own = thread::block_index() % blocks_per_segment * THREADS + thread::index();
+    for item in strided(own, items as u32, blocks_per_segment.saturating_mul(THREADS)) {
+        list.write_to(list.row() + first + u64::from(item), item);
+    }
+}
+
+/// The candidates of a segment.
+struct Candidates {
+    /// Those of the ranks before this one.
+    first: u32,
+    /// Those of this rank.
+    own: u32,
+    /// Those of all ranks.
+    all: u32,
+}
+
+/// Counts the candidates of segment `number`, in every thread.
+///
+/// # Safety
+///
+/// All threads of the block call it together, with what the launch has promised.
+#[inline(always)]
+unsafe fn candidates<K: Key, const THREADS: u32>(params: &CandidateParams, number: u64) -> Candidates {
+    let samples = params.samples;
+    let all = samples.lists * samples.max_per_list;
+    // SAFETY: the launch provides the samples of every segment.
+    let keys = unsafe { Global::<K>::new(params.keys, u64::from(all) * u64::from(params.call.num_segments)) };
+    let row = SampleRow {
+        keys: keys.slice(number * u64::from(all), all.into()),
+        // SAFETY: as above, a number for each rank.
+        items: unsafe { Global::new(params.items, samples.lists.into()) },
+        samples,
+        order: KeyOrder::of(&params.call),
+    };
+
+    // Finds the last of the `wanted` best samples of all lists: the only sample with `wanted` − 1 others before it.
+    // SAFETY: the launch provides the memory.
+    let last = unsafe { Shared::<u32>::carve(0, 1) };
+    // If samples are not sorted, which another rank must have caused, there may be no such sample, and the first one is taken. The items are then any,
+    // but no access is out of bounds.
+    if thread::index() == 0 {
+        last.store(0, 0);
+    }
+    // SAFETY: the whole block is here, by the caller's promise.
+    unsafe { block::sync() };
+    for at in strided(thread::index(), all, THREADS) {
+        let sample = row.sample(at);
+        if sample.nth < row.len(sample.list) {
+            let (mut up_to, mut list) = (0, 0);
+            while list < samples.lists && up_to <= samples.wanted {
+                up_to += row.up_to(&sample, list);
+                list += 1;
+            }
+            if up_to == samples.wanted && list == samples.lists {
+                last.store(0, at);
+            }
+        }
+    }
+    // SAFETY: as above.
+    unsafe { block::sync() };
+    let last = row.sample(last.load(0));
+
+    let candidates = |list: u32| samples.candidates(row.items.load(list.into()), row.up_to(&last, list));
+    let (mut before, mut all) = (0, 0);
+    for list in strided(thread::index(), samples.lists, THREADS) {
+        let items = candidates(list);
+        all += items;
+        before += if list < params.rank { items } else { 0 };
+    }
+    let words = const { block_reduce_scratch(THREADS) };
+    const { assert!(4 * (1 + 2 * block_reduce_scratch(THREADS)) <= CandidateParams::SHARED_BYTES) };
+    // SAFETY: the launch provides the memory.
+    let scratch = unsafe { Shared::carve(4, words) };
+    // SAFETY: the whole block is here.
+    let first = unsafe { block_reduce_add::<THREADS>(scratch, before) };
+    // SAFETY: as for `scratch`, behind it.
+    let scratch = unsafe { Shared::carve(4 + 4 * words, words) };
+    // SAFETY: as above.
+    let all = unsafe { block_reduce_add::<THREADS>(scratch, all) };
+    Candidates { first, own: candidates(params.rank), all }
+}
+
+/// The samples of a segment: [`Samples::max_per_list`] places for each list, of which a shorter list uses the first.
+struct SampleRow<K: Key> {
+    keys: Global<K>,
+    /// The items of each list.
+    items: Global<u32>,
+    samples: Samples,
+    order: KeyOrder<K>,
+}
+
+/// A sample, and its place.
+struct Sample<T> {
+    list: u32,
+    nth: u32,
+    ordered: T,
+}
+
+impl<K: Key> SampleRow<K> {
+    #[inline(always)]
+    fn sample(&self, at: u32) -> Sample<K::Ordered> {
+        let max_per_list = self.samples.max_per_list.max(1);
+        Sample {
+            list: at / max_per_list,
+            nth: at % max_per_list,
+            ordered: self.order.ordered(self.keys.load(at.into())),
+        }
+    }
+
+    /// The number of samples of a list.
+    #[inline(always)]
+    fn len(&self, list: u32) -> u32 {
+        self.samples.of_list(self.items.load(list.into()))
+    }
+
+    /// How many samples of `list` come before `last` or are it. Of equal ones those of the lower rank come first, since their items have the lower
+    /// indices.
+    #[inline(always)]
+    fn up_to(&self, last: &Sample<K::Ordered>, list: u32) -> u32 {
+        if list == last.list {
+            return last.nth + 1;
+        }
+        let (mut first, mut end) = (0, self.len(list));
+        while first < end {
+            let middle = (first + end) / 2;
+            let Sample { ordered, .. } = self.sample(list * self.samples.max_per_list + middle);
+            if ordered < last.ordered || (ordered == last.ordered && list < last.list) {
+                first = middle + 1;
+            } else {
+                end = middle;
+            }
+        }
+        first
+    }
+}

@@ -1,0 +1,3 @@
+//! What is written for a segment.
+
+pub mod writer;

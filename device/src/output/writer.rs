@@ -1,0 +1,264 @@
+//! Writing the selected items of a segment to its output row: keys, and beside them payloads or indices.
+//!
+//! An item's *offset* is its place in the row, below min(k, length).
+
+use crate::arch::global::Global;
+use crate::arch::{Scalar, opaque};
+use crate::primitives::ordered_key::{Key, KeyOrder};
+use crate::primitives::segment::Segment;
+use crate::primitives::strided;
+use cluster_topk_abi::params::{Flags, ValueKind};
+
+/// Items that a thread loads before it writes them.
+const BATCH: usize = 4;
+
+/// Writes what rows are filled with to element `$to` of the outputs. A macro, since the compiler spends more registers of the large kernels on a
+/// function.
+macro_rules! fill_element {
+    ($segment:ident, $to:ident) => {
+        if $segment.params.flags.contains(Flags::WRITE_KEYS) {
+            $segment.keys_out().store($to, <K as Scalar>::truncate($segment.params.fill_key));
+        }
+        match $segment.params.value_kind {
+            ValueKind::None => {}
+            ValueKind::Payload => $segment.fill_payload($to),
+            ValueKind::IndexU32 | ValueKind::IndexI32 => {
+                $segment.values_out::<u32>().store($to, $segment.params.fill_index as u32);
+            }
+            ValueKind::IndexI64 => {
+                $segment.values_out::<u64>().store($to, $segment.params.fill_index as u64);
+            }
+        }
+    };
+}
+
+impl<K: Key> Segment<'_, K> {
+    /// Writes the item of key `index`, which is loaded again. Any thread, one for each offset.
+    #[inline(always)]
+    pub fn write(&self, offset: u32, index: u32) {
+        self.write_known(offset, index, || None);
+    }
+
+    /// Writes the item of key `index`. Its ordered key gives the key, unless that is a zero, whose sign it does not tell.
+    #[inline(always)]
+    pub fn write_ordered(&self, offset: u32, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) {
+        self.write_known(offset, index, || key_order.key(ordered));
+    }
+
+    /// Writes the item of key `index`, which is `key`.
+    #[inline(always)]
+    pub fn write_key(&self, offset: u32, index: u32, key: K) {
+        self.write_known(offset, index, || Some(key));
+    }
+
+    /// Writes the item of key `index`, which is loaded again if `known` does not give it.
+    #[inline(always)]
+    fn write_known(&self, offset: u32, index: u32, known: impl FnOnce() -> Option<K>) {
+        let element = self.range.element(index);
+        let to = self.row().wrapping_add(u64::from(offset));
+        self.write_element(to, element, index, known);
+    }
+
+    /// Key `index` of an ordered key, which gives it unless it is a zero.
+    #[inline(always)]
+    pub fn key_of_ordered(&self, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) -> K {
+        match key_order.key(ordered) {
+            Some(key) => key,
+            None => self.keys.load(self.range.element(index)),
+        }
+    }
+
+    /// Writes the items at the offsets `first`, `first + step`, … below `count`, whose keys are loaded again: `index(offset)` is the index of an
+    /// item. Any thread, one for each offset.
+    #[inline(always)]
+    pub fn write_listed(&self, first: u32, step: u32, count: u32, index: impl Fn(u32) -> u32) {
+        let row = if count > step { self.pairs_row() } else { None };
+        let Some(row) = row else {
+            strided(first, count, step).for_each(|offset| self.write(offset, index(offset)));
+            return;
+        };
+        for first in strided(first, count, BATCH as u32 * step) {
+            // All indices are loaded before the first key, and all keys before the first is stored, so that the loads are in flight together.
+            let (mut items, mut keys) = ([0u32; BATCH], [K::ZERO; BATCH]);
+            for (nth, item) in items.iter_mut().enumerate() {
+                *item = index((first + nth as u32 * step).min(count - 1));
+            }
+            for (key, &item) in keys.iter_mut().zip(&items) {
+                *key = self.keys.load(self.range.element(item));
+            }
+            for (nth, (&key, &item)) in keys.iter().zip(&items).enumerate() {
+                let offset = first + nth as u32 * step;
+                if offset < count {
+                    row.write(offset, item, key);
+                }
+            }
+        }
+    }
+
+    /// Writes the item of key `index` to element `to` of the outputs.
+    #[inline(always)]
+    pub fn write_to(&self, to: u64, index: u32) {
+        self.write_element(to, self.range.element(index), index, || None);
+    }
+
+    /// Writes the item of key `index`, which is element `element` of the key buffer, to element `to` of the outputs.
+    #[inline(always)]
+    fn write_element(&self, to: u64, element: u64, index: u32, known: impl FnOnce() -> Option<K>) {
+        if self.params.flags.contains(Flags::WRITE_KEYS) {
+            let key = match known() {
+                Some(key) => key,
+                None => self.keys.load(element),
+            };
+            self.keys_out().store(to, key);
+        }
+        match self.params.value_kind {
+            ValueKind::None => {}
+            ValueKind::Payload => self.copy_payload(to, element),
+            ValueKind::IndexU32 | ValueKind::IndexI32 => self.values_out::<u32>().store(to, index),
+            ValueKind::IndexI64 => self.values_out::<u64>().store(to, u64::from(index)),
+        }
+    }
+
+    /// Replaces the index in element `at` of the output by what `map` makes of it, cut to the type of the output. Any thread, one for each element.
+    #[inline(always)]
+    pub fn map_index(&self, at: u64, map: impl FnOnce(i64) -> i64) {
+        match self.params.value_kind {
+            ValueKind::None | ValueKind::Payload => {}
+            ValueKind::IndexU32 | ValueKind::IndexI32 => {
+                let indices = self.values_out::<u32>();
+                indices.store(at, map(indices.load(at).into()) as u32);
+            }
+            ValueKind::IndexI64 => {
+                let indices = self.values_out::<u64>();
+                indices.store(at, map(indices.load(at) as i64) as u64);
+            }
+        }
+    }
+
+    /// Fills the row from min(k, length) up to k, if the call asks for it: the part of thread `first` of `step` threads.
+    #[inline(always)]
+    pub fn fill(&self, first: u32, step: u32) {
+        if !self.params.flags.contains(Flags::FILL) {
+            return;
+        }
+        // 64 bits, since the last offset plus the step may exceed 32.
+        let mut offset = u64::from(self.selected()) + u64::from(first);
+        while offset < u64::from(self.row_len) {
+            let to = self.row().wrapping_add(offset);
+            fill_element!(self, to);
+            offset += u64::from(step);
+        }
+    }
+
+    /// Writes what rows are filled with to element `to` of the outputs.
+    #[inline(always)]
+    pub fn fill_element(&self, to: u64) {
+        fill_element!(self, to);
+    }
+
+    /// The row in the outputs, if these are keys and indices of 32 bits: the common case, which takes no branch for each item.
+    #[inline(always)]
+    pub fn pairs_row(&self) -> Option<PairsRow<K>> {
+        let has_indices = matches!(self.params.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
+        // Computed even if it is not returned: the assembler reserves the registers of an undefined value from the start of the kernel.
+        let (row, k) = (self.row(), self.selected().into());
+        let row = PairsRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) };
+        (has_indices && self.params.flags.contains(Flags::WRITE_KEYS)).then_some(row)
+    }
+
+    /// Writes the item of key `index` to its output offset, given its ordered key, and the [`pairs_row`](Self::pairs_row) if there is one.
+    #[inline(always)]
+    pub fn write_item(
+        &self,
+        row: Option<PairsRow<K>>,
+        (offset, index, ordered): (u32, u32, K::Ordered),
+        key_order: KeyOrder<K>,
+    ) {
+        match row {
+            Some(row) => row.write(offset, index, self.key_of_ordered(index, ordered, key_order)),
+            None => self.write_ordered(offset, index, ordered, key_order),
+        }
+    }
+
+    #[inline(always)]
+    fn keys_out(&self) -> Global<K> {
+        // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the kernel runs.
+        unsafe { Global::new(self.params.keys_out, u64::MAX) }
+    }
+
+    #[inline(always)]
+    fn values_out<T: Scalar>(&self) -> Global<T> {
+        // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the kernel runs,
+        // and that it is aligned to its elements.
+        unsafe { Global::new(self.params.values_out, u64::MAX) }
+    }
+
+    /// The widest access, in bytes, that payloads and their addresses are multiples of: 1, 2, 4 or 8.
+    #[inline(always)]
+    fn payload_unit(&self) -> u32 {
+        // Opaque, so that the compiler does not compute this in advance and keep it in registers: few calls have payloads.
+        let (to, from) = (opaque(self.params.values_out as u32), opaque(self.params.values_in as u32));
+        let bits = to | from | opaque(self.params.payload_bytes.into()) | 8;
+        bits & bits.wrapping_neg()
+    }
+
+    /// Copies the payload of an element. One loop for all widths keeps the code small, which is inlined wherever items are
+    /// written.
+    #[inline(always)]
+    fn copy_payload(&self, to: u64, element: u64) {
+        #[inline(always)]
+        fn copy<T: Scalar>(to: u64, from: u64) {
+            // SAFETY: the host checked every row of the output against its buffer, which is aligned to the unit, and
+            // payloads are whole units.
+            let to = unsafe { Global::<T>::new(to, 1) };
+            // SAFETY: the host checked the value buffer against the same elements as the key buffer; the rest is as above.
+            let from = unsafe { Global::<T>::new(from, 1) };
+            to.store(0, from.load(0));
+        }
+        let (unit, bytes) = (self.payload_unit(), u32::from(self.params.payload_bytes));
+        let mut to = self.params.values_out.wrapping_add(to.wrapping_mul(bytes.into()));
+        let mut from = self.params.values_in.wrapping_add(element.wrapping_mul(bytes.into()));
+        let mut left = bytes;
+        while left > 0 {
+            match unit {
+                8 => copy::<u64>(to, from),
+                4 => copy::<u32>(to, from),
+                2 => copy::<u16>(to, from),
+                _ => copy::<u8>(to, from),
+            }
+            to = to.wrapping_add(unit.into());
+            from = from.wrapping_add(unit.into());
+            left -= unit.min(left);
+        }
+    }
+
+    /// Writes the fill value as the payload of element `to` of the output.
+    #[inline(always)]
+    fn fill_payload(&self, to: u64) {
+        let bytes = u64::from(self.params.payload_bytes);
+        let out = self.values_out::<u8>();
+        let mut byte = 0u64;
+        while byte < bytes {
+            let word = if byte < 8 { self.params.fill_value_lo } else { self.params.fill_value_hi };
+            out.store(to.wrapping_mul(bytes) + byte, word.wrapping_shr(8 * (byte as u32 & 7)) as u8);
+            byte += 1;
+        }
+    }
+}
+
+/// The selected part of an output row of keys and 32-bit indices. (It has no reference to the parameters: the compiler copies these to local memory
+/// if it may be there or not.)
+#[derive(Clone, Copy, Debug)]
+pub struct PairsRow<K> {
+    keys: Global<K>,
+    indices: Global<u32>,
+}
+
+impl<K: Key> PairsRow<K> {
+    /// Writes the item of key `index`, which is `key`. Any thread, one for each offset.
+    #[inline(always)]
+    pub fn write(&self, offset: u32, index: u32, key: K) {
+        self.keys.store(offset.into(), key);
+        self.indices.store(offset.into(), index);
+    }
+}

@@ -1,0 +1,183 @@
+//! Selects the k best keys of a segment with one thread block, which holds all keys in registers: up to 16,384.
+//!
+//! 1. *Bound.* Each thread divides its keys into small groups. The best key of a group is its *delegate*. A histogram of the delegates
+//!    bounds the k-th key, with fewer atomic operations than a histogram of all keys.
+//! 2. *Narrow.* Radix passes find the k-th key. Each counts the keys in a histogram over the interval that holds the k-th, not over a fixed
+//!    digit, and narrows the interval to one bucket, until all keys of the interval are selected or all are equal. If few keys are within
+//!    the bound, the passes read only these, from a buffer in shared memory.
+//! 3. *Assign offsets.* One prefix sum over the threads' counts gives every selected item its output offset.
+//! 4. *Write.* Each thread stores the indices of its selected items to shared memory, at their offsets. One loop over the offsets then
+//!    writes the items to the output row.
+//!
+//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index. Sorted output is sorted in
+//! shared memory, by the module `block_sort`. If there is no room for the keys beside the indices, a bitonic network sorts the indices, and loads the
+//! keys again.
+//!
+//! If few keys are within the bound, steps 2 to 4 are replaced by those of the module `candidates`: up to 256 for k up to 128 (96 for few
+//! segments), and up to 512 for larger k, except for sorted output of a call that prefers larger indices.
+//!
+//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the sort
+//! loads the selected keys once more, and derives both its buckets and their limits from that one load.
+
+mod pass;
+#[cfg(feature = "cluster")]
+pub mod pipelined;
+pub(super) mod tile;
+mod write_best;
+mod write_sorted;
+
+use crate::arch::shared::Shared;
+use crate::arch::thread;
+use crate::arch::{Scalar, begin_stage, block};
+use crate::primitives::ordered_key::{Key, KeyOrder};
+use crate::primitives::segment::Segment;
+use crate::primitives::set::Set;
+use crate::primitives::sort::sort;
+use cluster_topk_abi::params::{Flags, KernelParams};
+use cluster_topk_abi::policy::BlockMemory;
+use tile::{Partitioned, Tile};
+use write_sorted::write_selected;
+
+/// The part of the candidates' capacity that delegates may take: there are some more keys within the bound than delegates. In sixteenths.
+const DELEGATES: u32 = 13;
+
+/// Selects from segment `block index`.
+///
+/// # Safety
+///
+/// `GROUPS` divides `ITEMS`. Launched with one block of `THREADS` threads, a power of two, per segment and
+/// [`BlockMemory::bytes`] of dynamic shared memory, or [`BlockMemory::sorted_bytes`] where the output is sorted;
+/// `params` describes live device memory, and no segment is longer than `THREADS × ITEMS` ≤ 65,535 keys.
+#[inline(always)]
+pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
+    params: &KernelParams,
+) {
+    let number = thread::block_index();
+    if number >= params.num_segments {
+        return;
+    }
+    // SAFETY: the caller's promise.
+    let segment = unsafe { Segment::<K>::of(params, number.into()) };
+    begin_stage!("load");
+    let load = |key_order| segment.ordered_keys::<ITEMS, THREADS>(thread::index(), key_order);
+    // SAFETY: as above.
+    unsafe { select::<K, ITEMS, GROUPS, THREADS>(params, segment, load) }
+}
+
+/// Selects from a segment, whose keys `load` gives: item `i` of thread `t` is key `THREADS × i + t`, or, beyond the last, the worst key there can be.
+///
+/// # Safety
+///
+/// As for [`run`]. All threads of the block call it together, and nobody uses the memory of [`BlockMemory`] any more.
+#[inline(always)]
+pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
+    params: &KernelParams,
+    mut segment: Segment<'_, K>,
+    load: impl FnOnce(KeyOrder<K>) -> [K::Ordered; ITEMS],
+) {
+    let (len, mut k) = (segment.len(), segment.selected());
+    segment.fill(thread::index(), THREADS);
+    if k == 0 {
+        return;
+    }
+    let memory = const { BlockMemory::of(<K::Ordered as Scalar>::BYTES, THREADS, ITEMS as u32) };
+    let selects = k < len;
+    let mut sorted = params.flags.contains(Flags::SORTED);
+    let prefers_larger = params.flags.contains(Flags::PREFER_LARGER_INDEX);
+    // SAFETY: behind the rest of what the launch provides.
+    let selected = unsafe { Shared::<u16>::carve(memory.selected, k) };
+    // SAFETY: at the front of the bytes that the launch provides.
+    let stored_segment = unsafe { Shared::<u64>::carve(0, Segment::<K>::WORDS) };
+    // SAFETY: behind the segment.
+    let stored_order = unsafe { Shared::<K>::carve(const { Segment::<K>::WORDS * 8 }, KeyOrder::<K>::WORDS) };
+    let has_list = selects || sorted;
+    if has_list {
+        let key_order = KeyOrder::of(params);
+        // What is in shared memory takes up no registers, which the keys need.
+        if thread::index() == 0 {
+            segment.store(stored_segment);
+            key_order.store(stored_order);
+        }
+        let tile = Tile::<_, ITEMS, GROUPS, THREADS> {
+            held: load(key_order),
+            len,
+            left: segment.left(thread::index()),
+        };
+        let items = if selects {
+            // All threads sort by key and index, so that ties with smaller indices come first.
+            let all_can =
+                Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::BY_BLOCK > 0 && !(sorted && prefers_larger);
+            let by_warp = k <= Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_of_warp(all_can);
+            let candidates = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidates(by_warp);
+            if thread::index() == 0 {
+                candidates.clear();
+            }
+            // SAFETY: the whole block is here: what was branched on is the same for all its threads.
+            let bound = unsafe { tile.bound(k, u32::MAX, K::ONES.widened()) };
+            let staged = tile.stage(&bound, KeyOrder::<K>::least_worst());
+            if let Some(staged) = &staged
+                && (by_warp || all_can)
+                && bound.delegates <= candidates.capacity * DELEGATES / 16
+            {
+                candidates.add(staged, thread::index());
+                // SAFETY: as above.
+                unsafe { block::sync() };
+                begin_stage!("select");
+                let count = candidates.count();
+                if count <= candidates.capacity {
+                    if by_warp && thread::warp_index() > 0 {
+                        return;
+                    }
+                    let (segment, _) = segment.load(stored_segment);
+                    let key_order = KeyOrder::load(stored_order);
+                    if by_warp {
+                        // SAFETY: as above, and at least k keys are within the bound.
+                        unsafe {
+                            candidates.write_best(&segment, key_order, (count, k, bound.interval.greatest));
+                        }
+                    } else {
+                        let memory = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::among_candidates();
+                        let of = (count, bound.interval);
+                        // SAFETY: as above. Nobody needs the staged keys any more.
+                        unsafe { candidates.write_best_by_block(&segment, key_order, of, memory) };
+                    }
+                    return;
+                }
+            }
+            // SAFETY: as above.
+            unsafe { tile.best(&bound, staged, (k, params.flags)) }.items
+        } else {
+            Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
+        };
+        // SAFETY: as above.
+        unsafe { tile.scatter(items, selected) };
+        // SAFETY: as above.
+        unsafe { block::sync() };
+        let flags;
+        (segment, flags) = segment.load(stored_segment);
+        sorted = flags.contains(Flags::SORTED);
+        k = segment.selected();
+    }
+    let key_order = || KeyOrder::load(stored_order);
+    if sorted && k <= memory.sorted_capacity() {
+        // SAFETY: as above; the indices have been written, and the launch provides the memory behind them.
+        unsafe { write_selected::<K, THREADS>(&segment, key_order(), selected, memory) };
+        return;
+    }
+    if sorted {
+        let key_order = key_order();
+        let exchange = |low, high| {
+            let (at_low, at_high) = (selected.load(low), selected.load(high));
+            let of = |index: u16| (segment.ordered(index.into(), key_order), index);
+            if of(at_high) < of(at_low) {
+                selected.store(low, at_high);
+                selected.store(high, at_low);
+            }
+        };
+        // SAFETY: as above; the indices have been written.
+        unsafe { sort::<THREADS>(k, exchange) };
+    }
+    let index = |own| if has_list { selected.load(own).into() } else { own };
+    begin_stage!("write");
+    segment.write_listed(thread::index(), THREADS, k, index);
+}

@@ -1,0 +1,189 @@
+//! Writes the k best of up to 512 [candidates](crate::select::warp::candidates) to the output row, by all threads of a block: for k for which one warp would take
+//! longer.
+//!
+//! A histogram of the candidates finds the *boundary*: the bucket that holds the k-th. What is better is written at once. One warp ranks the few
+//! candidates of the boundary, and writes the best of them.
+//!
+//! Sorted output is left to the [stage that selects and sorts](crate::stages::select). For unsorted output that stage executes more instructions than the
+//! steps here, and the keys would have to stay in registers in case it declines.
+
+use super::pass::Pass;
+use super::write_sorted::{Listed, write_candidates};
+use crate::arch::block;
+use crate::arch::shared::Shared;
+use crate::arch::thread::{self, WARP};
+use crate::primitives::interval::KeyInterval;
+use crate::primitives::items::Items;
+use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::segment::Segment;
+use crate::primitives::strided;
+use crate::primitives::ties::Ties;
+use crate::select::warp::candidates::Candidates;
+use crate::stages::cutoff::Preference;
+use cluster_topk_abi::params::Flags;
+use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
+
+/// The candidates in the bucket that holds the k-th, if a warp has as many lanes.
+#[derive(Clone, Copy)]
+pub(super) struct Boundary<W> {
+    items: Items<W>,
+    /// The number of items that have been written to the output row, and the number of those in `items`.
+    counters: Shared<u32>,
+}
+
+impl<W: OrderedKey> Boundary<W> {
+    /// Bytes of shared memory, a multiple of 16.
+    pub(super) const BYTES: u32 = 16 + WARP * 10;
+
+    /// # Safety
+    ///
+    /// The launch provides the bytes from `start` on, a multiple of 16. Nobody else uses them.
+    #[inline(always)]
+    pub(super) unsafe fn carve(start: u32) -> Self {
+        // SAFETY: the caller's promise.
+        let counters = unsafe { Shared::carve(start, 2) };
+        // SAFETY: as above.
+        let items = unsafe { Items::carve(start + 16, start + 16 + WARP * 8, WARP) };
+        Self { items, counters }
+    }
+}
+
+impl<W: OrderedKey> Candidates<W> {
+    /// Writes the best of the `count` candidates to the output row: `interval.k`, all of which lie within `interval`. If the output is sorted, the call
+    /// prefers smaller indices.
+    ///
+    /// # Safety
+    ///
+    /// All `THREADS` threads of the block call it together with the same numbers. A barrier has followed the last [`add`](Self::add). Nobody else
+    /// uses `memory`, whose histogram is that of `pass`, and which is laid out for `interval.k` items.
+    #[inline(always)]
+    pub(super) unsafe fn write_best_by_block<K: Key<Ordered = W>, const THREADS: u32>(
+        self,
+        segment: &Segment<'_, K>,
+        key_order: KeyOrder<K>,
+        (count, interval): (u32, KeyInterval<W>),
+        (pass, memory): (Pass<THREADS>, SelectMemory),
+    ) {
+        if segment.flags().contains(Flags::SORTED) {
+            let candidates = Listed::<_, THREADS> { items: self.items, count };
+            // SAFETY: the caller's promise; the branch is the same in the whole block.
+            unsafe {
+                write_candidates(segment, key_order, candidates, (interval.least, interval.greatest), memory)
+            };
+        } else {
+            // SAFETY: as above.
+            unsafe { self.write_unsorted(segment, key_order, (count, interval), (pass, memory.list)) };
+        }
+    }
+
+    /// [`write_best_by_block`](Self::write_best_by_block) in no particular order.
+    ///
+    /// # Safety
+    ///
+    /// As for that.
+    #[inline(always)]
+    unsafe fn write_unsorted<K: Key<Ordered = W>, const THREADS: u32>(
+        self,
+        segment: &Segment<'_, K>,
+        key_order: KeyOrder<K>,
+        (count, interval): (u32, KeyInterval<W>),
+        (pass, behind): (Pass<THREADS>, u32),
+    ) {
+        // SAFETY: the caller's promise.
+        let boundary = unsafe { Boundary::carve(behind) };
+        let flags = segment.flags();
+        let preference = Preference::of(flags, segment.len());
+        let row = segment.pairs_row();
+        let own = thread::index();
+        if own < 2 {
+            boundary.counters.store(own, 0);
+        }
+        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+        let (kth, mut within) =
+            unsafe { self.search(count, interval, &pass, |at| Some(self.items.ordered(at))) };
+        let mut of_ties = None;
+        let mut k_within = kth.k;
+        if within > WARP && within != kth.k {
+            // As many keys are equal.
+            let tie = |at| {
+                let is_tie = self.items.ordered(at) == kth.greatest;
+                is_tie.then(|| preference.of_index(self.items.index(at)))
+            };
+            let all = KeyInterval { least: 0, greatest: preference.greatest(), k: kth.k };
+            // SAFETY: as above.
+            let (interval, count) = unsafe { self.search(count, all, &pass, tie) };
+            (of_ties, k_within, within) = (Some(interval), interval.k, count);
+        }
+        let are_all = within == k_within;
+        for at in strided(own, count, THREADS) {
+            let (ordered, index) = (self.items.ordered(at), self.items.index(at));
+            if ordered > kth.greatest {
+                continue;
+            }
+            let mut is_within = ordered >= kth.least;
+            if is_within && let Some(of_ties) = of_ties {
+                let tie = preference.of_index(index);
+                if tie > of_ties.greatest {
+                    continue;
+                }
+                is_within = tie >= of_ties.least;
+            }
+            let is_listed = is_within && !are_all;
+            let place = boundary.counters.fetch_add(is_listed.into(), 1);
+            if !is_listed {
+                if place < interval.k {
+                    segment.write_item(row, (place, index, ordered), key_order);
+                }
+            } else if place < WARP {
+                boundary.items.set(place, ordered, index);
+            }
+        }
+        if are_all {
+            return;
+        }
+        // SAFETY: as above.
+        unsafe { block::sync() };
+        let within = within.min(WARP);
+        if own < within {
+            let place = boundary.items.place_among_best(own, within, k_within, Ties::of(flags));
+            if place < k_within {
+                let offset = interval.k.wrapping_sub(k_within).wrapping_add(place);
+                let item = (offset, boundary.items.index(own), boundary.items.ordered(own));
+                segment.write_item(row, item, key_order);
+            }
+        }
+    }
+
+    /// Narrows an interval of the values that `value` gives for the first `count` candidates until it holds no more of them than a warp has lanes, or
+    /// all that it holds are selected, or equal; and how many it holds.
+    ///
+    /// # Safety
+    ///
+    /// As for [`write_best_by_block`](Self::write_best_by_block); at least `interval.k` values lie within the interval.
+    #[inline(always)]
+    unsafe fn search<V: OrderedKey, const THREADS: u32>(
+        self,
+        count: u32,
+        mut interval: KeyInterval<V>,
+        pass: &Pass<THREADS>,
+        value: impl Fn(u32) -> Option<V>,
+    ) -> (KeyInterval<V>, u32) {
+        loop {
+            let shift = interval.shift(BlockMemory::BUCKETS);
+            pass.clear();
+            // SAFETY: the caller's promise, here and below.
+            unsafe { block::sync() };
+            for own in strided(thread::index(), count, THREADS) {
+                if let Some(value) = value(own) {
+                    pass.count(value, interval, shift);
+                }
+            }
+            // SAFETY: as above.
+            let bucket = unsafe { pass.find(interval.k) };
+            interval = interval.narrowed(bucket.index, shift, interval.k.wrapping_sub(bucket.before));
+            if bucket.count <= WARP || bucket.count == interval.k || interval.least >= interval.greatest {
+                return (interval, bucket.count);
+            }
+        }
+    }
+}

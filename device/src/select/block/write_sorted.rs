@@ -1,0 +1,153 @@
+//! Writes items of a block in the order of key and index, by the [stage that selects and sorts](crate::stages::select). If that declines, since too many
+//! items share a bucket, it tries again with the ties apart, or a bitonic network sorts them.
+
+use super::pass::BUCKETS;
+use crate::arch::shared::Shared;
+use crate::arch::{begin_stage, block, opaque, thread};
+use crate::primitives::distribution::Distribution;
+use crate::primitives::extremes::{block_extremes, extremes_words};
+use crate::primitives::items::Items;
+use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::segment::Segment;
+use crate::primitives::sort::sort;
+use crate::primitives::strided;
+use crate::source::{Candidates, Source};
+use crate::stages::select::{BucketSelect, Coverage, Outcome};
+use cluster_topk_abi::params::Flags;
+use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
+
+/// The stage for segments of up to 65,535 keys.
+type Stage<W, const THREADS: u32> = BucketSelect<W, THREADS, BUCKETS, u16>;
+
+/// Its source.
+pub(super) type Listed<W, const THREADS: u32> = Candidates<W, THREADS, u16>;
+
+/// Writes the selected items of the segment, whose indices are `selected`, in the order of key and index.
+///
+/// # Safety
+///
+/// All `THREADS` threads of the block call it together; a barrier has followed the last write of an index, and the last use of the
+/// rest of `memory`. The segment selects at most [`BlockMemory::sorted_capacity`] items, and the launch provides [`BlockMemory::sorted_bytes`].
+#[inline(always)]
+pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
+    segment: &Segment<'_, K>,
+    key_order: KeyOrder<K>,
+    selected: Shared<u16>,
+    memory: BlockMemory,
+) {
+    begin_stage!("order");
+    let k = segment.selected();
+    // SAFETY: the caller's promise, here and below. 64-bit ordered keys leave the indices where they are.
+    let items = unsafe { Items::<K::Ordered>::carve(memory.sort_start(k), memory.selected, k) };
+    let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
+    // Opaque, so that no addresses are computed before the keys are selected, when registers are scarce.
+    for at in strided(opaque(thread::index()), k, THREADS) {
+        let index = selected.load(at).into();
+        let ordered = segment.ordered(index, key_order);
+        items.set(at, ordered, index);
+        (least, greatest) = (least.min(ordered), greatest.max(ordered));
+    }
+    let (items, select) = (Listed::<_, THREADS> { items, count: k }, memory.among_selected(k));
+    // SAFETY: as above.
+    let stage = unsafe { Stage::<_, THREADS>::carve(select, k) };
+    stage.clear();
+    // SAFETY: as above.
+    let of_warps = unsafe { Shared::carve(memory.extremes, const { extremes_words(THREADS) }) };
+    // SAFETY: as above.
+    let (least, greatest) = unsafe { block_extremes::<K::Ordered, THREADS>(of_warps, least, greatest) };
+    let index_bits = segment.len().wrapping_sub(1).bit_length();
+    let mut distribution = Distribution::of_keys(least, greatest, key_order, index_bits, BUCKETS);
+    // Unless the extremes agree in some low bits, the pass over all items is not worth it.
+    if least < greatest && greatest.minus(least).low().trailing_zeros() >= 5 {
+        // SAFETY: as above. The list is free until the items move there, and barriers lie in between.
+        let scratch = unsafe { Shared::carve(select.list, of_warps.len()) };
+        // SAFETY: as above.
+        let equal_bits = unsafe { equal_low_bits(&items, least, scratch) };
+        distribution = Distribution::of_multiples((least, greatest), equal_bits, index_bits, BUCKETS)
+            .unwrap_or(distribution);
+    }
+    // SAFETY: as above.
+    if unsafe { stage.write_sorted(segment, key_order, &items, distribution) } {
+        return;
+    }
+    // All items are selected, so the tie-break does not matter.
+    let call = (segment, Flags::SORTED);
+    // SAFETY: as above; the branches are the same in all threads.
+    let outcome =
+        unsafe { stage.write_ties_apart(call, key_order, &items, Coverage::Best, (least, greatest)) };
+    if !matches!(outcome, Outcome::Written) {
+        // SAFETY: as above.
+        unsafe { write_by_network(segment, key_order, items) };
+    }
+}
+
+/// The number of low bits in which the ordered keys of all items agree. One barrier.
+///
+/// Floats that hold integers or narrower floats have many such bits. Leaving them out frees buckets for the indices, which spread equal keys.
+///
+/// # Safety
+///
+/// As for [`block_extremes`]. `least` is the least key, and not all are equal.
+#[inline(always)]
+unsafe fn equal_low_bits<W: OrderedKey, const THREADS: u32>(
+    items: &Listed<W, THREADS>,
+    least: W,
+    of_warps: Shared<W>,
+) -> u32 {
+    // The bits of each distance from the least key, up to the lowest one that is set.
+    let mut fewest = W::WORST;
+    items.each(|ordered, _| {
+        let distance = ordered.minus(least);
+        fewest = fewest.min(distance ^ distance.minus(W::shifted(1, 0)));
+    });
+    // SAFETY: the caller's promise.
+    let (fewest, _) = unsafe { block_extremes::<W, THREADS>(of_warps, fewest, W::BEST) };
+    fewest.bit_length().wrapping_sub(1)
+}
+
+/// Writes the best of the `candidates`, as many as the segment selects, in the order of key and index. Their ordered keys lie from `least` to
+/// `greatest`.
+///
+/// # Safety
+///
+/// All `THREADS` threads of the block call it together; a barrier has followed the last write of a candidate, and the last use of `memory`, which is laid
+/// out for the selected items. The call does not prefer larger indices.
+#[inline(always)]
+pub(super) unsafe fn write_candidates<K: Key, const THREADS: u32>(
+    segment: &Segment<'_, K>,
+    key_order: KeyOrder<K>,
+    candidates: Listed<K::Ordered, THREADS>,
+    (least, greatest): (K::Ordered, K::Ordered),
+    memory: SelectMemory,
+) {
+    // SAFETY: the caller's promise, here and below.
+    let stage = unsafe { Stage::<_, THREADS>::carve(memory, segment.selected()) };
+    stage.clear();
+    // SAFETY: as above.
+    unsafe { block::sync() };
+    let distribution = Distribution::of(least, greatest, segment.len().wrapping_sub(1).bit_length(), BUCKETS);
+    // SAFETY: as above.
+    if !unsafe { stage.write_sorted(segment, key_order, &candidates, distribution) } {
+        // SAFETY: as above; the branch is the same in all threads.
+        unsafe { write_by_network(segment, key_order, candidates) };
+    }
+}
+
+/// Sorts the candidates by the network, and writes the best.
+///
+/// # Safety
+///
+/// All threads of the block call it together, after the stage has declined. If the call prefers larger indices, all candidates are selected.
+#[inline(always)]
+unsafe fn write_by_network<K: Key, const THREADS: u32>(
+    segment: &Segment<'_, K>,
+    key_order: KeyOrder<K>,
+    candidates: Listed<K::Ordered, THREADS>,
+) {
+    let Listed { items, count } = candidates;
+    // SAFETY: the caller's promise.
+    unsafe { sort::<THREADS>(count, |low, high| items.exchange(low, high)) };
+    for at in strided(opaque(thread::index()), segment.selected(), THREADS) {
+        segment.write_ordered(at, items.index(at), items.ordered(at), key_order);
+    }
+}

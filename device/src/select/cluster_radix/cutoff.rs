@@ -1,0 +1,126 @@
+//! The tie cutoff: which of a block's ties are selected, if the call asks for a deterministic set. (The [cutoff](crate::stages::cutoff) of the
+//! stages is something else: an item.)
+//!
+//! Ties are selected by index. The *preference* of a tie is a number, and lower numbers are selected first. It is the index, or, if larger indices
+//! are preferred, the index counted from the other end. A block selects the ties whose preference is below a limit.
+//!
+//! Up to 32 ties in the candidate buffer are compared with each other while they are written ([`preferred_before`]). For
+//! more, a scan over the keys in the order of their indices would need a barrier for every tile. Instead the block finds the
+//! limit by histograms of preferences, as the passes find the k-th key by histograms of keys: one sweep over its keys,
+//! rarely two. Ties can then be visited in any order.
+
+use super::candidates::Candidates;
+use super::group::Group;
+use super::memory::Memory;
+use super::tile::ThreadTile;
+use super::tuning::Tuning;
+use crate::arch::thread;
+use crate::primitives::interval::KeyInterval;
+use crate::primitives::ordered_key::Key;
+
+/// A block with up to this many ties compares them with each other: one for each lane of a warp. They are stored in the histogram.
+pub(super) const fn max_compared<K: Key, T: Tuning>() -> u32 {
+    let buckets = Memory::<K, T>::BUCKETS;
+    if buckets < thread::WARP { buckets } else { thread::WARP }
+}
+
+/// The preference of this lane's tie among the `own` ones in the histogram, at most [`max_compared`], and how many of them
+/// precede it. For a lane without a tie, the greatest preference, and all.
+///
+/// Any thread, after a barrier of the block that follows the last store.
+#[inline(always)]
+pub(super) fn preferred_before<K: Key, T: Tuning>(memory: Memory<K, T>, own: u32) -> (u32, u32) {
+    let lane = thread::lane();
+    let mine = if lane < own { memory.histogram.load(lane) } else { u32::MAX };
+    let mut before = 0;
+    // The trip count is a constant, so that the loads are in flight together. Places without a tie do not count.
+    for first in (0..const { max_compared::<K, T>() }).step_by(4) {
+        for (at, &its) in memory.histogram.load16(first).0.iter().enumerate() {
+            before += u32::from(first + (at as u32) < own && its < mine);
+        }
+    }
+    (mine, before)
+}
+
+/// The ties of a block that are selected: those whose preference is below a limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TieCutoff {
+    /// The mask that turns an index into its preference, by exclusive or.
+    tie_mask: u32,
+    limit: u32,
+}
+
+impl TieCutoff {
+    /// All ties.
+    pub(super) const ALL: Self = Self { tie_mask: 0, limit: u32::MAX };
+    /// No tie.
+    pub(super) const NONE: Self = Self { tie_mask: 0, limit: 0 };
+
+    /// Whether it selects no tie.
+    #[inline(always)]
+    pub(super) fn is_none(self) -> bool {
+        self.limit == 0
+    }
+
+    /// Whether the tie at `index` is selected.
+    #[inline(always)]
+    pub(super) fn selects(self, index: u32) -> bool {
+        index ^ self.tie_mask < self.limit
+    }
+
+    /// The keys of a tile that are selected if they are ties, as a bit mask.
+    #[inline(always)]
+    pub(super) fn selected_of<K: Key>(self, tile: &ThreadTile) -> u32 {
+        let lanes = const { K::PER_VEC16 as u32 };
+        // The indices of a vector are consecutive, and those selected are on one side of an edge.
+        let prefers_larger = self.tie_mask != 0;
+        let edge =
+            if prefers_larger { self.tie_mask.wrapping_add(1).wrapping_sub(self.limit) } else { self.limit };
+        let of = |first: u32| {
+            let below = (1 << edge.saturating_sub(first).min(lanes)) - 1;
+            if prefers_larger { !below & ((1 << lanes) - 1) } else { below }
+        };
+        let one = of(tile.first);
+        if const { ThreadTile::keys::<K>() > K::PER_VEC16 } { one | of(tile.second) << lanes } else { one }
+    }
+
+    /// Finds the cutoff that selects `k` of this block's keys with the ordered key `tie`, fewer than all.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together; its histogram is empty, and a barrier has followed the last access to it.
+    #[inline(always)]
+    pub(super) unsafe fn find<K: Key, T>(
+        candidates: &Candidates<'_, '_, K, T>,
+        group: &Group<K, T>,
+        tie: K::Ordered,
+        k: u32,
+    ) -> Self
+    where
+        T: Tuning,
+    {
+        let range = candidates.range;
+        let tie_mask = group.tie_mask();
+        let (a, b) = (range.begin() ^ tie_mask, range.end().wrapping_sub(1) ^ tie_mask);
+        let mut interval = KeyInterval { least: a.min(b), greatest: a.max(b), k };
+        loop {
+            let shift = interval.shift(const { Memory::<K, T>::BUCKETS });
+            let span = interval.greatest - interval.least;
+            let bucket = |key, index: u32| {
+                let offset = (index ^ tie_mask).wrapping_sub(interval.least);
+                let is_within = range.key_order.ordered(key) == tie && offset <= span;
+                if is_within { offset >> shift } else { const { Group::<K, T>::DISCARD } }
+            };
+            // SAFETY: the caller's promise; the interval is the same in the whole block, which resolving a pass
+            // synchronises.
+            unsafe { candidates.count(group, bucket) };
+            // SAFETY: the caller's promise; the interval is the same in the whole block and holds at least as many ties.
+            let bucket = unsafe { group.resolve_own(interval.k) };
+            interval = interval.narrowed(bucket.index, shift, interval.k.wrapping_sub(bucket.before));
+            // A single preference has one tie, which is then selected; unless keys have changed since they were counted.
+            if bucket.count == interval.k || interval.least == interval.greatest {
+                return Self { tie_mask, limit: interval.greatest + 1 };
+            }
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The ring: a circular buffer of stages in shared memory, through which bulk copies stream all chunks of a block in every pass.
+//!
+//! Chunk `c` uses stage `c mod S`, where `S` is the number of stages. If the block has no more chunks than stages, each chunk is copied once and
+//! stays. Otherwise each pass visits the chunks in the opposite order of the pass before. The last `S` chunks of that pass are still in their
+//! stages, so only the others are copied again.
+//!
+//! Each stage has two mbarriers: `filled` completes when its copy has landed, `emptied` when every thread has read the chunk. Only thread 0 waits
+//! for `emptied`, before it refills the stage, so warps need not keep in step. It refills a stage one chunk late, so that it rarely has to wait.
+//! Every thread arrives at `emptied`: one arrival per warp, behind a barrier of the warp, was slower, and the compute sanitizer's racecheck does not
+//! follow that order.
+
+use super::chunk_range::ChunkRange;
+use super::memory::{Memory, word};
+use super::tuning::Tuning;
+use crate::arch::mbarrier::Mbarrier;
+use crate::arch::{bulk, fence, thread};
+use crate::primitives::ordered_key::Key;
+use crate::primitives::segment::Segment;
+use core::hint::cold_path;
+
+/// Set in [`word::RING`] if the next pass goes backward.
+const BACKWARD: u32 = 1 << 31;
+
+/// The chunks that a pass visits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Visit {
+    /// All chunks.
+    All,
+    /// Those that are in stages before the first pass over all.
+    FirstWave,
+}
+
+/// A pass over the ring, the same in all threads of a block.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RingPass {
+    /// For each stage, the parity of the phase in which its last copy completes.
+    phases: u32,
+    /// The current chunk.
+    chunk: u32,
+    /// Its stage.
+    stage: u32,
+    /// The number of chunks yet to visit, this one included.
+    left: u32,
+    /// 1, or −1 backward.
+    step: u32,
+    /// Whether stages are filled again with other chunks.
+    refills: bool,
+}
+
+impl RingPass {
+    /// Begins a pass, at its first chunk.
+    #[inline(always)]
+    pub(super) fn begin<K: Key, T>(range: &ChunkRange<'_, K, T>, visit: Visit) -> Self
+    where
+        T: Tuning,
+    {
+        let (chunks, stages) = (chunks(range), stages(range));
+        if chunks <= stages || visit == Visit::FirstWave {
+            return Self { phases: 0, chunk: 0, stage: 0, left: chunks.min(stages), step: 1, refills: false };
+        }
+        let state = range.memory.state;
+        let ring = state.load(word::RING);
+        let backward = ring & BACKWARD != 0;
+        Self {
+            phases: state.load(word::STAGE_PHASES),
+            chunk: if backward { chunks - 1 } else { 0 },
+            stage: ring & !BACKWARD,
+            left: chunks,
+            step: if backward { 1u32.wrapping_neg() } else { 1 },
+            refills: true,
+        }
+    }
+
+    /// The current chunk, unless all have been visited.
+    #[inline(always)]
+    pub(super) fn chunk(&self) -> Option<u32> {
+        (self.left > 0).then_some(self.chunk)
+    }
+
+    /// Waits until the current chunk is in its stage, and returns that.
+    ///
+    /// # Safety
+    ///
+    /// The load has been started, and there is a current chunk.
+    #[inline(always)]
+    pub(super) unsafe fn wait<K: Key, T>(&self, range: &ChunkRange<'_, K, T>) -> u32
+    where
+        T: Tuning,
+    {
+        // SAFETY: the barrier was made before the block barrier in `load::start`. The phase is that of the stage's last
+        // copy, and the next one begins only when the whole block has read the stage.
+        unsafe { filled(range, self.stage).wait(self.phases >> self.stage & 1) };
+        self.stage
+    }
+
+    /// Moves on to the next chunk, and has stages filled again for chunks to come.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it, having waited for the current chunk; this one has read it.
+    #[inline(always)]
+    pub(super) unsafe fn advance<K: Key, T>(&mut self, range: &ChunkRange<'_, K, T>)
+    where
+        T: Tuning,
+    {
+        let stages = stages(range);
+        if self.refills {
+            if self.left > stages {
+                // SAFETY: each thread arrives once for each chunk that another replaces.
+                unsafe { emptied(range, self.stage).arrive() };
+                self.phases ^= 1 << self.stage;
+            }
+            if thread::index() == 0 {
+                cold_path();
+                // SAFETY: one thread.
+                unsafe { self.refill(range) };
+            }
+        }
+        self.left -= 1;
+        self.chunk = self.chunk.wrapping_add(self.step);
+        self.stage = wrap(self.stage.wrapping_add(self.step), stages, self.step);
+    }
+
+    /// Starts the copy that refills the previous chunk's stage, if there is one, once all threads have read that chunk.
+    ///
+    /// # Safety
+    ///
+    /// One thread calls it after each chunk, having arrived for that itself.
+    #[inline(always)]
+    unsafe fn refill<K: Key, T>(&self, range: &ChunkRange<'_, K, T>)
+    where
+        T: Tuning,
+    {
+        // The compiler must not compute anything of this ahead of the loop: registers are scarce there.
+        let range = &range.opaque();
+        let stages = stages(range);
+        // By now most threads have read the previous chunk, so its stage is refilled, not that of the current one. A single stage leaves no
+        // choice.
+        let late = u32::from(stages > 1);
+        let left = self.left + late;
+        if left > stages && left <= chunks(range) {
+            let stage = wrap(
+                self.stage.wrapping_sub(self.step & late.wrapping_neg()),
+                stages,
+                self.step.wrapping_neg(),
+            );
+            // Each stage takes the chunk that is `stages` further than the one it held.
+            let chunk = self.chunk.wrapping_add((stages - late).wrapping_mul(self.step));
+            // SAFETY: the phase completes with the arrivals for the chunk in the stage; there is one for each copy into it.
+            unsafe { emptied(range, stage).wait(self.phases >> stage & 1 ^ 1) };
+            // SAFETY: the caller's promise; the whole block has read the stage, and its last copy is complete.
+            unsafe { copy(&range.segment(), range, chunk, stage) };
+        }
+    }
+
+    /// Ends the pass: the next one begins where it ends, in the opposite direction.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, after the last chunk, and a barrier of the block follows before the next
+    /// pass.
+    #[inline(always)]
+    pub(super) unsafe fn end<K: Key, T>(self, range: &ChunkRange<'_, K, T>)
+    where
+        T: Tuning,
+    {
+        if !self.refills {
+            return;
+        }
+        // All threads have read what is about to change: some chunk has replaced another, which waited for every thread.
+        if thread::index() == 0 {
+            let state = range.memory.state;
+            state.store(word::STAGE_PHASES, self.phases);
+            let last = wrap(self.stage.wrapping_sub(self.step), stages(range), self.step.wrapping_neg());
+            state.store(word::RING, last | if self.step == 1 { BACKWARD } else { 0 });
+        }
+    }
+}
+
+/// A stage that one step may have taken past the last of `stages`, or below the first, wrapped around.
+#[inline(always)]
+fn wrap(stage: u32, stages: u32, step: u32) -> u32 {
+    if stage < stages {
+        stage
+    } else if step == 1 {
+        0
+    } else {
+        stages - 1
+    }
+}
+
+/// Makes the barriers of the stages and starts the copies of the first wave, a chunk for each stage.
+///
+/// # Safety
+///
+/// One thread calls it, before anyone uses the stages or the barriers; a barrier of the block is to follow.
+#[inline(always)]
+pub(super) unsafe fn start<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>)
+where
+    T: Tuning,
+{
+    let wave = chunks(range).min(stages(range));
+    for stage in 0..wave {
+        // SAFETY: the caller's promise.
+        unsafe { filled(range, stage).init(1) };
+    }
+    if chunks(range) > wave {
+        for stage in 0..wave {
+            // SAFETY: as above.
+            unsafe { emptied(range, stage).init(const { Memory::<K, T>::THREADS }) };
+        }
+    }
+    // This thread's copies complete on them.
+    fence::proxy_async();
+    for stage in 0..wave {
+        // SAFETY: the caller's promise.
+        unsafe { copy(segment, range, stage, stage) };
+    }
+}
+
+/// The number of stages of this block.
+#[inline(always)]
+fn stages<K: Key, T>(range: &ChunkRange<'_, K, T>) -> u32
+where
+    T: Tuning,
+{
+    range.memory.staged.len() / const { Memory::<K, T>::CHUNK_KEYS }
+}
+
+/// The number of chunks of this block.
+#[inline(always)]
+fn chunks<K: Key, T>(range: &ChunkRange<'_, K, T>) -> u32
+where
+    T: Tuning,
+{
+    range.keys().div_ceil(const { Memory::<K, T>::CHUNK_KEYS })
+}
+
+/// The barrier of a stage that completes when its copy has landed.
+#[inline(always)]
+fn filled<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrier
+where
+    T: Tuning,
+{
+    Mbarrier::at(range.memory.barriers, stage)
+}
+
+/// The barrier of a stage that completes when every thread has read it.
+#[inline(always)]
+fn emptied<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrier
+where
+    T: Tuning,
+{
+    Mbarrier::at(range.memory.barriers, const { T::POLICY.pipeline_stages } + stage)
+}
+
+/// Starts the copy of a chunk into a stage.
+///
+/// # Safety
+///
+/// One thread; the stage's barriers are made, its last copy, if any, is complete, and all threads have read what that
+/// brought.
+#[inline(always)]
+unsafe fn copy<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>, chunk: u32, stage: u32)
+where
+    T: Tuning,
+{
+    let chunk_keys = const { Memory::<K, T>::CHUNK_KEYS };
+    let number = chunk * chunk_keys;
+    let len = chunk_keys.min(range.keys() - number);
+    let to = range.memory.staged.slice(stage * chunk_keys, len);
+    let from = segment.keys().slice(u64::from(range.first + number), len.into());
+    let barrier = filled(range, stage);
+    // SAFETY: the caller's promise: this thread is the phase's only arrival, and the copy brings these bytes, fewer than
+    // 2^20.
+    unsafe {
+        barrier.arrive_expect(len * K::BYTES);
+    }
+    // SAFETY: as above. Chunks begin on lines and are whole vectors, in global memory by the split and in shared memory by
+    // the layout.
+    unsafe {
+        bulk::copy(to, from, barrier);
+    }
+}

@@ -1,0 +1,224 @@
+//! The scatter: writes every selected item at its offset in the output row, or in the sort buffer if the output is sorted.
+//!
+//! Keys better than the interval of the last pass fill the front of the row, and the selected keys of that interval the rest. The code calls the
+//! latter *ties*, although they need not be equal. In both parts a block's items follow those of the blocks before it in *scan order*, which is
+//! by ascending or by descending rank. For this each block adds its two counts to the counters of all blocks after it, which then hold the
+//! offsets of their first items. After one barrier of the group, each block writes its items without waiting for another.
+//!
+//! If the last pass has left few keys, these are written by their rank instead: see [`ranking`].
+
+use super::candidates::Candidates;
+use super::cutoff::{TieCutoff, max_compared};
+use super::destination::Destination;
+use super::group::Group;
+use super::memory::{Memory, word};
+use super::pass_result::Outcome;
+use super::ranking;
+use super::scatter_by_warps;
+use super::selected::{Round, Selected, TieOffsets};
+use super::tuning::Tuning;
+use crate::arch::{block, thread};
+use crate::primitives::interval::KeyInterval;
+use crate::primitives::ordered_key::Key;
+use crate::primitives::strided;
+use cluster_topk_abi::params::Flags;
+
+/// What the last pass says about which keys are selected.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Selection<W> {
+    /// The interval that holds the k-th key. What is better is selected.
+    pub(super) interval: KeyInterval<W>,
+    /// Which keys of the interval are selected.
+    pub(super) outcome: Outcome,
+}
+
+/// Writes the selected items of a round.
+///
+/// # Safety
+///
+/// All threads of the group call it together, after the passes that found `selection`. [`Round::Better`] comes once, after a
+/// pass over all keys.
+#[inline(always)]
+pub(super) unsafe fn scatter<K: Key, T>(
+    candidates: &Candidates<'_, '_, K, T>,
+    group: &Group<K, T>,
+    destination: &Destination<K, T>,
+    selection: Selection<K::Ordered>,
+    round: Round,
+) where
+    T: Tuning,
+{
+    let Selection { interval, outcome } = selection;
+    let range = candidates.range;
+    let segment = range.segment();
+    let better_total = segment.selected() - interval.k;
+    let mut cutoff = TieCutoff::ALL;
+    let mut tie_offsets = TieOffsets::Claimed;
+    if round == Round::Better {
+        // SAFETY: the caller's promise.
+        unsafe { share_better_counts(group, range.memory) };
+    } else {
+        let exchange = if outcome == Outcome::Rankable {
+            // SAFETY: the caller's promise; the outcome is the same in the whole group.
+            Exchange::Keys { has_sent: unsafe { ranking::send(candidates, group, interval) } }
+        } else {
+            Exchange::CountsOnly
+        };
+        // SAFETY: the caller's promise.
+        unsafe { share_counts(group, range.memory, better_total, round, exchange) };
+        if outcome == Outcome::Rankable {
+            cutoff = TieCutoff::NONE;
+            let store = |rank, index, key| {
+                destination.store(&segment, range.key_order, group, better_total + rank, index, key);
+            };
+            // SAFETY: as above; the counts have been sent.
+            unsafe { ranking::rank_sent(candidates, group, interval.k, store) };
+        } else if range.flags().contains(Flags::DETERMINISTIC) && outcome != Outcome::Exact {
+            let before = range.memory.state.load(word::NEXT_TIE).wrapping_sub(better_total);
+            let own = group.own_ties(before);
+            let selected = interval.k.saturating_sub(before);
+            if 0 < selected
+                && selected < own
+                && own <= const { max_compared::<K, T>() }
+                && candidates.buffered().is_some()
+            {
+                tie_offsets = TieOffsets::Compared;
+            } else {
+                // SAFETY: the caller's promise; the branch is the same in the whole block. The counters move after it only.
+                unsafe { block::sync() };
+                if selected == 0 {
+                    cutoff = TieCutoff::NONE;
+                } else if selected < own {
+                    // SAFETY: as above; the interval is a single value if not all of it is selected, and the passes left the
+                    // histogram empty.
+                    cutoff = unsafe { TieCutoff::find(candidates, group, interval.greatest, selected) };
+                }
+            }
+        }
+    }
+
+    let selected = Selected { candidates, group, destination, segment, interval, cutoff };
+    match candidates.buffered() {
+        // SAFETY: the caller's promise; the counts and the cutoff are behind a barrier of the block.
+        Some(count) => unsafe { selected.scatter_candidates(count, tie_offsets) },
+        // SAFETY: as above.
+        None if const { T::LARGE_K } => unsafe { scatter_by_warps::scatter_all(selected, round) },
+        // SAFETY: as above.
+        None => unsafe { selected.scatter_all() },
+    }
+    if round == Round::Better {
+        // SAFETY: as above.
+        unsafe { block::sync() };
+        if thread::index() == 0 {
+            let memory = range.memory;
+            // All that were counted as better have been written.
+            memory.state.store(word::OWN_BETTER, 0);
+            memory.written_early().store(0, better_total);
+            memory.written_below().store(0, interval.least);
+        }
+    }
+}
+
+/// Adds this block's count of better keys to the counters of all blocks after it, before the k-th key is known. One barrier
+/// of the block, and one of the group.
+///
+/// # Safety
+///
+/// All threads of the group call it together, after a pass.
+#[inline(always)]
+unsafe fn share_better_counts<K: Key, T: Tuning>(group: &Group<K, T>, memory: Memory<K, T>) {
+    // Any thread may have stored the block's count.
+    // SAFETY: the caller's promise.
+    unsafe { block::sync() };
+    if group.is_single() {
+        return;
+    }
+    let own = memory.state.load(word::OWN_BETTER);
+    let (from, to) = group.successors();
+    // Thread 0 fences for its block, whose threads have all read other blocks' memory.
+    let mut needs_fence = thread::index() == 0;
+    for rank in strided(from + thread::index(), to, const { Memory::<K, T>::THREADS }) {
+        needs_fence = true;
+        // SAFETY: the barriers of a pass have gone before, and one that all wait for is below.
+        unsafe { memory.state.at(rank) }.add(word::NEXT_EARLY, own);
+    }
+    // SAFETY: as above.
+    unsafe { group.sync(needs_fence) };
+}
+
+/// What blocks send each other before they write.
+#[derive(Clone, Copy)]
+enum Exchange {
+    /// The counts that the offsets follow from.
+    CountsOnly,
+    /// Also keys to be ranked, and how many these are.
+    Keys {
+        /// Whether this thread has sent any.
+        has_sent: bool,
+    },
+}
+
+/// Adds this block's counts of better keys and of ties to the counters of all blocks after it. One barrier of the group, and
+/// one of the block.
+///
+/// # Safety
+///
+/// All threads of the group call it together, after the passes.
+#[inline(always)]
+unsafe fn share_counts<K: Key, T: Tuning>(
+    group: &Group<K, T>,
+    memory: Memory<K, T>,
+    better_total: u32,
+    round: Round,
+    exchange: Exchange,
+) {
+    let state = memory.state;
+    let sends_keys = matches!(exchange, Exchange::Keys { .. });
+    if group.is_single() {
+        if thread::index() == 0 {
+            state.store(word::NEXT_TIE, better_total);
+            if round == Round::Rest {
+                state.store(word::NEXT_BETTER, memory.written_early().load(0));
+            }
+        }
+        // SAFETY: the caller's promise.
+        unsafe { block::sync() };
+        if sends_keys {
+            if thread::index() == 0 {
+                ranking::send_count(memory, group, 0);
+            }
+            // SAFETY: as above; the branch is the same in the whole block.
+            unsafe { block::sync() };
+        }
+        return;
+    }
+    // Any thread may have stored the block's counts.
+    // SAFETY: the caller's promise.
+    unsafe { block::sync() };
+    let sends_count = sends_keys && thread::index() < group.width();
+    if sends_count {
+        ranking::send_count(memory, group, thread::index());
+    }
+    let (own_better, own_ties) = (state.load(word::OWN_BETTER), state.load(word::OWN_TIES));
+    let (from, to) = group.successors();
+    // Thread 0 fences for its block, whose threads have all read other blocks' memory.
+    let mut needs_fence =
+        matches!(exchange, Exchange::Keys { has_sent: true }) || thread::index() == 0 || sends_count;
+    for rank in strided(from + thread::index(), to, const { Memory::<K, T>::THREADS }) {
+        needs_fence = true;
+        // SAFETY: the barriers of the passes have gone before, and one that all wait for is below.
+        let peer = unsafe { state.at(rank) };
+        peer.add(word::NEXT_BETTER, own_better);
+        peer.add(word::NEXT_TIE, own_ties);
+    }
+    if thread::index() == 0 {
+        state.add_in_cluster(word::NEXT_TIE, better_total);
+        if round == Round::Rest {
+            state.add_in_cluster(word::NEXT_BETTER, memory.written_early().load(0));
+        }
+    }
+    // After this barrier no block uses another's memory, so each may exit when it is done. Only the sort buffer is the
+    // leader's, and has a barrier of its own.
+    // SAFETY: as above.
+    unsafe { group.sync(needs_fence) };
+}

@@ -1,0 +1,192 @@
+//! The selecting kernel of the grid backend: any number of thread blocks per segment, which exchange results through global memory. It
+//! serves long segments on GPUs without clusters; elsewhere it is launched if it is estimated to be faster than the cluster kernel. For many
+//! segments, [`run_single`] gives each a single block.
+//!
+//! 1. *Sample.* Every block bounds the k-th item by the same sample of the keys; many blocks take a larger one together.
+//! 2. *Filter.* All keys are read once. Each block keeps those of its part that are within the bound, its candidates.
+//! 3. *Gather.* If the candidates of all blocks fit the buffer of one, the last block to arrive at the barrier goes on with them alone. Otherwise
+//!    each block goes on with its own. If the bound was wrong, or a block has more candidates than fit its buffer, all keys are candidates again.
+//! 4. *Select.* A block that is alone selects, sorts and writes the items in one pass, if it can. Otherwise:
+//! 5. *Refine.* Histograms of the candidates find the k-th item.
+//! 6. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block gathers, sorts and writes them instead.
+//!
+//! Of short segments one block of the group selects alone.
+
+mod steps;
+
+use crate::arch::shared::Shared;
+use crate::arch::{Scalar, block, opaque, thread};
+use crate::group::{Grid, Group};
+use crate::primitives::items::Items;
+use crate::primitives::ordered_key::{Key, KeyOrder};
+use crate::primitives::segment::Segment;
+use crate::source::{Keys, Remaining};
+use crate::stages::cutoff::Preference;
+use crate::stages::filter::filter;
+use crate::stages::refine::{Search, refine};
+use crate::stages::select::{BucketSelect, Coverage, Outcome};
+use cluster_topk_abi::params::GridParams;
+use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
+use steps::Gathered;
+
+/// Where the number of this block's candidates lies among the words at the front of shared memory.
+const COUNT: u32 = 2;
+
+/// The most keys for each thread of a block in segments that one block of a group selects from alone.
+const SHORT: u32 = 16;
+
+/// Selects from the segment of this block's group.
+///
+/// There is no loop over segments. With one, the compiler computes much in advance and spills it, which delays the first load by microseconds.
+///
+/// # Safety
+///
+/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks of `THREADS` threads as [`GridParams`] says,
+/// and the dynamic shared memory of [`GridMemory`]; cooperatively if groups have several members. `params` describes live device memory, and the part of
+/// the workspace that [`GridWorkspace`] names is zero.
+#[inline(always)]
+pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &GridParams) {
+    // SAFETY: the caller's promise.
+    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.members.max(1)) };
+    if worker.group < params.call.num_segments {
+        // SAFETY: as above; the whole group is here.
+        unsafe { worker.select(worker.group) };
+    }
+}
+
+/// [`run`] for groups of one block, without the code for larger ones. Each selects from one segment after another.
+///
+/// # Safety
+///
+/// As for [`run`], but with any number of groups; [`GridParams::members`] is 1.
+#[inline(always)]
+pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &GridParams) {
+    // SAFETY: the caller's promise.
+    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1) };
+    let mut number = worker.group;
+    while number < params.call.num_segments {
+        // SAFETY: the caller's promise; the whole block is here.
+        unsafe { worker.select(number) };
+        number = number.saturating_add(params.groups.max(1));
+        // Some threads may still be reading the candidates.
+        // SAFETY: as above; the trip count is the same in the whole block.
+        unsafe { block::sync() };
+    }
+}
+
+/// A block of the kernel: its parameters and its place in its group.
+///
+/// Offsets into memory are computed from [`opaque`] values where they are used. Otherwise the compiler computes them in advance and keeps them
+/// in registers.
+struct Worker<'p, K, const THREADS: u32, const BUCKETS: u32> {
+    params: &'p GridParams,
+    grid: Grid<THREADS, BUCKETS>,
+    /// The number of its group.
+    group: u32,
+    of: core::marker::PhantomData<K>,
+}
+
+impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, BUCKETS> {
+    const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
+    /// Where the scratch of scans and reductions starts.
+    const SCRATCH: u32 = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0).scratch;
+
+    /// This block, in a group of `members`.
+    ///
+    /// # Safety
+    ///
+    /// As for [`run`].
+    #[inline(always)]
+    unsafe fn new(params: &'p GridParams, members: u32) -> Self {
+        let (group, rank) = (thread::block_index() / members, thread::block_index() % members);
+        // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0 here.
+        let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
+        let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
+        let exchange = params.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
+        // SAFETY: the caller's promise.
+        let grid = unsafe { Grid::new(rank, members, exchange, &memory) };
+        Self { params, grid, group, of: core::marker::PhantomData }
+    }
+
+    /// This block's shared memory, and how many selected items it has room for.
+    #[inline(always)]
+    fn memory(&self) -> (GridMemory, u32) {
+        let (candidates, listed) = (opaque(self.params.candidates), opaque(self.params.call.order_items));
+        (GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, candidates, listed), listed)
+    }
+
+    /// The buffer for this block's candidates, and how many fit it.
+    #[inline(always)]
+    fn candidates(&self) -> (Items<K::Ordered, u32>, u32) {
+        let capacity = self.params.candidates;
+        let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, capacity, 0);
+        // SAFETY: the launch provides the memory.
+        (unsafe { Items::carve(memory.candidates, memory.indices, capacity) }, capacity)
+    }
+
+    /// Selects from a segment.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together; only once if it has several blocks.
+    #[inline(always)]
+    unsafe fn select(&mut self, number: u32) {
+        let call = &self.params.call;
+        // SAFETY: the promise made with the parameters.
+        let segment = unsafe { Segment::<K>::of(call, number.into()) };
+        if self.grid.rank() == 0 {
+            segment.fill(thread::index(), THREADS);
+        }
+        let k = segment.selected();
+        if k == 0 {
+            return;
+        }
+        if segment.len() <= const { SHORT * THREADS } {
+            // One block alone takes less time than a barrier between several.
+            if self.grid.rank() > 0 {
+                return;
+            }
+            self.grid = self.grid.alone();
+        }
+        // SAFETY: the caller's promise; a block that is alone is a group.
+        unsafe { self.select_together(&segment, k) };
+    }
+
+    /// Selects the `k` best keys of a segment, at least one.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    unsafe fn select_together(&mut self, segment: &Segment<'_, K>, k: u32) {
+        let call = &self.params.call;
+        let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, segment.len()));
+        let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
+        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
+        let sampled = unsafe { self.sample(&keys, (k, segment.len()), preference) };
+        // SAFETY: the word is there.
+        let count = unsafe { Shared::carve(4 * COUNT, 1) };
+        // SAFETY: as above.
+        let own = unsafe { filter(&keys, (sampled.cutoff, preference), self.candidates(), count) };
+        // SAFETY: as above.
+        let Some(gathered) = (unsafe { self.gather(own, k, sampled) }) else { return };
+        let Gathered { mut group, candidates, mut search } = gathered;
+        let (memory, listed) = self.memory();
+        if let Some(candidates) = &candidates
+            && group.size() == 1
+            && k <= listed
+        {
+            // SAFETY: the launch provides the memory.
+            let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
+            // SAFETY: the caller's promise; each thread reads the candidates that it has written.
+            let outcome = unsafe { select.write_best(segment, key_order, candidates, Coverage::Best) };
+            let Outcome::Declined { least, greatest } = outcome else { return };
+            search = Search { least, greatest, has_better: false, ..search };
+        }
+        let source = Remaining { candidates, keys: &keys };
+        // SAFETY: the caller's promise, here and below.
+        let cutoff = unsafe { refine(&mut group, &source, preference, search) };
+        // SAFETY: as above.
+        unsafe { self.write(segment, &mut group, &source, (cutoff, preference)) };
+    }
+}

@@ -1,0 +1,188 @@
+//! The steps of the grid kernel that exchange keys through the group's buffers in global memory: sample, gather and write.
+
+use super::Worker;
+use crate::arch::shared::Shared;
+use crate::arch::{Scalar, begin_stage, block, opaque, thread};
+use crate::group::{Counter, Grid, Group};
+use crate::primitives::extremes::extremes_words;
+use crate::primitives::ordered_key::Key;
+use crate::primitives::radix_sort::Records;
+use crate::primitives::segment::Segment;
+use crate::primitives::{block_scan_scratch, strided};
+use crate::source::{Candidates, Keys, Remaining};
+use crate::stages::bound::group_sample::GroupSample;
+use crate::stages::bound::sample::{Sampled, sample};
+use crate::stages::cutoff::{Cutoff, Preference};
+use crate::stages::refine::Search;
+use crate::stages::scatter::scatter;
+use crate::stages::sort::{ITEMS, SortBuffer};
+use cluster_topk_abi::params::Flags;
+use cluster_topk_abi::policy::GridWorkspace;
+
+/// What [`Worker::gather`] leaves to select from.
+pub(super) struct Gathered<W, const THREADS: u32, const BUCKETS: u32> {
+    /// The blocks that go on with the segment: the whole group, or this block alone.
+    pub(super) group: Grid<THREADS, BUCKETS>,
+    /// The candidates of this block; `None` if all keys of its part count as candidates.
+    pub(super) candidates: Option<Candidates<W, THREADS>>,
+    /// Where the k-th item is searched for.
+    pub(super) search: Search<W>,
+}
+
+impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCKETS> {
+    /// Bounds the `k`-th item: by a sample that the group takes together, or by one that each block takes.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    pub(super) unsafe fn sample(
+        &mut self,
+        keys: &Keys<'_, K, THREADS>,
+        k_of_len: (u32, u32),
+        preference: Preference,
+    ) -> Sampled<K::Ordered> {
+        // SAFETY: the launch provides the memory; scans and reductions use it in turn.
+        let extremes = unsafe { Shared::carve(Self::SCRATCH, const { extremes_words(THREADS) }) };
+        let (buffer, room) = self.candidates();
+        let Some(of_group) = GroupSample::of(keys, k_of_len, self.grid.size(), room) else {
+            // SAFETY: the caller's promise, here and below.
+            return unsafe {
+                sample(&mut self.grid.alone(), keys, k_of_len, preference, room, extremes, || ())
+            };
+        };
+        let delegates = self.buffer(&self.grid);
+        // SAFETY: as above; as many records as candidates have room.
+        unsafe { of_group.delegate(keys, self.grid.rank(), preference, delegates) };
+        begin_stage!("barrier");
+        // SAFETY: as above.
+        unsafe { self.grid.sync() };
+        let mut alone = self.grid.alone();
+        // SAFETY: as above.
+        unsafe { of_group.bound::<_, _, THREADS>(&mut alone, delegates, buffer, preference, extremes) }
+    }
+
+    /// The one of the group's two buffers that is in use between the last barrier and the next one.
+    #[inline(always)]
+    fn buffer(&self, group: &Grid<THREADS, BUCKETS>) -> Records<K::Ordered> {
+        let (members, candidates) = (self.params.members, opaque(self.params.candidates));
+        let layout = GridWorkspace::of(
+            Self::POLICY,
+            <K::Ordered as Scalar>::BYTES,
+            self.params.groups,
+            members,
+            candidates,
+        );
+        let before = layout.buffer_bytes.wrapping_mul(u64::from(opaque(self.group)));
+        let buffers = self.params.workspace.wrapping_add(layout.zeroed_bytes()).wrapping_add(before);
+        // SAFETY: the launch provides the workspace, and only this group uses its part. Who reads a buffer has done so before it arrives at
+        // the next barrier, and the buffer is written again after that.
+        unsafe { Records::half(buffers, candidates, group.buffer_parity()) }
+    }
+
+    /// Brings the candidates together, of which this block has `own`. Returns `None` if another block goes on with the segment alone.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    pub(super) unsafe fn gather(
+        &mut self,
+        own: u32,
+        k: u32,
+        sampled: Sampled<K::Ordered>,
+    ) -> Option<Gathered<K::Ordered, THREADS, BUCKETS>> {
+        begin_stage!("gather");
+        let (candidates, capacity) = self.candidates();
+        let (least, greatest) = (sampled.least.widen(), sampled.cutoff.ordered.widen());
+        let (mut group, mut count) = (self.grid, own);
+        let (mut total, mut overflows, mut limits) = (own, u32::from(own > capacity), (least, greatest));
+        if group.size() > 1 {
+            if thread::index() == 0 {
+                self.grid.add(Counter::Overflows, overflows);
+                if self.grid.rank() == 0 {
+                    self.grid.set_limits(least, greatest);
+                }
+            }
+            let buffer = self.buffer(&group);
+            // SAFETY: the caller's promise.
+            let first = unsafe { self.grid.claim_of(Counter::Candidates, own) };
+            for at in strided(thread::index(), own.min(capacity), THREADS) {
+                let to = first.saturating_add(at);
+                if to < capacity {
+                    buffer.set(to, candidates.ordered(at), candidates.index(at));
+                }
+            }
+            begin_stage!("barrier");
+            // SAFETY: as above.
+            let is_last = unsafe { self.grid.sync() };
+            group = self.grid;
+            (total, overflows) = (group.get(Counter::Candidates), group.get(Counter::Overflows));
+            // All members use the first one's limits, so that they take the same branches even if keys have changed meanwhile.
+            limits = group.limits();
+            if k <= total && total <= capacity {
+                if !is_last {
+                    return None;
+                }
+                buffer.copy_to(candidates, total, THREADS);
+                (group, count) = (group.alone(), total);
+            }
+        }
+        let all = Search::among_all::<K>(k);
+        Some(if k <= total && overflows == 0 {
+            let (least, greatest) = (K::Ordered::truncate(limits.0), K::Ordered::truncate(limits.1));
+            let search = Search { least, greatest: greatest.min(all.greatest), has_better: true, ..all };
+            Gathered { group, candidates: Some(Candidates { items: candidates, count }), search }
+        } else {
+            Gathered { group, candidates: None, search: all }
+        })
+    }
+
+    /// Writes the items within the cutoff to the segment's output row.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    pub(super) unsafe fn write(
+        &self,
+        segment: &Segment<'_, K>,
+        group: &mut Grid<THREADS, BUCKETS>,
+        source: &Remaining<'_, '_, K, Candidates<K::Ordered, THREADS>, THREADS>,
+        cutoff: (Cutoff<K::Ordered>, Preference),
+    ) {
+        let key_order = source.keys.key_order;
+        let ((memory, listed), capacity) = (self.memory(), self.params.candidates);
+        let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
+        let buffer = self.buffer(group);
+        // SAFETY: the launch provides the memory for so many items.
+        let sort = unsafe { SortBuffer::<K::Ordered, THREADS, ITEMS>::carve(memory.order, sorted) };
+        let (is_sorted, is_alone, selected) = (sorted > 0, group.size() == 1, segment.selected());
+        let store = |place, ordered, index| {
+            if is_alone || !is_sorted {
+                sort.set_or_write(segment, key_order, (place, ordered, index));
+            } else if place < capacity {
+                buffer.set(place, ordered, index);
+            }
+        };
+        // SAFETY: the launch provides the memory; scans and reductions use it in turn.
+        let scratch = unsafe { Shared::carve(Self::SCRATCH, const { block_scan_scratch(THREADS) }) };
+        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
+        unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, store) };
+        if !is_sorted {
+            return;
+        }
+        let count = selected.min(sort.capacity);
+        if !is_alone {
+            // SAFETY: as above.
+            if !unsafe { group.sync() } {
+                return;
+            }
+            buffer.copy_to(sort.items, count.min(capacity), THREADS);
+        }
+        // SAFETY: as above.
+        unsafe { block::sync() };
+        // SAFETY: as above.
+        unsafe { sort.write_sorted(segment, key_order, count) };
+    }
+}

@@ -1,0 +1,3 @@
+//! How a block finds its candidates.
+
+pub(super) mod held;

@@ -1,0 +1,224 @@
+//! Selects up to 8 of up to 256 contiguous keys with a [subwarp], so that one warp serves four or eight segments. Expert routing has such shapes.
+//!
+//! 1. *Load* the keys into registers, 16 bytes at a time if they are aligned.
+//! 2. *Find the k-th key* exactly, with a sorting network. Unlike [`warp_select`](super::warp), this needs no bound and no fallback.
+//! 3. *List* the indices of the selected keys in shared memory. Ties are always selected by index.
+//! 4. *Write* the items, each at its rank if the output is sorted.
+//!
+//! `warp_select` spends most instructions on steps that take as long for 64 keys as for 256. Here the segments of a warp share them.
+//!
+//! If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the list depends on the first load alone.
+
+use crate::arch::global::Global;
+use crate::arch::shared::Shared;
+use crate::arch::{Vec16, thread, warp};
+use crate::primitives::items::Items;
+use crate::primitives::ordered_key::{Key, KeyOrder};
+use crate::primitives::segment::Segment;
+use crate::primitives::set::Set;
+use crate::primitives::ties::Ties;
+use crate::primitives::{subwarp, subwarp_reduce};
+use cluster_topk_abi::params::{Flags, KernelParams};
+use cluster_topk_abi::policy::SubwarpTile;
+
+const MAX_K: u32 = SubwarpTile::MAX_K;
+
+/// Selects from one segment with every `LANES` threads.
+///
+/// # Safety
+///
+/// Launched with blocks of [`SubwarpTile::THREADS`] threads and [`SubwarpTile::shared_bytes`] of dynamic shared memory; `params` describes live
+/// device memory. There is at least one segment. The keys of each are contiguous, there are at most `ITEMS × LANES`, and at most
+/// [`SubwarpTile::MAX_K`] are selected.
+#[inline(always)]
+pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(params: &KernelParams) {
+    let in_block = thread::index() / LANES;
+    let number = thread::block_index() * (SubwarpTile::THREADS / LANES) + in_block;
+    // Subwarps beyond the last segment must take part in the shuffles. They read the last segment, and select nothing.
+    let exists = number < params.num_segments;
+    // SAFETY: the caller's promise.
+    let segment = unsafe { Segment::<K>::of(params, number.min(params.num_segments - 1).into()) };
+    let k = if exists { segment.selected() } else { 0 };
+    if exists {
+        segment.fill(subwarp::lane::<LANES>(), LANES);
+    }
+    let front = in_block * SubwarpTile::SEGMENT_BYTES;
+    // SAFETY: this subwarp's part of the bytes that the launch provides.
+    let selected = unsafe { Shared::carve(front + SubwarpTile::SELECTED, MAX_K) };
+    // SAFETY: the front of that part. Keys of up to 32 bits need no separate memory for their indices.
+    let sorted = unsafe { Items::carve(front, front, MAX_K) };
+
+    let key_order = KeyOrder::of(params);
+    // SAFETY: no lane has left, and the branches have ended.
+    let tile = unsafe { Tile::<K, ITEMS, LANES>::load(segment.keys(), key_order) };
+    // SAFETY: as above; `k` is at most the length, and at most `MAX_K` by the caller's promise.
+    unsafe { tile.list_best(k, Ties::of(params.flags), selected) };
+    // SAFETY: all lanes are here.
+    unsafe { warp::sync(warp::ALL) };
+    // SAFETY: all lanes are here, and the list is complete.
+    unsafe { write::<K, LANES>(&segment, key_order, k, selected, sorted) };
+}
+
+/// A lane's keys. The lanes take turns by vectors of 16 bytes, so a lane's items ascend by index.
+struct Tile<K: Key, const ITEMS: usize, const LANES: u32> {
+    /// The ordered keys, padded with that of the worst key there can be.
+    held: [K::Ordered; ITEMS],
+    /// The number of items before the padding.
+    count: u32,
+}
+
+impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
+    /// Keys per vector.
+    const VECTOR: u32 = K::PER_VEC16 as u32;
+    /// Keys from one vector of a lane to its next.
+    const STEP: u32 = Self::VECTOR * LANES;
+
+    /// The index in the segment of a lane's item.
+    #[inline(always)]
+    fn index(lane: u32, item: u32) -> u32 {
+        lane * Self::VECTOR + item + (item & !(Self::VECTOR - 1)) * (LANES - 1)
+    }
+
+    /// Loads this lane's part of the keys of a segment.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together.
+    #[inline(always)]
+    unsafe fn load(all: Global<K>, key_order: KeyOrder<K>) -> Self {
+        const { assert!(ITEMS <= 32 && ITEMS.is_multiple_of(K::PER_VEC16)) };
+        let first = Self::index(subwarp::lane::<LANES>(), 0);
+        let left = (all.len() as u32).saturating_sub(first);
+        let count = left / Self::STEP * Self::VECTOR + (left % Self::STEP).min(Self::VECTOR);
+        let own = all.slice(first.into(), left.into());
+        let position = |item: usize| u64::from(Self::index(0, item as u32));
+
+        let worst = key_order.worst();
+        let mut keys = [worst; ITEMS];
+        let has_whole_vectors = own.elements_to_align16() == 0 && count.is_multiple_of(Self::VECTOR);
+        // SAFETY: the caller's promise.
+        if unsafe { warp::all(warp::ALL, has_whole_vectors) } {
+            let padding = Vec16::gather(|_| worst);
+            // All loads are issued before the first vector is unpacked, so that they are in flight together.
+            let mut vectors = [padding; ITEMS];
+            for (nth, vector) in vectors[..ITEMS / K::PER_VEC16].iter_mut().enumerate() {
+                if nth as u32 * Self::VECTOR < count {
+                    *vector = own.load16_once(position(nth * K::PER_VEC16));
+                }
+            }
+            for (item, key) in keys.iter_mut().enumerate() {
+                *key = vectors[item / K::PER_VEC16].get(item % K::PER_VEC16);
+            }
+        } else {
+            // These loads go through the L1 cache, since several of them read the same sector.
+            for (item, key) in keys.iter_mut().enumerate() {
+                if (item as u32) < count {
+                    *key = own.load(position(item));
+                }
+            }
+        }
+        Self { held: key_order.ordered_each(&keys), count }
+    }
+
+    /// Stores the indices of the `k` best keys of the subwarp in `list`, in any order.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together. Those of a subwarp have the same `k`: at most [`MAX_K`], and at most the number of their keys.
+    #[inline(always)]
+    unsafe fn list_best(&self, k: u32, ties: Ties, list: Shared<u32>) {
+        // SAFETY: the caller's promise.
+        let kth = unsafe { subwarp::kth_least::<_, ITEMS, LANES>(&self.held, k) };
+        // The padding ties with the k-th key if that is the worst there can be.
+        let are_keys = !u32::MAX.unbounded_shl(if k == 0 { 0 } else { self.count });
+        let mut items = Set::matching(&self.held, |ordered| ordered <= kth).low_word() & are_keys;
+        // SAFETY: as above.
+        let (mut offset, mut total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
+        // SAFETY: as above.
+        if !unsafe { warp::all(warp::ALL, total == k) } {
+            // A segment of this warp has more ties than it selects.
+            let tied = Set::matching(&self.held, |ordered| ordered == kth).low_word() & are_keys;
+            items ^= tied;
+            // SAFETY: as above; the branch is the same in all lanes.
+            (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
+            // SAFETY: as above. At most k keys are better than the k-th, and with the ties there are at least k.
+            unsafe { Self::list_ties(tied, ties, list.slice(total, k - total)) };
+        }
+        while items != 0 {
+            let item = items.ilog2();
+            list.store(offset, Self::index(subwarp::lane::<LANES>(), item));
+            items ^= 1 << item;
+            offset += 1;
+        }
+    }
+
+    /// Fills `list` with the indices of the preferred ties. `tied` is the bit mask of this lane's ties.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together. Those of a subwarp have the same list, and enough ties to fill it.
+    #[inline(always)]
+    unsafe fn list_ties(tied: u32, ties: Ties, list: Shared<u32>) {
+        // If larger indices are preferred, items, lanes and indices are counted from the end of the tile.
+        let (mut tied, mirror) = if ties == Ties::LARGER_INDEX {
+            (tied.reverse_bits() >> (32 - ITEMS), ITEMS as u32 * LANES - 1)
+        } else {
+            (tied, 0)
+        };
+        let lane = subwarp::lane::<LANES>() ^ (mirror % LANES);
+        // SAFETY: the caller's promise.
+        for offset in 0..unsafe { warp::reduce_max(warp::ALL, list.len()) } {
+            // A lane without ties has item 32, whose index is beyond the tile.
+            let own = Self::index(lane, tied.trailing_zeros());
+            // SAFETY: as above; the trip count is the same in all lanes.
+            let least = unsafe { subwarp_reduce::<_, LANES>(own, u32::min) };
+            if own == least && offset < list.len() {
+                list.store(offset, own ^ mirror);
+                tied &= tied - 1;
+            }
+        }
+    }
+}
+
+/// Writes the `k` items whose indices are in `list`. `sorted` is scratch memory.
+///
+/// # Safety
+///
+/// All 32 lanes call it together, after a barrier that follows the stores to the list.
+#[inline(always)]
+unsafe fn write<K: Key, const LANES: u32>(
+    segment: &Segment<'_, K>,
+    key_order: KeyOrder<K>,
+    k: u32,
+    list: Shared<u32>,
+    sorted: Items<K::Ordered>,
+) {
+    let offset = |nth: usize| nth as u32 * LANES + subwarp::lane::<LANES>();
+    // Items beyond the k-th are padding, which ranks last.
+    let mut items = [(u32::from(u16::MAX), key_order.worst()); MAX_K as usize];
+    let items = &mut items[..(MAX_K / LANES) as usize];
+    for (nth, (index, key)) in items.iter_mut().enumerate() {
+        if offset(nth) < k {
+            *index = list.load(offset(nth));
+            *key = segment.keys().load((*index).into());
+        }
+    }
+    let sorts = segment.flags().contains(Flags::SORTED);
+    if sorts {
+        for (nth, &(index, key)) in items.iter().enumerate() {
+            sorted.set(offset(nth), key_order.ordered(key), index);
+        }
+        // SAFETY: the caller's promise; the flags are the same in all lanes.
+        unsafe { warp::sync(warp::ALL) };
+    }
+    let row = segment.pairs_row();
+    for (nth, &(index, key)) in items.iter().enumerate() {
+        if offset(nth) < k {
+            let to = if sorts { sorted.rank_within(offset(nth), 0, MAX_K) } else { offset(nth) };
+            match row {
+                Some(row) => row.write(to, index, key),
+                None => segment.write_key(to, index, key),
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Selects from the keys of a segment within a bound, if these *candidates* are few: the last step of [`warp_select`](crate::select::warp), and
+//! of [`block_select`](crate::select::block).
+//!
+//! 1. *Stage.* Each thread copies its keys within the bound to a column of its own in shared memory, since registers cannot be addressed by
+//!    a number.
+//! 2. *Gather.* It adds them to the candidates of all threads, with their indices.
+//! 3. *Write.* One warp selects the k best: see [`best_candidates`](super::write_best). For larger k all threads of a block do:
+//!    [`block_candidates`](crate::select::block::write_best).
+
+use crate::arch::shared::Shared;
+use crate::primitives::items::Items;
+use crate::primitives::ordered_key::OrderedKey;
+use crate::primitives::set::Set;
+use cluster_topk_abi::policy::WarpMemory;
+
+/// The most candidates of which the worst may be dropped one after another.
+pub(in crate::select) const FEW: u32 = WarpMemory::FEW;
+/// The most candidates that are selected from.
+pub(in crate::select) const MANY: u32 = WarpMemory::MANY;
+/// The largest k that one warp selects from them.
+pub(in crate::select) const MAX_K: u32 = 128;
+
+/// A thread's keys within a bound, copied to shared memory.
+pub(in crate::select) struct Staged<W, const ITEMS: usize, const THREADS: u32> {
+    /// The block's columns, from this thread's on: a row has a place for each thread.
+    column: Shared<W>,
+    /// The rows.
+    rows: u32,
+    /// Which of the thread's items they are.
+    pub(in crate::select) items: Set,
+}
+
+impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THREADS> {
+    /// Copies the keys up to `greatest`. `columns` has `rows` places for each thread, a constant. With fewer than `ITEMS` some keys may be
+    /// missing: see [`Self::fits`]. Any thread; nobody else uses its column.
+    #[inline(always)]
+    pub(in crate::select) fn new(
+        held: &[W; ITEMS],
+        greatest: W,
+        columns: Shared<W>,
+        rows: u32,
+        thread: u32,
+    ) -> Self {
+        let column = columns.slice(thread, columns.len().wrapping_sub(thread));
+        let unchecked = Self::unchecked(rows);
+        // From here on there is room for as many keys as are copied before the place is checked again.
+        let last = rows.saturating_sub(unchecked) * THREADS;
+        let last = column.slice(last, column.len().wrapping_sub(last));
+        let (mut items, mut next) = (Set::EMPTY, column);
+        for (item, &ordered) in held.iter().enumerate() {
+            if rows < ITEMS as u32 {
+                next.append(ordered, greatest, THREADS, items.flag_of(item));
+                if (item as u32 + 1).is_multiple_of(unchecked) {
+                    next = next.up_to(last);
+                }
+            } else if ordered <= greatest {
+                column.store(item as u32 * THREADS, ordered);
+                items.insert(item);
+            }
+        }
+        Self { column, rows, items }
+    }
+
+    /// How many keys are copied before the place of the next is checked.
+    #[inline(always)]
+    const fn unchecked(rows: u32) -> u32 {
+        if rows >= 16 { 4 } else { 1 }
+    }
+
+    /// Whether no key is missing.
+    #[inline(always)]
+    pub(in crate::select) fn fits(&self) -> bool {
+        self.rows >= ITEMS as u32 || self.items.count() + Self::unchecked(self.rows) - 1 <= self.rows
+    }
+
+    /// Calls `each` with the number and the ordered key of every staged item.
+    #[inline(always)]
+    pub(in crate::select) fn each(&self, mut each: impl FnMut(u32, W)) {
+        let mut next = 0;
+        self.items.each(|item| {
+            each(item, self.column.load(if self.rows >= ITEMS as u32 { item * THREADS } else { next }));
+            next += THREADS;
+        });
+    }
+}
+
+/// The candidates of a warp or a block, in no particular order.
+#[derive(Clone, Copy)]
+pub(in crate::select) struct Candidates<W> {
+    pub(in crate::select) items: Items<W>,
+    /// Their number, including those beyond the capacity, which are not there.
+    count: Shared<u32>,
+    /// How many of them have room.
+    pub(in crate::select) capacity: u32,
+}
+
+impl<W: OrderedKey> Candidates<W> {
+    /// # Safety
+    ///
+    /// As for [`Items::carve`]; the word at `count` is there, too.
+    #[inline(always)]
+    pub(in crate::select) unsafe fn carve(front: u32, indices: u32, capacity: u32, count: u32) -> Self {
+        // SAFETY: the caller's promise.
+        let items = unsafe { Items::carve(front, indices, capacity) };
+        // SAFETY: as above.
+        let count = unsafe { Shared::carve(count, 1) };
+        Self { items, count, capacity }
+    }
+
+    /// Removes all. One thread; a barrier is to follow.
+    #[inline(always)]
+    pub(in crate::select) fn clear(self) {
+        self.count.store(0, 0);
+    }
+
+    /// Adds a thread's staged keys. Any thread; a barrier is to follow. Item `i` of thread `t` is key `THREADS × i + t`.
+    #[inline(always)]
+    pub(in crate::select) fn add<const ITEMS: usize, const THREADS: u32>(
+        self,
+        staged: &Staged<W, ITEMS, THREADS>,
+        thread: u32,
+    ) {
+        let own = staged.items.count();
+        if !staged.fits() {
+            // Some keys are missing. So the caller must find too many candidates.
+            self.count.fetch_add(0, self.capacity + 1);
+        } else if own > 0 {
+            let mut at = self.count.fetch_add(0, own);
+            // Where many keys are equal, most threads have nothing to add any more.
+            if at < self.capacity {
+                staged.each(|item, ordered| {
+                    if at < self.capacity {
+                        self.items.set(at, ordered, item * THREADS + thread);
+                    }
+                    at += 1;
+                });
+            }
+        }
+    }
+
+    /// Their number. Any thread, after the barrier.
+    #[inline(always)]
+    pub(in crate::select) fn count(self) -> u32 {
+        self.count.load(0)
+    }
+}

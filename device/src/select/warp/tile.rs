@@ -1,0 +1,236 @@
+//! Keys in the registers of a warp, and the steps of [`warp_select`](crate::select::warp) on them: bounding the k-th key, finding it, and
+//! assigning output offsets.
+
+use super::bound::{bisect_within, kth_distinct};
+use super::candidates::MAX_K;
+use crate::arch::thread::{self, WARP};
+use crate::arch::warp;
+use crate::primitives::ordered_key::OrderedKey;
+use crate::primitives::set::Set;
+use crate::primitives::ties::Ties;
+use cluster_topk_abi::policy::WarpMemory;
+
+/// The most delegates of a lane.
+const DELEGATES: usize = 8;
+/// The largest k that one delegate per lane bounds well.
+const K_OF_ONE: u32 = 16;
+/// The largest k that four delegates per lane bound well.
+const K_OF_FOUR: u32 = 32;
+/// The largest k that [`DELEGATES`] per lane bound well, if there are more keys than delegates.
+const K_OF_ALL: u32 = 128;
+// The warp selects from candidates if it has a bound, or if the segment has few keys.
+const _: () = assert!(K_OF_ALL <= MAX_K && WarpMemory::FEW <= MAX_K);
+
+/// The ordered keys of a segment: item `i` of lane `l` is key `32 i + l`.
+pub(super) struct Tile<W, const ITEMS: usize> {
+    pub(super) held: [W; ITEMS],
+    /// The number of keys of the segment from this lane's first key to the end.
+    pub(super) left: u32,
+}
+
+impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
+    #[inline(always)]
+    pub(super) fn is_key(&self, item: usize) -> bool {
+        item as u32 * WARP < self.left
+    }
+
+    #[inline(always)]
+    pub(super) fn index(&self, item: usize) -> u32 {
+        item as u32 * WARP + thread::lane()
+    }
+
+    /// Calls `each` with the index and the ordered key of each of this lane's keys, of which there are up to 96 in the warp.
+    #[inline(always)]
+    pub(super) fn each_of_few(&self, mut each: impl FnMut(u32, W)) {
+        for (item, &ordered) in self.held.iter().enumerate() {
+            if (item as u32) < WarpMemory::FEW / WARP && self.is_key(item) {
+                each(self.index(item), ordered);
+            }
+        }
+    }
+
+    /// A bound that at least `k` keys reach, and probably few more, or `worst`, which no key is worse than; and whether it is known that no key is better
+    /// than the bound.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together with the same `k`, which is at most the number of keys.
+    #[inline(always)]
+    pub(super) unsafe fn bound(&self, k: u32, worst: W) -> (W, bool) {
+        if k > const { if ITEMS > DELEGATES { K_OF_ALL } else { WarpMemory::K_OF_FEW } } {
+            return (worst, false);
+        }
+        let mut delegates = [W::WORST; DELEGATES];
+        for (item, &ordered) in self.held.iter().enumerate() {
+            if let Some(delegate) = delegates.get_mut(item % DELEGATES) {
+                *delegate = ordered.min(*delegate);
+            }
+        }
+        let [a, b, c, d, e, f, g, h] = delegates;
+        let (left, right) = (a.min(b).min(c.min(d)), e.min(f).min(g.min(h)));
+        let one = left.min(right);
+        if k <= K_OF_ONE && W::REDUCES {
+            // SAFETY: the caller's promise; the branches are the same in all lanes, since `k` is.
+            return unsafe { kth_distinct(one, k) };
+        }
+        // SAFETY: as above.
+        let best = unsafe { one.warp_min() };
+        // If many keys are equal, at least k may equal the best one.
+        // SAFETY: as above.
+        let holding = unsafe { warp::ballot(warp::ALL, one == best) };
+        if k > K_OF_FOUR && holding == warp::ALL {
+            let equal = delegates.iter().map(|&delegate| u32::from(delegate == best)).sum();
+            // SAFETY: as above.
+            if unsafe { warp::reduce_add(warp::ALL, equal) } >= k {
+                return (best, true);
+            }
+        } else if holding.count_ones() >= k {
+            return (best, true);
+        }
+        // As many delegates of each lane reach `enough` as together make k.
+        let enough = if k <= WARP {
+            one
+        } else if k <= 2 * WARP {
+            left.max(right)
+        } else {
+            a.min(b).max(c.min(d)).max(e.min(f).max(g.min(h)))
+        };
+        // SAFETY: as above.
+        let greatest = unsafe { enough.warp_max() };
+        let slack = k / 8 + 2;
+        let bound = if k > K_OF_FOUR {
+            // SAFETY: as above.
+            unsafe { bisect_within(&delegates, best, greatest, k, slack) }
+        } else if k > K_OF_ONE {
+            // SAFETY: as above.
+            unsafe { bisect_within(&[a.min(e), b.min(f), c.min(g), d.min(h)], best, greatest, k, slack) }
+        } else {
+            // SAFETY: as above.
+            unsafe { bisect_within(&[one], best, greatest, k, slack) }
+        };
+        (bound, false)
+    }
+
+    /// Calls `store` with the output offset, the index and the ordered key of each of this lane's keys among the `k` best.
+    ///
+    /// # Safety
+    ///
+    /// As [`Self::assign_offsets`].
+    #[inline(always)]
+    pub(super) unsafe fn select(&self, bound: W, k: u32, ties: Ties, store: impl Fn(u32, u32, W)) {
+        let assign = |item, offset| {
+            if let Some(&ordered) = self.held.get(item) {
+                store(offset, self.index(item), ordered);
+            }
+        };
+        // SAFETY: the caller's promise.
+        unsafe { self.assign_offsets(bound, k, ties, assign) };
+    }
+
+    /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better than the k-th
+    /// first, then as many of those that equal it as are selected, both in the order of their indices. Returns the k-th key
+    /// if some that equal it are not selected.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together; at least `k` keys are within `bound`.
+    #[inline(always)]
+    pub(super) unsafe fn assign_offsets(
+        &self,
+        bound: W,
+        k: u32,
+        ties: Ties,
+        mut assign: impl FnMut(usize, u32),
+    ) -> Option<W> {
+        // SAFETY: the caller's promise.
+        let mut better_count = unsafe { self.count_better(bound) };
+        let mut kth = bound;
+        // If no more than k keys are better than the bound, it is the k-th key: the case of many equal keys.
+        if better_count > k {
+            let mut least = bound;
+            for &ordered in &self.held {
+                least = least.min(ordered);
+            }
+            // SAFETY: as above; the branch is the same in all lanes.
+            let least = unsafe { least.warp_min() };
+            // SAFETY: as above.
+            kth = unsafe { bisect_within(&self.held, least, bound, k, 0) };
+            // SAFETY: as above.
+            better_count = unsafe { self.count_better(kth) };
+        }
+        let selected_ties = k.wrapping_sub(better_count);
+        // The number of the next tie, counted from the first that is selected. Where larger indices are preferred that is
+        // not the first tie of all: those before it have negative numbers, which wrap beyond any limit.
+        let mut next_tie = 0;
+        if ties == Ties::LARGER_INDEX {
+            let mut equal = 0;
+            for (item, &ordered) in self.held.iter().enumerate() {
+                equal += u32::from(self.is_key(item) && ordered == kth);
+            }
+            // SAFETY: as above.
+            next_tie = selected_ties.wrapping_sub(unsafe { warp::reduce_add(warp::ALL, equal) });
+        }
+        let mut next_better = 0;
+        for (item, &ordered) in self.held.iter().enumerate() {
+            let valid = self.is_key(item);
+            // SAFETY: the caller's promise; the loop's trip count is a constant.
+            let better = unsafe { warp::ballot(warp::ALL, valid && ordered < kth) };
+            // SAFETY: as above.
+            let equal = unsafe { warp::ballot(warp::ALL, valid && ordered == kth) };
+            let below = warp::lanes_below();
+            if valid && ordered < kth {
+                assign(item, next_better + (better & below).count_ones());
+            }
+            let tie = next_tie.wrapping_add((equal & below).count_ones());
+            if valid && ordered == kth && tie < selected_ties {
+                assign(item, better_count.wrapping_add(tie));
+            }
+            next_better += better.count_ones();
+            next_tie = next_tie.wrapping_add(equal.count_ones());
+        }
+        (next_tie != selected_ties).then_some(kth)
+    }
+
+    /// The number of the warp's keys that are better than `ordered`.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together.
+    #[inline(always)]
+    unsafe fn count_better(&self, ordered: W) -> u32 {
+        let mut better = 0;
+        for &held in &self.held {
+            better += u32::from(held < ordered);
+        }
+        // SAFETY: the caller's promise.
+        unsafe { warp::reduce_add(warp::ALL, better) }
+    }
+}
+
+/// Calls `store` with the output offset and the index of each of this lane's items among the `k` that `ties` prefers of the warp's `equal` ones.
+/// They are stored in the order of their indices.
+///
+/// # Safety
+///
+/// All 32 lanes call it together, each with its own of up to `ITEMS` items; there are at least `k` in all.
+#[inline(always)]
+pub(super) unsafe fn select_equal<const ITEMS: usize>(
+    equal: Set,
+    k: u32,
+    ties: Ties,
+    store: impl Fn(u32, u32),
+) {
+    let prefers_larger = ties == Ties::LARGER_INDEX;
+    let (mut count, mut row) = (0, 0);
+    while count < k && row < ITEMS as u32 {
+        let item = if prefers_larger { ITEMS as u32 - 1 - row } else { row };
+        // SAFETY: the caller's promise; the loop's condition is the same in all lanes.
+        let lanes = unsafe { warp::ballot(warp::ALL, equal.holds(item)) };
+        let place = count + (lanes & ties.preferred_lanes()).count_ones();
+        if equal.holds(item) && place < k {
+            store(if prefers_larger { k - 1 - place } else { place }, item * WARP + thread::lane());
+        }
+        count += lanes.count_ones();
+        row += 1;
+    }
+}

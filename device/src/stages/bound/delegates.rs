@@ -1,0 +1,269 @@
+//! The prefilter: a block finds the best of its own keys in one read, without a sample (Gaihre et al., "Dr. Top-k", 2021).
+//!
+//! 1. *Read.* Each thread divides its vectors into a few *groups*, and keeps the best key of each group, its *delegate*.
+//! 2. *Bound.* At least r keys are within the delegate of rank r, which is the cutoff.
+//! 3. *Reload.* The block loads the vectors of the delegates within the cutoff again, and keeps their keys within it. It loads a whole group only
+//!    if a second vector of it may have such keys.
+//!
+//! Blocks take turns by lines of the cache, so that no block has many of the best keys if these lie side by side. Vectors are counted from the end of
+//! the segment whose ties are preferred: this number is a vector's *position*.
+
+use super::sample::{Sampled, bound, reached_by};
+use crate::arch::shared::Shared;
+use crate::arch::{begin_stage, block, thread};
+use crate::group::Group;
+use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::strided;
+use crate::source::{Keys, Source};
+use crate::stages::cutoff::{Cutoff, Preference};
+use crate::stages::refine::{Search, refine};
+use cluster_topk_abi::params::Flags;
+use cluster_topk_abi::policy::Prefilter;
+
+const GROUPS: usize = Prefilter::DELEGATES as usize;
+const LINE: u32 = Prefilter::LINE;
+
+/// Counters at the front of [`PrefilterMemory::list`]: single vectors to reload, whole groups to reload, and candidates of the first and the second
+/// attempt.
+const VECTORS: u32 = 0;
+const WHOLE_GROUPS: u32 = 1;
+const KEPT: [u32; 2] = [2, 3];
+const COUNTERS: u32 = 4;
+
+/// Shared memory that nobody else uses.
+#[derive(Clone, Copy, Debug)]
+pub struct PrefilterMemory<W> {
+    /// The elements that [`block_extremes`](crate::primitives::extremes::block_extremes) needs.
+    pub extremes: Shared<W>,
+    /// [`list_words`] words: the counters, the positions of single vectors after them, and the first positions of whole groups at the end.
+    pub list: Shared<u32>,
+}
+
+/// The words of [`PrefilterMemory::list`].
+#[inline(always)]
+pub const fn list_words(policy: Prefilter) -> u32 {
+    COUNTERS + policy.max_delegates()
+}
+
+/// Calls `keep` with a place in a row, the ordered key and the index of each of this block's best items. Returns their cutoff and their number, in every
+/// thread. They are at least `policy.rank`, or all items of the block. A later call for the same place replaces an earlier one.
+///
+/// # Safety
+///
+/// All threads of the block call it together with the same `policy`, whose rank is at least 1 and at most the delegates of the block; `alone` is the
+/// block as a group of its own.
+#[inline(always)]
+pub unsafe fn prefilter<K: Key, G, const THREADS: u32>(
+    alone: &mut G,
+    keys: &Keys<'_, K, THREADS>,
+    (policy, preference): (Prefilter, Preference),
+    memory: PrefilterMemory<K::Ordered>,
+    keep: impl Fn(u32, K::Ordered, u32),
+) -> (Cutoff<K::Ordered>, u32)
+where
+    G: Group,
+{
+    begin_stage!("read");
+    if thread::index() < COUNTERS {
+        memory.list.store(thread::index(), 0);
+    }
+    let positions = preference.among(keys.vectors());
+    let delegates = Delegates::read(keys, positions);
+    // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+    unsafe { block::sync() };
+    // SAFETY: as above.
+    let Sampled { least, cutoff: last } =
+        unsafe { delegates.bound(alone, keys, policy.rank, memory.extremes) };
+    begin_stage!("reload");
+    delegates.list(last, memory.list);
+    // SAFETY: as above.
+    unsafe { block::sync() };
+
+    let mut cutoff = last;
+    if last.preference < positions.greatest() {
+        // Ties are within the cutoff up to the end of the delegate's vector.
+        let first = keys.index_of(positions.index_of(last.preference));
+        let other_end = first + const { K::PER_VEC16 as u32 - 1 };
+        cutoff.preference = preference.of_index(first).max(preference.of_index(other_end));
+    } else {
+        cutoff.preference = u32::MAX;
+    }
+    let mut reloaded = Reloaded { keys, list: memory.list, positions, preference, cutoff };
+    // SAFETY: as above.
+    let mut count = unsafe { reloaded.keep(KEPT[0], policy.row_len, &keep) };
+    if count > policy.row_len {
+        let (slack, greatest) = (policy.row_len / 4, cutoff.ordered.min(K::ONES.widened()));
+        // Keys of the edges may be better than all delegates.
+        let search = Search { k: policy.row_len - slack, least, greatest, slack, has_better: true };
+        // SAFETY: as above; more items are within the cutoff.
+        reloaded.cutoff = unsafe { refine(alone, &reloaded, preference, search) };
+        // SAFETY: as above.
+        count = unsafe { reloaded.keep(KEPT[1], policy.row_len, &keep) };
+    }
+    (reloaded.cutoff, count)
+}
+
+/// What a thread knows of its groups. Group `g` has the vectors at `first + g × step`, and every `GROUPS × step` positions from there on.
+struct Delegates<W> {
+    best: [W; GROUPS],
+    /// The position of the first vector with the best key.
+    position: [u32; GROUPS],
+    /// The best key of the other vectors.
+    second: [W; GROUPS],
+    first: u32,
+    step: u32,
+    /// Vectors of the segment.
+    vectors: u32,
+}
+
+impl<W: OrderedKey> Delegates<W> {
+    /// Reads this thread's vectors.
+    #[inline(always)]
+    fn read<K: Key<Ordered = W>, const THREADS: u32>(
+        keys: &Keys<'_, K, THREADS>,
+        positions: Preference,
+    ) -> Self {
+        let (step, vectors) = (keys.members() * THREADS, keys.vectors());
+        let first = (thread::index() / LINE * keys.members() + keys.rank()) * LINE + thread::index() % LINE;
+        let from = |next: u32| -> [u32; GROUPS] { core::array::from_fn(|group| next + group as u32 * step) };
+        let (mut best, mut second) = ([W::WORST; GROUPS], [W::WORST; GROUPS]);
+        let mut position = from(first);
+        for next in strided(first, vectors, GROUPS as u32 * step) {
+            let own = from(next);
+            // Beyond the end the last vector is loaded again: without a branch all loads are in flight together.
+            let loaded = keys.load(own.map(|at| positions.index_of(at.min(positions.greatest()))));
+            for group in 0..GROUPS {
+                let ordered = keys.key_order.best_of(loaded[group]);
+                let ordered = if own[group] < vectors { ordered } else { W::WORST };
+                if ordered < best[group] {
+                    position[group] = own[group];
+                }
+                second[group] = second[group].min(ordered.max(best[group]));
+                best[group] = best[group].min(ordered);
+            }
+        }
+        Self { best, position, second, first, step, vectors }
+    }
+
+    /// The block's delegate of rank `rank` or slightly more, with its position as its preference. All are within it if the block has too few.
+    ///
+    /// # Safety
+    ///
+    /// As for [`prefilter`].
+    #[inline(always)]
+    unsafe fn bound<K: Key<Ordered = W>, G, const THREADS: u32>(
+        &self,
+        alone: &mut G,
+        keys: &Keys<'_, K, THREADS>,
+        rank: u32,
+        extremes: Shared<W>,
+    ) -> Sampled<W>
+    where
+        G: Group,
+    {
+        begin_stage!("bound");
+        let in_whole_lines =
+            (self.vectors / LINE).saturating_sub(keys.rank()).div_ceil(keys.members().max(1)) * LINE;
+        if in_whole_lines < rank {
+            return Sampled::NOTHING;
+        }
+        let (mut least, mut greatest) = (W::WORST, W::BEST);
+        self.each(|ordered, _| (least, greatest) = (least.min(ordered), greatest.max(ordered)));
+        if rank <= THREADS && in_whole_lines >= THREADS {
+            // SAFETY: the caller's promise; the branch is the same in the whole block.
+            greatest = unsafe { reached_by::<W, THREADS>(least, rank) };
+        }
+        let by_position = Preference::of(Flags::empty(), self.vectors);
+        // SAFETY: as above.
+        unsafe { bound::<_, _, _, THREADS>(alone, self, (least, greatest), (rank, by_position), extremes) }
+    }
+
+    /// Adds this thread's groups to `list` whose delegates are within `last`.
+    #[inline(always)]
+    fn list(&self, last: Cutoff<W>, list: Shared<u32>) {
+        for group in 0..GROUPS {
+            let (start, position) = (self.first + group as u32 * self.step, self.position[group]);
+            if start < self.vectors && last.admits(self.best[group], position) {
+                // The least position that the second best key can have. It keeps equal keys from being reloaded all.
+                let other = if position == start { start + GROUPS as u32 * self.step } else { start };
+                let is_whole = other < self.vectors && last.admits(self.second[group], other);
+                let nth = list.fetch_add(if is_whole { WHOLE_GROUPS } else { VECTORS }, 1);
+                if is_whole {
+                    list.store(list.len() - 1 - nth, start);
+                } else {
+                    list.store(COUNTERS + nth, position);
+                }
+            }
+        }
+    }
+}
+
+impl<W: OrderedKey> Source<W> for Delegates<W> {
+    #[inline(always)]
+    fn each(&self, mut each: impl FnMut(W, u32)) {
+        for group in 0..GROUPS {
+            if self.position[group] < self.vectors {
+                each(self.best[group], self.position[group]);
+            }
+        }
+    }
+}
+
+/// The items of the block within a cutoff, from the listed vectors and groups, and from the edges.
+struct Reloaded<'a, 'p, K: Key, const THREADS: u32> {
+    keys: &'a Keys<'p, K, THREADS>,
+    list: Shared<u32>,
+    /// The map from the numbers of vectors to their positions.
+    positions: Preference,
+    preference: Preference,
+    cutoff: Cutoff<K::Ordered>,
+}
+
+impl<K: Key, const THREADS: u32> Reloaded<'_, '_, K, THREADS> {
+    /// Keeps as many items as there is `room` for, and returns the number of all.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together. The counter is zero.
+    #[inline(always)]
+    unsafe fn keep(&self, counter: u32, room: u32, keep: &impl Fn(u32, K::Ordered, u32)) -> u32 {
+        self.each(|ordered, index| {
+            let at = self.list.fetch_add(counter, 1);
+            if at < room {
+                keep(at, ordered, index);
+            }
+        });
+        // SAFETY: the caller's promise.
+        unsafe { block::sync() };
+        self.list.load(counter)
+    }
+}
+
+impl<K: Key, const THREADS: u32> Source<K::Ordered> for Reloaded<'_, '_, K, THREADS> {
+    #[inline(always)]
+    fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
+        let Self { keys, list, positions, preference, cutoff } = self;
+        let mut within = |ordered, index| {
+            if cutoff.admits(ordered, preference.of_index(index)) {
+                each(ordered, index);
+            }
+        };
+        let (single, whole) = (list.load(VECTORS), list.load(WHOLE_GROUPS));
+        let step = (GROUPS as u32 * THREADS * keys.members()).max(1);
+        let of_group = keys.vectors().div_ceil(step).max(1);
+        for nth in strided(thread::index(), single + whole * of_group, THREADS) {
+            let position = match nth.checked_sub(single) {
+                None => list.load(COUNTERS + nth),
+                Some(nth) => list.load(list.len() - 1 - nth / of_group) + nth % of_group * step,
+            };
+            if position < keys.vectors() {
+                let number = positions.index_of(position);
+                let [vector] = keys.load([number]);
+                for lane in 0..K::PER_VEC16 {
+                    within(keys.key_order.ordered(vector.get(lane)), keys.index_of(number) + lane as u32);
+                }
+            }
+        }
+        keys.each_edge(within);
+    }
+}

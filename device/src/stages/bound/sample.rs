@@ -1,0 +1,232 @@
+//! The sample: estimates a key slightly worse than the k-th from a small part of the keys, so that the filter can drop most of the others.
+//!
+//! A sample of a fraction f of the keys holds about k·f of the k best, and its key of a slightly greater rank is the bound ([`sample_rank`]).
+//! With that rank, fewer than k keys are within the bound in about one segment in a million. The caller notices, since it counts them. All
+//! blocks of a group take the same sample, which saves a barrier; if they are many, a [sample of the group](super::group_sample) gains more. The sample is
+//! stratified: each of many equal parts of the segment gives a run of up to 32 neighbouring keys at a random place, so that neither sorted nor periodic
+//! input distorts the estimate. The sampled keys stay in registers.
+
+use crate::arch::shared::Shared;
+use crate::arch::{begin_stage, opaque, thread, warp};
+use crate::group::Group;
+use crate::primitives::extremes::block_extremes;
+use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::source::{Keys, Source};
+use crate::stages::cutoff::{Cutoff, Preference};
+use crate::stages::refine::{Search, refine};
+use cluster_topk_abi::policy::{GridPolicy, sample_rank};
+
+/// The most vectors of a thread, and the most keys in them.
+const VECTORS: usize = 4;
+const KEYS: usize = 16;
+
+/// What a sample says of a segment.
+#[derive(Clone, Copy, Debug)]
+pub struct Sampled<W> {
+    /// The best key of the sample.
+    pub least: W,
+    /// An item that is probably worse than the k-th.
+    pub cutoff: Cutoff<W>,
+}
+
+impl<W: OrderedKey> Sampled<W> {
+    /// What is known without a sample.
+    pub const NOTHING: Self = Self { least: W::BEST, cutoff: Cutoff::ALL };
+}
+
+/// The sampled vectors of a segment: neighbours from each of many equal parts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parts {
+    /// The number of sampled vectors: two to this power.
+    bits: u32,
+    vectors: u32,
+    /// The binary logarithm of the number of neighbours. A vector alone takes as long to load as a line of the cache.
+    neighbours: u32,
+}
+
+impl Parts {
+    /// Samples the greatest power of two of vectors that is at most `max` and at most the number of vectors. Both are at least 1.
+    #[inline(always)]
+    pub(super) fn of(vectors: u32, max: u32, neighbours: u32) -> Self {
+        Self { bits: vectors.min(max).bit_length().wrapping_sub(1), vectors, neighbours }
+    }
+
+    #[inline(always)]
+    pub(super) fn count(self) -> u32 {
+        1u32.wrapping_shl(self.bits)
+    }
+
+    /// Sampled vector `nth`. The neighbours of a part begin at a pseudorandom place.
+    #[inline(always)]
+    pub(super) fn vector(self, nth: u32) -> u32 {
+        let neighbours = self.bits.min(self.neighbours);
+        let (places, bits) = (self.vectors.wrapping_shr(neighbours), self.bits.wrapping_sub(neighbours));
+        let part = nth.wrapping_shr(neighbours);
+        let first = (u64::from(part) * u64::from(places)).wrapping_shr(bits) as u32;
+        // Any multiplicative hash will do.
+        let random = part.wrapping_add(1).wrapping_mul(0x9e37_79b9);
+        let place = first + ((u64::from(random) * u64::from(places.wrapping_shr(bits))) >> 32) as u32;
+        nth.wrapping_add(place.wrapping_sub(part).wrapping_shl(neighbours))
+    }
+}
+
+/// A thread's sampled keys, in registers.
+struct Sample<K: Key> {
+    ordered: [K::Ordered; KEYS],
+    /// The index of the first key of each vector.
+    indices: [u32; VECTORS],
+    /// The number of vectors that are part of the sample.
+    vectors: u32,
+    /// If only the thread's best key counts: that key, and the index of the first key of its vector.
+    delegate: Option<(K::Ordered, u32)>,
+}
+
+impl<K: Key> Sample<K> {
+    const VECTORS: usize = GridPolicy::sampled_vectors(K::BYTES) as usize;
+
+    /// The binary logarithm of the number of neighbouring vectors: they hold [`GridPolicy::SAMPLED_RUN`] keys, or are a line of the cache.
+    const NEIGHBOURS: u32 =
+        if K::BYTES > 4 { 3 } else { (GridPolicy::SAMPLED_RUN / K::PER_VEC16 as u32).ilog2() };
+
+    /// The best key, and the index of the first key of its vector.
+    #[inline(always)]
+    fn best(&self, preference: Preference) -> (K::Ordered, u32) {
+        let mut best = (K::Ordered::WORST, self.indices[0]);
+        for nth in 0..Self::VECTORS {
+            let of_vector = (0..K::PER_VEC16).map(|lane| self.ordered[nth * K::PER_VEC16 + lane]);
+            let of_vector = of_vector.fold(K::Ordered::WORST, Ord::min);
+            // Vectors come in the order of their indices.
+            let is_better = of_vector < best.0 || (of_vector == best.0 && preference.is_reversed());
+            if is_better && (nth as u32) < self.vectors {
+                best = (of_vector, self.indices[nth]);
+            }
+        }
+        best
+    }
+}
+
+impl<K: Key> Source<K::Ordered> for Sample<K> {
+    #[inline(always)]
+    fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
+        if let Some((ordered, index)) = self.delegate {
+            return each(ordered, index);
+        }
+        for nth in 0..Self::VECTORS {
+            if (nth as u32) < self.vectors {
+                // Opaque, so that the compiler does not compute the preferences of all keys ahead of the passes, most of which need none.
+                let first = opaque(self.indices[nth]);
+                for lane in 0..K::PER_VEC16 {
+                    each(self.ordered[nth * K::PER_VEC16 + lane], first + lane as u32);
+                }
+            }
+        }
+    }
+}
+
+/// Bounds the item of rank `k` of a segment of `len` keys, for a filter that has `room` for so many candidates.
+///
+/// `meanwhile` is called once the loads have been issued.
+///
+/// If few of the sampled keys are wanted, only the best of each thread counts. A thread rarely holds two of them, unless the best keys lie side
+/// by side. Then the bound is looser, so this is done only if there is room for that.
+///
+/// # Safety
+///
+/// All threads of the block call it together; `alone` is the block as a group of its own. Nobody else uses `extremes`, which has the elements that
+/// [`block_extremes`] needs.
+#[inline(always)]
+pub unsafe fn sample<K: Key, G, const THREADS: u32>(
+    alone: &mut G,
+    keys: &Keys<'_, K, THREADS>,
+    (k, len): (u32, u32),
+    preference: Preference,
+    room: u32,
+    extremes: Shared<K::Ordered>,
+    meanwhile: impl FnOnce(),
+) -> Sampled<K::Ordered>
+where
+    G: Group,
+{
+    begin_stage!("sample");
+    const { assert!(Sample::<K>::VECTORS * K::PER_VEC16 <= KEYS && THREADS.is_power_of_two()) };
+    // For up to four keys of each thread, selecting takes less time than sampling.
+    if keys.vectors() == 0 || len <= room.min(const { 4 * THREADS }) {
+        return Sampled::NOTHING;
+    }
+    let parts =
+        Parts::of(keys.vectors(), const { Sample::<K>::VECTORS as u32 * THREADS }, Sample::<K>::NEIGHBOURS);
+    // Vectors beyond the sample repeat its first ones: without a branch all loads are in flight together.
+    let numbers: [u32; VECTORS] = core::array::from_fn(|nth| {
+        parts.vector((nth as u32 * THREADS + thread::index()) & (parts.count() - 1))
+    });
+    let vectors = keys.load(numbers);
+    meanwhile();
+    let sampled = parts.count() * const { K::PER_VEC16 as u32 };
+    let rank = sample_rank(k, len, sampled);
+    if rank >= sampled {
+        return Sampled::NOTHING;
+    }
+    // Each sampled vector stands for `len >> parts.bits` keys. If keys are sorted, all of these pass, and so do those up to the next run.
+    let loosest = u64::from(rank + rank / 4 + const { 1 << Sample::<K>::NEIGHBOURS })
+        * u64::from(len.wrapping_shr(parts.bits));
+    let takes_best = rank <= THREADS / 4 && parts.count() >= THREADS && loosest <= room.into();
+
+    let held = core::array::from_fn(|nth| vectors[nth / K::PER_VEC16 % VECTORS].get(nth % K::PER_VEC16));
+    let mut sample = Sample::<K> {
+        ordered: keys.key_order.ordered_each(&held),
+        indices: numbers.map(|number| keys.index_of(number)),
+        vectors: parts.count().saturating_sub(thread::index()).div_ceil(THREADS),
+        delegate: None,
+    };
+    let best = sample.best(preference);
+    sample.delegate = takes_best.then_some(best);
+    // SAFETY: the caller's promise.
+    let reached = unsafe { reached_by::<_, THREADS>(best.0, rank) };
+    let reached = if rank <= THREADS { reached.min(K::ONES.widened()) } else { K::ONES.widened() };
+    // SAFETY: the caller's promise; there are more keys than the rank says.
+    unsafe { bound::<_, _, _, THREADS>(alone, &sample, (best.0, reached), (rank, preference), extremes) }
+}
+
+/// The best key of a few neighbouring threads, of which each has its `best`. The threads form at least `rank` such groups, if they are as many. So `rank`
+/// keys are within the worst result, where a histogram can end. Larger groups give a better key, and so narrower buckets and fewer atomic operations.
+///
+/// # Safety
+///
+/// All threads of the block call it together with the same `rank`.
+#[inline(always)]
+pub(super) unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
+    let mut reached = best;
+    for step in 0..2 {
+        if rank <= THREADS >> (step + 1) {
+            // SAFETY: the caller's promise; the branch is the same in the whole block.
+            reached = reached.min(unsafe { warp::shuffle_xor(warp::ALL, reached, 1 << step) });
+        }
+    }
+    reached
+}
+
+/// Bounds the item of rank `rank` of a sample. None of this thread's items is better than `least`, and at least `rank` items are within the
+/// greatest `greatest` of all threads.
+///
+/// # Safety
+///
+/// As for [`sample`].
+#[inline(always)]
+pub(super) unsafe fn bound<G, S, W, const THREADS: u32>(
+    alone: &mut G,
+    sample: &S,
+    (least, greatest): (W, W),
+    (rank, preference): (u32, Preference),
+    extremes: Shared<W>,
+) -> Sampled<W>
+where
+    G: Group,
+    S: Source<W>,
+    W: OrderedKey,
+{
+    // SAFETY: the caller's promise.
+    let (least, greatest) = unsafe { block_extremes::<W, THREADS>(extremes, least, greatest) };
+    let search = Search { k: rank, least, greatest, slack: rank / 4, has_better: false };
+    // SAFETY: as above.
+    Sampled { least, cutoff: unsafe { refine(alone, sample, preference, search) } }
+}

@@ -1,0 +1,120 @@
+//! The sort, for sorted output: one block sorts the selected items of a segment in shared memory, up to a few for each of its threads,
+//! and writes them to the output row.
+
+use crate::arch::{begin_stage, thread};
+use crate::primitives::bucket_sort::{Scratch, bucket_sort};
+use crate::primitives::items::Items;
+use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::segment::Segment;
+use crate::primitives::strided;
+use cluster_topk_abi::policy::{OrderMemory, OrderPolicy};
+
+/// Items of a thread in the kernels of the grid backend.
+pub const ITEMS: usize = 4;
+
+/// A buffer for up to `THREADS × ITEMS` items, and what sorting them takes.
+#[derive(Clone, Copy, Debug)]
+pub struct SortBuffer<W, const THREADS: u32, const ITEMS: usize> {
+    /// Where its memory starts, in bytes.
+    start: u32,
+    /// The items.
+    pub items: Items<W, u32>,
+    /// The number of items that fit.
+    pub capacity: u32,
+}
+
+impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREADS, ITEMS> {
+    const POLICY: OrderPolicy = OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
+
+    /// A buffer for `capacity` items, `start` bytes into shared memory, a multiple of 16.
+    ///
+    /// # Safety
+    ///
+    /// The launch provides the bytes of [`OrderMemory`], which nobody else uses.
+    #[inline(always)]
+    pub unsafe fn carve(start: u32, capacity: u32) -> Self {
+        let capacity = capacity.min(const { Self::POLICY.capacity() });
+        let memory = OrderMemory::of(Self::POLICY, W::BYTES, capacity);
+        // SAFETY: the caller's promise.
+        let items = unsafe { Items::carve(start + memory.items, start + memory.indices, capacity) };
+        Self { start, items, capacity }
+    }
+
+    /// Stores a selected item at its place. If the capacity is 0, since the output is not sorted, it writes the item to the output row instead. Any
+    /// thread, one for each place.
+    #[inline(always)]
+    pub fn set_or_write<K: Key<Ordered = W>>(
+        &self,
+        segment: &Segment<'_, K>,
+        key_order: KeyOrder<K>,
+        (place, ordered, index): (u32, W, u32),
+    ) {
+        // More items than selected come only if keys have changed while the kernel ran.
+        if place < self.capacity {
+            self.items.set(place, ordered, index);
+        } else if self.capacity == 0 && place < segment.selected() {
+            segment.write_ordered(place, index, ordered, key_order);
+        }
+    }
+
+    /// Sorts the first `count` items, at most as many as there is capacity for, and writes them to the segment's output row.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together; a barrier has followed the last write to the items.
+    #[inline(always)]
+    pub unsafe fn write_sorted<K: Key<Ordered = W>>(
+        &self,
+        segment: &Segment<'_, K>,
+        key_order: KeyOrder<K>,
+        count: u32,
+    ) {
+        // SAFETY: the caller's promise.
+        unsafe {
+            self.write_sorted_of(
+                (segment, key_order),
+                count,
+                |at| self.items.index(at),
+                |at, _| self.items.ordered(at),
+            );
+        }
+    }
+
+    /// [`write_sorted`](Self::write_sorted) of items that are not in the buffer: item `at` has the index `index(at)` and the ordered key
+    /// `ordered(at, index)`.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together; a barrier has followed the last write to what the closures read.
+    #[inline(always)]
+    pub unsafe fn write_sorted_of<K: Key<Ordered = W>>(
+        &self,
+        (segment, key_order): (&Segment<'_, K>, KeyOrder<K>),
+        count: u32,
+        index: impl Fn(u32) -> u32,
+        ordered: impl Fn(u32, u32) -> W,
+    ) {
+        begin_stage!("order");
+        let memory = OrderMemory::of(Self::POLICY, W::BYTES, self.capacity);
+        // SAFETY: the promise made with the buffer.
+        let scratch = unsafe { Scratch::of(Self::POLICY, &memory, self.start, count) };
+        // If keys have changed while the kernel ran, fewer items may have come than selected, and an index is whatever the memory held. It
+        // is cut to the last key's, so that it leads to a key of the segment.
+        let last = segment.len().wrapping_sub(1);
+        // SAFETY: the caller's promise.
+        let sorted = unsafe {
+            bucket_sort::<W, u32, THREADS, ITEMS>(
+                self.items,
+                scratch,
+                count,
+                last.bit_length(),
+                |at| index(at).min(last),
+                ordered,
+            )
+        };
+        for own in strided(thread::index(), count, THREADS) {
+            let (offset, ordered, index) = sorted.item(own);
+            segment.write_ordered(offset, index, ordered, key_order);
+        }
+    }
+}
