@@ -20,6 +20,8 @@ pub(crate) fn hash_of(root: &Path, sources: &[&str]) -> io::Result<String> {
     for source in sources {
         collect(root, Path::new(source), &mut files)?;
     }
+    // No kernel uses the planner.
+    files.retain(|(name, _)| !name.contains("src/plan/"));
     files.sort();
     let mut hash = 0xcbf2_9ce4_8422_2325;
     for (name, path) in files {

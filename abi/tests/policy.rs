@@ -25,7 +25,6 @@ fn the_default_policy() {
             max_cluster_width: None,
             max_resident_chunks: None,
             forced_width: None,
-            forces_prefilter: false,
         }
     );
 }
@@ -48,7 +47,6 @@ fn a_tiny_policy_for_tests_is_valid() {
         max_cluster_width: Some(1),
         max_resident_chunks: Some(1),
         forced_width: None,
-        forces_prefilter: false,
     };
     assert_eq!(tiny.validate(), Ok(()));
 }

@@ -2,8 +2,9 @@
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::{TileGeometry, smem_block_tile_layout};
-use cluster_topk_abi::plan::{ClusterLimits, ClusterPlan, Demand, Loads, NoPlan, WidthReason, plan_cluster};
-use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, CostModel};
+use cluster_topk_abi::plan::CostModel;
+use cluster_topk_abi::plan::{ClusterPlan, Demand, DeviceLimits, Loads, NoPlan, WidthReason, plan_cluster};
+use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::{MAX_GRID_BLOCKS, MAX_SEGMENT_SIZE};
 use proptest::prelude::*;
 
@@ -12,7 +13,7 @@ const POLICY: ClusterPolicy = ClusterPolicy { sizing: ClusterSizing::Portable, .
 
 /// Plans on a device that answers nothing and, by its limits, launches nothing.
 fn plan(policy: &ClusterPolicy, demand: &Demand) -> Result<ClusterPlan, NoPlan> {
-    let limits = ClusterLimits {
+    let limits = DeviceLimits {
         smem_per_block_optin_bytes: 0,
         max_cluster_width: 0,
         multiprocessors: 1,
@@ -50,6 +51,7 @@ fn the_longest_segments() {
                 loads,
                 max_k: 1,
                 sorts: false,
+                is_known: true,
             };
             let plan = plan(&POLICY, &demand).unwrap();
             assert_eq!((plan.shape.cluster_width, plan.reason, plan.waves), (8, WidthReason::Portable, None));
@@ -74,6 +76,7 @@ fn grids_have_an_end() {
                 loads: Loads::Bulk,
                 max_k: 1,
                 sorts: false,
+                is_known: true,
             };
             plan(&POLICY, &demand).map(|plan| plan.shape.cluster_width)
         };
@@ -96,6 +99,7 @@ fn a_policy_whose_chunk_does_not_fit() {
         loads: Loads::Bulk,
         max_k: 1,
         sorts: false,
+        is_known: true,
     };
     let required = TileGeometry::of(&policy, KeyWidth::W32, 0).bytes_for_stages(1);
     assert_eq!(plan(&policy, &demand), Err(NoPlan::TooLittleSharedMemory { required, available: 49_152 }));
@@ -112,7 +116,7 @@ proptest! {
     ) {
         let policy = ClusterPolicy { max_resident_chunks, min_chunks_per_block, ..POLICY };
         prop_assert_eq!(policy.validate(), Ok(()));
-        let plan = plan(&policy, &Demand { key_width, max_segment_size, num_segments: 3, loads, max_k: 1, sorts: false }).unwrap();
+        let plan = plan(&policy, &Demand { key_width, max_segment_size, num_segments: 3, loads, max_k: 1, sorts: false, is_known: true }).unwrap();
         let bytes = TileGeometry::of(&policy, key_width, 0).bytes_for_stages(plan.stages.into());
         prop_assert_eq!(u64::from(plan.shape.dynamic_smem_bytes), bytes);
         prop_assert!(bytes <= BUDGET);

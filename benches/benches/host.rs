@@ -12,7 +12,7 @@ use cluster_topk::env::BackendOverride;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::{TileGeometry, smem_block_tile_layout};
-use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads, plan_cluster};
+use cluster_topk_abi::plan::{Demand, DeviceLimits, plan_cluster};
 use cluster_topk_abi::policy::ClusterPolicy;
 use criterion::Criterion;
 use emulated_driver::place;
@@ -61,15 +61,8 @@ fn arithmetic(criterion: &mut Criterion) {
             smem_block_tile_layout(black_box(227 << 10), geometry).resident_capacity(16)
         });
     });
-    let limits = ClusterLimits::H200;
-    let demand = Demand {
-        key_width: KeyWidth::W32,
-        max_segment_size: 131_072,
-        num_segments: 64,
-        loads: Loads::Bulk,
-        max_k: 2048,
-        sorts: false,
-    };
+    let limits = DeviceLimits::H200;
+    let demand = Demand::rows(KeyWidth::W32, 64, 131_072, 2048);
     criterion.bench_function("search for a cluster", |bencher| {
         bencher.iter(|| {
             plan_cluster(&policy, black_box(&demand), &limits, |shape| {

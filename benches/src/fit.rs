@@ -3,11 +3,9 @@
 use crate::results::{self, Row};
 use crate::shape::Shape;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{
-    ClusterKernel, ClusterLimits, Demand, GridMethod, Loads, choose_grid, choose_kernel, cluster_time,
-    grid_prefilter_time, grid_time, plan_cluster, plan_cluster_filter, plan_grid_prefilter,
-};
-use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, CostModel};
+use cluster_topk_abi::plan::{CostModel, Demand, DeviceLimits, Family, Launch, Planner};
+use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape};
+use cluster_topk_abi::selector::{Backend, BackendOverride};
 use std::fmt;
 
 /// The measurements that [`CostModel::H200`] is fitted to.
@@ -36,72 +34,40 @@ const STAGING: ClusterPolicy = ClusterPolicy { read_once_max_k: 0, ..ClusterPoli
 
 /// What the planner chooses between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
-    /// The grid backend, by blocks that filter the keys.
-    Grid,
-    /// The grid backend, by blocks that hold all keys in registers.
-    GridTile,
-    /// The grid backend, by blocks that prefilter the keys.
-    GridPrefilter,
-    /// A cluster for each segment, whose blocks stage chunks.
-    Cluster {
-        /// Its blocks.
-        width: u32,
-        /// The chunks that each of them keeps in shared memory.
-        stages: u32,
-    },
-    /// A cluster for each segment, whose blocks hold all keys in registers.
-    Tile,
-    /// A cluster for each segment, whose blocks read the keys once.
-    Filter {
-        /// Its blocks.
-        width: u32,
-    },
+pub struct Choice {
+    /// The family of kernels.
+    pub family: Family,
+    /// The blocks of a cluster, if it has clusters.
+    pub width: Option<u32>,
+    /// For cluster radix: the chunks that a block keeps in shared memory.
+    pub stages: Option<u32>,
 }
 
 impl Choice {
-    /// Reads the end of a row's name: `-grid`, `-grid-tile`, `-grid-prefilter`, `-cluster-tile`, `-filter-w2` for clusters of 2 blocks, or `-cluster-w4-s5` for
-    /// clusters of 4 blocks with 5 stages each.
+    /// Reads a row's name, such as `ours-pairs-nondet-warp` or `ours-pairs-nondet-cluster-radix-w4-s5`.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let named = [
-            ("-grid", Self::Grid),
-            ("-grid-tile", Self::GridTile),
-            ("-grid-prefilter", Self::GridPrefilter),
-            ("-cluster-tile", Self::Tile),
-        ];
-        if let Some((_, choice)) = named.into_iter().find(|(end, _)| name.ends_with(end)) {
-            return Some(choice);
-        }
-        if let Some((_, width)) = name.split_once("-filter-w") {
-            return Some(Self::Filter { width: width.parse().ok()? });
-        }
-        let (width, stages) = name.split_once("-cluster-w")?.1.split_once("-s")?;
-        Some(Self::Cluster { width: width.parse().ok()?, stages: stages.parse().ok()? })
+        let mut rest = name.strip_prefix("ours-pairs-nondet-")?;
+        let mut number = |mark| {
+            let (front, number) = rest.rsplit_once(mark)?;
+            number.parse().ok().inspect(|_| rest = front)
+        };
+        let (stages, width) = (number("-s"), number("-w"));
+        Some(Self { family: *Family::ALL.iter().find(|family| family.words().0 == rest)?, width, stages })
     }
-}
 
-impl From<GridMethod> for Choice {
-    fn from(method: GridMethod) -> Self {
-        match method {
-            GridMethod::Sample => Self::Grid,
-            GridMethod::Registers => Self::GridTile,
-            GridMethod::Prefilter => Self::GridPrefilter,
-        }
+    fn of(launch: &Launch) -> Self {
+        let width = (launch.family.words().1 == Backend::Cluster).then_some(launch.params.members);
+        Self { family: launch.family, width, stages: launch.radix.map(|radix| radix.stages) }
     }
 }
 
 impl fmt::Display for Choice {
     /// The end of a row's name, without the hyphen in front.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Grid => f.write_str("grid"),
-            Self::GridTile => f.write_str("grid-tile"),
-            Self::GridPrefilter => f.write_str("grid-prefilter"),
-            Self::Cluster { width, stages } => write!(f, "cluster-w{width}-s{stages}"),
-            Self::Tile => f.write_str("cluster-tile"),
-            Self::Filter { width } => write!(f, "filter-w{width}"),
-        }
+        f.write_str(self.family.words().0)?;
+        self.width.map_or(Ok(()), |width| write!(f, "-w{width}"))?;
+        self.stages.map_or(Ok(()), |stages| write!(f, "-s{stages}"))
     }
 }
 
@@ -127,14 +93,7 @@ impl Case {
                 "f32" | "i32" => KeyWidth::W32,
                 _ => KeyWidth::W64,
             };
-            let demand = Demand {
-                key_width,
-                max_segment_size: row.length as u64,
-                num_segments: row.segments as u64,
-                loads: Loads::Bulk,
-                max_k: row.k as u64,
-                sorts: false,
-            };
+            let demand = Demand::rows(key_width, row.segments as u64, row.length as u64, row.k as u64);
             let measured = (choice, row.microseconds);
             match cases.iter_mut().find(|case| case.demand == demand) {
                 Some(case) => case.measured.push(measured),
@@ -147,19 +106,13 @@ impl Case {
     /// What the planner chooses on an H200.
     #[must_use]
     pub fn choice(&self, costs: CostModel) -> Choice {
-        self.choice_under(&ClusterPolicy::DEFAULT, &h200(costs))
+        self.choice_under(ClusterPolicy::DEFAULT, costs)
     }
 
-    fn choice_under(&self, policy: &ClusterPolicy, limits: &ClusterLimits) -> Choice {
-        let chosen = choose_kernel(policy, &self.demand, limits);
-        if chosen.is_grid_faster {
-            return choose_grid(policy, &self.demand, limits).0.method.into();
-        }
-        match chosen.cluster {
-            ClusterKernel::Tile(_) => Choice::Tile,
-            ClusterKernel::Filter(plan) => Choice::Filter { width: plan.width },
-            ClusterKernel::Staging => self.cluster(limits),
-        }
+    fn choice_under(&self, policy: ClusterPolicy, costs: CostModel) -> Choice {
+        let chosen = h200(policy, costs).choose(&self.demand, BackendOverride::Automatic, u64::MAX);
+        let launch = chosen.expect("an H200 has a launch for every demand").launch;
+        if launch.family == Family::ClusterRadix { self.cluster(costs) } else { Choice::of(&launch) }
     }
 
     /// How much longer the planner's choice takes than the fastest: 0.03 is 3 %. Nothing if that choice was not measured.
@@ -171,8 +124,10 @@ impl Case {
     /// The same if the policy leaves only the grid and the clusters that stage chunks.
     #[must_use]
     pub fn regret_of_staging(&self, costs: CostModel) -> Option<f64> {
-        let is_left = |choice| matches!(choice, Choice::Grid | Choice::Cluster { .. });
-        self.regret_of(self.choice_under(&STAGING, &h200(costs)), is_left)
+        let is_left = |choice: Choice| {
+            matches!(choice.family, Family::SampledCooperative | Family::SampledBlock | Family::ClusterRadix)
+        };
+        self.regret_of(self.choice_under(STAGING, costs), is_left)
     }
 
     /// Those of [`regret`](Self::regret) and [`regret_of_staging`](Self::regret_of_staging) that were measured.
@@ -182,7 +137,7 @@ impl Case {
 
     /// [`regret`](Self::regret) for the cluster that the planner chooses, among those that stage chunks.
     fn regret_of_cluster(&self, costs: CostModel) -> Option<f64> {
-        self.regret_of(self.cluster(&h200(costs)), |choice| matches!(choice, Choice::Cluster { .. }))
+        self.regret_of(self.cluster(costs), |choice| choice.family == Family::ClusterRadix)
     }
 
     fn regret_of(&self, chosen: Choice, counts: impl Fn(Choice) -> bool) -> Option<f64> {
@@ -194,42 +149,24 @@ impl Case {
     /// The estimated time over the measured one, for each kernel that has an estimate, and was measured as the planner would launch it.
     #[must_use]
     pub fn ratios(&self, costs: CostModel) -> Vec<f64> {
-        let (policy, limits) = (&STAGING, &h200(costs));
-        let planned = self.cluster(limits);
-        let estimate = |choice| match choice {
-            Choice::Grid => Some(grid_time(&self.demand, limits)),
-            Choice::GridTile => Some(costs.grid_tile),
-            Choice::GridPrefilter => {
-                let plan = plan_grid_prefilter(&ClusterPolicy::DEFAULT, &self.demand, limits)?;
-                Some(grid_prefilter_time(&plan, &self.demand, limits))
-            }
-            Choice::Filter { width } => {
-                let plan = plan_cluster_filter(&ClusterPolicy::DEFAULT, &self.demand, limits)?;
-                (plan.width == width).then_some(plan.time)
-            }
-            choice if choice == planned => cluster_time(policy, &self.demand, limits),
-            Choice::Cluster { .. } | Choice::Tile => None,
+        let estimate = |choice: Choice| {
+            let launch = choice.family.launch(&h200(ClusterPolicy::DEFAULT, costs), &self.demand)?;
+            let planned = if launch.radix.is_some() { self.cluster(costs) } else { Choice::of(&launch) };
+            launch.time.filter(|_| planned == choice)
         };
         let measured = self.measured.iter();
         measured.filter_map(|(choice, time)| Some(estimate(*choice)? as f64 / 1000.0 / time)).collect()
     }
 
     /// The cluster that the planner chooses, whether or not the grid backend is faster.
-    fn cluster(&self, limits: &ClusterLimits) -> Choice {
-        let plan = plan_cluster(&STAGING, &self.demand, limits, clusters_of_an_h200);
-        let plan = plan.expect("an H200 has a launch for every demand");
-        Choice::Cluster { width: plan.shape.cluster_width, stages: plan.stages }
+    fn cluster(&self, costs: CostModel) -> Choice {
+        let launch = h200(STAGING, costs).cluster_radix(&self.demand, clusters_of_an_h200);
+        Choice::of(&launch.expect("an H200 has a launch for every demand"))
     }
 }
 
-const fn h200(costs: CostModel) -> ClusterLimits {
-    ClusterLimits {
-        smem_per_block_optin_bytes: 227 << 10,
-        max_cluster_width: 16,
-        multiprocessors: 132,
-        cooperative: true,
-        costs,
-    }
+const fn h200(policy: ClusterPolicy, costs: CostModel) -> Planner {
+    Planner { policy, limits: DeviceLimits { costs, ..DeviceLimits::H200 }, ..Planner::H200 }
 }
 
 /// How many clusters an H200 runs at once, as its driver says.
@@ -253,7 +190,9 @@ pub fn fit(cases: &[Case], start: CostModel) -> CostModel {
     // Within the noise clusters are to win, since they need no workspace.
     let mut biased = cases.to_vec();
     let measured = biased.iter_mut().flat_map(|case| &mut case.measured);
-    measured.filter(|(choice, _)| *choice == Choice::Grid).for_each(|(_, time)| *time *= 1.0 + NOISE);
+    measured
+        .filter(|(choice, _)| matches!(choice.family, Family::SampledCooperative | Family::SampledBlock))
+        .for_each(|(_, time)| *time *= 1.0 + NOISE);
     let loss = |costs| {
         let of_case = |case: &Case| {
             // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of backends, only measured ones count.
@@ -262,9 +201,14 @@ pub fn fit(cases: &[Case], start: CostModel) -> CostModel {
             };
             let regrets = [
                 case.regret_of_cluster(costs)
-                    .unwrap_or_else(|| unmeasured(|choice| matches!(choice, Choice::Cluster { .. }))),
+                    .unwrap_or_else(|| unmeasured(|choice| choice.family == Family::ClusterRadix)),
                 case.regret(costs).unwrap_or_else(|| {
-                    unmeasured(|choice| !matches!(choice, Choice::Cluster { .. } | Choice::Grid))
+                    unmeasured(|choice| {
+                        !matches!(
+                            choice.family,
+                            Family::ClusterRadix | Family::SampledCooperative | Family::SampledBlock
+                        )
+                    })
                 }),
                 case.regret_of_staging(costs).unwrap_or(0.0),
             ];

@@ -1,8 +1,7 @@
 //! The planner chooses what was measured to be the fastest, or nearly so.
 
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads, plan_cluster_filter};
-use cluster_topk_abi::policy::{ClusterPolicy, CostModel, FilterCosts};
+use cluster_topk_abi::plan::{CostModel, Demand, Family, FilterCosts, Planner};
 use cluster_topk_benches::fit::{Case, Choice, fit, measurements, shapes};
 
 fn cases() -> Vec<Case> {
@@ -33,7 +32,9 @@ fn the_planner_chooses_well() {
 #[test]
 fn kernels_that_read_once_are_chosen_where_they_were_measured() {
     for case in cases() {
-        let is_staging = |choice: &Choice| matches!(choice, Choice::Grid | Choice::Cluster { .. });
+        let is_staging = |choice: &Choice| {
+            matches!(choice.family, Family::SampledCooperative | Family::SampledBlock | Family::ClusterRadix)
+        };
         let reading_once = case.measured.iter().filter(|(choice, _)| !is_staging(choice)).count();
         if reading_once == 0 {
             continue;
@@ -46,7 +47,7 @@ fn kernels_that_read_once_are_chosen_where_they_were_measured() {
             continue;
         }
         let ratios = Case { measured: vec![measured], ..case.clone() }.ratios(CostModel::H200);
-        assert_eq!(ratios.len(), usize::from(measured.0 != Choice::Tile), "{case:?}");
+        assert_eq!(ratios.len(), usize::from(!chosen.to_string().starts_with("held-cluster")), "{case:?}");
         assert!(ratios.iter().all(|ratio| (ratio - 1.0).abs() < 1.0 / 3.0), "{ratios:?}: {case:?}");
     }
 }
@@ -97,10 +98,9 @@ fn measured_times_are_estimated_within_a_third() {
         (KeyWidth::W32, 128, 1 << 20, 1024, 2, 162_000),
         (KeyWidth::W32, 256, 1 << 20, 100, 1, 261_000),
     ] {
-        let demand =
-            Demand { key_width, num_segments, max_segment_size, max_k, loads: Loads::Bulk, sorts: false };
-        let plan = plan_cluster_filter(&ClusterPolicy::DEFAULT, &demand, &ClusterLimits::H200).unwrap();
-        assert_eq!(plan.width, width, "{demand:?}");
-        assert!((3 * plan.time).abs_diff(3 * measured) < measured, "{demand:?}: {}", plan.time);
+        let demand = Demand::rows(key_width, num_segments, max_segment_size, max_k);
+        let launch = Family::SampledCluster.launch(&Planner::H200, &demand).unwrap();
+        assert_eq!(launch.shape.cluster_width, width, "{demand:?}");
+        assert!((3 * launch.time.unwrap()).abs_diff(3 * measured) < measured, "{demand:?}: {launch:?}");
     }
 }

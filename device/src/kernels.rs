@@ -102,14 +102,14 @@ kernels! {
     cluster "held_cluster" "x64", 512: gather::held_cluster::run::<K, 64, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
     cluster "held_cluster" "x4", 512: gather::held_cluster::run::<K, 4, 4, 512>[KernelParams], 64 => 1;
     cluster "held_cluster" "x16", 512: gather::held_cluster::run::<K, 16, 8, 512>[KernelParams], 64 => 1;
-    any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[GridParams], 8 => 1, 16 => 1, 32 => 1;
-    any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[GridParams], 64 => 1;
-    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[GridParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
+    any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[KernelParams], 64 => 1;
+    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     cluster "sampled_cluster" "", FILTER_THREADS: gather::sampled_cluster::run::<K, FILTER_THREADS>[KernelParams],
         8 => FILTER_BLOCKS, 16 => FILTER_BLOCKS, 32 => FILTER_BLOCKS, 64 => FILTER_BLOCKS;
-    any "sampled_block" "", BATCH_THREADS: gather::cooperative::run_single::<K, BATCH_THREADS, 1024>[GridParams],
+    any "sampled_block" "", BATCH_THREADS: gather::cooperative::run_single::<K, BATCH_THREADS, 1024>[KernelParams],
         8 => BATCH_BLOCKS, 16 => BATCH_BLOCKS, 32 => BATCH_BLOCKS, 64 => BATCH_BLOCKS;
-    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[GridParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
 
     cluster "radix_resident" "", STAGING_THREADS: cluster_radix::run::<K, DefaultTuning>[KernelParams],
         8 => STAGING_BLOCKS, 16 => STAGING_BLOCKS, 32 => STAGING_BLOCKS, 64 => STAGING_BLOCKS;

@@ -22,11 +22,12 @@ const LIBRARY: &[&[&str]] = &[
 /// Those of the device code.
 const DEVICE: &[&[&str]] = &[
     &["arch"],
-    &["primitives", "params"],
-    &["group", "source"],
+    &["primitives"],
+    &["group", "source", "output"],
     &["stages"],
-    &["top_k"],
-    &["agents"],
+    &["select"],
+    &["sort", "top_k"],
+    &["apps"],
     &["kernels"],
     &["lib"],
 ];

@@ -13,7 +13,7 @@ pub(crate) enum Command {
 }
 
 /// The file with the model.
-const MODEL: &str = "abi/src/policy/cost/h200.rs";
+const MODEL: &str = "abi/src/plan/cost/h200.rs";
 
 pub(crate) fn run(Command::Fit: &Command) -> Result<()> {
     let mut cargo = process::cargo();
@@ -26,6 +26,6 @@ pub(crate) fn run(Command::Fit: &Command) -> Result<()> {
     let (head, _) = text.split_once("CostModel {").context("the file holds no model")?;
     fs::write(&path, format!("{head}{};\n", model.trim()))?;
     process::run(Process::new("rustfmt").args(["--edition", "2024"]).arg(&path))?;
-    println!("wrote {MODEL}; build the device code again: `cargo xtask device build`");
+    println!("wrote {MODEL}; `BLESS=1 cargo test --test map_of_plans` shows what it changes");
     Ok(())
 }

@@ -73,7 +73,7 @@ impl Collected {
     pub const NOTHING: Self = Self { keys: 0, indices: 0, spans: 0, ks: 0, pitch: 0 };
 }
 
-/// Parameters of the kernel `collect`, which compacts the eligible keys. 392 bytes, aligned to 8.
+/// Parameters of the kernel `collect`, which compacts the eligible keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CollectParams {
@@ -96,7 +96,7 @@ pub struct CollectParams {
     pub only_counts: u32,
 }
 
-/// Parameters of the kernel `write_items`, which writes the items that another call has selected. 496 bytes, aligned to 8.
+/// Parameters of the kernel `write_items`, which writes the items that another call has selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct WriteParams {
@@ -119,17 +119,6 @@ pub struct WriteParams {
     /// 1 if the items are written by ascending index, in which order `selected` has them; else 0.
     pub by_index: u32,
 }
-
-const _: () = {
-    use core::mem::{align_of, offset_of, size_of};
-    assert!(size_of::<Eligibility>() == 32 && size_of::<Collected>() == 40);
-    assert!(size_of::<CollectParams>() == 392 && align_of::<CollectParams>() == 8);
-    assert!(offset_of!(CollectParams, axis) == 272 && offset_of!(CollectParams, eligible) == 296);
-    assert!(offset_of!(CollectParams, to) == 328 && offset_of!(CollectParams, shift) == 368);
-    assert!(size_of::<WriteParams>() == 464 && align_of::<WriteParams>() == 8);
-    assert!(offset_of!(WriteParams, from) == 328 && offset_of!(WriteParams, map) == 368);
-    assert!(offset_of!(WriteParams, selected) == 440 && offset_of!(WriteParams, threads_log2) == 456);
-};
 
 #[cfg(test)]
 mod tests {

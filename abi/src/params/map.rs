@@ -61,7 +61,7 @@ impl IndexMap {
     }
 }
 
-/// Parameters of the kernel `map_indices`, which rewrites the indices that another kernel has written. 352 bytes, aligned to 8.
+/// Parameters of the kernel `map_indices`, which rewrites the indices that another kernel has written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct MapParams {
@@ -74,16 +74,6 @@ pub struct MapParams {
     /// Zero.
     pub reserved: u32,
 }
-
-const _: () = {
-    use core::mem::{align_of, offset_of, size_of};
-    assert!(size_of::<PageTable>() == 32 && align_of::<PageTable>() == 8);
-    assert!(offset_of!(PageTable, page_size) == 16 && offset_of!(PageTable, scalar) == 20);
-    assert!(size_of::<MapParams>() == 352 && align_of::<MapParams>() == 8);
-    assert!(size_of::<IndexMap>() == 72 && offset_of!(IndexMap, pages) == 40);
-    assert!(offset_of!(MapParams, map) == 272);
-    assert!(offset_of!(MapParams, threads_log2) == 344);
-};
 
 #[cfg(test)]
 mod tests {

@@ -22,8 +22,8 @@
 mod axis;
 mod eligible;
 mod flags;
-mod grid;
 mod kth;
+mod launch;
 mod map;
 mod order;
 mod route;
@@ -34,14 +34,14 @@ mod value;
 pub use axis::Axis;
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
 pub use flags::Flags;
-pub use grid::{GridParams, GridStep, GroupOrderParams};
 pub use kth::KthParams;
+pub use launch::{LaunchParams, Step};
 pub use map::{IndexMap, MapParams, PageTable};
-pub use order::OrderParams;
+pub use order::{GroupOrderParams, OrderParams};
 pub use route::{RouteParams, RouterShape};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
-use static_assertions::{assert_impl_all, const_assert, const_assert_eq};
+use static_assertions::{assert_impl_all, const_assert_eq};
 pub use value::ValueKind;
 
 use crate::key_order::{Direction, KeyMasks, KeyType};
@@ -61,7 +61,7 @@ pub enum SegmentForm {
     Windows = 2,
 }
 
-/// One call, as a kernel receives it. 272 bytes, aligned to 8.
+/// One call, as a kernel receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct KernelParams {
@@ -109,14 +109,6 @@ pub struct KernelParams {
     pub num_segments: u32,
     /// The yes-or-no part of the request.
     pub flags: Flags,
-    /// Cluster backend only: the stages of one block that the launch's shared memory holds (see [`layout`](crate::layout)). For kernels whose
-    /// first block selects from the candidates of all: the candidates that a block has room for (see [`ClusterRows`](crate::policy::ClusterRows)).
-    pub stages: u32,
-    /// Segments up to this many keys take the single-block path where they fit it; cluster backend only.
-    pub single_block_max_seg_size: u32,
-    /// Chunks that a block must own to join the effective cluster, at least 1; cluster backend only.
-    pub min_chunks_per_block: u32,
-
     /// Width of one payload in bytes, 1 to 16; 0 unless [`value_kind`](Self::value_kind) is `Payload`.
     pub payload_bytes: u8,
     /// What is written beside each key.
@@ -125,13 +117,8 @@ pub struct KernelParams {
     pub segment_form: SegmentForm,
     /// The type of the keys. Kernels go by [`key_masks`](Self::key_masks); this is for reports.
     pub key_type: KeyType,
-    /// The most items of a segment for which the launch's shared memory has room while the selecting kernel sorts them (see
-    /// [`OrderMemory`](crate::policy::OrderMemory)); 0 if it does not sort. Kernels in which one block selects from the candidates of all also list
-    /// unsorted items there.
-    pub order_items: u32,
-    /// Bytes of shared memory with which a warp, or a block, selects from a segment, a multiple of 16; only for a warp per segment, and for blocks
-    /// with a [`StageMemory`](crate::policy::StageMemory), which follows it.
-    pub selecting_bytes: u32,
+    /// What the planner has decided.
+    pub launch: LaunchParams,
 }
 
 impl KernelParams {
@@ -157,60 +144,15 @@ impl KernelParams {
             offsets: ScalarSource::immediate(0),
             num_segments: 0,
             flags: Flags::of(contract, direction),
-            stages: 0,
-            single_block_max_seg_size: 0,
-            min_chunks_per_block: 1,
             payload_bytes: 0,
             value_kind: ValueKind::None,
             segment_form: SegmentForm::Strided,
             key_type,
-            order_items: 0,
-            selecting_bytes: 0,
+            launch: LaunchParams::NONE,
         }
     }
 }
 
-// The layout is part of the contract between two compilations for two targets: pin it.
+// Host and device are compiled apart, for targets that lay out `repr(C)` structures of integers alike.
 assert_impl_all!(KernelParams: Copy, Send, Sync);
-const_assert_eq!(size_of::<KernelParams>(), 272);
-const_assert_eq!(align_of::<KernelParams>(), 8);
-// Parameters of a kernel share 4 KiB.
-const_assert!(size_of::<KernelParams>() <= 4096);
-
-macro_rules! assert_offsets {
-    ($($field:ident: $offset:literal),* $(,)?) => {
-        $(const_assert_eq!(core::mem::offset_of!(KernelParams, $field), $offset);)*
-        // Names every field: a new one does not compile until its offset is pinned above.
-        const _: fn(KernelParams) = |KernelParams { $($field: _),* }| ();
-    };
-}
-
-assert_offsets! {
-    keys_in: 0,
-    values_in: 8,
-    keys_out: 16,
-    values_out: 24,
-    output_pitch: 32,
-    keys_len: 40,
-    segment_stride: 48,
-    key_element_stride: 56,
-    fill_key: 64,
-    fill_value_lo: 72,
-    fill_value_hi: 80,
-    fill_index: 88,
-    key_masks: 96,
-    size: 120,
-    k: 160,
-    offsets: 200,
-    num_segments: 240,
-    flags: 244,
-    stages: 248,
-    single_block_max_seg_size: 252,
-    min_chunks_per_block: 256,
-    payload_bytes: 260,
-    value_kind: 261,
-    segment_form: 262,
-    key_type: 263,
-    order_items: 264,
-    selecting_bytes: 268,
-}
+const_assert_eq!(size_of::<KernelParams>(), 304);

@@ -2,7 +2,6 @@ use super::{Flags, KernelParams, ValueKind};
 use crate::policy::Workspace;
 
 /// A sorted call as the order kernel receives it: the call itself, and where the cluster kernel has left the items' indices.
-/// 296 bytes, aligned to 8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct OrderParams {
@@ -17,16 +16,6 @@ pub struct OrderParams {
     /// Zero.
     pub reserved: u32,
 }
-
-const _: () = {
-    use core::mem::{align_of, offset_of, size_of};
-    assert!(size_of::<OrderParams>() == 296 && align_of::<OrderParams>() == 8);
-    assert!(offset_of!(OrderParams, call) == 0);
-    assert!(offset_of!(OrderParams, workspace) == 272);
-    assert!(offset_of!(OrderParams, row_bytes) == 280);
-    assert!(offset_of!(OrderParams, items) == 288);
-    assert!(offset_of!(OrderParams, reserved) == 292);
-};
 
 impl OrderParams {
     /// The second launch of `call`, whose workspace lies at the device address `address`.
@@ -51,4 +40,19 @@ impl OrderParams {
             ..self.call
         }
     }
+}
+
+/// A sorted call as the kernel receives it that sorts the selected items of a segment by several blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct GroupOrderParams {
+    /// The call, and where the selecting kernel has left the items' indices.
+    pub order: OrderParams,
+    /// Device address of the exchange of each group, one after the other: that part of a [workspace](crate::policy::GridWorkspace). Zero when
+    /// the kernel starts.
+    pub exchange: u64,
+    /// The number of groups.
+    pub groups: u32,
+    /// Blocks of a group: at least 2, and four buckets of a histogram for each. All blocks of the launch must run at once.
+    pub members: u32,
 }

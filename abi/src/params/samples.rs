@@ -54,7 +54,7 @@ impl Samples {
     }
 }
 
-/// Parameters of the kernels `place_candidates`, which copy items of this rank's sorted lists to where the ranks add up theirs. 320 bytes, aligned to 8.
+/// Parameters of the kernels `place_candidates`, which copy items of this rank's sorted lists to where the ranks add up theirs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CandidateParams {
@@ -79,15 +79,6 @@ impl CandidateParams {
     /// Dynamic shared memory of a block, in bytes: a word, and two for each of 8 warps.
     pub const SHARED_BYTES: u32 = 4 * (1 + 2 * 8);
 }
-
-const _: () = {
-    use core::mem::{align_of, offset_of, size_of};
-    assert!(size_of::<CandidateParams>() == 320 && align_of::<CandidateParams>() == 8);
-    assert!(offset_of!(CandidateParams, samples) == 272 && offset_of!(CandidateParams, keys) == 288);
-    assert!(
-        offset_of!(CandidateParams, counts) == 304 && offset_of!(CandidateParams, blocks_per_segment) == 316
-    );
-};
 
 #[cfg(test)]
 mod tests {

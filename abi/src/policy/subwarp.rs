@@ -35,7 +35,7 @@ impl SubwarpTile {
     /// more than one wave. A multiprocessor holds at most 64 warps. The crossover has not been measured.
     pub const MIN_SEGMENTS_PER_MULTIPROCESSOR: u32 = 64;
 
-    /// The tile for up to `max_k` items of up to `max_segment_size` keys, if subwarps are used for these.
+    /// The smallest tile for up to `max_k` items of up to `max_segment_size` keys.
     ///
     /// There is none for 64-bit keys: their sorting network takes three times as many instructions.
     #[must_use]
@@ -46,7 +46,7 @@ impl SubwarpTile {
         let mut i = 0;
         while i < Self::ALL.len() {
             let tile = Self::ALL[i];
-            if max_segment_size <= tile.capacity as u64 && max_k >= tile.min_k as u64 {
+            if max_segment_size <= tile.capacity as u64 {
                 return Some(tile);
             }
             i += 1;

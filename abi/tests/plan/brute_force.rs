@@ -4,8 +4,9 @@ use crate::device::Device;
 use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
+use cluster_topk_abi::plan::{CostModel, Time};
 use cluster_topk_abi::plan::{Demand, Loads, WidthReason};
-use cluster_topk_abi::policy::{ClusterPolicy, CostModel, OrderMemory, Streaming, Time};
+use cluster_topk_abi::policy::{ClusterPolicy, OrderMemory, Streaming};
 
 /// The most chunks that a rank owns of any segment of up to `chunks` chunks, looked at one by one; where they are very many,
 /// those in the middle, which are neither the most nor few enough to leave ranks without any, are not.

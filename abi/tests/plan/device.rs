@@ -1,8 +1,8 @@
 //! Models of devices.
 
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::plan::ClusterLimits;
-use cluster_topk_abi::policy::CostModel;
+use cluster_topk_abi::plan::CostModel;
+use cluster_topk_abi::plan::DeviceLimits;
 
 /// A device: the multiprocessors of each group that a cluster must lie within, and what one multiprocessor has.
 #[derive(Clone, Copy, Debug)]
@@ -39,9 +39,9 @@ pub(crate) const DEVICES: [Device; 5] = [
 ];
 
 impl Device {
-    pub(crate) fn limits(&self) -> ClusterLimits {
+    pub(crate) fn limits(&self) -> DeviceLimits {
         let table = self.cc.limits().unwrap();
-        ClusterLimits {
+        DeviceLimits {
             smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
             max_cluster_width: table.max_cluster_width,
             multiprocessors: self.key_groups.iter().sum::<u64>() as u32,

@@ -7,10 +7,11 @@ use brute_force::{Expected, MANY, brute_force, order_bytes, passes};
 use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
+use cluster_topk_abi::plan::CostModel;
 use cluster_topk_abi::plan::{
-    ClusterLimits, ClusterPlan, Demand, Loads, NoPlan, Waves, WidthReason, plan_cluster,
+    ClusterPlan, Demand, DeviceLimits, Loads, NoPlan, Waves, WidthReason, plan_cluster,
 };
-use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, CostModel, Streaming};
+use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, Streaming};
 use device::{DEVICES, Device};
 use proptest::prelude::*;
 
@@ -82,8 +83,15 @@ fn the_default_policy_on_every_device() {
                         for (max_k, sorts) in
                             [(1, false), (100, true), (2048, true), (2048, false), (1 << 20, false)]
                         {
-                            let demand =
-                                Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts };
+                            let demand = Demand {
+                                key_width,
+                                max_segment_size,
+                                num_segments,
+                                loads,
+                                max_k,
+                                sorts,
+                                is_known: true,
+                            };
                             agrees(device, &ClusterPolicy::DEFAULT, &demand);
                         }
                     }
@@ -150,7 +158,7 @@ proptest! {
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
-        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128 });
+        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, is_known: true });
     }
 }
 
@@ -166,6 +174,7 @@ fn the_longest_segment_fits_but_a_shorter_one_does_not() {
         loads: Loads::Bulk,
         max_k: 0,
         sorts: false,
+        is_known: true,
     };
     agrees(&DEVICES[0], &policy, &demand);
 }
@@ -179,6 +188,7 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
         loads: Loads::Bulk,
         max_k: 64,
         sorts: false,
+        is_known: true,
     };
     let plan = plan(&DEVICES[device], policy, &demand).unwrap();
     let waves = plan.waves.unwrap();
@@ -217,8 +227,15 @@ fn known_answers() {
 #[test]
 fn what_was_measured() {
     let chosen = |key_width, num_segments, max_segment_size, max_k| {
-        let demand =
-            Demand { key_width, max_segment_size, num_segments, loads: Loads::Bulk, max_k, sorts: false };
+        let demand = Demand {
+            key_width,
+            max_segment_size,
+            num_segments,
+            loads: Loads::Bulk,
+            max_k,
+            sorts: false,
+            is_known: true,
+        };
         // What that device's driver answers, where a multiprocessor has room for one block and for two.
         let active = |shape: ClusterShape| {
             let of_width = match shape.cluster_width {
@@ -282,6 +299,7 @@ fn grids_have_an_end() {
         loads: Loads::Bulk,
         max_k: 64,
         sorts: false,
+        is_known: true,
     };
     // A device that launches one width only.
     let plan = |num_segments, width| {
@@ -309,9 +327,10 @@ fn no_plan() {
         loads: Loads::Plain,
         max_k: 5,
         sorts: false,
+        is_known: true,
     };
     let policy = ClusterPolicy::DEFAULT;
-    let limits = ClusterLimits {
+    let limits = DeviceLimits {
         smem_per_block_optin_bytes: 20_000,
         max_cluster_width: 8,
         multiprocessors: 132,

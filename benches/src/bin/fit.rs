@@ -1,6 +1,6 @@
 //! Fits the planner's cost model to measurements: `fit FILE.csv …` prints how good its choices are, and the model as the source text of a constant.
 
-use cluster_topk_abi::policy::CostModel;
+use cluster_topk_abi::plan::CostModel;
 use cluster_topk_benches::fit::{Case, fit};
 use cluster_topk_benches::results::{self, grouped};
 use std::error::Error;
@@ -23,7 +23,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             let staging = staging
                 .map_or(String::new(), |regret| format!(" ({:.1} % without reading once)", 100.0 * regret));
             format!(
-                "{:?}, {regret}{staging}, estimates over times {:.2?}",
+                "{}, {regret}{staging}, estimates over times {:.2?}",
                 case.choice(costs),
                 case.ratios(costs)
             )

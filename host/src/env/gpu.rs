@@ -89,9 +89,8 @@ impl BestAvailable {
         spec: &Spec,
     ) -> Result<(&Gpu, Planned), String> {
         let gpu = self.gpu.as_ref().map_err(ToString::to_string)?;
-        let planned =
-            gpu.plan_kernels_for_host_call(call, shape, spec).map_err(|why_not| why_not.to_string())?;
-        match gpu.load(&planned) {
+        let mut planned = gpu.plan_host_call(call, shape, spec).map_err(|why_not| why_not.to_string())?;
+        match gpu.load(&mut planned) {
             Err(why_not @ Error::Jit { .. }) => Err(why_not.to_string()),
             // Any other error comes again, to a caller who returns it.
             _ => Ok((gpu, planned)),
@@ -133,7 +132,7 @@ impl Engine<HostMemory> for BestAvailable {
         match self.choose(call, &shape, spec) {
             Ok((gpu, planned)) => {
                 let reason = "best available: this GPU serves the request; buffers are copied there and back";
-                gpu.public_plan::<K>(&planned, spec, reason)
+                gpu.describe(planned, spec, reason)
             }
             Err(why_not) => cpu::plan(&self.cpu, call, spec, &format!("best available: {why_not}")),
         }
@@ -143,7 +142,7 @@ impl Engine<HostMemory> for BestAvailable {
     fn prepare<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<(), Error> {
         let shape = HostShape::resolve(call)?;
         match self.choose(call, &shape, spec) {
-            Ok((gpu, planned)) => gpu.load(&planned),
+            Ok((gpu, mut planned)) => gpu.load(&mut planned),
             Err(_) => Ok(()),
         }
     }

@@ -1,80 +1,40 @@
 //! The GPU engine.
 //!
-//! A call passes through the files in this order:
-//!
-//! | file | contents |
+//! | folder | contents |
 //! | --- | --- |
-//! | `memory` | buffers on a device |
-//! | `lowering` | checks of the call, and the parameters of the kernel: pure functions |
-//! | `backend`, `choice` | which backend and which kernels serve the call, and why |
-//! | `baseline`, `cluster`, `cluster_rows`, `grid`, `sort` | the launches: of the baseline, of two kinds of cluster kernels, of the grid, and of the kernel that sorts selected items |
-//! | `kernel_names` | modules and entry points |
-//! | `indirect` | calls whose items go through the workspace: those with a mask, for example |
-//! | `index_map` | the launch that adds offsets to indices, and translates them through a page table |
-//! | `acquire`, `stream_order` | the buffers' addresses, and the order between streams that keeps the buffers alive |
-//! | `planned` | the kernels that a call launches |
-//! | `run`, `selection` | preparing and enqueuing |
-//! | `describe` | the plan that a user sees |
-//! | `caps` | limits that the caller sets on the cluster backend |
-//! | `modules`, `driver` | the embedded device code, and the calls into the driver |
-//! | `raw` | streams that other libraries and languages made |
-//! | `collective`, `candidates` | what sharded calls need beside their selections |
-//! | `route` | expert routing |
-//! | `staged` | calls whose buffers are in host memory |
-//! | `cust` | streams and buffers of the crate cust (feature `cust`) |
+//! | `driver` | calls into the driver: the embedded kernels, buffers, and the order between streams that keeps buffers alive |
+//! | `lower` | checks of a call, and the parameters of its kernels: pure functions |
+//! | `launch` | from the [planner's](cluster_topk_abi::plan) choice to a list of steps, which is prepared, enqueued or described |
+//! | `interop` | host memory, other libraries' streams, and further GPUs |
 
-mod acquire;
-mod backend;
-mod baseline;
-#[cfg(test)]
-mod built;
-mod candidates;
 mod caps;
-mod choice;
-mod cluster;
-mod cluster_rows;
-mod collective;
-#[cfg(feature = "cust")]
-pub mod cust;
-mod default_stream;
-mod describe;
 mod driver;
-mod grid;
-mod index_map;
-mod indirect;
-mod kernel_names;
+mod interop;
+mod launch;
 #[doc(hidden)]
-pub mod lowering;
-#[cfg(test)]
-mod map_of_plans;
-mod memory;
-mod modules;
-mod planned;
-mod probe;
-mod raw;
-mod route;
-mod run;
-mod selection;
-mod sort;
-mod staged;
-mod stream_order;
+pub mod lower;
 
-pub(crate) use candidates::Sampled;
 pub use caps::ClusterCaps;
 pub use cluster_topk_abi::policy::{ClusterSizing, PolicyError, Streaming};
-pub use memory::{DeviceMemory, DeviceView, DeviceViewMut};
-pub(crate) use planned::Planned;
-pub(crate) use staged::run as run_staged;
-pub(crate) use stream_order::Lifetimes;
+pub use driver::memory::{DeviceMemory, DeviceView, DeviceViewMut};
+pub(crate) use driver::stream_order::Lifetimes;
+#[cfg(feature = "cust")]
+pub use interop::cust;
+pub(crate) use interop::staged::run as run_staged;
+pub(crate) use launch::planned::Planned;
+pub(crate) use launch::shard_candidates::Sampled;
+#[doc(hidden)]
+pub use lower as lowering;
 
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::plan::ClusterLimits;
+use cluster_topk_abi::plan::{Family, Planner};
 use cluster_topk_abi::policy::ClusterPolicy;
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
-use modules::{Edit, Modules};
+use driver::modules::{self, Edit, Modules};
+use driver::{default_stream, probe};
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
@@ -94,9 +54,7 @@ pub(crate) const REMEDY: &str = "its sources were changed, and the modules not r
 #[derive(Clone, Debug)]
 pub struct Gpu {
     stream: Arc<CudaStream>,
-    capability: ComputeCapability,
-    limits: ClusterLimits,
-    policy: ClusterPolicy,
+    planner: Planner,
     modules: Arc<Modules>,
     /// Whether kernels are launched by programmatic dependent launch.
     dependent_launches: bool,
@@ -152,9 +110,7 @@ impl Gpu {
         default_stream::guard(&stream)?;
         Ok(Self {
             stream,
-            capability,
-            limits,
-            policy: ClusterPolicy::DEFAULT,
+            planner: Planner { capability, limits, policy: ClusterPolicy::DEFAULT, forced: None },
             modules,
             dependent_launches: false,
         })
@@ -165,8 +121,9 @@ impl Gpu {
     /// # Errors
     ///
     /// [`Error::BadClusterCaps`] if a field is outside its range.
-    pub fn with_cluster_caps(self, caps: ClusterCaps) -> Result<Self, Error> {
-        Ok(Self { policy: caps.policy()?, ..self })
+    pub fn with_cluster_caps(mut self, caps: ClusterCaps) -> Result<Self, Error> {
+        self.planner.policy = caps.policy()?;
+        Ok(self)
     }
 
     /// The same engine, planned as if the device had at most `multiprocessors`, so that a kernel beside it can keep the others.
@@ -182,8 +139,8 @@ impl Gpu {
             let (argument, hi) = (ArgumentName::Multiprocessors, u32::MAX.into());
             return Err(Error::OutOfBounds { argument, segment: None, lo: 1, hi, value: 0 });
         }
-        self.limits.multiprocessors = self.limits.multiprocessors.min(multiprocessors);
-        self.limits.max_cluster_width = self.limits.max_cluster_width.min(multiprocessors);
+        self.planner.limits.multiprocessors = self.planner.limits.multiprocessors.min(multiprocessors);
+        self.planner.limits.max_cluster_width = self.planner.limits.max_cluster_width.min(multiprocessors);
         Ok(self)
     }
 
@@ -191,7 +148,7 @@ impl Gpu {
     /// longer, most of all before sm_90, where one block may have to read a whole segment.
     #[must_use]
     pub fn without_cooperative_launches(mut self) -> Self {
-        self.limits.cooperative = false;
+        self.planner.limits.cooperative = false;
         self
     }
 
@@ -201,30 +158,38 @@ impl Gpu {
     /// No effect before sm_90, and on kernels of the grid backend whose blocks wait for each other. The kernels are compiled once more on first use.
     #[must_use]
     pub fn with_dependent_launches(self) -> Self {
-        let dependent_launches = self.capability.at_least(ComputeCapability::new(9, 0));
+        let dependent_launches = self.planner.capability.at_least(ComputeCapability::new(9, 0));
         Self { dependent_launches, ..self }
     }
 
     /// The same device, treated as one of a lower compute capability. For tests of what older GPUs run.
     #[doc(hidden)]
     #[must_use]
-    pub fn treated_as(self, major: u8, minor: u8) -> Self {
-        let capability = ComputeCapability::new(major, minor).min(self.capability);
-        Self { capability, ..self }
+    pub fn treated_as(mut self, major: u8, minor: u8) -> Self {
+        self.planner.capability = ComputeCapability::new(major, minor).min(self.planner.capability);
+        self
     }
 
     /// The same engine, whose clusters have this [width](ClusterPolicy::forced_width). For the measurements that the cost model is fitted to.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_forced_width(self, width: u32) -> Self {
-        Self { policy: ClusterPolicy { forced_width: Some(width), ..self.policy }, ..self }
+    pub fn with_forced_width(mut self, width: u32) -> Self {
+        self.planner.policy.forced_width = Some(width);
+        self
     }
 
-    /// The same engine, whose grid backend [prefilters](ClusterPolicy::forces_prefilter) if it can. For the same measurements, and for tests.
+    /// The same engine, on which a family of kernels serves every call that it can. For the same measurements, and for tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_forced_family(mut self, family: Family) -> Self {
+        self.planner.forced = Some(family);
+        self
+    }
+
     #[doc(hidden)]
     #[must_use]
     pub fn with_forced_prefilter(self) -> Self {
-        Self { policy: ClusterPolicy { forces_prefilter: true, ..self.policy }, ..self }
+        self.with_forced_family(Family::DelegatesWorkspace)
     }
 
     /// The same engine with modules of its own, whose PTX passes through `edit` before it is loaded. For the benchmark's stage clock.
@@ -252,7 +217,7 @@ impl Gpu {
     /// [`Error::Capturing`], [`Error::Jit`] or [`Error::Driver`].
     pub fn prepare_all<K: Key>(&self) -> Result<(), Error> {
         self.check_capture(Lifetimes::Ordered)?;
-        let has_clusters = self.capability.at_least(ComputeCapability::new(9, 0));
+        let has_clusters = self.planner.capability.at_least(ComputeCapability::new(9, 0));
         self.modules.load_all(K::TYPE.width(), has_clusters, self.dependent_launches)
     }
 
@@ -265,7 +230,7 @@ impl Gpu {
     /// The device's compute capability.
     #[must_use]
     pub const fn compute_capability(&self) -> ComputeCapability {
-        self.capability
+        self.planner.capability
     }
 }
 

@@ -253,7 +253,7 @@ mod tests {
             backend,
             why: "longer segments than the baseline covers",
             worker: "a cluster per segment",
-            kernel: "cluster_32",
+            kernel: "radix_resident_32",
             keys_per_worker: 16 * 13 * 4096,
             blocks: 128,
             threads_per_block: 512,
@@ -286,13 +286,13 @@ mod tests {
             plan(Some(cluster.clone())).to_string(),
             "backend   cluster: a cluster of 16 thread blocks per segment (longer segments than the baseline covers; \
              least time by estimate, of all widths)\n\
-             launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel cluster_32\n\
+             launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              waves     2 waves of up to 8 clusters at once\n\
              keys      up to 16 chunks of 16384 bytes a block: 13 resident, 3 read from global memory"
         );
         let ordered = GpuPlan {
             order: Some(OrderPlan {
-                kernel: "order_32",
+                kernel: "sort_block_32",
                 blocks: 8,
                 blocks_per_segment: 1,
                 threads_per_block: 1024,
@@ -307,7 +307,7 @@ mod tests {
             ordered.to_string(),
             plan(Some(cluster.clone())).to_string()
                 + "\norder     1 thread block per segment, in shared memory: 8 x 1024 threads, 1500 bytes of shared memory a \
-                   block, kernel order_32\nworkspace 2048 bytes"
+                   block, kernel sort_block_32\nworkspace 2048 bytes"
         );
         for (blocks_per_segment, in_shared_memory, how) in [
             (1, false, "by radix passes over the workspace"),
@@ -362,7 +362,7 @@ mod tests {
         assert_eq!(
             grid(GridMethod::Sample, 0),
             "backend   grid: 33 thread blocks per segment (forced)\n\
-             launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel cluster_32\n\
+             launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              segments  up to 4 at once"
         );
         let order = "\norder     by one block of a segment, in shared memory: up to 1 items a segment";
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(
             plan.to_string(),
             "backend   baseline: a warp per segment, up to 64 keys each (forced)\n\
-             launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel cluster_32"
+             launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32"
         );
     }
 }

@@ -159,7 +159,7 @@ mod tests {
             backend: Backend::Cluster,
             why: "forced",
             worker: "a cluster per segment",
-            kernel: "cluster_32",
+            kernel: "radix_resident_32",
             keys_per_worker: 4096,
             blocks: 16,
             threads_per_block: 512,

@@ -76,15 +76,6 @@ pub(crate) fn row_elements(rows: u64, pitch: u64, size: u64, stride: usize) -> u
     u128::from(rows - 1) * u128::from(pitch) + u128::from(size - 1) * stride as u128 + 1
 }
 
-/// The size of a request, as far as the host knows. Engine, backend and launch are chosen by it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Extent {
-    pub(crate) num_segments: u64,
-    pub(crate) max_size: u64,
-    pub(crate) max_k: u64,
-    pub(crate) output_pitch: u64,
-}
-
 /// The output rows of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutputRows {

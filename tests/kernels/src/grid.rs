@@ -1,6 +1,6 @@
 //! Any number of blocks per segment.
 
-use cluster_topk_abi::params::{GridParams, GroupOrderParams};
+use cluster_topk_abi::params::{GroupOrderParams, KernelParams};
 use cluster_topk_abi::policy::{GridPolicy, Prefilter};
 use cluster_topk_device::select::gather::cooperative::{run, run_single};
 use cluster_topk_device::select::gather::delegates_workspace;
@@ -13,13 +13,13 @@ pub struct Agent {
     pub policy: GridPolicy,
     /// Whether its groups are single blocks, which go on with further segments.
     pub is_single: bool,
-    kernels: [unsafe fn(&GridParams); 4],
+    kernels: [unsafe fn(&KernelParams); 4],
 }
 
 impl Agent {
     /// The kernel for keys of type `K`.
     #[must_use]
-    pub const fn kernel<K>(&self) -> unsafe fn(&GridParams) {
+    pub const fn kernel<K>(&self) -> unsafe fn(&KernelParams) {
         self.kernels[size_of::<K>().trailing_zeros() as usize]
     }
 }

@@ -1,7 +1,7 @@
 //! Several blocks per segment that hold all keys in registers: a cluster, or any number.
 
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::{GridParams, KernelParams};
+use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{RegisterTile, word_bytes};
 use cluster_topk_device::select::gather::{held_cluster, held_workspace};
 
@@ -50,5 +50,5 @@ agents! {
 }
 agents! {
     /// The same for any number of blocks.
-    GRIDS(GridParams) = held_workspace: 2 / 1 x 32, 4 / 2 x 64, 16 / 4 x 32
+    GRIDS(KernelParams) = held_workspace: 2 / 1 x 32, 4 / 2 x 64, 16 / 4 x 32
 }

@@ -60,10 +60,10 @@ pub unsafe fn by_cluster<K: Key>(params: &KernelParams) {
 ///
 /// # Safety
 ///
-/// As for [`by_cluster`], but for the cluster: `params.stages` blocks in a cooperative launch, whose exchange lies at `params.values_in`.
+/// As for [`by_cluster`], but for the cluster: `params.launch.stages` blocks in a cooperative launch, whose exchange lies at `params.values_in`.
 pub unsafe fn by_grid<K: Key>(params: &KernelParams) {
     let memory = GridMemory::of(POLICY, K::Ordered::BYTES, 0, 0);
-    let (rank, size) = (thread::block_index(), params.stages);
+    let (rank, size) = (thread::block_index(), params.launch.stages);
     // SAFETY: the caller's promise.
     let mut group = unsafe { Grid::<THREADS, BUCKETS>::new(rank, size, params.values_in, &memory) };
     // SAFETY: as above.

@@ -7,7 +7,7 @@ use crate::agents::{agents, configure};
 use crate::cluster::{self, Emulated, Family, PAIRS, Shape};
 use crate::params::{Prepared, output_widths, prepare};
 use crate::register_tile::Holder;
-use crate::runner::Step;
+use crate::runner::Configured;
 use crate::some;
 use crate::{cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, ordered, subwarp};
 use cluster_topk_abi::params::{Flags, KernelParams, OrderParams};
@@ -138,7 +138,7 @@ fn by_clusters<K: TestKey>(family: Family, seeds: core::ops::Range<u64>) {
             let mut params = prepared.params;
             let (kernel, mut shape) = cluster.configure::<K>(&mut params);
             if params.flags.contains(Flags::SORTED) {
-                params.order_items = items as u32;
+                params.launch.listed = items as u32;
                 shape.shared_bytes += OrderMemory::of(agent.policy.order(), word_bytes, items as u32).bytes;
             }
             run(&mut prepared.memory, shape, options(seed), kernel, params, context);
@@ -228,7 +228,7 @@ fn by_prefilters<K: TestKey>(seeds: core::ops::Range<u64>) {
 /// Several blocks for each segment, from whose candidates a second launch selects.
 fn by_two_launches<K: TestKey, R: Holder>(
     seeds: core::ops::Range<u64>,
-    configure: impl Fn(&R, &mut Prepared) -> [Step; 2],
+    configure: impl Fn(&R, &mut Prepared) -> [Configured; 2],
     options: impl Fn(u64) -> Options,
 ) {
     for seed in seeds {

@@ -79,7 +79,7 @@ impl Emulated {
         if prepared.params.flags.contains(Flags::SORTED) {
             let (policy, word) = (self.agent.policy.order(), size_of::<K>().max(4) as u32);
             assert!(items <= policy.capacity().into(), "{request:?}");
-            prepared.params.order_items = items as u32;
+            prepared.params.launch.listed = items as u32;
             shape.shared_bytes += OrderMemory::of(policy, word, items as u32).bytes;
         }
         run_prepared(kernel, shape, prepared, options, request, inputs, out)
@@ -92,9 +92,9 @@ impl Emulated {
         let family = if params.key_element_stride == 1 { self.shape.family } else { Family::Resident };
         let streams = family != Family::Resident;
         let stages = if streams { stages.min(self.agent.policy.pipeline_stages) } else { stages };
-        params.stages = stages;
-        params.single_block_max_seg_size = single_block_max_seg_size;
-        params.min_chunks_per_block = min_chunks_per_block;
+        params.launch.stages = stages;
+        params.launch.single_block_max_seg_size = single_block_max_seg_size;
+        params.launch.min_chunks_per_block = min_chunks_per_block;
         let at = size_of::<K>().trailing_zeros() as usize;
         let geometry = TileGeometry::of(&self.agent.policy, KeyWidth::ALL[at], 0);
         let shape = Launch {

@@ -5,7 +5,7 @@ use crate::register_tile::{Holder, cases, long, two_barriers, width_of};
 use crate::runner::{judge, run_prepared, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::{ClusterRows, GridPolicy, OrderPolicy};
+use cluster_topk_abi::policy::{ClusterLists, GridPolicy, OrderPolicy};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule};
 pub(crate) use cluster_topk_test_kernels::cluster_filter::{AGENTS, Agent, DEFAULT};
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
@@ -28,13 +28,13 @@ impl Emulated {
     pub(crate) fn configure<K>(&self, prepared: &mut Prepared) -> (unsafe fn(&KernelParams), Launch) {
         let k = prepared.max_k.min(prepared.max_size) as u32;
         let (params, policy) = (&mut prepared.params, self.agent.policy(width_of::<K>()));
-        params.stages = policy.threads.div_ceil(self.width) + self.spare;
-        params.order_items = k;
+        params.launch.candidates = policy.threads.div_ceil(self.width) + self.spare;
+        params.launch.listed = k;
         let shape = Launch {
             blocks: params.num_segments * self.width,
             threads: policy.threads,
             cluster_width: self.width,
-            shared_bytes: ClusterRows::of_filter(policy, self.width, params.stages, k).bytes,
+            shared_bytes: ClusterLists::of_filter(policy, self.width, params.launch.candidates, k).bytes,
         };
         (self.agent.kernel::<K>(), shape)
     }

@@ -5,7 +5,7 @@ use crate::register_tile::{Holder, cases, long, order, two_barriers, width_of};
 use crate::runner::{judge, run_prepared, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::{ClusterRows, OrderPolicy, SegmentLines};
+use cluster_topk_abi::policy::{ClusterLists, OrderPolicy, SegmentLines};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule};
 use cluster_topk_test_kernels::register_tile::Agent;
 pub(crate) use cluster_topk_test_kernels::register_tile::CLUSTERS as AGENTS;
@@ -30,10 +30,10 @@ impl Emulated {
         let k = prepared.max_k.min(prepared.max_size) as u32;
         let params = &mut prepared.params;
         let len = prepared.max_size as u32;
-        params.stages = SegmentLines::of(len, 0, self.width).candidates(k, len) + self.spare;
-        params.order_items = k;
+        params.launch.candidates = SegmentLines::of(len, 0, self.width).candidates(k, len) + self.spare;
+        params.launch.listed = k;
         let tile = self.agent.tile(width_of::<K>());
-        let memory = ClusterRows::of_tile(tile, self.width, params.stages, k);
+        let memory = ClusterLists::of_tile(tile, self.width, params.launch.candidates, k);
         let shape = Launch {
             blocks: params.num_segments * self.width,
             threads: tile.threads,

@@ -129,7 +129,7 @@ fn zeros() {
 fn the_best_in_one_thread() {
     let agents = agents(KeyWidth::W32, 1024);
     let (mut listed, mut crowded) = (0, 0);
-    for agent in agents.filter(|agent| agent.name.contains("block_select") && agent.threads <= 256) {
+    for agent in agents.filter(|agent| agent.name.starts_with("block::") && agent.threads <= 256) {
         let items = agent.capacity / agent.threads;
         let room = BlockMemory::of(word_bytes(agent.width), agent.threads, items).rows;
         for best in 1..=items {

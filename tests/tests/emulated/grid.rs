@@ -6,9 +6,10 @@ use crate::runner::{launch_prepared, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::{Flags, GridParams, GridStep};
-use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads, grid_policy, plan_grid};
-use cluster_topk_abi::policy::{CostModel, GridMemory, GridPolicy, GridWorkspace};
+use cluster_topk_abi::params::{Flags, KernelParams, LaunchParams};
+use cluster_topk_abi::plan::CostModel;
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Loads, Planner};
+use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Rule, Schedule, Use};
 pub(crate) use cluster_topk_test_kernels::grid::{AGENTS, Agent, BATCH, DEFAULT, SINGLE};
 use cluster_topk_tests::generators::{Distribution, case, keys, pick, rng};
@@ -67,7 +68,7 @@ impl Emulated {
     pub(crate) fn configure<K>(
         &self,
         prepared: &mut Prepared,
-    ) -> (unsafe fn(&GridParams), Launch, GridParams) {
+    ) -> (unsafe fn(&KernelParams), Launch, KernelParams) {
         let Agent { policy, .. } = self.agent;
         let (Shape { groups, members, candidates }, word) = (self.shape, size_of::<K>().max(4) as u32);
         let (groups, members) =
@@ -77,21 +78,15 @@ impl Emulated {
         assert!(sorted <= policy.order().capacity(), "{sorted} items");
         // As in a plan, only few items are listed; the limit is smaller, since segments are.
         let listed = if items <= 2 * policy.order().capacity() { items } else { 0 };
-        prepared.params.order_items = listed;
         // What every launch has.
         let candidates = (policy.threads + candidates).max(sorted);
         let layout = GridWorkspace::of(*policy, word, groups, members, candidates);
         let mut room = vec![0xa5; layout.bytes() as usize];
         room[..layout.zeroed_bytes() as usize].fill(0);
         let workspace = prepared.memory.add("workspace", Use::Scratch, &room);
-        let params = GridParams {
-            call: prepared.params,
-            workspace: if members > 1 { prepared.memory.address(workspace) } else { 0 },
-            groups,
-            members,
-            candidates,
-            step: GridStep::Gather,
-        };
+        let workspace = if members > 1 { prepared.memory.address(workspace) } else { 0 };
+        let launch = LaunchParams { workspace, groups, members, candidates, listed, ..LaunchParams::NONE };
+        let params = KernelParams { launch, ..prepared.params };
         let shape = Launch {
             blocks: groups * members,
             threads: policy.threads,
@@ -207,7 +202,7 @@ fn as_planned<K: TestKey>(
         let order = if sortable && seed % 2 == 0 { Order::StableSorted } else { Order::Unsorted };
         let requirement = Requirement::of(PAIRS[seed as usize % 5], order);
         let request = Request { requirement, seed, ..Request::single(k) };
-        let limits = ClusterLimits {
+        let limits = DeviceLimits {
             smem_per_block_optin_bytes: ComputeCapability::new(8, 6)
                 .limits()
                 .unwrap()
@@ -224,12 +219,14 @@ fn as_planned<K: TestKey>(
             loads: Loads::Bulk,
             max_k: k as u64,
             sorts: order != Order::Unsorted,
+            is_known: true,
         };
-        assert_eq!(grid_policy(&demand, &limits), agent.policy);
-        let plan = plan_grid(agent.policy, &demand, &limits);
-        assert_eq!((plan.groups, plan.members > 1), (num_segments, num_segments == 1), "{plan:?}");
-        let candidates = plan.block_keys - agent.policy.threads;
-        let shape = Shape { groups: 1, members: plan.members, candidates };
+        let family = if agent.is_single { Family::SampledBlock } else { Family::SampledCooperative };
+        let plan = family.launch(&Planner { limits, ..Planner::H200 }, &demand).unwrap();
+        let LaunchParams { groups, members, candidates, .. } = plan.params;
+        assert_eq!(plan.shape.threads, agent.policy.threads);
+        assert_eq!((groups, members > 1), (num_segments, num_segments == 1), "{plan:?}");
+        let shape = Shape { groups: 1, members, candidates: candidates - agent.policy.threads };
         harness::run(&Emulated { agent, shape, schedule: Schedule::nth(seed) }, &request, &keys);
     }
 }

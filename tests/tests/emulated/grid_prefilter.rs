@@ -4,9 +4,9 @@ use crate::cluster::PAIRS;
 use crate::grid::cooperative;
 use crate::params::Prepared;
 use crate::register_tile::{Holder, cases, largest_in_one_block, long};
-use crate::runner::{Step, judge, launch_twice, runs_by_launch};
+use crate::runner::{Configured, judge, launch_twice, runs_by_launch};
 use crate::some;
-use cluster_topk_abi::params::{GridParams, GridStep};
+use cluster_topk_abi::params::{KernelParams, LaunchParams, Step};
 use cluster_topk_abi::policy::{GridMemory, GridWorkspace, OrderPolicy, Prefilter};
 use cluster_topk_emulate::{Fault, Launch, Op, Options, Report, Schedule, Use};
 use cluster_topk_test_kernels::grid::Agent;
@@ -28,11 +28,10 @@ pub(crate) struct Emulated {
 
 impl Emulated {
     /// The kernel for keys of type `K`, its two launches, and their parameters, with a workspace for them.
-    pub(crate) fn configure<K>(&self, prepared: &mut Prepared) -> [Step; 2] {
-        let (policy, members, mut call) = (self.agent.policy, self.blocks, prepared.params);
+    pub(crate) fn configure<K>(&self, prepared: &mut Prepared) -> [Configured; 2] {
+        let (policy, members, call) = (self.agent.policy, self.blocks, prepared.params);
         let (key_bytes, groups) = (size_of::<K>() as u32, call.num_segments);
         let (word, selected) = (key_bytes.max(4), prepared.max_k.min(prepared.max_size) as u32);
-        call.order_items = selected;
         let candidates = policy.threads * Prefilter::DELEGATES;
         let rows = Prefilter::of(key_bytes, selected, members).segment_bytes(word, members);
         let bytes = GridWorkspace::of(policy, word, groups, members, candidates).bytes();
@@ -45,12 +44,17 @@ impl Emulated {
             cluster_width: 1,
             shared_bytes: GridMemory::of(policy, word, candidates, selected).bytes,
         };
-        [GridStep::Gather, GridStep::Select].map(|step| {
-            (
-                self.agent.kernel::<K>(),
-                shape,
-                GridParams { call, workspace, groups, members, candidates, step },
-            )
+        [Step::Find, Step::Select].map(|step| {
+            let launch = LaunchParams {
+                workspace,
+                groups,
+                members,
+                candidates,
+                listed: selected,
+                step,
+                ..call.launch
+            };
+            (self.agent.kernel::<K>(), shape, KernelParams { launch, ..call })
         })
     }
 

@@ -3,9 +3,9 @@
 use crate::cluster::PAIRS;
 use crate::params::Prepared;
 use crate::register_tile::{Holder, cases, largest_in_one_block, long, order, width_of};
-use crate::runner::{Step, launch_twice, runs_by_launch};
+use crate::runner::{Configured, launch_twice, runs_by_launch};
 use crate::some;
-use cluster_topk_abi::params::{GridParams, GridStep};
+use cluster_topk_abi::params::{KernelParams, LaunchParams, Step};
 use cluster_topk_abi::policy::{GridTileWorkspace, OrderPolicy, SegmentLines};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use};
 use cluster_topk_test_kernels::register_tile::Agent;
@@ -19,7 +19,7 @@ use cluster_topk_tests::runner::{Inputs, Outputs};
 /// Runs requests by the agent in an emulated launch.
 #[derive(Clone, Copy)]
 pub(crate) struct Emulated {
-    pub(crate) agent: &'static Agent<GridParams>,
+    pub(crate) agent: &'static Agent<KernelParams>,
     /// Blocks of a segment.
     pub(crate) blocks: u32,
     pub(crate) schedule: Schedule,
@@ -27,21 +27,20 @@ pub(crate) struct Emulated {
 
 impl Emulated {
     /// The kernel for keys of type `K`, its two launches, and their parameters, with a workspace for them.
-    pub(crate) fn configure<K>(&self, prepared: &mut Prepared) -> [Step; 2] {
-        let (tile, mut call) = (self.agent.tile(width_of::<K>()), prepared.params);
+    pub(crate) fn configure<K>(&self, prepared: &mut Prepared) -> [Configured; 2] {
+        let (tile, call) = (self.agent.tile(width_of::<K>()), prepared.params);
         let selected = prepared.max_k.min(prepared.max_size) as u32;
-        call.order_items = selected;
         let segment_bytes = GridTileWorkspace::segment_bytes(tile.word_bytes, self.blocks);
         let room = vec![0xa5; (segment_bytes * u64::from(call.num_segments)) as usize];
         let workspace = prepared.memory.add("workspace", Use::Scratch, &room);
-        let params = GridParams {
-            call,
+        let launch = LaunchParams {
             workspace: prepared.memory.address(workspace),
             groups: call.num_segments,
             members: self.blocks,
-            candidates: selected,
-            step: GridStep::Gather,
+            listed: selected,
+            ..call.launch
         };
+        let params = |step| KernelParams { launch: LaunchParams { step, ..launch }, ..call };
         let shape = Launch {
             blocks: call.num_segments * self.blocks,
             threads: tile.threads,
@@ -49,8 +48,8 @@ impl Emulated {
             shared_bytes: tile.shared_bytes(GridTileWorkspace::ROW_LEN, selected),
         };
         let kernel = self.agent.kernel::<K>();
-        let (second, step) = (Launch { blocks: call.num_segments, ..shape }, GridStep::Select);
-        [(kernel, shape, params), (kernel, second, GridParams { step, ..params })]
+        let second = Launch { blocks: call.num_segments, ..shape };
+        [(kernel, shape, params(Step::Find)), (kernel, second, params(Step::Select))]
     }
 
     pub(crate) fn launch<K: TestKey>(
@@ -68,7 +67,7 @@ impl Holder for Emulated {
     /// An agent at random, with as many blocks as hold segments of `len` keys, or more.
     fn random<K>(seed: u64, len: u64) -> Self {
         let rng = &mut rng(seed ^ 0x711f);
-        let fits = |agent: &Agent<GridParams>, blocks: u32| {
+        let fits = |agent: &Agent<KernelParams>, blocks: u32| {
             let tile = agent.tile(width_of::<K>());
             SegmentLines::of(len as u32, 0, blocks).keys <= tile.capacity()
                 && blocks <= GridTileWorkspace::max_blocks(tile.threads)

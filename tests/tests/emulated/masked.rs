@@ -47,7 +47,7 @@ fn blocks_of_the_baseline() {
                     .unwrap()
             };
             let report = run(&masked(len, 30));
-            for file in ["block_tile/search.rs", "primitives/sort.rs"] {
+            for file in ["tile/search.rs", "primitives/sort.rs"] {
                 assert!(!visits(&report, file), "{file}: {}, {request:?}", agent.name);
             }
         }
@@ -75,10 +75,7 @@ fn blocks_that_select_from_candidates() {
             let by_tile =
                 judge(request, &keys, |inputs, out| tile.launch(schedule.into(), request, inputs, out));
             for report in [by_filter, by_tile] {
-                assert!(
-                    !visits(&report.unwrap(), "agents/select_candidates.rs"),
-                    "{scores} scores, {request:?}"
-                );
+                assert!(!visits(&report.unwrap(), "gather/finish.rs"), "{scores} scores, {request:?}");
             }
         }
     }

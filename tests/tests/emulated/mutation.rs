@@ -117,19 +117,17 @@ fn warp_selection() {
 
 #[test]
 fn block_selection() {
-    let (count, unnoticed) = survivors(|seed, mutation| {
-        one::<u32>(agent("block_select::run::<u32, 4, 2, 64>"), ANY, seed, mutation)
-    });
+    let (count, unnoticed) =
+        survivors(|seed, mutation| one::<u32>(agent("block::run::<u32, 4, 2, 64>"), ANY, seed, mutation));
     assert_eq!(unnoticed, []);
     assert!(count >= 6, "{count} sites");
-    let (count, unnoticed) = survivors(|seed, mutation| {
-        one::<u64>(agent("block_select::run::<u64, 2, 1, 64>"), ANY, seed, mutation)
-    });
+    let (count, unnoticed) =
+        survivors(|seed, mutation| one::<u64>(agent("block::run::<u64, 2, 1, 64>"), ANY, seed, mutation));
     assert_eq!(unnoticed, []);
     assert!(count >= 6, "{count} sites");
     for (requirement, sites) in SORTED.map(|sorted| (sorted, 10)).into_iter().chain([(ANY, 8)]) {
         let (count, unnoticed) = survivors(|seed, mutation| {
-            one::<u32>(agent("block_select::run::<u32, 16, 2, 64>"), requirement, seed, mutation)
+            one::<u32>(agent("block::run::<u32, 16, 2, 64>"), requirement, seed, mutation)
         });
         assert_eq!(unnoticed, []);
         assert!(count >= sites, "{count} sites");
@@ -268,7 +266,7 @@ fn grid_of_single_blocks() {
         let order = if seed % 8 < 4 { Order::Unsorted } else { Order::StableSorted };
         by_grid::<f32>(&grid::SINGLE, order, seed, mutation)
     };
-    assert_eq!(survivors_among(|site| site.at.file().ends_with("grid/mod.rs"), run), (1, Vec::new()));
+    assert_eq!(survivors_among(|site| site.at.file().ends_with("cooperative/mod.rs"), run), (1, Vec::new()));
 }
 
 /// One segment of which an order agent sorts `k` items; what its launch did, or that something is wrong.
@@ -383,7 +381,7 @@ fn grid_that_prefilters() {
     };
     // The sites of the other stages are left to the tests above.
     let is_own =
-        |site: &Site| site.at.file().ends_with("prefilter.rs") || site.op.name() == "block::sync_any";
+        |site: &Site| site.at.file().ends_with("delegates.rs") || site.op.name() == "block::sync_any";
     let (count, unnoticed) = survivors_among(is_own, run);
     assert_eq!(unnoticed, []);
     assert!(count >= 4, "{count} sites");

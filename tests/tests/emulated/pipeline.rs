@@ -36,12 +36,13 @@ impl Emulated {
         assert!(params.flags.contains(Flags::CHECKED));
         let selected = prepared.max_k.min(prepared.max_size) as u32;
         let selecting = (agent.shared_bytes)(selected, params.flags.contains(Flags::SORTED));
-        params.selecting_bytes = selecting.next_multiple_of(16);
+        params.launch.selecting_bytes = selecting.next_multiple_of(16);
         let shape = Launch {
             blocks: params.num_segments.min(self.blocks),
             threads: agent.threads,
             cluster_width: 1,
-            shared_bytes: params.selecting_bytes + StageMemory::of(agent.width.bytes(), agent.capacity).bytes,
+            shared_bytes: params.launch.selecting_bytes
+                + StageMemory::of(agent.width.bytes(), agent.capacity).bytes,
         };
         run_prepared(agent.run, shape, prepared, options, request, inputs, out)
     }

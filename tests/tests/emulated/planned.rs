@@ -9,8 +9,9 @@ use crate::some;
 use cluster_topk::Error;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{ClusterLimits, ClusterPlan, Demand, Loads, WidthReason, plan_cluster};
-use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, CostModel, Streaming};
+use cluster_topk_abi::plan::CostModel;
+use cluster_topk_abi::plan::{ClusterPlan, Demand, DeviceLimits, Loads, WidthReason, plan_cluster};
+use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 use cluster_topk_emulate::{Launch, Schedule};
 use cluster_topk_test_kernels::cluster::{DEFAULT, Family};
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
@@ -50,9 +51,10 @@ impl Planned {
             loads: Loads::of_stride(params.key_element_stride),
             max_k: prepared.max_k,
             sorts: false,
+            is_known: true,
         };
         let device = ComputeCapability::new(9, 0).limits().expect("the table has it");
-        let limits = ClusterLimits {
+        let limits = DeviceLimits {
             smem_per_block_optin_bytes: device.smem_per_block_optin_bytes,
             max_cluster_width: device.max_cluster_width,
             multiprocessors: 132,
@@ -84,9 +86,9 @@ impl Runner for Planned {
         };
         let kernel = DEFAULT.kernel::<K>(family);
         let params = &mut prepared.params;
-        params.stages = plan.stages;
-        params.single_block_max_seg_size = self.policy.single_block_max_seg_size;
-        params.min_chunks_per_block = self.policy.min_chunks_per_block;
+        params.launch.stages = plan.stages;
+        params.launch.single_block_max_seg_size = self.policy.single_block_max_seg_size;
+        params.launch.min_chunks_per_block = self.policy.min_chunks_per_block;
         let shape = Launch {
             blocks: params.num_segments * plan.shape.cluster_width,
             threads: self.policy.threads_per_block,

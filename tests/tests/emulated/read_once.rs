@@ -3,7 +3,7 @@
 use crate::register_tile::width_of;
 use crate::runner::judge;
 use crate::{cluster_filter, grid};
-use cluster_topk_abi::plan::{ClusterLimits, Demand, Loads, plan_grid};
+use cluster_topk_abi::plan::{Demand, Family, Loads, Planner};
 use cluster_topk_abi::policy::{ClusterFilter, GridPolicy};
 use cluster_topk_emulate::{Report, Schedule};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
@@ -50,9 +50,10 @@ fn by_small_blocks<K: TestKey>(len: usize, k: usize) {
         loads: Loads::Bulk,
         max_k: k as u64,
         sorts: true,
+        is_known: true,
     };
-    let plan = plan_grid(GridPolicy::BATCH, &demand, &ClusterLimits::H200);
-    let shape = grid::Shape { groups: 1, members: 1, candidates: plan.block_keys - plan.policy.threads };
+    let plan = Family::SampledBlock.launch(&Planner::H200, &demand).unwrap();
+    let shape = grid::Shape { groups: 1, members: 1, candidates: plan.block_keys - plan.shape.threads };
     let runner = grid::Emulated { agent: &grid::BATCH, shape, schedule: Schedule::nth(1) };
     reads_once::<K>(len, k, |request, keys| {
         judge(request, keys, |inputs, out| runner.launch(runner.schedule.into(), request, inputs, out))

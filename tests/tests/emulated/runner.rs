@@ -3,7 +3,7 @@
 use crate::agents::{Agent, configure};
 use crate::params::{Prepared, output_widths, prepare};
 use cluster_topk::Error;
-use cluster_topk_abi::params::{GridParams, KernelParams};
+use cluster_topk_abi::params::KernelParams;
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, launch};
 use cluster_topk_tests::check::check;
 use cluster_topk_tests::key::TestKey;
@@ -122,11 +122,11 @@ pub(crate) fn launch_prepared<K: TestKey, P: Copy + 'static>(
 }
 
 /// A launch of a grid kernel: the kernel, its shape and its parameters.
-pub(crate) type Step = (unsafe fn(&GridParams), Launch, GridParams);
+pub(crate) type Configured = (unsafe fn(&KernelParams), Launch, KernelParams);
 
 /// Runs a request by the two launches that `configure` gives. The first is never cooperative. The report is that of the second, with the sites of both.
 pub(crate) fn launch_twice<K: TestKey>(
-    configure: impl FnOnce(&mut Prepared) -> [Step; 2],
+    configure: impl FnOnce(&mut Prepared) -> [Configured; 2],
     options: Options,
     request: &Request,
     inputs: Inputs<'_, K>,

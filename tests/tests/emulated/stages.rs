@@ -43,7 +43,8 @@ impl Runner for Stages {
         let mut prepared = prepare(request, inputs, out);
         let zeros = vec![0; 4 * GridWorkspace::exchange_words(POLICY.buckets) as usize];
         let exchange = prepared.memory.add("exchange", Use::Scratch, &zeros);
-        (prepared.params.stages, prepared.params.values_in) = (blocks, prepared.memory.address(exchange));
+        (prepared.params.launch.stages, prepared.params.values_in) =
+            (blocks, prepared.memory.address(exchange));
         let shape = Launch {
             blocks,
             threads: POLICY.threads,

@@ -70,7 +70,7 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
     of::<f16>(device, chunks);
     of::<f32>(device, chunks);
     of::<u64>(device, chunks);
-    let kernels = ["cluster_8", "cluster_16", "cluster_32", "cluster_64"];
+    let kernels = ["radix_resident_8", "radix_resident_16", "radix_resident_32", "radix_resident_64"];
     // Wider than the portable width is a matter of the product.
     let wanted: BTreeSet<_> =
         kernels.iter().flat_map(|kernel| [1, 2, 4, 8].map(|width| (*kernel, width))).collect();

@@ -16,26 +16,8 @@ use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::f16;
 use std::collections::BTreeSet;
 
-/// The families of kernels, by how their names begin.
-const FAMILIES: [&str; 17] = [
-    "subwarp",
-    "warp",
-    "block",
-    "wide",
-    "pipeline",
-    "cluster",
-    "tile",
-    "short_tile",
-    "long_tile",
-    "filter",
-    "stream",
-    "large",
-    "portable",
-    "grid",
-    "batch",
-    "order",
-    "group_order",
-];
+/// How the names of the kernels that select or sort begin.
+const FAMILIES: [&str; 8] = ["subwarp", "warp", "block", "held", "delegates", "sampled", "radix", "sort"];
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("few::every_kernel", every_kernel);

@@ -70,7 +70,7 @@ fn of<K: LongKey>(device: &Device, len: usize, caps: &[ClusterCaps], all: bool) 
                 // Of fewer keys than all lists hold, all are listed.
                 let gpu = of_gpu(&plan);
                 let listed = 1920 * gpu.cluster_width as usize;
-                assert_eq!(gpu.kernel.starts_with("large_"), 3 * k > 2 * listed, "{plan}");
+                assert_eq!(gpu.kernel.starts_with("radix_large_k"), 3 * k > 2 * listed, "{plan}");
             }
         }
     }

@@ -189,10 +189,10 @@ fn portable(device: &'static Device, len: usize, pairs: &[Pair]) -> Outcome {
             assert_eq!((cluster.width_reason, cluster.waves), (WidthReason::Portable, None), "{plan}");
         }
     }
-    of::<u8>(device, len, pairs, "portable_8");
-    of::<f16>(device, len, pairs, "portable_16");
-    of::<f32>(device, len, pairs, "portable_32");
-    of::<u64>(device, len, pairs, "portable_64");
+    of::<u8>(device, len, pairs, "radix_resident_8_portable");
+    of::<f16>(device, len, pairs, "radix_resident_16_portable");
+    of::<f32>(device, len, pairs, "radix_resident_32_portable");
+    of::<u64>(device, len, pairs, "radix_resident_64_portable");
     Ok(())
 }
 
@@ -220,9 +220,9 @@ fn overflow(device: &'static Device, streaming: Streaming) -> Outcome {
                     // A twentieth of wide keys still fits the lists.
                     let is_large = k == len - 1 || k == len / 20 && size_of::<K>() < 8;
                     let family = match (streaming, is_large) {
-                        (Streaming::Always, true) => "large",
-                        (Streaming::Always, false) => "stream",
-                        _ => "cluster",
+                        (Streaming::Always, true) => "radix_large_k",
+                        (Streaming::Always, false) => "radix_ring",
+                        _ => "radix_resident",
                     };
                     assert_eq!(of_gpu(&plan).kernel, format!("{family}_{}", 8 * size_of::<K>()), "{plan}");
                 }

@@ -98,8 +98,8 @@ pub(crate) fn assert_streaming(plan: &Plan, streaming: Streaming) {
     let gpu = of_gpu(plan);
     let too_many = gpu.cluster.as_ref().is_some_and(|cluster| cluster.reread_chunks > 0);
     if streaming == Streaming::Always {
-        let is_large = gpu.kernel.starts_with("large_");
-        assert_eq!(gpu.kernel.starts_with("stream_"), too_many && !is_large, "{plan}");
+        let is_large = gpu.kernel.starts_with("radix_large_k");
+        assert_eq!(gpu.kernel.starts_with("radix_ring"), too_many && !is_large, "{plan}");
     }
 }
 

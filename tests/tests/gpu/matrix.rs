@@ -2,7 +2,7 @@
 
 use super::device::{Device, SERVED};
 use super::harness::{Outcome, Tests};
-use cluster_topk_abi::policy::BASELINE_TILES;
+use cluster_topk_device::{KERNELS, Kernel};
 use cluster_topk_tests::cover::{CaseVisitor, Cover, Matrix, cover, visit};
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, rng, with_mapped_indices};
@@ -133,13 +133,10 @@ fn every_kernel(device: &'static Device) {
     }
     each_key_type!(tiles);
     let used: BTreeSet<&str> = device.runner.launched().into_iter().map(|(kernel, _)| kernel).collect();
-    let tiles = &BASELINE_TILES.map(|tile| tile.capacity);
-    let families: [(&str, &[u32]); 3] = [("warp", &[2, 4, 8, 16, 32]), ("block", tiles), ("wide", tiles)];
-    let all: BTreeSet<String> = families
-        .iter()
-        .flat_map(|(family, items)| items.iter().map(move |items| (family, items)))
-        .flat_map(|(family, items)| [8, 16, 32, 64].map(|bits| format!("{family}_{bits}x{items}")))
-        .collect();
+    let is_short = |kernel: &&Kernel| {
+        kernel.module.starts_with("warp") || kernel.module.starts_with("block") && !kernel.needs_cluster
+    };
+    let all: BTreeSet<String> = KERNELS.iter().filter(is_short).map(|kernel| kernel.entry.into()).collect();
     let missing: Vec<&String> = all.iter().filter(|kernel| !used.contains(kernel.as_str())).collect();
     assert!(missing.is_empty(), "{missing:?} were not launched");
     println!("# all {} kernels launched", all.len());

@@ -171,7 +171,7 @@ fn plans(device: &'static Device) -> Outcome {
     };
     let k = CLUSTER_SORTS_UP_TO as usize + 64;
     let few = order(50_000, k).expect("the cluster kernel does not sort so many");
-    assert_eq!((few.kernel, few.blocks), ("order_32", 3));
+    assert_eq!((few.kernel, few.blocks), ("sort_block_32", 3));
     assert_eq!(few.in_shared_memory, k <= CAPACITY);
     assert!(few.workspace_bytes as usize >= 3 * 4 * k);
     let many = order(50_000, 50_000).expect("more than shared memory holds");

@@ -27,7 +27,7 @@ fn by_prefilter<K: TestKey>(device: &Device, request: &Request, keys: &[K]) {
     let runner = GpuRunner::on(device.runner.gpu().clone()).prefiltering();
     run(&runner, request, keys);
     let launched = runner.launched();
-    assert!(launched.iter().any(|(kernel, _)| kernel.starts_with("grid_prefilter")), "{launched:?}");
+    assert!(launched.iter().any(|(kernel, _)| kernel.starts_with("delegates_workspace")), "{launched:?}");
 }
 
 fn every_distribution<K: TestKey>(device: &Device, count: usize, len: usize) {

@@ -50,7 +50,7 @@ fn many_items(gpu: &Gpu, requirement: impl Requirements) {
             wanted.is_some(),
             "{text}"
         );
-        assert_eq!(text.contains("order_32"), wanted.is_none(), "{text}");
+        assert_eq!(text.contains("sort_"), wanted.is_none(), "{text}");
         request.run(&env).expect("it is served");
         assert!(stream.clone_dtoh(&best).expect("the GPU failed") == expected, "{text}");
     }
@@ -96,7 +96,7 @@ fn suggested(device: &'static Device) -> Outcome {
     assert!(of_gpu(&plan).grid.is_some(), "{plan}");
     assert!(of_gpu(&plan).workspace_bytes <= bytes, "{bytes} bytes were suggested:\n{plan}");
     // The indices of so many items are sorted by a kernel of their own.
-    assert!(of_gpu(&plan).further_kernels.iter().any(|kernel| kernel.contains("order")), "{plan}");
+    assert!(of_gpu(&plan).further_kernels.iter().any(|kernel| kernel.starts_with("sort_")), "{plan}");
     Ok(())
 }
 

@@ -1,14 +1,15 @@
 //! Times every launch that the planner chooses between: the measurements that the cost model is fitted to.
 
 use super::input::Input;
-use super::setting::{Backend, Setting};
+use super::setting::Setting;
 use super::{compare, measure};
 use cluster_topk::Error::{TooManySegments, Unsupported};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::gpu::ClusterCaps;
-use cluster_topk::plan::{EnginePlan, Plan, WidthReason};
-use cluster_topk_abi::plan::CLUSTER_WIDTHS;
+use cluster_topk::plan::{EnginePlan, Plan};
+use cluster_topk_abi::plan::{CLUSTER_WIDTHS, Family};
+use cluster_topk_abi::selector::Backend;
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::fit::Choice;
 use cluster_topk_benches::results::{self, Row};
@@ -21,27 +22,21 @@ use std::path::PathBuf;
 /// The most stages with which two blocks fit a multiprocessor of an H200.
 const STAGES_OF_TWO_BLOCKS: u32 = 5;
 
-/// What is forced besides the backend.
-#[derive(Clone, Copy)]
-enum Forced {
-    Nothing,
-    Prefilter,
-    /// The width of clusters.
-    Width(u32),
-}
-
-/// Backends, caps and what else is forced, which together lead to all launches. Several may lead to the same one.
-fn restrictions() -> Vec<(Backend, ClusterCaps, Forced)> {
-    let (none, staging) = (ClusterCaps::NONE, ClusterCaps { read_once_max_k: 0, ..ClusterCaps::NONE });
-    let two_blocks = ClusterCaps { max_resident_chunks: Some(STAGES_OF_TWO_BLOCKS), ..staging };
-    let mut all = vec![
-        (Backend::Grid, none, Forced::Nothing),
-        (Backend::Grid, none, Forced::Prefilter),
-        (Backend::Grid, staging, Forced::Nothing),
-        (Backend::Cluster, none, Forced::Nothing),
-    ];
-    for caps in [none, staging, two_blocks] {
-        all.extend(CLUSTER_WIDTHS.map(|width| (Backend::Cluster, caps, Forced::Width(width))));
+/// Families, caps and widths of clusters, which together lead to all launches. Several may lead to the same one.
+fn restrictions(k: usize) -> Vec<(Family, ClusterCaps, Option<u32>)> {
+    let none = ClusterCaps::NONE;
+    let two_blocks = ClusterCaps { max_resident_chunks: Some(STAGES_OF_TWO_BLOCKS), ..none };
+    let mut all = Vec::new();
+    for &family in Family::ALL {
+        all.push((family, none, None));
+        let caps: &[_] = match family {
+            // It competes only where candidates cannot be gathered.
+            Family::ClusterRadix if k <= none.read_once_max_k as usize => &[],
+            Family::ClusterRadix => &[none, two_blocks],
+            _ if family.words().1 == Backend::Cluster => &[none],
+            _ => &[],
+        };
+        all.extend(caps.iter().flat_map(|&caps| CLUSTER_WIDTHS.map(|width| (family, caps, Some(width)))));
     }
     all
 }
@@ -53,25 +48,23 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     unforced: Setting,
 ) -> Result<Vec<Row>, Box<dyn Error>> {
     let (mut measured, mut rows) = (Vec::new(), Vec::new());
-    for (backend, caps, forced) in restrictions() {
-        let setting = Setting { backend, caps, ..unforced };
-        let gpu = gpu.clone().with_cluster_caps(caps)?;
-        let gpu = match forced {
-            Forced::Nothing => gpu,
-            Forced::Prefilter => gpu.with_forced_prefilter(),
-            Forced::Width(width) => gpu.with_forced_width(width),
-        };
+    for (family, caps, width) in restrictions(input.shape.k) {
+        let setting = Setting { caps, ..unforced };
+        let gpu = gpu.clone().with_cluster_caps(caps)?.with_forced_family(family);
+        let gpu = width.into_iter().fold(gpu, Gpu::with_forced_width);
         let plan = match input.plan(&gpu, setting) {
             // The segments are too short for this width, or the device has no such clusters.
             Err(error)
-                if matches!(forced, Forced::Width(_))
+                if width.is_some()
                     && matches!(error.downcast_ref(), Some(Unsupported { .. } | TooManySegments { .. })) =>
             {
                 continue;
             }
             plan => plan?,
         };
-        let Some(choice) = choice_of(&plan).filter(|choice| !measured.contains(choice)) else { continue };
+        let Some(choice) = choice_of(family, &plan).filter(|choice| !measured.contains(choice)) else {
+            continue;
+        };
         measured.push(choice);
         println!("# choice {choice}");
         if let Some(time) = measure::planned(&gpu, input, (setting, &plan), None)? {
@@ -115,16 +108,10 @@ impl FitFile {
     }
 }
 
-/// The launch of a plan, unless that is the baseline's.
-fn choice_of(plan: &Plan) -> Option<Choice> {
+/// The launch of a plan, if the forced family serves the call.
+fn choice_of(family: Family, plan: &Plan) -> Option<Choice> {
     let EnginePlan::Gpu(plan) = &plan.engine else { return None };
-    if let Some(grid) = &plan.grid {
-        return Some(grid.method.into());
-    }
-    let (cluster, width) = (plan.cluster.as_ref()?, plan.cluster_width);
-    Some(match cluster.width_reason {
-        WidthReason::Registers => Choice::Tile,
-        WidthReason::ReadsOnce => Choice::Filter { width },
-        _ => Choice::Cluster { width, stages: cluster.resident_chunks },
-    })
+    let cluster = plan.cluster.as_ref();
+    let stages = cluster.filter(|_| family == Family::ClusterRadix).map(|cluster| cluster.resident_chunks);
+    (plan.why == "forced").then_some(Choice { family, width: cluster.map(|_| plan.cluster_width), stages })
 }

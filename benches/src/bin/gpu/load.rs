@@ -34,11 +34,11 @@ fn of_width<K: Key + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, dtype: &str) -> Re
     let keys = stream.alloc_zeros::<K>(1000 * LENGTH)?;
     let mut out = stream.alloc_zeros::<K>(1000 * 4)?;
     let name = |family| format!("ours-load-{family}-{}", 8 * size_of::<K>());
-    // One segment has wide blocks, many have narrow ones.
+    // The block of one segment has more threads than those of many.
     for (family, backend, segments, length) in [
         ("warp", BackendOverride::ForceBaseline, 1, 1024),
         ("block", BackendOverride::ForceBaseline, 1000, LENGTH),
-        ("wide", BackendOverride::ForceBaseline, 1, LENGTH),
+        ("block-more-threads", BackendOverride::ForceBaseline, 1, LENGTH),
         ("cluster", BackendOverride::ForceCluster, 1, LENGTH),
     ] {
         let env = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted)).backend(backend);
@@ -50,7 +50,7 @@ fn of_width<K: Key + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, dtype: &str) -> Re
     let unsorted = env.clone().require((NotGuaranteed, Unspecified, Unsorted));
     let _ = max_keys(Segments::rows(&keys, 1, LENGTH), k, &mut out).prepare(&unsorted);
     let request = max_keys(Segments::rows(&keys, 1, LENGTH), k, &mut out);
-    print(&name("order"), dtype, [1, LENGTH, k], || request.prepare(&env));
+    print(&name("sort"), dtype, [1, LENGTH, k], || request.prepare(&env));
     Ok(())
 }
 

@@ -88,10 +88,10 @@ pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     Ok(Some(time))
 }
 
-/// The median time of a launch of `graph`, in microseconds, divided by `calls`: 5 to 30 launches, which take about 0.3 seconds in all.
+/// The median time of a launch of `graph`, in microseconds, divided by `calls`: 5 to 30 launches, which take about 15 ms in all.
 fn time_of(graph: &CudaGraph, stream: &CudaStream, calls: usize) -> Result<f64, DriverError> {
     let (calls, mut times) = (calls as f64, Vec::new());
-    while times.len() < 5 || (times.len() < 30 && times.iter().sum::<f64>() * calls < 300e3) {
+    while times.len() < 5 || (times.len() < 30 && times.iter().sum::<f64>() * calls < 15e3) {
         let timing = Some(CUevent_flags::CU_EVENT_DEFAULT);
         let start = stream.record_event(timing)?;
         graph.launch()?;

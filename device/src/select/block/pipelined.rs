@@ -16,7 +16,7 @@ use cluster_topk_abi::policy::StageMemory;
 ///
 /// # Safety
 ///
-/// As for [`block_select::run`](super::run), but any number of blocks; at [`KernelParams::selecting_bytes`] the dynamic shared memory
+/// As for [`block_select::run`](super::run), but any number of blocks; at [`LaunchParams::selecting_bytes`](cluster_topk_abi::params::LaunchParams::selecting_bytes) the dynamic shared memory
 /// has a [`StageMemory`] for `ITEMS × THREADS` keys; the call is [`CHECKED`](cluster_topk_abi::params::Flags::CHECKED), the keys of a segment are
 /// contiguous, and k is less than their number, or the output is sorted.
 #[inline(always)]
@@ -30,7 +30,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     // SAFETY: the caller's promise, here and below.
     let segment = |number: u32| unsafe { Segment::<K>::checked(params, number.into()) };
     // SAFETY: as above.
-    let stage = unsafe { Stage::<K>::carve(params.selecting_bytes, const { ITEMS as u32 * THREADS }) };
+    let stage = unsafe { Stage::<K>::carve(params.launch.selecting_bytes, const { ITEMS as u32 * THREADS }) };
     if thread::index() == 0 {
         // SAFETY: one thread, before any use.
         unsafe { stage.barrier.init(1) };

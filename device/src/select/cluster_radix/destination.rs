@@ -32,7 +32,7 @@ impl<K: Key, T: Tuning> Destination<K, T> {
     pub(super) fn of(params: &KernelParams, memory: Memory<K, T>, k: u32) -> Self {
         let sorts = params.flags.contains(Flags::SORTED);
         let items =
-            if sorts { k.min(params.order_items).min(const { T::POLICY.order().capacity() }) } else { 0 };
+            if sorts { k.min(params.launch.listed).min(const { T::POLICY.order().capacity() }) } else { 0 };
         let start = memory.end_of_stages();
         Self { start, words: start + Self::memory(items).items, items, of: core::marker::PhantomData }
     }

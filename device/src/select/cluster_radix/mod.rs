@@ -84,7 +84,7 @@ use passes::Remaining;
 ///
 /// # Safety
 ///
-/// Launched with one cluster per segment, blocks of the policy's threads, and dynamic shared memory for `params.stages`
+/// Launched with one cluster per segment, blocks of the policy's threads, and dynamic shared memory for `params.launch.stages`
 /// stages of the policy's [`TileGeometry`](cluster_topk_abi::layout::TileGeometry); `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
@@ -99,7 +99,7 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     let (thread_of_cluster, threads_of_cluster) = (rank * threads + thread::index(), width * threads);
     segment.fill(thread_of_cluster, threads_of_cluster);
     // SAFETY: the launch provides the memory.
-    let memory = unsafe { Memory::<K, T>::carve(params.stages) };
+    let memory = unsafe { Memory::<K, T>::carve(params.launch.stages) };
     let destination = Destination::of(params, memory, k);
     if k == len && !destination.sorts() {
         // All keys are selected, or there are none.
@@ -118,17 +118,21 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     } else {
         SegmentSplit::generic(&geometry, len)
     };
-    let is_single =
-        k == len || fits_single_block(&geometry, len, params.stages, params.single_block_max_seg_size);
+    let is_single = k == len
+        || fits_single_block(&geometry, len, params.launch.stages, params.launch.single_block_max_seg_size);
     let scan = scan_order(params.flags);
-    let partition =
-        ClusterPartition::new(&split, if is_single { 1 } else { width }, params.min_chunks_per_block, scan);
+    let partition = ClusterPartition::new(
+        &split,
+        if is_single { 1 } else { width },
+        params.launch.min_chunks_per_block,
+        scan,
+    );
     if partition.is_idle(rank) {
         // The cluster barrier does not wait for threads that have exited, and no other block uses this one's memory.
         return;
     }
     let key_groups =
-        KeyGroups::of(&split, &partition, K::WIDTH, params.stages, const { T::POLICY.list_capacity });
+        KeyGroups::of(&split, &partition, K::WIDTH, params.launch.stages, const { T::POLICY.list_capacity });
     let range = ChunkRange::of(&segment, &split, &partition, rank, KeyOrder::of(params), memory);
     let group = Group::of(&partition, rank, memory);
     if k == len {

@@ -24,7 +24,7 @@ use crate::primitives::ordered_key::KeyOrder;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::key_order::{Direction, KeyType, KeyWidth};
 use cluster_topk_abi::layout::TileGeometry;
-use cluster_topk_abi::params::{Flags, KernelParams, ScalarSource, ValueKind};
+use cluster_topk_abi::params::{Flags, KernelParams, LaunchParams, ScalarSource, ValueKind};
 use cluster_topk_abi::partition::{Bound, ClusterPartition, KeyGroups, ScanOrder, SegmentSplit};
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::requirement::Contract;
@@ -85,7 +85,7 @@ fn on<T: Tuning + 'static>(
         size: ScalarSource::immediate(keys.len() as i64),
         k: ScalarSource::immediate(k.into()),
         num_segments: 1,
-        stages,
+        launch: LaunchParams { stages, ..LaunchParams::NONE },
         value_kind: ValueKind::IndexU32,
         flags: Flags::DETERMINISTIC,
         ..KernelParams::empty(KeyType::U32, Direction::Smallest, Contract::DEFAULT)

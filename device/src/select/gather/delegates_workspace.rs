@@ -23,44 +23,44 @@ use crate::source::{Keys, Source};
 use crate::stages::bound::delegates::{PrefilterMemory, list_words, prefilter};
 use crate::stages::cutoff::{Cutoff, Preference};
 use crate::stages::select::Coverage;
-use cluster_topk_abi::params::{GridParams, GridStep};
+use cluster_topk_abi::params::{KernelParams, Step};
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace, Prefilter};
 
 /// Candidates that a thread of the selecting block loads at once. The first so many stay in registers.
 const HELD: usize = 12;
 
-/// Runs one [step](GridStep) for all segments.
+/// Runs one [step](Step) for all segments.
 ///
 /// # Safety
 ///
 /// Launched for both steps in turn, as [`cooperative::run`] is, and with the same parameters; only the second launch needs to be cooperative, and nothing needs to
 /// be zero. There is a group of 2 to `THREADS` blocks for each segment. [`order_items`](cluster_topk_abi::params::KernelParams::order_items) is at least
-/// k, and [`GridParams::candidates`] at least the delegates of a block. Behind the [`GridWorkspace`] lie [`Prefilter::segment_bytes`] for each segment.
+/// k, and [`LaunchParams::candidates`](cluster_topk_abi::params::LaunchParams::candidates) at least the delegates of a block. Behind the [`GridWorkspace`] lie [`Prefilter::segment_bytes`] for each segment.
 #[inline(always)]
-pub unsafe fn run<K: Key, const THREADS: u32>(params: &GridParams) {
-    let members = params.members.max(1);
+pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
+    let members = params.launch.members.max(1);
     let (number, rank) = (thread::block_index() / members, thread::block_index() % members);
-    if number >= params.call.num_segments {
+    if number >= params.num_segments {
         return;
     }
     let (word, policy) = (<K::Ordered as Scalar>::BYTES, GridPolicy { threads: THREADS, buckets: BUCKETS });
-    let layout = GridWorkspace::of(policy, word, params.groups, members, params.candidates);
-    let exchange = params.workspace.wrapping_add(layout.exchange_bytes.wrapping_mul(number.into()));
+    let layout = GridWorkspace::of(policy, word, params.launch.groups, members, params.launch.candidates);
+    let exchange = params.launch.workspace.wrapping_add(layout.exchange_bytes.wrapping_mul(number.into()));
     let memory = GridMemory::of(policy, word, 0, 0);
     // SAFETY: the caller's promise; the first launch clears the exchange for the second.
     let group = unsafe { Grid::<THREADS, BUCKETS>::new(rank, members, exchange, &memory) };
-    let planned = Prefilter::of(K::BYTES, params.call.order_items, members);
+    let planned = Prefilter::of(K::BYTES, params.launch.listed, members);
     let of_segment = planned.segment_bytes(word, members).wrapping_mul(number.into());
-    let start = params.workspace.wrapping_add(layout.bytes()).wrapping_add(of_segment);
+    let start = params.launch.workspace.wrapping_add(layout.bytes()).wrapping_add(of_segment);
     // SAFETY: the caller's promise, here and below.
     let rows = unsafe { Rows::at(start, members, planned.row_len) };
     // SAFETY: as above.
-    let segment = unsafe { Segment::<K>::of(&params.call, number.into()) };
+    let segment = unsafe { Segment::<K>::of(params, number.into()) };
     let block = Block { params, segment, group, rows, memory };
-    match params.step {
+    match params.launch.step {
         // SAFETY: as above.
-        GridStep::Gather => unsafe { block.gather(planned) },
-        GridStep::Select => {
+        Step::Find => unsafe { block.gather(planned) },
+        Step::Select => {
             // SAFETY: as above; the branch is the same in the whole block.
             let is_incomplete = rank == 0 && !unsafe { block.select() };
             begin_stage!("barrier");
@@ -75,7 +75,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &GridParams) {
 
 /// A block of the kernel, and its segment.
 struct Block<'p, K: Key, const THREADS: u32> {
-    params: &'p GridParams,
+    params: &'p KernelParams,
     segment: Segment<'p, K>,
     group: Grid<THREADS, BUCKETS>,
     rows: Rows<K::Ordered>,
@@ -90,7 +90,7 @@ impl<K: Key, const THREADS: u32> Block<'_, K, THREADS> {
     /// As for [`run`]; all threads of the block call it together.
     #[inline(always)]
     unsafe fn gather(&self, planned: Prefilter) {
-        let Self { params: GridParams { call, .. }, segment, group, rows, memory } = self;
+        let Self { params: call, segment, group, rows, memory } = self;
         group.clear_exchange();
         if segment.selected() == 0 {
             return;
@@ -121,7 +121,7 @@ impl<K: Key, const THREADS: u32> Block<'_, K, THREADS> {
     /// As for [`run`]; all threads of the block call it together, after the first launch.
     #[inline(always)]
     unsafe fn select(&self) -> bool {
-        let Self { params: GridParams { call, .. }, segment, group, rows, memory } = self;
+        let Self { params: call, segment, group, rows, memory } = self;
         segment.fill(thread::index(), THREADS);
         if segment.selected() == 0 {
             return true;

@@ -17,13 +17,13 @@ use crate::stages::scatter::scatter;
 use crate::stages::select::{BucketSelect, Coverage, Outcome};
 use crate::stages::sort::{ITEMS as SORTED, SortBuffer};
 use cluster_topk_abi::params::{Flags, KernelParams};
-use cluster_topk_abi::policy::{ClusterRows, RegisterTile, SegmentLines};
+use cluster_topk_abi::policy::{ClusterLists, RegisterTile, SegmentLines};
 
 /// Buckets of the histograms.
 pub(super) const BUCKETS: u32 = RegisterTile::BUCKETS;
 
 /// Words of a [`Header`] in memory.
-pub(super) const HEADER_WORDS: u32 = ClusterRows::HEADER_WORDS;
+pub(super) const HEADER_WORDS: u32 = ClusterLists::HEADER_WORDS;
 
 /// What a block says of its candidates.
 #[derive(Clone, Copy)]
@@ -151,7 +151,7 @@ where
 {
     let key_order = KeyOrder::of(call);
     // Opaque, so that the compiler does not keep what follows from it in registers from the start.
-    let listed = opaque(call.order_items);
+    let listed = opaque(call.launch.listed);
     let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
     let all = Search::among_all::<K>(segment.selected());
     let mut search = all;

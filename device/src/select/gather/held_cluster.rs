@@ -17,15 +17,16 @@ use crate::arch::{Scalar, begin_stage, block, cluster, fence, opaque, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::{ClusterRows, RegisterTile, SegmentLines};
+use cluster_topk_abi::params::LaunchParams;
+use cluster_topk_abi::policy::{ClusterLists, RegisterTile, SegmentLines};
 
 /// Selects segment `cluster index`.
 ///
 /// # Safety
 ///
 /// `GROUPS` divides `ITEMS`. Launched with one cluster per segment and blocks of `THREADS` threads; the width of the cluster and `THREADS` are
-/// powers of two, `THREADS` at least 32. The launch provides the dynamic shared memory of [`ClusterRows`] for rows of
-/// [`KernelParams::stages`] candidates and for [`KernelParams::order_items`] selected items, at least k. The blocks of a cluster hold the longest
+/// powers of two, `THREADS` at least 32. The launch provides the dynamic shared memory of [`ClusterLists`] for rows of
+/// [`LaunchParams::candidates`](cluster_topk_abi::params::LaunchParams::candidates) candidates and for [`LaunchParams::listed`](cluster_topk_abi::params::LaunchParams::listed) selected items, at least k. The blocks of a cluster hold the longest
 /// segment. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
@@ -57,7 +58,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     }
     let cluster = Cluster::<K, ITEMS, THREADS> { params, log_width, of: core::marker::PhantomData };
     // SAFETY: the whole block is here, and has arrived.
-    unsafe { cluster.gather::<GROUPS>(&segment, lines, ClusterRows::candidates(lines, k, len)) };
+    unsafe { cluster.gather::<GROUPS>(&segment, lines, ClusterLists::candidates(lines, k, len)) };
     begin_stage!("barrier");
     // SAFETY: all threads of the cluster that go on are here.
     unsafe { cluster::arrive_relaxed() };
@@ -72,7 +73,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
         // What the search has left in shared memory is overwritten now.
         // SAFETY: the whole block is here.
         unsafe { block::sync() };
-        let are_complete = holds_candidates(&segment, width, params.stages);
+        let are_complete = holds_candidates(&segment, width, params.launch.candidates);
         // SAFETY: as above, all rows are complete, and the launch provides the memory.
         unsafe {
             select_best_of_blocks::<K, _, THREADS>(params, &segment, header, candidates, are_complete);
@@ -98,9 +99,9 @@ impl<K: Key, const ITEMS: usize, const THREADS: u32> Cluster<'_, K, ITEMS, THREA
     /// registers.
     #[inline(always)]
     fn rows(&self) -> Rows<K::Ordered> {
-        let KernelParams { stages, order_items, .. } = self.params;
-        let (width, row_len) = (1 << self.log_width, opaque(*stages));
-        let memory = ClusterRows::of_tile(Self::TILE, width, row_len, opaque(*order_items));
+        let LaunchParams { candidates, listed, .. } = &self.params.launch;
+        let (width, row_len) = (1 << self.log_width, opaque(*candidates));
+        let memory = ClusterLists::of_tile(Self::TILE, width, row_len, opaque(*listed));
         // SAFETY: the launch provides the memory.
         unsafe { Rows::carve(&memory, self.log_width, row_len) }
     }
@@ -139,7 +140,7 @@ impl<K: Key, const ITEMS: usize, const THREADS: u32> held::CandidateRow<K::Order
 {
     #[inline(always)]
     fn room(&self) -> u32 {
-        self.cluster.params.stages
+        self.cluster.params.launch.candidates
     }
 
     #[inline(always)]

@@ -18,7 +18,8 @@ use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::{strided, warps};
 use crate::source::Source;
-use cluster_topk_abi::params::{GridParams, GridStep};
+use cluster_topk_abi::params::LaunchParams;
+use cluster_topk_abi::params::{KernelParams, Step};
 use cluster_topk_abi::policy::{GridTileWorkspace, SegmentLines};
 
 /// Candidates that a thread of the selecting block holds.
@@ -27,21 +28,23 @@ const HELD: usize = (GridTileWorkspace::ROWS_PER_WARP * GridTileWorkspace::ROW_L
 /// The index of a place without a candidate.
 const NONE: u32 = u32::MAX;
 
-/// Runs one [step](GridStep) for all segments.
+/// Runs one [step](Step) for all segments.
 ///
 /// # Safety
 ///
-/// `GROUPS` divides `ITEMS`. Launched for both steps in turn with the same parameters: with [`GridParams::members`] blocks for each segment, at most
+/// `GROUPS` divides `ITEMS`. Launched for both steps in turn with the same parameters: with [`LaunchParams::members`](cluster_topk_abi::params::LaunchParams::members) blocks for each segment, at most
 /// [`GridTileWorkspace::max_blocks`], and then with one. Blocks have `THREADS` threads, a power of two, at least 32. The launches provide the memory of
-/// [`GridTileWorkspace`], and shared memory for [`KernelParams::order_items`](cluster_topk_abi::params::KernelParams::order_items) selected items, at
+/// [`GridTileWorkspace`], and shared memory for [`LaunchParams::listed`](cluster_topk_abi::params::LaunchParams::listed) selected items, at
 /// least k. The blocks hold the longest segment. `params` describes live device memory.
 #[inline(always)]
-pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(params: &GridParams) {
-    match params.step {
+pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
+    params: &KernelParams,
+) {
+    match params.launch.step {
         // SAFETY: the caller's promise.
-        GridStep::Gather => unsafe { gather::<K, ITEMS, GROUPS, THREADS>(params) },
+        Step::Find => unsafe { gather::<K, ITEMS, GROUPS, THREADS>(params) },
         // SAFETY: as above.
-        GridStep::Select => unsafe { select::<K, THREADS>(params) },
+        Step::Select => unsafe { select::<K, THREADS>(params) },
     }
 }
 
@@ -51,8 +54,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
 ///
 /// As for [`run`].
 #[inline(always)]
-unsafe fn gather<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(params: &GridParams) {
-    let (call, blocks) = (&params.call, params.members.max(1));
+unsafe fn gather<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(params: &KernelParams) {
+    let (call, blocks) = (params, params.launch.members.max(1));
     let (number, rank) = (thread::block_index() / blocks, thread::block_index() % blocks);
     if number >= call.num_segments {
         return;
@@ -83,8 +86,8 @@ unsafe fn gather<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS:
 ///
 /// As for [`run`].
 #[inline(always)]
-unsafe fn select<K: Key, const THREADS: u32>(params: &GridParams) {
-    let (call, number) = (&params.call, thread::block_index());
+unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
+    let (call, number) = (params, thread::block_index());
     if number >= call.num_segments {
         return;
     }
@@ -97,10 +100,10 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &GridParams) {
     begin_stage!("load candidates");
     // SAFETY: as above.
     let rows = unsafe { rows_of(params, number) };
-    let count = SegmentLines::blocks_with_keys(segment.len(), params.members);
+    let count = SegmentLines::blocks_with_keys(segment.len(), params.launch.members);
     let header = (thread::index() < count).then(|| rows.header(thread::index()));
     let candidates = Held::load::<THREADS>(&rows, count);
-    let are_complete = holds_candidates(&segment, params.members, GridTileWorkspace::ROW_LEN);
+    let are_complete = holds_candidates(&segment, params.launch.members, GridTileWorkspace::ROW_LEN);
     // SAFETY: the whole block is here, the first launch has written the rows, and this one provides the memory.
     unsafe { select_best_of_blocks::<K, _, THREADS>(call, &segment, header, candidates, are_complete) };
 }
@@ -111,8 +114,8 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &GridParams) {
 ///
 /// The launch provides the workspace that [`GridTileWorkspace`] describes, and only the blocks of the segment use its part.
 #[inline(always)]
-unsafe fn rows_of<W: OrderedKey>(params: &GridParams, number: u32) -> Rows<W> {
-    let GridParams { workspace, members, .. } = params;
+unsafe fn rows_of<W: OrderedKey>(params: &KernelParams, number: u32) -> Rows<W> {
+    let LaunchParams { workspace, members, .. } = &params.launch;
     let of_segment = GridTileWorkspace::segment_bytes(W::BYTES, *members).wrapping_mul(number.into());
     // SAFETY: the caller's promise.
     unsafe { Rows::at(workspace.wrapping_add(of_segment), *members, GridTileWorkspace::ROW_LEN) }

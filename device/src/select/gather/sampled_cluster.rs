@@ -26,7 +26,8 @@ use crate::stages::cutoff::{Cutoff, Preference};
 use crate::stages::filter::filter;
 use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::{ClusterFilter, ClusterRows, GridMemory, RegisterTile};
+use cluster_topk_abi::params::LaunchParams;
+use cluster_topk_abi::policy::{ClusterFilter, ClusterLists, GridMemory, RegisterTile};
 
 /// Where the number of this block's candidates lies among the words at the front of shared memory.
 const COUNT: u32 = 2;
@@ -42,8 +43,8 @@ const PREFETCHED: u32 = 64 << 10;
 /// # Safety
 ///
 /// Launched with one cluster per segment and blocks of `THREADS` threads, at least 32; both the width of the cluster and `THREADS` are powers of
-/// two. The launch provides the dynamic shared memory of [`ClusterRows::of_filter`] for rows of [`KernelParams::stages`] candidates, together at
-/// least `THREADS`, and for [`KernelParams::order_items`] selected items, at least k. `params` describes live device memory.
+/// two. The launch provides the dynamic shared memory of [`ClusterLists::of_filter`] for rows of [`LaunchParams::candidates`](cluster_topk_abi::params::LaunchParams::candidates) candidates, together at
+/// least `THREADS`, and for [`LaunchParams::listed`](cluster_topk_abi::params::LaunchParams::listed) selected items, at least k. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     // The width is a power of two, which saves a division.
@@ -101,9 +102,9 @@ impl<K: Key, const THREADS: u32> Cluster<'_, K, THREADS> {
     /// registers.
     #[inline(always)]
     fn rows(&self) -> Rows<K::Ordered> {
-        let KernelParams { stages, order_items, .. } = self.params;
-        let (log_width, row_len) = (opaque(self.log_width), opaque(*stages));
-        let memory = ClusterRows::of_filter(Self::POLICY, 1 << log_width, row_len, opaque(*order_items));
+        let LaunchParams { candidates, listed, .. } = &self.params.launch;
+        let (log_width, row_len) = (opaque(self.log_width), opaque(*candidates));
+        let memory = ClusterLists::of_filter(Self::POLICY, 1 << log_width, row_len, opaque(*listed));
         // SAFETY: the launch provides the memory.
         unsafe { Rows::carve(&memory, log_width, row_len) }
     }
@@ -115,7 +116,7 @@ impl<K: Key, const THREADS: u32> Cluster<'_, K, THREADS> {
     /// All threads of the first block call it together, and no other block uses the rows, which have room.
     #[inline(always)]
     unsafe fn take_all(&self, segment: &Segment<'_, K>) {
-        let (rows, row_len) = (self.rows(), self.params.stages);
+        let (rows, row_len) = (self.rows(), self.params.launch.candidates);
         let (items, _) = rows.all();
         let keys = Keys::<K, THREADS>::of(segment, KeyOrder::of(self.params), 0, 1);
         keys.each(|ordered, index| items.set(index, ordered, index));
@@ -130,8 +131,8 @@ impl<K: Key, const THREADS: u32> Cluster<'_, K, THREADS> {
     /// The memory of a block that selects, in front of the rows.
     #[inline(always)]
     fn selection_memory(&self) -> GridMemory {
-        let KernelParams { order_items, .. } = self.params;
-        RegisterTile::selection_memory(THREADS, Self::POLICY.word_bytes, opaque(*order_items))
+        let LaunchParams { listed, .. } = &self.params.launch;
+        RegisterTile::selection_memory(THREADS, Self::POLICY.word_bytes, opaque(*listed))
     }
 
     /// Finds this block's candidates, and writes its row.
@@ -215,7 +216,7 @@ impl<K: Key, const THREADS: u32> Cluster<'_, K, THREADS> {
         for rank in 0..blocks {
             let count = rows.header(rank).count;
             total = total.wrapping_add(count);
-            fits &= count <= self.params.stages;
+            fits &= count <= self.params.launch.candidates;
         }
         let are_complete = fits && total >= segment.selected();
         let candidates = are_complete.then(|| rows.source::<THREADS>(blocks));

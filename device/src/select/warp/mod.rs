@@ -36,7 +36,7 @@ use tile::{Tile, select_equal};
 /// # Safety
 ///
 /// Launched with blocks of `32 × WARPS` threads and [`WarpMemory`] for each warp as dynamic shared memory, of
-/// [`KernelParams::selecting_bytes`]; `params` describes live device memory, and no segment is longer than `32 × ITEMS` keys.
+/// [`LaunchParams::selecting_bytes`](cluster_topk_abi::params::LaunchParams::selecting_bytes); `params` describes live device memory, and no segment is longer than `32 × ITEMS` keys.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelParams) {
     let number = u64::from(thread::block_index()) * u64::from(WARPS) + u64::from(thread::warp_index());
@@ -50,7 +50,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     let memory = const { WarpMemory::of(<K::Ordered as Scalar>::BYTES, ITEMS as u32) };
     let sorted = params.flags.contains(Flags::SORTED);
     let ties = Ties::of(params.flags);
-    let front = thread::warp_index() * params.selecting_bytes;
+    let front = thread::warp_index() * params.launch.selecting_bytes;
     // SAFETY: this warp's part of the bytes that the launch provides; the candidates' are not used any more once it is.
     let selected = unsafe { Shared::<u32>::carve(front + memory.staged, ITEMS as u32 * WARP) };
     // SAFETY: as above, where the output is sorted.

@@ -25,7 +25,7 @@ use crate::stages::cutoff::Preference;
 use crate::stages::filter::filter;
 use crate::stages::refine::{Search, refine};
 use crate::stages::select::{BucketSelect, Coverage, Outcome};
-use cluster_topk_abi::params::GridParams;
+use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
 use steps::Gathered;
 
@@ -41,14 +41,14 @@ const SHORT: u32 = 16;
 ///
 /// # Safety
 ///
-/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks of `THREADS` threads as [`GridParams`] says,
+/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks of `THREADS` threads as [`KernelParams`] says,
 /// and the dynamic shared memory of [`GridMemory`]; cooperatively if groups have several members. `params` describes live device memory, and the part of
 /// the workspace that [`GridWorkspace`] names is zero.
 #[inline(always)]
-pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &GridParams) {
+pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
-    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.members.max(1)) };
-    if worker.group < params.call.num_segments {
+    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members.max(1)) };
+    if worker.group < params.num_segments {
         // SAFETY: as above; the whole group is here.
         unsafe { worker.select(worker.group) };
     }
@@ -58,16 +58,16 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &GridP
 ///
 /// # Safety
 ///
-/// As for [`run`], but with any number of groups; [`GridParams::members`] is 1.
+/// As for [`run`], but with any number of groups; [`LaunchParams::members`](cluster_topk_abi::params::LaunchParams::members) is 1.
 #[inline(always)]
-pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &GridParams) {
+pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
     let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1) };
     let mut number = worker.group;
-    while number < params.call.num_segments {
+    while number < params.num_segments {
         // SAFETY: the caller's promise; the whole block is here.
         unsafe { worker.select(number) };
-        number = number.saturating_add(params.groups.max(1));
+        number = number.saturating_add(params.launch.groups.max(1));
         // Some threads may still be reading the candidates.
         // SAFETY: as above; the trip count is the same in the whole block.
         unsafe { block::sync() };
@@ -79,7 +79,7 @@ pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params:
 /// Offsets into memory are computed from [`opaque`] values where they are used. Otherwise the compiler computes them in advance and keeps them
 /// in registers.
 struct Worker<'p, K, const THREADS: u32, const BUCKETS: u32> {
-    params: &'p GridParams,
+    params: &'p KernelParams,
     grid: Grid<THREADS, BUCKETS>,
     /// The number of its group.
     group: u32,
@@ -97,12 +97,12 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     ///
     /// As for [`run`].
     #[inline(always)]
-    unsafe fn new(params: &'p GridParams, members: u32) -> Self {
+    unsafe fn new(params: &'p KernelParams, members: u32) -> Self {
         let (group, rank) = (thread::block_index() / members, thread::block_index() % members);
         // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0 here.
         let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
         let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
-        let exchange = params.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
+        let exchange = params.launch.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
         // SAFETY: the caller's promise.
         let grid = unsafe { Grid::new(rank, members, exchange, &memory) };
         Self { params, grid, group, of: core::marker::PhantomData }
@@ -111,14 +111,14 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     /// This block's shared memory, and how many selected items it has room for.
     #[inline(always)]
     fn memory(&self) -> (GridMemory, u32) {
-        let (candidates, listed) = (opaque(self.params.candidates), opaque(self.params.call.order_items));
+        let (candidates, listed) = (opaque(self.params.launch.candidates), opaque(self.params.launch.listed));
         (GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, candidates, listed), listed)
     }
 
     /// The buffer for this block's candidates, and how many fit it.
     #[inline(always)]
     fn candidates(&self) -> (Items<K::Ordered, u32>, u32) {
-        let capacity = self.params.candidates;
+        let capacity = self.params.launch.candidates;
         let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, capacity, 0);
         // SAFETY: the launch provides the memory.
         (unsafe { Items::carve(memory.candidates, memory.indices, capacity) }, capacity)
@@ -131,7 +131,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     /// All threads of the group call it together; only once if it has several blocks.
     #[inline(always)]
     unsafe fn select(&mut self, number: u32) {
-        let call = &self.params.call;
+        let call = self.params;
         // SAFETY: the promise made with the parameters.
         let segment = unsafe { Segment::<K>::of(call, number.into()) };
         if self.grid.rank() == 0 {
@@ -159,7 +159,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     /// All threads of the group call it together.
     #[inline(always)]
     unsafe fn select_together(&mut self, segment: &Segment<'_, K>, k: u32) {
-        let call = &self.params.call;
+        let call = self.params;
         let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, segment.len()));
         let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.

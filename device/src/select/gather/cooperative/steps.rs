@@ -65,16 +65,16 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
     /// The one of the group's two buffers that is in use between the last barrier and the next one.
     #[inline(always)]
     fn buffer(&self, group: &Grid<THREADS, BUCKETS>) -> Records<K::Ordered> {
-        let (members, candidates) = (self.params.members, opaque(self.params.candidates));
+        let (members, candidates) = (self.params.launch.members, opaque(self.params.launch.candidates));
         let layout = GridWorkspace::of(
             Self::POLICY,
             <K::Ordered as Scalar>::BYTES,
-            self.params.groups,
+            self.params.launch.groups,
             members,
             candidates,
         );
         let before = layout.buffer_bytes.wrapping_mul(u64::from(opaque(self.group)));
-        let buffers = self.params.workspace.wrapping_add(layout.zeroed_bytes()).wrapping_add(before);
+        let buffers = self.params.launch.workspace.wrapping_add(layout.zeroed_bytes()).wrapping_add(before);
         // SAFETY: the launch provides the workspace, and only this group uses its part. Who reads a buffer has done so before it arrives at
         // the next barrier, and the buffer is written again after that.
         unsafe { Records::half(buffers, candidates, group.buffer_parity()) }
@@ -152,7 +152,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         cutoff: (Cutoff<K::Ordered>, Preference),
     ) {
         let key_order = source.keys.key_order;
-        let ((memory, listed), capacity) = (self.memory(), self.params.candidates);
+        let ((memory, listed), capacity) = (self.memory(), self.params.launch.candidates);
         let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
         let buffer = self.buffer(group);
         // SAFETY: the launch provides the memory for so many items.

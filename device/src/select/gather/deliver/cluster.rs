@@ -9,7 +9,7 @@ use crate::primitives::strided;
 use crate::select::gather::finish::{HEADER_WORDS, Header};
 use crate::source::Source;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
-use cluster_topk_abi::policy::ClusterRows;
+use cluster_topk_abi::policy::ClusterLists;
 
 /// The rows of a cluster of `2^log_width` blocks. Their memory lies at the same place in every block.
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ impl<W: OrderedKey> Rows<W> {
     ///
     /// The launch provides the memory, which nobody else uses.
     #[inline(always)]
-    pub(in crate::select) unsafe fn carve(memory: &ClusterRows, log_width: u32, row_len: u32) -> Self {
+    pub(in crate::select) unsafe fn carve(memory: &ClusterLists, log_width: u32, row_len: u32) -> Self {
         // SAFETY: the caller's promise.
         let candidates = unsafe { Items::carve(memory.candidates, memory.indices, row_len << log_width) };
         // SAFETY: as above.

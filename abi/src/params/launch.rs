@@ -1,0 +1,52 @@
+/// What a selecting kernel is told about its launch. Each family reads its own fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct LaunchParams {
+    /// Device address of the kernel's part of the workspace, aligned to 16 bytes.
+    pub workspace: u64,
+    /// Groups of blocks: one for each segment, unless they go on with further segments.
+    pub groups: u32,
+    /// Blocks of a group, at least 1.
+    pub members: u32,
+    /// Candidates that the list of a block has room for.
+    pub candidates: u32,
+    /// Selected items of a segment that a block has room for, to sort them or to write them from a list; 0 if it does neither.
+    pub listed: u32,
+    /// Which launch this is, if candidates go through the workspace.
+    pub step: Step,
+    /// Bytes of shared memory with which a warp or a pipelined block selects, a multiple of 16. The next warp's memory follows, or the block's
+    /// [next keys](crate::policy::StageMemory).
+    pub selecting_bytes: u32,
+    /// Cluster radix: the chunks that the shared memory of a block [holds](crate::layout).
+    pub stages: u32,
+    /// Cluster radix: one block takes segments of up to this many keys, if they fit it.
+    pub single_block_max_seg_size: u32,
+    /// Cluster radix: chunks that a block must own to take part, at least 1.
+    pub min_chunks_per_block: u32,
+}
+
+impl LaunchParams {
+    /// Nothing is decided.
+    pub const NONE: Self = Self {
+        workspace: 0,
+        groups: 0,
+        members: 1,
+        candidates: 0,
+        listed: 0,
+        step: Step::Find,
+        selecting_bytes: 0,
+        stages: 0,
+        single_block_max_seg_size: 0,
+        min_chunks_per_block: 1,
+    };
+}
+
+/// One of the two launches of a kernel whose candidates go through the workspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum Step {
+    /// All blocks of a segment write their candidates.
+    Find = 0,
+    /// One block selects from these.
+    Select = 1,
+}

@@ -1,0 +1,232 @@
+//! Which family serves a call. "Faster" means measured on an H200.
+
+use super::{Demand, DeviceLimits, Family, Launch, NoPlan, SortLaunch, block, sort};
+use crate::arch::ComputeCapability;
+use crate::policy::{ClusterPolicy, ClusterSizing, SortedBy, SubwarpTile, baseline_tile_for};
+use crate::selector::{Backend, BackendOverride, select};
+use core::cell::LazyCell;
+
+/// The largest k that a warp selects fast. For more it searches for the k-th key bit by bit.
+const WARP_MAX_K: u32 = 128;
+
+/// The largest k for which small blocks are faster than clusters, if segments are many. With 2,048 they were slower.
+const SMALL_BLOCKS_MAX_K: u64 = 512;
+
+/// What the choice depends on, beside the call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Planner {
+    /// The device's architecture.
+    pub capability: ComputeCapability,
+    /// What it allows.
+    pub limits: DeviceLimits,
+    /// The caller's caps.
+    pub policy: ClusterPolicy,
+    /// A family that serves every call that it can: for measurements and tests.
+    pub forced: Option<Family>,
+}
+
+/// The kernels that select.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Choice {
+    /// What the selecting kernel serves: it does not sort if another one does.
+    pub demand: Demand,
+    /// Its launch.
+    pub launch: Launch,
+    /// The launch that sorts its items.
+    pub sort: Option<SortLaunch>,
+    /// Why its backend was chosen.
+    pub why: &'static str,
+    /// Bytes of a workspace with which a faster family would serve the call.
+    pub wanted_workspace: Option<u64>,
+}
+
+impl Choice {
+    /// Where the selecting kernel's part of the workspace starts: behind that of the sort.
+    pub fn selecting_workspace(&self) -> u64 {
+        self.sort.map_or(0, |sort| sort.workspace_bytes).saturating_add(15) & !15
+    }
+
+    /// Bytes of workspace that both need.
+    pub fn workspace_bytes(&self) -> u64 {
+        match self.launch.family.words().1 {
+            Backend::Grid => self.selecting_workspace().saturating_add(self.launch.workspace_bytes),
+            Backend::Baseline | Backend::Cluster => self.sort.map_or(0, |sort| sort.workspace_bytes),
+        }
+    }
+
+    /// `faster` if `workspace` bytes are enough for it. Otherwise this choice, which then notes how many are wanted.
+    fn or_faster(self, faster: Self, workspace: u64) -> Self {
+        let needed = faster.workspace_bytes();
+        if workspace < needed { Self { wanted_workspace: Some(needed), ..self } } else { faster }
+    }
+}
+
+impl Planner {
+    /// That of an H200 without caps.
+    pub const H200: Self = Self {
+        capability: ComputeCapability::new(9, 0),
+        limits: DeviceLimits::H200,
+        policy: ClusterPolicy::DEFAULT,
+        forced: None,
+    };
+
+    /// Chooses the kernels of a call that has `workspace` bytes of workspace. If it needs more in any case, it is planned as if it had them.
+    ///
+    /// # Errors
+    ///
+    /// If no kernel serves the call, or none of the backend that is forced.
+    pub fn choose(
+        &self,
+        demand: &Demand,
+        backend: BackendOverride,
+        workspace: u64,
+    ) -> Result<Choice, NoPlan> {
+        let selected =
+            select(self.capability, demand.max_segment_size, backend).map_err(NoPlan::Unsupported)?;
+        let forced = |family: Family| {
+            self.by(family.words().1, demand, "forced", |demand| family.launch(self, demand).ok_or(())).ok()
+        };
+        if let Some(choice) = self.forced.and_then(forced) {
+            return Ok(choice);
+        }
+        let is_free = backend == BackendOverride::Automatic;
+        let why = |why| if is_free { why } else { "forced" };
+        let longer = why("longer segments than the baseline covers");
+        let by_clusters = |why| self.by(Backend::Cluster, demand, why, |demand| self.of_clusters(demand));
+        let by_grid = |why| self.by(Backend::Grid, demand, why, |demand| self.of_grid(demand));
+        Ok(match selected {
+            Backend::Baseline => {
+                let short =
+                    self.by(selected, demand, why("the baseline covers the longest segment"), |demand| {
+                        self.of_short(demand)
+                    })?;
+                // The network takes 1.5 to 2.8 times the instructions of the others, all in one block. If the host knows only upper bounds, the
+                // items may be few.
+                if !(is_free
+                    && demand.is_known
+                    && demand.len() > 1024
+                    && block::sorts_by_network(&short.launch, demand))
+                {
+                    return Ok(short);
+                }
+                let why = "more items than the baseline sorts by buckets";
+                short.or_faster(
+                    if self.capability.cluster_capable() { by_clusters(why)? } else { by_grid(why)? },
+                    workspace,
+                )
+            }
+            Backend::Grid => by_grid(longer)?,
+            Backend::Cluster => {
+                let clusters = by_clusters(longer)?;
+                // No kernel was faster than these two, and a portable launch is one of clusters.
+                let is_settled =
+                    matches!(clusters.launch.family, Family::HeldClusterShort | Family::HeldCluster);
+                if !is_free || is_settled || self.policy.sizing == ClusterSizing::Portable {
+                    return Ok(clusters);
+                }
+                let grid = by_grid("expected to be faster than clusters")?;
+                if self.is_faster(&grid, &clusters.launch) {
+                    clusters.or_faster(grid, workspace)
+                } else {
+                    clusters
+                }
+            }
+        })
+    }
+
+    /// The `launch` of a backend, with one that sorts if its kernels do not sort so many items.
+    fn by<E>(
+        &self,
+        backend: Backend,
+        demand: &Demand,
+        why: &'static str,
+        launch: impl FnOnce(&Demand) -> Result<Launch, E>,
+    ) -> Result<Choice, E> {
+        let by = match backend {
+            Backend::Baseline if demand.sorts => SortedBy::SelectingKernel,
+            Backend::Cluster => SortedBy::of(demand.sorts, demand.items().into(), self.policy.sizing),
+            Backend::Baseline | Backend::Grid => {
+                SortedBy::of(demand.sorts, demand.items().into(), ClusterSizing::Searched)
+            }
+        };
+        let sort = (by == SortedBy::OrderKernel).then(|| sort::launch(demand, &self.limits));
+        let demand = Demand { sorts: by == SortedBy::SelectingKernel, ..*demand };
+        Ok(Choice { demand, launch: launch(&demand)?, sort, why, wanted_workspace: None })
+    }
+
+    /// Among the families for segments that one block holds: the first that can serve, and is within its thresholds.
+    fn of_short(&self, demand: &Demand) -> Result<Launch, NoPlan> {
+        let (segments, multiprocessors) =
+            (u32::try_from(demand.num_segments).unwrap_or(u32::MAX), self.limits.multiprocessors);
+        let tile = baseline_tile_for(demand.max_segment_size).ok_or(NoPlan::NothingLaunchable)?;
+        let shares_warps = segments / SubwarpTile::MIN_SEGMENTS_PER_MULTIPROCESSOR >= multiprocessors
+            && SubwarpTile::of(demand.key_width, demand.max_segment_size, demand.max_k)
+                .is_some_and(|tile| demand.max_k >= tile.min_k.into());
+        let selects_many =
+            demand.items() > WARP_MAX_K && (demand.max_k < demand.max_segment_size || demand.sorts);
+        let of = |family: Family, is_wanted: bool| is_wanted.then(|| family.launch(self, demand)).flatten();
+        of(Family::Subwarp, shares_warps)
+            .or_else(|| of(Family::Warp, !(selects_many && tile.has_a_block_each(segments, multiprocessors))))
+            .or_else(|| {
+                of(Family::BlockOfMoreThreads, tile.threads_for(segments, multiprocessors) > tile.threads)
+            })
+            .or_else(|| of(Family::BlockPipelined, true).filter(|launch| segments > launch.shape.blocks))
+            .or_else(|| of(Family::Block, true))
+            .ok_or(NoPlan::NothingLaunchable)
+    }
+
+    /// Among the families of clusters: those that hold all keys if they can, otherwise the faster of the others.
+    fn of_clusters(&self, demand: &Demand) -> Result<Launch, NoPlan> {
+        // This takes a search, and is not always needed.
+        let radix = LazyCell::new(|| self.cluster_radix(demand, |shape| self.limits.clusters_at_once(shape)));
+        let beats_radix = |sampled: &Launch| {
+            // For few segments the radix kernels use clusters that are twice as wide.
+            let are_few = 3 * u64::from(sampled.shape.blocks) < self.limits.multiprocessors.into();
+            !are_few
+                || self.policy.forced_width.is_some()
+                || radix.ok().and_then(|radix| radix.time).is_none_or(|time| sampled.time <= Some(time))
+        };
+        let held = [Family::HeldClusterShort, Family::HeldCluster, Family::HeldClusterLong];
+        let gathering = held
+            .iter()
+            .filter(|_| self.policy.forced_width.is_none())
+            .find_map(|family| family.launch(self, demand));
+        gathering
+            .or_else(|| Family::SampledCluster.launch(self, demand).filter(beats_radix))
+            .map_or_else(|| *radix, Ok)
+    }
+
+    /// Among the families without clusters: blocks that hold all keys if they can, otherwise the faster of the others.
+    fn of_grid(&self, demand: &Demand) -> Result<Launch, NoPlan> {
+        let of = |family: Family| family.launch(self, demand);
+        let are_many = demand.num_segments / 2 >= self.limits.multiprocessors.into();
+        let sampled =
+            are_many.then(|| of(Family::SampledBlock)).flatten().or_else(|| of(Family::SampledCooperative));
+        let others = || {
+            [sampled, of(Family::DelegatesWorkspace)].into_iter().flatten().min_by_key(|launch| launch.time)
+        };
+        of(Family::HeldWorkspace).or_else(others).ok_or(NoPlan::NothingLaunchable)
+    }
+
+    /// Whether the grid's launch is faster than that of clusters. If both are about equal, clusters win, since they need no workspace.
+    fn is_faster(&self, Choice { launch: grid, demand, .. }: &Choice, clusters: &Launch) -> bool {
+        let time = |family: Family| family.launch(self, demand).and_then(|launch| launch.time);
+        let sampled = time(Family::SampledCluster);
+        if grid.family == Family::SampledBlock && sampled.is_some() && demand.max_k <= SMALL_BLOCKS_MAX_K {
+            return true;
+        }
+        // Clusters that hold all keys have no estimate. Only more blocks that do the same were faster.
+        (grid.family == Family::HeldWorkspace || clusters.family != Family::HeldClusterLong)
+            && sampled.is_none_or(|sampled| grid.time < Some(sampled))
+            && grid.time.is_some_and(|grid| Some(grid + grid / 20) < time(Family::ClusterRadix))
+    }
+
+    /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.
+    pub(super) fn gathering_width(&self, demand: &Demand) -> Option<u32> {
+        let width = self
+            .policy
+            .read_once_width(demand.items().into())
+            .filter(|_| self.capability.cluster_capable())?;
+        Some(width.min(self.limits.max_cluster_width))
+    }
+}

@@ -1,0 +1,179 @@
+//! Cluster radix: how wide the clusters are, and how much shared memory their blocks take.
+//!
+//! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and fewer blocks wait for one
+//! another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes of shared memory, asks the driver how many such
+//! clusters run at once, hence in how many *waves* all segments are served, and takes the least time by an [estimate](self#the-estimate).
+//! Among equals the widest wins, and of two sizes the larger.
+//!
+//! # The candidates
+//!
+//! Widths are powers of two. The slowest block sets the pace, and it owns ceil(chunks / width) chunks: segments whose length is a power
+//! of two, as most are, gain nothing from 9 to 15 blocks over 8. No width is taken beyond the blocks that the longest segment can
+//! occupy, rounded up to a power of two: with five chunks, eight blocks own one chunk each and three of them none, which is faster than
+//! four blocks of up to two chunks; sixteen blocks would add idle ones alone.
+//!
+//! A block gets the shared memory that its chunks of the longest segment need, but at most all there is, or half of it. In the latter case two
+//! blocks share a multiprocessor, and one loads while the other computes.
+//!
+//! A width is dropped if the driver's occupancy query returns 0. (Non-portable widths depend on which multiprocessors a product has.)
+//!
+//! # The estimate
+//!
+//! It is linear in waves and in the chunks that a block reads, with the coefficients of a [`CostModel`]. Keys beyond the shared memory are
+//! read again, mostly once only ([`Bound::InSharedMemory`](crate::partition::Bound::InSharedMemory)). Where more keys are wanted than the candidate
+//! buffers hold, the work on the keys counts, wherever they are; where k is too large for a bound by delegates, too, all keys are read
+//! twice by kernels of their own ([`ClusterPlan::large_k`]).
+//!
+//! # Without a search
+//!
+//! [`ClusterSizing::Portable`] takes 8 blocks with as much of 48 KiB each as the longest segment fills, which every GPU with clusters
+//! launches. The driver is not asked, so how many waves there will be is not known.
+
+mod estimate;
+mod search;
+
+use super::{Demand, DeviceLimits, Family, Launch, LaunchShape, NoPlan, Planner, Waves, WidthReason};
+use crate::layout::TileGeometry;
+use crate::params::LaunchParams;
+use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing};
+use search::Search;
+
+/// The widths that the search tries, widest first.
+pub const CLUSTER_WIDTHS: [u32; 5] = [16, 8, 4, 2, 1];
+
+/// What the search has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ClusterPlan {
+    /// Cluster width and dynamic shared memory per block.
+    pub shape: ClusterShape,
+    /// Stages of one block: at least 1.
+    pub stages: u32,
+    /// Whether the streaming kernel runs: every pass over the keys copies all chunks of a block through its stages, a ring of at most
+    /// [`pipeline_stages`](ClusterPolicy::pipeline_stages). [`Streaming`](crate::policy::Streaming) says when; it takes a block that owns
+    /// more chunks than stages. Otherwise a chunk that has a stage stays there, and the threads load the
+    /// others from global memory.
+    pub streams: bool,
+    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates: for adjacent keys, where k is too large for
+    /// delegates to bound the k-th key and the selected items do not fit the candidate buffers. Short segments that one block takes alone
+    /// are excepted.
+    pub large_k: bool,
+    /// The most chunks that a block owns of any segment.
+    pub chunks_per_rank: u32,
+    /// The waves in which the segments are served; unknown under [`ClusterSizing::Portable`].
+    pub waves: Option<Waves>,
+    /// Why this width.
+    pub reason: WidthReason,
+}
+
+impl ClusterPlan {
+    /// Chunks that stay in shared memory, of the [`chunks_per_rank`](Self::chunks_per_rank).
+    #[must_use]
+    pub const fn resident_chunks_per_rank(&self) -> u32 {
+        if self.chunks_per_rank < self.stages { self.chunks_per_rank } else { self.stages }
+    }
+
+    /// The others of the [`chunks_per_rank`](Self::chunks_per_rank): every pass over all keys reads them from global memory. There is one
+    /// such pass if the resident chunks bound the k-th key well, and more otherwise.
+    #[must_use]
+    pub const fn reread_chunks_per_rank(&self) -> u32 {
+        self.chunks_per_rank.saturating_sub(self.stages)
+    }
+
+    /// Whether every segment stays in shared memory once it is read.
+    #[must_use]
+    pub const fn is_resident(&self) -> bool {
+        self.reread_chunks_per_rank() == 0
+    }
+}
+
+/// Plans a launch under a valid policy.
+///
+/// `max_active_clusters` answers how many clusters of a shape the device runs at once, 0 for a shape that it cannot launch; it
+/// is asked at most four times for each width, and once more for a single block. Under
+/// [`ClusterSizing::Portable`] it is not asked, and `limits` do not count.
+///
+/// A width at which the grid would have more than [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) blocks is dropped.
+///
+/// # Errors
+///
+/// [`NoPlan`], which no device with clusters gives under [`ClusterPolicy::DEFAULT`] for up to 2^31 − 1 segments.
+pub fn plan_cluster(
+    policy: &ClusterPolicy,
+    demand: &Demand,
+    limits: &DeviceLimits,
+    max_active_clusters: impl FnMut(ClusterShape) -> u32,
+) -> Result<ClusterPlan, NoPlan> {
+    search(policy, demand, limits, max_active_clusters).map(|(plan, _)| plan)
+}
+
+/// With the estimated time in nanoseconds, if widths were compared.
+fn search(
+    policy: &ClusterPolicy,
+    demand: &Demand,
+    limits: &DeviceLimits,
+    mut max_active_clusters: impl FnMut(ClusterShape) -> u32,
+) -> Result<(ClusterPlan, Option<u64>), NoPlan> {
+    if policy.sizing == ClusterSizing::Portable {
+        return Ok((
+            Search::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?.portable()?,
+            None,
+        ));
+    }
+    let search = Search::new(policy, demand, limits.smem_per_block_optin_bytes)?;
+    if let Some(plan) = search.single_block(limits, &mut max_active_clusters) {
+        return Ok((plan, None));
+    }
+    let (plan, time) = search.least_time(limits, &mut max_active_clusters)?;
+    let is_short = demand.max_segment_size <= policy.single_block_max_seg_size.into();
+    Ok((plan, (!is_short).then(|| time.saturating_mul(limits.costs.unit))))
+}
+
+/// The launch for about as many clusters as the device runs at once. To ask the driver loads the kernel, which another family may make superfluous.
+pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    planner.capability.cluster_capable().then_some(())?;
+    planner.cluster_radix(demand, |shape| planner.limits.clusters_at_once(shape)).ok()
+}
+
+impl Planner {
+    /// The launch of [`Family::ClusterRadix`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`plan_cluster`].
+    pub fn cluster_radix(
+        &self,
+        demand: &Demand,
+        max_active_clusters: impl FnMut(ClusterShape) -> u32,
+    ) -> Result<Launch, NoPlan> {
+        let Self { policy, limits, .. } = self;
+        let (plan, time) = search(policy, demand, limits, max_active_clusters)?;
+        let (width, is_portable) = (plan.shape.cluster_width, policy.sizing == ClusterSizing::Portable);
+        let kernel = match plan {
+            _ if is_portable => kernel_for!(demand.key_width, "radix_resident", "_portable"),
+            ClusterPlan { large_k: true, .. } => kernel_for!(demand.key_width, "radix_large_k"),
+            ClusterPlan { streams: true, .. } => kernel_for!(demand.key_width, "radix_ring"),
+            _ => kernel_for!(demand.key_width, "radix_resident"),
+        };
+        // The search has checked that the blocks fit 32 bits. A portable kernel has its width compiled in.
+        let shape = LaunchShape::of(
+            demand.num_segments as u32 * width,
+            policy.threads_per_block,
+            plan.shape.dynamic_smem_bytes,
+        );
+        let shape = LaunchShape { cluster_width: if is_portable { 1 } else { width }, ..shape };
+        let params = LaunchParams {
+            members: width,
+            listed: demand.sorted(),
+            stages: plan.stages,
+            single_block_max_seg_size: policy.single_block_max_seg_size,
+            min_chunks_per_block: policy.min_chunks_per_block,
+            ..LaunchParams::NONE
+        };
+        let block_keys = u64::from(plan.stages) * TileGeometry::of(policy, demand.key_width, 0).chunk_keys();
+        Ok(Launch {
+            time,
+            radix: Some(plan),
+            ..Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32)
+        })
+    }
+}

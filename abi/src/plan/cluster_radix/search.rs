@@ -1,0 +1,214 @@
+//! The search for a launch, step by step.
+
+use super::estimate::{Blocks, Reads, wave_time};
+use super::{CLUSTER_WIDTHS, ClusterPlan};
+use crate::MAX_GRID_BLOCKS;
+use crate::arith;
+use crate::layout::{TileGeometry, smem_block_tile_layout};
+use crate::partition::{effective_width, fits_single_block, max_chunks_per_rank};
+use crate::plan::{Demand, DeviceLimits, Loads, NoPlan, SMEM_RESERVED_PER_BLOCK, Waves, WidthReason};
+use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing, Streaming};
+
+/// What all candidates for one demand have in common.
+pub(super) struct Search<'a> {
+    policy: &'a ClusterPolicy,
+    demand: &'a Demand,
+    geometry: TileGeometry,
+    /// Most dynamic shared memory of a block, in bytes.
+    available: u32,
+    /// The part of it that sorting takes, behind the stages.
+    order_bytes: u32,
+    /// The stages in the rest: at least 1.
+    most_stages: u32,
+    /// Chunks of the longest segment.
+    chunks: u32,
+}
+
+impl<'a> Search<'a> {
+    /// A search for launches of blocks that may have `available` bytes of dynamic shared memory.
+    pub(super) fn new(policy: &'a ClusterPolicy, demand: &'a Demand, available: u32) -> Result<Self, NoPlan> {
+        let geometry = TileGeometry::of(policy, demand.key_width, 0);
+        let order_bytes = demand.order_bytes(policy);
+        let for_stages = available.saturating_sub(order_bytes);
+        let most_stages = smem_block_tile_layout(for_stages.into(), geometry)
+            .capped(policy.max_resident_chunks)
+            .stages as u32;
+        if most_stages == 0 {
+            let required = geometry.bytes_for_stages(1) + u64::from(order_bytes);
+            return Err(NoPlan::TooLittleSharedMemory { required, available });
+        }
+        let chunks = demand.worst_case_chunks(&geometry);
+        Ok(Self { policy, demand, geometry, available, order_bytes, most_stages, chunks })
+    }
+
+    /// The launch that every device with clusters takes.
+    pub(super) fn portable(&self) -> Result<ClusterPlan, NoPlan> {
+        let width = ClusterShape::PORTABLE.cluster_width;
+        if self.fits_the_grid(width) {
+            return Ok(self.candidate(width, self.most_stages, WidthReason::Portable));
+        }
+        let (given, limit) = (self.demand.num_segments, MAX_GRID_BLOCKS / u64::from(width));
+        Err(NoPlan::TooManySegments { given, limit, cluster_width: width })
+    }
+
+    /// One block for each segment, if the longest one is short and fits it.
+    pub(super) fn single_block(
+        &self,
+        limits: &DeviceLimits,
+        max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
+    ) -> Option<ClusterPlan> {
+        let short = self.policy.single_block_max_seg_size;
+        if !fits_single_block(&self.geometry, self.demand.len(), self.most_stages, short)
+            || !self.fits_the_grid(1)
+        {
+            return None;
+        }
+        let candidate = self.candidate(1, self.most_stages, WidthReason::SingleBlock);
+        self.launched(candidate, limits, max_active_clusters).map(|(plan, _)| plan)
+    }
+
+    /// The launch of least time by estimate, of all widths with all the shared memory that they need and with half of it. With the estimate.
+    pub(super) fn least_time(
+        &self,
+        limits: &DeviceLimits,
+        max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
+    ) -> Result<(ClusterPlan, u64), NoPlan> {
+        let half_stages = self.stages_for_two_blocks();
+        let mut best: Option<(u64, ClusterPlan)> = None;
+        for width in CLUSTER_WIDTHS
+            .into_iter()
+            .filter(|&width| self.policy.tries_width(width) && self.is_worth_trying(width, limits))
+        {
+            let whole = self.candidate(width, self.most_stages, WidthReason::LeastTime);
+            let half = self.candidate(width, half_stages, WidthReason::LeastTime);
+            let tries_half = half != whole && self.policy.forced_width.is_none();
+            for candidate in [Some(whole), tries_half.then_some(half)].into_iter().flatten() {
+                if let Some((plan, time)) = self.launched(candidate, limits, max_active_clusters)
+                    && best.is_none_or(|(least, _)| time < least)
+                {
+                    best = Some((time, plan));
+                }
+            }
+        }
+        match best {
+            Some((time, plan)) => Ok((plan, time)),
+            None if self.fits_the_grid(1) => Err(NoPlan::NothingLaunchable),
+            None => {
+                let given = self.demand.num_segments;
+                Err(NoPlan::TooManySegments { given, limit: MAX_GRID_BLOCKS, cluster_width: 1 })
+            }
+        }
+    }
+
+    /// Whether a cluster of `width` blocks for each segment makes a legal grid.
+    fn fits_the_grid(&self, width: u32) -> bool {
+        self.demand.num_segments <= MAX_GRID_BLOCKS / u64::from(width)
+    }
+
+    /// Whether the caps, the device, the grid and the longest segment have room for so many blocks.
+    fn is_worth_trying(&self, width: u32, limits: &DeviceLimits) -> bool {
+        let widest = limits.max_cluster_width.min(self.policy.max_cluster_width.unwrap_or(u32::MAX));
+        let occupied = effective_width(self.chunks, u32::MAX, self.policy.min_chunks_per_block);
+        // `occupied` is below 2^31, since a chunk holds at least two keys.
+        width <= widest && width <= occupied.next_power_of_two() && self.fits_the_grid(width)
+    }
+
+    /// As many stages as let two blocks share a multiprocessor: at least 1.
+    fn stages_for_two_blocks(&self) -> u32 {
+        let half = (self.available.saturating_add(SMEM_RESERVED_PER_BLOCK) / 2)
+            .saturating_sub(SMEM_RESERVED_PER_BLOCK)
+            .saturating_sub(self.order_bytes);
+        (smem_block_tile_layout(half.into(), self.geometry).stages as u32).clamp(1, self.most_stages)
+    }
+
+    /// A launch of this width with up to `most_stages` stages, before the driver is asked about it.
+    fn candidate(&self, width: u32, most_stages: u32, reason: WidthReason) -> ClusterPlan {
+        let chunks_per_rank = max_chunks_per_rank(self.chunks, width, self.policy.min_chunks_per_block);
+        let stages = chunks_per_rank.clamp(1, most_stages);
+        let large_k = self.is_for_large_k(width, stages, reason);
+        let streams = large_k || chunks_per_rank > stages && self.may_stream(width, stages);
+        let stages = if streams { stages.min(self.policy.pipeline_stages) } else { stages };
+        // At most `available`, where `most_stages` comes from.
+        let dynamic_smem_bytes = self.geometry.bytes_for_stages(stages.into()) as u32 + self.order_bytes;
+        ClusterPlan {
+            shape: ClusterShape { cluster_width: width, dynamic_smem_bytes },
+            stages,
+            streams,
+            large_k,
+            chunks_per_rank,
+            waves: None,
+            reason,
+        }
+    }
+
+    /// Whether bulk copies bring the keys: adjacent ones, and not in a portable launch.
+    const fn loads_in_bulk(&self) -> bool {
+        matches!(self.demand.loads, Loads::Bulk) && matches!(self.policy.sizing, ClusterSizing::Searched)
+    }
+
+    fn is_for_large_k(&self, width: u32, stages: u32, reason: WidthReason) -> bool {
+        self.loads_in_bulk()
+            && !matches!(reason, WidthReason::SingleBlock)
+            && !matches!(self.policy.streaming, Streaming::Never)
+            && self.reads(width, stages) == Reads::LargeK
+    }
+
+    /// Whether chunks beyond the stages may pass through them; [`launched`](Self::launched) decides when it is known how many blocks run
+    /// at once.
+    fn may_stream(&self, width: u32, stages: u32) -> bool {
+        self.loads_in_bulk()
+            && match self.policy.streaming {
+                Streaming::Estimated => self.reads(width, stages) != Reads::Once,
+                Streaming::Always => true,
+                Streaming::Never => false,
+            }
+    }
+
+    fn reads(&self, width: u32, stages: u32) -> Reads {
+        Reads::of(self.policy, self.demand, &self.geometry, width, stages)
+    }
+
+    /// The candidate with its waves, and its estimated time; nothing if the device does not run it.
+    fn launched(
+        &self,
+        candidate: ClusterPlan,
+        limits: &DeviceLimits,
+        max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
+    ) -> Option<(ClusterPlan, u64)> {
+        let ClusterShape { cluster_width, .. } = candidate.shape;
+        let clusters = max_active_clusters(candidate.shape);
+        if clusters == 0 {
+            return None;
+        }
+        // How many clusters have their multiprocessors to themselves.
+        let alone = if candidate.large_k {
+            // Clusters lie within parts of the device that are no multiples of their width, so that two blocks may share a
+            // multiprocessor while others have none.
+            max_active_clusters(ClusterShape { dynamic_smem_bytes: self.available, ..candidate.shape })
+        } else {
+            limits.multiprocessors / cluster_width
+        };
+        let blocks = |clusters: u64| if clusters > alone.into() { Blocks::Sharing } else { Blocks::Alone };
+
+        let segments = self.demand.num_segments;
+        let count = arith::div_ceil(segments, clusters.into());
+        let full_waves = count.saturating_sub(1);
+        let first = blocks(segments.min(clusters.into()));
+        // Only the estimate for large k tells a last wave of few clusters from a full one.
+        let last =
+            if candidate.large_k { blocks(segments - full_waves * u64::from(clusters)) } else { first };
+
+        let reads = self.reads(cluster_width, candidate.stages);
+        let streams = candidate.streams
+            && (candidate.large_k
+                || first == Blocks::Sharing
+                || matches!(self.policy.streaming, Streaming::Always)
+                || reads == Reads::EveryPass);
+        let plan = ClusterPlan { waves: Some(Waves { clusters, count }), streams, ..candidate };
+        let wave = |blocks| wave_time(&limits.costs, &plan, reads, self.demand.key_width, blocks);
+        let time = full_waves
+            .saturating_mul(wave(first))
+            .saturating_add((count - full_waves).saturating_mul(wave(last)));
+        Some((plan, time))
+    }
+}

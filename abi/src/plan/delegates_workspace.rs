@@ -1,0 +1,93 @@
+//! Several blocks for each segment, which bound their best keys by delegates while they read. A second launch selects from their candidates.
+
+use super::{Demand, Family, Launch, LaunchShape, Planner};
+use crate::params::LaunchParams;
+use crate::policy::{GridMemory, GridPolicy, GridWorkspace, Prefilter, word_bytes};
+
+/// Candidates that a block has room for if the kernel falls back on a sample. More would take memory from the L1 cache, through which the keys pass.
+const CANDIDATES: u32 = 8192;
+
+/// The most blocks of a segment: the block that selects has four threads for the candidates of each.
+const MAX_BLOCKS: u32 = Prefilter::POLICY.threads / 4;
+
+/// Plans a launch in which all blocks run at once, with at least two for each segment. None if the policy does not allow it, if the device has too
+/// few multiprocessors or too little shared memory, or if k is too large for the delegates of a block.
+#[must_use]
+pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) -> Option<Launch> {
+    let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
+    let k = demand.items();
+    let (key_bytes, word) = (demand.key_width.bytes(), word_bytes(demand.key_width));
+    let threads = Prefilter::POLICY.threads;
+    let blocks =
+        limits.cooperating_blocks(segments.into()).min(MAX_BLOCKS).min(len / (16 / key_bytes) / threads);
+    if policy.read_once_max_k == 0 || blocks < 2 || k > GridPolicy::MAX_LISTED {
+        return None;
+    }
+    // The rows of a matrix are often a power of two long. Each of an odd number of blocks has as much of a column as the others.
+    let blocks = if blocks > 8 { (blocks - 1) | 1 } else { blocks };
+    let prefilter = Prefilter::of(key_bytes, k, blocks);
+    let dynamic_smem_bytes = GridMemory::of(Prefilter::POLICY, word, CANDIDATES, k).bytes;
+    // Otherwise the bound is loose, and many groups have several keys within it.
+    let are_few = prefilter.rank <= threads * Prefilter::DELEGATES / 3;
+    let workspace = GridWorkspace::of(Prefilter::POLICY, word, segments, blocks, CANDIDATES);
+    let (costs, kib) = (limits.costs.prefilter, (u64::from(len) * u64::from(key_bytes)).div_ceil(1024));
+    let shape = LaunchShape::of(segments * blocks, threads, dynamic_smem_bytes);
+    let params = LaunchParams {
+        groups: segments,
+        members: blocks,
+        candidates: CANDIDATES,
+        listed: k,
+        ..LaunchParams::NONE
+    };
+    (are_few && dynamic_smem_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch {
+        second_blocks: Some(shape.blocks),
+        workspace_bytes: workspace.bytes() + prefilter.segment_bytes(word, blocks) * u64::from(segments),
+        time: Some(
+            costs.fixed
+                + costs.mebibyte * kib / 1024 / u64::from(blocks)
+                + costs.kilo_item * u64::from(k) / 1024,
+        ),
+        ..Launch::of(
+            Family::DelegatesWorkspace,
+            kernel_for!(demand.key_width, "delegates_workspace"),
+            shape,
+            params,
+            CANDIDATES,
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key_order::KeyWidth;
+    use crate::plan::sampled_grid::tests::demand;
+
+    /// What the documentation of `workspace_bytes` says.
+    #[test]
+    fn the_workspace_is_small() {
+        for (key_width, segments) in
+            KeyWidth::ALL.into_iter().flat_map(|width| (1..=66).map(move |n| (width, n)))
+        {
+            let demand = Demand { key_width, ..demand(segments, 1 << 30, 4096, false) };
+            assert!(
+                launch(&Planner::H200, &demand)
+                    .is_none_or(|launch| launch.workspace_bytes <= segments * (825 << 10))
+            );
+        }
+    }
+
+    #[test]
+    fn segments_share_the_multiprocessors() {
+        let blocks = |num_segments, max_segment_size, max_k| {
+            let demand = demand(num_segments, max_segment_size, max_k, max_k <= 2048);
+            Some(launch(&Planner::H200, &demand)?.params.members)
+        };
+        let of_segments = [1, 2, 8, 16, 66, 67].map(|segments| blocks(segments, 1 << 24, 1024));
+        assert_eq!(of_segments, [Some(127), Some(65), Some(15), Some(8), Some(2), None]);
+        // Each thread has at least one vector.
+        assert_eq!([4095, 4096, 20_000].map(|len| blocks(1, len, 10)), [None, Some(2), Some(9)]);
+        assert_eq!([4096, 4097].map(|k| blocks(1, 1 << 24, k)), [Some(127), None]);
+        assert_eq!([2048, 4096].map(|k| blocks(66, 1 << 24, k)), [Some(2), None]);
+    }
+}

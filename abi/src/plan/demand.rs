@@ -1,0 +1,94 @@
+//! What a launch is planned for.
+
+use crate::arith;
+use crate::key_order::KeyWidth;
+use crate::layout::TileGeometry;
+use crate::partition::SegmentSplit;
+use crate::policy::{ClusterPolicy, OrderMemory, word_bytes};
+
+/// How the keys of a segment get into shared memory, which decides how many chunks they make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Loads {
+    /// In bulk: adjacent keys, edges kept apart ([`SegmentSplit::aligned`]).
+    Bulk,
+    /// One by one, with any stride ([`SegmentSplit::generic`]).
+    Plain,
+}
+
+impl Loads {
+    /// How keys with a stride of `key_element_stride` elements are loaded.
+    #[must_use]
+    pub const fn of_stride(key_element_stride: u64) -> Self {
+        if key_element_stride == 1 { Self::Bulk } else { Self::Plain }
+    }
+}
+
+/// What a launch is planned for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Demand {
+    /// The width of a key.
+    pub key_width: KeyWidth,
+    /// The longest segment that there may be, in keys: up to 2^31 − 1, and what is above counts as that.
+    pub max_segment_size: u64,
+    /// Number of segments.
+    pub num_segments: u64,
+    /// How keys are loaded.
+    pub loads: Loads,
+    /// The most items that a segment gives.
+    pub max_k: u64,
+    /// Whether they are sorted. For one family: whether its kernel sorts them.
+    pub sorts: bool,
+    /// Whether the host knows every length and k. Otherwise the numbers above are upper bounds.
+    pub is_known: bool,
+}
+
+impl Demand {
+    /// Unsorted output of rows of adjacent keys, whose length and k the host knows.
+    pub const fn rows(key_width: KeyWidth, num_segments: u64, max_segment_size: u64, max_k: u64) -> Self {
+        Self {
+            key_width,
+            max_segment_size,
+            num_segments,
+            loads: Loads::Bulk,
+            max_k,
+            sorts: false,
+            is_known: true,
+        }
+    }
+
+    /// The most items of a segment.
+    pub const fn items(&self) -> u32 {
+        arith::min(self.max_k, self.len() as u64) as u32
+    }
+
+    /// As many if they are sorted, otherwise 0.
+    pub const fn sorted(&self) -> u32 {
+        if self.sorts { self.items() } else { 0 }
+    }
+
+    /// The most chunks that a segment has, wherever it starts.
+    #[must_use]
+    pub const fn worst_case_chunks(&self, geometry: &TileGeometry) -> u32 {
+        let len = self.len();
+        match self.loads {
+            Loads::Bulk => geometry.worst_case_chunks(len as u64) as u32,
+            Loads::Plain => SegmentSplit::generic(geometry, len).chunks,
+        }
+    }
+
+    /// Bytes of shared memory behind the stages, for sorting.
+    #[must_use]
+    pub const fn order_bytes(&self, policy: &ClusterPolicy) -> u32 {
+        if !self.sorts {
+            return 0;
+        }
+        // Rounded up, so that calls that differ in k alone have few shapes between them: the driver is asked about each.
+        let items = self.items().next_power_of_two();
+        let items = arith::min(items as u64, policy.order().capacity() as u64) as u32;
+        OrderMemory::of(policy.order(), word_bytes(self.key_width), items).bytes.next_multiple_of(16)
+    }
+
+    pub(super) const fn len(&self) -> u32 {
+        arith::min(self.max_segment_size, crate::MAX_SEGMENT_SIZE) as u32
+    }
+}

@@ -1,0 +1,57 @@
+//! What a device allows.
+
+use super::CostModel;
+use crate::arch::MAX_CLUSTER_WIDTH;
+use crate::arith;
+use crate::policy::ClusterShape;
+
+/// Shared memory of a multiprocessor that each block takes beyond its own, in bytes.
+pub(super) const SMEM_RESERVED_PER_BLOCK: u32 = 1024;
+
+/// What the device allows, and how long it takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct DeviceLimits {
+    /// Most dynamic shared memory of one thread block after an opt-in, in bytes.
+    pub smem_per_block_optin_bytes: u32,
+    /// The widest cluster that may run. Kernels that stage chunks ask the driver about each width up to it; the others have at most 8 blocks.
+    pub max_cluster_width: u32,
+    /// Multiprocessors: at least 1.
+    pub multiprocessors: u32,
+    /// Whether a launch may be cooperative: all its blocks run at once, and wait for each other.
+    pub cooperative: bool,
+    /// What launches are estimated by.
+    pub costs: CostModel,
+}
+
+impl DeviceLimits {
+    /// Those of an H200.
+    pub const H200: Self = Self {
+        smem_per_block_optin_bytes: 227 << 10,
+        max_cluster_width: MAX_CLUSTER_WIDTH,
+        multiprocessors: 132,
+        cooperative: true,
+        costs: CostModel::H200,
+    };
+
+    /// The most blocks that can wait for each other on each of `segments` segments, with a multiprocessor for each block: at least 1.
+    #[must_use]
+    pub const fn cooperating_blocks(&self, segments: u64) -> u32 {
+        let share = self.multiprocessors as u64 / arith::max(segments, 1);
+        if self.cooperative { arith::max(share, 1) as u32 } else { 1 }
+    }
+
+    /// About how many clusters of the radix kernels run at once. Only the driver knows exactly.
+    pub fn clusters_at_once(&self, shape: ClusterShape) -> u32 {
+        let blocks = self.multiprocessors << u32::from(self.have_room(2, shape.dynamic_smem_bytes));
+        // Wide clusters leave multiprocessors over, since each lies within one part of the device.
+        let blocks = if shape.cluster_width > 2 { blocks - blocks / 16 } else { blocks };
+        (blocks / shape.cluster_width).max(1)
+    }
+
+    /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic shared memory each.
+    #[must_use]
+    pub const fn have_room(&self, blocks: u32, bytes: u32) -> bool {
+        let all = self.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;
+        blocks * (bytes + SMEM_RESERVED_PER_BLOCK) <= all
+    }
+}

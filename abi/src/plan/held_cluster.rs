@@ -1,0 +1,109 @@
+//! A cluster for each segment, whose blocks hold all keys in registers.
+
+use super::{Demand, Family, Launch, LaunchShape, Planner};
+use crate::params::LaunchParams;
+use crate::policy::{ClusterLists, RegisterTile, SegmentLines};
+
+pub(super) fn short(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    of(Family::HeldClusterShort, RegisterTile::of(demand.key_width).quartered(), planner, demand)
+}
+
+pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    of(Family::HeldCluster, RegisterTile::of(demand.key_width), planner, demand)
+}
+
+pub(super) fn long(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    of(Family::HeldClusterLong, RegisterTile::of(demand.key_width).doubled(), planner, demand)
+}
+
+/// None unless k is small, the clusters hold the segments, and all run at once. Those of a forced width may take turns.
+fn of(family: Family, tile: RegisterTile, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let Planner { policy, limits, .. } = planner;
+    let (k, len) = (demand.items(), demand.len());
+    let widest = planner.gathering_width(demand)?;
+    let candidates = |width| ClusterLists::candidates(SegmentLines::of(len, 0, width), k, len);
+    // The narrowest cluster that holds the segment, and whose blocks have at most `most` candidates each.
+    let narrowest = |most| {
+        [1, 2, 4, 8].into_iter().filter(|&width| width <= widest && policy.tries_width(width)).find(
+            |&width| SegmentLines::of(len, 0, width).keys <= tile.capacity() && candidates(width) <= most,
+        )
+    };
+    let runs_at_once = |width: &u32| {
+        // Each block has a multiprocessor to itself. A cluster lies within one part of the device, which has an even number of them, so that some
+        // are left over by wider ones.
+        let left_over = if *width > 2 { limits.multiprocessors / 10 } else { 0 };
+        let blocks =
+            if policy.forced_width.is_some() { i32::MAX as u32 } else { limits.multiprocessors - left_over };
+        demand.num_segments.saturating_mul(u64::from(*width)) <= blocks.into()
+    };
+    // With a candidate for each thread, a wider cluster is faster than a narrower one with more of them, if there is room for it.
+    let width = narrowest(tile.threads)
+        .filter(runs_at_once)
+        .or_else(|| narrowest(tile.max_bounded()).filter(runs_at_once))?;
+    let candidates = ClusterLists::row_len(candidates(width));
+    let shared_bytes = ClusterLists::of_tile(tile, width, candidates, k).bytes;
+    let kernel = kernel_among!(demand.key_width, "held_cluster", tile.keys_per_thread, 4, 8, 16, 32, 64);
+    let shape = LaunchShape {
+        blocks: demand.num_segments as u32 * width,
+        threads: tile.threads,
+        shared_bytes,
+        cluster_width: width,
+    };
+    let params = LaunchParams { members: width, candidates, listed: k, ..LaunchParams::NONE };
+    (shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch::of(
+        family,
+        kernel,
+        shape,
+        params,
+        tile.capacity(),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key_order::KeyWidth;
+    use crate::plan::sampled_grid::tests::demand;
+    use crate::policy::{ClusterPolicy, ClusterSizing, Streaming};
+
+    /// Small k, clusters that all run at once, and no caps that concern chunks.
+    #[test]
+    fn others_are_left_to_the_kernels_that_stage_chunks() {
+        let policy = ClusterPolicy::DEFAULT;
+        let of = |policy: &ClusterPolicy, tile, segments, size, k| {
+            let planner = Planner { policy: *policy, ..Planner::H200 };
+            of(Family::HeldCluster, tile, &planner, &demand(segments, size, k, true))
+                .map(|launch| launch.shape.cluster_width)
+        };
+        let tile = RegisterTile::of(KeyWidth::W32);
+        let width = |policy: &ClusterPolicy, segments, size, k| of(policy, tile, segments, size, k);
+        assert_eq!([4096, 4097].map(|k| width(&policy, 1, 131_072, k)), [Some(8), None]);
+        // More blocks than hold the keys, so that each has fewer of the k best, if there is room for them.
+        assert_eq!([64, 2048].map(|k| width(&policy, 1, 32_768, k)), [Some(2), Some(8)]);
+        assert_eq!(
+            [14, 15, 66, 67].map(|segments| width(&policy, segments, 32_768, 2048)),
+            [Some(8), Some(2), Some(2), None]
+        );
+        assert_eq!([14, 15].map(|segments| width(&policy, segments, 131_072, 64)), [Some(8), None]);
+        assert_eq!([131_072, 131_073].map(|size| width(&policy, 1, size, 64)), [Some(8), None]);
+        // Few keys for each thread, where clusters of eight blocks all run at once.
+        let short = |segments, size| of(&policy, tile.quartered(), segments, size, 64);
+        assert_eq!(
+            [(14, 32_768), (15, 32_768), (1, 32_769)].map(|(segments, size)| short(segments, size)),
+            [Some(8), None, None]
+        );
+        let long = |segments, size, k| of(&policy, tile.doubled(), segments, size, k);
+        assert_eq!([132, 133].map(|segments| long(segments, 32_000, 50)), [Some(1), None]);
+        assert_eq!([66, 67].map(|segments| long(segments, 65_536, 2048)), [Some(2), None]);
+        assert_eq!([262_144, 262_145].map(|size| long(1, size, 64)), [Some(8), None]);
+        for policy in [
+            ClusterPolicy { read_once_max_k: 63, ..policy },
+            ClusterPolicy { max_cluster_width: Some(4), ..policy },
+            ClusterPolicy { max_resident_chunks: Some(9), ..policy },
+            ClusterPolicy { streaming: Streaming::Always, ..policy },
+            ClusterPolicy { sizing: ClusterSizing::Portable, ..policy },
+        ] {
+            assert_eq!(width(&policy, 1, 131_072, 64), None, "{policy:?}");
+        }
+    }
+}

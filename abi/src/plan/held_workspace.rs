@@ -1,0 +1,69 @@
+//! Several blocks for each segment, which hold all keys in registers. A second launch selects from their candidates.
+
+use super::{Demand, Family, Launch, LaunchShape, Planner};
+use crate::params::LaunchParams;
+use crate::policy::{GridTileWorkspace, RegisterTile, SegmentLines};
+
+/// As few blocks as hold a segment. None if one is enough, if not all run at once, or if k is too large for the list of a block.
+pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) -> Option<Launch> {
+    if policy.read_once_max_k == 0 {
+        return None;
+    }
+    let tile = RegisterTile::of(demand.key_width);
+    let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
+    let k = demand.items();
+    let most = (limits.multiprocessors / segments).min(GridTileWorkspace::max_blocks(tile.threads));
+    let least = len.div_ceil(tile.capacity());
+    if least <= 1 {
+        return None;
+    }
+    let serves = |blocks: &u32| {
+        let lines = SegmentLines::of(len, 0, *blocks);
+        lines.keys <= tile.capacity() && lines.candidates(k, len) <= GridTileWorkspace::MAX_CANDIDATES
+    };
+    // The rows of a matrix are often a power of two long. Each of an odd number of blocks has as much of a column as the others.
+    let blocks = (least | 1..=most).step_by(2).find(serves).or_else(|| (least..=most).find(serves))?;
+
+    let shape =
+        LaunchShape::of(segments * blocks, tile.threads, tile.shared_bytes(GridTileWorkspace::ROW_LEN, k));
+    let params = LaunchParams { groups: segments, members: blocks, listed: k, ..LaunchParams::NONE };
+    (shape.shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch {
+        second_blocks: Some(segments),
+        workspace_bytes: GridTileWorkspace::segment_bytes(tile.word_bytes, blocks) * u64::from(segments),
+        time: Some(limits.costs.grid_tile),
+        ..Launch::of(
+            Family::HeldWorkspace,
+            kernel_for!(demand.key_width, "held_workspace"),
+            shape,
+            params,
+            tile.capacity(),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::DeviceLimits;
+    use crate::plan::sampled_grid::tests::demand;
+
+    /// As few blocks as hold a segment, an odd number if there are multiprocessors for it, and more for larger k.
+    #[test]
+    fn blocks_hold_the_segment() {
+        let blocks = |num_segments, max_segment_size, max_k| {
+            let demand = demand(num_segments, max_segment_size, max_k, max_k <= 2048);
+            let Launch { shape, params, .. } = launch(&Planner::H200, &demand)?;
+            assert!(shape.blocks <= DeviceLimits::H200.multiprocessors);
+            assert!(shape.shared_bytes <= DeviceLimits::H200.smem_per_block_optin_bytes);
+            Some(params.members)
+        };
+        assert_eq!(blocks(1, 1 << 20, 100), Some(65));
+        assert_eq!(blocks(2, 1 << 20, 1024), Some(65));
+        assert_eq!(blocks(1, 1 << 20, 2048), Some(99));
+        assert_eq!(blocks(1, 1 << 20, 4096), None);
+        assert_eq!(blocks(8, 1 << 18, 100), Some(16));
+        assert_eq!(blocks(3, 1 << 20, 100), None);
+        assert_eq!([16_384, 16_385].map(|len| blocks(1, len, 40)), [None, Some(3)]);
+        assert_eq!(blocks(67, 20_000, 10), None);
+    }
+}

@@ -1,0 +1,111 @@
+//! A launch of a selecting kernel.
+
+use super::{ClusterPlan, Family};
+use crate::params::LaunchParams;
+
+/// A kernel, by its module and its entry point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KernelName {
+    /// The family and the bits of a key.
+    pub module: &'static str,
+    /// The module's name, and a suffix if it has several kernels.
+    pub entry: &'static str,
+}
+
+/// The [`KernelName`] for keys of a width: `kernel_for!(width, "warp", "x8")` is `warp_32x8` of the module `warp_32` for 32 bits.
+#[macro_export]
+#[doc(hidden)]
+macro_rules! kernel_for {
+    ($width:expr, $family:literal $(, $suffix:literal)*) => {{
+        use $crate::key_order::KeyWidth::*;
+        let (module, entry) = match $width {
+            W8 => (concat!($family, "_8"), concat!($family, "_8" $(, $suffix)*)),
+            W16 => (concat!($family, "_16"), concat!($family, "_16" $(, $suffix)*)),
+            W32 => (concat!($family, "_32"), concat!($family, "_32" $(, $suffix)*)),
+            W64 => (concat!($family, "_64"), concat!($family, "_64" $(, $suffix)*)),
+        };
+        $crate::plan::KernelName { module, entry }
+    }};
+}
+
+/// The kernel of a family whose suffix is `x` and `$number`, which is one of a list; returns `None` for another.
+macro_rules! kernel_among {
+    ($width:expr, $family:literal, $number:expr, $($each:literal $($suffix:literal)?),*) => {
+        match $number {
+            $($each => kernel_for!($width, $family, "x", $each $(, $suffix)?),)*
+            _ => return None,
+        }
+    };
+}
+
+/// The shape of a launch along its only axis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct LaunchShape {
+    /// Thread blocks.
+    pub blocks: u32,
+    /// Threads of a block.
+    pub threads: u32,
+    /// Dynamic shared memory of a block, in bytes.
+    pub shared_bytes: u32,
+    /// Blocks of a cluster that the launch asks for. 1 asks for none: there are no clusters, or those that the kernel was compiled for.
+    pub cluster_width: u32,
+}
+
+impl LaunchShape {
+    /// A launch without clusters.
+    pub const fn of(blocks: u32, threads: u32, shared_bytes: u32) -> Self {
+        Self { blocks, threads, shared_bytes, cluster_width: 1 }
+    }
+}
+
+/// How a family serves a demand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Launch {
+    /// The family.
+    pub family: Family,
+    /// Its kernel.
+    pub kernel: KernelName,
+    /// The shape of the launch.
+    pub shape: LaunchShape,
+    /// What the kernel is told, but for the address of its workspace.
+    pub params: LaunchParams,
+    /// The keys, or candidates, that a block has room for; a warp or a subwarp, if it has a segment to itself.
+    pub block_keys: u32,
+    /// Whether the blocks wait for each other, so that all must run at once.
+    pub is_cooperative: bool,
+    /// The blocks of a second launch, for [`Step::Select`](crate::params::Step::Select).
+    pub second_blocks: Option<u32>,
+    /// Bytes of its workspace.
+    pub workspace_bytes: u64,
+    /// How many at the front of these must be zero when it starts.
+    pub zeroed_bytes: u64,
+    /// The estimated time in nanoseconds, if the family has an estimate.
+    pub time: Option<u64>,
+    /// What the search of [`Family::ClusterRadix`] has found.
+    pub radix: Option<ClusterPlan>,
+}
+
+impl Launch {
+    /// One ordinary launch without a workspace or an estimate.
+    pub(super) const fn of(
+        family: Family,
+        kernel: KernelName,
+        shape: LaunchShape,
+        params: LaunchParams,
+        block_keys: u32,
+    ) -> Self {
+        Self {
+            family,
+            kernel,
+            shape,
+            params,
+            block_keys,
+            is_cooperative: false,
+            second_blocks: None,
+            workspace_bytes: 0,
+            zeroed_bytes: 0,
+            time: None,
+            radix: None,
+        }
+    }
+}

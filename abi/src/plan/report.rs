@@ -1,0 +1,108 @@
+//! What a plan tells its user, and why there may be none.
+
+use crate::selector::Unsupported;
+use core::fmt;
+
+/// How the blocks of the grid backend find the candidates of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum GridMethod {
+    /// They bound the k-th key by a sample, and keep the keys within the bound. Several blocks of a segment wait for each other, so all run at once.
+    Sample,
+    /// They hold all keys in registers. A second launch selects from the best keys of each block.
+    Registers,
+    /// Each block keeps the best keys of small groups while it reads, and finds its own best keys by these. A second launch selects from them; all its
+    /// blocks run at once.
+    Prefilter,
+}
+
+impl fmt::Display for GridMethod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Sample => "sample",
+            Self::Registers => "registers",
+            Self::Prefilter => "prefilter",
+        })
+    }
+}
+
+/// Why a plan has the width that it has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum WidthReason {
+    /// The longest segment is short and fits one block.
+    SingleBlock,
+    /// The blocks hold the longest segment in registers, and fewer could not.
+    Registers,
+    /// The blocks read the keys once, which takes the least time by estimate.
+    ReadsOnce,
+    /// The least time, as far as the search can estimate it.
+    LeastTime,
+    /// [`ClusterSizing::Portable`]: the one width that every GPU with clusters launches, and no device was asked.
+    Portable,
+}
+
+impl fmt::Display for WidthReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::SingleBlock => "the longest segment is short and fits one block",
+            Self::Registers => "as many blocks as hold the longest segment in registers",
+            Self::ReadsOnce => "least time by estimate, if keys are read once",
+            Self::LeastTime => "least time by estimate, of all widths",
+            Self::Portable => {
+                "portable: the width and the shared memory that every device with clusters launches"
+            }
+        })
+    }
+}
+
+/// How many segments are served at once, and in how many rounds all are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Waves {
+    /// Clusters, hence segments, that the device runs at once: at least 1.
+    pub clusters: u32,
+    /// Number of rounds: the number of segments over `clusters`, rounded up.
+    pub count: u64,
+}
+
+/// Why there is no plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum NoPlan {
+    /// A block cannot have the shared memory of a single stage.
+    TooLittleSharedMemory {
+        /// What one stage needs, in bytes.
+        required: u64,
+        /// What a block may have, in bytes.
+        available: u32,
+    },
+    /// More segments than a grid has room for, even with the narrowest clusters allowed.
+    TooManySegments {
+        /// The number of segments.
+        given: u64,
+        /// The most that fit: [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) over the width.
+        limit: u64,
+        /// The narrowest width.
+        cluster_width: u32,
+    },
+    /// The occupancy query answered 0 for every width.
+    NothingLaunchable,
+    /// No backend serves the call, or not the one that was forced.
+    Unsupported(Unsupported),
+}
+
+impl fmt::Display for NoPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::TooLittleSharedMemory { required, available } => write!(
+                f,
+                "one chunk needs {required} bytes of shared memory, and a block of this device has at most {available}"
+            ),
+            Self::TooManySegments { given, limit, cluster_width } => {
+                write!(f, "{given} segments are too many: at most {limit} at cluster width {cluster_width}")
+            }
+            Self::Unsupported(reason) => reason.fmt(f),
+            Self::NothingLaunchable => f.write_str("the device runs no cluster of any width that is allowed"),
+        }
+    }
+}
+
+impl core::error::Error for NoPlan {}

@@ -1,0 +1,145 @@
+//! Blocks that keep the keys within a bound from a sample, without clusters: a small one for each of many segments, or a cooperative group.
+
+use super::{CostModel, Demand, DeviceLimits, Family, Launch, LaunchShape, Planner};
+use crate::arith;
+use crate::params::LaunchParams;
+use crate::policy::{GridMemory, GridPolicy, GridWorkspace, word_bytes};
+
+/// None if a block of so few threads cannot sort what it selects.
+pub(super) fn by_blocks(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    (demand.sorted() <= GridPolicy::BATCH.order().capacity())
+        .then(|| launch(GridPolicy::BATCH, demand, &planner.limits))
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "like every family's")]
+pub(super) fn cooperative(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    Some(launch(GridPolicy::DEFAULT, demand, &planner.limits))
+}
+
+/// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys. Under [`GridPolicy::BATCH`] each block works on
+/// segments of its own.
+///
+/// A block has room for as many candidates as a sample is expected to leave of the longest segment, with a margin, or for as many as shared
+/// memory holds. Then the last block that finishes a segment can take all of them.
+#[must_use]
+fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch {
+    let (word, len) = (word_bytes(demand.key_width), demand.len());
+    let (k, sorted) = (demand.items(), demand.sorted());
+    let multiprocessors = arith::max(limits.multiprocessors as u64, 1) as u32;
+    let blocks = multiprocessors * policy.blocks_per_multiprocessor();
+    // Segments beyond the limit of a launch would have more output than a GPU has memory.
+    let most = if policy.is_batch() { blocks } else { i32::MAX as u32 };
+    let groups = arith::max(arith::min(demand.num_segments, most as u64), 1) as u32;
+    let members = if policy.is_batch() {
+        1
+    } else {
+        // A row is a vector of 16 bytes for each thread.
+        let rows = arith::div_ceil(len as u64 * demand.key_width.bytes() as u64, 16 * policy.threads as u64);
+        arith::max(arith::min(limits.cooperating_blocks(groups as u64) as u64, rows), 1) as u32
+    };
+
+    let least = if policy.threads > sorted { policy.threads } else { sorted };
+    // Unsorted items need no list. They get one unless it takes shared memory that the candidates need.
+    let kept = policy.candidates(demand.key_width.bytes(), k, len) as u64;
+    let needed = arith::min(kept, 4 * k as u64);
+    let has_list = k <= GridPolicy::MAX_LISTED && room(policy, word, k, limits) >= needed;
+    let listed = if has_list { k } else { sorted };
+    // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the best key of each thread.
+    let expected = arith::min(if policy.is_batch() { kept } else { 3 * kept }, len as u64);
+    let expected = arith::min(expected, room(policy, word, listed, limits)) as u32;
+    let candidates = if expected > least { expected } else { least };
+    let (family, kernel) = if policy.is_batch() {
+        (Family::SampledBlock, kernel_for!(demand.key_width, "sampled_block"))
+    } else {
+        (Family::SampledCooperative, kernel_for!(demand.key_width, "sampled_cooperative"))
+    };
+    let shape = LaunchShape::of(
+        groups * members,
+        policy.threads,
+        GridMemory::of(policy, word, candidates, listed).bytes,
+    );
+    let workspace = GridWorkspace::of(policy, word, groups, members, candidates);
+    Launch {
+        is_cooperative: members > 1,
+        workspace_bytes: workspace.bytes(),
+        zeroed_bytes: workspace.zeroed_bytes(),
+        time: Some(time(demand, limits)),
+        ..Launch::of(
+            family,
+            kernel,
+            shape,
+            LaunchParams { groups, members, candidates, listed, ..LaunchParams::NONE },
+            candidates,
+        )
+    }
+}
+
+/// The most candidates that fit the shared memory of a block beside a list of `listed` items.
+const fn room(policy: GridPolicy, word_bytes: u32, listed: u32, limits: &DeviceLimits) -> u64 {
+    let without = GridMemory::of(policy, word_bytes, 0, listed).bytes + 16;
+    (limits.smem_per_block_optin_bytes.saturating_sub(without) / if word_bytes > 4 { 12 } else { 8 }) as u64
+}
+
+/// What a launch takes by estimate, in nanoseconds.
+const fn time(demand: &Demand, limits: &DeviceLimits) -> u64 {
+    let CostModel { grid_wave, grid_kib, grid_kilo_item, .. } = limits.costs;
+    let kib = arith::div_ceil(demand.len() as u64 * demand.key_width.bytes() as u64, 1024);
+    let kilo_items = arith::min(demand.max_k, demand.len() as u64) / 1024;
+    let multiprocessors = arith::max(limits.multiprocessors as u64, 1);
+    let segments = arith::max(demand.num_segments, 1);
+    let groups = arith::min(segments, multiprocessors);
+    let members = limits.cooperating_blocks(groups) as u64;
+    let wave = grid_wave + (grid_kib * kib + grid_kilo_item * kilo_items) / members;
+    arith::div_ceil(segments, groups).saturating_mul(wave)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::key_order::KeyWidth;
+
+    pub(in crate::plan) fn demand(segments: u64, size: u64, k: u64, sorts: bool) -> Demand {
+        Demand { sorts, ..Demand::rows(KeyWidth::W32, segments, size, k) }
+    }
+
+    /// A sample of 4,096 of 131,072 keys has 64 of the 2,048 best, and its key of rank 109 bounds them. Three and more blocks share the memory
+    /// of a multiprocessor.
+    #[test]
+    fn a_small_block_has_room_for_what_its_sample_leaves() {
+        let plan = launch(GridPolicy::BATCH, &demand(512, 1 << 17, 2048, false), &DeviceLimits::H200);
+        assert_eq!((plan.params.groups, plan.params.members, plan.workspace_bytes), (512, 1, 0));
+        assert!((32 * 136..32 * 220).contains(&plan.block_keys), "{plan:?}");
+        assert!(3 * (plan.shape.shared_bytes + 1024) <= 228 << 10, "{plan:?}");
+        // There is always room for 4,096 keys, or for all of a shorter segment.
+        let room = |length, k| {
+            launch(GridPolicy::BATCH, &demand(512, length, k, false), &DeviceLimits::H200).block_keys
+        };
+        assert_eq!((room(1 << 17, 1), room(1000, 10), room(10, 1)), (4096, 1000, 256));
+    }
+
+    /// Only the small blocks go on with further segments.
+    #[test]
+    fn large_blocks_select_from_one_segment() {
+        let blocks = |policy, segments| {
+            let plan = launch(policy, &demand(segments, 1 << 20, 2048, true), &DeviceLimits::H200);
+            (plan.params.groups, plan.params.members)
+        };
+        assert_eq!(
+            [3, 67, 5000].map(|segments| blocks(GridPolicy::DEFAULT, segments)),
+            [(3, 44), (67, 1), (5000, 1)]
+        );
+        assert_eq!(blocks(GridPolicy::BATCH, 5000), (528, 1));
+    }
+
+    /// With 99 KiB a list of 4,096 items would leave room for fewer than 4,096 candidates, so that every segment would be read again.
+    #[test]
+    fn candidates_come_before_the_list() {
+        let demand = Demand { key_width: KeyWidth::W64, ..demand(512, 1 << 17, 4096, false) };
+        let small = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
+        for policy in [GridPolicy::DEFAULT, GridPolicy::BATCH] {
+            let plan = launch(policy, &demand, &small);
+            assert!(plan.params.listed == 0 && plan.block_keys > 7000, "{plan:?}");
+            assert_eq!(launch(policy, &demand, &DeviceLimits::H200).params.listed, 4096);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The shared memory in which the blocks of a cluster bring their candidates together.
+
+use crate::arch::MAX_CLUSTER_WIDTH;
+use crate::policy::{ClusterFilter, RegisterTile, SegmentLines};
+
+/// Shared memory of a block; offsets in bytes. The first block has the candidates of all blocks, a *row* for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ClusterLists {
+    /// Where the headers of the rows start; a multiple of 16.
+    pub headers: u32,
+    /// Where the candidates start; a multiple of 16.
+    pub candidates: u32,
+    /// Where their indices start, if ordered keys take eight bytes.
+    pub indices: u32,
+    /// All of it.
+    pub bytes: u32,
+}
+
+impl ClusterLists {
+    /// Words of eight bytes in the header of a row.
+    pub const HEADER_WORDS: u32 = 2;
+
+    /// How many of its best keys a block that holds these lines in registers takes as candidates: up to 128 even if that is more than it is likely to
+    /// have of the `k` best. There are so few blocks that it costs little, and then none of the k best is missing if one block has most of them.
+    #[must_use]
+    #[inline(always)]
+    pub const fn candidates(lines: SegmentLines, k: u32, len: u32) -> u32 {
+        let (candidates, least) = (lines.candidates(k, len), if k < 128 { k } else { 128 });
+        if candidates > least { candidates } else { least }
+    }
+
+    /// Room for the candidates of a block that wants `candidates`: the bound of the last lets some more pass.
+    #[must_use]
+    pub const fn row_len(candidates: u32) -> u32 {
+        candidates + candidates / 4 + 32
+    }
+
+    /// `rows` rows of `row_len` candidates, up to `selected` of which are selected, if the blocks hold all keys as `tile` says.
+    #[must_use]
+    #[inline(always)]
+    pub const fn of_tile(tile: RegisterTile, rows: u32, row_len: u32, selected: u32) -> Self {
+        Self::behind(tile.shared_bytes(row_len, selected), tile.word_bytes, rows, row_len)
+    }
+
+    /// The same if the blocks filter the keys.
+    #[must_use]
+    #[inline(always)]
+    pub const fn of_filter(filter: ClusterFilter, rows: u32, row_len: u32, selected: u32) -> Self {
+        let ClusterFilter { threads, word_bytes } = filter;
+        let selection = RegisterTile::selection_memory(threads, word_bytes, selected);
+        Self::behind(selection.bytes, word_bytes, rows, row_len)
+    }
+
+    /// `rows` rows of `row_len` candidates behind the first `front` bytes.
+    #[inline(always)]
+    const fn behind(front: u32, word_bytes: u32, rows: u32, row_len: u32) -> Self {
+        let headers = front.next_multiple_of(16);
+        let candidates = headers + 8 * Self::HEADER_WORDS * MAX_CLUSTER_WIDTH;
+        let indices = candidates + 8 * rows * row_len;
+        let bytes = indices + if word_bytes > 4 { 4 * rows * row_len } else { 0 };
+        Self { headers, candidates, indices, bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key_order::KeyWidth;
+
+    #[test]
+    fn areas_are_aligned_and_apart() {
+        for width in KeyWidth::ALL {
+            let (tile, filter) = (RegisterTile::of(width), ClusterFilter::of(width));
+            for (rows, selected) in [(1, 1), (8, 64), (16, 2048)] {
+                let row_len = ClusterLists::row_len(selected);
+                let front = tile.shared_bytes(row_len, selected);
+                let of_filter = ClusterLists::of_filter(filter, rows, row_len, selected);
+                for (memory, front) in
+                    [(ClusterLists::of_tile(tile, rows, row_len, selected), front), (of_filter, 8192)]
+                {
+                    let ClusterLists { headers, candidates, indices, bytes } = memory;
+                    assert!(headers.is_multiple_of(16) && candidates.is_multiple_of(16));
+                    assert!(headers >= front);
+                    assert!(
+                        candidates >= headers + 8 * ClusterLists::HEADER_WORDS * 16
+                            && indices >= candidates + 8 * rows * row_len
+                    );
+                    assert!(bytes >= indices && row_len > selected);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The cluster kernel that reads the keys once, and keeps those within a bound from a sample.
+
+use crate::key_order::KeyWidth;
+use crate::policy::tunables::FILTER_THREADS;
+use crate::policy::{GridPolicy, RegisterTile, word_bytes};
+
+/// What the kernel is compiled with for a key width.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ClusterFilter {
+    /// Threads of a block: a power of two, 32 to 1,024.
+    pub threads: u32,
+    /// Bytes of an ordered key: 4 or 8.
+    pub word_bytes: u32,
+}
+
+impl ClusterFilter {
+    /// Threads of a block.
+    pub const THREADS: u32 = FILTER_THREADS;
+
+    /// The most items of a segment that a block sorts.
+    pub const SORTS_UP_TO: u32 = Self::SAMPLING.order().capacity();
+
+    /// The policy of a block's sample.
+    const SAMPLING: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: RegisterTile::BUCKETS };
+
+    /// That of the kernel for keys of this width.
+    #[must_use]
+    pub const fn of(width: KeyWidth) -> Self {
+        Self { threads: Self::THREADS, word_bytes: word_bytes(width) }
+    }
+
+    /// Room for the candidates of each of `blocks` blocks, for the `k` best of `len` keys of `width`: as many as the sample leaves, except in about
+    /// one of a million segments.
+    #[must_use]
+    pub const fn row_len(width: KeyWidth, k: u32, len: u32, blocks: u32) -> u32 {
+        let per_vector = 16 / width.bytes();
+        let all = Self::SAMPLING.candidates(width.bytes(), k, len);
+        // Blocks take turns, each with the vectors of a warp.
+        all.div_ceil(blocks) + all.div_ceil(blocks) / 8 + 2 * 32 * per_vector
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A sample of 8,192 of 131,072 keys has 128 of the 2,048 best, and its key of rank 193 bounds them; of 2^20 it has 8 of 1,024.
+    #[test]
+    fn rows_hold_what_the_sample_leaves() {
+        let all = |k, len| ClusterFilter::row_len(KeyWidth::W32, k, len, 1);
+        assert!((32 * 136..32 * 240).contains(&(all(2048, 1 << 17) - 256)), "{}", all(2048, 1 << 17));
+        assert!((8192..10_500).contains(&(all(1024, 1 << 20) - 256)), "{}", all(1024, 1 << 20));
+        assert_eq!(all(1, 100), 4096 + 512 + 256);
+        assert!(ClusterFilter::row_len(KeyWidth::W32, 2048, 1 << 17, 8) < all(2048, 1 << 17) / 6);
+    }
+}

@@ -1,0 +1,87 @@
+//! `plans.txt` shows what the planner chooses, so that any change of it shows as a diff. `BLESS=1 cargo test --test map_of_plans` writes the file.
+
+use cluster_topk_abi::arch::ComputeCapability;
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Launch, Planner};
+use cluster_topk_abi::selector::BackendOverride;
+use std::fmt::Write;
+
+/// Segments, lengths and k.
+type Shapes = [&'static [u64]; 3];
+
+const MANY: Shapes = [
+    &[1, 4, 16, 32, 64, 128, 256, 1024, 65_536],
+    &[128, 256, 1024, 4096, 8192, 16_384, 32_768, 131_072, 262_144, 1 << 19, 1 << 20, 1 << 22, 1 << 24],
+    &[8, 64, 1024, 2048, 8192, 65_536],
+];
+const FEW: Shapes =
+    [&[1, 32, 512, 65_536], &[256, 4096, 16_384, 131_072, 1 << 20, 1 << 24], &[8, 2048, 8192]];
+
+/// The kernels, and of the first its blocks, threads, blocks of a cluster and shared memory; then the workspace.
+fn launch(planner: &Planner, demand: &Demand) -> String {
+    let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
+    let Launch { kernel, shape, .. } = choice.launch;
+    let sort = choice.sort.map_or(String::new(), |sort| format!("+{}", sort.kernel.entry));
+    let (entry, workspace) = (kernel.entry, choice.workspace_bytes());
+    format!(
+        "{entry}{sort} {}x{}/{} {} {workspace}",
+        shape.blocks, shape.threads, shape.cluster_width, shape.shared_bytes
+    )
+}
+
+#[test]
+fn map_of_plans() {
+    let mut map = String::from(
+        "# architecture, bits of a key, segments x length, k: kernels, blocks x threads / blocks of a cluster, shared memory, workspace\n\
+         # Further lines where it differs for sorted output, or for lengths on the device.\n",
+    );
+    for (arch, multiprocessors, kib) in [(80, 108, 163), (86, 84, 99), (90, 132, 227), (120, 170, 99)] {
+        let limits =
+            DeviceLimits { multiprocessors, smem_per_block_optin_bytes: kib << 10, ..DeviceLimits::H200 };
+        let capability = ComputeCapability::new(arch / 10, arch % 10);
+        let planner = Planner { capability, limits, ..Planner::H200 };
+        for key_width in KeyWidth::ALL {
+            let [segments, lengths, ks] = match (arch, key_width) {
+                (90, KeyWidth::W16 | KeyWidth::W32) => MANY,
+                (90, _) | (_, KeyWidth::W32) => FEW,
+                _ => continue,
+            };
+            let shapes = segments
+                .iter()
+                .flat_map(|&s| lengths.iter().flat_map(move |&n| ks.iter().map(move |&k| (s, n, k))));
+            for (num_segments, max_segment_size, max_k) in
+                shapes.filter(|&(s, n, k)| k < n && s * n <= 1 << 32)
+            {
+                let of = |sorts, is_known| {
+                    launch(
+                        &planner,
+                        &Demand {
+                            sorts,
+                            is_known,
+                            ..Demand::rows(key_width, num_segments, max_segment_size, max_k)
+                        },
+                    )
+                };
+                let [plain, sorted] = [false, true].map(|sorts| of(sorts, true));
+                let shape =
+                    format!("sm_{arch} {} {num_segments}x{max_segment_size} {max_k}", key_width.bits());
+                writeln!(map, "{shape}: {plain}").unwrap();
+                let others = [
+                    ("sorted", sorted.clone(), &plain),
+                    ("lengths", of(false, false), &plain),
+                    ("sorted lengths", of(true, false), &sorted),
+                ];
+                for (name, launch, _) in others.iter().filter(|(_, launch, usual)| launch != *usual) {
+                    writeln!(map, "{shape} {name}: {launch}").unwrap();
+                }
+            }
+        }
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/plans.txt");
+    if std::env::var_os("BLESS").is_some() {
+        std::fs::write(path, &map).unwrap();
+    }
+    let pinned = std::fs::read_to_string(path).unwrap();
+    assert_eq!(map.lines().zip(pinned.lines()).find(|(now, pinned)| now != pinned), None);
+    assert_eq!(map.len(), pinned.len());
+}

@@ -1,0 +1,40 @@
+//! The kernels that the embedded modules hold, for tests that compare launches with them.
+
+use super::modules::{ENTRY, MODULES, ptx};
+use cluster_topk_abi::plan::KernelName;
+use std::sync::LazyLock;
+
+/// What the PTX says about a kernel.
+#[derive(Debug)]
+pub(in crate::gpu) struct Kernel {
+    pub(in crate::gpu) entry: String,
+    pub(in crate::gpu) module: &'static str,
+    pub(in crate::gpu) max_threads: u32,
+    pub(in crate::gpu) needs_cluster: bool,
+}
+
+pub(in crate::gpu) static KERNELS: LazyLock<Vec<Kernel>> = LazyLock::new(|| {
+    assert!(!MODULES.is_empty(), "this build has no device code: run `cargo xtask device build`");
+    let mut kernels = Vec::new();
+    for module in MODULES {
+        let text = ptx(module.name).unwrap();
+        kernels.extend(text.split(ENTRY).skip(1).map(|kernel| {
+            let head = kernel.split_once('{').unwrap().0;
+            let directive = |name| head.split_once(name)?.1.split([',', '\n']).next()?.trim().parse().ok();
+            Kernel {
+                entry: head.split_once('(').unwrap().0.into(),
+                module: module.name,
+                max_threads: directive(".maxntid").unwrap(),
+                needs_cluster: text.contains(".target sm_90"),
+            }
+        }));
+    }
+    kernels
+});
+
+/// The kernel of that name, which is built for its module.
+#[track_caller]
+pub(in crate::gpu) fn built(name: KernelName) -> &'static Kernel {
+    let kernel = KERNELS.iter().find(|kernel| kernel.entry == name.entry && kernel.module == name.module);
+    kernel.unwrap_or_else(|| panic!("{name:?} is not built"))
+}

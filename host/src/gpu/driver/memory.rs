@@ -1,0 +1,203 @@
+//! Buffers in the memory of a GPU.
+
+use super::stream_order::StreamOrder;
+use crate::error::{BufferName, Error};
+use crate::memory::{Input, Memory, Output};
+use core::marker::PhantomData;
+use cudarc::driver::{CudaSlice, CudaView, CudaViewMut, DevicePtr, DevicePtrMut, DeviceSlice};
+
+/// The memory of a CUDA device: cudarc's slices and views, and [raw pointers](DeviceView::from_raw).
+///
+/// A GPU call returns before its work is done. What that means for the buffers, in each case, is on one page:
+/// [`manual::streams`](crate::manual::streams).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeviceMemory;
+
+/// A shared borrow of `len` elements in device memory.
+pub struct DeviceView<'a, T> {
+    pub(in crate::gpu) source: Source<'a>,
+    pub(in crate::gpu) len: usize,
+    pub(in crate::gpu) elements: PhantomData<&'a [T]>,
+}
+
+/// An exclusive borrow of `len` elements in device memory.
+pub struct DeviceViewMut<'a, T> {
+    pub(in crate::gpu) source: SourceMut<'a>,
+    pub(in crate::gpu) len: usize,
+    pub(in crate::gpu) elements: PhantomData<&'a mut [T]>,
+}
+
+#[derive(Clone, Copy)]
+pub(in crate::gpu) enum Source<'a> {
+    Managed(&'a dyn Readable),
+    Raw(u64),
+}
+
+pub(in crate::gpu) enum SourceMut<'a> {
+    Managed(&'a mut dyn Writable),
+    Raw(u64),
+}
+
+/// A buffer that a call may read.
+pub(in crate::gpu) trait Readable {
+    /// The buffer's address. `streams` notes the stream that owns it; errors call it `name`.
+    fn read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
+}
+
+/// A buffer that a call may write.
+pub(in crate::gpu) trait Writable {
+    /// As [`Readable::read`].
+    fn write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
+}
+
+impl Source<'_> {
+    pub(in crate::gpu) fn address<'s>(
+        &'s self,
+        streams: &mut StreamOrder<'s>,
+        name: BufferName,
+    ) -> Result<u64, Error> {
+        match self {
+            Self::Managed(buffer) => buffer.read(streams, name),
+            Self::Raw(address) => Ok(*address),
+        }
+    }
+}
+
+impl SourceMut<'_> {
+    pub(in crate::gpu) fn address<'s>(
+        &'s mut self,
+        streams: &mut StreamOrder<'s>,
+        name: BufferName,
+    ) -> Result<u64, Error> {
+        match self {
+            Self::Managed(buffer) => buffer.write(streams, name),
+            Self::Raw(address) => Ok(*address),
+        }
+    }
+}
+
+impl<T> DeviceView<'_, T> {
+    /// The `len` elements at the device address `address`.
+    ///
+    /// # Safety
+    ///
+    /// The elements lie in memory of the device that the engine runs on, initialised, aligned to `T`, and nobody frees or
+    /// writes them until the work of every call that the view was given to has completed on the engine's stream.
+    #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
+    #[must_use]
+    pub const unsafe fn from_raw(address: u64, len: usize) -> Self {
+        Self { source: Source::Raw(address), len, elements: PhantomData }
+    }
+}
+
+impl<T> DeviceViewMut<'_, T> {
+    /// The `len` elements at the device address `address`.
+    ///
+    /// # Safety
+    ///
+    /// The elements lie in memory of the device that the engine runs on, aligned to `T`, and nobody else frees, reads or
+    /// writes them until the call's work on the engine's stream has completed.
+    #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
+    #[must_use]
+    pub const unsafe fn from_raw(address: u64, len: usize) -> Self {
+        Self { source: SourceMut::Raw(address), len, elements: PhantomData }
+    }
+}
+
+impl<T> Clone for DeviceView<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+impl<T> Copy for DeviceView<'_, T> {}
+
+impl<T> core::fmt::Debug for DeviceView<'_, T> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("DeviceView").field("len", &self.len).finish_non_exhaustive()
+    }
+}
+impl<T> core::fmt::Debug for DeviceViewMut<'_, T> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("DeviceViewMut").field("len", &self.len).finish_non_exhaustive()
+    }
+}
+
+impl crate::memory::Sealed for DeviceMemory {}
+impl Memory for DeviceMemory {
+    type View<'a, T: Copy + 'a> = DeviceView<'a, T>;
+    type ViewMut<'a, T: Copy + 'a> = DeviceViewMut<'a, T>;
+    const NAME: &'static str = "device memory";
+
+    fn view_len<'a, T: Copy + 'a>(view: &DeviceView<'a, T>) -> usize {
+        view.len
+    }
+    fn view_mut_len<'a, T: Copy + 'a>(view: &DeviceViewMut<'a, T>) -> usize {
+        view.len
+    }
+    fn bytes<'a, T: bytemuck::Pod + 'a>(view: DeviceView<'a, T>) -> DeviceView<'a, u8> {
+        DeviceView { source: view.source, len: view.len * size_of::<T>(), elements: PhantomData }
+    }
+    fn bytes_mut<'a, T: bytemuck::Pod + 'a>(view: DeviceViewMut<'a, T>) -> DeviceViewMut<'a, u8> {
+        DeviceViewMut { source: view.source, len: view.len * size_of::<T>(), elements: PhantomData }
+    }
+}
+
+impl<'a, T: Copy + 'a> Input<'a> for DeviceView<'a, T> {
+    type Elem = T;
+    type Memory = DeviceMemory;
+    fn into_view(self) -> Self {
+        self
+    }
+}
+impl<'a, T: Copy + 'a> Output<'a> for DeviceViewMut<'a, T> {
+    type Elem = T;
+    type Memory = DeviceMemory;
+    fn into_view_mut(self) -> Self {
+        self
+    }
+}
+
+macro_rules! readable {
+    ($($buffer:ty),*) => {$(
+        impl<T> Readable for $buffer {
+            fn read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
+                let owner = DeviceSlice::stream(self).clone();
+                streams.add_owner(&owner, name)?;
+                let (address, access) = self.device_ptr(streams.engine());
+                streams.add_access(access, owner);
+                Ok(address)
+            }
+        }
+        impl<'a, T: Copy + 'a> Input<'a> for &'a $buffer {
+            type Elem = T;
+            type Memory = DeviceMemory;
+            fn into_view(self) -> DeviceView<'a, T> {
+                DeviceView { source: Source::Managed(self), len: self.len(), elements: PhantomData }
+            }
+        }
+    )*};
+}
+readable!(CudaSlice<T>, CudaView<'_, T>);
+
+macro_rules! writable {
+    ($($buffer:ty),*) => {$(
+        impl<T> Writable for $buffer {
+            fn write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
+                let owner = DeviceSlice::stream(self).clone();
+                streams.add_owner(&owner, name)?;
+                let (address, access) = self.device_ptr_mut(streams.engine());
+                streams.add_access(access, owner);
+                Ok(address)
+            }
+        }
+        impl<'a, T: Copy + 'a> Output<'a> for &'a mut $buffer {
+            type Elem = T;
+            type Memory = DeviceMemory;
+            fn into_view_mut(self) -> DeviceViewMut<'a, T> {
+                let len = self.len();
+                DeviceViewMut { source: SourceMut::Managed(self), len, elements: PhantomData }
+            }
+        }
+    )*};
+}
+writable!(CudaSlice<T>, CudaViewMut<'_, T>);

@@ -1,0 +1,161 @@
+//! The order between the engine's stream and the streams that own a call's buffers: [`manual::streams`](crate::manual::streams) states
+//! the rules, this file keeps them.
+//!
+//! cudarc frees a buffer in the order of the stream that it was allocated on, its *owner*, and keeps one event for the last reader and
+//! one for the last writer. The events miss all readers but the last, and cudarc records none while it counts only the default
+//! stream. So a call orders the streams itself: before the kernels the engine's stream waits for the owner, and after them the owner waits
+//! for the engine's stream. Then cudarc's event is recorded on the owner, where it covers all earlier calls.
+
+use crate::error::{BufferName, Error};
+use crate::gpu::driver::{self, failed};
+use arrayvec::ArrayVec;
+use cudarc::driver::sys::CUresult;
+use cudarc::driver::{CudaEvent, CudaStream, DriverError, SyncOnDrop};
+use std::sync::Arc;
+
+/// Buffers that a call can write: two outputs of items, three of k-th keys, and the workspace.
+pub(crate) const WRITTEN: usize = 6;
+/// Buffers that a call can read: keys; `k`; a mask; values, or offsets of indices and a page table; and sizes, offsets, or begins and ends.
+pub(crate) const READ: usize = 7;
+
+/// Buffers that a call can have: what [`lower`](crate::gpu::lower::lower) checks against each other.
+const BUFFERS: usize = READ + WRITTEN;
+
+/// Who keeps the buffers alive until the call's work is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lifetimes {
+    /// The order of streams, which this file makes.
+    Ordered,
+    /// The caller, for as long as a graph holds the call. Nothing is waited for, which a capture would not allow.
+    Captured,
+}
+
+/// The streams that a call is ordered with. Dropped once the work is enqueued, which orders what follows on them after it.
+pub(in crate::gpu) struct StreamOrder<'s> {
+    engine: &'s Arc<CudaStream>,
+    lifetimes: Lifetimes,
+    /// Streams other than the engine's that own buffers of the call.
+    owners: ArrayVec<Arc<CudaStream>, BUFFERS>,
+    /// cudarc's event of each buffer, to be recorded on the buffer's owner.
+    accesses: ArrayVec<(&'s CudaEvent, Arc<CudaStream>), BUFFERS>,
+    /// To be recorded on the engine's stream: one of each scope that lends buffers to the call.
+    done: ArrayVec<&'s CudaEvent, BUFFERS>,
+}
+
+impl<'s> StreamOrder<'s> {
+    pub(in crate::gpu) fn new(engine: &'s Arc<CudaStream>, lifetimes: Lifetimes) -> Self {
+        let (owners, accesses, done) = (ArrayVec::new(), ArrayVec::new(), ArrayVec::new());
+        Self { engine, lifetimes, owners, accesses, done }
+    }
+
+    /// The stream on which the address of a buffer is to be asked for.
+    pub(in crate::gpu) const fn engine(&self) -> &'s Arc<CudaStream> {
+        self.engine
+    }
+
+    #[cfg(feature = "cust")]
+    pub(in crate::gpu) const fn lifetimes(&self) -> Lifetimes {
+        self.lifetimes
+    }
+
+    /// Notes the owner of a buffer, before its address is asked for.
+    pub(in crate::gpu) fn add_owner(
+        &mut self,
+        owner: &Arc<CudaStream>,
+        buffer: BufferName,
+    ) -> Result<(), Error> {
+        let context = owner.context();
+        if context != self.engine.context() {
+            return Err(Error::WrongDevice { buffer });
+        }
+        if driver::is_per_thread(owner) {
+            return Err(Error::PerThreadStream { buffer: Some(buffer) });
+        }
+        match self.lifetimes {
+            // cudarc would have the capture wait for events that are none of its own.
+            Lifetimes::Captured if context.is_managing_stream_synchronization() => {
+                Err(Error::TrackedUnderCapture)
+            }
+            Lifetimes::Captured => Ok(()),
+            Lifetimes::Ordered => {
+                super::default_stream::guard(owner)?;
+                // Without event tracking the order among streams is the user's, by cudarc's own rule.
+                if owner != self.engine && context.is_event_tracking() && !self.owners.contains(owner) {
+                    // Who waits for a stream that is being captured becomes part of the capture.
+                    if driver::is_capturing(owner)? {
+                        return Err(Error::Capturing);
+                    }
+                    self.owners.push(owner.clone());
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Keeps the event that cudarc returns beside a buffer's address, and would record on the engine's stream otherwise.
+    pub(in crate::gpu) fn add_access(&mut self, mut access: SyncOnDrop<'s>, owner: Arc<CudaStream>) {
+        if let SyncOnDrop::Record(event) = &mut access
+            && let Some((event, _)) = event.take()
+            && self.lifetimes == Lifetimes::Ordered
+            && owner.context().is_managing_stream_synchronization()
+        {
+            self.accesses.push((event, owner));
+        }
+    }
+
+    /// Has an event recorded after the call.
+    #[cfg(feature = "cust")]
+    pub(in crate::gpu) fn signal(&mut self, done: &'s CudaEvent) {
+        if !self.done.iter().any(|known| core::ptr::eq(*known, done)) {
+            self.done.push(done);
+        }
+    }
+
+    /// Has the engine's stream wait for the owners. Called when every buffer is known, before the first launch.
+    pub(in crate::gpu) fn begin(&self) -> Result<(), Error> {
+        // If cudarc fails to wait for the last writer of a buffer, it only records the error in the context.
+        self.engine.context().check_err().map_err(failed("cuStreamWaitEvent"))?;
+        for owner in &self.owners {
+            self.engine.join(owner).map_err(failed("cuStreamWaitEvent"))?;
+        }
+        // cust may have copied to the lent buffers since their scope began, on the default stream. Blocking streams, such as cust's own, wait for that
+        // in any case.
+        #[cfg(feature = "cust")]
+        if !self.done.is_empty() && !driver::is_blocking(self.engine)? {
+            self.engine.join(&self.engine.context().default_stream()).map_err(failed("cuStreamWaitEvent"))?;
+        }
+        // The last writer may have been part of a capture, which the engine's stream is part of, too, since it waited.
+        if !self.accesses.is_empty() && driver::is_capturing(self.engine)? {
+            return Err(Error::Capturing);
+        }
+        Ok(())
+    }
+
+    /// Has the owners wait for the engine's stream, then records the events.
+    fn end(&self) -> Result<(), DriverError> {
+        if !self.owners.is_empty() {
+            let done = self.engine.record_event(None)?;
+            for owner in &self.owners {
+                owner.wait(&done)?;
+            }
+        }
+        for (event, owner) in &self.accesses {
+            // The last access may be one of a third stream, which the new record replaces. If it was part of a capture that has ended, there is
+            // nothing to wait for.
+            match owner.wait(event) {
+                Ok(()) | Err(DriverError(CUresult::CUDA_ERROR_CAPTURED_EVENT)) => event.record(owner)?,
+                Err(error) => return Err(error),
+            }
+        }
+        self.done.iter().try_for_each(|done| done.record(self.engine))
+    }
+}
+
+impl Drop for StreamOrder<'_> {
+    fn drop(&mut self) {
+        if self.lifetimes == Lifetimes::Ordered && self.end().is_err() {
+            // Without events the host has to wait. If that fails, too, the context is lost and its work is over.
+            let _ = driver::wait_for(self.engine);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The plan that a user sees.
+
+use super::planned::Planned;
+use super::steps::{Job, Part};
+use crate::call::{Call, Spec};
+use crate::error::Error;
+use crate::gpu::lower::SegmentsForm;
+use crate::gpu::{DeviceMemory, Gpu};
+use crate::key::Key;
+use crate::plan::{
+    Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, Waves, WidthReason,
+};
+use cluster_topk_abi::plan::{Choice, Family, Launch};
+use cluster_topk_abi::policy::{GridPolicy, OrderPolicy};
+
+impl Gpu {
+    pub(crate) fn plan<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+        reason: &str,
+    ) -> Result<Plan, Error> {
+        let planned = self.plan_call(call, spec)?;
+        let max_length_assumed = matches!(
+            planned.numbers.segments,
+            SegmentsForm::Ragged { max_length: None, .. } | SegmentsForm::Windows { max_length: None, .. }
+        );
+        Ok(Plan { max_length_assumed, ..self.describe(planned, spec, reason)? })
+    }
+
+    /// For cluster radix this loads a kernel and calls the driver, as the call itself does.
+    pub(crate) fn describe(&self, mut planned: Planned, spec: &Spec, reason: &str) -> Result<Plan, Error> {
+        self.ask_driver(&mut planned)?;
+        let (Planned { numbers, shape, items, compact, places }, steps) = (&planned, planned.steps());
+        let choice @ Choice { launch, sort, why, .. } = &items.choice;
+        let (_, backend, worker) = launch.family.words();
+        let is_further = |job| !matches!(job, Job::Select(Part::Items, _) | Job::Sort(Part::Items));
+        let mut further_kernels: Vec<_> = steps
+            .launches()
+            .filter(|&(job, ..)| is_further(job))
+            .map(|(_, kernel, _)| kernel.entry)
+            .collect();
+        further_kernels.dedup();
+        let wanted =
+            choice.wanted_workspace.max(places.as_ref().and_then(|places| places.choice.wanted_workspace));
+        let wanted = wanted.map(|bytes| bytes.saturating_add(compact.map_or(0, |layout| layout.rest_offset)));
+        let engine = GpuPlan {
+            compute_capability: self.planner.capability,
+            backend,
+            why,
+            worker,
+            kernel: launch.kernel.entry,
+            keys_per_worker: u64::from(launch.params.members) * u64::from(launch.block_keys),
+            blocks: launch.shape.blocks,
+            threads_per_block: launch.shape.threads,
+            cluster_width: if backend == Backend::Cluster { launch.params.members } else { 1 },
+            shared_bytes_per_block: launch.shape.shared_bytes,
+            cluster: (backend == Backend::Cluster).then(|| self.describe_clusters(choice)),
+            grid: (backend == Backend::Grid).then(|| self.describe_grid(choice)),
+            order: sort.map(|sort| OrderPlan {
+                kernel: sort.kernel.entry,
+                blocks: sort.shape.blocks,
+                blocks_per_segment: sort.members,
+                threads_per_block: sort.shape.threads,
+                shared_bytes_per_block: sort.shape.shared_bytes,
+                in_shared_memory: sort.rows.items <= OrderPolicy::DEFAULT.capacity(),
+                workspace_bytes: sort.workspace_bytes,
+            }),
+            further_kernels,
+            workspace_bytes: steps.workspace_bytes(),
+            wanted_workspace: wanted
+                .map(|bytes| if compact.is_some() { bytes.max(steps.workspace_bytes()) } else { bytes }),
+        };
+        Ok(Plan {
+            contract: spec.contract,
+            direction: numbers.direction,
+            key_type: numbers.key_type,
+            num_segments: shape.num_segments,
+            max_segment_size: shape.max_size,
+            max_length_assumed: false,
+            max_k: shape.max_k,
+            output_pitch: shape.output_pitch,
+            engine: EnginePlan::Gpu(engine),
+            reason: reason.into(),
+        })
+    }
+
+    fn describe_grid(&self, choice @ Choice { launch, demand, .. }: &Choice) -> GridPlan {
+        let policy =
+            if launch.family == Family::SampledBlock { GridPolicy::BATCH } else { GridPolicy::DEFAULT };
+        GridPlan {
+            blocks_per_segment: launch.params.members,
+            segments_at_once: launch
+                .params
+                .groups
+                .min(self.planner.limits.multiprocessors * policy.blocks_per_multiprocessor()),
+            method: match launch.family {
+                Family::HeldWorkspace => GridMethod::Registers,
+                Family::DelegatesWorkspace => GridMethod::Prefilter,
+                _ => GridMethod::Sample,
+            },
+            sorted_items: demand.sorted(),
+            workspace_bytes: choice.workspace_bytes(),
+        }
+    }
+
+    #[allow(deprecated, reason = "programs may read `why`")]
+    fn describe_clusters(&self, &Choice { launch, demand, why, .. }: &Choice) -> ClusterPlan {
+        let Launch { family, block_keys, .. } = launch;
+        // Clusters that hold their keys all run at once.
+        let holds = family != Family::SampledCluster;
+        let gathering = ClusterPlan {
+            why,
+            width_reason: if holds { WidthReason::Registers } else { WidthReason::ReadsOnce },
+            waves: holds.then_some(Waves { clusters: demand.num_segments as u32, count: 1 }),
+            chunk_bytes: block_keys.saturating_mul(demand.key_width.bytes()),
+            chunks_per_block: 1,
+            resident_chunks: 1,
+            reread_chunks: 0,
+            streams: false,
+            sorted_items: demand.sorted(),
+        };
+        let Some(radix) = launch.radix else { return gathering };
+        ClusterPlan {
+            width_reason: radix.reason,
+            waves: radix.waves,
+            chunk_bytes: self.planner.policy.chunk_bytes,
+            chunks_per_block: radix.chunks_per_rank,
+            resident_chunks: radix.resident_chunks_per_rank(),
+            reread_chunks: radix.reread_chunks_per_rank(),
+            streams: radix.streams,
+            ..gathering
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The launch that adds offsets to the indices of selected items, and translates them through a page table: pure functions over plain
+//! numbers.
+
+use crate::gpu::lower::DeviceShape;
+use cluster_topk_abi::params::{IndexMap, KernelParams, MapParams};
+use cluster_topk_abi::plan::{KernelName, LaunchShape};
+
+/// One for all key types, since keys are not read.
+const KERNEL: KernelName = KernelName { module: "map_indices_32", entry: "map_indices_32" };
+
+const THREADS: u32 = 256;
+
+/// A launch with a thread for each of up to `items` items of every segment, and the binary logarithm of the threads that share one.
+pub(super) fn of_items(num_segments: u64, items: u64) -> (LaunchShape, u32) {
+    // More than a million threads for a segment would find little to do.
+    let threads_log2 = items.clamp(1, 1 << 20).next_power_of_two().ilog2();
+    // There are at most two threads for each item of the output, so the number of blocks fits 32 bits.
+    let blocks = (num_segments << threads_log2).div_ceil(THREADS.into());
+    (LaunchShape::of(blocks as u32, THREADS, 0), threads_log2)
+}
+
+fn of_call(shape: &DeviceShape) -> (LaunchShape, u32) {
+    of_items(shape.num_segments, shape.max_k.min(shape.max_size))
+}
+
+pub(super) fn launch(shape: &DeviceShape) -> (KernelName, LaunchShape) {
+    (KERNEL, of_call(shape).0)
+}
+
+pub(super) fn params(shape: &DeviceShape, call: KernelParams, map: IndexMap) -> MapParams {
+    MapParams { call, map, threads_log2: of_call(shape).1, reserved: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_item_has_a_thread() {
+        assert_eq!(crate::gpu::driver::built::built(KERNEL).max_threads, THREADS);
+        for (num_segments, items, log2, blocks) in [
+            (1, 0, 0, 1),
+            (1, 1, 0, 1),
+            (65_536, 8, 3, 2048),
+            (3, 2048, 11, 24),
+            (3, 2049, 12, 48),
+            (1, 1 << 30, 20, 4096),
+        ] {
+            let (shape, threads_log2) = of_items(num_segments, items);
+            assert_eq!((threads_log2, shape.blocks), (log2, blocks), "{num_segments} x {items}");
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! From a checked call to launches.
+//!
+//! [`planned`] asks the planner, and [`steps`] turns its answer into a list of fills and launches. [`run`] walks that list to prepare and to enqueue,
+//! and [`describe`] to report it. The other files have the launches that do not select.
+
+mod compact;
+mod describe;
+mod map_indices;
+pub(super) mod planned;
+mod route;
+mod run;
+pub(super) mod shard_candidates;
+mod steps;

@@ -1,0 +1,177 @@
+//! A call and the kernels that select for it.
+
+use crate::call::{Call, Spec};
+use crate::error::Error;
+use crate::gpu::driver::{self, Function};
+use crate::gpu::lower::compact::WorkspaceLayout;
+use crate::gpu::lower::{DeviceCall, DeviceShape, SegmentsForm, all_is_known};
+use crate::gpu::{DeviceMemory, Gpu};
+use crate::key::Key;
+use crate::memory::HostMemory;
+use crate::validate::HostShape;
+use cluster_topk_abi::kernel_for;
+use cluster_topk_abi::plan::{Choice, Demand, Family, KernelName, LaunchShape, Loads, NoPlan};
+use cluster_topk_abi::selector::{BackendOverride, Unsupported};
+use std::sync::Arc;
+
+/// A call and its kernels.
+pub(crate) struct Planned {
+    pub(super) numbers: DeviceCall,
+    pub(super) shape: DeviceShape,
+    /// The selection of the items.
+    pub(super) items: Selection,
+    /// The workspace, if the items go through it.
+    pub(super) compact: Option<WorkspaceLayout>,
+    /// The selection that then sorts them by index.
+    pub(super) places: Option<Selection>,
+}
+
+/// An ordinary call: the whole one, or a part of one whose items go through the workspace.
+pub(super) struct Selection {
+    pub(super) shape: DeviceShape,
+    pub(super) choice: Choice,
+}
+
+impl Gpu {
+    /// Checks a call that has `workspace` bytes of workspace, and chooses its kernels. Loads nothing and does not call the driver.
+    fn plan_kernels(&self, numbers: DeviceCall, spec: &Spec, workspace: u64) -> Result<Planned, Error> {
+        let shape = DeviceShape::of(&numbers)?;
+        let Some(layout) = WorkspaceLayout::of(&numbers, &shape) else {
+            let items = self.choose(&numbers, shape, spec.backend, workspace)?;
+            return Ok(Planned { numbers, shape, items, compact: None, places: None });
+        };
+        let workspace = workspace.saturating_sub(layout.rest_offset);
+        let inner =
+            |call: DeviceCall, backend| self.choose(&call, DeviceShape::of(&call)?, backend, workspace);
+        let items = inner(layout.selection(&numbers, &shape, None), spec.backend)?;
+        let places = layout
+            .sorting(&numbers, &shape, None)
+            .map(|call| inner(call, BackendOverride::Automatic))
+            .transpose()?;
+        Ok(Planned { numbers, shape, items, compact: Some(layout), places })
+    }
+
+    fn choose(
+        &self,
+        call: &DeviceCall,
+        shape: DeviceShape,
+        backend: BackendOverride,
+        workspace: u64,
+    ) -> Result<Selection, Error> {
+        let demand = Demand {
+            loads: Loads::of_stride(call.element_stride as u64),
+            sorts: call.contract.is_sorted(),
+            is_known: all_is_known(call),
+            ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
+        };
+        Ok(Selection { shape, choice: self.planner.choose(&demand, backend, workspace).map_err(refused)? })
+    }
+
+    /// The kernels of a call with the workspace that it has.
+    pub(super) fn plan_call<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+    ) -> Result<Planned, Error> {
+        let numbers = DeviceCall::of(call, spec.contract);
+        self.plan_kernels(numbers, spec, numbers.workspace.map_or(0, |workspace| workspace.len as u64))
+    }
+
+    /// The kernels of a call on host buffers, once these are copied; `shape` was resolved from it.
+    pub(crate) fn plan_host_call<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, HostMemory>,
+        shape: &HostShape<'_>,
+        spec: &Spec,
+    ) -> Result<Planned, Error> {
+        let segments = SegmentsForm::of(&shape.tighten(call.form));
+        self.plan_kernels(DeviceCall { segments, ..DeviceCall::of(call, spec.contract) }, spec, u64::MAX)
+    }
+
+    /// Bytes of device memory that the call needs beside its outputs.
+    pub(crate) fn workspace_bytes<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+    ) -> Result<u64, Error> {
+        Ok(self.plan_kernels(DeviceCall::of(call, spec.contract), spec, u64::MAX)?.steps().workspace_bytes())
+    }
+
+    /// Plans launches of cluster radix again, with the driver's answers to how many clusters run at once. That loads a kernel; all of the family
+    /// have the same occupancy. [`Function`] keeps the answers, so that the search takes nanoseconds.
+    pub(super) fn ask_driver(&self, planned: &mut Planned) -> Result<(), Error> {
+        let all =
+            planned.places.iter_mut().chain([&mut planned.items]).map(|selection| &mut selection.choice);
+        for Choice { demand, launch, .. } in all.filter(|choice| choice.launch.family == Family::ClusterRadix)
+        {
+            let mut failed = None;
+            let planned = self.planner.cluster_radix(demand, |cluster| {
+                let shape = LaunchShape {
+                    shared_bytes: cluster.dynamic_smem_bytes,
+                    cluster_width: cluster.cluster_width,
+                    ..launch.shape
+                };
+                let function = self.function(kernel_for!(demand.key_width, "radix_resident"));
+                function.and_then(|function| function.max_active_clusters(shape)).unwrap_or_else(|error| {
+                    failed.get_or_insert(error);
+                    0
+                })
+            });
+            *launch = failed.map_or(planned.map_err(refused), Err)?;
+        }
+        Ok(())
+    }
+
+    /// A kernel, loaded on first use. A capture does not allow to load one.
+    pub(super) fn function(&self, kernel: KernelName) -> Result<Arc<Function>, Error> {
+        match self.modules.ready(kernel, self.dependent_launches) {
+            Some(function) => Ok(function),
+            None if driver::is_capturing(&self.stream)? => Err(Error::NotPrepared),
+            None => self.modules.function(kernel, self.dependent_launches),
+        }
+    }
+}
+
+/// The planner's refusal as the library's error.
+fn refused(reason: NoPlan) -> Error {
+    match reason {
+        NoPlan::TooManySegments { given, limit, cluster_width } => {
+            Error::TooManySegments { given: given.into(), limit, cluster_width }
+        }
+        // Another device would help.
+        NoPlan::Unsupported(Unsupported::ForcedClusterNeedsClusters { cc }) => {
+            Error::UnsupportedArchitecture { capability: cc.to_string(), reason: reason.to_string() }
+        }
+        _ => Error::Unsupported { reason: reason.to_string() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_topk_abi::arch::ComputeCapability;
+    use cluster_topk_abi::key_order::KeyWidth;
+    use cluster_topk_abi::plan::Planner;
+
+    #[test]
+    fn refusals_are_typed() {
+        let many = NoPlan::TooManySegments { given: 9, limit: 8, cluster_width: 4 };
+        assert_eq!(refused(many), Error::TooManySegments { given: 9, limit: 8, cluster_width: 4 });
+        assert!(matches!(refused(NoPlan::NothingLaunchable), Error::Unsupported { .. }));
+        let ampere = Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 };
+        let error = |size, backend| {
+            refused(ampere.choose(&Demand::rows(KeyWidth::W32, 1, size, 1), backend, 0).unwrap_err())
+        };
+        let of_device = error(9, BackendOverride::ForceCluster);
+        assert!(
+            matches!(of_device, Error::UnsupportedArchitecture { capability, reason } if capability == "8.0" && reason.contains("forced"))
+        );
+        for (size, backend) in
+            [(16_385, BackendOverride::ForceBaseline), (1 << 31, BackendOverride::Automatic)]
+        {
+            assert!(
+                matches!(error(size, backend), Error::Unsupported { reason } if reason.contains(&size.to_string()))
+            );
+        }
+    }
+}

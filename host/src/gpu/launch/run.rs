@@ -1,0 +1,180 @@
+//! Preparing and enqueuing a call on device buffers.
+
+use super::planned::{Planned, Selection};
+use super::steps::{Job, Part, Step, Work};
+use super::{compact, map_indices};
+use crate::call::{Call, Spec};
+use crate::error::Error;
+use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
+use crate::gpu::driver::{self, failed};
+use crate::gpu::lower::acquire::acquire;
+use crate::gpu::lower::lower;
+use crate::gpu::{DeviceMemory, Gpu};
+use crate::key::Key;
+use arrayvec::ArrayVec;
+use cluster_topk_abi::params::{GroupOrderParams, KernelParams, LaunchParams, OrderParams};
+
+impl Gpu {
+    pub(crate) fn prepare<K: Key>(
+        &self,
+        call: &Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+    ) -> Result<(), Error> {
+        self.load(&mut self.plan_call(call, spec)?)
+    }
+
+    /// Loads the kernels of a call and allows them their shared memory.
+    pub(crate) fn load(&self, planned: &mut Planned) -> Result<(), Error> {
+        // If all kernels are loaded already, nothing else does this.
+        self.make_current()?;
+        self.ask_driver(planned)?;
+        planned.steps().launches().try_for_each(|(_, kernel, shape)| self.function(kernel)?.allow(shape))
+    }
+
+    /// Enqueues a call whose buffers live until its work is done.
+    pub(crate) fn run<K: Key>(&self, call: Call<'_, '_, K, DeviceMemory>, spec: &Spec) -> Result<(), Error> {
+        self.enqueue(call, spec, Lifetimes::Ordered)
+    }
+
+    /// Adds a call to the graph that the stream is being captured into.
+    ///
+    /// # Safety
+    ///
+    /// The engine and the buffers outlive the last launch of the graph; nothing writes the inputs or uses the outputs meanwhile.
+    #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
+    pub(crate) unsafe fn capture<K: Key>(
+        &self,
+        call: Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+    ) -> Result<(), Error> {
+        self.enqueue(call, spec, Lifetimes::Captured)
+    }
+
+    /// Refuses a call to run while the stream is being captured, and one to capture while it is not.
+    pub(crate) fn check_capture(&self, lifetimes: Lifetimes) -> Result<(), Error> {
+        match (driver::is_capturing(&self.stream)?, lifetimes) {
+            (true, Lifetimes::Ordered) => Err(Error::Capturing),
+            (false, Lifetimes::Captured) => Err(Error::NotCapturing),
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes the engine's context that of the calling thread.
+    pub(crate) fn make_current(&self) -> Result<(), Error> {
+        self.stream.context().bind_to_thread().map_err(failed("cuCtxSetCurrent"))
+    }
+
+    #[allow(unsafe_code, reason = "a launch is unsafe; see the argument there")]
+    fn enqueue<K: Key>(
+        &self,
+        mut call: Call<'_, '_, K, DeviceMemory>,
+        spec: &Spec,
+        lifetimes: Lifetimes,
+    ) -> Result<(), Error> {
+        self.check_capture(lifetimes)?;
+        let mut planned = self.plan_call(&call, spec)?;
+        if planned.shape.output_elements == 0 {
+            return Ok(());
+        }
+        // Whatever can fail comes before the first step.
+        self.ask_driver(&mut planned)?;
+        let steps = planned.steps();
+        let functions: ArrayVec<_, 16> =
+            steps.launches().map(|(_, kernel, _)| self.function(kernel)).collect::<Result<_, _>>()?;
+        self.make_current()?;
+        let workspace_bytes = steps.workspace_bytes();
+        if workspace_bytes == 0 {
+            // What the call does not need is ignored, whichever stream or device it belongs to.
+            call.workspace = None;
+        }
+        let mut streams = StreamOrder::new(&self.stream, lifetimes);
+        acquire(&mut call, &mut planned.numbers, &mut streams)?;
+        let Planned { numbers, shape, items, compact, places } = &planned;
+        let lowered = lower(numbers, shape, workspace_bytes)?;
+        let (mut of_items, mut of_places) = (lowered.params, None);
+        if let Some(layout) = compact {
+            of_items = lower(&layout.selection(numbers, shape, numbers.workspace), &items.shape, 0)?.params;
+            if let (Some(call), Some(places)) = (layout.sorting(numbers, shape, numbers.workspace), places) {
+                of_places = Some((places, lower(&call, &places.shape, 0)?.params));
+            }
+        }
+        let selection = |part| match (part, of_places) {
+            (Part::Places, Some(of_places)) => of_places,
+            _ => (items, of_items),
+        };
+        let selections_start = lowered.workspace + compact.map_or(0, |layout| layout.rest_offset);
+        streams.begin()?;
+
+        // SAFETY, for all launches:
+        // * Bounds: `DeviceShape::of` checked the buffers' lengths against the declared bounds, and the kernel cuts what it reads from
+        //   device memory to these. Where the output is the workspace, `lower` checked its length, and `WorkspaceLayout` and the steps
+        //   keep to it.
+        // * Alignment and aliasing: `lower` checked both.
+        // * Lifetime: `streams` found the buffers in this context. The kernel runs after the work that their owners had been given before
+        //   the call; dropping `streams` puts everything after it that they are given later, freeing included. In a graph, and for raw
+        //   addresses, the caller promises that.
+        // * Launch: the shape is the one that the kernel was compiled for, which the planner's tests check.
+        // * Order: each launch uses what the one before, on the same stream, has written.
+        let mut functions = functions.iter();
+        for Step { work, workspace } in &steps.0 {
+            let address = lowered.workspace + workspace.start;
+            let (job, launch, function) = match (work, functions.as_slice()) {
+                (&Work::Launch { job, shape, is_cooperative, .. }, [function, ..]) => {
+                    (job, (shape, is_cooperative), function)
+                }
+                (&Work::Fill(word), _) => {
+                    // SAFETY: as above; the parts of a workspace begin at multiples of 16.
+                    unsafe {
+                        driver::set_words(&self.stream, address, workspace.end - workspace.start, word)
+                    }?;
+                    continue;
+                }
+                _ => continue,
+            };
+            functions.next();
+            macro_rules! launch {
+                ($params:expr) => {
+                    // SAFETY: as above; each job has the parameters of its kernel.
+                    unsafe { function.launch(&self.stream, launch, &$params) }?
+                };
+            }
+            match (job, compact) {
+                (Job::Select(part, step), _) => {
+                    let (Selection { choice, .. }, call) = selection(part);
+                    let call = choice
+                        .sort
+                        .map_or(call, |sort| OrderParams::of(call, sort.rows, selections_start).selection());
+                    launch!(KernelParams {
+                        launch: LaunchParams { workspace: address, step, ..choice.launch.params },
+                        ..call
+                    });
+                }
+                (Job::Sort(part), _) => {
+                    let (Selection { choice, shape }, call) = selection(part);
+                    let Some(sort) = choice.sort else { continue };
+                    let order = OrderParams::of(call, sort.rows, address);
+                    // The kernel of one block takes the front of these.
+                    launch!(GroupOrderParams {
+                        order,
+                        exchange: address + sort.exchange,
+                        groups: shape.num_segments as u32,
+                        members: sort.members
+                    });
+                }
+                (Job::Compact(job), Some(layout)) => match job.params(layout, numbers, shape, &lowered) {
+                    compact::Params::Collect(params) => launch!(params),
+                    compact::Params::Kth(params) => launch!(params),
+                    compact::Params::Write(params) => launch!(params),
+                },
+                (Job::MapIndices | Job::Compact(_), _) => {
+                    launch!(map_indices::params(
+                        shape,
+                        lowered.params,
+                        lowered.mapped.unwrap_or(cluster_topk_abi::params::IndexMap::NONE)
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}

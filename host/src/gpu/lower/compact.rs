@@ -1,0 +1,250 @@
+//! Calls that take several steps, with intermediate results in the workspace: pure functions over plain numbers.
+//!
+//! 1. For masks, orders of NaNs, k-th keys and segments along an axis, a kernel compacts the eligible keys.
+//! 2. An ordinary call selects among these, or among all keys, and writes their places.
+//! 3. For `SortedByIndex` another ordinary call sorts the places: it selects all of them, the smallest first.
+//! 4. If they are asked for, kernels write the k-th keys and count better and equal ones.
+//! 5. A kernel writes the items: keys and the other output one after the other if their pitches differ.
+
+use super::{
+    DeviceCall, DeviceShape, EligibleKeys, Integers, KthRegions, Number, NumberSource, PayloadRegions,
+    Region, SegmentsForm,
+};
+use crate::key::{Direction, KeyType};
+use crate::requirement::{Contract, OutputOrdering};
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::params::{ScalarType, ValueKind};
+use cluster_topk_abi::policy::{CollectMemory, Workspace};
+
+/// The requirement of the call that sorts places: no two are equal.
+const SORTING: Contract = Contract { ordering: OutputOrdering::Sorted, ..Contract::WEAKEST };
+
+/// Segments of more keys have their eligible ones counted by a launch of its own.
+const COUNTED_FIRST: u64 = 16 * CollectMemory::keys(256) as u64;
+
+/// Items among which one block looks for the k-th.
+const ITEMS_PER_FIND_BLOCK: u64 = 4096;
+
+/// Blocks for a segment, at most: more than run at once.
+const MAX_BLOCKS: u64 = 1024;
+
+/// Blocks that collect the keys of a segment: one for each tile, unless that would leave too many idle. Where the lengths are not known, a segment may be
+/// much longer than most. All segments together have `all_keys` keys.
+fn collecting_blocks(shape: &DeviceShape, all_keys: u64) -> u64 {
+    /// So many blocks cost little if they find nothing to do.
+    const IDLE: u64 = 4096;
+    let keys = u64::from(CollectMemory::keys(CollectMemory::threads(shape.max_size)));
+    let segments = shape.num_segments.max(1);
+    let of_a_mean = (all_keys / segments).div_ceil(keys);
+    shape.max_size.div_ceil(keys).min(of_a_mean.max(IDLE / segments)).clamp(1, MAX_BLOCKS)
+}
+
+/// The workspace of an indirect call: where its parts start, in bytes, and how many elements they have. The spans of the collected keys are at
+/// its front.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::gpu) struct WorkspaceLayout {
+    /// Whether the eligible keys are collected.
+    pub(in crate::gpu) collects: bool,
+    /// Blocks that collect the keys of a segment.
+    pub(in crate::gpu) blocks_per_segment: u64,
+    /// Collected keys from the first of a segment to that of the next; 0 if segments lie one behind the other.
+    pub(in crate::gpu) collected_pitch: u64,
+    /// Collected keys of all segments, at most.
+    pub(in crate::gpu) max_collected_keys: u64,
+    /// How many of the collected keys of each segment are to be selected.
+    pub(in crate::gpu) ks_offset: u64,
+    pub(in crate::gpu) keys_offset: u64,
+    /// The collected keys' indices, if they are not those of their places.
+    pub(in crate::gpu) indices_offset: u64,
+    /// Items from a row of selected ones to the next.
+    pub(in crate::gpu) selected_pitch: u64,
+    pub(in crate::gpu) selected_offset: u64,
+    /// The selected places in order, if the items are written by index.
+    pub(in crate::gpu) sorted_offset: u64,
+    /// The ordered key of the k-th of each segment.
+    pub(in crate::gpu) kth_keys_offset: u64,
+    /// The collecting blocks' counts of eligible keys. None if each block counts the keys before its part itself.
+    pub(in crate::gpu) counts_offset: Option<u64>,
+    /// Blocks that look for the k-th key of a segment. If there are several, another block looks among the keys that they find.
+    pub(in crate::gpu) find_kth_blocks: u64,
+    /// The place of the worst item of each of these blocks.
+    pub(in crate::gpu) worst_items_offset: u64,
+    /// Where the workspace of the ordinary calls starts.
+    pub(in crate::gpu) rest_offset: u64,
+}
+
+impl WorkspaceLayout {
+    /// The layout for a call of that shape; `None` if a selecting kernel writes its items.
+    pub(in crate::gpu) fn of(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
+        let tells_kth = call.kth != KthRegions::NONE;
+        let collects = tells_kth || call.eligible != EligibleKeys::ALL || shape.axis.inner > 1;
+        let by_index = call.contract.is_by_index();
+        if shape.output_elements == 0 || !(collects || by_index || writes_twice(call, shape)) {
+            return None;
+        }
+        let segments = shape.num_segments;
+        let (collected_pitch, max_collected_keys) = match call.segments {
+            _ if !collects => (0, 0),
+            SegmentsForm::Ragged { .. } => (0, call.keys.len.div_ceil(call.element_stride) as u64),
+            SegmentsForm::Axis { .. } | SegmentsForm::Rows { .. } | SegmentsForm::Windows { .. } => {
+                // Where lengths are not known, no segment is longer than the key buffer.
+                let longest = shape.max_size.min(call.keys.len.div_ceil(call.element_stride) as u64);
+                (longest, longest.saturating_mul(segments))
+            }
+        };
+        let blocks_per_segment = collecting_blocks(shape, max_collected_keys);
+        // Each block counts the words before its part, of which there are many in long segments.
+        let counts_first =
+            call.eligible.mask.is_some() && blocks_per_segment > 1 && shape.max_size > COUNTED_FIRST;
+        let selected_pitch = shape.max_k.min(shape.max_size);
+        let find_kth_blocks =
+            if tells_kth { selected_pitch.div_ceil(ITEMS_PER_FIND_BLOCK).min(MAX_BLOCKS) } else { 1 };
+
+        // Where a sum exceeds 64 bits, it exceeds every device.
+        let after = |start: u64, count: u64, bytes: u64| {
+            start.saturating_add(count.saturating_mul(bytes)).saturating_add(15)
+                & !const { Workspace::ALIGN - 1 }
+        };
+        let count_if = |is_there: bool, count: u64| if is_there { count } else { 0 };
+        let rows = segments.saturating_mul(selected_pitch);
+        let ks_offset = after(0, count_if(collects, segments), 16);
+        let keys_offset = after(ks_offset, count_if(collects, segments), 4);
+        let indices_offset = after(keys_offset, max_collected_keys, call.key_type.width().bytes().into());
+        let indices = count_if(!call.eligible.keeps_indices(), max_collected_keys);
+        let selected_offset = after(indices_offset, indices, 4);
+        let sorted_offset = after(selected_offset, rows, 4);
+        let kth_keys_offset = after(sorted_offset, count_if(by_index, rows), 4);
+        let counts_offset = after(kth_keys_offset, count_if(tells_kth, segments), 8);
+        let counts = count_if(counts_first, segments.saturating_mul(blocks_per_segment));
+        let worst_items_offset = after(counts_offset, counts, 4);
+        let worst_items = count_if(find_kth_blocks > 1, segments.saturating_mul(find_kth_blocks));
+        let rest_offset = after(worst_items_offset, worst_items, 4);
+        Some(Self {
+            collects,
+            blocks_per_segment,
+            collected_pitch,
+            max_collected_keys,
+            ks_offset,
+            keys_offset,
+            indices_offset,
+            selected_pitch,
+            selected_offset,
+            sorted_offset,
+            kth_keys_offset,
+            counts_offset: counts_first.then_some(counts_offset),
+            find_kth_blocks,
+            worst_items_offset,
+            rest_offset,
+        })
+    }
+
+    /// The ordinary call: it writes the places of the selected keys among those that were collected, or among all. The workspace is `workspace`.
+    pub(in crate::gpu) fn selection(
+        &self,
+        call: &DeviceCall,
+        shape: &DeviceShape,
+        workspace: Option<Region>,
+    ) -> DeviceCall {
+        let rows = shape.num_segments.saturating_mul(self.selected_pitch);
+        let output = self.region(workspace, self.selected_offset, rows);
+        let ordering =
+            if call.contract.is_by_index() { OutputOrdering::Unsorted } else { call.contract.ordering };
+        let keys = Region { len: call.keys.len.min(shape.readable_elements as usize), ..call.keys };
+        let selection = DeviceCall {
+            keys,
+            contract: Contract { ordering, ..call.contract },
+            keys_out: None,
+            payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output },
+            kth: KthRegions::NONE,
+            eligible: EligibleKeys::ALL,
+            index_offset: None,
+            page_table: None,
+            output_pitch: Some(self.selected_pitch as usize),
+            keys_pitch: None,
+            fill: None,
+            workspace: self.rest_of(workspace),
+            ..*call
+        };
+        if !self.collects {
+            return selection;
+        }
+        let integers =
+            |offset, scalar| Integers { region: self.region(workspace, offset, shape.num_segments), scalar };
+        DeviceCall {
+            key_type: unsigned(call.key_type.width()),
+            keys: self.region(workspace, self.keys_offset, self.max_collected_keys),
+            element_stride: 1,
+            segments: SegmentsForm::Windows {
+                begins: integers(0, ScalarType::U64),
+                ends: integers(8 * shape.num_segments, ScalarType::U64),
+                max_length: Some(shape.max_size.into()),
+            },
+            k: Number {
+                source: NumberSource::Sequence(integers(self.ks_offset, ScalarType::U32)),
+                lo: 0,
+                hi: self.selected_pitch.into(),
+            },
+            ..selection
+        }
+    }
+
+    /// The call that sorts the places, if the items are written by index: it selects all of them. Rows are filled up by `u32::MAX`.
+    pub(in crate::gpu) fn sorting(
+        &self,
+        call: &DeviceCall,
+        shape: &DeviceShape,
+        workspace: Option<Region>,
+    ) -> Option<DeviceCall> {
+        let hi = self.selected_pitch.into();
+        let items = Number { source: NumberSource::Immediate(hi), lo: 0, hi };
+        let rows = shape.num_segments.saturating_mul(self.selected_pitch);
+        call.contract.is_by_index().then(|| DeviceCall {
+            key_type: KeyType::U32,
+            direction: Direction::Smallest,
+            contract: SORTING,
+            keys: self.region(workspace, self.selected_offset, rows),
+            element_stride: 1,
+            segments: SegmentsForm::Rows { count: shape.num_segments.into(), size: items, pitch: None },
+            k: items,
+            keys_out: Some(self.region(workspace, self.sorted_offset, rows)),
+            payload: PayloadRegions::None,
+            kth: KthRegions::NONE,
+            eligible: EligibleKeys::ALL,
+            index_offset: None,
+            page_table: None,
+            output_pitch: None,
+            keys_pitch: None,
+            fill: None,
+            workspace: self.rest_of(workspace),
+        })
+    }
+
+    /// So many elements from an offset of the workspace on.
+    fn region(&self, workspace: Option<Region>, offset: u64, len: u64) -> Region {
+        Region {
+            address: workspace.map_or(0, |workspace| workspace.address).wrapping_add(offset),
+            len: len as usize,
+        }
+    }
+
+    fn rest_of(&self, workspace: Option<Region>) -> Option<Region> {
+        let rest = |workspace: Region| workspace.len.saturating_sub(self.rest_offset as usize) as u64;
+        workspace.map(|given| self.region(workspace, self.rest_offset, rest(given)))
+    }
+}
+
+/// Whether the key output has another pitch than the other output. A kernel writes with one pitch.
+pub(in crate::gpu) fn writes_twice(call: &DeviceCall, shape: &DeviceShape) -> bool {
+    let has_two = call.keys_out.is_some() && call.payload != PayloadRegions::None;
+    has_two && shape.num_segments > shape.axis.inner.into() && shape.keys_pitch != shape.output_pitch
+}
+
+/// Ordered keys of a width.
+const fn unsigned(width: KeyWidth) -> KeyType {
+    match width {
+        KeyWidth::W8 => KeyType::U8,
+        KeyWidth::W16 => KeyType::U16,
+        KeyWidth::W32 => KeyType::U32,
+        KeyWidth::W64 => KeyType::U64,
+    }
+}

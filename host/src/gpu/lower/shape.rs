@@ -1,0 +1,209 @@
+//! What the host can check of a call whose numbers may lie in device memory.
+
+use super::{DeviceCall, KthRegions, Number, NumberSource, PageTable, PayloadRegions, SegmentsForm};
+use crate::args::LIMIT;
+use crate::error::{ArgumentName, BufferName, Error};
+use crate::validate::{
+    IndexRange, OutputRows, along_axis, declared_length, elements_along, known_k, known_size, long_enough,
+    mask_words, output_along, pages_per_segment, row_elements, segment_count, usable_bounds,
+};
+use cluster_topk_abi::params::{Axis, ValueKind};
+
+/// The checked shape of a call. What lies in device memory counts as its upper bound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeviceShape {
+    /// Number of segments.
+    pub num_segments: u64,
+    /// Keys of the longest segment there can be.
+    pub max_size: u64,
+    /// The largest `k` there can be.
+    pub max_k: u64,
+    /// The most items that are selected or filled in an output row.
+    pub(crate) output_len: u64,
+    /// Elements between neighbouring output rows.
+    pub output_pitch: u64,
+    /// Elements between neighbouring rows of keys.
+    pub keys_pitch: u64,
+    /// How segments and output rows lie, if along an axis.
+    pub(crate) axis: Axis,
+    /// Entries of the page table for each segment; 0 without one.
+    pub(in crate::gpu) pages: u64,
+    /// Words of the mask for each segment, or for all that share them; 0 without one.
+    pub(in crate::gpu) mask_words: u64,
+    /// Elements that each output must hold; 0 where nothing is selected.
+    pub output_elements: u128,
+    /// Elements between the first keys of neighbouring rows; 0 for segments of other forms.
+    pub(in crate::gpu) row_pitch: u64,
+    /// Elements of the key buffer that a kernel may read. Values are read at the same places, so it is at most their number.
+    pub(crate) readable_elements: u64,
+}
+
+impl DeviceShape {
+    /// Checks lengths, strides and bounds.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`] names the argument or the buffer, what was required and what was given.
+    pub fn of(call: &DeviceCall) -> Result<Self, Error> {
+        let (stride, keys) = (call.element_stride, call.keys.len);
+        if stride == 0 {
+            return Err(Error::ZeroStride);
+        }
+        let strided_keys = keys.div_ceil(stride) as u64;
+        // The elements that the segments are known to reach. Where sizes or offsets lie in device memory none are.
+        let mut reached = 0;
+        let mut axis = Axis::NONE;
+        let (num_segments, max_size, row_pitch) = match &call.segments {
+            SegmentsForm::Rows { count, size, pitch } => {
+                let segments = segment_count(*count, 1)?;
+                let bound = upper_bound(ArgumentName::SegmentSize, BufferName::Sizes, size, segments)?;
+                let (is_stated, pitch) = (pitch.is_some(), pitch.map_or(bound, |pitch| pitch as u64));
+                match size.source {
+                    NumberSource::Immediate(_) => {
+                        reached = row_elements(segments, pitch, bound, stride);
+                        long_enough(BufferName::Keys, reached, keys)?;
+                    }
+                    // Without pitch or bounds the pitch is the largest value of the lengths' type. Kernels would take rows that begin
+                    // behind the keys for empty ones.
+                    NumberSource::Deferred(lengths) | NumberSource::Sequence(lengths) => {
+                        if !is_stated && bound == lengths.scalar.max() && bound < LIMIT as u64 {
+                            long_enough(BufferName::Keys, (segments.saturating_sub(1) * pitch).into(), keys)?;
+                        }
+                    }
+                }
+                (segments, size.source.at_most(bound), pitch)
+            }
+            SegmentsForm::Axis { shape, element_stride, max_length } => {
+                let segments;
+                (segments, axis) = along_axis(*shape, *element_stride, *max_length)?;
+                let length = shape[1] as u64;
+                reached = elements_along(axis, segments, length);
+                long_enough(BufferName::Keys, reached, keys)?;
+                (segments, length, 0)
+            }
+            SegmentsForm::Ragged { offsets, max_length } => {
+                let segments = segment_count(offsets.region.len.saturating_sub(1) as i128, 1)?;
+                (segments, declared_length(*max_length)?.min(strided_keys), 0)
+            }
+            SegmentsForm::Windows { begins, ends, max_length } => {
+                let segments = segment_count(begins.region.len as i128, 1)?;
+                long_enough(BufferName::Ends, segments.into(), ends.region.len)?;
+                (segments, declared_length(*max_length)?.min(strided_keys), 0)
+            }
+        };
+        let max_k = upper_bound(ArgumentName::K, BufferName::Ks, &call.k, num_segments)?;
+        if let Some(offset) = &call.index_offset {
+            one_or_each(BufferName::IndexOffsets, offset, num_segments)?;
+        }
+        let known_size = if reached > 0 { max_size } else { 0 };
+        let pages = match &call.page_table {
+            Some(PageTable { entries, rows, page_size }) => {
+                let length = if call.index_offset.is_none() { known_size } else { 0 };
+                pages_per_segment((entries.region.len, *rows), *page_size, num_segments, length)?
+            }
+            None => 0,
+        };
+        let mask_words = match &call.eligible.mask {
+            Some((words, rows)) => mask_words((words.region.len, *rows), num_segments, known_size)?,
+            None => 0,
+        };
+        let filled = call.fill.is_some();
+        let rows = |name, pitch| output_along(axis, num_segments, max_k, max_size, name, pitch, filled);
+        let OutputRows { len, pitch, elements } = rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        let keys_out = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
+        if let Some(out) = &call.keys_out {
+            long_enough(BufferName::KeysOut, keys_out.elements, out.len)?;
+        }
+        let values = check_buffers(call, num_segments, reached, elements)?;
+        if num_segments > 0 && max_k > 0 && max_size > 0 {
+            check_offset(call, pages, known_size, max_size)?;
+        }
+        Ok(Self {
+            num_segments,
+            max_size,
+            max_k,
+            output_len: len,
+            output_pitch: pitch,
+            keys_pitch: keys_out.pitch,
+            axis,
+            pages,
+            mask_words,
+            output_elements: elements,
+            row_pitch,
+            readable_elements: keys.min(values) as u64,
+        })
+    }
+}
+
+/// Refuses an offset that the host knows, if it is certain that a key which may be selected has no place in the page table, or gets an index that
+/// the output cannot hold. `known_size` is 0 where only the device knows the lengths.
+fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -> Result<(), Error> {
+    let Some(Number { source: NumberSource::Immediate(offset), .. }) = call.index_offset else {
+        return Ok(());
+    };
+    let sums = match (&call.page_table, &call.payload) {
+        (Some(table), _) => IndexRange::of_pages(pages, table.page_size),
+        (None, PayloadRegions::Index { kind: ValueKind::IndexU32, .. }) => IndexRange::U32,
+        (None, PayloadRegions::Index { kind: ValueKind::IndexI32, .. }) => IndexRange::I32,
+        (None, _) => IndexRange::I64,
+    };
+    if call.eligible.mask.is_some() {
+        // The mask may leave any key: it is enough if one has an index.
+        return sums.holds(None, (*sums.range.start()).clamp(offset, offset + i128::from(max_size - 1)));
+    }
+    sums.holds(None, offset)?;
+    sums.holds(None, offset + i128::from(known_size.saturating_sub(1)))
+}
+
+/// Checks the lengths of values and of outputs other than keys, and returns the number of values, or `usize::MAX` without values.
+///
+/// Outputs of k-th keys need an element for each segment, the others `elements`. There must be a value for each of the `reached` elements of the
+/// key buffer.
+fn check_buffers(call: &DeviceCall, segments: u64, reached: u128, elements: u128) -> Result<usize, Error> {
+    let KthRegions { keys, better, ties } = &call.kth;
+    for (buffer, out) in
+        [(BufferName::KthKeys, keys), (BufferName::BetterCounts, better), (BufferName::TieCounts, ties)]
+    {
+        if let Some(out) = out {
+            long_enough(buffer, segments.into(), out.len)?;
+        }
+    }
+    match &call.payload {
+        PayloadRegions::None => {}
+        PayloadRegions::Index { output, .. } => long_enough(BufferName::IndicesOut, elements, output.len)?,
+        PayloadRegions::Values { width, input, output } => {
+            let values = input.len / width;
+            long_enough(BufferName::Values, reached, values)?;
+            long_enough(BufferName::ValuesOut, elements, output.len / width)?;
+            return Ok(values);
+        }
+    }
+    Ok(usize::MAX)
+}
+
+/// The upper bound of a number that may lie in device memory, its buffer checked for length.
+fn upper_bound(
+    argument: ArgumentName,
+    buffer: BufferName,
+    number: &Number,
+    segments: u64,
+) -> Result<u64, Error> {
+    one_or_each(buffer, number, segments)?;
+    let bound = usable_bounds(argument, number.lo, number.hi)?;
+    match number.source {
+        NumberSource::Immediate(value) => {
+            let check = if argument == ArgumentName::K { known_k } else { known_size };
+            Ok(check(None, value, number.lo, number.hi)? as u64)
+        }
+        NumberSource::Deferred(_) | NumberSource::Sequence(_) => Ok(bound),
+    }
+}
+
+/// The buffer of a number in device memory holds one for all segments, or one for each.
+fn one_or_each(buffer: BufferName, number: &Number, segments: u64) -> Result<(), Error> {
+    match number.source {
+        NumberSource::Immediate(_) => Ok(()),
+        NumberSource::Deferred(one) => long_enough(buffer, u128::from(segments > 0), one.region.len),
+        NumberSource::Sequence(each) => long_enough(buffer, segments.into(), each.region.len),
+    }
+}

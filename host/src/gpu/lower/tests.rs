@@ -1,0 +1,365 @@
+//! What is checked and computed of a call before any kernel sees it, at the edges.
+
+use super::*;
+use crate::error::{ArgumentName, BufferName, Error};
+use crate::key::{Direction, KeyType};
+use crate::requirement::OutputOrdering;
+use cluster_topk_abi::params::{
+    self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
+};
+
+/// Addresses far apart, aligned to 256 bytes.
+const fn region(nth: u64, len: usize) -> Region {
+    Region { address: nth << 20, len }
+}
+
+const fn known(value: i128) -> Number {
+    Number { source: NumberSource::Immediate(value), lo: 0, hi: i32::MAX as i128 }
+}
+
+/// A number per segment in device memory, of up to `hi`.
+const fn each(nth: u64, len: usize, hi: i128) -> Number {
+    let integers = Integers { region: region(nth, len), scalar: ScalarType::U16 };
+    Number { source: NumberSource::Sequence(integers), lo: 0, hi }
+}
+
+/// Three rows of five `f32` keys, the two largest of each with their indices.
+const CALL: DeviceCall = DeviceCall {
+    key_type: KeyType::F32,
+    direction: Direction::Largest,
+    contract: Contract::WEAKEST,
+    keys: region(1, 15),
+    element_stride: 1,
+    segments: SegmentsForm::Rows { count: 3, size: known(5), pitch: None },
+    k: known(2),
+    keys_out: Some(region(2, 6)),
+    payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output: region(3, 6) },
+    kth: KthRegions::NONE,
+    eligible: EligibleKeys::ALL,
+    index_offset: None,
+    page_table: None,
+    output_pitch: None,
+    keys_pitch: None,
+    fill: None,
+    workspace: None,
+};
+
+fn lowered(call: &DeviceCall) -> Result<KernelParams, Error> {
+    lower(call, &DeviceShape::of(call)?, 0).map(|lowered| lowered.params)
+}
+
+#[track_caller]
+fn too_short(call: &DeviceCall, buffer: BufferName, required: u128) {
+    match lowered(call) {
+        Err(Error::BufferTooShort { buffer: found, required: needed, .. }) => {
+            assert_eq!((found, needed), (buffer, required));
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn addresses_and_strides_reach_the_kernel() {
+    let params = lowered(&CALL).unwrap();
+    assert_eq!((params.keys_in, params.keys_out, params.values_out), (1 << 20, 2 << 20, 3 << 20));
+    assert_eq!((params.keys_len, params.segment_stride, params.output_pitch), (15, 5, 2));
+    assert_eq!((params.num_segments, params.key_element_stride), (3, 1));
+    assert_eq!((params.size, params.k), (ScalarSource::immediate(5), ScalarSource::immediate(2)));
+    assert!(params.flags.contains(Flags::CHECKED | Flags::WRITE_KEYS));
+    assert_eq!((params.value_kind, params.segment_form), (ValueKind::IndexU32, SegmentForm::Strided));
+}
+
+/// The last key of the last row is the last that must be there, at every stride and pitch.
+#[test]
+fn the_last_row_ends_where_its_last_key_does() {
+    for (stride, pitch, needed) in
+        [(1, None, 15), (2, None, 2 * 5 + 4 * 2 + 1), (3, Some(40), 2 * 40 + 4 * 3 + 1)]
+    {
+        let segments = SegmentsForm::Rows { count: 3, size: known(5), pitch };
+        let of_len = |len| DeviceCall { keys: region(1, len), element_stride: stride, segments, ..CALL };
+        lowered(&of_len(needed)).unwrap();
+        too_short(&of_len(needed - 1), BufferName::Keys, needed as u128);
+    }
+    // Where nothing is read nothing must be there.
+    for (count, size) in [(0, 5), (3, 0)] {
+        let segments = SegmentsForm::Rows { count, size: known(size), pitch: None };
+        DeviceShape::of(&DeviceCall { keys: region(1, 0), segments, ..CALL }).unwrap();
+    }
+}
+
+#[test]
+fn values_reach_as_far_as_the_segments() {
+    let call = |input, output| {
+        let payload = PayloadRegions::Values { width: 3, input: region(4, input), output: region(3, output) };
+        DeviceCall { payload, ..CALL }
+    };
+    let params = lowered(&call(45, 18)).unwrap();
+    assert_eq!((params.values_in, params.values_out, params.payload_bytes), (4 << 20, 3 << 20, 3));
+    too_short(&call(44, 18), BufferName::Values, 15);
+    too_short(&call(45, 17), BufferName::ValuesOut, 6);
+    // Fewer than there are keys are enough, and a kernel reads no key beyond them, wherever the sizes lie.
+    let longer = DeviceCall { keys: region(1, 20), ..call(45, 18) };
+    assert_eq!(lowered(&longer).unwrap().keys_len, 15);
+    let segments = SegmentsForm::Rows { count: 3, size: each(5, 3, 5), pitch: None };
+    assert_eq!(lowered(&DeviceCall { segments, ..call(30, 18) }).unwrap().keys_len, 10);
+}
+
+#[test]
+fn outputs_hold_every_row() {
+    too_short(&DeviceCall { keys_out: Some(region(2, 5)), ..CALL }, BufferName::KeysOut, 6);
+    let payload = PayloadRegions::Index { kind: ValueKind::IndexI64, output: region(3, 5) };
+    too_short(&DeviceCall { payload, ..CALL }, BufferName::IndicesOut, 6);
+    // The last row needs no more than its items, a row at a pitch of 4 that much.
+    let wide = DeviceCall { output_pitch: Some(4), keys_out: Some(region(2, 10)), ..CALL };
+    let payload = PayloadRegions::Index { kind: ValueKind::IndexU32, output: region(3, 10) };
+    assert_eq!(lowered(&DeviceCall { payload, ..wide }).unwrap().output_pitch, 4);
+    let narrow = DeviceCall { output_pitch: Some(1), ..CALL };
+    assert_eq!(
+        lowered(&narrow),
+        Err(Error::PitchTooSmall { argument: ArgumentName::OutputPitch, required: 2, given: 1 })
+    );
+}
+
+#[test]
+fn numbers_in_device_memory_are_described() {
+    let segments = SegmentsForm::Rows { count: 3, size: each(5, 3, 5), pitch: None };
+    let call = DeviceCall { segments, k: each(6, 3, 2), ..CALL };
+    let params = lowered(&call).unwrap();
+    for (found, address, hi) in [(params.size, 5 << 20, 5), (params.k, 6 << 20, 2)] {
+        assert_eq!((found.form, found.scalar), (ScalarForm::DeferredSequence, ScalarType::U16));
+        assert_eq!((found.address, found.len, found.max), (address, 3, hi));
+    }
+    // The kernel has to cut them to the buffers.
+    assert!(!params.flags.contains(Flags::CHECKED));
+    too_short(&DeviceCall { k: each(6, 2, 2), ..call }, BufferName::Ks, 3);
+    let segments = SegmentsForm::Rows { count: 3, size: each(5, 2, 5), pitch: None };
+    too_short(&DeviceCall { segments, ..call }, BufferName::Sizes, 3);
+    let bad = Error::BadBounds { argument: ArgumentName::K, lo: 0, hi: 1 << 31 };
+    assert_eq!(lowered(&DeviceCall { k: each(6, 3, 1 << 31), ..call }), Err(bad));
+}
+
+#[test]
+fn offsets_are_one_more_than_segments() {
+    let offsets = Integers { region: region(5, 4), scalar: ScalarType::I64 };
+    let call = |max_length| DeviceCall { segments: SegmentsForm::Ragged { offsets, max_length }, ..CALL };
+    let params = lowered(&call(None)).unwrap();
+    assert_eq!((params.num_segments, params.segment_form), (3, SegmentForm::Offsets));
+    assert_eq!(
+        (params.offsets.address, params.offsets.len, params.offsets.scalar),
+        (5 << 20, 4, ScalarType::I64)
+    );
+    // Nobody has said how long a segment is, but the buffer.
+    assert_eq!(params.size.max, 15);
+    assert_eq!(lowered(&call(Some(7))).unwrap().size.max, 7);
+}
+
+#[test]
+fn begins_and_ends_are_one_per_segment() {
+    let begins = Integers { region: region(5, 3), scalar: ScalarType::I64 };
+    let call = |ends, max_length| {
+        let ends = Integers { region: region(6, ends), scalar: ScalarType::U16 };
+        DeviceCall { segments: SegmentsForm::Windows { begins, ends, max_length }, ..CALL }
+    };
+    let params = lowered(&call(3, None)).unwrap();
+    assert_eq!((params.num_segments, params.segment_form), (3, SegmentForm::Windows));
+    for (found, address, scalar) in
+        [(params.offsets, 5 << 20, ScalarType::I64), (params.size, 6 << 20, ScalarType::U16)]
+    {
+        assert_eq!((found.form, found.address), (ScalarForm::DeferredSequence, address));
+        assert_eq!((found.len, found.scalar), (3, scalar));
+    }
+    assert!(!params.flags.contains(Flags::CHECKED));
+    // The bound of the ends is that of the lengths.
+    assert_eq!(params.size.max, 15);
+    assert_eq!(lowered(&call(4, Some(7))).unwrap().size.max, 7);
+    too_short(&call(2, None), BufferName::Ends, 3);
+    // The most buffers that a call reads: keys, values, `k`, begins and ends.
+    let payload = PayloadRegions::Values { width: 3, input: region(4, 45), output: region(3, 18) };
+    lowered(&DeviceCall { payload, k: each(7, 3, 2), ..call(3, None) }).unwrap();
+}
+
+#[test]
+fn offsets_of_indices_and_page_tables_reach_the_kernel() {
+    let mapped = |call: &DeviceCall| {
+        lower(call, &DeviceShape::of(call)?, 0).map(|Lowered { params, mapped, .. }| {
+            // They are no numbers of which segments or rows are made, and the selecting kernel does not see them.
+            assert!(params.flags.contains(Flags::CHECKED) && params.value_kind == ValueKind::IndexU32);
+            mapped
+        })
+    };
+    assert_eq!(mapped(&CALL), Ok(None));
+    let offset = |source| Some(Number { source, lo: 0, hi: 0 });
+    let immediate = DeviceCall { index_offset: offset(NumberSource::Immediate(7)), ..CALL };
+    let pages = abi::PageTable::NONE;
+    assert_eq!(mapped(&immediate), Ok(Some(IndexMap { offset: ScalarSource::immediate(7), pages })));
+    let each = |len| Integers { region: region(6, len), scalar: ScalarType::U64 };
+    let of_each = |len| DeviceCall { index_offset: offset(NumberSource::Sequence(each(len))), ..CALL };
+    let found = mapped(&of_each(3)).unwrap().unwrap().offset;
+    assert_eq!((found.address, found.len, found.scalar), (6 << 20, 3, ScalarType::I64));
+    too_short(&of_each(2), BufferName::IndexOffsets, 3);
+
+    let table = |len, page_size| Some(PageTable { entries: each(len), rows: TableRows::Divided, page_size });
+    let paged = |len, page_size| DeviceCall { page_table: table(len, page_size), ..CALL };
+    let pages = abi::PageTable { address: 6 << 20, pages: 4, page_size: 2, scalar: ScalarType::I64, ..pages };
+    assert_eq!(mapped(&paged(12, 2)), Ok(Some(IndexMap { offset: ScalarSource::immediate(0), pages })));
+    // Five keys a segment take three pages of two, if nothing is added to their indices.
+    too_short(&paged(6, 2), BufferName::PageTable, 9);
+    assert!(mapped(&DeviceCall { index_offset: of_each(3).index_offset, ..paged(6, 2) }).is_ok());
+    assert!(matches!(mapped(&paged(13, 2)), Err(Error::UnevenRows { .. })));
+}
+
+#[test]
+fn buffers_are_aligned_to_their_elements() {
+    let off = |nth: u64, by: u64| Region { address: (nth << 20) + by, ..region(nth, 15) };
+    let unaligned = |buffer, address, required| Err(Error::Unaligned { buffer, address, required });
+    let call = DeviceCall { keys: off(1, 2), ..CALL };
+    assert_eq!(lowered(&call), unaligned(BufferName::Keys, (1 << 20) + 2, 4));
+    let call = DeviceCall { keys_out: Some(off(2, 1)), ..CALL };
+    assert_eq!(lowered(&call), unaligned(BufferName::KeysOut, (2 << 20) + 1, 4));
+    let payload = PayloadRegions::Index { kind: ValueKind::IndexI64, output: off(3, 4) };
+    assert_eq!(lowered(&DeviceCall { payload, ..CALL }), unaligned(BufferName::IndicesOut, (3 << 20) + 4, 8));
+    // Values may lie anywhere.
+    let payload = PayloadRegions::Values {
+        width: 4,
+        input: Region { len: 60, ..off(4, 1) },
+        output: Region { len: 24, ..off(3, 3) },
+    };
+    lowered(&DeviceCall { payload, ..CALL }).unwrap();
+}
+
+/// Every pair with an output in it, by one byte and not at all.
+#[test]
+fn outputs_share_no_byte() {
+    let last_of = |nth: u64, bytes: u64| Region { address: (nth << 20) + bytes - 4, len: 6 };
+    let behind = |nth: u64, bytes: u64| Region { address: (nth << 20) + bytes, len: 6 };
+    let indices =
+        |output| DeviceCall { payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output }, ..CALL };
+    let shared = |first, second| Err(Error::Overlap { first, second });
+    assert_eq!(lowered(&indices(last_of(1, 60))), shared(BufferName::IndicesOut, BufferName::Keys));
+    assert_eq!(lowered(&indices(last_of(2, 24))), shared(BufferName::KeysOut, BufferName::IndicesOut));
+    lowered(&indices(behind(1, 60))).unwrap();
+    lowered(&indices(behind(2, 24))).unwrap();
+}
+
+#[test]
+fn the_workspace_is_as_long_as_needed() {
+    let shape = DeviceShape::of(&CALL).unwrap();
+    let of =
+        |workspace| lower(&DeviceCall { workspace, ..CALL }, &shape, 100).map(|lowered| lowered.workspace);
+    assert_eq!(of(Some(region(7, 100))), Ok(7 << 20));
+    assert_eq!(of(None), Err(Error::WorkspaceMissing { required: 100 }));
+    let buffer = BufferName::Workspace;
+    assert_eq!(of(Some(region(7, 99))), Err(Error::BufferTooShort { buffer, required: 100, given: 99 }));
+    let off = Region { address: (7 << 20) + 8, len: 100 };
+    assert_eq!(of(Some(off)), Err(Error::Unaligned { buffer, address: (7 << 20) + 8, required: 16 }));
+    assert_eq!(of(Some(region(2, 100))), Err(Error::Overlap { first: BufferName::KeysOut, second: buffer }));
+    // One that is not needed is ignored, wherever it is.
+    let call = DeviceCall { workspace: Some(region(2, 1)), ..CALL };
+    assert_eq!(lower(&call, &shape, 0).map(|lowered| lowered.workspace), Ok(0));
+}
+
+#[test]
+fn what_fills_unused_places_is_passed_on() {
+    let value = core::array::from_fn(|i| i as u8 + 1);
+    let fill = Some(Fill { key: 0xABCD, value, index: -3 });
+    let params = lowered(&DeviceCall { fill, ..CALL }).unwrap();
+    assert!(params.flags.contains(Flags::FILL));
+    assert_eq!((params.fill_key, params.fill_index), (0xABCD, -3));
+    assert_eq!(params.fill_value_lo.to_le_bytes(), value[..8]);
+    assert_eq!(params.fill_value_hi.to_le_bytes(), value[8..]);
+}
+
+/// Kernels sanitize what the host has not seen.
+#[test]
+fn a_call_is_checked_only_if_all_is_known() {
+    let sizes = SegmentsForm::Rows { count: 3, size: each(5, 3, 5), pitch: None };
+    for (call, checked) in [
+        (CALL, true),
+        (DeviceCall { k: each(6, 3, 2), ..CALL }, false),
+        (DeviceCall { segments: sizes, ..CALL }, false),
+    ] {
+        assert_eq!(lowered(&call).unwrap().flags.contains(Flags::CHECKED), checked);
+    }
+}
+
+/// One number for all segments is read if there is a segment.
+#[test]
+fn a_deferred_number_is_there_for_the_first_segment() {
+    let deferred = |len| {
+        let integers = Integers { region: region(6, len), scalar: ScalarType::U32 };
+        Number { source: NumberSource::Deferred(integers), lo: 0, hi: 2 }
+    };
+    let of = |count, len| {
+        let segments = SegmentsForm::Rows { count, size: known(5), pitch: None };
+        DeviceCall { segments, k: deferred(len), ..CALL }
+    };
+    lowered(&of(3, 1)).unwrap();
+    lowered(&of(0, 0)).unwrap();
+    too_short(&of(1, 0), BufferName::Ks, 1);
+}
+
+#[test]
+fn what_needs_further_kernels() {
+    let some = Some(region(4, 3));
+    assert!(!KthRegions { keys: some, ..KthRegions::NONE }.counts());
+    assert!(KthRegions { better: some, ..KthRegions::NONE }.counts());
+    assert!(KthRegions { ties: some, ..KthRegions::NONE }.counts());
+    let kth = KthRegions { keys: some, better: None, ties: Some(region(5, 3)) };
+    let call = DeviceCall { kth, ..CALL };
+    let lowered = lower(&call, &DeviceShape::of(&call).unwrap(), 0).unwrap();
+    assert_eq!(lowered.kth, [4 << 20, 0, 5 << 20]);
+
+    let mask = Some((Integers { region: region(4, 3), scalar: ScalarType::U32 }, TableRows::Shared));
+    assert!(EligibleKeys { nans: NanOrder::Last, ..EligibleKeys::ALL }.keeps_indices());
+    assert!(!EligibleKeys { mask, ..EligibleKeys::ALL }.keeps_indices());
+    assert!(!EligibleKeys { first: 1, ..EligibleKeys::ALL }.keeps_indices());
+    assert!(!EligibleKeys { last: 1, ..EligibleKeys::ALL }.keeps_indices());
+}
+
+#[test]
+fn what_may_be_selected_reaches_the_kernel() {
+    let words = |len| Integers { region: region(4, len), scalar: ScalarType::U32 };
+    let size = known(70);
+    let call = DeviceCall {
+        keys: region(1, 210),
+        segments: SegmentsForm::Rows { count: 3, size, pitch: None },
+        ..CALL
+    };
+    for (mask, address, words, pitch) in [
+        (None, 0, 0, 0),
+        (Some((words(3), TableRows::Shared)), 4 << 20, 3, 0),
+        (Some((words(9), TableRows::Divided)), 4 << 20, 3, 3),
+    ] {
+        let eligible = EligibleKeys { mask, first: 1, last: 2, ..EligibleKeys::ALL };
+        let call = DeviceCall { eligible, ..call };
+        let lowered = lower(&call, &DeviceShape::of(&call).unwrap(), 0).unwrap();
+        let expected =
+            abi::Eligibility { mask: address, words, pitch, first: 1, last: 2, ..abi::Eligibility::ALL };
+        assert_eq!(lowered.eligible, expected);
+    }
+}
+
+/// The mask of segments whose lengths only the device knows may end before the longest segment that there could be.
+#[test]
+fn masks_are_checked_where_the_lengths_are_known() {
+    let mask = Some((Integers { region: region(4, 1), scalar: ScalarType::U32 }, TableRows::Shared));
+    let eligible = EligibleKeys { mask, ..EligibleKeys::ALL };
+    let offsets = Integers { region: region(5, 4), scalar: ScalarType::U32 };
+    let ragged = SegmentsForm::Ragged { offsets, max_length: None };
+    let rows = SegmentsForm::Rows { count: 3, size: known(70), pitch: None };
+    let shape = |segments| DeviceShape::of(&DeviceCall { keys: region(1, 210), segments, eligible, ..CALL });
+    assert_eq!(shape(ragged).unwrap().mask_words, 1);
+    assert!(shape(rows).is_err());
+}
+
+/// A row that is filled may be far longer than its segment.
+#[test]
+fn filled_items_count_as_written() {
+    let written = |fill| {
+        let contract = Contract { ordering: OutputOrdering::SortedByIndex, ..Contract::WEAKEST };
+        let (keys_out, payload) = (Some(region(2, 3000)), PayloadRegions::None);
+        let call = DeviceCall { k: known(1000), contract, keys_out, payload, fill, ..CALL };
+        DeviceShape::of(&call).unwrap().output_len
+    };
+    assert_eq!([None, Some(Fill { key: 0, value: [0; 16], index: -1 })].map(written), [5, 1000]);
+}

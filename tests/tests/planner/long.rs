@@ -1,0 +1,127 @@
+//! Longer segments.
+
+use crate::{AMPERE, choice};
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Launch, Planner};
+use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
+use cluster_topk_abi::selector::Backend;
+use cluster_topk_abi::selector::BackendOverride::{Automatic, ForceBaseline, ForceCluster, ForceGrid};
+
+fn demand(segments: u64, size: u64, k: u64, sorts: bool) -> Demand {
+    Demand { sorts, ..Demand::rows(KeyWidth::W32, segments, size, k) }
+}
+
+#[test]
+fn plans_say_why() {
+    let (short, long) =
+        ("the baseline covers the longest segment", "longer segments than the baseline covers");
+    for (planner, size, forced, backend, why) in [
+        (Planner::H200, 16_384, Automatic, Backend::Baseline, short),
+        (AMPERE, 16_384, Automatic, Backend::Baseline, short),
+        (Planner::H200, 16_384, ForceBaseline, Backend::Baseline, "forced"),
+        (Planner::H200, 16_385, Automatic, Backend::Cluster, long),
+        (Planner::H200, 1, ForceCluster, Backend::Cluster, "forced"),
+        (AMPERE, 16_385, Automatic, Backend::Grid, long),
+        (Planner::H200, 1, ForceGrid, Backend::Grid, "forced"),
+    ] {
+        let choice = planner.choose(&demand(1, size, 1, false), forced, 0).unwrap();
+        assert_eq!((choice.launch.family.words().1, choice.why), (backend, why));
+    }
+}
+
+/// `benches/tests/fit.rs` has more of them, with their times.
+#[test]
+fn the_grid_takes_few_long_segments_and_many_with_small_k() {
+    for (segments, size, k, by_grid) in [
+        (1, 1 << 17, 1024, false),
+        (1, 1 << 24, 1024, true),
+        (8, 1 << 24, 1024, true),
+        (16, 1 << 20, 1024, true),
+        (256, 1 << 17, 1024, false),
+        (128, 1 << 20, 1024, false),
+        (264, 1 << 15, 256, true),
+        (263, 1 << 15, 256, false),
+        (264, 1 << 15, 2048, false),
+    ] {
+        let family = choice(&Planner::H200, &demand(segments, size, k, false)).launch.family;
+        assert_eq!(family.words().1 == Backend::Grid, by_grid, "{segments} x {size}, {k}");
+    }
+}
+
+/// From two segments for each multiprocessor on, unless a small block cannot sort what it selects.
+#[test]
+fn many_segments_get_a_small_block_each() {
+    for (segments, size, k, sorts, family) in [
+        (263, 1 << 17, 2048, false, Family::SampledCooperative),
+        (264, 1 << 17, 2048, false, Family::SampledBlock),
+        (264, 1 << 17, 1024, true, Family::SampledBlock),
+        (264, 1 << 17, 1025, true, Family::SampledCooperative),
+        // What there is no key for needs no room to sort.
+        (264, 1000, 1 << 20, true, Family::SampledBlock),
+    ] {
+        assert_eq!(
+            AMPERE.choose(&demand(segments, size, k, sorts), ForceGrid, 0).unwrap().launch.family,
+            family
+        );
+    }
+}
+
+/// Otherwise a few such segments would be held in registers, or go to radix clusters of 16 blocks.
+#[test]
+fn clusters_of_a_forced_width_sample() {
+    for (width, len) in [1, 2, 4, 8].into_iter().flat_map(|width| [(width, 1 << 16), (width, 1 << 20)]) {
+        let planner = Planner {
+            policy: ClusterPolicy { forced_width: Some(width), ..ClusterPolicy::DEFAULT },
+            ..Planner::H200
+        };
+        let launch = planner.choose(&demand(2, len, 64, false), ForceCluster, 0).unwrap().launch;
+        assert_eq!((launch.family, launch.shape.cluster_width), (Family::SampledCluster, width));
+    }
+}
+
+/// 8 blocks to a segment that the launch does not ask for, and no more shared memory than anyone may have.
+#[test]
+fn a_portable_launch_is_an_ordinary_one() {
+    let policy = ClusterPolicy { sizing: ClusterSizing::Portable, ..ClusterPolicy::DEFAULT };
+    assert_eq!(
+        choice(&Planner { policy, ..Planner::H200 }, &demand(1, 1 << 24, 1024, false)).launch.kernel.entry,
+        "radix_resident_32_portable"
+    );
+    let limits = DeviceLimits {
+        smem_per_block_optin_bytes: 0,
+        max_cluster_width: 0,
+        multiprocessors: 1,
+        ..DeviceLimits::H200
+    };
+    for width in KeyWidth::ALL {
+        let demand = Demand::rows(width, (1 << 28) - 1, i32::MAX as u64, 64);
+        let shape = Planner { policy, limits, ..Planner::H200 }
+            .cluster_radix(&demand, |_| unreachable!("nobody is asked"))
+            .unwrap()
+            .shape;
+        assert_eq!((shape.cluster_width, shape.blocks), (1, i32::MAX as u32 - 7));
+        assert!(shape.shared_bytes <= 48 << 10, "{shape:?}");
+    }
+}
+
+#[test]
+fn a_search_becomes_a_launch() {
+    let planner = Planner {
+        policy: ClusterPolicy { min_chunks_per_block: 2, ..ClusterPolicy::DEFAULT },
+        ..Planner::H200
+    };
+    let of = |demand: &Demand| {
+        planner.cluster_radix(demand, |shape| shape.cluster_width * shape.cluster_width).unwrap()
+    };
+    let Launch { shape, params, radix, .. } = of(&demand((1 << 27) - 1, 131_072, 64, false));
+    assert_eq!((shape.cluster_width, shape.threads, shape.blocks), (16, 512, 16 * ((1 << 27) - 1)));
+    assert_eq!(shape.shared_bytes, radix.unwrap().shape.dynamic_smem_bytes);
+    // 32 chunks over 16 blocks; three chunks are one block's, since two are needed to join.
+    assert_eq!((params.stages, params.single_block_max_seg_size, params.min_chunks_per_block), (3, 8192, 2));
+    // A row has no more items than its segment has keys.
+    assert_eq!(
+        [(100, true), (5, true), (100, false)]
+            .map(|(size, sorts)| of(&demand(1, size, 7, sorts)).params.listed),
+        [7, 5, 0]
+    );
+}

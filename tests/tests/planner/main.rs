@@ -1,0 +1,117 @@
+//! The planner: every launch fits its kernel, every kernel has a launch, and the thresholds between families.
+
+mod long;
+mod short;
+mod sort;
+
+use cluster_topk_abi::arch::ComputeCapability;
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{Choice, Demand, DeviceLimits, Family, KernelName, Launch, Planner};
+use cluster_topk_abi::selector::{Backend, BackendOverride};
+use cluster_topk_device::{KERNELS, Kernel};
+use std::collections::BTreeSet;
+
+const AMPERE: Planner = Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 };
+
+#[track_caller]
+fn built(name: KernelName) -> &'static Kernel {
+    let kernel = KERNELS.iter().find(|kernel| kernel.entry == name.entry && kernel.module == name.module);
+    kernel.unwrap_or_else(|| panic!("{name:?} is not built"))
+}
+
+fn choice(planner: &Planner, demand: &Demand) -> Choice {
+    planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap()
+}
+
+/// Each family is forced in turn, on the GPUs with the most and with the least shared memory.
+#[test]
+fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
+    let small =
+        DeviceLimits { smem_per_block_optin_bytes: 99 << 10, multiprocessors: 20, ..DeviceLimits::H200 };
+    let long = [16_385, 20_000, 1 << 15, 1 << 17, 1 << 18, 1 << 20, 1 << 30];
+    let sizes: Vec<u64> =
+        (0..=16_384).step_by(31).chain([32, 64, 1024, 1025, 4096, 8192, 16_384]).chain(long).collect();
+    let mut used = BTreeSet::new();
+    for planner in
+        [Planner::H200, Planner { limits: small, ..Planner::H200 }, Planner { limits: small, ..AMPERE }]
+    {
+        for (width, &size) in
+            KeyWidth::ALL.into_iter().flat_map(|width| sizes.iter().map(move |size| (width, size)))
+        {
+            for segments in [1, 3, 40, 133, 5000, 1 << 20] {
+                for (k, sorts) in
+                    [(1, true), (8, false), (200, false), (2048, true), (100_000, false), (size, true)]
+                {
+                    let demand = Demand { sorts, ..Demand::rows(width, segments, size, k) };
+                    let forced =
+                        Family::ALL.iter().map(|&family| Planner { forced: Some(family), ..planner });
+                    for Choice { launch, sort, demand, .. } in
+                        forced.chain([planner]).map(|planner| choice(&planner, &demand))
+                    {
+                        check(&planner, &demand, &launch);
+                        used.extend(
+                            sort.map(|sort| sort.kernel.entry).into_iter().chain([launch.kernel.entry]),
+                        );
+                    }
+                }
+            }
+        }
+    }
+    let others = ["compact", "shard_candidates", "route", "map_indices"];
+    let selecting = KERNELS
+        .iter()
+        .map(|kernel| kernel.entry)
+        .filter(|entry| !others.iter().any(|other| entry.starts_with(other)));
+    assert_eq!(selecting.filter(|entry| !used.contains(entry)).collect::<Vec<_>>(), [""; 0]);
+}
+
+fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
+    let (Launch { family, shape, params, .. }, kernel, limits) =
+        (*launch, built(launch.kernel), planner.limits);
+    let holds = |fact: bool| assert!(fact, "{demand:?} {launch:?}");
+    holds(kernel.max_threads == shape.threads && shape.blocks > 0);
+    holds(shape.shared_bytes <= limits.smem_per_block_optin_bytes);
+    holds(kernel.needs_cluster == (family.words().1 == Backend::Cluster || family == Family::BlockPipelined));
+    holds(!kernel.needs_cluster || planner.capability.cluster_capable());
+    holds(launch.zeroed_bytes <= launch.workspace_bytes);
+    let covers = u64::from(params.members) * u64::from(launch.block_keys) >= demand.max_segment_size;
+    let has_groups = u64::from(shape.blocks) == demand.num_segments * u64::from(params.members);
+    match family {
+        Family::Subwarp | Family::Warp => {
+            let lanes = if family == Family::Warp { 32 } else { 4 << u32::from(launch.block_keys > 128) };
+            holds(covers && u64::from(shape.blocks * (shape.threads / lanes)) >= demand.num_segments);
+        }
+        Family::Block | Family::BlockOfMoreThreads => {
+            holds(covers && has_groups && shape.shared_bytes <= 96 << 10)
+        }
+        Family::BlockPipelined => {
+            let next =
+                cluster_topk_abi::policy::StageMemory::of(demand.key_width.bytes(), launch.block_keys).bytes;
+            holds(
+                covers
+                    && shape.blocks == kernel.min_blocks * limits.multiprocessors
+                    && limits.have_room(kernel.min_blocks, shape.shared_bytes),
+            );
+            holds(params.selecting_bytes % 16 == 0 && params.selecting_bytes + next == shape.shared_bytes);
+        }
+        Family::HeldClusterShort | Family::HeldCluster | Family::HeldClusterLong | Family::SampledCluster => {
+            holds(covers && has_groups && shape.cluster_width == params.members);
+            holds(params.candidates > 0 && params.listed == demand.items());
+        }
+        Family::HeldWorkspace | Family::DelegatesWorkspace => {
+            holds(has_groups && shape.blocks <= limits.multiprocessors && params.listed == demand.items());
+            holds(launch.second_blocks.is_some() && (covers || family == Family::DelegatesWorkspace));
+        }
+        Family::SampledBlock | Family::SampledCooperative => {
+            holds(
+                params.groups * params.members == shape.blocks
+                    && launch.is_cooperative == (params.members > 1),
+            );
+            holds(params.members == 1 || shape.blocks <= kernel.min_blocks * limits.multiprocessors);
+            holds(
+                params.candidates >= demand.sorted().max(shape.threads) && params.listed >= demand.sorted(),
+            );
+        }
+        Family::ClusterRadix => holds(has_groups && kernel.min_blocks == planner.policy.min_blocks_per_sm),
+    }
+}

@@ -1,0 +1,106 @@
+//! Segments that one block holds.
+
+use crate::{AMPERE, choice};
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Launch, LaunchShape, Loads, Planner};
+use cluster_topk_abi::policy::WarpMemory;
+use cluster_topk_abi::selector::BackendOverride;
+
+fn demand(key_width: KeyWidth, segments: u64, size: u64, k: u64) -> Demand {
+    Demand { sorts: k.is_multiple_of(2), ..Demand::rows(key_width, segments, size, k) }
+}
+
+/// On a device that has `bulk_copies` or not.
+fn launch(demand: &Demand, bulk_copies: bool, limits: &DeviceLimits) -> Option<Launch> {
+    let planner = Planner { limits: *limits, ..if bulk_copies { Planner::H200 } else { AMPERE } };
+    Some(planner.choose(demand, BackendOverride::ForceBaseline, 0).ok()?.launch)
+}
+
+/// Blocks read ahead if there are more segments than run at once, if bulk copies can read them, and if shared memory has room for as many
+/// blocks as registers.
+#[test]
+fn when_blocks_read_ahead() {
+    let reads_ahead = |demand: &Demand, overlaps, limits: &DeviceLimits| {
+        launch(demand, overlaps, limits).unwrap().kernel.entry.contains("pipelined")
+    };
+    let many = demand(KeyWidth::W32, 265, 16_384, 256);
+    assert!(reads_ahead(&many, true, &DeviceLimits::H200));
+    assert!(!reads_ahead(&many, false, &DeviceLimits::H200));
+    assert!(!reads_ahead(&Demand { is_known: false, ..many }, true, &DeviceLimits::H200));
+    assert!(!reads_ahead(&Demand { num_segments: 264, ..many }, true, &DeviceLimits::H200));
+    assert!(!reads_ahead(&Demand { loads: Loads::Plain, ..many }, true, &DeviceLimits::H200));
+    assert!(!reads_ahead(&Demand { max_k: 16_384, sorts: false, ..many }, true, &DeviceLimits::H200));
+    assert!(!reads_ahead(&Demand { key_width: KeyWidth::W8, ..many }, true, &DeviceLimits::H200));
+    assert!(!reads_ahead(&Demand { max_segment_size: 4096, ..many }, true, &DeviceLimits::H200));
+    let small = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
+    assert!(!reads_ahead(&many, true, &small));
+}
+
+#[test]
+fn many_short_segments_with_small_k_share_warps() {
+    let of = |demand| launch(&demand, false, &DeviceLimits::H200).unwrap();
+    let many = demand(KeyWidth::W32, 8448, 256, 8);
+    for (demand, entry) in [
+        (many, "subwarp_32x256"),
+        (Demand { max_segment_size: 129, ..many }, "subwarp_32x256"),
+        (Demand { max_segment_size: 128, ..many }, "subwarp_32x128"),
+        (Demand { max_segment_size: 8, max_k: 100, ..many }, "subwarp_32x64"),
+        (Demand { max_segment_size: 257, ..many }, "warp_32x16"),
+        (Demand { num_segments: 8447, ..many }, "warp_32x8"),
+        (Demand { max_k: 6, ..many }, "subwarp_32x256"),
+        (Demand { max_k: 5, ..many }, "warp_32x8"),
+        (Demand { max_segment_size: 128, max_k: 1, ..many }, "subwarp_32x128"),
+        (Demand { key_width: KeyWidth::W64, ..many }, "warp_64x8"),
+        (Demand { max_k: 9, ..many }, "warp_32x8"),
+        (Demand { loads: Loads::Plain, ..many }, "warp_32x8"),
+    ] {
+        assert_eq!(of(demand).kernel.entry, entry, "{demand:?}");
+    }
+    let shape = LaunchShape { blocks: 529, threads: 128, shared_bytes: 1792, cluster_width: 1 };
+    assert_eq!(of(Demand { num_segments: 8449, ..many }).shape, shape);
+}
+
+/// One warp takes long to select many items, or to sort them. To copy all keys it does not.
+#[test]
+fn few_segments_with_large_k_get_a_block_each() {
+    let entry = |segments, size, k, sorts| {
+        let demand = Demand { sorts, ..demand(KeyWidth::W32, segments, size, k) };
+        launch(&demand, false, &DeviceLimits::H200).unwrap().kernel.entry
+    };
+    assert_eq!([entry(528, 1024, 129, false), entry(8, 300, 300, true)], ["block_32x1024_t256"; 2]);
+    assert_eq!(entry(1056, 1024, 129, false), "block_32x1024");
+    let by_warps = [(1057, 1024, 129, false), (528, 1024, 128, true), (8, 1024, 1024, false)];
+    assert_eq!(by_warps.map(|(segments, size, k, sorts)| entry(segments, size, k, sorts)), ["warp_32x32"; 3]);
+}
+
+/// A warp's memory for each warp; more threads where all blocks run at once.
+#[test]
+fn blocks_have_the_memory_and_the_threads_that_they_need() {
+    let of = |segments, size, k| {
+        launch(&demand(KeyWidth::W32, segments, size, k), false, &DeviceLimits::H200).unwrap().shape
+    };
+    let memory = WarpMemory::of(4, 2);
+    let warps = WarpMemory::WARPS_PER_BLOCK;
+    assert_eq!(of(9, 64, 5).shared_bytes, warps * memory.bytes(5, false));
+    assert_eq!(of(9, 64, 6).shared_bytes, warps * memory.bytes(6, true));
+    assert_eq!((of(132, 8192, 5).threads, of(133, 8192, 5).threads), (1024, 256));
+    assert_eq!((of(528, 4096, 5).threads, of(529, 4096, 5).threads), (256, 128));
+}
+
+/// The limit depends on the threads of the kernel that is launched.
+#[test]
+fn others_sort_what_the_launched_block_has_no_room_for() {
+    for (planner, width, segments, entry, most) in [
+        (Planner::H200, KeyWidth::W32, 1, "block_32x16384_t1024", 5150),
+        (AMPERE, KeyWidth::W32, 1000, "block_32x16384", 5160),
+        (AMPERE, KeyWidth::W64, 1000, "block_64x16384", 4625),
+    ] {
+        let of = |k, sorts| choice(&planner, &Demand { sorts, ..demand(width, segments, 16_384, k) });
+        assert_eq!(of(most, true).launch.kernel.entry, entry);
+        assert_eq!(
+            [of(most, true), of(most + 1, true), of(most + 1, false)].map(|choice| choice.sort.is_some()),
+            [false, true, false]
+        );
+    }
+    assert_eq!(launch(&demand(KeyWidth::W32, 1, 16_385, 1), true, &DeviceLimits::H200), None);
+}

@@ -1,0 +1,71 @@
+//! The launch that sorts.
+
+use crate::built;
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Planner, SortLaunch};
+use cluster_topk_abi::policy::{CLUSTER_SORTS_UP_TO, GridPolicy};
+use cluster_topk_abi::selector::BackendOverride;
+
+const FEW: u64 = CLUSTER_SORTS_UP_TO + 64;
+
+fn on(multiprocessors: u32, width: KeyWidth, segments: u64, items: u64, sorts: bool) -> Option<SortLaunch> {
+    let planner = Planner { limits: DeviceLimits { multiprocessors, ..DeviceLimits::H200 }, ..Planner::H200 };
+    let demand = Demand { sorts, ..Demand::rows(width, segments, i32::MAX as u64, items) };
+    let sort = planner.choose(&demand, BackendOverride::ForceCluster, 0).unwrap().sort?;
+    let kernel = built(sort.kernel);
+    assert!(
+        kernel.max_threads == sort.shape.threads
+            && !kernel.needs_cluster
+            && sort.shape.shared_bytes <= 99 << 10,
+        "{sort:?}"
+    );
+    assert_eq!((sort.shape.blocks, sort.shape.cluster_width), (segments as u32 * sort.members, 1));
+    Some(sort)
+}
+
+/// It does not depend on the length of the segments, and there is none for unsorted output or few items.
+#[test]
+fn the_workspace_is_proportional_to_the_items() {
+    for width in KeyWidth::ALL {
+        let of = |segments, items, sorts| on(132, width, segments, items, sorts);
+        assert_eq!([of(7, 1_000_000, false), of(7, 0, true), of(7, CLUSTER_SORTS_UP_TO, true)], [None; 3]);
+        for items in [FEW, FEW + 4096, 4097, 100_000, (1 << 31) - 1] {
+            let [one, many] = [200, 1000].map(|segments| of(segments, items, true).unwrap().workspace_bytes);
+            assert_eq!(many, 5 * one);
+            assert!((4 * items..=24 * items + 30).contains(&(one / 200)));
+        }
+    }
+}
+
+/// Segments share the multiprocessors, a block has at least 512 items, and a group no more members than its exchange has room for.
+#[test]
+fn groups_are_as_large_as_it_pays() {
+    for width in KeyWidth::ALL {
+        for (segments, items, multiprocessors, members) in [
+            (1, 100_000, 132, 132),
+            (3, 100_000, 132, 44),
+            (66, 100_000, 132, 2),
+            (67, 100_000, 132, 1),
+            (7, FEW, 132, 1),
+            (1, 4096, 132, 1),
+            (1, 5000, 132, 9),
+            (4, 20_000, 132, 33),
+            (1, 1 << 30, 10_000, 512),
+        ] {
+            let sort = on(multiprocessors, width, segments, items, true).unwrap();
+            assert_eq!(sort.members, members, "{segments} × {items}");
+            assert!(
+                sort.exchange >= sort.rows.bytes(segments)
+                    && sort.workspace_bytes - sort.exchange <= 30_000 * segments
+            );
+        }
+    }
+    // Each group has an exchange of its own, with a histogram of four bytes a bucket for each of several barriers.
+    let exchange = |segments| {
+        on(132, KeyWidth::W32, segments, 100_000, true)
+            .map(|sort| sort.workspace_bytes - sort.exchange)
+            .unwrap()
+    };
+    assert_eq!(exchange(3), 3 * exchange(1));
+    assert!(exchange(1) >= 2 * 4 * u64::from(GridPolicy::DEFAULT.buckets));
+}
