@@ -44,7 +44,7 @@ enum Command {
     Plan(plan::Command),
     /// Plot the measurements in a CSV file.
     Plot(plot::Plot),
-    /// Run the kernels in the emulator with new seeds, for a given time.
+    /// Run all tests with all their seeds, check every kernel for every architecture, then try new seeds for a given time.
     Soak(soak::Soak),
     /// Build the GPU benchmark with other block sizes, occupancies or chunk sizes, to compare them in one run.
     Sweep(sweep::Sweep),
