@@ -88,19 +88,18 @@ kernels! {
     any "block" "x4096", 128: block::run::<K, 32, 4, 128>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 3;
     any "block" "x8192", 256: block::run::<K, 32, 4, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 2;
     any "block" "x16384", 512: block::run::<K, 32, 4, 512>[KernelParams], 8 => 2, 16 => 2, 32 => 2, 64 => 1;
-    any "block" "x1024_t256", 256: block::run::<K, 4, 1, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "block" "x2048_t256", 256: block::run::<K, 8, 1, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "block" "x4096_t256", 256: block::run::<K, 16, 2, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 3;
-    any "block" "x8192_t1024", 1024: block::run::<K, 8, 2, 1024>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    any "block" "x16384_t1024", 1024: block::run::<K, 16, 4, 1024>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    cluster "block_pipelined" "x8192", 128: block::pipelined::run::<K, 64, 8, 128>[KernelParams], 16 => 4, 32 => 4, 64 => 2;
-    cluster "block_pipelined" "x16384", 256: block::pipelined::run::<K, 64, 8, 256>[KernelParams], 16 => 2, 32 => 2, 64 => 1;
+    any "block" "x1024_t256", 256: block::run::<K, 4, 1, 256>[KernelParams], 16 => 4, 32 => 4;
+    any "block" "x2048_t256", 256: block::run::<K, 8, 1, 256>[KernelParams], 16 => 4, 32 => 4;
+    any "block" "x4096_t256", 256: block::run::<K, 16, 2, 256>[KernelParams], 16 => 4, 32 => 4;
+    any "block" "x8192_t1024", 1024: block::run::<K, 8, 2, 1024>[KernelParams], 16 => 1, 32 => 1;
+    any "block" "x16384_t1024", 1024: block::run::<K, 16, 4, 1024>[KernelParams], 16 => 1, 32 => 1;
+    cluster "block_pipelined" "x8192", 128: block::pipelined::run::<K, 64, 8, 128>[KernelParams], 16 => 4, 32 => 4;
+    cluster "block_pipelined" "x16384", 256: block::pipelined::run::<K, 64, 8, 256>[KernelParams], 16 => 2, 32 => 2;
 
     // The keys of a thread.
-    cluster "held_cluster" "x8", 512: gather::held_cluster::run::<K, 8, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
-    cluster "held_cluster" "x32", 512: gather::held_cluster::run::<K, 32, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    cluster "held_cluster" "x64", 512: gather::held_cluster::run::<K, 64, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
-    cluster "held_cluster" "x4", 512: gather::held_cluster::run::<K, 4, 4, 512>[KernelParams], 64 => 1;
+    cluster "held_cluster" "x8", 512: gather::held_cluster::run::<K, 8, 8, 512>[KernelParams], 16 => 1, 32 => 1;
+    cluster "held_cluster" "x32", 512: gather::held_cluster::run::<K, 32, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
+    cluster "held_cluster" "x64", 512: gather::held_cluster::run::<K, 64, 8, 512>[KernelParams], 16 => 1, 32 => 1;
     cluster "held_cluster" "x16", 512: gather::held_cluster::run::<K, 16, 8, 512>[KernelParams], 64 => 1;
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[KernelParams], 64 => 1;

@@ -1,21 +1,12 @@
 //! The device code of cluster-topk.
 //!
-//! Layers, lowest first:
-//!
-//! * `arch`: what the hardware does, one concept per file. The only place with `asm!` and LLVM intrinsics.
-//! * `primitives`: scans, reductions and searches by a warp or a block, in terms of `arch`.
-//! * `group` and `source`: the thread blocks that work on a segment together, and where each reads its keys.
-//! * `stages`: the steps of a selection, for any group and any source.
-//! * [`top_k`]: the same for kernels in this crate that compute their keys.
-//! * `agents`: what a warp, a block, a cluster or a group does for its segments, in terms of these.
-//! * [`kernels`]: the entry points, each an agent with its compile-time parameters chosen, and the table of their
-//!   launch bounds.
+//! Start at [`select`], the five algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes the layers.
 //!
 //! # How it is compiled
 //!
 //! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` twice: for sm_80 the kernels that every newer GPU runs, too, and,
 //! with the feature `cluster`, for sm_90 those that need clusters. Elsewhere the crate is an ordinary library without entry points: the
-//! build tool reads [`KERNELS`] from it, and tests run the agents in a launch of the `cluster-topk-emulate` crate.
+//! build tool reads [`KERNELS`] from it, and tests run the kernels' functions in a launch of the `cluster-topk-emulate` crate.
 //!
 //! # Rules for code above `arch`
 //!

@@ -14,8 +14,8 @@ pub struct LaunchParams {
     pub listed: u32,
     /// Which launch this is, if candidates go through the workspace.
     pub step: Step,
-    /// Bytes of shared memory with which a warp or a pipelined block selects, a multiple of 16. The next warp's memory follows, or the block's
-    /// [next keys](crate::policy::StageMemory).
+    /// Bytes of shared memory with which a warp or a block selects, a multiple of 16. Behind them lie the next warp's, a pipelined block's
+    /// [next keys](crate::policy::StageMemory), or the [lists](crate::policy::ClusterLists) of a cluster.
     pub selecting_bytes: u32,
     /// Cluster radix: the chunks that the shared memory of a block [holds](crate::layout).
     pub stages: u32,

@@ -13,7 +13,7 @@ pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
 
 /// More threads, which finish a segment sooner.
 pub(super) fn of_more_threads(_: &Planner, demand: &Demand) -> Option<Launch> {
-    let tile = baseline_tile_for(demand.max_segment_size)?;
+    let tile = baseline_tile_for(demand.max_segment_size).filter(|_| demand.has_all_forms())?;
     let kernel = kernel_among!(demand.key_width, "block", tile.capacity, 1024 "_t256", 2048 "_t256", 4096 "_t256", 8192 "_t1024", 16384 "_t1024");
     of(Family::BlockOfMoreThreads, kernel, demand, tile.capacity, tile.threads_if_few)
 }

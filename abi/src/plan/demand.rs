@@ -88,6 +88,11 @@ impl Demand {
         OrderMemory::of(policy.order(), word_bytes(self.key_width), items).bytes.next_multiple_of(16)
     }
 
+    /// Whether all forms of the kernels are compiled for its keys. Those of 8 and 64 bits are rare, and have one.
+    pub(super) const fn has_all_forms(&self) -> bool {
+        matches!(self.key_width, KeyWidth::W16 | KeyWidth::W32)
+    }
+
     pub(super) const fn len(&self) -> u32 {
         arith::min(self.max_segment_size, crate::MAX_SEGMENT_SIZE) as u32
     }

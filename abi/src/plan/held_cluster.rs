@@ -19,6 +19,7 @@ pub(super) fn long(planner: &Planner, demand: &Demand) -> Option<Launch> {
 /// None unless k is small, the clusters hold the segments, and all run at once. Those of a forced width may take turns.
 fn of(family: Family, tile: RegisterTile, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
+    (family == Family::HeldCluster || demand.has_all_forms()).then_some(())?;
     let (k, len) = (demand.items(), demand.len());
     let widest = planner.gathering_width(demand)?;
     let candidates = |width| ClusterLists::candidates(SegmentLines::of(len, 0, width), k, len);
@@ -41,15 +42,17 @@ fn of(family: Family, tile: RegisterTile, planner: &Planner, demand: &Demand) ->
         .filter(runs_at_once)
         .or_else(|| narrowest(tile.max_bounded()).filter(runs_at_once))?;
     let candidates = ClusterLists::row_len(candidates(width));
-    let shared_bytes = ClusterLists::of_tile(tile, width, candidates, k).bytes;
-    let kernel = kernel_among!(demand.key_width, "held_cluster", tile.keys_per_thread, 4, 8, 16, 32, 64);
+    let ClusterLists { headers: selecting_bytes, bytes: shared_bytes, .. } =
+        ClusterLists::of_tile(tile, width, candidates, k);
+    let kernel = kernel_among!(demand.key_width, "held_cluster", tile.keys_per_thread, 8, 16, 32, 64);
     let shape = LaunchShape {
         blocks: demand.num_segments as u32 * width,
         threads: tile.threads,
         shared_bytes,
         cluster_width: width,
     };
-    let params = LaunchParams { members: width, candidates, listed: k, ..LaunchParams::NONE };
+    let params =
+        LaunchParams { members: width, candidates, listed: k, selecting_bytes, ..LaunchParams::NONE };
     (shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch::of(
         family,
         kernel,

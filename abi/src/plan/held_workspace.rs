@@ -29,7 +29,11 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
     let params = LaunchParams { groups: segments, members: blocks, listed: k, ..LaunchParams::NONE };
     (shape.shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch {
         second_blocks: Some(segments),
-        workspace_bytes: GridTileWorkspace::segment_bytes(tile.word_bytes, blocks) * u64::from(segments),
+        workspace_bytes: GridTileWorkspace::segment_bytes(
+            tile.word_bytes,
+            blocks,
+            GridTileWorkspace::ROW_LEN,
+        ) * u64::from(segments),
         time: Some(limits.costs.grid_tile),
         ..Launch::of(
             Family::HeldWorkspace,

@@ -10,12 +10,13 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let widest = planner.gathering_width(demand).filter(|_| demand.sorted() <= ClusterFilter::SORTS_UP_TO)?;
     let launch = |width: u32| {
         let candidates = ClusterFilter::row_len(demand.key_width, k, len, width);
-        let shared_bytes =
-            ClusterLists::of_filter(ClusterFilter::of(demand.key_width), width, candidates, k).bytes;
+        let ClusterLists { headers: selecting_bytes, bytes: shared_bytes, .. } =
+            ClusterLists::of_filter(ClusterFilter::of(demand.key_width), width, candidates, k);
         let blocks = i32::try_from(demand.num_segments.checked_mul(width.into())?).ok()? as u32;
         let shape =
             LaunchShape { blocks, threads: ClusterFilter::THREADS, shared_bytes, cluster_width: width };
-        let params = LaunchParams { members: width, candidates, listed: k, ..LaunchParams::NONE };
+        let params =
+            LaunchParams { members: width, candidates, listed: k, selecting_bytes, ..LaunchParams::NONE };
         let launch = Launch::of(
             Family::SampledCluster,
             kernel_for!(demand.key_width, "sampled_cluster"),

@@ -35,18 +35,15 @@ impl BaselineTile {
     }
 
     /// The threads of a block of the kernel that overlaps reading and selecting, and how many blocks share a multiprocessor. `None` if there is no such
-    /// kernel for keys of this width: shorter segments have enough blocks for some to read while others select, and short keys are read fast.
+    /// kernel for keys of this width: shorter segments have enough blocks for some to read while others select.
     ///
     /// A thread holds 64 keys. For one segment after another that takes less time than twice as many threads.
     #[must_use]
     pub const fn pipelined(self, width: KeyWidth) -> Option<(u32, u32)> {
         let threads = self.capacity / 64;
         match width {
-            _ if self.capacity <= 4096 => None,
-            KeyWidth::W8 => None,
-            KeyWidth::W16 | KeyWidth::W32 => Some((threads, 512 / threads)),
-            // The keys take twice as many registers.
-            KeyWidth::W64 => Some((threads, 256 / threads)),
+            KeyWidth::W16 | KeyWidth::W32 if self.capacity > 4096 => Some((threads, 512 / threads)),
+            _ => None,
         }
     }
 }

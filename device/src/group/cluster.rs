@@ -1,19 +1,15 @@
 //! The blocks of a thread-block cluster as a [`Group`]: they exchange results through distributed shared memory (sm_90).
-//!
-//! [`BlockTopK`](crate::top_k::BlockTopK) uses it; the library's cluster kernels have a group of their own, in `agents/cluster`.
 
-use super::Group;
-use crate::arch::shared::Shared;
+use super::{Block, Group};
 use crate::arch::{block, cluster, thread};
-use crate::primitives::{Bucket, clear, clear_result, find_bucket, find_bucket_scratch, strided};
+use crate::primitives::{Bucket, clear_result, find_bucket, strided};
 use cluster_topk_abi::policy::GridMemory;
 
 /// A cluster of blocks of `THREADS` threads, whose histograms have `BUCKETS` buckets.
 #[derive(Clone, Copy, Debug)]
 pub struct Cluster<const THREADS: u32, const BUCKETS: u32> {
-    words: Shared<u32>,
-    scratch: Shared<u32>,
-    histogram: Shared<u32>,
+    /// This block alone.
+    pub block: Block<THREADS, BUCKETS>,
 }
 
 impl<const THREADS: u32, const BUCKETS: u32> Cluster<THREADS, BUCKETS> {
@@ -26,12 +22,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Cluster<THREADS, BUCKETS> {
     #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
         // SAFETY: the caller's promise.
-        let words = unsafe { Shared::carve(0, GridMemory::WORDS) };
-        // SAFETY: as above.
-        let scratch = unsafe { Shared::carve(memory.scratch, const { find_bucket_scratch(THREADS) }) };
-        // SAFETY: as above.
-        let histogram = unsafe { Shared::carve(memory.histogram, BUCKETS) };
-        Self { words, scratch, histogram }
+        let block = unsafe { Block::new(memory) };
+        Self { block }
     }
 }
 
@@ -53,14 +45,13 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
 
     #[inline(always)]
     fn count(&self, bucket: u32) {
-        self.histogram.add(bucket, 1);
+        self.block.count(bucket);
     }
 
     #[inline(always)]
     unsafe fn clear(&self) {
-        clear::<THREADS, BUCKETS>(self.histogram);
         // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        unsafe { self.block.clear() };
     }
 
     #[inline(always)]
@@ -73,11 +64,11 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
             let mut sum = 0u32;
             for member in 0..size {
                 // SAFETY: the promise made with the group.
-                sum = sum.wrapping_add(unsafe { self.histogram.at(member) }.load(bucket));
+                sum = sum.wrapping_add(unsafe { self.block.histogram.at(member) }.load(bucket));
             }
             for member in 0..size {
                 // SAFETY: as above.
-                unsafe { self.histogram.at(member) }.store(bucket, sum);
+                unsafe { self.block.histogram.at(member) }.store(bucket, sum);
             }
         }
         // SAFETY: as above.
@@ -89,25 +80,25 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
         // SAFETY: the caller's promise.
         unsafe { block::sync() };
         if thread::index() == 0 {
-            clear_result::<THREADS>(self.scratch);
+            clear_result::<THREADS>(self.block.scratch);
         }
         // SAFETY: as above.
         unsafe { self.sum() };
         // SAFETY: as above. The histogram is complete, and nobody uses the scratch.
-        unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
+        unsafe { find_bucket::<THREADS, BUCKETS>(self.block.histogram, self.block.scratch, k) }
     }
 
     #[inline(always)]
     unsafe fn claim(&mut self, count: u32) -> u32 {
         if thread::index() == 0 {
-            self.words.store(0, count);
+            self.block.words.store(0, count);
         }
         // SAFETY: the caller's promise.
         unsafe { cluster::sync() };
         let mut first = 0u32;
         for member in 0..self.rank() {
             // SAFETY: the promise made with the group.
-            first = first.wrapping_add(unsafe { self.words.at(member) }.load(0));
+            first = first.wrapping_add(unsafe { self.block.words.at(member) }.load(0));
         }
         // Another claim may follow.
         // SAFETY: as above.

@@ -6,12 +6,11 @@
 //! moves the group on to the next area, so that an old one can be zeroed meanwhile. At a barrier each member increments the arrival counter
 //! and waits until all have. So all members must be resident at once, which a cooperative launch guarantees.
 
-use super::Group;
+use super::{Block, Group};
 use crate::arch::global::Global;
-use crate::arch::shared::Shared;
 use crate::arch::{block, fence, thread};
-use crate::primitives::{Bucket, clear, clear_result, find_bucket, find_bucket_scratch, strided};
-use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
+use crate::primitives::{Bucket, clear_result, find_bucket, strided};
+use cluster_topk_abi::policy::{GridMemory, GridWorkspace};
 
 /// A counter of the group, which members add to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,14 +41,11 @@ pub struct Grid<const THREADS: u32, const BUCKETS: u32> {
     /// The number of barriers that the group has passed.
     barriers: u32,
     exchange: Global<u32>,
-    words: Shared<u32>,
-    scratch: Shared<u32>,
-    histogram: Shared<u32>,
+    /// This block alone.
+    pub block: Block<THREADS, BUCKETS>,
 }
 
 impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
-    const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
-
     /// Member `rank` of a group of `size` blocks whose exchange lies at `address`; unused by a group of one.
     ///
     /// # Safety
@@ -62,15 +58,11 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
         // SAFETY: the caller's promise.
         let exchange = unsafe { Global::new(address, words as u64) };
         // SAFETY: as above.
-        let words = unsafe { Shared::carve(0, GridMemory::WORDS) };
-        // SAFETY: as above.
-        let scratch = unsafe { Shared::carve(memory.scratch, const { find_bucket_scratch(THREADS) }) };
-        // SAFETY: as above.
-        let histogram = unsafe { Shared::carve(memory.histogram, BUCKETS) };
-        Self { rank, size, barriers: 0, exchange, words, scratch, histogram }
+        let block = unsafe { Block::new(memory) };
+        Self { rank, size, barriers: 0, exchange, block }
     }
 
-    /// This block as a group of its own.
+    /// The same kind of group, of this block alone.
     #[inline(always)]
     #[must_use]
     pub fn alone(&self) -> Self {
@@ -89,12 +81,6 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
     #[inline(always)]
     fn buckets_of(&self, barrier: u32) -> Global<u32> {
         self.area(barrier).slice(GridWorkspace::COUNTERS.into(), BUCKETS.into())
-    }
-
-    /// This block's histogram.
-    #[inline(always)]
-    pub fn histogram(&self) -> Shared<u32> {
-        self.histogram
     }
 
     /// Reserves `count` places of bucket `bucket` for this block and returns the first. The members' places follow one another from 0 on, in
@@ -159,11 +145,11 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
     pub unsafe fn claim_of(&self, counter: Counter, count: u32) -> u32 {
         if thread::index() == 0 {
             let first = self.area(self.barriers).fetch_add_in_grid(counter as u64, count);
-            self.words.store(CLAIMED, first);
+            self.block.words.store(CLAIMED, first);
         }
         // SAFETY: the caller's promise.
         unsafe { block::sync() };
-        self.words.load(CLAIMED)
+        self.block.words.load(CLAIMED)
     }
 
     /// Which of two buffers, 0 or 1, is in use between the last barrier and the next one.
@@ -223,7 +209,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
             // This thread knows of all writes of the block by the barrier above; the fence releases them with its arrival.
             fence::device();
             let arrived = self.exchange.fetch_add_in_grid(0, 1).wrapping_add(1);
-            self.words.store(IS_LAST, u32::from(arrived == all));
+            self.block.words.store(IS_LAST, u32::from(arrived == all));
             if arrived != all {
                 self.exchange.wait_until(0, |arrived| arrived.wrapping_sub(all) as i32 >= 0);
             }
@@ -231,7 +217,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
         }
         // SAFETY: as above.
         unsafe { block::sync() };
-        self.words.load(IS_LAST) != 0
+        self.block.words.load(IS_LAST) != 0
     }
 }
 
@@ -253,15 +239,13 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Grid<THREADS, BUCKETS> {
 
     #[inline(always)]
     fn count(&self, bucket: u32) {
-        self.histogram.add(bucket, 1);
+        self.block.count(bucket);
     }
 
     #[inline(always)]
     unsafe fn clear(&self) {
-        const { assert!(Self::POLICY.threads.is_power_of_two() && Self::POLICY.buckets.is_power_of_two()) };
-        clear::<THREADS, BUCKETS>(self.histogram);
         // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        unsafe { self.block.clear() };
     }
 
     #[inline(always)]
@@ -269,7 +253,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Grid<THREADS, BUCKETS> {
         if self.size > 1 {
             let sums = self.buckets_of(self.barriers);
             for bucket in strided(thread::index(), BUCKETS, THREADS) {
-                let count = self.histogram.load(bucket);
+                let count = self.block.histogram.load(bucket);
                 if count > 0 {
                     sums.add_in_grid(bucket.into(), count);
                 }
@@ -277,7 +261,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Grid<THREADS, BUCKETS> {
             // SAFETY: the caller's promise; the size is the same in the whole group.
             unsafe { self.sync() };
             for bucket in strided(thread::index(), BUCKETS, THREADS) {
-                self.histogram.store(bucket, sums.load(bucket.into()));
+                self.block.histogram.store(bucket, sums.load(bucket.into()));
             }
             // SAFETY: as above.
             unsafe { block::sync() };
@@ -289,12 +273,12 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Grid<THREADS, BUCKETS> {
         // SAFETY: the caller's promise.
         unsafe { block::sync() };
         if self.size > 1 && thread::index() == 0 {
-            clear_result::<THREADS>(self.scratch);
+            clear_result::<THREADS>(self.block.scratch);
         }
         // SAFETY: as above.
         unsafe { self.sum() };
         // SAFETY: as above. The histogram is complete, and nobody uses the scratch.
-        unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
+        unsafe { find_bucket::<THREADS, BUCKETS>(self.block.histogram, self.block.scratch, k) }
     }
 
     #[inline(always)]

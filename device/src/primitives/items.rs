@@ -1,7 +1,7 @@
 //! Items in shared memory: ordered keys with the indices of their keys, to be ranked or sorted.
 
 use super::ordered_key::OrderedKey;
-use super::ties::Ties;
+use super::ties::Preference;
 use crate::arch::Scalar;
 use crate::arch::shared::Shared;
 
@@ -124,8 +124,8 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
     /// index; `k` or more if it is not one of them. Of the items that tie at the `k`-th ordered key those that `ties`
     /// prefers are selected. Any thread.
     #[inline(always)]
-    pub fn place_among_best(self, own: u32, count: u32, k: u32, ties: Ties) -> u32 {
-        if W::BYTES == 4 && ties == Ties::SMALLER_INDEX {
+    pub fn place_among_best(self, own: u32, count: u32, k: u32, preference: Preference) -> u32 {
+        if W::BYTES == 4 && !preference.is_reversed() {
             return self.rank(own, count);
         }
         let (ordered, index) = (self.ordered(own), self.index(own));
@@ -140,7 +140,7 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
         }
         let selected = k.saturating_sub(better).min(equal);
         // The ties with the smallest indices are left out where larger ones are preferred.
-        let left_out = if ties == Ties::LARGER_INDEX { equal.wrapping_sub(selected) } else { 0 };
+        let left_out = if preference.is_reversed() { equal.wrapping_sub(selected) } else { 0 };
         if smaller < left_out { u32::MAX } else { better.wrapping_add(smaller).wrapping_sub(left_out) }
     }
 

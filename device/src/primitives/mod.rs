@@ -1,9 +1,9 @@
-//! What the agents share: a segment and its output row, keys as ordered integers, and what a warp or a block computes together, in terms of
+//! What the kernels share: a segment, keys as ordered integers, and what a warp or a block computes together, in terms of
 //! [`crate::arch`].
 //!
 //! | for | modules |
 //! | --- | --- |
-//! | a segment | [`segment`], [`output`] |
+//! | a segment | [`segment`] |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
 //! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`] |

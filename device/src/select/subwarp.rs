@@ -1,11 +1,11 @@
 //! Selects up to 8 of up to 256 contiguous keys with a [subwarp], so that one warp serves four or eight segments. Expert routing has such shapes.
 //!
 //! 1. *Load* the keys into registers, 16 bytes at a time if they are aligned.
-//! 2. *Find the k-th key* exactly, with a sorting network. Unlike [`warp_select`](super::warp), this needs no bound and no fallback.
+//! 2. *Find the k-th key* exactly, with a sorting network. Unlike [`warp`](super::warp), this needs no bound and no fallback.
 //! 3. *List* the indices of the selected keys in shared memory. Ties are always selected by index.
 //! 4. *Write* the items, each at its rank if the output is sorted.
 //!
-//! `warp_select` spends most instructions on steps that take as long for 64 keys as for 256. Here the segments of a warp share them.
+//! A whole warp spends most instructions on steps that take as long for 64 keys as for 256. Here the segments of a warp share them.
 //!
 //! If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the list depends on the first load alone.
 
@@ -16,7 +16,7 @@ use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
-use crate::primitives::ties::Ties;
+use crate::primitives::ties::Preference;
 use crate::primitives::{subwarp, subwarp_reduce};
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::SubwarpTile;
@@ -52,7 +52,7 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
     // SAFETY: no lane has left, and the branches have ended.
     let tile = unsafe { Tile::<K, ITEMS, LANES>::load(segment.keys(), key_order) };
     // SAFETY: as above; `k` is at most the length, and at most `MAX_K` by the caller's promise.
-    unsafe { tile.list_best(k, Ties::of(params.flags), selected) };
+    unsafe { tile.list_best(k, Preference::of(params.flags, segment.len()), selected) };
     // SAFETY: all lanes are here.
     unsafe { warp::sync(warp::ALL) };
     // SAFETY: all lanes are here, and the list is complete.
@@ -126,7 +126,7 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
     ///
     /// All 32 lanes call it together. Those of a subwarp have the same `k`: at most [`MAX_K`], and at most the number of their keys.
     #[inline(always)]
-    unsafe fn list_best(&self, k: u32, ties: Ties, list: Shared<u32>) {
+    unsafe fn list_best(&self, k: u32, preference: Preference, list: Shared<u32>) {
         // SAFETY: the caller's promise.
         let kth = unsafe { subwarp::kth_least::<_, ITEMS, LANES>(&self.held, k) };
         // The padding ties with the k-th key if that is the worst there can be.
@@ -142,7 +142,7 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
             // SAFETY: as above; the branch is the same in all lanes.
             (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
             // SAFETY: as above. At most k keys are better than the k-th, and with the ties there are at least k.
-            unsafe { Self::list_ties(tied, ties, list.slice(total, k - total)) };
+            unsafe { Self::list_ties(tied, preference, list.slice(total, k - total)) };
         }
         while items != 0 {
             let item = items.ilog2();
@@ -158,9 +158,9 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
     ///
     /// All 32 lanes call it together. Those of a subwarp have the same list, and enough ties to fill it.
     #[inline(always)]
-    unsafe fn list_ties(tied: u32, ties: Ties, list: Shared<u32>) {
+    unsafe fn list_ties(tied: u32, preference: Preference, list: Shared<u32>) {
         // If larger indices are preferred, items, lanes and indices are counted from the end of the tile.
-        let (mut tied, mirror) = if ties == Ties::LARGER_INDEX {
+        let (mut tied, mirror) = if preference.is_reversed() {
             (tied.reverse_bits() >> (32 - ITEMS), ITEMS as u32 * LANES - 1)
         } else {
             (tied, 0)

@@ -1,81 +1,13 @@
-//! The cutoff: the worst item that is still selected (or kept as a candidate). The stages pass it on, and compare items with it.
-//!
-//! Items are ordered by their ordered key, and items with equal keys by *preference*, a number of which lower values are selected first. It is the
-//! index, or, if the call prefers larger indices, the index counted from the other end. No two items are equal in this order. So a segment of equal
-//! keys is as easy to select from as any other, and the selected set is the same each time.
+//! The cutoff: the worst item that is still selected, or kept as a candidate. The stages pass it on, and compare items with it.
 
 use crate::primitives::ordered_key::OrderedKey;
-use cluster_topk_abi::params::Flags;
-
-/// The map from indices to preferences: the item with the least preference is selected first among equal keys.
-#[derive(Clone, Copy, Debug)]
-pub struct Preference {
-    /// The greatest index.
-    last: u32,
-    is_reversed: bool,
-}
-
-impl Preference {
-    /// What the call asks for, for a segment of `len` keys, at least 1. A call that asks for nothing gets the smaller indices.
-    #[inline(always)]
-    pub fn of(flags: Flags, len: u32) -> Self {
-        Self { last: len.wrapping_sub(1), is_reversed: flags.contains(Flags::PREFER_LARGER_INDEX) }
-    }
-
-    /// Whether larger indices are preferred.
-    #[inline(always)]
-    pub fn is_reversed(self) -> bool {
-        self.is_reversed
-    }
-
-    /// The same direction for `len` other things, such as vectors.
-    #[inline(always)]
-    #[must_use]
-    pub fn among(self, len: u32) -> Self {
-        Self { last: len.wrapping_sub(1), ..self }
-    }
-
-    /// The preference of the item of key `index`.
-    #[inline(always)]
-    pub fn of_index(self, index: u32) -> u32 {
-        if self.is_reversed { self.last.wrapping_sub(index) } else { index }
-    }
-
-    /// The index of the item of this preference.
-    #[inline(always)]
-    pub fn index_of(self, preference: u32) -> u32 {
-        self.of_index(preference)
-    }
-
-    /// The vectors of `count` keys, the first of which begins with key `head`, that have a key of preference `greatest` or less: the number of the
-    /// first, and an upper bound on how many there are. Vector `number` is one of them if `number.wrapping_sub(first)` is less than the bound.
-    #[inline(always)]
-    pub fn vectors_within(self, greatest: u32, head: u32, count: u32) -> (u32, u32) {
-        if self.is_reversed {
-            // The last key of a vector is preferred to its others.
-            let least = self.last.saturating_sub(greatest);
-            // Segments have fewer than 2^31 keys, so the difference of every vector before the first wraps to more than this.
-            (least.saturating_sub(head) / count, 1 << 31)
-        } else if greatest < head {
-            (0, 0)
-        } else {
-            (0, (greatest - head) / count + 1)
-        }
-    }
-
-    /// The greatest preference.
-    #[inline(always)]
-    pub fn greatest(self) -> u32 {
-        self.last
-    }
-}
 
 /// The last item of some number of best ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cutoff<W> {
     /// Its ordered key.
     pub ordered: W,
-    /// Its preference among equal keys. Greater than any if all of these are within the cutoff.
+    /// Its [preference](crate::primitives::ties) among equal keys. Greater than any if all of these are within the cutoff.
     pub preference: u32,
 }
 
@@ -93,31 +25,5 @@ impl<W: OrderedKey> Cutoff<W> {
     #[inline(always)]
     pub fn admits(self, ordered: W, preference: u32) -> bool {
         ordered < self.ordered || (ordered == self.ordered && preference <= self.preference)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn vectors_within_are_those_with_a_preferred_key() {
-        for flags in [Flags::empty(), Flags::PREFER_LARGER_INDEX] {
-            for (len, count, head) in [(40, 4, 0), (41, 4, 3), (99, 16, 5), (i32::MAX as u32, 2, 1)] {
-                let (preference, vectors) = (Preference::of(flags, len), (len - head) / count);
-                let both_ends = |end: u32| (0..end.min(50)).flat_map(move |nth| [nth, end - 1 - nth]);
-                for greatest in both_ends(len) {
-                    let (first, bound) = preference.vectors_within(greatest, head, count);
-                    for number in both_ends(vectors) {
-                        let mut indices = (0..count).map(|lane| head + number * count + lane);
-                        assert_eq!(
-                            number.wrapping_sub(first) < bound,
-                            indices.any(|index| preference.of_index(index) <= greatest),
-                            "vector {number} of {len} keys, preferences up to {greatest}, {flags:?}"
-                        );
-                    }
-                }
-            }
-        }
     }
 }

@@ -1,10 +1,11 @@
 //! The filter: each block reads its keys once, and copies those within a cutoff to its candidate buffer. Later passes read only these few.
 
-use super::cutoff::{Cutoff, Preference};
+use super::cutoff::Cutoff;
 use crate::arch::shared::Shared;
 use crate::arch::{begin_stage, block, thread};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::ties::Preference;
 use crate::source::{Keys, Loaded, marks};
 
 /// Copies the items of this block within the cutoff to the first places of `candidates`, up to `capacity`. Returns their number in

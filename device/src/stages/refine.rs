@@ -4,11 +4,12 @@
 //! is down to a single key and not all items with that key are selected, the passes go on over their [preferences](Preference), that is,
 //! their indices.
 
-use super::cutoff::{Cutoff, Preference};
+use super::cutoff::Cutoff;
 use crate::arch::begin_stage;
 use crate::group::Group;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::ties::Preference;
 use crate::source::Source;
 
 /// Which item is searched for, and where.

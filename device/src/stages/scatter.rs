@@ -1,12 +1,13 @@
 //! The scatter: gives each selected item an output offset, by a prefix sum over the block and one reservation for all items of the block
 //! ([`Group::claim`]). The caller writes the items: to the output row, or to a sort buffer.
 
-use super::cutoff::{Cutoff, Preference};
+use super::cutoff::Cutoff;
 use crate::arch::begin_stage;
 use crate::arch::shared::Shared;
 use crate::group::Group;
 use crate::primitives::block_exclusive_sum;
 use crate::primitives::ordered_key::OrderedKey;
+use crate::primitives::ties::Preference;
 use crate::source::Source;
 
 /// Calls `store` with the offset, the ordered key and the index of each item within the cutoff. The offsets of all items of the group are

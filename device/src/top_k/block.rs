@@ -6,16 +6,17 @@ use crate::arch::block;
 use crate::arch::cluster;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
-use crate::group::Grid;
+use crate::group::Block;
 #[cfg(feature = "cluster")]
 use crate::group::{Cluster, Group};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
+use crate::primitives::ties::Preference;
 use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
 use crate::source::Candidates;
 #[cfg(feature = "cluster")]
 use crate::source::Source;
-use crate::stages::cutoff::{Cutoff, Preference};
+use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::{Search, refine};
 #[cfg(feature = "cluster")]
 use crate::stages::scatter::scatter;
@@ -34,7 +35,7 @@ pub struct BlockTopK<W, const THREADS: u32, const BUCKETS: u32, const ITEMS: usi
     /// No item beyond it is among the best.
     cutoff: Cutoff<W>,
     items: Items<W, u32>,
-    group: Grid<THREADS, BUCKETS>,
+    group: Block<THREADS, BUCKETS>,
     /// Two areas that prefix sums use alternately, and the one that was used last.
     sums: [Shared<u32>; 2],
     last_sum: usize,
@@ -68,7 +69,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         // SAFETY: the caller's promise.
         let items = unsafe { Items::carve(memory.candidates, memory.indices, const { Self::CAPACITY }) };
         // SAFETY: as above; a group of one block does not use the exchange.
-        let group = unsafe { Grid::new(0, 1, 0, &memory) };
+        let group = unsafe { Block::new(&memory) };
         // SAFETY: as above.
         let one = unsafe { Shared::carve(sums, words) };
         // SAFETY: as above.
@@ -168,7 +169,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         }
         // SAFETY: as above.
         let total = unsafe { group.find_bucket(1) }.count.wrapping_sub(1);
-        let preference = Preference::of(cluster_topk_abi::params::Flags::empty(), u32::MAX);
+        let preference = Preference::SMALLER_INDEX;
         let mut cutoff = Cutoff::ALL;
         if total > self.k {
             let search =
@@ -202,13 +203,12 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     #[inline(always)]
     unsafe fn prune(&mut self) {
         let source = Candidates::<W, THREADS> { items: self.items, count: self.len };
-        // Any number but the last may be an index.
-        let preference = Preference::of(cluster_topk_abi::params::Flags::empty(), u32::MAX);
+        let preference = Preference::SMALLER_INDEX;
         let search = Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0, has_better: false };
         // SAFETY: the caller's promise, here and below.
         unsafe { block::sync() };
         // SAFETY: as above.
-        self.cutoff = unsafe { refine(&mut self.group.alone(), &source, preference, search) };
+        self.cutoff = unsafe { refine(&mut self.group, &source, preference, search) };
         // The items of this thread, and a bit for each that is kept.
         let mut items = [(W::WORST, 0); ITEMS];
         let mut kept = 0u32;

@@ -8,8 +8,8 @@ use cluster_topk_device::group::{Cluster, Grid, Group};
 use cluster_topk_device::primitives::block_scan_scratch;
 use cluster_topk_device::primitives::ordered_key::{Key, KeyOrder};
 use cluster_topk_device::primitives::segment::Segment;
+use cluster_topk_device::primitives::ties::Preference;
 use cluster_topk_device::source::Keys;
-use cluster_topk_device::stages::cutoff::Preference;
 use cluster_topk_device::stages::refine::{Search, refine};
 use cluster_topk_device::stages::scatter::scatter;
 

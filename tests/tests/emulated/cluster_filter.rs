@@ -30,11 +30,13 @@ impl Emulated {
         let (params, policy) = (&mut prepared.params, self.agent.policy(width_of::<K>()));
         params.launch.candidates = policy.threads.div_ceil(self.width) + self.spare;
         params.launch.listed = k;
+        let memory = ClusterLists::of_filter(policy, self.width, params.launch.candidates, k);
+        params.launch.selecting_bytes = memory.headers;
         let shape = Launch {
             blocks: params.num_segments * self.width,
             threads: policy.threads,
             cluster_width: self.width,
-            shared_bytes: ClusterLists::of_filter(policy, self.width, params.launch.candidates, k).bytes,
+            shared_bytes: memory.bytes,
         };
         (self.agent.kernel::<K>(), shape)
     }

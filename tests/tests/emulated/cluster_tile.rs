@@ -34,6 +34,7 @@ impl Emulated {
         params.launch.listed = k;
         let tile = self.agent.tile(width_of::<K>());
         let memory = ClusterLists::of_tile(tile, self.width, params.launch.candidates, k);
+        params.launch.selecting_bytes = memory.headers;
         let shape = Launch {
             blocks: params.num_segments * self.width,
             threads: tile.threads,

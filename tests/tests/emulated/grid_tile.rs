@@ -30,7 +30,8 @@ impl Emulated {
     pub(crate) fn configure<K>(&self, prepared: &mut Prepared) -> [Configured; 2] {
         let (tile, call) = (self.agent.tile(width_of::<K>()), prepared.params);
         let selected = prepared.max_k.min(prepared.max_size) as u32;
-        let segment_bytes = GridTileWorkspace::segment_bytes(tile.word_bytes, self.blocks);
+        let segment_bytes =
+            GridTileWorkspace::segment_bytes(tile.word_bytes, self.blocks, GridTileWorkspace::ROW_LEN);
         let room = vec![0xa5; (segment_bytes * u64::from(call.num_segments)) as usize];
         let workspace = prepared.memory.add("workspace", Use::Scratch, &room);
         let launch = LaunchParams {

@@ -39,7 +39,7 @@ impl ClusterLists {
     #[must_use]
     #[inline(always)]
     pub const fn of_tile(tile: RegisterTile, rows: u32, row_len: u32, selected: u32) -> Self {
-        Self::behind(tile.shared_bytes(row_len, selected), tile.word_bytes, rows, row_len)
+        Self::at(tile.shared_bytes(row_len, selected).next_multiple_of(16), tile.word_bytes, rows, row_len)
     }
 
     /// The same if the blocks filter the keys.
@@ -48,13 +48,12 @@ impl ClusterLists {
     pub const fn of_filter(filter: ClusterFilter, rows: u32, row_len: u32, selected: u32) -> Self {
         let ClusterFilter { threads, word_bytes } = filter;
         let selection = RegisterTile::selection_memory(threads, word_bytes, selected);
-        Self::behind(selection.bytes, word_bytes, rows, row_len)
+        Self::at(selection.bytes.next_multiple_of(16), word_bytes, rows, row_len)
     }
 
-    /// `rows` rows of `row_len` candidates behind the first `front` bytes.
+    /// `rows` rows of `row_len` candidates from byte `headers` on, a multiple of 16.
     #[inline(always)]
-    const fn behind(front: u32, word_bytes: u32, rows: u32, row_len: u32) -> Self {
-        let headers = front.next_multiple_of(16);
+    pub const fn at(headers: u32, word_bytes: u32, rows: u32, row_len: u32) -> Self {
         let candidates = headers + 8 * Self::HEADER_WORDS * MAX_CLUSTER_WIDTH;
         let indices = candidates + 8 * rows * row_len;
         let bytes = indices + if word_bytes > 4 { 4 * rows * row_len } else { 0 };

@@ -1,6 +1,6 @@
 //! The grid kernel that bounds the best keys of each block by delegates: how many candidates a block has, and where these lie.
 
-use crate::policy::{GridPolicy, GridTileWorkspace, RegisterTile, Workspace, sample_rank};
+use crate::policy::{GridPolicy, GridTileWorkspace, RegisterTile, sample_rank};
 
 /// How each of several blocks prefilters its keys of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -47,7 +47,7 @@ impl Prefilter {
     #[must_use]
     #[inline(always)]
     pub const fn segment_bytes(self, word_bytes: u32, blocks: u32) -> u64 {
-        GridTileWorkspace::header_bytes(blocks) + Workspace::half_bytes(word_bytes, blocks * self.row_len)
+        GridTileWorkspace::segment_bytes(word_bytes, blocks, self.row_len)
     }
 }
 

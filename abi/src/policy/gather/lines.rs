@@ -91,8 +91,8 @@ impl GridTileWorkspace {
     /// Bytes of the headers and rows of a segment.
     #[must_use]
     #[inline(always)]
-    pub const fn segment_bytes(word_bytes: u32, blocks: u32) -> u64 {
-        Self::header_bytes(blocks) + Workspace::half_bytes(word_bytes, blocks * Self::ROW_LEN)
+    pub const fn segment_bytes(word_bytes: u32, blocks: u32, row_len: u32) -> u64 {
+        Self::header_bytes(blocks) + Workspace::half_bytes(word_bytes, blocks * row_len)
     }
 }
 

@@ -10,10 +10,10 @@
 //!    writes the items to the output row.
 //!
 //! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index. Sorted output is sorted in
-//! shared memory, by the module `block_sort`. If there is no room for the keys beside the indices, a bitonic network sorts the indices, and loads the
+//! shared memory, by the module `write_sorted`. If there is no room for the keys beside the indices, a bitonic network sorts the indices, and loads the
 //! keys again.
 //!
-//! If few keys are within the bound, steps 2 to 4 are replaced by those of the module `candidates`: up to 256 for k up to 128 (96 for few
+//! If few keys are within the bound, steps 2 to 4 are replaced by those of the modules `write_best`: up to 256 for k up to 128 (96 for few
 //! segments), and up to 512 for larger k, except for sorted output of a call that prefers larger indices.
 //!
 //! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the sort

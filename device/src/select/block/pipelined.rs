@@ -1,4 +1,4 @@
-//! [`block_select`](crate::select::block) for more segments than blocks run at once: each block selects from one segment after another. Meanwhile a
+//! [`block`](crate::select::block) for more segments than blocks run at once: each block selects from one segment after another. Meanwhile a
 //! bulk copy brings the keys of its next segment to shared memory, the *stage*, so that reading and selecting overlap (sm_90).
 //!
 //! Bulk copies need addresses and sizes that are multiples of 16. The other keys, few at either end of a segment, are copied by threads.
@@ -16,7 +16,7 @@ use cluster_topk_abi::policy::StageMemory;
 ///
 /// # Safety
 ///
-/// As for [`block_select::run`](super::run), but any number of blocks; at [`LaunchParams::selecting_bytes`](cluster_topk_abi::params::LaunchParams::selecting_bytes) the dynamic shared memory
+/// As for [`run`](super::run), but any number of blocks; at [`LaunchParams::selecting_bytes`](cluster_topk_abi::params::LaunchParams::selecting_bytes) the dynamic shared memory
 /// has a [`StageMemory`] for `ITEMS × THREADS` keys; the call is [`CHECKED`](cluster_topk_abi::params::Flags::CHECKED), the keys of a segment are
 /// contiguous, and k is less than their number, or the output is sorted.
 #[inline(always)]

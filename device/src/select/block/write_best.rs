@@ -17,9 +17,8 @@ use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
-use crate::primitives::ties::Ties;
+use crate::primitives::ties::Preference;
 use crate::select::warp::candidates::Candidates;
-use crate::stages::cutoff::Preference;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
@@ -145,7 +144,7 @@ impl<W: OrderedKey> Candidates<W> {
         unsafe { block::sync() };
         let within = within.min(WARP);
         if own < within {
-            let place = boundary.items.place_among_best(own, within, k_within, Ties::of(flags));
+            let place = boundary.items.place_among_best(own, within, k_within, preference);
             if place < k_within {
                 let offset = interval.k.wrapping_sub(k_within).wrapping_add(place);
                 let item = (offset, boundary.items.index(own), boundary.items.ordered(own));

@@ -46,15 +46,15 @@ pub(super) fn preferred_before<K: Key, T: Tuning>(memory: Memory<K, T>, own: u32
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TieCutoff {
     /// The mask that turns an index into its preference, by exclusive or.
-    tie_mask: u32,
+    preference_mask: u32,
     limit: u32,
 }
 
 impl TieCutoff {
     /// All ties.
-    pub(super) const ALL: Self = Self { tie_mask: 0, limit: u32::MAX };
+    pub(super) const ALL: Self = Self { preference_mask: 0, limit: u32::MAX };
     /// No tie.
-    pub(super) const NONE: Self = Self { tie_mask: 0, limit: 0 };
+    pub(super) const NONE: Self = Self { preference_mask: 0, limit: 0 };
 
     /// Whether it selects no tie.
     #[inline(always)]
@@ -65,7 +65,7 @@ impl TieCutoff {
     /// Whether the tie at `index` is selected.
     #[inline(always)]
     pub(super) fn selects(self, index: u32) -> bool {
-        index ^ self.tie_mask < self.limit
+        index ^ self.preference_mask < self.limit
     }
 
     /// The keys of a tile that are selected if they are ties, as a bit mask.
@@ -73,9 +73,12 @@ impl TieCutoff {
     pub(super) fn selected_of<K: Key>(self, tile: &ThreadTile) -> u32 {
         let lanes = const { K::PER_VEC16 as u32 };
         // The indices of a vector are consecutive, and those selected are on one side of an edge.
-        let prefers_larger = self.tie_mask != 0;
-        let edge =
-            if prefers_larger { self.tie_mask.wrapping_add(1).wrapping_sub(self.limit) } else { self.limit };
+        let prefers_larger = self.preference_mask != 0;
+        let edge = if prefers_larger {
+            self.preference_mask.wrapping_add(1).wrapping_sub(self.limit)
+        } else {
+            self.limit
+        };
         let of = |first: u32| {
             let below = (1 << edge.saturating_sub(first).min(lanes)) - 1;
             if prefers_larger { !below & ((1 << lanes) - 1) } else { below }
@@ -100,14 +103,14 @@ impl TieCutoff {
         T: Tuning,
     {
         let range = candidates.range;
-        let tie_mask = group.tie_mask();
-        let (a, b) = (range.begin() ^ tie_mask, range.end().wrapping_sub(1) ^ tie_mask);
+        let preference_mask = group.preference_mask();
+        let (a, b) = (range.begin() ^ preference_mask, range.end().wrapping_sub(1) ^ preference_mask);
         let mut interval = KeyInterval { least: a.min(b), greatest: a.max(b), k };
         loop {
             let shift = interval.shift(const { Memory::<K, T>::BUCKETS });
             let span = interval.greatest - interval.least;
             let bucket = |key, index: u32| {
-                let offset = (index ^ tie_mask).wrapping_sub(interval.least);
+                let offset = (index ^ preference_mask).wrapping_sub(interval.least);
                 let is_within = range.key_order.ordered(key) == tie && offset <= span;
                 if is_within { offset >> shift } else { const { Group::<K, T>::DISCARD } }
             };
@@ -119,7 +122,7 @@ impl TieCutoff {
             interval = interval.narrowed(bucket.index, shift, interval.k.wrapping_sub(bucket.before));
             // A single preference has one tie, which is then selected; unless keys have changed since they were counted.
             if bucket.count == interval.k || interval.least == interval.greatest {
-                return Self { tie_mask, limit: interval.greatest + 1 };
+                return Self { preference_mask, limit: interval.greatest + 1 };
             }
         }
     }

@@ -6,6 +6,7 @@ use super::tuning::Tuning;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, cluster, fence};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::ties::Preference;
 use cluster_topk_abi::partition::{ClusterPartition, ScanOrder};
 
 /// The blocks that work on a segment, as one of them sees them.
@@ -60,11 +61,10 @@ impl<K: Key, T: Tuning> Group<K, T> {
         self.order.successors(self.rank, self.width)
     }
 
-    /// The mask that turns an index into its preference among ties, by exclusive or: preferred indices become smaller
-    /// numbers. Indices are below 2^31.
+    /// The [`Preference::mask`] of the call.
     #[inline(always)]
-    pub(super) fn tie_mask(&self) -> u32 {
-        if matches!(self.order, ScanOrder::Ascending) { 0 } else { u32::MAX >> 1 }
+    pub(super) fn preference_mask(&self) -> u32 {
+        Preference::mask(!matches!(self.order, ScanOrder::Ascending))
     }
 
     /// A barrier over the group. A thread that passes `needs_fence` executes a fence before it arrives. The fence orders this thread's

@@ -23,14 +23,13 @@
 //! | `cutoff` | which ties a block selects, if the call asks for a deterministic set |
 //! | `output_row`, `destination` | coalesced writes to the output row; the buffer in which sorted output is sorted |
 //!
-//! There are four kernels for each key width, and the host chooses. `cluster_*` loads the keys that do not fit shared memory from
-//! global memory in every pass; `portable_*` is the same with a fixed width of 8 blocks. `stream_*` streams all chunks through a ring of
-//! stages, which is faster if keys are read more than once while several blocks share a multiprocessor. `large_*` does that, too, and has
-//! the search for large k.
+//! There are three kernels, and the planner chooses. `radix_resident` loads the keys that do not fit shared memory from global memory in every pass; with
+//! a fixed width of 8 blocks it is the *portable* kernel. `radix_ring` streams all chunks through a ring of stages, which is faster if keys are read more
+//! than once while several blocks share a multiprocessor. `radix_large_k` does that, too, and has the search for large k.
 //!
 //! **Barriers of the cluster.** A pass takes two: one before the leader reads the sum of the histograms, one before the other blocks read
 //! its result. The bound is such a pass. Each round of the scatter takes one, and sorted output one more. Before the first access to another
-//! block's memory, all blocks must have started: one more barrier makes sure of it, except in `large_*`, which accesses that memory only after
+//! block's memory, all blocks must have started: one more barrier makes sure of it, except in `radix_large_k`, which accesses that memory only after
 //! the first barrier of a pass. If one block does all the work, there are none.
 //!
 //! **Keys must not change while the kernel runs.** If they do, the counts of different sweeps contradict each other, and the result is

@@ -43,7 +43,7 @@ pub(super) const fn max_after_bound<K: Key, T: Tuning>() -> u32 {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Item<W> {
     ordered: W,
-    /// The index, by exclusive or with [`Group::tie_mask`].
+    /// The index, by exclusive or with [`Group::preference_mask`].
     preference: u32,
 }
 
@@ -137,8 +137,8 @@ where
     T: Tuning,
 {
     let range = candidates.range;
-    let (memory, receive_buffer, tie_mask) =
-        (range.memory, ReceiveBuffer::<K>::of(range.memory, group), group.tie_mask());
+    let (memory, receive_buffer, preference_mask) =
+        (range.memory, ReceiveBuffer::<K>::of(range.memory, group), group.preference_mask());
     let mut has_sent = false;
     let is_within = |key: K| {
         let ordered = range.key_order.ordered(key);
@@ -148,7 +148,7 @@ where
         let at = memory.state.fetch_add(word::SENT, 1);
         if at < receive_buffer.per_block {
             has_sent = true;
-            let item = Item { ordered: range.key_order.ordered(key), preference: index ^ tie_mask };
+            let item = Item { ordered: range.key_order.ordered(key), preference: index ^ preference_mask };
             for rank in 0..group.width() {
                 receive_buffer.send(group, rank, at, item);
             }
@@ -225,8 +225,8 @@ where
     T: Tuning,
 {
     let range = candidates.range;
-    let (memory, receive_buffer, tie_mask) =
-        (range.memory, ReceiveBuffer::<K>::of(range.memory, group), group.tie_mask());
+    let (memory, receive_buffer, preference_mask) =
+        (range.memory, ReceiveBuffer::<K>::of(range.memory, group), group.preference_mask());
     let count = candidates.buffered().unwrap_or(u32::MAX);
     let mut has_sent = false;
     if count <= receive_buffer.per_block {
@@ -237,7 +237,8 @@ where
             if rank < group.width() {
                 has_sent = true;
                 let (key, index) = candidates.item(at);
-                let item = Item { ordered: range.key_order.ordered(key), preference: index ^ tie_mask };
+                let item =
+                    Item { ordered: range.key_order.ordered(key), preference: index ^ preference_mask };
                 receive_buffer.send(group, rank, at, item);
             }
         }
@@ -280,8 +281,8 @@ pub(super) unsafe fn rank_sent<K: Key, T>(
 {
     let range = candidates.range;
     let memory = range.memory;
-    let (receive_buffer, counts, tie_mask) =
-        (ReceiveBuffer::<K>::of(memory, group), memory.sent_by_rank(), group.tie_mask());
+    let (receive_buffer, counts, preference_mask) =
+        (ReceiveBuffer::<K>::of(memory, group), memory.sent_by_rank(), group.preference_mask());
     let own = counts.load(group.rank());
     // `sharing` neighbouring lanes share the comparisons of an item: several lanes for each block, or several blocks for
     // each lane.
@@ -292,7 +293,7 @@ pub(super) unsafe fn rank_sent<K: Key, T>(
     let (first_rank, ranks) = (lane >> log_lanes, sharing >> log_lanes);
     let (first, step) = (lane & ((1 << log_lanes) - 1), 1 << log_lanes);
     // If larger indices are preferred, selected ties are ranked in reverse, and sorted output wants them by ascending index.
-    let reverses_ties = tie_mask != 0 && range.flags().contains(Flags::SORTED);
+    let reverses_ties = preference_mask != 0 && range.flags().contains(Flags::SORTED);
     let mut first_of_warp = (thread::index() - thread::lane()) >> sharing.trailing_zeros();
     while first_of_warp < own {
         let at = first_of_warp + (thread::lane() >> sharing.trailing_zeros());
@@ -332,7 +333,7 @@ pub(super) unsafe fn rank_sent<K: Key, T>(
             if reverses_ties {
                 before = better + ((better + equal).min(k) - 1 - before);
             }
-            let index = item.preference ^ tie_mask;
+            let index = item.preference ^ preference_mask;
             store(before, index, range.key(index));
         }
         first_of_warp += const { Memory::<K, T>::THREADS } >> sharing.trailing_zeros();

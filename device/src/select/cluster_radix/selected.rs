@@ -97,7 +97,7 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
                 let offset = first + (lanes & warp::lanes_below()).count_ones();
                 if is_tied && compares {
                     if offset < const { max_compared::<K, T>() } {
-                        range.memory.histogram.store(offset, index ^ self.group.tie_mask());
+                        range.memory.histogram.store(offset, index ^ self.group.preference_mask());
                     }
                 } else if offset < k {
                     self.store(offset, index, key);
@@ -115,7 +115,7 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
                 let (preference, before) = preferred_before(range.memory, own);
                 // The ties of all blocks take the last offsets.
                 if first_tie + before < k {
-                    let index = preference ^ self.group.tie_mask();
+                    let index = preference ^ self.group.preference_mask();
                     self.store(first_tie + before, index, range.key(index));
                 }
             }

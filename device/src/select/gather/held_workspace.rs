@@ -1,25 +1,19 @@
-//! Selects the k best keys of a segment with any number of thread blocks, which hold all keys in registers. The kernel is launched twice, so that no
-//! block waits for another, and no counter needs to be cleared.
-//!
-//! 1. *Bound.* Each block takes [lines](SegmentLines) from everywhere in the segment, and bounds the best of its own keys by delegates, as
-//!    [`block_select`](crate::select::block) does.
-//! 2. *Gather.* It writes its keys within the bound, its *candidates*, to a row of its own in the workspace: more than it is likely to have of the
-//!    k best.
-//! 3. *Select.* In the second launch one block loads all candidates into registers, and writes the k best.
-//!
-//! If keys change while the kernel runs, the result is arbitrary, but every loop ends and no access is out of bounds.
+//! Gather by any number of blocks that hold all keys in registers. The kernel is launched twice, so that no block waits for another, and no counter
+//! needs to be cleared. The leader loads all candidates into registers.
 
-use super::deliver::workspace::Rows;
-use super::find::held::{CandidateRow, write_best};
-use super::finish::{Header, holds_candidates, select_best_of_blocks};
+use super::deliver::Deliver;
+use super::deliver::workspace::Lists;
+use super::find::held::find;
+use super::finish::{finish, holds_candidates};
+use super::prologue::Member;
 use crate::arch::begin_stage;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::ordered_key::{Key, OrderedKey};
-use crate::primitives::segment::Segment;
 use crate::primitives::{strided, warps};
 use crate::source::Source;
-use cluster_topk_abi::params::LaunchParams;
-use cluster_topk_abi::params::{KernelParams, Step};
+use crate::stages::cutoff::Cutoff;
+use crate::stages::select::Coverage;
+use cluster_topk_abi::params::{KernelParams, LaunchParams, Step};
 use cluster_topk_abi::policy::{GridTileWorkspace, SegmentLines};
 
 /// Candidates that a thread of the selecting block holds.
@@ -32,136 +26,67 @@ const NONE: u32 = u32::MAX;
 ///
 /// # Safety
 ///
-/// `GROUPS` divides `ITEMS`. Launched for both steps in turn with the same parameters: with [`LaunchParams::members`](cluster_topk_abi::params::LaunchParams::members) blocks for each segment, at most
+/// `GROUPS` divides `ITEMS`. Launched for both steps in turn with the same parameters: with [`LaunchParams::members`] blocks for each segment, at most
 /// [`GridTileWorkspace::max_blocks`], and then with one. Blocks have `THREADS` threads, a power of two, at least 32. The launches provide the memory of
-/// [`GridTileWorkspace`], and shared memory for [`LaunchParams::listed`](cluster_topk_abi::params::LaunchParams::listed) selected items, at
+/// [`GridTileWorkspace`], and shared memory for [`LaunchParams::listed`] selected items, at
 /// least k. The blocks hold the longest segment. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
 ) {
-    match params.launch.step {
-        // SAFETY: the caller's promise.
-        Step::Find => unsafe { gather::<K, ITEMS, GROUPS, THREADS>(params) },
-        // SAFETY: as above.
-        Step::Select => unsafe { select::<K, THREADS>(params) },
-    }
-}
-
-/// Writes this block's row: its best keys, and perhaps some more.
-///
-/// # Safety
-///
-/// As for [`run`].
-#[inline(always)]
-unsafe fn gather<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(params: &KernelParams) {
-    let (call, blocks) = (params, params.launch.members.max(1));
-    let (number, rank) = (thread::block_index() / blocks, thread::block_index() % blocks);
-    if number >= call.num_segments {
+    const ROOM: u32 = GridTileWorkspace::ROW_LEN;
+    let LaunchParams { step, members, workspace, .. } = &params.launch;
+    if *step == Step::Find {
+        let member = Member::of_grid(*members);
+        // SAFETY: the caller's promise, here and below.
+        let Some(segment) = (unsafe { member.begin::<K, THREADS>(params, false) }) else { return };
+        let lines = SegmentLines::of(segment.len(), member.rank, member.size);
+        if lines.keys > 0 {
+            // SAFETY: as above.
+            let lists = unsafe { Lists::at(*workspace, member, ROOM) };
+            let wanted = lines.candidates(segment.selected(), segment.len());
+            // SAFETY: as above; the whole block is here.
+            let header = unsafe { find::<K, ITEMS, GROUPS, THREADS>(&segment, lines, &lists, wanted) };
+            strided(header.count + thread::index(), ROOM, THREADS)
+                .for_each(|at| lists.write(at, (K::Ordered::WORST, NONE)));
+            lists.seal(header);
+        }
         return;
     }
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(call, number.into()) };
-    let (len, k) = (segment.len(), segment.selected());
-    let lines = SegmentLines::of(len, rank, blocks);
-    if k == 0 || lines.keys == 0 {
-        return;
-    }
-    // SAFETY: as above.
-    let row = Row { rows: unsafe { rows_of(params, number) }, rank };
-    let wanted = lines.candidates(k, len);
-    // SAFETY: the whole block is here, and the launch provides the memory.
-    let written = unsafe { write_best::<K, _, ITEMS, GROUPS, THREADS>(call, &segment, lines, &row, wanted) };
-    for at in strided(written.count + thread::index(), GridTileWorkspace::ROW_LEN, THREADS) {
-        row.rows.write(rank, at, (K::Ordered::WORST, NONE));
-    }
-    if thread::index() == 0 {
-        row.rows.set_header(rank, Header::of(&written, lines, call.flags, len));
-    }
-}
-
-/// Selects from all rows of segment `block index`, and writes the items to its output row.
-///
-/// # Safety
-///
-/// As for [`run`].
-#[inline(always)]
-unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
-    let (call, number) = (params, thread::block_index());
-    if number >= call.num_segments {
-        return;
-    }
+    let leader = Member::of_grid(1);
     // SAFETY: the caller's promise, here and below.
-    let segment = unsafe { Segment::<K>::of(call, number.into()) };
-    segment.fill(thread::index(), THREADS);
-    if segment.selected() == 0 {
-        return;
-    }
+    let Some(segment) = (unsafe { leader.begin::<K, THREADS>(params, true) }) else { return };
     begin_stage!("load candidates");
     // SAFETY: as above.
-    let rows = unsafe { rows_of(params, number) };
-    let count = SegmentLines::blocks_with_keys(segment.len(), params.launch.members);
-    let header = (thread::index() < count).then(|| rows.header(thread::index()));
-    let candidates = Held::load::<THREADS>(&rows, count);
-    let are_complete = holds_candidates(&segment, params.launch.members, GridTileWorkspace::ROW_LEN);
-    // SAFETY: the whole block is here, the first launch has written the rows, and this one provides the memory.
-    unsafe { select_best_of_blocks::<K, _, THREADS>(call, &segment, header, candidates, are_complete) };
-}
-
-/// The rows of segment `number`.
-///
-/// # Safety
-///
-/// The launch provides the workspace that [`GridTileWorkspace`] describes, and only the blocks of the segment use its part.
-#[inline(always)]
-unsafe fn rows_of<W: OrderedKey>(params: &KernelParams, number: u32) -> Rows<W> {
-    let LaunchParams { workspace, members, .. } = &params.launch;
-    let of_segment = GridTileWorkspace::segment_bytes(W::BYTES, *members).wrapping_mul(number.into());
-    // SAFETY: the caller's promise.
-    unsafe { Rows::at(workspace.wrapping_add(of_segment), *members, GridTileWorkspace::ROW_LEN) }
-}
-
-/// The row of a block in the workspace.
-struct Row<W> {
-    rows: Rows<W>,
-    rank: u32,
-}
-
-impl<W: OrderedKey> CandidateRow<W> for Row<W> {
-    #[inline(always)]
-    fn room(&self) -> u32 {
-        GridTileWorkspace::ROW_LEN
-    }
-
-    #[inline(always)]
-    unsafe fn wait(&self) {}
-
-    #[inline(always)]
-    fn write(&self, at: u32, candidate: (W, u32)) {
-        self.rows.write(self.rank, at, candidate);
-    }
+    let lists = unsafe { Lists::at(*workspace, Member { size: *members, ..leader }, ROOM) };
+    let blocks = SegmentLines::blocks_with_keys(segment.len(), *members);
+    let last = if thread::index() < blocks { lists.header(thread::index()).last } else { Cutoff::ALL };
+    let candidates = Held::load::<THREADS>(&lists, blocks);
+    let candidates = holds_candidates(&segment, *members, ROOM).then_some(candidates);
+    // SAFETY: as above; the whole block is here, and the first launch has written the lists.
+    unsafe { finish::<K, THREADS, true>(&segment, candidates, Coverage::Within(last)) };
 }
 
 /// The candidates that a thread holds.
 struct Held<W> {
     held: [(W, u32); HELD],
-    /// The rows that its warp has taken.
-    rows: u32,
+    /// The lists that its warp has taken.
+    lists: u32,
 }
 
 impl<W: OrderedKey> Held<W> {
-    /// Loads the candidates of this thread: two of each row that its warp takes. The block has `THREADS` threads, and the segment `blocks` rows.
+    /// Loads the candidates of this thread: two of each list that its warp takes. The block has `THREADS` threads, and the segment `blocks` lists.
     #[inline(always)]
-    fn load<const THREADS: u32>(rows: &Rows<W>, blocks: u32) -> Self {
+    fn load<const THREADS: u32>(lists: &Lists<W>, blocks: u32) -> Self {
         let mut held = [(W::WORST, NONE); HELD];
         for (nth, candidate) in held.iter_mut().enumerate() {
             let nth = nth as u32;
-            let row = nth / 2 * const { warps(THREADS) } + thread::warp_index();
-            if row < blocks {
-                *candidate = rows.get(row, nth % 2 * WARP + thread::lane());
+            let list = nth / 2 * const { warps(THREADS) } + thread::warp_index();
+            if list < blocks {
+                *candidate = lists.get(list, nth % 2 * WARP + thread::lane());
             }
         }
-        Self { held, rows: blocks.saturating_sub(thread::warp_index()).div_ceil(const { warps(THREADS) }) }
+        Self { held, lists: blocks.saturating_sub(thread::warp_index()).div_ceil(const { warps(THREADS) }) }
     }
 }
 
@@ -169,7 +94,7 @@ impl<W: OrderedKey> Source<W> for Held<W> {
     #[inline(always)]
     fn each(&self, mut each: impl FnMut(W, u32)) {
         for (nth, (ordered, index)) in self.held.iter().enumerate() {
-            if nth.is_multiple_of(2) && nth as u32 / 2 >= self.rows {
+            if nth.is_multiple_of(2) && nth as u32 / 2 >= self.lists {
                 break;
             }
             if *index != NONE {

@@ -1,5 +1,5 @@
 //! Finds a bound on the k-th best of a warp's values: at least k values *reach* it, which means that they equal it or are better. So
-//! [`warp_select`](crate::select::warp) can drop all worse keys. This takes warp reductions and ballots, but no shared memory.
+//! [`warp`](crate::select::warp) can drop all worse keys. This takes warp reductions and ballots, but no shared memory.
 
 use crate::arch::warp;
 use crate::primitives::ordered_key::OrderedKey;

@@ -1,11 +1,10 @@
-//! Selects from the keys of a segment within a bound, if these *candidates* are few: the last step of [`warp_select`](crate::select::warp), and
-//! of [`block_select`](crate::select::block).
+//! Selects from the keys of a segment within a bound, if these *candidates* are few: the last step of [`warp`](crate::select::warp), and
+//! of [`block`](crate::select::block).
 //!
 //! 1. *Stage.* Each thread copies its keys within the bound to a column of its own in shared memory, since registers cannot be addressed by
 //!    a number.
 //! 2. *Gather.* It adds them to the candidates of all threads, with their indices.
-//! 3. *Write.* One warp selects the k best: see [`best_candidates`](super::write_best). For larger k all threads of a block do:
-//!    [`block_candidates`](crate::select::block::write_best).
+//! 3. *Write.* One warp selects the k best: see [`write_best`](super::write_best). For larger k all threads of a block do.
 
 use crate::arch::shared::Shared;
 use crate::primitives::items::Items;

@@ -25,7 +25,7 @@ use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::sort::sort;
-use crate::primitives::ties::Ties;
+use crate::primitives::ties::Preference;
 use candidates::{Candidates, FEW, Staged};
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::WarpMemory;
@@ -49,7 +49,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     segment.fill(thread::lane(), WARP);
     let memory = const { WarpMemory::of(<K::Ordered as Scalar>::BYTES, ITEMS as u32) };
     let sorted = params.flags.contains(Flags::SORTED);
-    let ties = Ties::of(params.flags);
+    let preference = Preference::of(params.flags, segment.len());
     let front = thread::warp_index() * params.launch.selecting_bytes;
     // SAFETY: this warp's part of the bytes that the launch provides; the candidates' are not used any more once it is.
     let selected = unsafe { Shared::<u32>::carve(front + memory.staged, ITEMS as u32 * WARP) };
@@ -89,7 +89,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
                 unsafe { warp::sync(warp::ALL) };
                 let store = |offset, index| selected.store(offset, index);
                 // SAFETY: as above; at least k keys are within the bound, and so equal it.
-                unsafe { select_equal::<ITEMS>(staged.items, k, ties, store) };
+                unsafe { select_equal::<ITEMS>(staged.items, k, preference, store) };
                 // SAFETY: as above; the branch is the same in all lanes.
                 unsafe { warp::sync(warp::ALL) };
                 segment.write_listed(thread::lane(), WARP, k, |offset| selected.load(offset));
@@ -121,7 +121,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
             }
         };
         // SAFETY: all lanes are here; the candidates are not looked at again.
-        unsafe { tile.select(bound, k, ties, store) };
+        unsafe { tile.select(bound, k, preference, store) };
         // SAFETY: as above.
         unsafe { warp::sync(warp::ALL) };
         if sorted {

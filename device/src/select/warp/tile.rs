@@ -1,4 +1,4 @@
-//! Keys in the registers of a warp, and the steps of [`warp_select`](crate::select::warp) on them: bounding the k-th key, finding it, and
+//! Keys in the registers of a warp, and the steps of [`warp`](crate::select::warp) on them: bounding the k-th key, finding it, and
 //! assigning output offsets.
 
 use super::bound::{bisect_within, kth_distinct};
@@ -7,7 +7,7 @@ use crate::arch::thread::{self, WARP};
 use crate::arch::warp;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::set::Set;
-use crate::primitives::ties::Ties;
+use crate::primitives::ties::Preference;
 use cluster_topk_abi::policy::WarpMemory;
 
 /// The most delegates of a lane.
@@ -117,14 +117,20 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
     ///
     /// As [`Self::assign_offsets`].
     #[inline(always)]
-    pub(super) unsafe fn select(&self, bound: W, k: u32, ties: Ties, store: impl Fn(u32, u32, W)) {
+    pub(super) unsafe fn select(
+        &self,
+        bound: W,
+        k: u32,
+        preference: Preference,
+        store: impl Fn(u32, u32, W),
+    ) {
         let assign = |item, offset| {
             if let Some(&ordered) = self.held.get(item) {
                 store(offset, self.index(item), ordered);
             }
         };
         // SAFETY: the caller's promise.
-        unsafe { self.assign_offsets(bound, k, ties, assign) };
+        unsafe { self.assign_offsets(bound, k, preference, assign) };
     }
 
     /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better than the k-th
@@ -139,7 +145,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         &self,
         bound: W,
         k: u32,
-        ties: Ties,
+        preference: Preference,
         mut assign: impl FnMut(usize, u32),
     ) -> Option<W> {
         // SAFETY: the caller's promise.
@@ -162,7 +168,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         // The number of the next tie, counted from the first that is selected. Where larger indices are preferred that is
         // not the first tie of all: those before it have negative numbers, which wrap beyond any limit.
         let mut next_tie = 0;
-        if ties == Ties::LARGER_INDEX {
+        if preference.is_reversed() {
             let mut equal = 0;
             for (item, &ordered) in self.held.iter().enumerate() {
                 equal += u32::from(self.is_key(item) && ordered == kth);
@@ -207,7 +213,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
     }
 }
 
-/// Calls `store` with the output offset and the index of each of this lane's items among the `k` that `ties` prefers of the warp's `equal` ones.
+/// Calls `store` with the output offset and the index of each of this lane's items among the `k` that `preference` puts first of the warp's `equal` ones.
 /// They are stored in the order of their indices.
 ///
 /// # Safety
@@ -217,16 +223,16 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
 pub(super) unsafe fn select_equal<const ITEMS: usize>(
     equal: Set,
     k: u32,
-    ties: Ties,
+    preference: Preference,
     store: impl Fn(u32, u32),
 ) {
-    let prefers_larger = ties == Ties::LARGER_INDEX;
+    let prefers_larger = preference.is_reversed();
     let (mut count, mut row) = (0, 0);
     while count < k && row < ITEMS as u32 {
         let item = if prefers_larger { ITEMS as u32 - 1 - row } else { row };
         // SAFETY: the caller's promise; the loop's condition is the same in all lanes.
         let lanes = unsafe { warp::ballot(warp::ALL, equal.holds(item)) };
-        let place = count + (lanes & ties.preferred_lanes()).count_ones();
+        let place = count + (lanes & preference.preferred_lanes()).count_ones();
         if equal.holds(item) && place < k {
             store(if prefers_larger { k - 1 - place } else { place }, item * WARP + thread::lane());
         }

@@ -13,9 +13,8 @@ use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
-use crate::primitives::ties::Ties;
+use crate::primitives::ties::Preference;
 use crate::primitives::warp_sort::sort;
-use crate::stages::cutoff::Preference;
 use cluster_topk_abi::params::Flags;
 
 /// The most items that a lane sorts.
@@ -45,7 +44,7 @@ impl<W: OrderedKey> Candidates<W> {
         (count, k, bound): (u32, u32, W),
     ) {
         let flags = segment.flags();
-        let (is_sorted, ties) = (flags.contains(Flags::SORTED), Ties::of(flags));
+        let (is_sorted, preference) = (flags.contains(Flags::SORTED), Preference::of(flags, segment.len()));
         // The output offsets of this lane's candidates, once they are known; and how many candidates are left to choose from, or to sort.
         let (mut known, mut left) = (None, count);
         // To rank a few candidates takes no longer than to drop some of them first.
@@ -70,7 +69,8 @@ impl<W: OrderedKey> Candidates<W> {
         }
         if known.is_none() && left <= WARP {
             let own = thread::lane();
-            let offset = if own < left { self.items.place_among_best(own, left, k, ties) } else { u32::MAX };
+            let offset =
+                if own < left { self.items.place_among_best(own, left, k, preference) } else { u32::MAX };
             known = Some([offset, u32::MAX, u32::MAX]);
         }
         if let Some(offsets) = known {
@@ -189,7 +189,7 @@ unsafe fn any_offsets<W: OrderedKey, const N: usize>(
     let tile = Tile { held, left: count.saturating_sub(thread::lane()) };
     // SAFETY: the caller's promise.
     let tied = unsafe {
-        tile.assign_offsets(bound, k, Ties::SMALLER_INDEX, |item, offset| {
+        tile.assign_offsets(bound, k, Preference::SMALLER_INDEX, |item, offset| {
             if let Some(to) = offsets.get_mut(item) {
                 *to = offset;
             }
@@ -197,7 +197,9 @@ unsafe fn any_offsets<W: OrderedKey, const N: usize>(
     };
     match tied {
         // SAFETY: as above; the branch is the same in all lanes.
-        Some(kth) if Ties::matter(flags) => unsafe { preferred_offsets(candidates, (count, k, kth), flags) },
+        Some(kth) if Preference::matters(flags) => unsafe {
+            preferred_offsets(candidates, (count, k, kth), flags)
+        },
         _ => offsets,
     }
 }

@@ -127,14 +127,14 @@ unsafe fn count_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
     // SAFETY: as above.
     unsafe { block::sync() };
     for bucket in strided(thread::index(), BUCKETS, THREADS) {
-        own.store(bucket, grid.histogram().load(bucket));
+        own.store(bucket, grid.block.histogram.load(bucket));
     }
     // SAFETY: as above.
     unsafe { grid.sum() };
     // A run with a larger bucket may not fit shared memory, and one block would sort it while the others wait.
     let limit = (const { THREADS * ITEMS as u32 / 2 }).max((count / BUCKETS).saturating_mul(SKEW));
     // SAFETY: as above.
-    unsafe { find_starts::<THREADS, BUCKETS>(grid.histogram(), starts, scratch, limit) }
+    unsafe { find_starts::<THREADS, BUCKETS>(grid.block.histogram, starts, scratch, limit) }
 }
 
 /// Moves the records to their buckets. One barrier of the group.

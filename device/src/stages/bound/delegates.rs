@@ -1,4 +1,4 @@
-//! The prefilter: a block finds the best of its own keys in one read, without a sample (Gaihre et al., "Dr. Top-k", 2021).
+//! A block finds the best of its own keys in one read, without a sample (Gaihre et al., "Dr. Top-k", 2021).
 //!
 //! 1. *Read.* Each thread divides its vectors into a few *groups*, and keeps the best key of each group, its *delegate*.
 //! 2. *Bound.* At least r keys are within the delegate of rank r, which is the cutoff.
@@ -11,36 +11,26 @@
 use super::sample::{Sampled, bound, reached_by};
 use crate::arch::shared::Shared;
 use crate::arch::{begin_stage, block, thread};
-use crate::group::Group;
+use crate::group::Block;
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::strided;
+use crate::primitives::ties::Preference;
 use crate::source::{Keys, Source};
-use crate::stages::cutoff::{Cutoff, Preference};
+use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::{Search, refine};
-use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::Prefilter;
 
 const GROUPS: usize = Prefilter::DELEGATES as usize;
 const LINE: u32 = Prefilter::LINE;
 
-/// Counters at the front of [`PrefilterMemory::list`]: single vectors to reload, whole groups to reload, and candidates of the first and the second
+/// Counters at the front of the list: single vectors to reload, whole groups to reload, and candidates of the first and the second
 /// attempt.
 const VECTORS: u32 = 0;
 const WHOLE_GROUPS: u32 = 1;
 const KEPT: [u32; 2] = [2, 3];
 const COUNTERS: u32 = 4;
 
-/// Shared memory that nobody else uses.
-#[derive(Clone, Copy, Debug)]
-pub struct PrefilterMemory<W> {
-    /// The elements that [`block_extremes`](crate::primitives::extremes::block_extremes) needs.
-    pub extremes: Shared<W>,
-    /// [`list_words`] words: the counters, the positions of single vectors after them, and the first positions of whole groups at the end.
-    pub list: Shared<u32>,
-}
-
-/// The words of [`PrefilterMemory::list`].
-#[inline(always)]
+/// The words of the list: the counters, the positions of single vectors after them, and the first positions of whole groups at the end.
 pub const fn list_words(policy: Prefilter) -> u32 {
     COUNTERS + policy.max_delegates()
 }
@@ -50,32 +40,28 @@ pub const fn list_words(policy: Prefilter) -> u32 {
 ///
 /// # Safety
 ///
-/// All threads of the block call it together with the same `policy`, whose rank is at least 1 and at most the delegates of the block; `alone` is the
-/// block as a group of its own.
+/// All threads of the block call it together with the same `policy`, whose rank is at least 1 and at most the delegates of the block. Nobody else uses
+/// `list`, of [`list_words`].
 #[inline(always)]
-pub unsafe fn prefilter<K: Key, G, const THREADS: u32>(
-    alone: &mut G,
+pub unsafe fn keep_best<K: Key, const THREADS: u32, const BUCKETS: u32>(
+    block: &mut Block<THREADS, BUCKETS>,
     keys: &Keys<'_, K, THREADS>,
     (policy, preference): (Prefilter, Preference),
-    memory: PrefilterMemory<K::Ordered>,
+    list: Shared<u32>,
     keep: impl Fn(u32, K::Ordered, u32),
-) -> (Cutoff<K::Ordered>, u32)
-where
-    G: Group,
-{
+) -> (Cutoff<K::Ordered>, u32) {
     begin_stage!("read");
     if thread::index() < COUNTERS {
-        memory.list.store(thread::index(), 0);
+        list.store(thread::index(), 0);
     }
     let positions = preference.among(keys.vectors());
     let delegates = Delegates::read(keys, positions);
     // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
     unsafe { block::sync() };
     // SAFETY: as above.
-    let Sampled { least, cutoff: last } =
-        unsafe { delegates.bound(alone, keys, policy.rank, memory.extremes) };
+    let Sampled { least, cutoff: last } = unsafe { delegates.bound(block, keys, policy.rank) };
     begin_stage!("reload");
-    delegates.list(last, memory.list);
+    delegates.list(last, list);
     // SAFETY: as above.
     unsafe { block::sync() };
 
@@ -88,7 +74,7 @@ where
     } else {
         cutoff.preference = u32::MAX;
     }
-    let mut reloaded = Reloaded { keys, list: memory.list, positions, preference, cutoff };
+    let mut reloaded = Reloaded { keys, list, positions, preference, cutoff };
     // SAFETY: as above.
     let mut count = unsafe { reloaded.keep(KEPT[0], policy.row_len, &keep) };
     if count > policy.row_len {
@@ -96,7 +82,7 @@ where
         // Keys of the edges may be better than all delegates.
         let search = Search { k: policy.row_len - slack, least, greatest, slack, has_better: true };
         // SAFETY: as above; more items are within the cutoff.
-        reloaded.cutoff = unsafe { refine(alone, &reloaded, preference, search) };
+        reloaded.cutoff = unsafe { refine(block, &reloaded, preference, search) };
         // SAFETY: as above.
         count = unsafe { reloaded.keep(KEPT[1], policy.row_len, &keep) };
     }
@@ -149,18 +135,14 @@ impl<W: OrderedKey> Delegates<W> {
     ///
     /// # Safety
     ///
-    /// As for [`prefilter`].
+    /// As for [`keep_best`].
     #[inline(always)]
-    unsafe fn bound<K: Key<Ordered = W>, G, const THREADS: u32>(
+    unsafe fn bound<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
         &self,
-        alone: &mut G,
+        block: &mut Block<THREADS, BUCKETS>,
         keys: &Keys<'_, K, THREADS>,
         rank: u32,
-        extremes: Shared<W>,
-    ) -> Sampled<W>
-    where
-        G: Group,
-    {
+    ) -> Sampled<W> {
         begin_stage!("bound");
         let in_whole_lines =
             (self.vectors / LINE).saturating_sub(keys.rank()).div_ceil(keys.members().max(1)) * LINE;
@@ -173,9 +155,9 @@ impl<W: OrderedKey> Delegates<W> {
             // SAFETY: the caller's promise; the branch is the same in the whole block.
             greatest = unsafe { reached_by::<W, THREADS>(least, rank) };
         }
-        let by_position = Preference::of(Flags::empty(), self.vectors);
+        let by_position = Preference::SMALLER_INDEX.among(self.vectors);
         // SAFETY: as above.
-        unsafe { bound::<_, _, _, THREADS>(alone, self, (least, greatest), (rank, by_position), extremes) }
+        unsafe { bound(block, self, (least, greatest), (rank, by_position)) }
     }
 
     /// Adds this thread's groups to `list` whose delegates are within `last`.

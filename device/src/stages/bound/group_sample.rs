@@ -2,16 +2,15 @@
 //! tighter than that of a [sample](super::sample) that one block can take, so that fewer candidates are left. It costs a barrier of the group.
 
 use super::sample::{Parts, Sampled, bound};
-use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{begin_stage, warp};
-use crate::group::Group;
+use crate::group::Block;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::radix_sort::Records;
+use crate::primitives::ties::Preference;
 use crate::primitives::warps;
 use crate::source::{Candidates, Keys};
-use crate::stages::cutoff::Preference;
 use cluster_topk_abi::policy::{GridPolicy, sample_rank};
 
 /// The binary logarithm of the number of neighbouring vectors that are sampled: 128 bytes, a line of the cache.
@@ -87,22 +86,20 @@ impl GroupSample {
     ///
     /// As for [`sample`](super::sample::sample), after the barrier of the group. The buffer has room for all delegates.
     #[inline(always)]
-    pub unsafe fn bound<G, W, const THREADS: u32>(
+    pub unsafe fn bound<W, const THREADS: u32, const BUCKETS: u32>(
         self,
-        alone: &mut G,
+        block: &mut Block<THREADS, BUCKETS>,
         from: Records<W>,
         buffer: Items<W, u32>,
         preference: Preference,
-        extremes: Shared<W>,
     ) -> Sampled<W>
     where
-        G: Group,
         W: OrderedKey,
     {
         begin_stage!("bound");
         let limits = from.copy_to(buffer, self.delegates, THREADS);
         let delegates = Candidates::<_, THREADS> { items: buffer, count: self.delegates };
         // SAFETY: the caller's promise; each thread reads the delegates that it has copied.
-        unsafe { bound::<_, _, _, THREADS>(alone, &delegates, limits, (self.rank, preference), extremes) }
+        unsafe { bound(block, &delegates, limits, (self.rank, preference)) }
     }
 }

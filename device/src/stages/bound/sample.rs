@@ -6,13 +6,13 @@
 //! stratified: each of many equal parts of the segment gives a run of up to 32 neighbouring keys at a random place, so that neither sorted nor periodic
 //! input distorts the estimate. The sampled keys stay in registers.
 
-use crate::arch::shared::Shared;
 use crate::arch::{begin_stage, opaque, thread, warp};
-use crate::group::Group;
+use crate::group::Block;
 use crate::primitives::extremes::block_extremes;
 use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::ties::Preference;
 use crate::source::{Keys, Source};
-use crate::stages::cutoff::{Cutoff, Preference};
+use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::{Search, refine};
 use cluster_topk_abi::policy::{GridPolicy, sample_rank};
 
@@ -132,21 +132,15 @@ impl<K: Key> Source<K::Ordered> for Sample<K> {
 ///
 /// # Safety
 ///
-/// All threads of the block call it together; `alone` is the block as a group of its own. Nobody else uses `extremes`, which has the elements that
-/// [`block_extremes`] needs.
-#[inline(always)]
-pub unsafe fn sample<K: Key, G, const THREADS: u32>(
-    alone: &mut G,
+/// All threads of the block call it together, and nobody else uses its memory.
+pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
+    block: &mut Block<THREADS, BUCKETS>,
     keys: &Keys<'_, K, THREADS>,
     (k, len): (u32, u32),
     preference: Preference,
     room: u32,
-    extremes: Shared<K::Ordered>,
     meanwhile: impl FnOnce(),
-) -> Sampled<K::Ordered>
-where
-    G: Group,
-{
+) -> Sampled<K::Ordered> {
     begin_stage!("sample");
     const { assert!(Sample::<K>::VECTORS * K::PER_VEC16 <= KEYS && THREADS.is_power_of_two()) };
     // For up to four keys of each thread, selecting takes less time than sampling.
@@ -184,7 +178,7 @@ where
     let reached = unsafe { reached_by::<_, THREADS>(best.0, rank) };
     let reached = if rank <= THREADS { reached.min(K::ONES.widened()) } else { K::ONES.widened() };
     // SAFETY: the caller's promise; there are more keys than the rank says.
-    unsafe { bound::<_, _, _, THREADS>(alone, &sample, (best.0, reached), (rank, preference), extremes) }
+    unsafe { bound(block, &sample, (best.0, reached), (rank, preference)) }
 }
 
 /// The best key of a few neighbouring threads, of which each has its `best`. The threads form at least `rank` such groups, if they are as many. So `rank`
@@ -212,21 +206,19 @@ pub(super) unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank
 ///
 /// As for [`sample`].
 #[inline(always)]
-pub(super) unsafe fn bound<G, S, W, const THREADS: u32>(
-    alone: &mut G,
+pub(super) unsafe fn bound<S, W, const THREADS: u32, const BUCKETS: u32>(
+    block: &mut Block<THREADS, BUCKETS>,
     sample: &S,
     (least, greatest): (W, W),
     (rank, preference): (u32, Preference),
-    extremes: Shared<W>,
 ) -> Sampled<W>
 where
-    G: Group,
     S: Source<W>,
     W: OrderedKey,
 {
     // SAFETY: the caller's promise.
-    let (least, greatest) = unsafe { block_extremes::<W, THREADS>(extremes, least, greatest) };
+    let (least, greatest) = unsafe { block_extremes::<W, THREADS>(block.extremes(), least, greatest) };
     let search = Search { k: rank, least, greatest, slack: rank / 4, has_better: false };
     // SAFETY: as above.
-    Sampled { least, cutoff: unsafe { refine(alone, sample, preference, search) } }
+    Sampled { least, cutoff: unsafe { refine(block, sample, preference, search) } }
 }

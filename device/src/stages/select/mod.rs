@@ -12,7 +12,7 @@
 mod buckets;
 mod ties;
 
-use super::cutoff::{Cutoff, Preference};
+use super::cutoff::Cutoff;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::output::writer::PairsRow;
@@ -21,6 +21,7 @@ use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
+use crate::primitives::ties::Preference;
 use crate::primitives::{clear, strided};
 use crate::source::Source;
 use cluster_topk_abi::params::Flags;

@@ -7,8 +7,8 @@ use crate::primitives::distribution::TiesApart;
 use crate::primitives::extremes::{block_extremes, extremes_words};
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
+use crate::primitives::ties::Preference;
 use crate::source::Source;
-use crate::stages::cutoff::Preference;
 use cluster_topk_abi::params::Flags;
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {

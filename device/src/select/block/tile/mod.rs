@@ -1,4 +1,4 @@
-//! The keys of a segment in the registers of a thread block, and its shared memory. The steps of [`block_select`](crate::select::block) on
+//! The keys of a segment in the registers of a thread block, and its shared memory. The steps of [`block`](crate::select::block) on
 //! them are in the files `bound`, `search` and `scatter`.
 
 mod bound;

@@ -8,7 +8,7 @@ use crate::arch::{begin_stage, block, opaque, warp};
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::set::Set;
-use crate::primitives::ties::Ties;
+use crate::primitives::ties::Preference;
 use crate::primitives::{block_sum_before, find_bucket, strided, warps};
 use crate::select::block::pass::{BUCKETS, Pass};
 use crate::select::warp::candidates::Staged;
@@ -100,9 +100,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// All threads of the block call it together, with their own ties; there are at least `k` in all. Each has passed the barrier that ends the search.
     #[inline(always)]
     unsafe fn choose_ties(tied: Set, k: u32, flags: Flags) -> (Set, u32) {
-        if Ties::matter(flags) {
+        if Preference::matters(flags) {
             // SAFETY: the caller's promise.
-            unsafe { Self::preferred_ties(tied, k, Ties::of(flags)) }
+            unsafe { Self::preferred_ties(tied, k, Preference::of(flags, const { ITEMS as u32 * THREADS })) }
         } else {
             // SAFETY: as above.
             (unsafe { Self::spread_ties(tied, k) }, u32::MAX)
@@ -129,15 +129,15 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// This thread's items among the `k` of the block's `tied` ones that `ties` prefers, and the index of the last of these `k`.
+    /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first, and the index of the last of these `k`.
     ///
     /// # Safety
     ///
     /// As for [`choose_ties`](Self::choose_ties).
     #[inline(always)]
-    unsafe fn preferred_ties(tied: Set, k: u32, ties: Ties) -> (Set, u32) {
+    unsafe fn preferred_ties(tied: Set, k: u32, preference: Preference) -> (Set, u32) {
         const { assert!(ITEMS as u32 * warps(THREADS) <= BUCKETS) };
-        let prefers_larger = ties == Ties::LARGER_INDEX;
+        let prefers_larger = preference.is_reversed();
         // The lanes of a warp hold 32 consecutive keys as their item `i`: a row. The histogram has a bucket for each row, with the number
         // of its ties. Rows are in the order of their indices, or in reverse if larger indices are preferred.
         let rows = const { ITEMS as u32 * warps(THREADS) };
@@ -164,7 +164,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         let is_tied = of_warp == thread::warp_index() && tied.holds(item);
         // SAFETY: as above.
         let row_ties = unsafe { warp::ballot(warp::ALL, is_tied) };
-        if is_tied && (row_ties & ties.preferred_lanes()).count_ones() + 1 == k.wrapping_sub(bucket.before) {
+        if is_tied
+            && (row_ties & preference.preferred_lanes()).count_ones() + 1 == k.wrapping_sub(bucket.before)
+        {
             // The counts have been read.
             histogram.store(0, item * THREADS + thread::index());
         }

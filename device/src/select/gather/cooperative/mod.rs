@@ -1,6 +1,4 @@
-//! The selecting kernel of the grid backend: any number of thread blocks per segment, which exchange results through global memory. It
-//! serves long segments on GPUs without clusters; elsewhere it is launched if it is estimated to be faster than the cluster kernel. For many
-//! segments, [`run_single`] gives each a single block.
+//! Gather for any k, by any number of blocks that exchange results through global memory. For many segments, [`run_single`] gives each a single block.
 //!
 //! 1. *Sample.* Every block bounds the k-th item by the same sample of the keys; many blocks take a larger one together.
 //! 2. *Filter.* All keys are read once. Each block keeps those of its part that are within the bound, its candidates.
@@ -14,23 +12,20 @@
 
 mod steps;
 
-use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, opaque, thread};
+use super::find::sampled::find;
+use super::prologue::Member;
+use crate::arch::{Scalar, block, opaque};
 use crate::group::{Grid, Group};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
+use crate::primitives::ties::Preference;
 use crate::source::{Keys, Remaining};
-use crate::stages::cutoff::Preference;
-use crate::stages::filter::filter;
 use crate::stages::refine::{Search, refine};
 use crate::stages::select::{BucketSelect, Coverage, Outcome};
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
 use steps::Gathered;
-
-/// Where the number of this block's candidates lies among the words at the front of shared memory.
-const COUNT: u32 = 2;
 
 /// The most keys for each thread of a block in segments that one block of a group selects from alone.
 const SHORT: u32 = 16;
@@ -47,11 +42,9 @@ const SHORT: u32 = 16;
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
-    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members.max(1)) };
-    if worker.group < params.num_segments {
-        // SAFETY: as above; the whole group is here.
-        unsafe { worker.select(worker.group) };
-    }
+    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members) };
+    // SAFETY: as above; the whole group is here.
+    unsafe { worker.select(worker.group) };
 }
 
 /// [`run`] for groups of one block, without the code for larger ones. Each selects from one segment after another.
@@ -88,8 +81,6 @@ struct Worker<'p, K, const THREADS: u32, const BUCKETS: u32> {
 
 impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, BUCKETS> {
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
-    /// Where the scratch of scans and reductions starts.
-    const SCRATCH: u32 = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0).scratch;
 
     /// This block, in a group of `members`.
     ///
@@ -98,7 +89,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     /// As for [`run`].
     #[inline(always)]
     unsafe fn new(params: &'p KernelParams, members: u32) -> Self {
-        let (group, rank) = (thread::block_index() / members, thread::block_index() % members);
+        let Member { number: group, rank, size: members } = Member::of_grid(members);
         // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0 here.
         let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
         let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
@@ -131,16 +122,9 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     /// All threads of the group call it together; only once if it has several blocks.
     #[inline(always)]
     unsafe fn select(&mut self, number: u32) {
-        let call = self.params;
+        let member = Member { number, rank: self.grid.rank(), size: self.grid.size() };
         // SAFETY: the promise made with the parameters.
-        let segment = unsafe { Segment::<K>::of(call, number.into()) };
-        if self.grid.rank() == 0 {
-            segment.fill(thread::index(), THREADS);
-        }
-        let k = segment.selected();
-        if k == 0 {
-            return;
-        }
+        let Some(segment) = (unsafe { member.begin::<K, THREADS>(self.params, true) }) else { return };
         if segment.len() <= const { SHORT * THREADS } {
             // One block alone takes less time than a barrier between several.
             if self.grid.rank() > 0 {
@@ -149,7 +133,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
             self.grid = self.grid.alone();
         }
         // SAFETY: the caller's promise; a block that is alone is a group.
-        unsafe { self.select_together(&segment, k) };
+        unsafe { self.select_together(&segment, segment.selected()) };
     }
 
     /// Selects the `k` best keys of a segment, at least one.
@@ -164,10 +148,9 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
         let sampled = unsafe { self.sample(&keys, (k, segment.len()), preference) };
-        // SAFETY: the word is there.
-        let count = unsafe { Shared::carve(4 * COUNT, 1) };
         // SAFETY: as above.
-        let own = unsafe { filter(&keys, (sampled.cutoff, preference), self.candidates(), count) };
+        let own =
+            unsafe { find(&self.grid.block, &keys, (sampled.cutoff, preference), self.candidates()) }.count;
         // SAFETY: as above.
         let Some(gathered) = (unsafe { self.gather(own, k, sampled) }) else { return };
         let Gathered { mut group, candidates, mut search } = gathered;

@@ -1,18 +1,17 @@
-//! The steps of the grid kernel that exchange keys through the group's buffers in global memory: sample, gather and write.
+//! The steps that exchange keys through the group's buffers in global memory: sample, gather and write.
 
 use super::Worker;
-use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::group::{Counter, Grid, Group};
-use crate::primitives::extremes::extremes_words;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::radix_sort::Records;
 use crate::primitives::segment::Segment;
-use crate::primitives::{block_scan_scratch, strided};
+use crate::primitives::strided;
+use crate::primitives::ties::Preference;
 use crate::source::{Candidates, Keys, Remaining};
 use crate::stages::bound::group_sample::GroupSample;
 use crate::stages::bound::sample::{Sampled, sample};
-use crate::stages::cutoff::{Cutoff, Preference};
+use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::Search;
 use crate::stages::scatter::scatter;
 use crate::stages::sort::{ITEMS, SortBuffer};
@@ -42,14 +41,10 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         k_of_len: (u32, u32),
         preference: Preference,
     ) -> Sampled<K::Ordered> {
-        // SAFETY: the launch provides the memory; scans and reductions use it in turn.
-        let extremes = unsafe { Shared::carve(Self::SCRATCH, const { extremes_words(THREADS) }) };
         let (buffer, room) = self.candidates();
         let Some(of_group) = GroupSample::of(keys, k_of_len, self.grid.size(), room) else {
             // SAFETY: the caller's promise, here and below.
-            return unsafe {
-                sample(&mut self.grid.alone(), keys, k_of_len, preference, room, extremes, || ())
-            };
+            return unsafe { sample(&mut self.grid.block, keys, k_of_len, preference, room, || ()) };
         };
         let delegates = self.buffer(&self.grid);
         // SAFETY: as above; as many records as candidates have room.
@@ -57,9 +52,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         begin_stage!("barrier");
         // SAFETY: as above.
         unsafe { self.grid.sync() };
-        let mut alone = self.grid.alone();
         // SAFETY: as above.
-        unsafe { of_group.bound::<_, _, THREADS>(&mut alone, delegates, buffer, preference, extremes) }
+        unsafe { of_group.bound(&mut self.grid.block, delegates, buffer, preference) }
     }
 
     /// The one of the group's two buffers that is in use between the last barrier and the next one.
@@ -165,8 +159,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
                 buffer.set(place, ordered, index);
             }
         };
-        // SAFETY: the launch provides the memory; scans and reductions use it in turn.
-        let scratch = unsafe { Shared::carve(Self::SCRATCH, const { block_scan_scratch(THREADS) }) };
+        let scratch = group.block.scratch;
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
         unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, store) };
         if !is_sorted {

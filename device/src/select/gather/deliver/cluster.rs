@@ -1,105 +1,141 @@
-//! The candidates of a cluster's blocks, in the shared memory of its first block: a row for each block, with a header. When all are
-//! complete, that block selects from them.
+//! Lists in the shared memory of a cluster's leader.
 
+use super::{Deliver, HEADER_WORDS, Header};
 use crate::arch::shared::Shared;
-use crate::arch::thread;
+use crate::arch::{begin_stage, cluster, fence, opaque, thread};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::strided;
-use crate::select::gather::finish::{HEADER_WORDS, Header};
+use crate::select::gather::prologue::Member;
 use crate::source::Source;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
+use cluster_topk_abi::params::LaunchParams;
 use cluster_topk_abi::policy::ClusterLists;
+use core::marker::PhantomData;
 
-/// The rows of a cluster of `2^log_width` blocks. Their memory lies at the same place in every block.
+/// The lists of a cluster, as one of its blocks sees them. Their memory lies at the same place in every block.
 #[derive(Clone, Copy)]
-pub(in crate::select) struct Rows<W> {
-    headers: Shared<u64>,
-    candidates: Items<W, u32>,
-    log_width: u32,
-    row_len: u32,
+pub(in super::super) struct Lists<'p, W> {
+    launch: &'p LaunchParams,
+    member: Member,
+    of: PhantomData<W>,
 }
 
-impl<W: OrderedKey> Rows<W> {
-    /// Rows of `row_len` candidates.
+impl<'p, W: OrderedKey> Lists<'p, W> {
+    /// # Safety
+    ///
+    /// From [`LaunchParams::selecting_bytes`] on the launch provides [`ClusterLists`] of [`LaunchParams::candidates`], which nobody else uses. The leader
+    /// does not exit before all blocks that write have arrived at [`sync`](Self::sync).
+    pub(in super::super) unsafe fn of(launch: &'p LaunchParams, member: Member) -> Self {
+        Self { launch, member, of: PhantomData }
+    }
+
+    /// Computed where it is used, from [`opaque`] values: otherwise the compiler computes it in advance and keeps it in registers.
+    fn memory(&self) -> ClusterLists {
+        ClusterLists::at(opaque(self.launch.selecting_bytes), W::BYTES, self.member.size, opaque(self.room()))
+    }
+
+    fn headers(&self) -> Shared<u64> {
+        // SAFETY: the promise made with the lists.
+        unsafe { Shared::carve(self.memory().headers, const { MAX_CLUSTER_WIDTH * HEADER_WORDS }) }
+    }
+
+    /// This block's memory for all lists, and its length.
+    pub(in super::super) fn all(&self) -> (Items<W, u32>, u32) {
+        let (memory, len) = (self.memory(), self.room() * self.member.size);
+        // SAFETY: the promise made with the lists.
+        (unsafe { Items::carve(memory.candidates, memory.indices, len) }, len)
+    }
+
+    /// This block's memory for its own list, and its length.
+    pub(in super::super) fn own(&self) -> (Items<W, u32>, u32) {
+        (self.all().0.skip(self.member.rank * self.room()), self.room())
+    }
+
+    /// Says that this block has started. All blocks that go on have, once [`Deliver::wait`] returns.
     ///
     /// # Safety
     ///
-    /// The launch provides the memory, which nobody else uses.
-    #[inline(always)]
-    pub(in crate::select) unsafe fn carve(memory: &ClusterLists, log_width: u32, row_len: u32) -> Self {
+    /// All threads of the cluster that have not exited call it, once.
+    pub(in super::super) unsafe fn start(&self) {
         // SAFETY: the caller's promise.
-        let candidates = unsafe { Items::carve(memory.candidates, memory.indices, row_len << log_width) };
-        // SAFETY: as above.
-        let headers = unsafe { Shared::carve(memory.headers, const { MAX_CLUSTER_WIDTH * HEADER_WORDS }) };
-        Self { headers, candidates, log_width, row_len }
+        unsafe { cluster::arrive_relaxed() };
     }
 
-    /// This block's memory for all rows, and its length.
-    #[inline(always)]
-    pub(in crate::select) fn all(&self) -> (Items<W, u32>, u32) {
-        (self.candidates, self.row_len << self.log_width)
-    }
-
-    /// This block's memory for the row of block `rank`, and its length.
-    #[inline(always)]
-    pub(in crate::select) fn own(&self, rank: u32) -> (Items<W, u32>, u32) {
-        (self.candidates.skip(rank * self.row_len), self.row_len)
-    }
-
-    /// Writes candidate `at` of block `rank`, below the length of a row. Any thread.
+    /// Waits until all lists are sealed.
     ///
     /// # Safety
     ///
-    /// The cluster's first block has started, and does not exit yet.
-    #[inline(always)]
-    pub(in crate::select) unsafe fn write(&self, rank: u32, at: u32, ordered: W, index: u32) {
+    /// As for [`start`](Self::start), after [`Deliver::seal`].
+    pub(in super::super) unsafe fn sync(&self) {
+        begin_stage!("barrier");
         // SAFETY: the caller's promise.
-        unsafe { self.candidates.set_in(0, rank * self.row_len + at, ordered, index) };
+        unsafe { cluster::arrive_relaxed() };
+        // SAFETY: as above, and each thread has just arrived.
+        unsafe { cluster::wait() };
     }
 
-    /// Writes the header of block `rank`. One thread of it.
-    ///
-    /// # Safety
-    ///
-    /// As for [`write`](Self::write).
-    #[inline(always)]
-    pub(in crate::select) unsafe fn set_header(&self, rank: u32, header: Header<W>) {
-        // SAFETY: the caller's promise.
-        let headers = unsafe { self.headers.at(0) };
+    /// Writes the header of block `rank`. One thread, of the leader or after [`Deliver::wait`].
+    pub(in super::super) fn set_header(&self, rank: u32, header: Header<W>) {
+        // SAFETY: the leader has started, and the promise made with the lists.
+        let headers = unsafe { self.headers().at(0) };
         for (nth, word) in header.words().iter().enumerate() {
             headers.store(rank * HEADER_WORDS + nth as u32, *word);
         }
     }
 
-    /// The header of block `rank`. Any thread of the first block.
-    #[inline(always)]
-    pub(in crate::select) fn header(&self, rank: u32) -> Header<W> {
-        Header::of_words(core::array::from_fn(|nth| self.headers.load(rank * HEADER_WORDS + nth as u32)))
+    /// The header of block `rank`. Any thread of the leader.
+    pub(in super::super) fn header(&self, rank: u32) -> Header<W> {
+        let headers = self.headers();
+        Header::of_words(core::array::from_fn(|nth| headers.load(rank * HEADER_WORDS + nth as u32)))
     }
 
-    /// This thread's part of the candidates of the first `blocks` blocks. Any thread of the first block.
-    #[inline(always)]
-    pub(in crate::select) fn source<const THREADS: u32>(&self, blocks: u32) -> Row<W> {
-        // As many threads for each row.
-        let threads = THREADS >> self.log_width;
-        let (row, at) = (thread::index() >> threads.trailing_zeros(), thread::index() & (threads - 1));
-        let count = if row < blocks { self.header(row).count.min(self.row_len) } else { 0 };
-        let start = row.wrapping_mul(self.row_len);
-        Row { candidates: self.candidates, next: start + at, end: start + count, threads }
+    /// This thread's part of the candidates of the first `blocks` blocks. Any thread of the leader.
+    pub(in super::super) fn source<const THREADS: u32>(&self, blocks: u32) -> Part<W> {
+        // As many threads for each list.
+        let threads = THREADS >> self.member.size.trailing_zeros();
+        let (rank, at) = (thread::index() >> threads.trailing_zeros(), thread::index() & (threads - 1));
+        let count = if rank < blocks { self.header(rank).count.min(self.room()) } else { 0 };
+        let start = rank.wrapping_mul(self.room());
+        Part { candidates: self.all().0, next: start + at, end: start + count, threads }
     }
 }
 
-/// A thread's candidates: some of one row.
-pub(in crate::select) struct Row<W> {
+impl<W: OrderedKey> Deliver<W> for Lists<'_, W> {
+    fn room(&self) -> u32 {
+        self.launch.candidates
+    }
+
+    unsafe fn wait(&self) {
+        // SAFETY: the caller's promise; each thread has arrived, by `start`.
+        unsafe { cluster::wait() };
+    }
+
+    fn write(&self, at: u32, (ordered, index): (W, u32)) {
+        // SAFETY: the leader has started, and the promise made with the lists.
+        unsafe { self.all().0.set_in(0, self.member.rank * self.room() + at, ordered, index) };
+    }
+
+    fn seal(&self, header: Header<W>) {
+        if thread::index() == 0 {
+            self.set_header(self.member.rank, header);
+        }
+        // The leader sees what this thread has written once it has passed the barrier that follows. Its own list takes a barrier of the block.
+        if self.member.rank > 0 && thread::index() < header.count.max(1) {
+            fence::cluster();
+        }
+    }
+}
+
+/// A thread's candidates: some of one list.
+pub(in super::super) struct Part<W> {
     candidates: Items<W, u32>,
     next: u32,
     end: u32,
     threads: u32,
 }
 
-impl<W: OrderedKey> Source<W> for Row<W> {
-    #[inline(always)]
+impl<W: OrderedKey> Source<W> for Part<W> {
     fn each(&self, mut each: impl FnMut(W, u32)) {
         for at in strided(self.next, self.end, self.threads) {
             each(self.candidates.ordered(at), self.candidates.index(at));

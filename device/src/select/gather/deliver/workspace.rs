@@ -1,64 +1,74 @@
-//! The workspace of a segment: the candidates that its blocks leave for the block that selects in a second launch.
+//! Lists in the workspace, for a second launch.
 
+use super::{Deliver, HEADER_WORDS, Header};
 use crate::arch::global::Global;
+use crate::arch::thread;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::radix_sort::Records;
-use crate::select::gather::finish::{HEADER_WORDS, Header};
+use crate::select::gather::prologue::Member;
 use cluster_topk_abi::policy::GridTileWorkspace;
 
-/// A header and a row of candidates for each block of a segment.
-pub(in crate::select) struct Rows<W> {
+/// The lists of a group, as one of its blocks sees them.
+pub(in super::super) struct Lists<W> {
     headers: Global<u64>,
     candidates: Records<W>,
-    row_len: u32,
+    room: u32,
+    rank: u32,
 }
 
-impl<W: OrderedKey> Rows<W> {
-    /// The rows of `blocks` blocks, of `row_len` candidates each, behind their headers at `address`.
+impl<W: OrderedKey> Lists<W> {
+    /// Lists of `room` candidates. Those of all groups follow one another from `address` on.
     ///
     /// # Safety
     ///
-    /// The launch provides the memory, from a multiple of 16 on, and only the blocks of the segment use it.
-    #[inline(always)]
-    pub(in crate::select) unsafe fn at(address: u64, blocks: u32, row_len: u32) -> Self {
+    /// The launch provides [`GridTileWorkspace::segment_bytes`] for each group, from a multiple of 16 on, and only that group uses them.
+    pub(in super::super) unsafe fn at(
+        address: u64,
+        Member { number, rank, size }: Member,
+        room: u32,
+    ) -> Self {
+        let address = address
+            .wrapping_add(GridTileWorkspace::segment_bytes(W::BYTES, size, room).wrapping_mul(number.into()));
         // SAFETY: the caller's promise.
-        let headers = unsafe { Global::new(address, u64::from(blocks * HEADER_WORDS)) };
-        let candidates = address.wrapping_add(GridTileWorkspace::header_bytes(blocks));
+        let headers = unsafe { Global::new(address, u64::from(size * HEADER_WORDS)) };
+        let candidates = address.wrapping_add(GridTileWorkspace::header_bytes(size));
         // SAFETY: as above.
-        let candidates = unsafe { Records::half(candidates, blocks * row_len, 0) };
-        Self { headers, candidates, row_len }
+        let candidates = unsafe { Records::half(candidates, size * room, 0) };
+        Self { headers, candidates, room, rank }
     }
 
-    /// The row of block `rank`.
-    #[inline(always)]
-    pub(in crate::select) fn row(&self, rank: u32) -> Records<W> {
-        self.candidates.slice(rank * self.row_len, self.row_len)
+    /// The list of block `rank`.
+    pub(in super::super) fn list(&self, rank: u32) -> Records<W> {
+        self.candidates.slice(rank * self.room, self.room)
     }
 
-    /// Writes candidate `at` of the row of block `rank`. Any thread.
-    #[inline(always)]
-    pub(in crate::select) fn write(&self, rank: u32, at: u32, (ordered, index): (W, u32)) {
-        self.candidates.set(rank * self.row_len + at, ordered, index);
-    }
-
-    /// Candidate `at` of the row of block `rank`. Any thread.
-    #[inline(always)]
-    pub(in crate::select) fn get(&self, rank: u32, at: u32) -> (W, u32) {
-        self.candidates.get(rank * self.row_len + at)
-    }
-
-    /// Writes the header of block `rank`. One thread.
-    #[inline(always)]
-    pub(in crate::select) fn set_header(&self, rank: u32, header: Header<W>) {
-        for (nth, word) in header.words().iter().enumerate() {
-            self.headers.store(u64::from(rank * HEADER_WORDS + nth as u32), *word);
-        }
+    /// Candidate `at` of block `rank`. Any thread.
+    pub(in super::super) fn get(&self, rank: u32, at: u32) -> (W, u32) {
+        self.candidates.get(rank * self.room + at)
     }
 
     /// The header of block `rank`. Any thread.
-    #[inline(always)]
-    pub(in crate::select) fn header(&self, rank: u32) -> Header<W> {
-        let word = |nth| self.headers.load(u64::from(rank * HEADER_WORDS + nth as u32));
-        Header::of_words(core::array::from_fn(word))
+    pub(in super::super) fn header(&self, rank: u32) -> Header<W> {
+        Header::of_words(core::array::from_fn(|nth| {
+            self.headers.load(u64::from(rank * HEADER_WORDS + nth as u32))
+        }))
+    }
+}
+
+impl<W: OrderedKey> Deliver<W> for Lists<W> {
+    fn room(&self) -> u32 {
+        self.room
+    }
+
+    fn write(&self, at: u32, (ordered, index): (W, u32)) {
+        self.candidates.set(self.rank * self.room + at, ordered, index);
+    }
+
+    fn seal(&self, header: Header<W>) {
+        if thread::index() == 0 {
+            for (nth, word) in header.words().iter().enumerate() {
+                self.headers.store(u64::from(self.rank * HEADER_WORDS + nth as u32), *word);
+            }
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Writes the best of the keys that a block holds as candidates. Kernels whose blocks hold all keys of a segment together select from the
-//! candidates of all blocks.
+//! Candidates among keys that the block holds in registers. It takes [lines](SegmentLines) from everywhere in the segment, and bounds the best of
+//! their keys by delegates, as [`block`](crate::select::block) does.
 
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, thread};
@@ -7,66 +7,30 @@ use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::strided;
+use crate::primitives::ties::Preference;
 use crate::select::block::tile::{Partitioned, Tile, list_items};
+use crate::select::gather::deliver::{Deliver, Header};
 use crate::select::warp::candidates::Staged;
-use cluster_topk_abi::params::KernelParams;
+use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::policy::{BlockMemory, SegmentLines};
 
 /// The most candidates that have room in place of the histogram, each as a 16-bit number.
 const LISTED: u32 = 2 * BlockMemory::BUCKETS;
 
-/// Where a block writes its candidates.
-pub(in crate::select) trait CandidateRow<W> {
-    /// The candidates that fit.
-    fn room(&self) -> u32;
-
-    /// Waits until the row may be written.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the block call it together, once.
-    unsafe fn wait(&self);
-
-    /// Writes candidate `at`: an ordered key, and the index of its key in the segment. Any thread, after [`Self::wait`].
-    fn write(&self, at: u32, candidate: (W, u32));
-}
-
-/// What a block has written, the same in all its threads. Only the first [`count`](Self::count) of them have written candidates.
-pub(in crate::select) struct Written<W> {
-    /// The number of candidates.
-    pub(in crate::select) count: u32,
-    /// All keys of the block that are better than this have been written.
-    pub(in crate::select) last: W,
-    /// The last key equal to it that has been written, by its number in the block's lines. Greater than any if all have been written, or if
-    /// the call may select any of them.
-    pub(in crate::select) last_tie: u32,
-}
-
-/// Loads the keys of the block's lines, and writes candidates: the `k` best of them, which may be followed by some more.
+/// Loads the keys of the block's lines, and writes the `k` best of them to its list, perhaps with some more. Returns the header.
 ///
 /// # Safety
 ///
 /// All threads of the block call it together with the same `k`, at least 1. The lines have keys, and fit the tile. The launch provides
 /// [`BlockMemory::bytes`] of shared memory for `k` selected items.
-#[inline(always)]
-pub(in crate::select) unsafe fn write_best<
-    K: Key,
-    R,
-    const ITEMS: usize,
-    const GROUPS: usize,
-    const THREADS: u32,
->(
-    call: &KernelParams,
+pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     segment: &Segment<'_, K>,
     lines: SegmentLines,
-    row: &R,
+    own: &impl Deliver<K::Ordered>,
     k: u32,
-) -> Written<K::Ordered>
-where
-    R: CandidateRow<K::Ordered>,
-{
+) -> Header<K::Ordered> {
     begin_stage!("load");
-    let key_order = KeyOrder::of(call);
+    let key_order = KeyOrder::of(segment.params);
     let tile = &Tile::<_, ITEMS, GROUPS, THREADS, true> {
         held: segment.ordered_keys_of_lines::<ITEMS, THREADS>(lines, key_order),
         len: lines.keys,
@@ -79,21 +43,21 @@ where
     };
     // SAFETY: the launch provides the memory.
     let count = unsafe { Shared::<u32>::carve(memory.candidate_count(), 1) };
-    let k = tile.len.min(k).min(row.room());
-    let mut out = Written { count: k, last: K::Ordered::WORST, last_tie: u32::MAX };
+    let k = tile.len.min(k).min(own.room());
+    let mut out = Header { count: k, last: Cutoff::ALL };
     let items = if k < tile.len {
         if thread::index() == 0 {
             count.store(0, 0);
         }
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
         let bound = unsafe { tile.bound(k, k / 16 + 16, K::ONES.widened()) };
-        out.last = bound.interval.greatest;
+        out.last.ordered = bound.interval.greatest;
         let staged = tile.stage(&bound, KeyOrder::<K>::least_worst());
         // SAFETY: as above.
-        unsafe { row.wait() };
+        unsafe { own.wait() };
         if let Some(staged) = &staged {
             // SAFETY: in place of the histogram, whose last use a barrier has followed.
-            let list = unsafe { Shared::<u16>::carve(memory.histogram, row.room().min(LISTED)) };
+            let list = unsafe { Shared::<u16>::carve(memory.histogram, own.room().min(LISTED)) };
             list_staged(staged, count, list);
             // SAFETY: as above.
             unsafe { block::sync() };
@@ -103,18 +67,22 @@ where
                 let columns = unsafe { Shared::<K::Ordered>::carve(memory.selected, memory.rows * THREADS) };
                 for at in strided(thread::index(), out.count, THREADS) {
                     let key = u32::from(list.load(at));
-                    row.write(at, (columns.load(key), lines.index(key)));
+                    own.write(at, (columns.load(key), lines.index(key)));
                 }
                 return out;
             }
         }
         // SAFETY: as above.
-        let best = unsafe { tile.best(&bound, staged, (k, call.flags)) };
-        (out.last, out.last_tie) = (best.last, best.last_tie);
+        let best = unsafe { tile.best(&bound, staged, (k, segment.flags())) };
+        out.last.ordered = best.last;
+        if best.last_tie != u32::MAX {
+            out.last.preference =
+                Preference::of(segment.flags(), segment.len()).of_index(lines.index(best.last_tie));
+        }
         best.items
     } else {
         // SAFETY: as above.
-        unsafe { row.wait() };
+        unsafe { own.wait() };
         Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
     };
     // SAFETY: as above.
@@ -125,7 +93,7 @@ where
     unsafe { block::sync() };
     for at in strided(thread::index(), k, THREADS) {
         let index = lines.index(selected.load(at).into());
-        row.write(at, (segment.ordered(index, key_order), index));
+        own.write(at, (segment.ordered(index, key_order), index));
     }
     out.count = k;
     out

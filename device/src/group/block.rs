@@ -1,0 +1,81 @@
+//! One thread block as a [`Group`]. Larger groups are made of such blocks.
+
+use super::Group;
+use crate::arch::shared::Shared;
+use crate::arch::{Scalar, block};
+use crate::primitives::extremes::extremes_words;
+use crate::primitives::{Bucket, clear, find_bucket, find_bucket_scratch};
+use cluster_topk_abi::policy::GridMemory;
+
+/// A block of `THREADS` threads, whose histogram has `BUCKETS` buckets.
+#[derive(Clone, Copy, Debug)]
+pub struct Block<const THREADS: u32, const BUCKETS: u32> {
+    /// Words through which its threads share results.
+    pub(crate) words: Shared<u32>,
+    /// For scans and reductions, in turn.
+    pub(crate) scratch: Shared<u32>,
+    pub(crate) histogram: Shared<u32>,
+    /// Where the scratch starts, in bytes.
+    scratch_start: u32,
+}
+
+impl<const THREADS: u32, const BUCKETS: u32> Block<THREADS, BUCKETS> {
+    /// This block.
+    ///
+    /// # Safety
+    ///
+    /// The launch provides `memory`.
+    pub unsafe fn new(memory: &GridMemory) -> Self {
+        const { assert!(THREADS.is_power_of_two() && BUCKETS.is_power_of_two()) };
+        // SAFETY: the caller's promise.
+        let words = unsafe { Shared::carve(0, GridMemory::WORDS) };
+        // SAFETY: as above.
+        let scratch = unsafe { Shared::carve(memory.scratch, const { find_bucket_scratch(THREADS) }) };
+        // SAFETY: as above.
+        let histogram = unsafe { Shared::carve(memory.histogram, BUCKETS) };
+        Self { words, scratch, histogram, scratch_start: memory.scratch }
+    }
+
+    /// The scratch, for [`block_extremes`](crate::primitives::extremes::block_extremes) of the keys that the memory is for.
+    pub(crate) fn extremes<W: Scalar>(&self) -> Shared<W> {
+        // SAFETY: the promise made with the memory.
+        unsafe { Shared::carve(self.scratch_start, const { extremes_words(THREADS) }) }
+    }
+}
+
+impl<const THREADS: u32, const BUCKETS: u32> Group for Block<THREADS, BUCKETS> {
+    fn rank(&self) -> u32 {
+        0
+    }
+
+    fn size(&self) -> u32 {
+        1
+    }
+
+    fn buckets(&self) -> u32 {
+        BUCKETS
+    }
+
+    fn count(&self, bucket: u32) {
+        self.histogram.add(bucket, 1);
+    }
+
+    unsafe fn clear(&self) {
+        clear::<THREADS, BUCKETS>(self.histogram);
+        // SAFETY: the caller's promise.
+        unsafe { block::sync() };
+    }
+
+    unsafe fn sum(&mut self) {}
+
+    unsafe fn find_bucket(&mut self, k: u32) -> Bucket {
+        // SAFETY: the caller's promise.
+        unsafe { block::sync() };
+        // SAFETY: as above. The histogram is complete, and nobody uses the scratch.
+        unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
+    }
+
+    unsafe fn claim(&mut self, _: u32) -> u32 {
+        0
+    }
+}

@@ -1,0 +1,41 @@
+//! Candidates [by delegates](crate::stages::bound::delegates) that the block keeps while it reads. That takes no sample.
+
+use crate::arch::Scalar;
+use crate::arch::shared::Shared;
+use crate::group::Block;
+use crate::primitives::ordered_key::{Key, KeyOrder};
+use crate::primitives::segment::Segment;
+use crate::primitives::ties::Preference;
+use crate::select::gather::deliver::{Deliver, Header};
+use crate::select::gather::prologue::Member;
+use crate::source::Keys;
+use crate::stages::bound::delegates::{keep_best, list_words};
+use cluster_topk_abi::policy::{Prefilter, RegisterTile};
+
+/// Reads the block's keys, and writes the best of them to its list, whose room is that of `planned`. Returns the header.
+///
+/// # Safety
+///
+/// All threads of the block call it together, for a segment that selects something. Behind the block's memory the launch provides eight bytes for each
+/// of its delegates.
+pub(in super::super) unsafe fn find<K: Key, const THREADS: u32>(
+    segment: &Segment<'_, K>,
+    member: Member,
+    own: &impl Deliver<K::Ordered>,
+    planned: Prefilter,
+) -> Header<K::Ordered> {
+    let keys = Keys::<K, THREADS>::of(segment, KeyOrder::of(segment.params), member.rank, member.size);
+    let wanted = Prefilter::of(K::BYTES, segment.selected(), member.size).rank;
+    let policy = Prefilter { rank: wanted.min(planned.rank).min(THREADS * Prefilter::DELEGATES), ..planned };
+    let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
+    // SAFETY: the caller's promise, here and below.
+    let mut block = unsafe { Block::<THREADS, { RegisterTile::BUCKETS }>::new(&memory) };
+    // SAFETY: as above.
+    let list = unsafe { Shared::carve(memory.candidates, list_words(policy)) };
+    let (of, keep) = ((policy, Preference::of(segment.flags(), segment.len())), |at, ordered, index| {
+        own.write(at, (ordered, index))
+    });
+    // SAFETY: as above.
+    let (last, count) = unsafe { keep_best(&mut block, &keys, of, list, keep) };
+    Header { last, count: count.min(planned.row_len) }
+}
