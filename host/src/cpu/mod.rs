@@ -1,37 +1,24 @@
 //! The CPU engine: the whole contract, on worker threads.
 //!
-//! A call is resolved to segments ([`validate`](crate::validate)), the segments are shared between threads
-//! ([`rows`]), and each is searched ([`select`]). Few items of a short segment are found without scratch memory ([`few`], [`short`]).
-//! Many short segments are searched 16 at a time ([`batch`]).
-//! Sorted segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by [`delegates`] for a small k
-//! and by a [`sample`] for a large one, so that few keys are left to select from. Large calls also [`prefetch`] the next segments.
-//! Long strided segments are first copied ([`gather`]), and so are keys with a mask or another order of NaNs ([`eligible`]). Outputs along an
-//! [`axis`] are first written as rows.
 //! The engine is deterministic whatever the request says; weaker requirements save the final sort.
+//!
+//! | module | subject |
+//! | --- | --- |
+//! | [`rows`] | shares the segments between threads, and loops over them |
+//! | [`mod@route`] | group-limited expert routing |
+//! | [`batch`] | selects from 16 short segments at once |
+//! | [`segment`] | selects from one segment |
+//! | [`io`] | copies keys in, and writes items out |
+//! | [`ranks`] | how keys compare |
+//! | [`runtime`] | threads, scratch memory, vector instructions, prefetching |
 
-mod axis;
 mod batch;
-mod bisection;
-mod counting;
-mod delegates;
-mod eligible;
-mod few;
-mod filter;
-mod gather;
-mod monotone;
-mod output;
-#[cfg_attr(not(feature = "rayon"), path = "serial.rs")]
-mod parallel;
-mod prefetch;
+mod io;
 mod ranks;
 mod route;
 mod rows;
-mod sample;
-mod scratch;
-mod select;
-mod short;
-mod simd;
-mod sort;
+mod runtime;
+mod segment;
 
 use crate::call::{Call, Spec};
 use crate::error::Error;
@@ -40,16 +27,17 @@ use crate::memory::HostMemory;
 use crate::plan::{CpuPlan, CpuStrategy, EnginePlan, Plan};
 use crate::requirement::Contract;
 use crate::validate::HostShape;
-use eligible::Eligibility;
 use half::f16;
-use parallel::Pool;
+use io::eligible::Eligibility;
 pub(crate) use route::route;
 use rows::Path;
-use select::Rules;
+use runtime::parallel::{self, Pool};
+use segment::select::{self, Rules};
+use segment::{delegates, sort};
 
 /// Fewer keys than this are not worth another thread.
 const MIN_KEYS_PER_TASK: u64 = 1 << 15;
-/// Calls with fewer bytes of keys use no [`Prefetcher`](prefetch::Prefetcher). Their keys are probably in a cache.
+/// Calls with fewer bytes of keys use no [`Prefetcher`](runtime::prefetch::Prefetcher). Their keys are probably in a cache.
 const MIN_PREFETCHED_BYTES: u128 = 8 << 20;
 /// A segment with fewer keys than this is never shared between threads.
 const SPLIT_SEGMENT_KEYS: usize = 1 << 18;

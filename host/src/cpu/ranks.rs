@@ -1,7 +1,7 @@
 //! Keys as ranks: unsigned bits of the key's width, larger meaning preferred.
 
-use super::prefetch::{Cache, LINE, prefetch};
-use super::simd::{Lane, Predicate, Simd};
+use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
+use crate::cpu::runtime::simd::{Lane, Predicate, Simd};
 use crate::key::{Direction, Key, KeyType, Ranked};
 use cluster_topk_abi::key_order::{KeyBits, KeyKind};
 use core::ops::Range;
@@ -122,7 +122,7 @@ pub(super) struct Ranks<'a, K: Key> {
     /// The last index that is prefetched: that of the buffer's last key.
     last: usize,
     pub(super) order: Order<K::Ordered>,
-    /// The keys that this thread selects from next, for a [`Prefetcher`](super::prefetch::Prefetcher). May be empty.
+    /// The keys that this thread selects from next, for a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). May be empty.
     pub(super) upcoming: &'a [K],
 }
 

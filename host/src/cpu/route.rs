@@ -1,8 +1,8 @@
 //! Group-limited expert routing: the best groups of experts, then the best experts of these, for each token.
 
-use super::parallel::for_each_chunk;
-use super::{Cpu, MIN_KEYS_PER_TASK};
 use crate::call::RouteCall;
+use crate::cpu::runtime::parallel::for_each_chunk;
+use crate::cpu::{Cpu, MIN_KEYS_PER_TASK};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use cluster_topk_abi::params::RouterShape;

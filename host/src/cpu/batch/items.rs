@@ -1,26 +1,26 @@
 //! Writes the selected items of a batch to their output rows.
 
 use super::{LANES, PerSegment};
-use crate::cpu::output::{RowPayload, StridedValues};
+use crate::cpu::io::output::{RowPayload, StridedValues};
 use crate::validate::HostSegment;
 
 /// The selected items of a batch of segments.
 #[derive(Clone, Copy)]
-pub(in crate::cpu) struct BatchItems<'b> {
-    pub(in crate::cpu) segments: &'b [HostSegment],
+pub(crate) struct BatchItems<'b> {
+    pub(crate) segments: &'b [HostSegment],
     /// The elements from a key of a segment to the next.
-    pub(in crate::cpu) stride: usize,
+    pub(crate) stride: usize,
     /// `indices[offset][s]` is the index of an item of segment `s`.
-    pub(in crate::cpu) indices: &'b [PerSegment<u16>],
+    pub(crate) indices: &'b [PerSegment<u16>],
     /// Every segment has at least this many items.
-    pub(in crate::cpu) fewest_items: usize,
+    pub(crate) fewest_items: usize,
 }
 
 // The functions that are not inlined take references. To copy a struct that was just stored field by field, the processor would wait for those stores.
 impl BatchItems<'_> {
     /// Writes the selected ones of `keys` to the rows that start at element `first` of `out`.
     #[inline(never)]
-    pub(in crate::cpu) fn write_keys<K: Copy>(&self, out: &mut [K], first: usize, pitch: usize, keys: &[K]) {
+    pub(crate) fn write_keys<K: Copy>(&self, out: &mut [K], first: usize, pitch: usize, keys: &[K]) {
         match self.stride {
             1 => self.write(out, first, pitch, |start, index| keys[start + usize::from(index)]),
             stride => self.write(out, first, pitch, |start, index| keys[start + usize::from(index) * stride]),
@@ -28,7 +28,7 @@ impl BatchItems<'_> {
     }
 
     /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments count from that of `values`.
-    pub(in crate::cpu) fn write_payload(
+    pub(crate) fn write_payload(
         &self,
         out: &mut RowPayload<'_>,
         first: usize,

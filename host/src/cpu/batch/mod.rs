@@ -6,12 +6,12 @@ mod sorted;
 pub(super) mod tournament;
 pub(super) mod transposed;
 
-use super::Ties;
-use super::filter::equal_to;
-use super::ranks::{Order, Ranks};
-use super::scratch::Pooled;
-use super::select::Rules;
-use super::simd::{Simd, has_wide_registers};
+use crate::cpu::Ties;
+use crate::cpu::ranks::{Order, Ranks};
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::simd::{Simd, has_wide_registers};
+use crate::cpu::segment::filter::equal_to;
+use crate::cpu::segment::select::Rules;
 use crate::key::Key;
 use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::key_order::KeyBits;
@@ -135,7 +135,7 @@ pub(super) struct Batch<'b, K: Key> {
     pub(super) extremes: Extremes,
     pub(super) order: Order<K::Ordered>,
     pub(super) ties: Ties,
-    /// Whether a [`Prefetcher`](super::prefetch::Prefetcher) loads the keys that follow.
+    /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the keys that follow.
     pub(super) prefetches: bool,
 }
 

@@ -2,8 +2,8 @@
 
 use super::{Batch, LANES, PerSegment};
 use crate::cpu::Ties;
-use crate::cpu::monotone::Run;
-use crate::cpu::scratch::Pooled;
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::segment::monotone::Run;
 use crate::key::Key;
 use crate::validate::HostSegment;
 

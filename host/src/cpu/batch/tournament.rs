@@ -7,10 +7,10 @@
 
 use super::{Batch, LANES, PerSegment};
 use crate::cpu::Ties;
-use crate::cpu::prefetch::{LINE, Prefetcher};
 use crate::cpu::ranks::{AHEAD_BYTES, Ranks};
-use crate::cpu::scratch::{Pooled, aligned};
-use crate::cpu::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
+use crate::cpu::runtime::prefetch::{LINE, Prefetcher};
+use crate::cpu::runtime::scratch::{Pooled, aligned};
+use crate::cpu::runtime::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
 
 /// The longest segment.
@@ -39,7 +39,7 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
 }
 
 /// An upper bound of the scratch memory for ranks of type `R`.
-pub(in crate::cpu) const fn scratch_bytes<R>() -> usize {
+pub(crate) const fn scratch_bytes<R>() -> usize {
     LEAF_BYTES + LANES * 64 * size_of::<R>() + LINE
 }
 

@@ -5,22 +5,22 @@
 //!
 //! For several items, [sorting networks](super::packed) are tried before the sweeps.
 //!
-//! [Adjacent](crate::cpu::gather) segments lie in this order already.
+//! [Adjacent](crate::cpu::io::gather) segments lie in this order already.
 
 use super::packed::PackedSelector;
 use super::sorted::select_first;
 use super::{Batch, Extremes, LANES, PerSegment};
 use crate::cpu::Ties;
-use crate::cpu::gather::are_adjacent;
-use crate::cpu::prefetch::{Cache, LINE, prefetch};
+use crate::cpu::io::gather::are_adjacent;
 use crate::cpu::ranks::Ranks;
-use crate::cpu::scratch::Pooled;
-use crate::cpu::simd::{Block, Lane, Simd, transpose};
+use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::simd::{Block, Lane, Simd, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
 /// The longest segment. All its keys may be selected.
-pub(in crate::cpu) const MAX_LEN: usize = 64;
+pub(crate) const MAX_LEN: usize = 64;
 /// Up to this length, a pass with vectors removes keys at least as fast as a store for each lane. For keys of 64 bits it does not.
 const MAX_LEN_OF_VECTOR_REMOVAL: usize = 16;
 /// How far ahead the keys of adjacent segments are prefetched, in bytes.

@@ -2,9 +2,9 @@
 
 use super::Context;
 use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES, Method};
-use crate::cpu::output::{Row, RowsOut, StridedValues};
-use crate::cpu::scratch::Pooled;
-use crate::cpu::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::io::output::{Row, RowsOut, StridedValues};
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use core::ops::Range;

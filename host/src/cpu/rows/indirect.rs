@@ -6,12 +6,12 @@
 use super::Context;
 use super::path::Indirect;
 use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES};
-use crate::cpu::eligible::{Division, Searched, Source};
-use crate::cpu::output::{Row, RowsOut};
+use crate::cpu::io::eligible::{Division, Searched, Source};
+use crate::cpu::io::output::{Row, RowsOut};
 use crate::cpu::ranks::Ranks;
-use crate::cpu::scratch::{IndirectScratch, Pooled};
-use crate::cpu::select::{Rules, select_indices};
-use crate::cpu::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::runtime::scratch::{IndirectScratch, Pooled};
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::segment::select::{Rules, select_indices};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use bytemuck::cast_slice;

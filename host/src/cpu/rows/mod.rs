@@ -4,15 +4,15 @@ mod batches;
 mod indirect;
 mod path;
 
-use super::axis::AxisOut;
-use super::eligible::Eligibility;
-use super::output::{Pitches, Row, RowPayload, RowSink, RowsOut, StridedValues};
-use super::parallel::Pool;
-use super::ranks::{Order, Ranks};
-use super::scratch::Pooled;
-use super::select::{Rules, select_with_scratch, select_without_scratch};
-use super::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers};
 use crate::call::{Call, Fill, IndexMap, Pages};
+use crate::cpu::io::axis::AxisOut;
+use crate::cpu::io::eligible::Eligibility;
+use crate::cpu::io::output::{Pitches, Row, RowPayload, RowSink, RowsOut, StridedValues};
+use crate::cpu::ranks::{Order, Ranks};
+use crate::cpu::runtime::parallel::Pool;
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::segment::select::{Rules, select_with_scratch, select_without_scratch};
+use crate::cpu::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers};
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
 use crate::requirement::Contract;
@@ -43,7 +43,7 @@ struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     grain: usize,
     /// The remaining segments, divided by this, are the most that a thread takes if it takes more than `grain`.
     shares: usize,
-    /// Whether a [`Prefetcher`](super::prefetch::Prefetcher) loads the next segments.
+    /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the next segments.
     prefetches: bool,
 }
 

@@ -2,16 +2,16 @@
 
 use crate::call::Call;
 use crate::cpu::batch::{LANES, Method};
-use crate::cpu::eligible::{self, Eligibility};
-use crate::cpu::gather;
-use crate::cpu::select::Rules;
+use crate::cpu::io::eligible::{self, Eligibility};
+use crate::cpu::io::gather;
+use crate::cpu::segment::select::Rules;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
 
 /// How a thread selects from its segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cpu) enum Path {
+pub(crate) enum Path {
     /// From the input to the outputs, a batch of short segments at a time.
     Batches(Method),
     /// From the input to the outputs, one segment at a time.
@@ -22,7 +22,7 @@ pub(in crate::cpu) enum Path {
 
 /// The steps of [`Path::Indirect`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cpu) struct Indirect {
+pub(crate) struct Indirect {
     /// How batches of segments are selected, if they are.
     pub(super) method: Option<Method>,
     /// How many strided segments are [gathered](gather) at once, if they are.
@@ -31,7 +31,7 @@ pub(in crate::cpu) struct Indirect {
 
 impl Path {
     /// The path of a call that `threads` threads share.
-    pub(in crate::cpu) fn of<K: Key>(
+    pub(crate) fn of<K: Key>(
         call: &Call<'_, '_, K, HostMemory>,
         shape: &HostShape<'_>,
         (eligibility, rules): (&Eligibility<'_>, Rules),
@@ -64,7 +64,7 @@ impl Path {
     }
 
     /// How batches of segments are selected, if they are.
-    pub(in crate::cpu) const fn method(self) -> Option<Method> {
+    pub(crate) const fn method(self) -> Option<Method> {
         match self {
             Self::Batches(method) => Some(method),
             Self::RowByRow => None,
@@ -82,7 +82,7 @@ impl Path {
     }
 
     /// An upper bound of the bytes of one thread's copies, for segments of `len` keys.
-    pub(in crate::cpu) fn copied_bytes<K>(self, eligibility: &Eligibility<'_>, len: usize) -> u64 {
+    pub(crate) fn copied_bytes<K>(self, eligibility: &Eligibility<'_>, len: usize) -> u64 {
         let Self::Indirect(indirect) = self else { return 0 };
         let gathered = indirect.gathered.map_or(0, |count| gather::scratch_bytes::<K>(count, len));
         let ranks = eligible::scratch_bytes::<K>(indirect.batch_len(), len);

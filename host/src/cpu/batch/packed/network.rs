@@ -3,7 +3,7 @@
 //! A comparator is one maximum and one minimum of two vectors. No branch depends on the numbers.
 
 use super::Best;
-use crate::cpu::simd::Simd;
+use crate::cpu::runtime::simd::Simd;
 use fearless_simd::{Select, SimdBase, u32x8};
 
 /// The lanes of a vector. With 16, the networks took about as long with AVX-512, and up to twice as long with AVX2, which has too few registers for them.

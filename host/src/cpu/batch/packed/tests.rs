@@ -4,7 +4,7 @@
 use super::*;
 use crate::cpu::batch::Extremes;
 use crate::cpu::ranks::Order;
-use crate::cpu::simd::{Lane, has_wide_registers};
+use crate::cpu::runtime::simd::{Lane, has_wide_registers};
 use crate::validate::HostSegment;
 use fearless_simd::Level;
 use rand::prelude::*;

@@ -7,7 +7,7 @@ use super::{
 use crate::cpu::Ties;
 use crate::cpu::batch::Batch;
 use crate::cpu::batch::transposed::MAX_LEN;
-use crate::cpu::simd::{Lane, Simd, Vectorized, dispatch_wide, is_wide};
+use crate::cpu::runtime::simd::{Lane, Simd, Vectorized, dispatch_wide, is_wide};
 use crate::key::Key;
 use fearless_simd::{SimdBase, SimdMask, u32x8, u32x16};
 

@@ -1,14 +1,14 @@
 //! Vector types, and the choice of the instruction set at run time.
 
 use crate::key::Ranked;
-pub(super) use fearless_simd::Simd;
+pub(crate) use fearless_simd::Simd;
 use fearless_simd::{
     Level, SimdBase, SimdCombine, SimdInt, SimdIntElement, SimdMask, SimdNarrow, SimdSplit, SimdWiden, u8x16,
     u16x16, u32x8, u32x16, u64x8,
 };
 
 /// Work that is compiled for each instruction set.
-pub(super) trait Vectorized {
+pub(crate) trait Vectorized {
     type Output;
 
     /// Does the work. This function and all that it calls must be inlined, or they are compiled for the baseline instruction set.
@@ -28,7 +28,7 @@ fn level() -> Level {
 /// Does `work` with the best of AVX-512, AVX2 and SSE2. SSE4.2 would be one more copy of all code, for processors from before 2013.
 #[cfg(target_arch = "x86_64")]
 #[inline(always)]
-pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
+pub(crate) fn dispatch<W: Vectorized>(work: W) -> W::Output {
     match level() {
         Level::Avx512(simd) => vectorize(simd, work),
         Level::Avx2(simd) => vectorize(simd, work),
@@ -39,13 +39,13 @@ pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
 /// Does `work` with the best instruction set of this processor.
 #[cfg(not(target_arch = "x86_64"))]
 #[inline(always)]
-pub(super) fn dispatch<W: Vectorized>(work: W) -> W::Output {
+pub(crate) fn dispatch<W: Vectorized>(work: W) -> W::Output {
     fearless_simd::dispatch!(level(), simd => work.call(simd))
 }
 
 /// Does `work` if the processor has [wide](is_wide) registers. It is not compiled for narrower ones.
 #[inline(always)]
-pub(super) fn dispatch_wide<W: Vectorized>(work: W) -> Option<W::Output> {
+pub(crate) fn dispatch_wide<W: Vectorized>(work: W) -> Option<W::Output> {
     match level() {
         #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
         Level::Avx512(simd) => Some(vectorize(simd, work)),
@@ -68,13 +68,13 @@ fn vectorize<S: Simd, W: Vectorized>(simd: S, work: W) -> W::Output {
 }
 
 /// Whether a register of the instruction set `S` holds at least 256 bits.
-pub(super) const fn is_wide<S: Simd>() -> bool {
+pub(crate) const fn is_wide<S: Simd>() -> bool {
     S::u8s::LEN >= 32
 }
 
 /// [`is_wide`] for the instruction set that [`dispatch`] chooses.
 #[inline(always)]
-pub(super) fn has_wide_registers() -> bool {
+pub(crate) fn has_wide_registers() -> bool {
     struct Nothing;
     impl Vectorized for Nothing {
         type Output = ();
@@ -85,7 +85,7 @@ pub(super) fn has_wide_registers() -> bool {
 }
 
 /// A rank that has a vector type.
-pub(super) trait Lane: Ranked + SimdIntElement {
+pub(crate) trait Lane: Ranked + SimdIntElement {
     /// It has 8 or 16 lanes, whatever the instruction set: what is tested on one processor takes the same steps on all.
     type Vector<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Vector<S>>;
 
@@ -105,7 +105,7 @@ pub(super) trait Lane: Ranked + SimdIntElement {
 }
 
 /// A vector of 16 bytes.
-pub(super) type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
+pub(crate) type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
 
 type Pair<V> = (V, V);
 
@@ -209,16 +209,16 @@ impl Lane for u64 {
 }
 
 /// A square of [`tile_side`] blocks. Further elements of the array are unused.
-pub(super) type Tile<S, R> = [Block<S, R>; 16];
+pub(crate) type Tile<S, R> = [Block<S, R>; 16];
 
 /// The number of keys in a [`Block`].
-pub(super) const fn tile_side<K>() -> usize {
+pub(crate) const fn tile_side<K>() -> usize {
     16 / size_of::<K>()
 }
 
 /// Transposes the square tiles in the first `side` of `rows`. `interleave` interleaves two rows within each tile.
 #[inline(always)]
-pub(super) fn transpose<V: Copy>(
+pub(crate) fn transpose<V: Copy>(
     mut rows: [V; 16],
     side: usize,
     interleave: impl Fn(V, V) -> Pair<V>,
@@ -235,7 +235,7 @@ pub(super) fn transpose<V: Copy>(
 
 /// The largest of `ranks`. `N` is a multiple of 16.
 #[inline(always)]
-pub(super) fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, ranks: &[R; N]) -> R {
+pub(crate) fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, ranks: &[R; N]) -> R {
     const { assert!(N.is_multiple_of(16)) };
     let mut largest = R::Vector::<S>::splat(simd, R::ZERO);
     for ranks in ranks.chunks_exact(R::Vector::<S>::LEN) {
@@ -246,7 +246,7 @@ pub(super) fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, ranks: &[R; N])
 
 /// A comparison of ranks with a bound.
 #[derive(Clone, Copy)]
-pub(super) enum Predicate<R> {
+pub(crate) enum Predicate<R> {
     Equal(R),
     AtLeast(R),
     Above(R),
@@ -254,7 +254,7 @@ pub(super) enum Predicate<R> {
 
 impl<R: Lane> Predicate<R> {
     #[inline(always)]
-    pub(super) fn holds(self, rank: R) -> bool {
+    pub(crate) fn holds(self, rank: R) -> bool {
         match self {
             Self::Equal(bound) => rank == bound,
             Self::AtLeast(bound) => rank >= bound,
@@ -264,7 +264,7 @@ impl<R: Lane> Predicate<R> {
 
     /// Bit `i` says whether it holds for `ranks[i]`. `N` is a multiple of 16, at most 64.
     #[inline(always)]
-    pub(super) fn bitmask<S: Simd, const N: usize>(self, simd: S, ranks: &[R; N]) -> u64 {
+    pub(crate) fn bitmask<S: Simd, const N: usize>(self, simd: S, ranks: &[R; N]) -> u64 {
         const { assert!(N.is_multiple_of(16) && N <= 64) };
         let (lanes, mut bits) = (R::Vector::<S>::LEN, 0);
         for (number, ranks) in ranks.chunks_exact(lanes).enumerate() {

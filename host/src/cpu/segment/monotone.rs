@@ -1,14 +1,14 @@
 //! Segments that are sorted already, all-equal ones among them: nothing is left to search.
 
-use super::Ties;
-use super::ranks::{BLOCK, Ranks};
-use super::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::Ties;
+use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use core::ops::Range;
 
 /// The direction in which a segment's ranks run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Run {
+pub(crate) enum Run {
     /// None is above its predecessor. All-equal segments are of this kind.
     Falling,
     /// None is below its predecessor.
@@ -18,19 +18,19 @@ pub(super) enum Run {
 impl Run {
     /// The direction of a segment of at least one key that has one. Stops at the first block of keys that breaks the run,
     /// so that other segments pay for a few keys only.
-    pub(super) fn of<K: Key>(ranks: Ranks<'_, K>) -> Option<Self> {
+    pub(crate) fn of<K: Key>(ranks: Ranks<'_, K>) -> Option<Self> {
         // The first and the last key leave one possible direction.
         let run = if ranks.rank(0) >= ranks.rank(ranks.len() - 1) { Self::Falling } else { Self::Rising };
         run.holds(ranks).then_some(run)
     }
 
     /// Whether a segment of at least one key has this direction.
-    pub(super) fn holds<K: Key>(self, ranks: Ranks<'_, K>) -> bool {
+    pub(crate) fn holds<K: Key>(self, ranks: Ranks<'_, K>) -> bool {
         dispatch(Holds { ranks, run: self })
     }
 
     /// Calls `found` with the k selected keys as runs of neighbours, 1 ≤ k ≤ len, best first, equal ones by ascending index.
-    pub(super) fn select<K: Key>(
+    pub(crate) fn select<K: Key>(
         self,
         ranks: Ranks<'_, K>,
         k: usize,

@@ -2,15 +2,15 @@
 //!
 //! The groups are those of [`delegates`](super::delegates), but there are always 32.
 
-use super::Ties;
 use super::bisection;
 use super::delegates::Maxima;
 use super::filter::equal_to;
-use super::output::RowSink;
-use super::ranks::{BLOCK, Ranks};
-use super::scratch::Pooled;
 use super::select::Rules;
-use super::simd::{Predicate, Simd, Vectorized, dispatch};
+use crate::cpu::Ties;
+use crate::cpu::io::output::RowSink;
+use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
 

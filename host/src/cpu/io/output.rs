@@ -1,8 +1,8 @@
 //! The output rows, and how selected items are written to them.
 
-use super::batch::BatchItems;
-use super::ranks::Order;
 use crate::call::{Fill, KthOut, PayloadOut};
+use crate::cpu::batch::BatchItems;
+use crate::cpu::ranks::Order;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
@@ -11,26 +11,26 @@ use core::ops::Range;
 
 /// Elements from an output row to the next.
 #[derive(Clone, Copy)]
-pub(super) struct Pitches {
-    pub(super) keys: usize,
+pub(crate) struct Pitches {
+    pub(crate) keys: usize,
     /// Of indices or values.
-    pub(super) payload: usize,
+    pub(crate) payload: usize,
 }
 
 /// The output rows of a range of segments, every buffer starting at the first of them.
-pub(super) struct RowsOut<'o, K: Key> {
-    pub(super) keys: Option<&'o mut [K]>,
-    pub(super) payload: RowPayload<'o>,
+pub(crate) struct RowsOut<'o, K: Key> {
+    pub(crate) keys: Option<&'o mut [K]>,
+    pub(crate) payload: RowPayload<'o>,
     /// An element for each segment.
-    pub(super) kth: KthOut<'o, K, HostMemory>,
+    pub(crate) kth: KthOut<'o, K, HostMemory>,
     /// The row that is written.
-    pub(super) row: Row,
+    pub(crate) row: Row,
 }
 
 /// One of the output rows. (Splitting the buffers for each row would take as long as selecting from eight keys.)
 #[derive(Clone, Copy)]
-pub(super) struct Row {
-    pub(super) number: usize,
+pub(crate) struct Row {
+    pub(crate) number: usize,
     /// Its first element among the keys.
     keys: usize,
     /// Its first element among the indices or values.
@@ -38,9 +38,9 @@ pub(super) struct Row {
 }
 
 impl Row {
-    pub(super) const FIRST: Self = Self { number: 0, keys: 0, payload: 0 };
+    pub(crate) const FIRST: Self = Self { number: 0, keys: 0, payload: 0 };
 
-    pub(super) const fn of(number: usize, pitches: Pitches) -> Self {
+    pub(crate) const fn of(number: usize, pitches: Pitches) -> Self {
         Self {
             number,
             keys: number.wrapping_mul(pitches.keys),
@@ -51,30 +51,30 @@ impl Row {
 
 /// The values of a call, from a segment on: the one of its key `i` is element `start + i * stride` of `bytes`.
 #[derive(Clone, Copy)]
-pub(super) struct StridedValues<'v> {
-    pub(super) bytes: &'v [u8],
-    pub(super) start: usize,
-    pub(super) stride: usize,
+pub(crate) struct StridedValues<'v> {
+    pub(crate) bytes: &'v [u8],
+    pub(crate) start: usize,
+    pub(crate) stride: usize,
 }
 
 impl<'v> StridedValues<'v> {
     /// For calls without values.
-    pub(super) const NONE: Self = Self { bytes: &[], start: 0, stride: 1 };
+    pub(crate) const NONE: Self = Self { bytes: &[], start: 0, stride: 1 };
 
     /// The values of the segment that starts `elements` further. An empty segment may start anywhere.
     #[inline(always)]
-    pub(super) const fn skip(self, elements: usize) -> Self {
+    pub(crate) const fn skip(self, elements: usize) -> Self {
         Self { start: self.start.wrapping_add(elements), ..self }
     }
 
     /// The `width` bytes of the value of key `index`.
     #[inline(always)]
-    pub(super) fn get(self, index: usize, width: usize) -> &'v [u8] {
+    pub(crate) fn get(self, index: usize, width: usize) -> &'v [u8] {
         &self.bytes[(self.start + index * self.stride) * width..][..width]
     }
 }
 
-pub(super) enum RowPayload<'o> {
+pub(crate) enum RowPayload<'o> {
     None,
     U32(&'o mut [u32]),
     I32(&'o mut [i32]),
@@ -84,7 +84,7 @@ pub(super) enum RowPayload<'o> {
 
 impl<'o> RowPayload<'o> {
     /// The output of a call, and the bytes of its payloads; these are empty without any.
-    pub(super) fn of<'i>(payload: PayloadOut<'i, 'o, HostMemory>) -> (&'i [u8], Self) {
+    pub(crate) fn of<'i>(payload: PayloadOut<'i, 'o, HostMemory>) -> (&'i [u8], Self) {
         match payload {
             PayloadOut::None => (&[], Self::None),
             PayloadOut::Index(IndexOut::U32(out)) => (&[], Self::U32(out)),
@@ -112,13 +112,13 @@ impl<'o> RowPayload<'o> {
 
 impl<'o, K: Key> RowsOut<'o, K> {
     /// A single row of indices.
-    pub(super) const fn of_indices(indices: &'o mut [u32]) -> Self {
+    pub(crate) const fn of_indices(indices: &'o mut [u32]) -> Self {
         Self { keys: None, payload: RowPayload::U32(indices), kth: KthOut::NONE, row: Row::FIRST }
     }
 
     /// Splits every buffer after `rows` rows; the last row may be shorter than the pitch.
     #[inline(always)]
-    pub(super) fn split_at(self, rows: usize, pitches: Pitches) -> (Self, Self) {
+    pub(crate) fn split_at(self, rows: usize, pitches: Pitches) -> (Self, Self) {
         let elements = rows.saturating_mul(pitches.payload);
         fn split<T>(buffer: &mut [T], elements: usize) -> (&mut [T], &mut [T]) {
             buffer.split_at_mut(elements.min(buffer.len()))
@@ -160,7 +160,7 @@ impl<'o, K: Key> RowsOut<'o, K> {
 
     /// Writes the item with index `index` at `offset` of the row.
     #[inline(always)]
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         offset: usize,
         index: usize,
@@ -186,7 +186,7 @@ impl<'o, K: Key> RowsOut<'o, K> {
     ///
     /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
     #[inline(always)]
-    pub(super) fn write_items(
+    pub(crate) fn write_items(
         &mut self,
         offset: usize,
         indices: impl Iterator<Item = usize> + Clone,
@@ -203,7 +203,7 @@ impl<'o, K: Key> RowsOut<'o, K> {
     ///
     /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
     #[inline(always)]
-    pub(super) fn write_batch(
+    pub(crate) fn write_batch(
         &mut self,
         pitches: Pitches,
         (items, keys): (BatchItems<'_>, &[K]),
@@ -217,7 +217,7 @@ impl<'o, K: Key> RowsOut<'o, K> {
     }
 
     /// Replaces the first `selected` indices by what `map` makes of them, cut to the type of the output.
-    pub(super) fn map_indices(&mut self, selected: usize, map: impl Fn(i64) -> i64) {
+    pub(crate) fn map_indices(&mut self, selected: usize, map: impl Fn(i64) -> i64) {
         let selected = self.row.payload..self.row.payload + selected;
         match &mut self.payload {
             RowPayload::None | RowPayload::Values { .. } => {}
@@ -231,7 +231,7 @@ impl<'o, K: Key> RowsOut<'o, K> {
         }
     }
 
-    pub(super) fn fill(&mut self, offsets: Range<usize>, fill: &Fill<K>) {
+    pub(crate) fn fill(&mut self, offsets: Range<usize>, fill: &Fill<K>) {
         if let Some(keys) = &mut self.keys {
             keys[self.row.keys..][offsets.clone()].fill(fill.key);
         }
@@ -251,29 +251,29 @@ impl<'o, K: Key> RowsOut<'o, K> {
 }
 
 /// The output row of one segment, written offset by offset.
-pub(super) struct RowSink<'r, 'o, K: Key> {
-    pub(super) out: &'r mut RowsOut<'o, K>,
+pub(crate) struct RowSink<'r, 'o, K: Key> {
+    pub(crate) out: &'r mut RowsOut<'o, K>,
     /// The keys of the segment, side by side.
-    pub(super) keys: &'r [K],
-    pub(super) values: StridedValues<'r>,
-    pub(super) order: Order<K::Ordered>,
+    pub(crate) keys: &'r [K],
+    pub(crate) values: StridedValues<'r>,
+    pub(crate) order: Order<K::Ordered>,
 }
 
 impl<K: Key> RowSink<'_, '_, K> {
     /// Whether no index is needed, and every rank from `lowest` up stands for a single bit pattern, so that the key follows from it.
-    pub(super) fn ranks_suffice(&self, lowest: K::Ordered) -> bool {
+    pub(crate) fn ranks_suffice(&self, lowest: K::Ordered) -> bool {
         matches!(self.out.payload, RowPayload::None) && self.order.names_keys::<K>(lowest)
     }
 
     /// Writes the key with this index.
     #[inline(always)]
-    pub(super) fn item(&mut self, offset: usize, index: usize) {
+    pub(crate) fn item(&mut self, offset: usize, index: usize) {
         self.out.write(offset, index, || self.keys[index], self.values);
     }
 
     /// Writes neighbouring keys to neighbouring offsets.
     #[inline(always)]
-    pub(super) fn items(&mut self, first_offset: usize, indices: Range<usize>) {
+    pub(crate) fn items(&mut self, first_offset: usize, indices: Range<usize>) {
         let offsets = first_offset..first_offset + indices.len();
         if indices.len() < 8 {
             return offsets.zip(indices).for_each(|(offset, index)| self.item(offset, index));
@@ -285,7 +285,7 @@ impl<K: Key> RowSink<'_, '_, K> {
     }
 
     /// Writes neighbouring keys from the last to the first, from offset 0 on. Only where ranks suffice.
-    pub(super) fn reversed(&mut self, indices: Range<usize>) {
+    pub(crate) fn reversed(&mut self, indices: Range<usize>) {
         if let Some(keys) = &mut self.out.keys {
             for (out, key) in keys[self.out.row.keys..].iter_mut().zip(self.keys[indices].iter().rev()) {
                 *out = *key;
@@ -295,7 +295,7 @@ impl<K: Key> RowSink<'_, '_, K> {
 
     /// Writes the key of this rank. Only where ranks suffice.
     #[inline(always)]
-    pub(super) fn rank(&mut self, offset: usize, rank: K::Ordered) {
+    pub(crate) fn rank(&mut self, offset: usize, rank: K::Ordered) {
         if let Some(keys) = &mut self.out.keys {
             keys[self.out.row.keys + offset] = self.order.key(rank);
         }

@@ -3,12 +3,12 @@
 //! This takes about `k` sweeps over keys that lie in registers or in the first cache. The other ways need a bound first, which costs more than
 //! a few such sweeps.
 
-use super::Ties;
-use super::output::RowSink;
-use super::ranks::{BLOCK, Ranks};
-use super::scratch::Pooled;
 use super::select::Rules;
-use super::simd::{Predicate, Simd, Vectorized, dispatch, maximum};
+use crate::cpu::Ties;
+use crate::cpu::io::output::RowSink;
+use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use core::hint::select_unpredictable;

@@ -2,7 +2,7 @@
 //!
 //! Work reaches rayon as a trait object, so that its generic code is compiled once.
 
-use super::Cpu;
+use crate::cpu::Cpu;
 use crate::error::{Error, ThreadPoolError};
 use rayon::prelude::*;
 use std::error::Error as _;
@@ -19,12 +19,12 @@ static HAS_GLOBAL_POOL: LazyLock<bool> =
 
 /// The caller's pool; none stands for rayon's global one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pool(Option<Arc<rayon::ThreadPool>>);
+pub(crate) struct Pool(Option<Arc<rayon::ThreadPool>>);
 
 impl Pool {
-    pub(super) const GLOBAL: Self = Self(None);
+    pub(crate) const GLOBAL: Self = Self(None);
 
-    pub(super) fn threads(&self) -> usize {
+    pub(crate) fn threads(&self) -> usize {
         match &self.0 {
             Some(pool) => pool.current_num_threads(),
             None if rayon::current_thread_index().is_some() || *HAS_GLOBAL_POOL => {
@@ -36,7 +36,7 @@ impl Pool {
     }
 
     /// Runs `work` where the functions of this module use this pool.
-    pub(super) fn install<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn install<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let (mut work, mut result) = (Some(work), None);
         self.install_dyn(&mut || result = work.take().map(|work| work()));
         result.expect("the work is done once")
@@ -51,7 +51,7 @@ impl Pool {
 
     /// Runs `work` on the calling thread and, at the same time, on up to `others` threads of the pool. A call that has little work ends about as
     /// soon as if the calling thread were alone, since it does not wait for a thread to wake up before it starts.
-    pub(super) fn run_beside(&self, others: usize, work: &(dyn Fn() + Sync)) {
+    pub(crate) fn run_beside(&self, others: usize, work: &(dyn Fn() + Sync)) {
         fn share<'s>(scope: &rayon::Scope<'s>, others: usize, work: &'s (dyn Fn() + Sync)) {
             (0..others).for_each(|_| scope.spawn(|_| work()));
             work();
@@ -83,7 +83,7 @@ impl Cpu {
 }
 
 /// Calls `work` with each chunk of `len` items and its number.
-pub(super) fn for_each_chunk<T: Send>(
+pub(crate) fn for_each_chunk<T: Send>(
     items: &mut [T],
     len: usize,
     work: impl Fn(usize, &mut [T]) + Send + Sync,
@@ -101,6 +101,6 @@ pub(super) fn for_each_chunk<T: Send>(
     });
 }
 
-pub(super) fn sort_descending<T: Ord + Send>(items: &mut [T]) {
+pub(crate) fn sort_descending<T: Ord + Send>(items: &mut [T]) {
     items.par_sort_unstable_by(|a, b| b.cmp(a));
 }

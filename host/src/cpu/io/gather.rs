@@ -3,12 +3,12 @@
 //! Segments along an axis of an array are *adjacent*: each starts one element after the previous one. They share cache lines, so they are copied
 //! together, by a transposition.
 
-use super::Workers;
-use super::batch::transposed;
-use super::filter::STRIPE;
-use super::prefetch::{Cache, LINE, prefetch};
-use super::scratch::aligned;
-use super::simd::{Block, Lane, Simd, Tile, Vectorized, dispatch, tile_side, transpose};
+use crate::cpu::Workers;
+use crate::cpu::batch::transposed;
+use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
+use crate::cpu::runtime::scratch::aligned;
+use crate::cpu::runtime::simd::{Block, Lane, Simd, Tile, Vectorized, dispatch, tile_side, transpose};
+use crate::cpu::segment::filter::STRIPE;
 use crate::validate::{HostSegment, HostShape};
 use fearless_simd::SimdBase;
 
@@ -22,7 +22,7 @@ const MAX_SEGMENTS: usize = 128;
 const PREFETCHED_KEYS: usize = 16;
 
 /// How many strided segments should be copied together. It is 1 unless the first ones are adjacent.
-pub(super) fn copied_together<K>(shape: &HostShape<'_>) -> usize {
+pub(crate) fn copied_together<K>(shape: &HostShape<'_>) -> usize {
     let line = LINE / size_of::<K>();
     let is_adjacent = |number: &usize| are_adjacent(&shape.segment(number - 1), &shape.segment(*number));
     let adjacent = 1 + (1..shape.num_segments.min(line)).take_while(is_adjacent).count();
@@ -35,12 +35,12 @@ pub(super) fn copied_together<K>(shape: &HostShape<'_>) -> usize {
 }
 
 /// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
-pub(super) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
+pub(crate) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
     (count as u64 * pitch::<K>(len) as u64 + transposed::MAX_LEN as u64) * size_of::<K>() as u64 + LINE as u64
 }
 
 #[inline(always)]
-pub(super) const fn are_adjacent(a: &HostSegment, b: &HostSegment) -> bool {
+pub(crate) const fn are_adjacent(a: &HostSegment, b: &HostSegment) -> bool {
     a.len == b.len && a.start.wrapping_add(1) == b.start
 }
 
@@ -51,7 +51,7 @@ const fn pitch<K>(len: usize) -> usize {
 }
 
 /// Contiguous copies of strided segments. `K` is the unsigned integer with the width of their keys.
-pub(super) struct Gathered<K> {
+pub(crate) struct Gathered<K> {
     /// The copies, followed by the padding that [`transposed`] needs.
     keys: Vec<K>,
     /// Where each copy lies in `keys`.
@@ -59,16 +59,16 @@ pub(super) struct Gathered<K> {
 }
 
 impl<K: Lane> Gathered<K> {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self { keys: Vec::new(), segments: Vec::new() }
     }
 
-    pub(super) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.keys.capacity() * size_of::<K>()
     }
 
     /// Replaces the copies by those of `segments`, which have every `stride`-th of `keys`. Returns the copies and where each lies.
-    pub(super) fn fill(
+    pub(crate) fn fill(
         &mut self,
         keys: &[K],
         stride: usize,

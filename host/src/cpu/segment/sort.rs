@@ -1,19 +1,20 @@
 //! The sort of a segment's candidates.
 
-use super::scratch::Pooled;
 use super::select::Candidate;
-use super::{Workers, parallel};
+use crate::cpu::Workers;
+use crate::cpu::runtime::parallel;
+use crate::cpu::runtime::scratch::Pooled;
 
 /// This many items or more are sorted by several threads, unless a radix sort serves them: on two threads that was faster.
 const PARALLEL_SORT: usize = 1 << 16;
 
 /// Whether one thread sorts this many items with ranks of type `R` by a radix sort. That allocates a copy of the items.
-pub(super) const fn uses_radix_sort<R>(items: usize) -> bool {
+pub(crate) const fn uses_radix_sort<R>(items: usize) -> bool {
     size_of::<R>() <= 4 && items >= 512
 }
 
 /// Sorts the best item to the front.
-pub(super) fn sort_descending<R: Pooled, W: Candidate<R>>(items: &mut [W], workers: Workers) {
+pub(crate) fn sort_descending<R: Pooled, W: Candidate<R>>(items: &mut [W], workers: Workers) {
     let by_comparison = |items: &mut [W]| items.sort_unstable_by(|a, b| b.cmp(a));
     if const { !uses_radix_sort::<R>(PARALLEL_SORT) }
         && workers == Workers::Pool

@@ -4,21 +4,21 @@
 
 mod copy;
 
-use super::Ties;
-use super::filter::count_equal;
-use super::ranks::{Order, Ranks};
-use super::scratch::Pooled;
 use crate::call::Eligible;
+use crate::cpu::Ties;
+use crate::cpu::ranks::{Order, Ranks};
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::segment::filter::count_equal;
 use crate::key::{Direction, Key, KeyType};
 use crate::memory::HostMemory;
 use crate::validate::HostSegment;
 use cluster_topk_abi::key_order::KeyBits;
-pub(super) use copy::{RankCopies, scratch_bytes};
+pub(crate) use copy::{RankCopies, scratch_bytes};
 use copy::{WORD, Word};
 use core::ops::Range;
 
 /// Which keys of a call may be selected, and how they rank.
-pub(super) struct Eligibility<'a> {
+pub(crate) struct Eligibility<'a> {
     /// The number of keys at the start of a segment that are always selected.
     always_first: usize,
     /// The same at its end.
@@ -32,9 +32,9 @@ pub(super) struct Eligibility<'a> {
 }
 
 /// How the keys of a segment and its `k` are divided.
-pub(super) struct Division {
+pub(crate) struct Division {
     /// The indices of the items at the start and at the end that are always selected.
-    pub(super) always: [Range<usize>; 2],
+    pub(crate) always: [Range<usize>; 2],
     /// The indices of the keys between the ends.
     between: Range<usize>,
     /// The most items that are selected from these.
@@ -42,7 +42,7 @@ pub(super) struct Division {
 }
 
 impl<'a> Eligibility<'a> {
-    pub(super) fn of(
+    pub(crate) fn of(
         Eligible { mask, first, last, nans }: Eligible<'a, HostMemory>,
         (key, direction): (KeyType, Direction),
         segments: usize,
@@ -54,17 +54,17 @@ impl<'a> Eligibility<'a> {
     }
 
     /// Whether the selection runs on all keys of a segment. Then a position is an index.
-    pub(super) const fn has_all_keys(&self) -> bool {
+    pub(crate) const fn has_all_keys(&self) -> bool {
         self.words.is_none() && self.always_first == 0 && self.always_last == 0
     }
 
     /// Whether the selection runs on [`RankCopies`].
-    pub(super) const fn needs_copies(&self) -> bool {
+    pub(crate) const fn needs_copies(&self) -> bool {
         self.words.is_some() || self.shift != 0
     }
 
     /// Whether there is a mask that allows at most an eighth of the keys, by a sample of its words.
-    pub(super) fn is_sparse(&self) -> bool {
+    pub(crate) fn is_sparse(&self) -> bool {
         self.words.is_some_and(|words| {
             // An odd step does not sample the same word of every row, if rows have a power of two of words.
             let sample = words.iter().step_by((words.len() / 128) | 1);
@@ -74,7 +74,7 @@ impl<'a> Eligibility<'a> {
     }
 
     #[inline(always)]
-    pub(super) fn divide(&self, HostSegment { len, k, .. }: HostSegment) -> Division {
+    pub(crate) fn divide(&self, HostSegment { len, k, .. }: HostSegment) -> Division {
         let first = self.always_first.min(len);
         let last = self.always_last.min(len - first);
         let at_start = first.min(k);
@@ -86,31 +86,31 @@ impl<'a> Eligibility<'a> {
 
     /// The contiguous keys between the ends of `segment`, and how many of them are selected if there is no mask.
     #[inline(always)]
-    pub(super) fn between_ends(&self, segment: HostSegment) -> HostSegment {
+    pub(crate) fn between_ends(&self, segment: HostSegment) -> HostSegment {
         let Division { between, k, .. } = self.divide(segment);
         HostSegment { start: segment.start + between.start, len: between.len(), k }
     }
 }
 
 /// The keys that a selection ran on, for one segment. A *position* is an index into them.
-pub(super) struct Searched<'s, K: Key> {
-    pub(super) ranks: Ranks<'s, K>,
+pub(crate) struct Searched<'s, K: Key> {
+    pub(crate) ranks: Ranks<'s, K>,
     /// With a mask, a word for every [`WORD`] positions. Otherwise none.
-    pub(super) words: &'s [Word],
+    pub(crate) words: &'s [Word],
 }
 
 /// The k-th key of a segment, and how it stands among the others.
-pub(super) struct Kth {
+pub(crate) struct Kth {
     /// The least position of the selected keys that tie with it.
-    pub(super) position: u32,
+    pub(crate) position: u32,
     /// The number of better keys.
-    pub(super) better: u32,
+    pub(crate) better: u32,
 }
 
 impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
     /// Replaces positions by their indices in the segment.
     #[inline(always)]
-    pub(super) fn to_indices(&self, division: &Division, positions: &mut [u32]) {
+    pub(crate) fn to_indices(&self, division: &Division, positions: &mut [u32]) {
         if self.words.is_empty() {
             positions.iter_mut().for_each(|position| *position += division.between.start as u32);
         } else {
@@ -121,7 +121,7 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
 
     /// Replaces selected positions that the mask excludes. They have rank zero, so they tie with the worst keys that it allows.
     #[inline(always)]
-    pub(super) fn replace_excluded(&self, positions: &mut [u32], ties: Ties) {
+    pub(crate) fn replace_excluded(&self, positions: &mut [u32], ties: Ties) {
         let is_zero = |position: &u32| self.ranks.rank(*position as usize) == K::Ordered::ZERO;
         if self.words.is_empty() || !positions.iter().any(is_zero) {
             return;
@@ -148,7 +148,7 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
     }
 
     /// The worst of the selected `positions`, if there are any.
-    pub(super) fn kth(&self, positions: &[u32]) -> Option<Kth> {
+    pub(crate) fn kth(&self, positions: &[u32]) -> Option<Kth> {
         let ranks = positions.iter().map(|&position| (self.ranks.rank(position as usize), position));
         let (worst, position) = ranks.clone().min()?;
         let better = ranks.filter(|&(rank, _)| rank > worst).count() as u32;
@@ -156,7 +156,7 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
     }
 
     /// The number of eligible keys that tie with the k-th, itself among them.
-    pub(super) fn count_ties(&self, kth: &Kth) -> u32 {
+    pub(crate) fn count_ties(&self, kth: &Kth) -> u32 {
         let rank = self.ranks.rank(kth.position as usize);
         // Keys that the mask excludes have rank zero, too.
         if rank == K::Ordered::ZERO && !self.words.is_empty() {
@@ -168,18 +168,18 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
 
 /// Up to a batch of contiguous segments that a selection runs on. Each has exactly as many items as its `k`.
 #[derive(Clone, Copy)]
-pub(super) struct Source<'s, K: Key> {
-    pub(super) keys: &'s [K],
-    pub(super) order: Order<K::Ordered>,
-    pub(super) segments: &'s [HostSegment],
+pub(crate) struct Source<'s, K: Key> {
+    pub(crate) keys: &'s [K],
+    pub(crate) order: Order<K::Ordered>,
+    pub(crate) segments: &'s [HostSegment],
     /// With a mask, a word for every [`WORD`] keys. Otherwise none.
-    pub(super) words: &'s [Word],
+    pub(crate) words: &'s [Word],
 }
 
 impl<'s, K: Key> Source<'s, K> {
     /// The keys of one of the segments.
     #[inline(always)]
-    pub(super) fn searched(self, &HostSegment { start, len, .. }: &HostSegment) -> Searched<'s, K> {
+    pub(crate) fn searched(self, &HostSegment { start, len, .. }: &HostSegment) -> Searched<'s, K> {
         // An empty segment may start beyond the buffer.
         let ranks = Ranks::new(self.keys.get(start..).unwrap_or_default(), self.order).prefix(len);
         Searched {

@@ -3,11 +3,12 @@
 //! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of these.
 
 use super::monotone::Run;
-use super::output::{RowSink, RowsOut, StridedValues};
-use super::ranks::Ranks;
-use super::scratch::{Pooled, Scratch};
 use super::sort::sort_descending;
-use super::{Ties, Workers, bisection, counting, delegates, few, filter, sample, short};
+use super::{bisection, counting, delegates, few, filter, sample, short};
+use crate::cpu::io::output::{RowSink, RowsOut, StridedValues};
+use crate::cpu::ranks::Ranks;
+use crate::cpu::runtime::scratch::{Pooled, Scratch};
+use crate::cpu::{Ties, Workers};
 use crate::key::{Key, Ranked};
 use crate::requirement::{Contract, TieBreak};
 use cluster_topk_abi::key_order::KeyBits;
@@ -18,16 +19,16 @@ const SHORT: usize = 64;
 
 /// What a selection must respect, taken from the contract once per call.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rules {
-    pub(super) ties: Ties,
+pub(crate) struct Rules {
+    pub(crate) ties: Ties,
     /// Whether the items are written by key, and equal keys by index. `Sorted` is served by the same order.
-    pub(super) ordered: bool,
+    pub(crate) ordered: bool,
     /// Whether the items are written by index.
-    pub(super) by_index: bool,
+    pub(crate) by_index: bool,
 }
 
 impl Rules {
-    pub(super) fn new(contract: Contract) -> Self {
+    pub(crate) fn new(contract: Contract) -> Self {
         Self {
             ties: match contract.tie_break {
                 TieBreak::PreferLargerIndex => Ties::Last,
@@ -40,13 +41,13 @@ impl Rules {
 
     /// Whether items can be written in the order by which they are selected. They cannot if ties go to the larger index, but equal keys are
     /// written by the smaller one.
-    pub(super) const fn selects_in_output_order(self) -> bool {
+    pub(crate) const fn selects_in_output_order(self) -> bool {
         matches!(self.ties, Ties::First) || !self.ordered
     }
 }
 
 /// What is kept of a key that may be selected. Compares as keys are preferred.
-pub(super) trait Candidate<R: Pooled>: Copy + Ord + Send + Sync {
+pub(crate) trait Candidate<R: Pooled>: Copy + Ord + Send + Sync {
     fn new(rules: Rules, rank: R, index: usize) -> Self;
     fn rank(self) -> R;
     /// Changes the order from that of the selection to that of the output.
@@ -57,11 +58,11 @@ pub(super) trait Candidate<R: Pooled>: Copy + Ord + Send + Sync {
 
 /// The rank alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct KeyOnly<R>(R);
+pub(crate) struct KeyOnly<R>(R);
 
 /// The rank, then the preferred side of the index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Indexed<R: Ranked>(R::Packed);
+pub(crate) struct Indexed<R: Ranked>(R::Packed);
 
 impl<R: Pooled> Candidate<R> for KeyOnly<R> {
     #[inline(always)]
@@ -124,7 +125,7 @@ enum Bound<R> {
 }
 
 /// Fills `indices` with those of the best keys. 1 ≤ `indices.len()` ≤ len ≤ 2^31 − 1.
-pub(super) fn select_indices<K: Key<Ordered: Pooled>>(
+pub(crate) fn select_indices<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     rules: Rules,
     workers: Workers,
@@ -140,7 +141,7 @@ pub(super) fn select_indices<K: Key<Ordered: Pooled>>(
 
 /// Selects few items, or all. Returns false if no method for these applies; the caller selects again and overwrites the row.
 #[inline(always)]
-pub(super) fn select_without_scratch<K: Key<Ordered: Pooled>>(
+pub(crate) fn select_without_scratch<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     k: usize,
     rules: Rules,
@@ -156,7 +157,7 @@ pub(super) fn select_without_scratch<K: Key<Ordered: Pooled>>(
 }
 
 /// Selects min(k, len) items, 1 ≤ k, 1 ≤ len ≤ 2^31 − 1.
-pub(super) fn select_with_scratch<K: Key<Ordered: Pooled>>(
+pub(crate) fn select_with_scratch<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     k: usize,
     rules: Rules,
@@ -278,7 +279,7 @@ fn gather_and_write<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
 }
 
 /// The most candidates that are sorted for `wanted` items. If there are more, the surplus is dropped first.
-pub(super) const fn most_sorted(wanted: usize) -> usize {
+pub(crate) const fn most_sorted(wanted: usize) -> usize {
     wanted + wanted / 4
 }
 

@@ -1,27 +1,27 @@
 //! Scratch memory, kept by the worker thread that used it last.
 
-use super::eligible::RankCopies;
-use super::gather::Gathered;
 use super::prefetch::LINE;
-use super::select::{Indexed, KeyOnly};
 use super::simd::Lane;
+use crate::cpu::io::eligible::RankCopies;
+use crate::cpu::io::gather::Gathered;
+use crate::cpu::segment::select::{Indexed, KeyOnly};
 use crate::key::{Key, Ranked};
 use crate::validate::HostSegment;
 use bytemuck::Pod;
 use core::cell::Cell;
 
 /// The memory of one selection.
-pub(super) struct Scratch<R: Ranked> {
+pub(crate) struct Scratch<R: Ranked> {
     /// The largest rank of each group.
-    pub(super) delegates: Vec<R>,
-    /// The trees of a [`tournament`](super::batch::tournament).
-    pub(super) trees: Vec<R>,
+    pub(crate) delegates: Vec<R>,
+    /// The trees of a [`tournament`](crate::cpu::batch::tournament).
+    pub(crate) trees: Vec<R>,
     /// A sample of the keys.
-    pub(super) sample: Vec<R>,
+    pub(crate) sample: Vec<R>,
     /// The candidates, and in the end the selected items.
-    pub(super) indexed: Vec<Indexed<R>>,
+    pub(crate) indexed: Vec<Indexed<R>>,
     /// The same, if their indices are not needed.
-    pub(super) key_only: Vec<KeyOnly<R>>,
+    pub(crate) key_only: Vec<KeyOnly<R>>,
 }
 
 /// A thread keeps at most this many bytes in each [`Scratch`] and each [`IndirectScratch`]: one huge segment must not hold memory for good.
@@ -55,13 +55,13 @@ impl<R: Ranked> core::fmt::Debug for Scratch<R> {
 }
 
 /// The memory for the steps before and after a selection, in calls that copy keys or rearrange items.
-pub(super) struct IndirectScratch<R> {
+pub(crate) struct IndirectScratch<R> {
     /// Where the current segments lie in the input.
-    pub(super) segments: Vec<HostSegment>,
-    pub(super) gathered: Gathered<R>,
-    pub(super) copies: RankCopies<R>,
+    pub(crate) segments: Vec<HostSegment>,
+    pub(crate) gathered: Gathered<R>,
+    pub(crate) copies: RankCopies<R>,
     /// The positions of the selected keys.
-    pub(super) positions: Vec<u32>,
+    pub(crate) positions: Vec<u32>,
 }
 
 impl<R: Pooled> IndirectScratch<R> {
@@ -81,7 +81,7 @@ impl<R: Pooled> IndirectScratch<R> {
 
 /// `len` elements of `memory`, from the start of a cache line on. It grows if it is too short; the elements may have any value.
 #[inline(always)]
-pub(super) fn aligned<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
+pub(crate) fn aligned<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
     let spare = LINE / size_of::<T>();
     if memory.len() < len + spare {
         *memory = vec![T::zeroed(); len + spare];
@@ -91,7 +91,7 @@ pub(super) fn aligned<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
 }
 
 /// Widths of rank that a thread keeps scratch memory for.
-pub(super) trait Pooled: Lane + Key<Ordered = Self> + radsort::Key {
+pub(crate) trait Pooled: Lane + Key<Ordered = Self> + radsort::Key {
     /// Lends this thread's scratch memory to `f`.
     ///
     /// It is taken out, not borrowed: while `f` waits for other threads, this one may work on another segment, which then

@@ -3,8 +3,8 @@
 //! The sample is taken at fixed places, so some layouts of keys mislead it. The caller counts the keys above the bound, and asks for a
 //! lower one if there are too few. A bad estimate costs time, but does not change the result.
 
-use super::ranks::Ranks;
 use super::{bisection, delegates};
+use crate::cpu::ranks::Ranks;
 use crate::key::Key;
 
 /// A sample is taken at no fewer places than this.

@@ -1,20 +1,20 @@
 //! Software prefetching. The hardware prefetches only during a pass over the keys, so memory would be idle during the other steps of a selection.
 
 /// The bytes of a cache line.
-pub(super) const LINE: usize = 64;
+pub(crate) const LINE: usize = 64;
 /// The most bytes that a [`Prefetcher`] loads. More would be evicted before they are read.
 const MAX_BYTES: usize = 512 << 10;
 
 /// The cache that a line is loaded into.
 #[derive(Clone, Copy)]
-pub(super) enum Cache {
+pub(crate) enum Cache {
     L1,
     L2,
 }
 
 /// Asks the processor to load the line that holds `address`. Does nothing on processors other than x86-64.
 #[inline(always)]
-pub(super) fn prefetch<T>(address: *const T, cache: Cache) {
+pub(crate) fn prefetch<T>(address: *const T, cache: Cache) {
     #[cfg(target_arch = "x86_64")]
     #[allow(unsafe_code, reason = "there is no safe function for it")]
     {
@@ -33,7 +33,7 @@ pub(super) fn prefetch<T>(address: *const T, cache: Cache) {
 /// Prefetches the keys that a thread selects from next, a few lines in each step of the current selection.
 ///
 /// The lines go to L2, because L1 holds the keys of the current selection.
-pub(super) struct Prefetcher {
+pub(crate) struct Prefetcher {
     next: *const u8,
     end: *const u8,
     bytes_per_step: usize,
@@ -42,14 +42,14 @@ pub(super) struct Prefetcher {
 impl Prefetcher {
     /// Each step prefetches the next `bytes_per_step` bytes of `keys`, up to [`MAX_BYTES`] in all.
     #[inline(always)]
-    pub(super) fn new<K>(keys: &[K], bytes_per_step: usize) -> Self {
+    pub(crate) fn new<K>(keys: &[K], bytes_per_step: usize) -> Self {
         let next = keys.as_ptr().cast::<u8>();
         Self { next, end: next.wrapping_add(size_of_val(keys).min(MAX_BYTES)), bytes_per_step }
     }
 
     /// Prefetches the lines of one step.
     #[inline(always)]
-    pub(super) fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         let end = self.end.min(self.next.wrapping_add(self.bytes_per_step));
         while self.next < end {
             prefetch(self.next, Cache::L2);

@@ -1,21 +1,22 @@
 //! Passes over all keys of a segment that keep few of them.
 
-use super::prefetch::Prefetcher;
-use super::ranks::{BLOCK, Ranks};
-use super::scratch::Pooled;
 use super::select::{Candidate, Rules};
-use super::simd::{Predicate, Simd, Vectorized, dispatch};
-use super::{Ties, Workers, parallel};
+use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::runtime::parallel;
+use crate::cpu::runtime::prefetch::Prefetcher;
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
+use crate::cpu::{Ties, Workers};
 use crate::key::Key;
 use core::ops::Range;
 
 /// Keys that one thread takes at a time.
-pub(super) const STRIPE: usize = 1 << 16;
+pub(crate) const STRIPE: usize = 1 << 16;
 /// Keys whose indices are collected before they become candidates.
 const TILE: usize = 16 * BLOCK;
 
 /// Appends every key above `bound`.
-pub(super) fn above<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
+pub(crate) fn above<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     ranks: Ranks<'_, K>,
     bound: K::Ordered,
     rules: Rules,
@@ -79,7 +80,7 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
 }
 
 /// The number of keys whose rank is `rank`.
-pub(super) fn count_equal<K: Key>(ranks: Ranks<'_, K>, rank: K::Ordered) -> u32 {
+pub(crate) fn count_equal<K: Key>(ranks: Ranks<'_, K>, rank: K::Ordered) -> u32 {
     dispatch(CountEqual { ranks, rank })
 }
 
@@ -104,7 +105,7 @@ impl<K: Key> Vectorized for CountEqual<'_, K> {
 
 /// Calls `found` with up to `wanted` of the keys that are equal to `bound`, as `ties` says: the first ones in index order, or the last
 /// ones from the end. Returns how many there were.
-pub(super) fn equal_to<K: Key<Ordered: Pooled>>(
+pub(crate) fn equal_to<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     keys: Range<usize>,
     bound: K::Ordered,

@@ -1,6 +1,6 @@
 //! Bounds the k-th of many ranks by bisection. Each step counts the ranks that reach a bound, which takes one vector instruction for several ranks.
 
-use super::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::key::Ranked;
 
 /// A lower bound of the k-th largest of `ranks`, and whether it has many ties. `k` is 1 to `ranks.len()`.

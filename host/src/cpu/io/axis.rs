@@ -3,15 +3,15 @@
 //! A thread writes the items of its segments as ordinary rows, and copies them to their places while they are in its cache.
 
 use super::output::{Row, RowPayload, RowsOut};
-use super::scratch::aligned;
 use crate::call::KthOut;
+use crate::cpu::runtime::scratch::aligned;
 use crate::key::Key;
 use crate::validate::{HostShape, OutputRows};
 use bytemuck::cast_slice_mut;
 use core::mem;
 
 /// The keys and the payloads of a range of segments along an axis.
-pub(super) struct AxisOut<'o> {
+pub(crate) struct AxisOut<'o> {
     keys: Option<Columns<'o>>,
     payload: Option<Columns<'o>>,
     /// Gives bytes the type of the call's indices or values. The second argument is the bytes of an element.
@@ -22,14 +22,14 @@ pub(super) struct AxisOut<'o> {
 
 impl<'o> AxisOut<'o> {
     /// The number of items of an ordinary row, if the outputs of a call are not ordinary rows already.
-    pub(super) fn row(shape: &HostShape<'_>) -> Option<usize> {
+    pub(crate) fn row(shape: &HostShape<'_>) -> Option<usize> {
         let row = shape.output.len;
         let is_one_item = row == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1;
         (shape.axis.inner > 1 && !is_one_item).then_some(row as usize)
     }
 
     /// Takes the keys and the payloads from `out`. A row has at least one item.
-    pub(super) fn take<K: Key>(out: &mut RowsOut<'o, K>, shape: &HostShape<'_>, writes_all: bool) -> Self {
+    pub(crate) fn take<K: Key>(out: &mut RowsOut<'o, K>, shape: &HostShape<'_>, writes_all: bool) -> Self {
         let columns = |bytes, width, output: OutputRows| {
             let (inner, row) = (shape.axis.inner as usize, output.len as usize);
             // With one outer index the pitch has no effect, and may be any number.
@@ -66,14 +66,14 @@ impl<'o> AxisOut<'o> {
     }
 
     /// Removes the outputs of the first `count` segments, and returns them.
-    pub(super) fn split_off(&mut self, count: usize) -> Self {
+    pub(crate) fn split_off(&mut self, count: usize) -> Self {
         let [keys, payload] =
             [&mut self.keys, &mut self.payload].map(|out| Some(out.as_mut()?.split_off(count)));
         Self { keys, payload, ..*self }
     }
 
     /// Lets `select` write ordinary rows in `memory`, and copies them to the outputs. `out` has the outputs for the k-th keys.
-    pub(super) fn write<K: Key>(
+    pub(crate) fn write<K: Key>(
         mut self,
         out: RowsOut<'_, K>,
         [keys, payload]: &mut [Vec<u64>; 2],

@@ -6,11 +6,11 @@
 use super::{Division, Eligibility, Source};
 use crate::cpu::Workers;
 use crate::cpu::batch::transposed;
-use crate::cpu::filter::STRIPE;
-use crate::cpu::prefetch::LINE;
 use crate::cpu::ranks::{Order, Ranks};
-use crate::cpu::scratch::{Pooled, aligned};
-use crate::cpu::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::runtime::prefetch::LINE;
+use crate::cpu::runtime::scratch::{Pooled, aligned};
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::segment::filter::STRIPE;
 use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::params as abi;
@@ -22,7 +22,7 @@ pub(super) const WORD: usize = 32;
 
 /// A word of the mask that has a set bit.
 #[derive(Clone, Copy)]
-pub(in crate::cpu) struct Word {
+pub(crate) struct Word {
     /// The index of the key of bit 0.
     pub(super) first_index: u32,
     /// The bits of keys that are always selected are cleared.
@@ -30,13 +30,13 @@ pub(in crate::cpu) struct Word {
 }
 
 /// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
-pub(in crate::cpu) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
+pub(crate) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
     let words = count as u64 * len.div_ceil(WORD) as u64 + (transposed::MAX_LEN / WORD) as u64;
     words * (WORD * size_of::<K>() + size_of::<Word>()) as u64 + LINE as u64
 }
 
 /// The memory for the copies of a batch. The vectors only grow, so that they are not filled twice.
-pub(in crate::cpu) struct RankCopies<R> {
+pub(crate) struct RankCopies<R> {
     ranks: Vec<R>,
     /// With a mask, a word for every [`WORD`] ranks.
     words: Vec<Word>,
@@ -47,18 +47,18 @@ pub(in crate::cpu) struct RankCopies<R> {
 }
 
 impl<R: Pooled> RankCopies<R> {
-    pub(in crate::cpu) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self { ranks: Vec::new(), words: Vec::new(), segments: Vec::new(), origins: Vec::new() }
     }
 
-    pub(in crate::cpu) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.ranks.capacity() * size_of::<R>() + self.words.capacity() * size_of::<Word>()
     }
 
     /// Copies `segments`, which have every `stride`-th of `keys`; without a mask `stride` is 1. The first of them is segment `first_segment` of the call.
     ///
     /// With [`Workers::Pool`] there is one segment.
-    pub(in crate::cpu) fn fill<K: Key<Ordered = R>>(
+    pub(crate) fn fill<K: Key<Ordered = R>>(
         &mut self,
         (keys, stride): (Ranks<'_, K>, usize),
         (first_segment, segments): (usize, &[HostSegment]),

@@ -10,18 +10,19 @@
 //! the last whole block stand for themselves.
 
 use super::filter::equal_to;
-use super::prefetch::{LINE, Prefetcher};
-use super::ranks::{BLOCK, Order, Ranks};
-use super::scratch::Pooled;
 use super::select::{Candidate, Rules};
-use super::simd::{Predicate, Simd, Vectorized, dispatch};
-use super::{Ties, Workers, parallel};
+use crate::cpu::ranks::{BLOCK, Order, Ranks};
+use crate::cpu::runtime::parallel;
+use crate::cpu::runtime::prefetch::{LINE, Prefetcher};
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
+use crate::cpu::{Ties, Workers};
 use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 
 /// Keys that one vector step takes: 64 bytes of them.
-pub(super) const fn lanes<R: Ranked>() -> usize {
+pub(crate) const fn lanes<R: Ranked>() -> usize {
     64 / size_of::<R>()
 }
 
@@ -35,7 +36,7 @@ const MIN_SAMPLED_BYTES: usize = 64 << 10;
 ///
 /// More delegates cost more to select from, larger groups cost more to search again: √(k·len) delegates balance the two. At
 /// least 4k of them keep the bound tight: on random keys it then lets about 1.1 k keys through.
-pub(super) const fn group_size<K>(len: usize, k: usize) -> Option<usize> {
+pub(crate) const fn group_size<K>(len: usize, k: usize) -> Option<usize> {
     let balanced = ((k as u64) * (len as u64)).isqrt() as usize;
     let delegates = if balanced / 4 >= k { balanced } else { k.saturating_mul(4) };
     let Some(group @ MIN_GROUP..) = len.checked_div(delegates) else { return None };
@@ -44,13 +45,13 @@ pub(super) const fn group_size<K>(len: usize, k: usize) -> Option<usize> {
 }
 
 /// Whether reading `k` groups again, key by key, takes longer than a second pass over all `len` keys with vectors.
-pub(super) const fn is_second_pass_faster(len: usize, k: usize, group: usize) -> bool {
+pub(crate) const fn is_second_pass_faster(len: usize, k: usize, group: usize) -> bool {
     k.saturating_mul(group) > len / 16
 }
 
 /// Where the groups of a segment lie.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     len: usize,
     lanes: usize,
     group: usize,
@@ -61,14 +62,14 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) const fn of<R: Ranked>(len: usize, group: usize) -> Self {
+    pub(crate) const fn of<R: Ranked>(len: usize, group: usize) -> Self {
         let lanes = lanes::<R>();
         let chunks = len / (group * lanes);
         Self { len, lanes, group, chunks, short_rows: (len - chunks * group * lanes) / lanes }
     }
 
     /// The number of delegates: at least len / group.
-    pub(super) const fn count(self) -> usize {
+    pub(crate) const fn count(self) -> usize {
         self.in_chunks() + self.in_short_chunk() + self.len % self.lanes
     }
 
@@ -100,7 +101,7 @@ impl Layout {
 }
 
 /// Fills `out` with the delegates of a segment.
-pub(super) fn collect<K: Key>(
+pub(crate) fn collect<K: Key>(
     ranks: Ranks<'_, K>,
     group: usize,
     workers: Workers,
@@ -143,11 +144,11 @@ fn collect_by<K: Key, const W: usize>(
 /// Takes the lane-wise maxima of chunks of `rows` rows from key `start` on, as many as `out` has room for.
 ///
 /// A type, as a closure is not always inlined into the code for the vector unit.
-pub(super) struct Maxima<'a, K: Key, const W: usize> {
-    pub(super) ranks: Ranks<'a, K>,
-    pub(super) rows: usize,
-    pub(super) start: usize,
-    pub(super) out: &'a mut [K::Ordered],
+pub(crate) struct Maxima<'a, K: Key, const W: usize> {
+    pub(crate) ranks: Ranks<'a, K>,
+    pub(crate) rows: usize,
+    pub(crate) start: usize,
+    pub(crate) out: &'a mut [K::Ordered],
 }
 
 impl<K: Key, const W: usize> Vectorized for Maxima<'_, K, W> {
@@ -174,7 +175,7 @@ impl<K: Key, const W: usize> Vectorized for Maxima<'_, K, W> {
 }
 
 /// Appends every key of at least `bound`, given the delegates that [`collect`] filled, in no particular order.
-pub(super) fn at_least<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
+pub(crate) fn at_least<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     ranks: Ranks<'_, K>,
     group: usize,
     delegates: &[K::Ordered],
@@ -230,7 +231,7 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for AtLeast<'
 }
 
 /// Calls `found` with `wanted` of the keys equal to `bound`, as `ties` says.
-pub(super) fn ties<K: Key<Ordered: Pooled>>(
+pub(crate) fn ties<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     group: usize,
     delegates: &[K::Ordered],

@@ -1,0 +1,9 @@
+//! How keys reach a selection, and items the outputs.
+//!
+//! Long strided segments are first copied ([`gather`]), and so are keys with a mask or another order of NaNs ([`eligible`]). Outputs along an [`axis`] are
+//! first written as [rows](output).
+
+pub(super) mod axis;
+pub(super) mod eligible;
+pub(super) mod gather;
+pub(super) mod output;

@@ -1,0 +1,29 @@
+//! What `parallel.rs` has, on the calling thread: a build without the feature `rayon` starts no threads.
+
+/// Stands for the calling thread.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Pool;
+
+impl Pool {
+    pub(crate) const GLOBAL: Self = Self;
+
+    pub(crate) const fn threads(&self) -> usize {
+        1
+    }
+
+    pub(crate) fn install<T>(&self, work: impl FnOnce() -> T) -> T {
+        work()
+    }
+
+    pub(crate) fn run_beside(&self, _others: usize, work: &dyn Fn()) {
+        work();
+    }
+}
+
+pub(crate) fn for_each_chunk<T>(items: &mut [T], len: usize, work: impl Fn(usize, &mut [T])) {
+    items.chunks_mut(len).enumerate().for_each(|(i, chunk)| work(i, chunk));
+}
+
+pub(crate) fn sort_descending<T: Ord>(items: &mut [T]) {
+    items.sort_unstable_by(|a, b| b.cmp(a));
+}

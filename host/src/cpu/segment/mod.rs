@@ -1,0 +1,15 @@
+//! The methods for one segment. [`select`] chooses among them.
+//!
+//! Few items of a short segment are found without scratch memory ([`few`], [`counting`], [`short`]). Sorted segments are recognised ([`monotone`]). For
+//! the others the k-th key is bounded from below, by [`delegates`] for a small k and by a [`sample`] for a large one, so that few keys are left to select from.
+
+mod bisection;
+mod counting;
+pub(super) mod delegates;
+mod few;
+pub(super) mod filter;
+pub(super) mod monotone;
+mod sample;
+pub(super) mod select;
+mod short;
+pub(super) mod sort;
