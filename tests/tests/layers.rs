@@ -19,6 +19,18 @@ const LIBRARY: &[&[&str]] = &[
     &["lib"],
 ];
 
+/// Those of the CPU engine.
+const CPU: &[&[&str]] = &[
+    &["runtime", "rules"],
+    &["ranks", "engine"],
+    &["io"],
+    &["segment"],
+    &["batch"],
+    &["rows", "route"],
+    &["plan"],
+    &["mod"],
+];
+
 /// Those of the device code.
 const DEVICE: &[&[&str]] = &[
     &["arch"],
@@ -65,6 +77,8 @@ fn check(layers: &[&[&str]], module: &str, path: &Path, faults: &mut Vec<String>
         return;
     }
     let source = fs::read_to_string(path).expect("the file can be read");
+    let source =
+        if layers == CPU { source.replace("crate::", "").replace("cpu::", "crate::") } else { source };
     for other in used(&source).into_iter().filter(|&other| other != module) {
         if layer(layers, other) >= layer(layers, module) {
             faults.push(format!("{} uses `{other}`", path.display()));
@@ -76,7 +90,7 @@ fn check(layers: &[&[&str]], module: &str, path: &Path, faults: &mut Vec<String>
 fn no_module_uses_one_above_it() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut faults = Vec::new();
-    for (layers, source) in [(LIBRARY, "host/src"), (DEVICE, "device/src")] {
+    for (layers, source) in [(LIBRARY, "host/src"), (CPU, "host/src/cpu"), (DEVICE, "device/src")] {
         for entry in fs::read_dir(root.join(source)).expect("there are sources") {
             let path = entry.expect("an entry").path();
             let module = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();

@@ -1,8 +1,9 @@
 //! Group-limited expert routing: the best groups of experts, then the best experts of these, for each token.
 
 use crate::call::RouteCall;
+use crate::cpu::engine::Cpu;
 use crate::cpu::runtime::parallel::for_each_chunk;
-use crate::cpu::{Cpu, MIN_KEYS_PER_TASK};
+use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use cluster_topk_abi::params::RouterShape;

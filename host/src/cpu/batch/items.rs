@@ -1,7 +1,8 @@
 //! Writes the selected items of a batch to their output rows.
 
-use super::{LANES, PerSegment};
-use crate::cpu::io::output::{RowPayload, StridedValues};
+use super::segments::{LANES, PerSegment};
+use crate::cpu::io::output::{Pitches, RowPayload, RowsOut, StridedValues};
+use crate::key::Key;
 use crate::validate::HostSegment;
 
 /// The selected items of a batch of segments.
@@ -16,11 +17,30 @@ pub(crate) struct BatchItems<'b> {
     pub(crate) fewest_items: usize,
 }
 
+impl<K: Key> RowsOut<'_, K> {
+    /// Writes the rows of a batch, from the current row on. `inputs` say where its segments lie in `values`.
+    ///
+    /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
+    #[inline(always)]
+    pub(crate) fn write_batch(
+        &mut self,
+        pitches: Pitches,
+        (items, keys): (BatchItems<'_>, &[K]),
+        (inputs, values): (&[HostSegment], StridedValues<'_>),
+    ) {
+        if let Some(out) = self.keys.as_deref_mut() {
+            items.write_keys(out, self.row.keys, pitches.keys, keys);
+        }
+        let items = BatchItems { segments: inputs, ..items };
+        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, &values);
+    }
+}
+
 // The functions that are not inlined take references. To copy a struct that was just stored field by field, the processor would wait for those stores.
 impl BatchItems<'_> {
     /// Writes the selected ones of `keys` to the rows that start at element `first` of `out`.
     #[inline(never)]
-    pub(crate) fn write_keys<K: Copy>(&self, out: &mut [K], first: usize, pitch: usize, keys: &[K]) {
+    fn write_keys<K: Copy>(&self, out: &mut [K], first: usize, pitch: usize, keys: &[K]) {
         match self.stride {
             1 => self.write(out, first, pitch, |start, index| keys[start + usize::from(index)]),
             stride => self.write(out, first, pitch, |start, index| keys[start + usize::from(index) * stride]),
@@ -28,7 +48,7 @@ impl BatchItems<'_> {
     }
 
     /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments count from that of `values`.
-    pub(crate) fn write_payload(
+    fn write_payload(
         &self,
         out: &mut RowPayload<'_>,
         first: usize,

@@ -1,7 +1,7 @@
 //! Batches of sorted segments, whose best keys lie at one end.
 
-use super::{Batch, LANES, PerSegment};
-use crate::cpu::Ties;
+use super::segments::{Batch, LANES, PerSegment};
+use crate::cpu::rules::Ties;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::segment::monotone::Run;
 use crate::key::Key;

@@ -5,9 +5,9 @@
 //!
 //! Each step needs the result of the one before. It is therefore taken for several segments in a row, which the processor overlaps.
 
-use super::{Batch, LANES, PerSegment};
-use crate::cpu::Ties;
+use super::segments::{Batch, LANES, PerSegment};
 use crate::cpu::ranks::{AHEAD_BYTES, Ranks};
+use crate::cpu::rules::Ties;
 use crate::cpu::runtime::prefetch::{LINE, Prefetcher};
 use crate::cpu::runtime::scratch::{Pooled, aligned};
 use crate::cpu::runtime::simd::{Lane, Predicate, Simd, Vectorized, dispatch, maximum};

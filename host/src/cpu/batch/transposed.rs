@@ -8,19 +8,17 @@
 //! [Adjacent](crate::cpu::io::gather) segments lie in this order already.
 
 use super::packed::PackedSelector;
+use super::segments::{Batch, Extremes, LANES, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment};
 use super::sorted::select_first;
-use super::{Batch, Extremes, LANES, PerSegment};
-use crate::cpu::Ties;
 use crate::cpu::io::gather::are_adjacent;
 use crate::cpu::ranks::Ranks;
+use crate::cpu::rules::Ties;
 use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Block, Lane, Simd, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
-/// The longest segment. All its keys may be selected.
-pub(crate) const MAX_LEN: usize = 64;
 /// Up to this length, a pass with vectors removes keys at least as fast as a store for each lane. For keys of 64 bits it does not.
 const MAX_LEN_OF_VECTOR_REMOVAL: usize = 16;
 /// How far ahead the keys of adjacent segments are prefetched, in bytes.

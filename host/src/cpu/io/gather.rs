@@ -1,17 +1,17 @@
-//! Copies strided segments to contiguous memory, which all methods of selection but [`transposed`] need.
+//! Copies strided segments to contiguous memory, which all methods of selection but the transposed batches need.
 //!
 //! Segments along an axis of an array are *adjacent*: each starts one element after the previous one. They share cache lines, so they are copied
 //! together, by a transposition.
 
-use crate::cpu::Workers;
-use crate::cpu::batch::transposed;
 use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::runtime::scratch::aligned;
 use crate::cpu::runtime::simd::{Block, Lane, Simd, Tile, Vectorized, dispatch, tile_side, transpose};
-use crate::cpu::segment::filter::STRIPE;
+use crate::cpu::runtime::workers::{STRIPE, Workers};
 use crate::validate::{HostSegment, HostShape};
 use fearless_simd::SimdBase;
 
+/// The elements that follow the last copy: a transposed batch loads this many from the start of each segment.
+pub(crate) const PADDING: usize = 64;
 /// The copies of adjacent segments take about this many bytes, so that they stay in the L2 cache.
 const CACHED_BYTES: usize = 256 << 10;
 /// Longer ones are still copied by whole cache lines, unless their copies would take more than this many bytes.
@@ -36,7 +36,7 @@ pub(crate) fn copied_together<K>(shape: &HostShape<'_>) -> usize {
 
 /// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
 pub(crate) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
-    (count as u64 * pitch::<K>(len) as u64 + transposed::MAX_LEN as u64) * size_of::<K>() as u64 + LINE as u64
+    (count as u64 * pitch::<K>(len) as u64 + PADDING as u64) * size_of::<K>() as u64 + LINE as u64
 }
 
 #[inline(always)]
@@ -52,7 +52,7 @@ const fn pitch<K>(len: usize) -> usize {
 
 /// Contiguous copies of strided segments. `K` is the unsigned integer with the width of their keys.
 pub(crate) struct Gathered<K> {
-    /// The copies, followed by the padding that [`transposed`] needs.
+    /// The copies, followed by [`PADDING`].
     keys: Vec<K>,
     /// Where each copy lies in `keys`.
     segments: Vec<HostSegment>,
@@ -81,7 +81,7 @@ impl<K: Lane> Gathered<K> {
             self.segments.push(HostSegment { start: end, ..segment });
             end += pitch::<K>(segment.len);
         }
-        let copies = aligned(&mut self.keys, end + transposed::MAX_LEN);
+        let copies = aligned(&mut self.keys, end + PADDING);
         let (side, mut rest) = (tile_side::<K>(), &mut *copies);
         for adjacent in segments.chunk_by(are_adjacent) {
             let (HostSegment { start, len, .. }, count) = (adjacent[0], adjacent.len());

@@ -1,12 +1,10 @@
 //! The output rows, and how selected items are written to them.
 
 use crate::call::{Fill, KthOut, PayloadOut};
-use crate::cpu::batch::BatchItems;
 use crate::cpu::ranks::Order;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
-use crate::validate::HostSegment;
 use core::ops::Range;
 
 /// Elements from an output row to the next.
@@ -32,9 +30,9 @@ pub(crate) struct RowsOut<'o, K: Key> {
 pub(crate) struct Row {
     pub(crate) number: usize,
     /// Its first element among the keys.
-    keys: usize,
+    pub(crate) keys: usize,
     /// Its first element among the indices or values.
-    payload: usize,
+    pub(crate) payload: usize,
 }
 
 impl Row {
@@ -197,23 +195,6 @@ impl<'o, K: Key> RowsOut<'o, K> {
             indices.clone().zip(&mut out[self.row.keys + offset..]).for_each(|(index, to)| *to = key(index));
         }
         self.payload.write(self.row.payload + offset, indices, values);
-    }
-
-    /// Writes the rows of a batch, from the current row on. `inputs` say where its segments lie in `values`.
-    ///
-    /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
-    #[inline(always)]
-    pub(crate) fn write_batch(
-        &mut self,
-        pitches: Pitches,
-        (items, keys): (BatchItems<'_>, &[K]),
-        (inputs, values): (&[HostSegment], StridedValues<'_>),
-    ) {
-        if let Some(out) = self.keys.as_deref_mut() {
-            items.write_keys(out, self.row.keys, pitches.keys, keys);
-        }
-        let items = BatchItems { segments: inputs, ..items };
-        items.write_payload(&mut self.payload, self.row.payload, pitches.payload, &values);
     }
 
     /// Replaces the first `selected` indices by what `map` makes of them, cut to the type of the output.

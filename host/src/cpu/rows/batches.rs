@@ -1,6 +1,6 @@
 //! The loop over the batches of a thread's segments.
 
-use super::Context;
+use super::context::Context;
 use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES, Method};
 use crate::cpu::io::output::{Row, RowsOut, StridedValues};
 use crate::cpu::runtime::scratch::Pooled;

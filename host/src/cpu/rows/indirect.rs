@@ -3,15 +3,18 @@
 //! It serves calls with long strided segments, a mask, keys that are always selected, another order of NaNs, the k-th key, or long rows sorted by index.
 //! The last two steps take a batch of short segments at a time, or one long segment.
 
-use super::Context;
+use super::context::Context;
 use super::path::Indirect;
+use super::scratch::IndirectScratch;
 use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES};
-use crate::cpu::io::eligible::{Division, Searched, Source};
+use crate::cpu::io::eligible::Division;
+use crate::cpu::io::eligible::searched::{Searched, Source};
 use crate::cpu::io::output::{Row, RowsOut};
 use crate::cpu::ranks::Ranks;
-use crate::cpu::runtime::scratch::{IndirectScratch, Pooled};
+use crate::cpu::rules::Rules;
+use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
-use crate::cpu::segment::select::{Rules, select_indices};
+use crate::cpu::segment::select::select_indices;
 use crate::key::Key;
 use crate::validate::HostSegment;
 use bytemuck::cast_slice;

@@ -1,51 +1,32 @@
 //! The outputs row by row, and the sharing of rows between threads.
 
 mod batches;
+mod context;
 mod indirect;
 mod path;
+mod scratch;
 
-use crate::call::{Call, Fill, IndexMap, Pages};
+use crate::call::Call;
 use crate::cpu::io::axis::AxisOut;
 use crate::cpu::io::eligible::Eligibility;
-use crate::cpu::io::output::{Pitches, Row, RowPayload, RowSink, RowsOut, StridedValues};
-use crate::cpu::ranks::{Order, Ranks};
+use crate::cpu::io::output::{Pitches, Row, RowPayload, RowsOut, StridedValues};
+use crate::cpu::ranks::Order;
+use crate::cpu::rules::Rules;
 use crate::cpu::runtime::parallel::Pool;
-use crate::cpu::runtime::scratch::Pooled;
-use crate::cpu::segment::select::{Rules, select_with_scratch, select_without_scratch};
-use crate::cpu::{MIN_KEYS_PER_TASK, MIN_PREFETCHED_BYTES, Workers};
+use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
 use crate::requirement::Contract;
-use crate::validate::{HostSegment, HostShape};
-use cluster_topk_abi::params as abi;
+use crate::validate::HostShape;
+use context::Context;
 use core::iter;
 use core::ops::Range;
 pub(super) use path::Path;
+use scratch::PooledIndirect;
 use std::sync::{Mutex, PoisonError};
 
-/// Everything the rows of a call share.
-struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
-    keys: &'a [K],
-    /// Its bytes are empty if the call has no values. The keys have the same stride.
-    values: StridedValues<'a>,
-    order: Order<K::Ordered>,
-    rules: Rules,
-    fill: Option<Fill<K>>,
-    eligibility: Eligibility<'a>,
-    path: Path,
-    index_map: IndexMap<'a, HostMemory>,
-    pitches: Pitches,
-    shape: &'c HostShape<'a>,
-    pool: &'c Pool,
-    /// Threads that share the work, the calling one among them.
-    threads: usize,
-    /// A thread takes a multiple of this many segments at a time.
-    grain: usize,
-    /// The remaining segments, divided by this, are the most that a thread takes if it takes more than `grain`.
-    shares: usize,
-    /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the next segments.
-    prefetches: bool,
-}
+/// Calls with fewer bytes of keys use no [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). Their keys are probably in a cache.
+const MIN_PREFETCHED_BYTES: u128 = 8 << 20;
 
 /// A range of segments, and their outputs.
 struct Task<'o, K: Key> {
@@ -57,7 +38,7 @@ struct Task<'o, K: Key> {
 
 /// Selects every segment of a checked call, on `threads` threads: the calling one and others of the pool. `key` is the type of the keys, whose bits
 /// are held as `K`s.
-pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
+pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     key: KeyType,
     call: Call<'a, '_, K, HostMemory>,
     shape: &HostShape<'a>,
@@ -120,6 +101,7 @@ pub(super) fn run<'a, K: Key<Ordered: Pooled>>(
 }
 
 /// Calls `select` with the segments of each task, and with ordinary rows for their outputs.
+#[inline]
 fn for_each_task<'o, K: Key>(
     tasks: impl Iterator<Item = Task<'o, K>>,
     mut select: impl FnMut(Range<usize>, RowsOut<'_, K>),
@@ -133,7 +115,7 @@ fn for_each_task<'o, K: Key>(
     }
 }
 
-impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
+impl<K: Key<Ordered: PooledIndirect>> Context<'_, '_, K> {
     /// The next segments for a thread, if there are any.
     ///
     /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because a thread does not prefetch for its next
@@ -163,80 +145,6 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             Path::Indirect(path) => K::Ordered::with_indirect_scratch(|scratch| {
                 for_each_task(tasks, |segments, out| self.indirectly(path, segments, out, scratch));
             }),
-        }
-    }
-
-    fn row_by_row(&self, segments: Range<usize>, mut out: RowsOut<'_, K>) {
-        for (row, segment) in segments.clone().enumerate() {
-            out.row = Row::of(row, self.pitches);
-            let found = self.shape.segment(segment);
-            let items = self.segment(found, segment + 1..segments.end, &mut out);
-            self.finish_row(segment, items, found.k, &mut out);
-        }
-    }
-
-    /// Fills the row of segment `segment` from its `items` items up to `k`, and maps its indices, if the call asks for these.
-    #[inline(always)]
-    fn finish_row(&self, segment: usize, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
-        if let Some(fill) = &self.fill {
-            out.fill(items..k.max(items), fill);
-        }
-        if !self.index_map.is_none() {
-            out.map_indices(items, |index| self.mapped(segment, index));
-        }
-    }
-
-    /// What becomes of an index of segment `segment`.
-    fn mapped(&self, segment: usize, index: i64) -> i64 {
-        let IndexMap { offset, pages } = &self.index_map;
-        let offset = offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0);
-        let index = index.wrapping_add(offset as i64);
-        let Some(Pages { table, page_size }) = pages else { return index };
-        let pages = table.rows.pitch(table.entries.len(), self.shape.num_segments);
-        let entry = |page| table.entries.get(segment * pages + page as usize).unwrap_or(0) as i64;
-        abi::PageTable::translate(pages as u64, *page_size as u32, index, entry)
-    }
-
-    /// Selects from a segment whose keys lie side by side, in the order of the keys, and says how many items there are.
-    /// This thread selects from the segments `following` next.
-    fn segment(
-        &self,
-        HostSegment { start, len, k }: HostSegment,
-        following: Range<usize>,
-        out: &mut RowsOut<'_, K>,
-    ) -> usize {
-        if len > 0 && k > 0 {
-            let keys = &self.keys[start..start + len];
-            let Self { order, rules, values, .. } = *self;
-            let (ranks, workers) = (Ranks::new(&self.keys[start..], order).prefix(len), self.workers(len));
-            let mut sink =
-                RowSink { out, keys, values: StridedValues { stride: 1, ..values.skip(start) }, order };
-            if !select_without_scratch(ranks, k, rules, &mut sink) {
-                let ranks = ranks.followed_by(self.upcoming(len, following));
-                self.on(workers, || select_with_scratch(ranks, k, rules, workers, sink));
-            }
-        }
-        len.min(k)
-    }
-
-    /// The keys to prefetch while this thread selects from a segment of `len` keys: those of the first of the segments `following`.
-    fn upcoming(&self, len: usize, mut following: Range<usize>) -> &[K] {
-        let is_prefetched = self.prefetches && self.workers(len) == Workers::One;
-        let Some(next) = following.next().filter(|_| is_prefetched) else { return &[] };
-        let HostSegment { start, len, .. } = self.shape.segment(next);
-        // An empty segment may start beyond the buffer.
-        &self.keys.get(start..).unwrap_or_default()[..len]
-    }
-
-    fn workers(&self, len: usize) -> Workers {
-        Workers::of(len, self.shape.total_keys, self.threads)
-    }
-
-    /// Does work on one segment where all of `workers` can share it.
-    fn on<T: Send>(&self, workers: Workers, work: impl FnOnce() -> T + Send) -> T {
-        match workers {
-            Workers::One => work(),
-            Workers::Pool => self.pool.install(work),
         }
     }
 }

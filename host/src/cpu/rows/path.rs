@@ -2,9 +2,9 @@
 
 use crate::call::Call;
 use crate::cpu::batch::{LANES, Method};
-use crate::cpu::io::eligible::{self, Eligibility};
+use crate::cpu::io::eligible::{Eligibility, copy};
 use crate::cpu::io::gather;
-use crate::cpu::segment::select::Rules;
+use crate::cpu::rules::Rules;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
@@ -85,7 +85,7 @@ impl Path {
     pub(crate) fn copied_bytes<K>(self, eligibility: &Eligibility<'_>, len: usize) -> u64 {
         let Self::Indirect(indirect) = self else { return 0 };
         let gathered = indirect.gathered.map_or(0, |count| gather::scratch_bytes::<K>(count, len));
-        let ranks = eligible::scratch_bytes::<K>(indirect.batch_len(), len);
+        let ranks = copy::scratch_bytes::<K>(indirect.batch_len(), len);
         gathered + if eligibility.needs_copies() { ranks } else { 0 }
     }
 }

@@ -5,3 +5,4 @@ pub(super) mod parallel;
 pub(super) mod prefetch;
 pub(super) mod scratch;
 pub(super) mod simd;
+pub(super) mod workers;

@@ -2,8 +2,6 @@
 //!
 //! Work reaches rayon as a trait object, so that its generic code is compiled once.
 
-use crate::cpu::Cpu;
-use crate::error::{Error, ThreadPoolError};
 use rayon::prelude::*;
 use std::error::Error as _;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -19,7 +17,7 @@ static HAS_GLOBAL_POOL: LazyLock<bool> =
 
 /// The caller's pool; none stands for rayon's global one.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pool(Option<Arc<rayon::ThreadPool>>);
+pub(crate) struct Pool(pub(crate) Option<Arc<rayon::ThreadPool>>);
 
 impl Pool {
     pub(crate) const GLOBAL: Self = Self(None);
@@ -60,25 +58,6 @@ impl Pool {
             Some(pool) => pool.in_place_scope(|scope| share(scope, others, work)),
             None => rayon::in_place_scope(|scope| share(scope, others, work)),
         }
-    }
-}
-
-impl Cpu {
-    /// The CPU engine on a pool of its own (feature `rayon`).
-    ///
-    /// # Errors
-    ///
-    /// [`Error::ThreadPool`] when the threads cannot be started; 0 threads means as many as there are cores.
-    pub fn with_threads(threads: usize) -> Result<Self, Error> {
-        let built = rayon::ThreadPoolBuilder::new().num_threads(threads).build();
-        let pool = built.map_err(|e| Error::ThreadPool { threads, source: ThreadPoolError(Arc::new(e)) })?;
-        Ok(Self::with_pool(Arc::new(pool)))
-    }
-
-    /// The CPU engine on the caller's pool (feature `rayon`).
-    #[must_use]
-    pub const fn with_pool(pool: Arc<rayon::ThreadPool>) -> Self {
-        Self { pool: Pool(Some(pool)) }
     }
 }
 

@@ -2,19 +2,14 @@
 
 use super::prefetch::LINE;
 use super::simd::Lane;
-use crate::cpu::io::eligible::RankCopies;
-use crate::cpu::io::gather::Gathered;
-use crate::cpu::segment::select::{Indexed, KeyOnly};
 use crate::key::{Key, Ranked};
-use crate::validate::HostSegment;
 use bytemuck::Pod;
-use core::cell::Cell;
 
 /// The memory of one selection.
 pub(crate) struct Scratch<R: Ranked> {
     /// The largest rank of each group.
     pub(crate) delegates: Vec<R>,
-    /// The trees of a [`tournament`](crate::cpu::batch::tournament).
+    /// The trees of a tournament.
     pub(crate) trees: Vec<R>,
     /// A sample of the keys.
     pub(crate) sample: Vec<R>,
@@ -24,8 +19,16 @@ pub(crate) struct Scratch<R: Ranked> {
     pub(crate) key_only: Vec<KeyOnly<R>>,
 }
 
-/// A thread keeps at most this many bytes in each [`Scratch`] and each [`IndirectScratch`]: one huge segment must not hold memory for good.
-const KEPT_BYTES: usize = 4 << 20;
+/// A candidate that is its rank alone.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct KeyOnly<R>(pub(crate) R);
+
+/// A candidate that is its rank, then the preferred side of the index.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Indexed<R: Ranked>(pub(crate) R::Packed);
+
+/// A thread keeps at most this many bytes in each kind of scratch memory: one huge segment must not hold memory for good.
+pub(crate) const KEPT_BYTES: usize = 4 << 20;
 
 impl<R: Ranked> Scratch<R> {
     const fn new() -> Self {
@@ -54,31 +57,6 @@ impl<R: Ranked> core::fmt::Debug for Scratch<R> {
     }
 }
 
-/// The memory for the steps before and after a selection, in calls that copy keys or rearrange items.
-pub(crate) struct IndirectScratch<R> {
-    /// Where the current segments lie in the input.
-    pub(crate) segments: Vec<HostSegment>,
-    pub(crate) gathered: Gathered<R>,
-    pub(crate) copies: RankCopies<R>,
-    /// The positions of the selected keys.
-    pub(crate) positions: Vec<u32>,
-}
-
-impl<R: Pooled> IndirectScratch<R> {
-    const fn new() -> Self {
-        Self {
-            segments: Vec::new(),
-            gathered: Gathered::new(),
-            copies: RankCopies::new(),
-            positions: Vec::new(),
-        }
-    }
-
-    const fn bytes(&self) -> usize {
-        self.gathered.bytes() + self.copies.bytes() + self.positions.capacity() * size_of::<u32>()
-    }
-}
-
 /// `len` elements of `memory`, from the start of a cache line on. It grows if it is too short; the elements may have any value.
 #[inline(always)]
 pub(crate) fn aligned<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
@@ -97,34 +75,29 @@ pub(crate) trait Pooled: Lane + Key<Ordered = Self> + radsort::Key {
     /// It is taken out, not borrowed: while `f` waits for other threads, this one may work on another segment, which then
     /// allocates its own.
     fn with_scratch<T>(f: impl FnOnce(&mut Scratch<Self>) -> T) -> T;
-
-    /// The same for its [`IndirectScratch`].
-    fn with_indirect_scratch<T>(f: impl FnOnce(&mut IndirectScratch<Self>) -> T) -> T;
 }
 
+/// Calls `$f` with this thread's `$memory`, a type with the functions `new` and `bytes`.
 macro_rules! lend {
     ($memory:ty, $f:ident) => {{
         thread_local! {
-            static KEPT: Cell<$memory> = const { Cell::new(<$memory>::new()) };
+            static KEPT: core::cell::Cell<$memory> = const { core::cell::Cell::new(<$memory>::new()) };
         }
         let mut memory = KEPT.replace(<$memory>::new());
         let result = $f(&mut memory);
-        if memory.bytes() <= KEPT_BYTES {
+        if memory.bytes() <= $crate::cpu::runtime::scratch::KEPT_BYTES {
             KEPT.set(memory);
         }
         result
     }};
 }
+pub(crate) use lend;
 
 macro_rules! pooled {
     ($($rank:ty)*) => {$(
         impl Pooled for $rank {
             fn with_scratch<T>(f: impl FnOnce(&mut Scratch<Self>) -> T) -> T {
                 lend!(Scratch<$rank>, f)
-            }
-
-            fn with_indirect_scratch<T>(f: impl FnOnce(&mut IndirectScratch<Self>) -> T) -> T {
-                lend!(IndirectScratch<$rank>, f)
             }
         }
     )*};

@@ -1,9 +1,8 @@
 //! Items of a very short segment: the place of a key is the number of larger ones. No bound is computed, and nothing is sorted.
 
-use super::select::Rules;
-use crate::cpu::Ties;
 use crate::cpu::io::output::RowSink;
 use crate::cpu::ranks::Ranks;
+use crate::cpu::rules::{Rules, Ties};
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;

@@ -9,14 +9,15 @@
 //! maxima is plain vector arithmetic. The blocks behind the last whole chunk are a chunk of fewer rows, and the keys behind
 //! the last whole block stand for themselves.
 
+use super::candidate::Candidate;
 use super::filter::equal_to;
-use super::select::{Candidate, Rules};
 use crate::cpu::ranks::{BLOCK, Order, Ranks};
+use crate::cpu::rules::{Rules, Ties};
 use crate::cpu::runtime::parallel;
 use crate::cpu::runtime::prefetch::{LINE, Prefetcher};
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
-use crate::cpu::{Ties, Workers};
+use crate::cpu::runtime::workers::Workers;
 use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;

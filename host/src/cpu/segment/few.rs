@@ -3,10 +3,9 @@
 //! This takes about `k` sweeps over keys that lie in registers or in the first cache. The other ways need a bound first, which costs more than
 //! a few such sweeps.
 
-use super::select::Rules;
-use crate::cpu::Ties;
 use crate::cpu::io::output::RowSink;
 use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::rules::{Rules, Ties};
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch, maximum};
 use crate::key::Key;

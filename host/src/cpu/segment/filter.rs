@@ -1,17 +1,16 @@
 //! Passes over all keys of a segment that keep few of them.
 
-use super::select::{Candidate, Rules};
+use super::candidate::Candidate;
 use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::rules::{Rules, Ties};
 use crate::cpu::runtime::parallel;
 use crate::cpu::runtime::prefetch::Prefetcher;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
-use crate::cpu::{Ties, Workers};
+use crate::cpu::runtime::workers::{STRIPE, Workers};
 use crate::key::Key;
 use core::ops::Range;
 
-/// Keys that one thread takes at a time.
-pub(crate) const STRIPE: usize = 1 << 16;
 /// Keys whose indices are collected before they become candidates.
 const TILE: usize = 16 * BLOCK;
 
@@ -76,30 +75,6 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
             let indices = offsets[..count].iter().map(|&offset| tile + usize::from(offset));
             out.extend(indices.map(|i| W::new(rules, ranks.rank(i), i)));
         }
-    }
-}
-
-/// The number of keys whose rank is `rank`.
-pub(crate) fn count_equal<K: Key>(ranks: Ranks<'_, K>, rank: K::Ordered) -> u32 {
-    dispatch(CountEqual { ranks, rank })
-}
-
-/// The work of [`count_equal`].
-struct CountEqual<'a, K: Key> {
-    ranks: Ranks<'a, K>,
-    rank: K::Ordered,
-}
-
-impl<K: Key> Vectorized for CountEqual<'_, K> {
-    type Output = u32;
-
-    #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> u32 {
-        let mut count = 0;
-        for index in 0..self.ranks.len() {
-            count += u32::from(self.ranks.rank(index) == self.rank);
-        }
-        count
     }
 }
 

@@ -4,6 +4,7 @@
 //! the others the k-th key is bounded from below, by [`delegates`] for a small k and by a [`sample`] for a large one, so that few keys are left to select from.
 
 mod bisection;
+mod candidate;
 mod counting;
 pub(super) mod delegates;
 mod few;

@@ -1,7 +1,7 @@
 //! Segments that are sorted already, all-equal ones among them: nothing is left to search.
 
-use crate::cpu::Ties;
 use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::rules::Ties;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use core::ops::Range;

@@ -2,116 +2,21 @@
 //!
 //! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of these.
 
+use super::candidate::Candidate;
 use super::monotone::Run;
 use super::sort::sort_descending;
 use super::{bisection, counting, delegates, few, filter, sample, short};
 use crate::cpu::io::output::{RowSink, RowsOut, StridedValues};
 use crate::cpu::ranks::Ranks;
-use crate::cpu::runtime::scratch::{Pooled, Scratch};
-use crate::cpu::{Ties, Workers};
-use crate::key::{Key, Ranked};
-use crate::requirement::{Contract, TieBreak};
+use crate::cpu::rules::Rules;
+use crate::cpu::runtime::scratch::{Indexed, KeyOnly, Pooled, Scratch};
+use crate::cpu::runtime::workers::Workers;
+use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use core::mem;
 
 /// In segments up to this length every key is a candidate: no bound is computed.
 const SHORT: usize = 64;
-
-/// What a selection must respect, taken from the contract once per call.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
-    pub(crate) ties: Ties,
-    /// Whether the items are written by key, and equal keys by index. `Sorted` is served by the same order.
-    pub(crate) ordered: bool,
-    /// Whether the items are written by index.
-    pub(crate) by_index: bool,
-}
-
-impl Rules {
-    pub(crate) fn new(contract: Contract) -> Self {
-        Self {
-            ties: match contract.tie_break {
-                TieBreak::PreferLargerIndex => Ties::Last,
-                TieBreak::PreferSmallerIndex | TieBreak::Unspecified => Ties::First,
-            },
-            ordered: contract.is_sorted(),
-            by_index: contract.is_by_index(),
-        }
-    }
-
-    /// Whether items can be written in the order by which they are selected. They cannot if ties go to the larger index, but equal keys are
-    /// written by the smaller one.
-    pub(crate) const fn selects_in_output_order(self) -> bool {
-        matches!(self.ties, Ties::First) || !self.ordered
-    }
-}
-
-/// What is kept of a key that may be selected. Compares as keys are preferred.
-pub(crate) trait Candidate<R: Pooled>: Copy + Ord + Send + Sync {
-    fn new(rules: Rules, rank: R, index: usize) -> Self;
-    fn rank(self) -> R;
-    /// Changes the order from that of the selection to that of the output.
-    fn reorder(candidates: &mut [Self], rules: Rules);
-    fn write<K: Key<Ordered = R>>(self, rules: Rules, offset: usize, sink: &mut RowSink<'_, '_, K>);
-    fn kept(scratch: &mut Scratch<R>) -> &mut Vec<Self>;
-}
-
-/// The rank alone.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct KeyOnly<R>(R);
-
-/// The rank, then the preferred side of the index.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Indexed<R: Ranked>(R::Packed);
-
-impl<R: Pooled> Candidate<R> for KeyOnly<R> {
-    #[inline(always)]
-    fn new(_rules: Rules, rank: R, _index: usize) -> Self {
-        Self(rank)
-    }
-    #[inline(always)]
-    fn rank(self) -> R {
-        self.0
-    }
-    fn reorder(_candidates: &mut [Self], _rules: Rules) {}
-    #[inline(always)]
-    fn write<K: Key<Ordered = R>>(self, _rules: Rules, offset: usize, sink: &mut RowSink<'_, '_, K>) {
-        sink.rank(offset, self.0);
-    }
-    fn kept(scratch: &mut Scratch<R>) -> &mut Vec<Self> {
-        &mut scratch.key_only
-    }
-}
-
-impl<R: Pooled> Candidate<R> for Indexed<R> {
-    #[inline(always)]
-    fn new(rules: Rules, rank: R, index: usize) -> Self {
-        let index = index as u32;
-        Self(rank.pack(match rules.ties {
-            Ties::First => !index,
-            Ties::Last => index,
-        }))
-    }
-    #[inline(always)]
-    fn rank(self) -> R {
-        R::rank(self.0)
-    }
-    fn reorder(candidates: &mut [Self], rules: Rules) {
-        if rules.ties == Ties::Last {
-            // Selected by the larger index, but written by the smaller.
-            candidates.iter_mut().for_each(|candidate| candidate.0 = R::flip_index(candidate.0));
-        }
-    }
-    #[inline(always)]
-    fn write<K: Key<Ordered = R>>(self, rules: Rules, offset: usize, sink: &mut RowSink<'_, '_, K>) {
-        let index = R::index(self.0);
-        let inverted = rules.ordered || rules.ties == Ties::First;
-        sink.item(offset, (if inverted { !index } else { index }) as usize);
-    }
-    fn kept(scratch: &mut Scratch<R>) -> &mut Vec<Self> {
-        &mut scratch.indexed
-    }
-}
 
 /// What is known of the k-th rank before the candidates are gathered.
 #[derive(Clone, Copy, Debug)]

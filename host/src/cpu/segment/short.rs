@@ -5,10 +5,9 @@
 use super::bisection;
 use super::delegates::Maxima;
 use super::filter::equal_to;
-use super::select::Rules;
-use crate::cpu::Ties;
 use crate::cpu::io::output::RowSink;
 use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::rules::{Rules, Ties};
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::key::{Key, Ranked};

@@ -1,9 +1,9 @@
 //! The sort of a segment's candidates.
 
-use super::select::Candidate;
-use crate::cpu::Workers;
+use super::candidate::Candidate;
 use crate::cpu::runtime::parallel;
 use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::workers::Workers;
 
 /// This many items or more are sorted by several threads, unless a radix sort serves them: on two threads that was faster.
 const PARALLEL_SORT: usize = 1 << 16;

@@ -10,18 +10,16 @@ mod network;
 mod tests;
 mod transposed;
 
-use super::{Batch, LANES, PerSegment};
-use crate::cpu::Ties;
+use super::segments::{Batch, LANES, PerSegment};
 use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::rules::Ties;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch_wide};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use fearless_simd::{Select, SimdBase, SimdMask, SimdNarrow, SimdSplit, u32x8, u32x16};
-use network::{AcrossLanes, Largest, WIDTH};
+use network::{AcrossLanes, Best, Largest, MAX_K, WIDTH};
 
-/// The most items of a segment.
-const MAX_K: usize = 16;
 /// The longest segment. An index takes one byte.
 const MAX_LEN: usize = 256;
 /// The bits of a packed key that hold its index.
@@ -30,9 +28,6 @@ const INDEX_BITS: u32 = MAX_LEN as u32 - 1;
 const PREFIX_BITS: u32 = INDEX_BITS.count_zeros();
 /// The most credit. It pays for two failed batches.
 const MAX_CREDIT: i32 = 2 * LANES as i32;
-
-/// The packed keys of a batch by output offset, best first. One more follows the last item.
-type Best = [PerSegment<u32>; MAX_K + 1];
 
 /// Selects from one batch after another, and skips batches after failures: some keys, such as small integers, nearly always have the same prefix.
 #[derive(Default)]

@@ -2,12 +2,17 @@
 //!
 //! A comparator is one maximum and one minimum of two vectors. No branch depends on the numbers.
 
-use super::Best;
+use crate::cpu::batch::segments::PerSegment;
 use crate::cpu::runtime::simd::Simd;
 use fearless_simd::{Select, SimdBase, u32x8};
 
 /// The lanes of a vector. With 16, the networks took about as long with AVX-512, and up to twice as long with AVX2, which has too few registers for them.
 pub(super) const WIDTH: usize = 8;
+/// The most items of a segment.
+pub(super) const MAX_K: usize = 16;
+
+/// The packed keys of a batch by output offset, best first. One more follows the last item.
+pub(super) type Best = [PerSegment<u32>; MAX_K + 1];
 
 /// The `N` largest numbers of each lane, in descending order, and the next one. `N` is 4, 8 or 16. Zero stands for a missing number.
 #[derive(Clone, Copy)]

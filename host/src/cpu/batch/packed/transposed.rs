@@ -1,12 +1,9 @@
 //! The networks for [transposed](crate::cpu::batch::transposed) batches. Each lane has a segment of its own, so no lanes are merged.
 
-use super::network::{Largest, WIDTH};
-use super::{
-    Best, INDEX_BITS, LANES, MAX_K, PREFIX_BITS, PackedSelector, PerSegment, is_truncated, low_bytes, unpack,
-};
-use crate::cpu::Ties;
-use crate::cpu::batch::Batch;
-use crate::cpu::batch::transposed::MAX_LEN;
+use super::network::{Best, Largest, MAX_K, WIDTH};
+use super::{INDEX_BITS, PREFIX_BITS, PackedSelector, is_truncated, low_bytes, unpack};
+use crate::cpu::batch::segments::{Batch, LANES, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment};
+use crate::cpu::rules::Ties;
 use crate::cpu::runtime::simd::{Lane, Simd, Vectorized, dispatch_wide, is_wide};
 use crate::key::Key;
 use fearless_simd::{SimdBase, SimdMask, u32x8, u32x16};

@@ -3,35 +3,23 @@
 //! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes get rank zero. Words without a set bit are
 //! skipped, so the copy is short if the mask is sparse.
 
-use super::{Division, Eligibility, Source};
-use crate::cpu::Workers;
-use crate::cpu::batch::transposed;
+use super::searched::{Source, Word};
+use super::{Division, Eligibility, WORD};
+use crate::cpu::io::gather::PADDING;
 use crate::cpu::ranks::{Order, Ranks};
 use crate::cpu::runtime::prefetch::LINE;
 use crate::cpu::runtime::scratch::{Pooled, aligned};
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
-use crate::cpu::segment::filter::STRIPE;
+use crate::cpu::runtime::workers::{STRIPE, Workers};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::params as abi;
 use core::ops::Range;
 use fearless_simd::{Select, SimdBase, SimdMask};
 
-/// The keys that one word of a mask stands for.
-pub(super) const WORD: usize = 32;
-
-/// A word of the mask that has a set bit.
-#[derive(Clone, Copy)]
-pub(crate) struct Word {
-    /// The index of the key of bit 0.
-    pub(super) first_index: u32,
-    /// The bits of keys that are always selected are cleared.
-    pub(super) bits: u32,
-}
-
 /// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
 pub(crate) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
-    let words = count as u64 * len.div_ceil(WORD) as u64 + (transposed::MAX_LEN / WORD) as u64;
+    let words = count as u64 * len.div_ceil(WORD) as u64 + (PADDING / WORD) as u64;
     words * (WORD * size_of::<K>() + size_of::<Word>()) as u64 + LINE as u64
 }
 
@@ -67,8 +55,7 @@ impl<R: Pooled> RankCopies<R> {
     ) -> Source<'_, R> {
         let count = self.place(first_segment, segments, eligibility);
         let words = if eligibility.words.is_some() { &self.words[..count] } else { &[] };
-        // `Transposed` loads beyond the end of a segment.
-        let ranks = aligned(&mut self.ranks, count * WORD + transposed::MAX_LEN);
+        let ranks = aligned(&mut self.ranks, count * WORD + PADDING);
         let (shift, origins, to) = (R::from_u64(eligibility.shift), &self.origins[..], &self.segments[..]);
         workers.for_each_part(&mut ranks.as_chunks_mut().0[..count], STRIPE / WORD, |first_word, out| {
             dispatch(Copying { keys, stride, shift, words, origins, to, first_word, out });

@@ -2,20 +2,17 @@
 //!
 //! An ordinary selection runs on the keys between the ends that are always selected. With a mask or another order of NaNs it runs on a [`copy`].
 
-mod copy;
+pub(crate) mod copy;
+pub(crate) mod searched;
 
 use crate::call::Eligible;
-use crate::cpu::Ties;
-use crate::cpu::ranks::{Order, Ranks};
-use crate::cpu::runtime::scratch::Pooled;
-use crate::cpu::segment::filter::count_equal;
-use crate::key::{Direction, Key, KeyType};
+use crate::key::{Direction, KeyType};
 use crate::memory::HostMemory;
 use crate::validate::HostSegment;
-use cluster_topk_abi::key_order::KeyBits;
-pub(crate) use copy::{RankCopies, scratch_bytes};
-use copy::{WORD, Word};
 use core::ops::Range;
+
+/// The keys that one word of a mask stands for.
+const WORD: usize = 32;
 
 /// Which keys of a call may be selected, and how they rank.
 pub(crate) struct Eligibility<'a> {
@@ -58,7 +55,7 @@ impl<'a> Eligibility<'a> {
         self.words.is_none() && self.always_first == 0 && self.always_last == 0
     }
 
-    /// Whether the selection runs on [`RankCopies`].
+    /// Whether the selection runs on a [`copy`].
     pub(crate) const fn needs_copies(&self) -> bool {
         self.words.is_some() || self.shift != 0
     }
@@ -89,102 +86,5 @@ impl<'a> Eligibility<'a> {
     pub(crate) fn between_ends(&self, segment: HostSegment) -> HostSegment {
         let Division { between, k, .. } = self.divide(segment);
         HostSegment { start: segment.start + between.start, len: between.len(), k }
-    }
-}
-
-/// The keys that a selection ran on, for one segment. A *position* is an index into them.
-pub(crate) struct Searched<'s, K: Key> {
-    pub(crate) ranks: Ranks<'s, K>,
-    /// With a mask, a word for every [`WORD`] positions. Otherwise none.
-    pub(crate) words: &'s [Word],
-}
-
-/// The k-th key of a segment, and how it stands among the others.
-pub(crate) struct Kth {
-    /// The least position of the selected keys that tie with it.
-    pub(crate) position: u32,
-    /// The number of better keys.
-    pub(crate) better: u32,
-}
-
-impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
-    /// Replaces positions by their indices in the segment.
-    #[inline(always)]
-    pub(crate) fn to_indices(&self, division: &Division, positions: &mut [u32]) {
-        if self.words.is_empty() {
-            positions.iter_mut().for_each(|position| *position += division.between.start as u32);
-        } else {
-            let index = |position: usize| self.words[position / WORD].first_index + (position % WORD) as u32;
-            positions.iter_mut().for_each(|position| *position = index(*position as usize));
-        }
-    }
-
-    /// Replaces selected positions that the mask excludes. They have rank zero, so they tie with the worst keys that it allows.
-    #[inline(always)]
-    pub(crate) fn replace_excluded(&self, positions: &mut [u32], ties: Ties) {
-        let is_zero = |position: &u32| self.ranks.rank(*position as usize) == K::Ordered::ZERO;
-        if self.words.is_empty() || !positions.iter().any(is_zero) {
-            return;
-        }
-        // The other positions move to the front, and keep their order.
-        let mut nonzero = 0;
-        for from in 0..positions.len() {
-            positions[nonzero] = positions[from];
-            nonzero += usize::from(!is_zero(&positions[from]));
-        }
-        let mut missing = nonzero..positions.len();
-        for step in 0..self.words.len() {
-            let word = ties.nth(step, self.words.len());
-            let mut bits = u64::from(self.words[word].bits);
-            while bits != 0 {
-                let position = (word * WORD + ties.take_bit(&mut bits)) as u32;
-                if is_zero(&position) {
-                    let offset = if ties == Ties::First { missing.next() } else { missing.next_back() };
-                    let Some(offset) = offset else { return };
-                    positions[offset] = position;
-                }
-            }
-        }
-    }
-
-    /// The worst of the selected `positions`, if there are any.
-    pub(crate) fn kth(&self, positions: &[u32]) -> Option<Kth> {
-        let ranks = positions.iter().map(|&position| (self.ranks.rank(position as usize), position));
-        let (worst, position) = ranks.clone().min()?;
-        let better = ranks.filter(|&(rank, _)| rank > worst).count() as u32;
-        Some(Kth { position, better })
-    }
-
-    /// The number of eligible keys that tie with the k-th, itself among them.
-    pub(crate) fn count_ties(&self, kth: &Kth) -> u32 {
-        let rank = self.ranks.rank(kth.position as usize);
-        // Keys that the mask excludes have rank zero, too.
-        if rank == K::Ordered::ZERO && !self.words.is_empty() {
-            return self.words.iter().map(|word| word.bits.count_ones()).sum::<u32>() - kth.better;
-        }
-        count_equal(self.ranks, rank)
-    }
-}
-
-/// Up to a batch of contiguous segments that a selection runs on. Each has exactly as many items as its `k`.
-#[derive(Clone, Copy)]
-pub(crate) struct Source<'s, K: Key> {
-    pub(crate) keys: &'s [K],
-    pub(crate) order: Order<K::Ordered>,
-    pub(crate) segments: &'s [HostSegment],
-    /// With a mask, a word for every [`WORD`] keys. Otherwise none.
-    pub(crate) words: &'s [Word],
-}
-
-impl<'s, K: Key> Source<'s, K> {
-    /// The keys of one of the segments.
-    #[inline(always)]
-    pub(crate) fn searched(self, &HostSegment { start, len, .. }: &HostSegment) -> Searched<'s, K> {
-        // An empty segment may start beyond the buffer.
-        let ranks = Ranks::new(self.keys.get(start..).unwrap_or_default(), self.order).prefix(len);
-        Searched {
-            ranks,
-            words: self.words.get(start / WORD..(start + len).div_ceil(WORD)).unwrap_or_default(),
-        }
     }
 }

@@ -1,0 +1,149 @@
+//! The segments of a batch, and the steps that all methods share.
+
+use crate::cpu::io::gather::PADDING;
+use crate::cpu::ranks::{Order, Ranks};
+use crate::cpu::rules::Ties;
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::segment::filter::equal_to;
+use crate::key::Key;
+use crate::validate::HostSegment;
+use cluster_topk_abi::key_order::KeyBits;
+
+/// The most segments of a batch.
+pub(crate) const LANES: usize = 16;
+/// The most items of a segment.
+pub(super) const MAX_K: usize = 128;
+/// The longest segment of a [transposed](super::transposed) batch. All its keys may be selected.
+pub(super) const MAX_TRANSPOSED_LEN: usize = PADDING;
+
+/// A value for each segment of a batch.
+pub(crate) type PerSegment<T> = [T; LANES];
+
+/// The ranges of the lengths in a batch, and of the numbers of selected items.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Extremes {
+    pub(super) shortest: usize,
+    pub(super) longest: usize,
+    pub(super) fewest_items: usize,
+    pub(super) most_items: usize,
+    /// The elements from the start of each segment to that of the next, if these are all the same.
+    pub(super) pitch: Option<usize>,
+}
+
+impl Extremes {
+    /// There is at least one segment. This is not inlined: with AVX2, LLVM would gather the fields into vectors, which takes longer.
+    #[inline(never)]
+    pub(crate) fn of(segments: &[HostSegment]) -> Self {
+        let mut distances = segments.array_windows().map(|[a, b]| b.start.wrapping_sub(a.start));
+        let pitch = distances.next().filter(|&first| distances.all(|distance| distance == first));
+        let mut all =
+            Self { shortest: usize::MAX, longest: 0, fewest_items: usize::MAX, most_items: 0, pitch };
+        for &HostSegment { len, k, .. } in segments {
+            (all.shortest, all.longest) = (all.shortest.min(len), all.longest.max(len));
+            (all.fewest_items, all.most_items) =
+                (all.fewest_items.min(k.min(len)), all.most_items.max(k.min(len)));
+        }
+        all
+    }
+}
+
+/// Up to [`LANES`] segments, and how their keys compare.
+#[derive(Clone, Copy)]
+pub(crate) struct Batch<'b, K: Key> {
+    pub(crate) keys: &'b [K],
+    pub(crate) segments: &'b [HostSegment],
+    /// The elements from a key of a segment to the next. It is 1 for a tournament.
+    pub(crate) stride: usize,
+    pub(crate) extremes: Extremes,
+    pub(crate) order: Order<K::Ordered>,
+    pub(crate) ties: Ties,
+    /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the keys that follow.
+    pub(crate) prefetches: bool,
+}
+
+impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
+    /// The keys from the start of a segment to the end of the buffer.
+    #[inline(always)]
+    pub(super) fn keys_from(self, segment: &HostSegment) -> &'b [K] {
+        // An empty segment may start beyond the buffer.
+        self.keys.get(segment.start..).unwrap_or_default()
+    }
+
+    /// The ranks of one of the segments, if their keys are contiguous.
+    #[inline(always)]
+    pub(super) fn ranks(self, segment: &HostSegment) -> Ranks<'b, K> {
+        debug_assert_eq!(self.stride, 1);
+        Ranks::new(self.keys_from(segment), self.order).prefix(segment.len)
+    }
+
+    /// The rank of key `index` of one of the segments.
+    #[inline(always)]
+    fn rank(self, segment: &HostSegment, index: usize) -> K::Ordered {
+        Ranks::new(self.keys, self.order).rank(segment.start + index * self.stride)
+    }
+
+    /// The keys to prefetch while a part of the batch is selected. They follow the part's last segment, and are as many as the part has.
+    ///
+    /// There are none if the batch's first two segments are far apart, since mostly padding would follow.
+    #[inline(always)]
+    pub(super) fn upcoming(self, part: &[HostSegment]) -> &'b [K] {
+        let (true, [first, second, ..], Some(last)) = (self.prefetches, self.segments, part.last()) else {
+            return &[];
+        };
+        if second.start.wrapping_sub(first.start) > first.len + first.len / 4 {
+            return &[];
+        }
+        let count: usize = part.iter().map(|segment| segment.len).sum();
+        let behind = &self.keys_from(last)[last.len..];
+        &behind[..count.min(behind.len())]
+    }
+
+    /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key and then by the smaller index.
+    #[inline(never)]
+    pub(super) fn reorder(self, by_index: bool, indices: &mut [PerSegment<u16>]) {
+        let mut row = [0; MAX_K];
+        for (lane, segment) in self.segments.iter().enumerate() {
+            let row = &mut row[..segment.k.min(segment.len)];
+            row.iter_mut().zip(&*indices).for_each(|(to, from)| *to = from[lane]);
+            if by_index {
+                row.sort_unstable();
+            } else {
+                row.chunk_by_mut(|&a, &b| self.rank(segment, a.into()) == self.rank(segment, b.into()))
+                    .for_each(<[u16]>::reverse);
+            }
+            indices.iter_mut().zip(&*row).for_each(|(to, &from)| to[lane] = from);
+        }
+    }
+
+    /// Completes `indices` with keys of rank zero, where a segment has `found` too few others.
+    ///
+    /// [`transposed`](super::transposed) and [`tournament`](super::tournament) remove a key by setting its rank to zero, so they cannot find these keys.
+    #[inline(always)]
+    pub(super) fn complete(self, found: PerSegment<u16>, indices: &mut [PerSegment<u16>]) {
+        if found != [indices.len() as u16; LANES] {
+            self.select_zeros(found, indices);
+        }
+    }
+
+    #[inline(never)]
+    fn select_zeros(self, found: PerSegment<u16>, indices: &mut [PerSegment<u16>]) {
+        for (lane, (segment, found)) in self.segments.iter().zip(found).enumerate() {
+            let mut offset = usize::from(found);
+            let missing = segment.k.min(segment.len).saturating_sub(offset);
+            if missing == 0 {
+                continue;
+            }
+            let store = |index| {
+                indices[offset][lane] = index as u16;
+                offset += 1;
+            };
+            if self.stride == 1 {
+                equal_to(self.ranks(segment), 0..segment.len, K::Ordered::ZERO, missing, self.ties, store);
+            } else {
+                let preferred = (0..segment.len).map(|step| self.ties.nth(step, segment.len));
+                let zeros = preferred.filter(|&index| self.rank(segment, index) == K::Ordered::ZERO);
+                zeros.take(missing).for_each(store);
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The engine as users hold it.
+
+use crate::cpu::runtime::parallel::Pool;
+use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
+use crate::validate::HostShape;
+#[cfg(feature = "rayon")]
+use {crate::error::Error, crate::error::ThreadPoolError, std::sync::Arc};
+
+/// The CPU engine: the whole contract, deterministic at every level.
+///
+/// Segments are shared between the threads of a rayon pool, and a long segment is shared within. Without the feature `rayon` the calling
+/// thread does all the work. Results do not depend on the number of threads.
+#[derive(Clone, Debug, Default)]
+pub struct Cpu {
+    pub(super) pool: Pool,
+}
+
+impl Cpu {
+    /// The CPU engine on rayon's global pool, or on the calling thread without the feature `rayon`, or if the pool's threads cannot be started.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self { pool: Pool::GLOBAL }
+    }
+
+    /// The number of threads that share the work.
+    #[must_use]
+    pub fn threads(&self) -> usize {
+        self.pool.threads()
+    }
+}
+
+#[cfg(feature = "rayon")]
+impl Cpu {
+    /// The CPU engine on a pool of its own (feature `rayon`).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ThreadPool`] when the threads cannot be started; 0 threads means as many as there are cores.
+    pub fn with_threads(threads: usize) -> Result<Self, Error> {
+        let built = rayon::ThreadPoolBuilder::new().num_threads(threads).build();
+        let pool = built.map_err(|e| Error::ThreadPool { threads, source: ThreadPoolError(Arc::new(e)) })?;
+        Ok(Self::with_pool(Arc::new(pool)))
+    }
+
+    /// The CPU engine on the caller's pool (feature `rayon`).
+    #[must_use]
+    pub const fn with_pool(pool: Arc<rayon::ThreadPool>) -> Self {
+        Self { pool: Pool(Some(pool)) }
+    }
+}
+
+/// The threads that share a call. The calling thread runs short calls alone: handing one to the pool would take longer than the call.
+pub(super) fn threads(cpu: &Cpu, shape: &HostShape<'_>) -> usize {
+    let work = shape.total_keys.max(shape.num_segments as u128);
+    if work >= MIN_KEYS_PER_TASK.into() { cpu.threads() } else { 1 }
+}

@@ -1,0 +1,117 @@
+//! What the rows of a call share, and the steps for a single row.
+
+use super::path::Path;
+use crate::call::{Fill, IndexMap, Pages};
+use crate::cpu::io::eligible::Eligibility;
+use crate::cpu::io::output::{Pitches, Row, RowSink, RowsOut, StridedValues};
+use crate::cpu::ranks::{Order, Ranks};
+use crate::cpu::rules::Rules;
+use crate::cpu::runtime::parallel::Pool;
+use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::workers::Workers;
+use crate::cpu::segment::select::{select_with_scratch, select_without_scratch};
+use crate::key::Key;
+use crate::memory::HostMemory;
+use crate::validate::{HostSegment, HostShape};
+use cluster_topk_abi::params as abi;
+use core::ops::Range;
+
+/// Everything the rows of a call share.
+pub(super) struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
+    pub(super) keys: &'a [K],
+    /// Its bytes are empty if the call has no values. The keys have the same stride.
+    pub(super) values: StridedValues<'a>,
+    pub(super) order: Order<K::Ordered>,
+    pub(super) rules: Rules,
+    pub(super) fill: Option<Fill<K>>,
+    pub(super) eligibility: Eligibility<'a>,
+    pub(super) path: Path,
+    pub(super) index_map: IndexMap<'a, HostMemory>,
+    pub(super) pitches: Pitches,
+    pub(super) shape: &'c HostShape<'a>,
+    pub(super) pool: &'c Pool,
+    /// Threads that share the work, the calling one among them.
+    pub(super) threads: usize,
+    /// A thread takes a multiple of this many segments at a time.
+    pub(super) grain: usize,
+    /// The remaining segments, divided by this, are the most that a thread takes if it takes more than `grain`.
+    pub(super) shares: usize,
+    /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the next segments.
+    pub(super) prefetches: bool,
+}
+
+impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
+    pub(super) fn row_by_row(&self, segments: Range<usize>, mut out: RowsOut<'_, K>) {
+        for (row, segment) in segments.clone().enumerate() {
+            out.row = Row::of(row, self.pitches);
+            let found = self.shape.segment(segment);
+            let items = self.segment(found, segment + 1..segments.end, &mut out);
+            self.finish_row(segment, items, found.k, &mut out);
+        }
+    }
+
+    /// Fills the row of segment `segment` from its `items` items up to `k`, and maps its indices, if the call asks for these.
+    #[inline(always)]
+    pub(super) fn finish_row(&self, segment: usize, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
+        if let Some(fill) = &self.fill {
+            out.fill(items..k.max(items), fill);
+        }
+        if !self.index_map.is_none() {
+            out.map_indices(items, |index| self.mapped(segment, index));
+        }
+    }
+
+    /// What becomes of an index of segment `segment`.
+    fn mapped(&self, segment: usize, index: i64) -> i64 {
+        let IndexMap { offset, pages } = &self.index_map;
+        let offset = offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0);
+        let index = index.wrapping_add(offset as i64);
+        let Some(Pages { table, page_size }) = pages else { return index };
+        let pages = table.rows.pitch(table.entries.len(), self.shape.num_segments);
+        let entry = |page| table.entries.get(segment * pages + page as usize).unwrap_or(0) as i64;
+        abi::PageTable::translate(pages as u64, *page_size as u32, index, entry)
+    }
+
+    /// Selects from a segment whose keys lie side by side, in the order of the keys, and says how many items there are.
+    /// This thread selects from the segments `following` next.
+    fn segment(
+        &self,
+        HostSegment { start, len, k }: HostSegment,
+        following: Range<usize>,
+        out: &mut RowsOut<'_, K>,
+    ) -> usize {
+        if len > 0 && k > 0 {
+            let keys = &self.keys[start..start + len];
+            let Self { order, rules, values, .. } = *self;
+            let (ranks, workers) = (Ranks::new(&self.keys[start..], order).prefix(len), self.workers(len));
+            let mut sink =
+                RowSink { out, keys, values: StridedValues { stride: 1, ..values.skip(start) }, order };
+            if !select_without_scratch(ranks, k, rules, &mut sink) {
+                let ranks = ranks.followed_by(self.upcoming(len, following));
+                self.on(workers, || select_with_scratch(ranks, k, rules, workers, sink));
+            }
+        }
+        len.min(k)
+    }
+
+    /// The keys to prefetch while this thread selects from a segment of `len` keys: those of the first of the segments `following`.
+    pub(super) fn upcoming(&self, len: usize, mut following: Range<usize>) -> &[K] {
+        let is_prefetched = self.prefetches && self.workers(len) == Workers::One;
+        let Some(next) = following.next().filter(|_| is_prefetched) else { return &[] };
+        let HostSegment { start, len, .. } = self.shape.segment(next);
+        // An empty segment may start beyond the buffer.
+        &self.keys.get(start..).unwrap_or_default()[..len]
+    }
+
+    pub(super) fn workers(&self, len: usize) -> Workers {
+        Workers::of(len, self.shape.total_keys, self.threads)
+    }
+
+    /// Does work on one segment where all of `workers` can share it.
+    pub(super) fn on<T: Send>(&self, workers: Workers, work: impl FnOnce() -> T + Send) -> T {
+        match workers {
+            Workers::One => work(),
+            Workers::Pool => self.pool.install(work),
+        }
+    }
+}
