@@ -1,7 +1,7 @@
 // What the programs take on the command line: the same names as our own benchmark.
 //
-//   PROGRAM [--distribution NAME] [--lengths full|uniform|short|mixed] [--contract nondet|det|smaller]...
-//   [dtype,segments,length,k]...
+//   PROGRAM [--distribution NAME]... [--lengths NAME]... [--contract NAME]... [--options NAME+NAME]...
+//   [--dependent-launches] [dtype,segments,length,k]...
 #pragma once
 #include <algorithm>
 #include <cstdio>
@@ -10,14 +10,32 @@
 #include <string>
 #include <vector>
 
-enum class Distribution { Normal, UniformBits, Sorted, Reversed, AllEqual, Clustered, FewDistinct, Masked };
-inline const std::string DISTRIBUTIONS[] = {"normal",    "uniform-bits", "sorted",       "reversed",
-                                            "all-equal", "clustered",    "few-distinct", "masked"};
+enum class Distribution {
+    Normal,
+    UniformBits,
+    Sorted,
+    Reversed,
+    AllEqual,
+    Clustered,
+    FewDistinct,
+    Masked,
+    RunningSum,
+    Period64,
+    Period1024,
+    Ramp,
+    Window,
+    PlateauZero,
+    PlateauInf
+};
+inline const std::string DISTRIBUTIONS[] = {"normal",      "uniform-bits", "sorted",       "reversed",
+                                            "all-equal",   "clustered",    "few-distinct", "masked",
+                                            "running-sum", "period-64",    "period-1024",  "ramp",
+                                            "window",      "plateau-zero", "plateau-inf"};
 
 // nondet: any set; det: a reproducible one; smaller: ties go to the smaller index. Unsorted where nothing is
 // said of the order.
 inline const std::string CONTRACTS[] = {"nondet", "det", "smaller", "nondet-sorted", "smaller-stable"};
-inline const std::string LENGTHS[] = {"full", "uniform", "short", "mixed"};
+inline const std::string LENGTHS[] = {"full", "full-on-device", "uniform", "short", "mixed"};
 
 struct Shape {
     std::string dtype;
@@ -30,10 +48,16 @@ struct Shape {
 };
 
 struct Arguments {
+    std::vector<Distribution> distributions;
+    std::vector<std::string> all_lengths, contracts;
+    // Whether a call with a page table is asked for, and one without. No program has other options.
+    bool wants_pages = false, wants_raw = false;
+    bool dependent_launches = false;
+    std::vector<Shape> shapes;
+
+    // Those of the measurement at hand.
     Distribution distribution = Distribution::Normal;
     std::string lengths = "full";
-    std::vector<std::string> contracts;
-    std::vector<Shape> shapes;
 
     // Whether segments have lengths of their own, which the GPU reads.
     bool is_ragged() const { return lengths != "full"; }
@@ -77,14 +101,20 @@ inline void parse_arguments(int count, char** values) {
             arguments.shapes.push_back(parse_shape(name));
             continue;
         }
+        if (name == "--dependent-launches") {
+            arguments.dependent_launches = true;
+            continue;
+        }
         if (++i == count) {
             refuse(name + " needs a value");
         }
         std::string value = values[i];
         if (name == "--distribution") {
-            arguments.distribution = Distribution(place(DISTRIBUTIONS, value));
+            arguments.distributions.push_back(Distribution(place(DISTRIBUTIONS, value)));
         } else if (name == "--lengths") {
-            arguments.lengths = LENGTHS[place(LENGTHS, value)];
+            arguments.all_lengths.push_back(LENGTHS[place(LENGTHS, value)]);
+        } else if (name == "--options") {
+            (value.find("pages") == std::string::npos ? arguments.wants_raw : arguments.wants_pages) = true;
         } else if (name == "--contract") {
             arguments.contracts.push_back(CONTRACTS[place(CONTRACTS, value)]);
         } else {
@@ -94,4 +124,11 @@ inline void parse_arguments(int count, char** values) {
     if (arguments.contracts.empty()) {
         arguments.contracts = {"nondet"};
     }
+    if (arguments.distributions.empty()) {
+        arguments.distributions = {Distribution::Normal};
+    }
+    if (arguments.all_lengths.empty()) {
+        arguments.all_lengths = {"full"};
+    }
+    arguments.wants_raw |= !arguments.wants_pages;
 }

@@ -1,6 +1,7 @@
 // The buffers of one shape, and the check of what a call has written there.
 #pragma once
 #include <functional>
+#include <set>
 
 #include "keys.cuh"
 
@@ -39,17 +40,21 @@ struct Buffers {
         TRY(cudaMalloc(&inputs, all * rotations * sizeof(T)));
         TRY(cudaMalloc(&keys, selected * sizeof(T)));
         TRY(cudaMalloc(&indices, selected * sizeof(int)));
-        make_keys<<<1056, 256>>>(inputs, all * rotations, size_t(shape.length), arguments.distribution);
-        TRY(cudaGetLastError());
-        TRY(cudaDeviceSynchronize());
-        if (arguments.is_ragged()) {
-            for (size_t i = 0; i < size_t(shape.segments) * rotations; i++) {
-                lengths.push_back(int(length_of(i, shape)));
-            }
-            TRY(cudaMalloc(&device_lengths, lengths.size() * sizeof(int)));
-            TRY(cudaMemcpy(device_lengths, lengths.data(), lengths.size() * sizeof(int),
-                           cudaMemcpyHostToDevice));
+        if (arguments.distribution == Distribution::RunningSum) {
+            make_running_sums<<<1056, KEY_THREADS>>>(inputs, size_t(shape.segments) * rotations,
+                                                     size_t(shape.length));
+        } else {
+            make_keys<<<1056, KEY_THREADS>>>(inputs, all * rotations, size_t(shape.length),
+                                             arguments.distribution);
         }
+        TRY(cudaGetLastError());
+        for (size_t i = 0; i < size_t(shape.segments) * rotations; i++) {
+            lengths.push_back(int(length_of(i, shape)));
+        }
+        TRY(cudaMalloc(&device_lengths, lengths.size() * sizeof(int)));
+        TRY(cudaMemcpy(device_lengths, lengths.data(), lengths.size() * sizeof(int), cudaMemcpyHostToDevice));
+        // The calls run on streams that do not wait for this one.
+        TRY(cudaDeviceSynchronize());
         return 0;
     }
 };
@@ -66,59 +71,77 @@ uint32_t ordered(T key) {
     return bits & SIGN ? ~uint32_t(bits) & (SIGN | (SIGN - 1)) : bits | SIGN;
 }
 
-enum class Writes { Pairs, Indices };
+// `Filled` are indices with -1 behind them, and `Paged` the same through the page table.
+enum class Writes { Pairs, Indices, Filled, Paged };
+
+constexpr long PAGE_SIZE = 64;
+
+inline long pages_of(const Shape& shape) {
+    return (shape.length + PAGE_SIZE - 1) / PAGE_SIZE;
+}
+
+// The entry of the page table. Each segment has its own pages, in reverse order.
+inline long page_entry(const Shape& shape, long segment, long page) {
+    return (segment + 1) * pages_of(shape) - 1 - page;
+}
 
 // What is wrong with the selected items of one segment; nothing if it is empty.
 template <class T>
-std::string fault_of(const std::vector<T>& input, long length, const std::vector<T>& keys,
-                     const std::vector<int>& indices, Writes writes) {
-    long selected = std::min(long(indices.size()), length);
-    std::vector<uint32_t> order(length), found;
-    std::vector<bool> seen(length);
-    for (long i = 0; i < length; i++) {
-        order[i] = ordered(input[i]);
-    }
-    for (long item = 0; item < selected; item++) {
+std::string fault_of(const std::vector<T>& input, const std::vector<T>& keys, const std::vector<int>& indices,
+                     Writes writes) {
+    size_t selected = std::min(indices.size(), input.size());
+    std::vector<bool> seen(input.size());
+    uint32_t least = UINT32_MAX;
+    for (size_t item = 0; item < selected; item++) {
         long i = indices[item];
-        if (i < 0 || i >= length) {
+        if (i < 0 || i >= long(input.size())) {
             return "an index out of range";
         }
         if (seen[i]) {
             return "an index twice";
         }
-        if (writes == Writes::Pairs && ordered(keys[item]) != order[i]) {
+        if (writes == Writes::Pairs && ordered(keys[item]) != ordered(input[i])) {
             return "a key that is not that of its index";
         }
         seen[i] = true;
-        found.push_back(order[i]);
+        least = std::min(least, ordered(input[i]));
     }
-    std::nth_element(order.begin(), order.begin() + selected - 1, order.end(), std::greater<>());
-    order.resize(selected);
-    std::sort(order.begin(), order.end());
-    std::sort(found.begin(), found.end());
-    return order == found ? "" : "other keys than the largest";
+    for (size_t i = 0; i < input.size(); i++) {
+        if (ordered(input[i]) > least && !seen[i]) {
+            return "other keys than the largest";
+        }
+    }
+    bool is_filled = std::all_of(indices.begin() + selected, indices.end(), [](int i) { return i == -1; });
+    return is_filled || writes == Writes::Pairs || writes == Writes::Indices ? "" : "no -1 behind its items";
 }
 
-// Looks at the first and the last segment of the input that was used last.
+// Looks at the first, the last, the shortest and the longest segment of the input that was used last.
 template <class T>
 std::string fault(const Buffers<T>& buffers, Writes writes) {
     const Shape& shape = buffers.shape;
-    int rotation = buffers.rotations - 1;
-    for (long segment : {0L, shape.segments - 1}) {
-        std::vector<T> input(shape.length), keys(shape.k);
+    auto lengths = buffers.lengths.end() - shape.segments;
+    auto [shortest, longest] = std::minmax_element(lengths, buffers.lengths.end());
+    for (long segment : std::set<long>{0, shape.segments - 1, shortest - lengths, longest - lengths}) {
+        std::vector<T> input(lengths[segment]), keys(shape.k);
         std::vector<int> indices(shape.k);
         auto copy = [](auto& to, auto* from) {
             return cudaMemcpy(to.data(), from, to.size() * sizeof to[0], cudaMemcpyDeviceToHost) ==
                    cudaSuccess;
         };
-        if (!copy(input, buffers.input(rotation) + segment * shape.length) ||
+        if (!copy(input, buffers.input(buffers.rotations - 1) + segment * shape.length) ||
             !copy(keys, buffers.keys + segment * shape.k) ||
             !copy(indices, buffers.indices + segment * shape.k)) {
             return "the results cannot be copied";
         }
-        size_t at = size_t(rotation) * shape.segments + segment;
-        long length = arguments.is_ragged() ? buffers.lengths[at] : shape.length;
-        std::string fault = fault_of(input, length, keys, indices, writes);
+        for (int& i : indices) {
+            if (writes == Writes::Paged && i >= 0) {
+                // The table of a segment is its own inverse. Another segment's page gives an index out of
+                // range.
+                long page = page_entry(shape, segment, i / PAGE_SIZE);
+                i = page < 0 || page >= pages_of(shape) ? -2 : int(page * PAGE_SIZE + i % PAGE_SIZE);
+            }
+        }
+        std::string fault = fault_of(input, keys, indices, writes);
         if (!fault.empty()) {
             return "segment " + std::to_string(segment) + " has " + fault;
         }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # build.sh FOLDER PROGRAM...: fetches a compiler and the peers' sources from PyPI into FOLDER, and builds the programs into FOLDER/bin.
-# PROGRAM is cub, cub-single, flashinfer or raft. Needs pip, unzip and a C++ compiler, and no GPU. All of them take about 10 minutes on two cores.
+# PROGRAM is cub, cub-single, flashinfer, raft, sglang, sglang-bf16 or vllm. Needs pip, unzip and a C++ compiler, and no GPU.
 set -euo pipefail
 mkdir -p "$1/bin" "$1/objects" "$1/wheels"
 to=$(cd "$1" && pwd)
@@ -23,42 +23,72 @@ headers() { # headers FOLDER PACKAGE WHERE [PLATFORM]: the files of a wheel belo
     mv "$to/$1.part" "$to/$1"
 }
 
+sources() { # sources FOLDER PACKAGE WHERE: the files of a source package below WHERE
+    [[ ! -d $to/$1 ]] || return 0
+    rm -rf "$to/$1.part" && mkdir "$to/$1.part"
+    # pip unpacks the package, and then asks it for its metadata. That fails without torch, and is not needed.
+    TMPDIR=$to/$1.part python3 -m pip download --quiet --no-deps --disable-pip-version-check --no-binary "${2%==*}" --no-build-isolation \
+        --no-clean --dest "$to/$1.part" "$2" 2>"$to/$1.part/log" || true
+    mv "$to/$1.part"/pip-download-*/*/"$3" "$to/$1" || { cat "$to/$1.part/log" >&2; return 1; }
+    rm -rf "$to/$1.part"
+}
+
+cccl=1.2.1 flashinfer=0.7.4 raft=26.10 sglang=1.0.1 vllm=0.36.0
 install cuda 'nvidia-cuda-nvcc==13.0.*' 'nvidia-cuda-crt==13.0.*' 'nvidia-cuda-runtime==13.0.*' 'nvidia-nvvm==13.0.*'
-headers cccl cuda-cccl==1.2.1 cuda/cccl/headers/include manylinux_2_26_x86_64
+headers cccl "cuda-cccl==$cccl" cuda/cccl/headers/include manylinux_2_26_x86_64
 cuda=$to/cuda/nvidia/cu13
 export PATH=$cuda/bin:$PATH
 flags=(-O3 -cudart static -L"$cuda/lib" -I"$to/cccl/cuda/cccl/headers/include")
 sm_90=(-std=c++17 -arch=sm_90 "${flags[@]}")
+sm_90a=(-std=c++20 -gencode 'arch=compute_90a,code=sm_90a' --expt-relaxed-constexpr "${flags[@]}")
+# For those whose libraries lie beside the program.
+beside=(-Xlinker "-rpath=\$ORIGIN")
+state=$(cat ./*.cu ./*.cuh ./*.hpp vllm/* build.sh | cksum)
 
 for program in "$@"; do
     binary=$to/bin/$program
-    # Built from the sources as they are?
-    [[ ! -x $binary || -n $(find . \( -name '*.cu*' -o -name '*.hpp' -o -name build.sh \) -newer "$binary" -print -quit) ]] || continue
+    # Built from the sources as they are? Their dates change with every checkout.
+    [[ ! -x $binary || $(cat "$to/objects/$program.state" 2>/dev/null) != "$state" ]] || continue
     case $program in
     cub)
         nvcc "${sm_90[@]}" -DPART=1 -c -o "$to/objects/constants_1.o" cub_constants.cu &
         first=$!
         nvcc "${sm_90[@]}" -DPART=2 -c -o "$to/objects/constants_2.o" cub_constants.cu
         wait $first
-        nvcc "${sm_90[@]}" -o "$binary" cub.cu "$to"/objects/constants_[12].o
+        nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub.cu "$to"/objects/constants_[12].o
         ;;
-    cub-single) nvcc "${sm_90[@]}" -o "$binary" cub_single.cu ;;
+    cub-single) nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub_single.cu ;;
     flashinfer)
-        headers flashinfer flashinfer-python==0.7.4 flashinfer/data/include
-        nvcc "${sm_90[@]}" -I"$to/flashinfer/flashinfer/data/include" -o "$binary" flashinfer.cu
+        headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
+        nvcc "${sm_90[@]}" -DVERSION="\"FlashInfer $flashinfer\"" -I"$to/flashinfer/flashinfer/data/include" -o "$binary" flashinfer.cu
         ;;
     raft)
-        install raft 'libraft-cu13==26.10.*' 'librmm-cu13==26.10.*' rapids-logger
-        raft=("-L$to/raft/librmm/lib64" "-L$to/raft/rapids_logger/lib64" -lrmm -lrapids_logger)
+        install raft "libraft-cu13==$raft.*" "librmm-cu13==$raft.*" rapids-logger
+        own=("-L$to/raft/librmm/lib64" "-L$to/raft/rapids_logger/lib64" -lrmm -lrapids_logger)
         for include in "$to"/raft/{libraft,librmm,rapids_logger}/include "$to"/raft/{libraft,librmm}/include/rapids; do
-            [[ ! -d $include ]] || raft+=("-I$include")
+            [[ ! -d $include ]] || own+=("-I$include")
         done
-        # Its two libraries lie beside the program.
         cp "$to/raft/librmm/lib64/librmm.so" "$to/raft/rapids_logger/lib64/librapids_logger.so" "$to/bin"
-        nvcc -std=c++20 -gencode arch=compute_90a,code=sm_90a --expt-relaxed-constexpr --extended-lambda "${flags[@]}" "${raft[@]}" \
-            -Xlinker '-rpath=$ORIGIN' -Xlinker "-rpath-link=$to/raft/rapids_logger/lib64" -o "$binary" raft.cu
+        nvcc "${sm_90a[@]}" -DVERSION="\"RAFT $raft\"" --extended-lambda "${own[@]}" "${beside[@]}" \
+            -Xlinker "-rpath-link=$to/raft/rapids_logger/lib64" -o "$binary" raft.cu
+        ;;
+    sglang | sglang-bf16)
+        headers sglang "sglang==$sglang" sglang/kernels/jit manylinux_2_34_x86_64
+        headers tvm-ffi apache-tvm-ffi==0.1.11 tvm_ffi manylinux_2_28_x86_64
+        cp "$to/tvm-ffi/tvm_ffi/lib/libtvm_ffi.so" "$to/bin"
+        # What SGLang defines on an H200 (`kernels/ops/attention/dsv4/topk.py`).
+        own=(-DSGL_CUDA_ARCH=900 -DSGL_TOPK_MODE=1 -DSGL_TOPK_V2_MAX_C8_OCC2=30 -DSGL_TOPK_V2_MAX_C16_OCC1=7)
+        [[ $program == sglang ]] || own+=(-DSGL_TOPK_SCORE_BF16)
+        own+=(-I"$to"/sglang/sglang/kernels/jit/{include,csrc} -I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
+        nvcc "${sm_90a[@]}" -DVERSION="\"SGLang $sglang\"" "${own[@]}" "${beside[@]}" -o "$binary" sglang.cu
+        ;;
+    vllm)
+        sources vllm "vllm==$vllm" csrc
+        nvcc "${sm_90a[@]}" -DVERSION="\"vLLM $vllm\"" -DNDEBUG -Ivllm -I"$to/vllm" -o "$binary" vllm.cu \
+            "$to"/vllm/attention/dsa/topk/{cooperative_topk,topk}.cu
         ;;
     *) echo "there is no program $program" >&2; exit 2 ;;
     esac
     strip "$binary"
+    echo "$state" >"$to/objects/$program.state"
 done

@@ -62,10 +62,8 @@ const Constants* find_constants(const Shape& shape) {
     return nullptr;
 }
 
-int main(int count, char** values) {
-    parse_arguments(count, values);
-    std::vector<Measurement> all;
-    auto add = [&](const Shape& shape, Contract contract, std::string name) {
+void list(const Shape& shape, std::vector<Measurement>& all) {
+    auto add = [&](Contract contract, std::string name) {
         if (shape.length > MOST) {
             return skip(name, shape, "takes at most 2^21 keys");
         }
@@ -83,14 +81,15 @@ int main(int count, char** values) {
         }
         all.push_back({name, shape, [=](std::string& fault) { return run(shape, fault); }});
     };
-    for (const Shape& shape : arguments.shapes) {
-        if (arguments.wants("nondet")) {
-            add(shape, Contract::Nondet, "cub-pairs-nondet");
-        }
-        // The only deterministic form that it has.
-        if (arguments.wants("det") || arguments.wants("smaller")) {
-            add(shape, Contract::Smaller, "cub-pairs-smaller");
-        }
+    if (arguments.wants("nondet")) {
+        add(Contract::Nondet, "cub-pairs-nondet");
     }
-    return print_rows(all);
+    // The only deterministic form that it has.
+    if (arguments.wants("det") || arguments.wants("smaller")) {
+        add(Contract::Smaller, "cub-pairs-smaller");
+    }
+}
+
+int main(int count, char** values) {
+    return run_program(count, values, list);
 }

@@ -37,20 +37,19 @@ double run(const Shape& shape, std::string& fault_found) {
     return time;
 }
 
-int main(int count, char** values) {
-    parse_arguments(count, values);
-    std::vector<Measurement> all;
-    for (const Shape& shape : arguments.shapes) {
-        bool is_f32 = shape.dtype == "f32";
-        if (shape.segments != 1 || arguments.is_ragged() || (!is_f32 && shape.dtype != "bf16")) {
-            continue;
-        }
-        if (!arguments.wants("nondet")) {
-            continue;
-        }
-        auto run_it = is_f32 ? run<float> : run<bf16>;
-        all.push_back(
-            {"cub-single-pairs-nondet", shape, [=](std::string& fault) { return run_it(shape, fault); }});
+void list(const Shape& shape, std::vector<Measurement>& all) {
+    bool is_f32 = shape.dtype == "f32";
+    if (shape.segments != 1 || arguments.is_ragged() || (!is_f32 && shape.dtype != "bf16")) {
+        return;
     }
-    return print_rows(all);
+    if (!arguments.wants("nondet")) {
+        return;
+    }
+    auto run_it = is_f32 ? run<float> : run<bf16>;
+    all.push_back(
+        {"cub-single-pairs-nondet", shape, [=](std::string& fault) { return run_it(shape, fault); }});
+}
+
+int main(int count, char** values) {
+    return run_program(count, values, list);
 }

@@ -4,7 +4,7 @@
 
 #include <cstdio>
 
-inline char last_error[256];
+inline char last_error[512];
 
 inline bool failed(cudaError_t status, const char* what) {
     if (status == cudaSuccess) {

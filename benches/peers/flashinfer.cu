@@ -65,10 +65,8 @@ double run(const Shape& shape, Contract contract, Form form, std::string& fault_
     return time;
 }
 
-int main(int count, char** values) {
-    parse_arguments(count, values);
-    std::vector<Measurement> all;
-    auto add = [&](const Shape& shape, const Contract& contract, Form form) {
+void list(const Shape& shape, std::vector<Measurement>& all) {
+    auto add = [&](const Contract& contract, Form form) {
         std::string name = form == Form::RaggedIndices ? "flashinfer-index-" : "flashinfer-pairs-";
         name += contract.name;
         bool is_f32 = shape.dtype == "f32";
@@ -84,18 +82,19 @@ int main(int count, char** values) {
         all.push_back(
             {name, shape, [=](std::string& fault) { return run_it(shape, contract, form, fault); }});
     };
-    for (const Shape& shape : arguments.shapes) {
-        for (const Contract& contract : CONTRACTS_OFFERED) {
-            if (!arguments.wants(contract.name)) {
-                continue;
-            }
-            if (!arguments.is_ragged()) {
-                add(shape, contract, Form::Rows);
-            } else if (!contract.sorted) {
-                add(shape, contract, Form::RaggedIndices);
-                add(shape, contract, Form::RaggedPairs);
-            }
+    for (const Contract& contract : CONTRACTS_OFFERED) {
+        if (!arguments.wants(contract.name)) {
+            continue;
+        }
+        if (!arguments.is_ragged()) {
+            add(contract, Form::Rows);
+        } else if (!contract.sorted) {
+            add(contract, Form::RaggedIndices);
+            add(contract, Form::RaggedPairs);
         }
     }
-    return print_rows(all);
+}
+
+int main(int count, char** values) {
+    return run_program(count, values, list);
 }

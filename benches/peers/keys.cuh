@@ -34,6 +34,48 @@ __host__ __device__ inline uint64_t hash(uint64_t x) {
     return x ^ x >> 33;
 }
 
+// The random bits of key `i`, counted through all inputs.
+__device__ inline uint64_t random_of(size_t i) {
+    return hash(i + 0x9E3779B97F4A7C15);
+}
+
+// Within (0, 1): for the logarithm, and for the inverse of the normal distribution.
+__device__ inline double uniform_of(uint64_t random) {
+    return (uint32_t(random) + 0.5) / 4294967296.0;
+}
+
+__device__ inline float normal_of(uint64_t random) {
+    return sqrtf(-2 * logf(float(uniform_of(random)))) * cospif(2 * float((random >> 32) / 4294967296.0));
+}
+
+constexpr int KEY_THREADS = 256;
+
+// Running sums in `segments` segments. A block takes a segment, and each thread a stretch of it.
+template <class T>
+__global__ void make_running_sums(T* keys, size_t segments, size_t length) {
+    __shared__ double sums[KEY_THREADS];
+    size_t stretch = (length + KEY_THREADS - 1) / KEY_THREADS;
+    for (size_t segment = blockIdx.x; segment < segments; segment += gridDim.x) {
+        size_t begin = segment * length + threadIdx.x * stretch;
+        size_t end = min(begin + stretch, (segment + 1) * length);
+        double sum = 0;
+        for (size_t i = begin; i < end; i++) {
+            sum += normal_of(random_of(i));
+        }
+        sums[threadIdx.x] = sum;
+        __syncthreads();
+        sum = 0;
+        for (unsigned before = 0; before < threadIdx.x; before++) {
+            sum += sums[before];
+        }
+        __syncthreads();
+        for (size_t i = begin; i < end; i++) {
+            sum += normal_of(random_of(i));
+            keys[i] = Format<T>::key(float(sum / sqrt(double(length))));
+        }
+    }
+}
+
 // Writes `count` keys, in segments of `length`.
 template <class T>
 __global__ void make_keys(T* keys, size_t count, size_t length, Distribution distribution) {
@@ -41,16 +83,12 @@ __global__ void make_keys(T* keys, size_t count, size_t length, Distribution dis
     constexpr Bits LOW = Bits(~Bits(0)) >> 11;
     for (size_t i = blockIdx.x * size_t(blockDim.x) + threadIdx.x; i < count;
          i += size_t(gridDim.x) * blockDim.x) {
-        uint64_t random = hash(i + 0x9E3779B97F4A7C15);
-        // Within (0, 1): for the logarithm, and for the inverse of the normal distribution.
-        double uniform = (uint32_t(random) + 0.5) / 4294967296.0;
+        uint64_t random = random_of(i);
+        double uniform = uniform_of(random);
         size_t at = i % length;
         Bits bits = Bits(random);
-        float value = 0;
+        float value = normal_of(random);
         switch (distribution) {
-            case Distribution::Normal:
-                value = sqrtf(-2 * logf(float(uniform))) * cospif(2 * float((random >> 32) / 4294967296.0));
-                break;
             // One key from each of `length` equally likely intervals, in their order: a sorted sample without
             // the sort.
             case Distribution::Sorted:
@@ -71,7 +109,27 @@ __global__ void make_keys(T* keys, size_t count, size_t length, Distribution dis
             case Distribution::Clustered:
                 bits = (Format<T>::ONE & Bits(~LOW)) | (bits & LOW);
                 break;
+            case Distribution::Period64:
+                value += at % 64 == 37 ? 10 : 0;
+                break;
+            case Distribution::Period1024:
+                value += at % 1024 >= 1000 ? 6 : 0;
+                break;
+            case Distribution::Ramp:
+                value += float(8.0 * at / length);
+                break;
+            case Distribution::Window:
+                value += 16 * at / length == 8 ? 6 : 0;
+                break;
+            case Distribution::PlateauZero:
+                value = value > 3 ? value - 3 : 0;
+                break;
+            case Distribution::PlateauInf:
+                value = 128 * at < length ? value : -INFINITY;
+                break;
+            case Distribution::Normal:
             case Distribution::UniformBits:
+            case Distribution::RunningSum:
                 break;
         }
         if (distribution == Distribution::Clustered || distribution == Distribution::UniformBits) {

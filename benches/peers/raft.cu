@@ -45,19 +45,18 @@ double run(const Shape& shape, std::string& fault_found) {
     return time;
 }
 
-int main(int count, char** values) {
-    parse_arguments(count, values);
-    std::vector<Measurement> all;
-    for (const Shape& shape : arguments.shapes) {
-        if (!arguments.wants("nondet")) {
-            continue;
-        }
-        std::string name = "raft-pairs-nondet";
-        if (shape.dtype != "f32") {
-            skip(name, shape, "key type");
-        } else {
-            all.push_back({name, shape, [=](std::string& fault) { return run(shape, fault); }});
-        }
+void list(const Shape& shape, std::vector<Measurement>& all) {
+    if (!arguments.wants("nondet")) {
+        return;
     }
-    return print_rows(all);
+    std::string name = "raft-pairs-nondet";
+    if (shape.dtype != "f32") {
+        skip(name, shape, "key type");
+    } else {
+        all.push_back({name, shape, [=](std::string& fault) { return run(shape, fault); }});
+    }
+}
+
+int main(int count, char** values) {
+    return run_program(count, values, list);
 }

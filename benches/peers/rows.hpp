@@ -20,14 +20,28 @@ struct Measurement {
     // Answers with microseconds. If they are negative, `last_error` says why; a wrong result is described in
     // the argument.
     std::function<double(std::string&)> run;
+    // As they are when the measurement is listed.
+    Distribution distribution = arguments.distribution;
+    std::string lengths = arguments.lengths;
 };
 
-constexpr int SECONDS_PER_ROW = 30;
+// A program lists its measurements of a shape, under the distribution and the lengths in `arguments`.
+using List = void (*)(const Shape&, std::vector<Measurement>&);
 
-inline void skip(const std::string& name, const Shape& shape, const std::string& why) {
-    printf("# skipped %s,%s: %.200s\n", name.c_str(), shape.text().c_str(),
-           why.substr(0, why.find('\n')).c_str());
+constexpr int SECONDS_PER_ROW = 10;
+// A new child takes a second or more, so a program that fails so many rows in a row gives up.
+constexpr int MOST_FAILURES = 3;
+
+inline void skip(const std::string& name, const Shape& shape, std::string why) {
+    std::replace(why.begin(), why.end(), '\n', ' ');
+    printf("# skipped %s,%s,%s,%s: %s\n", name.c_str(), shape.text().c_str(),
+           arguments.distribution_name().c_str(), arguments.lengths.c_str(), why.c_str());
     fflush(stdout);
+}
+
+inline void turn_to(const Measurement& measurement) {
+    arguments.distribution = measurement.distribution;
+    arguments.lengths = measurement.lengths;
 }
 
 // Prints the row, or why there is none; whether the process can go on.
@@ -35,6 +49,7 @@ inline bool measure(const Measurement& measurement) {
     std::string fault;
     double time = -1;
     last_error[0] = 0;
+    turn_to(measurement);
     try {
         time = measurement.run(fault);
     } catch (std::exception& exception) {
@@ -48,6 +63,7 @@ inline bool measure(const Measurement& measurement) {
         skip(measurement.name, measurement.shape, "wrong: " + fault);
         return true;
     }
+    printf("# lengths %s\n", arguments.lengths.c_str());
     printf("%s,%s,%s,%.2f\n", measurement.name.c_str(), measurement.shape.text().c_str(),
            arguments.distribution_name().c_str(), time);
     fflush(stdout);
@@ -72,6 +88,7 @@ inline bool measure(const Measurement& measurement) {
 }
 
 inline int print_rows(const std::vector<Measurement>& all) {
+    int failures = 0;
     for (size_t next = 0; next < all.size(); next++) {
         int ends[2];
         fflush(stdout);
@@ -91,6 +108,7 @@ inline int print_rows(const std::vector<Measurement>& all) {
         char done;
         while (!(hangs = poll(&readable, 1, SECONDS_PER_ROW * 1000) == 0) && read(ends[0], &done, 1) == 1) {
             next++;
+            failures = 0;
         }
         if (hangs) {
             kill(child, SIGKILL);
@@ -105,12 +123,40 @@ inline int print_rows(const std::vector<Measurement>& all) {
         if (next == all.size()) {
             break;
         }
+        turn_to(all[next]);
         if (hangs) {
             skip(all[next].name, all[next].shape,
                  "no result within " + std::to_string(SECONDS_PER_ROW) + " s");
         } else if (WIFSIGNALED(status)) {
             skip(all[next].name, all[next].shape, "signal " + std::to_string(WTERMSIG(status)));
         }
+        if (++failures == MOST_FAILURES) {
+            printf("# skipped: %zu further rows, after %d failures in a row\n", all.size() - next - 1,
+                   failures);
+            break;
+        }
     }
     return 0;
+}
+
+enum class Launches { Plain, AlsoDependent };
+
+// The whole program. `build.sh` defines VERSION.
+inline int run_program(int count, char** values, List list, Launches launches = Launches::Plain) {
+    parse_arguments(count, values);
+    printf("# version: %s\n", VERSION);
+    if (arguments.dependent_launches && launches == Launches::Plain) {
+        return 0;
+    }
+    std::vector<Measurement> all;
+    for (const std::string& lengths : arguments.all_lengths) {
+        for (Distribution distribution : arguments.distributions) {
+            arguments.lengths = lengths;
+            arguments.distribution = distribution;
+            for (const Shape& shape : arguments.shapes) {
+                list(shape, all);
+            }
+        }
+    }
+    return print_rows(all);
 }

@@ -7,14 +7,15 @@ inline double median(std::vector<double> values) {
     return values[values.size() / 2];
 }
 
-// The median time of `run`, in microseconds, divided by `calls`; up to 30 runs or 0.3 seconds.
+// The median time of `run`, in microseconds, divided by `calls`; 5 to 30 runs, and no further one after 15
+// ms. `time_of` in `benches/src/bin/gpu/measure.rs` has the same rule.
 template <class Run>
 double time_runs(cudaStream_t stream, int calls, Run run) {
     cudaEvent_t start, end;
     TRY(cudaEventCreate(&start));
     TRY(cudaEventCreate(&end));
     std::vector<double> times;
-    for (double total = 0; times.size() < 5 || (times.size() < 30 && total < 300e3);) {
+    for (double total = 0; times.size() < 5 || (times.size() < 30 && total < 15e3);) {
         float milliseconds;
         TRY(cudaEventRecord(start, stream));
         TRY(run());

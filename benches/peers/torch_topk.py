@@ -1,34 +1,43 @@
 #!/usr/bin/env python3
 """torch.topk, for the shapes and distributions that the other programs take, and with the same output.
 
-    python3 torch_topk.py [--distribution NAME] [--lengths full] [--contract NAME]... [dtype,segments,length,k]...
+    python3 torch_topk.py [--distribution NAME]... [--lengths NAME]... [--contract NAME]... [dtype,segments,length,k]...
 
 The first row, `read-ceiling`, is torch.amax over 1 GiB: how fast keys can be read.
 """
 
 import argparse
+import itertools
 import sys
 
-DISTRIBUTIONS = ["normal", "uniform-bits", "sorted", "reversed", "all-equal", "clustered", "few-distinct", "masked"]
+DISTRIBUTIONS = [
+    *("normal", "uniform-bits", "sorted", "reversed", "all-equal", "clustered", "few-distinct", "masked"),
+    *("running-sum", "period-64", "period-1024", "ramp", "window", "plateau-zero", "plateau-inf"),
+]
 
 parser = argparse.ArgumentParser()
 parser.add_argument("shapes", nargs="*")
-parser.add_argument("--distribution", choices=DISTRIBUTIONS, default="normal")
-parser.add_argument("--lengths", default="full")
-parser.add_argument("--contract", action="append", default=[])
-arguments = parser.parse_args()
+parser.add_argument("--distribution", choices=DISTRIBUTIONS, action="append")
+for option in ("--lengths", "--contract", "--options"):
+    parser.add_argument(option, action="append")
+parser.add_argument("--dependent-launches", action="store_true")
+arguments = parser.parse_intermixed_args()
+
+# torch has neither lengths nor dependent launches, and takes seconds to load.
+if arguments.dependent_launches or "full" not in (arguments.lengths or ["full"]):
+    sys.exit()
 
 try:
     import torch
 
     torch.empty(1, device="cuda")
-except Exception as error:
+except Exception as error:  # noqa: BLE001, whatever fails is reported
     print("# skipped:", (str(error).splitlines() or [repr(error)])[0])
     sys.exit()
 
 
 def microseconds(call, rotations):
-    """The median time of a call, in replays of a graph with one call for each input."""
+    """The median time of a call, in replays of a graph with one call for each input: 5 to 30, and no further one after 15 ms."""
     stream = torch.cuda.Stream()
     with torch.cuda.stream(stream):
         call(0)
@@ -40,7 +49,7 @@ def microseconds(call, rotations):
         graph.replay()
         stream.synchronize()
         times = []
-        while len(times) < 5 or (len(times) < 30 and sum(times) * rotations < 300e3):
+        while len(times) < 5 or (len(times) < 30 and sum(times) * rotations < 15e3):
             start, end = torch.cuda.Event(enable_timing=True), torch.cuda.Event(enable_timing=True)
             start.record()
             graph.replay()
@@ -50,11 +59,12 @@ def microseconds(call, rotations):
     return sorted(times)[len(times) // 2]
 
 
-def fill(rows):
+def fill(rows, distribution):
     """Fills the rows of one input."""
-    segments, length = rows.shape
+    length = rows.shape[1]
     bits, one, low = (torch.int32, 0x3F800000, 0x1FFFFF) if rows.dtype == torch.float32 else (torch.int16, 0x3F80, 0x1F)
-    match arguments.distribution:
+    at = torch.arange(length, device=rows.device)
+    match distribution:
         case "normal":
             rows.normal_()
         case "all-equal":
@@ -67,39 +77,56 @@ def fill(rows):
             rows.view(bits).random_(0, low + 1).bitwise_or_(one & ~low)
         case "uniform-bits":
             rows.view(bits).random_(torch.iinfo(bits).min, torch.iinfo(bits).max + 1)
+        case "running-sum":
+            rows.copy_(torch.randn(rows.shape, device=rows.device).cumsum(1) / length**0.5)
+        case "period-64":
+            rows.normal_().add_(10 * (at % 64 == 37))
+        case "period-1024":
+            rows.normal_().add_(6 * (at % 1024 >= 1000))
+        case "ramp":
+            rows.normal_().add_(8 * at / length)
+        case "window":
+            rows.normal_().add_(6 * (16 * at // length == 8))
+        case "plateau-zero":
+            rows.normal_().sub_(3).relu_()
+        case "plateau-inf":
+            rows.normal_().masked_fill_(128 * at >= length, -torch.inf)
         case order:
             # One key from each of `length` equally likely intervals, in their order. A part of the rows at a time, for less memory.
-            at = torch.arange(length, dtype=torch.float64, device="cuda")
             for part in rows.split(max(1, (1 << 26) // length)):
-                within = torch.rand(part.shape, dtype=torch.float64, device="cuda").clamp(1e-9, 1 - 1e-9)
+                within = torch.rand(part.shape, dtype=torch.float64, device=rows.device).clamp(1e-9, 1 - 1e-9)
                 part.copy_(torch.special.ndtri(((at if order == "sorted" else at.flip(0)) + within) / length))
 
 
-def row(name, shape, time):
-    print(f"{name},{shape},{arguments.distribution},{time:.2f}", flush=True)
+def measure(shape, distribution, is_sorted):
+    dtype, *sizes = shape.split(",")
+    segments, length, k = map(int, sizes)
+    dtype = {"f32": torch.float32, "bf16": torch.bfloat16}.get(dtype)
+    if dtype is None:
+        raise ValueError("key type")
+    rotations = min(32, max(2, (512 << 20) // (segments * length * dtype.itemsize)))
+    inputs = torch.empty((rotations, segments, length), dtype=dtype, device="cuda")
+    for rows in inputs:
+        fill(rows, distribution)
+    # The calls run on a stream that does not wait for this one.
+    torch.cuda.synchronize()
+    return microseconds(lambda i: torch.topk(inputs[i], k, sorted=is_sorted), rotations)
 
 
-keys = torch.zeros(1 << 28, device="cuda")
-row("read-ceiling", f"f32,1,{1 << 28},0", microseconds(lambda _: torch.amax(keys), 4))
-del keys
+def read_ceiling():
+    keys = torch.zeros(1 << 28, device="cuda")
+    torch.cuda.synchronize()
+    return microseconds(lambda _: torch.amax(keys), 4)
 
-for contract in dict.fromkeys(arguments.contract or ["nondet"]):
-    if contract not in ("nondet", "nondet-sorted") or arguments.lengths != "full":
-        continue
-    name = f"torch-pairs-{contract}"
-    for shape in arguments.shapes:
-        try:
-            dtype, *sizes = shape.split(",")
-            segments, length, k = map(int, sizes)
-            dtype = {"f32": torch.float32, "bf16": torch.bfloat16}.get(dtype)
-            if dtype is None:
-                raise ValueError("key type")
-            rotations = min(32, max(2, (512 << 20) // (segments * length * dtype.itemsize)))
-            inputs = torch.empty((rotations, segments, length), dtype=dtype, device="cuda")
-            for rows in inputs:
-                fill(rows)
-            row(name, shape, microseconds(lambda i: torch.topk(inputs[i], k, sorted=contract == "nondet-sorted"), rotations))
-        except Exception as error:
-            print(f"# skipped {name},{shape}: {(str(error).splitlines() or [repr(error)])[0][:160]}", flush=True)
-        inputs = None
-        torch.cuda.empty_cache()
+
+print(f"# version: torch {torch.__version__}")
+print(f"read-ceiling,f32,1,{1 << 28},0,normal,{read_ceiling():.2f}", flush=True)
+
+contracts = [one for one in ("nondet", "nondet-sorted") if one in (arguments.contract or ["nondet"])]
+for distribution, contract, shape in itertools.product(arguments.distribution or ["normal"], contracts, arguments.shapes):
+    case = f"torch-pairs-{contract},{shape},{distribution}"
+    try:
+        print(f"{case},{measure(shape, distribution, contract == 'nondet-sorted'):.2f}", flush=True)
+    except Exception as error:  # noqa: BLE001, whatever fails is reported
+        print(f"# skipped {case}: {(str(error).splitlines() or [repr(error)])[0][:160]}", flush=True)
+    torch.cuda.empty_cache()

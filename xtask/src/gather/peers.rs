@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// What `benches/peers/build.sh` builds.
-const BUILT: [&str; 4] = ["cub", "cub-single", "flashinfer", "raft"];
+const BUILT: [&str; 7] = ["cub", "cub-single", "flashinfer", "raft", "sglang", "sglang-bf16", "vllm"];
 /// Runs as it is, where torch is installed.
 const SCRIPT: &str = "torch_topk.py";
 
@@ -36,6 +36,13 @@ pub(super) fn gather(out: &Path) -> Result<u64> {
             total += fs::copy(file.path(), out.join(file.file_name()))?;
         }
     }
+    // Without a shape a program only prints its version, which also shows that it finds its libraries.
+    let mut versions = Vec::new();
+    for program in BUILT.map(|program| out.join(program)).iter().filter(|program| program.exists()) {
+        versions.push(process::stdout(&mut Command::new(program))?.replace("# version: ", ""));
+    }
+    versions.dedup();
+    fs::write(out.join("versions.txt"), versions.concat())?;
     Ok(total)
 }
 
