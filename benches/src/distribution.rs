@@ -23,11 +23,25 @@ pub enum Distribution {
     FewDistinct,
     /// One key in 1,024 is [`Normal`](Self::Normal), and the others are the lowest number, −∞ for floats: scores under a mask.
     Masked,
+    /// The running sum of [`Normal`](Self::Normal) keys, divided by the root of the length: the best keys lie side by side.
+    RunningSum,
+    /// [`Normal`](Self::Normal), and 10 deviations more where the index modulo 64 is 37.
+    Period64,
+    /// [`Normal`](Self::Normal), and 6 deviations more in the last 24 of every 1,024 keys.
+    Period1024,
+    /// [`Normal`](Self::Normal) around a mean that rises by 8 deviations along the segment.
+    Ramp,
+    /// [`Normal`](Self::Normal), and 6 deviations more in the ninth sixteenth of the segment.
+    Window,
+    /// By how much a [`Normal`](Self::Normal) key exceeds 3 deviations: zero for all but one in 741, as behind a ReLU.
+    PlateauZero,
+    /// The first 128th of the segment is [`Normal`](Self::Normal), and the rest the lowest number: padding.
+    PlateauInf,
 }
 
 impl Distribution {
     /// All of them.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 15] = [
         Self::Normal,
         Self::UniformBits,
         Self::Sorted,
@@ -36,6 +50,13 @@ impl Distribution {
         Self::Clustered,
         Self::FewDistinct,
         Self::Masked,
+        Self::RunningSum,
+        Self::Period64,
+        Self::Period1024,
+        Self::Ramp,
+        Self::Window,
+        Self::PlateauZero,
+        Self::PlateauInf,
     ];
 
     /// The name in tables.
@@ -50,6 +71,13 @@ impl Distribution {
             Self::Clustered => "clustered",
             Self::FewDistinct => "few-distinct",
             Self::Masked => "masked",
+            Self::RunningSum => "running-sum",
+            Self::Period64 => "period-64",
+            Self::Period1024 => "period-1024",
+            Self::Ramp => "ramp",
+            Self::Window => "window",
+            Self::PlateauZero => "plateau-zero",
+            Self::PlateauInf => "plateau-inf",
         }
     }
 
@@ -63,15 +91,32 @@ impl Distribution {
     #[must_use]
     pub fn segment<K: BenchKey>(self, segment: u64, length: usize) -> Vec<K> {
         let mut rng = SmallRng::seed_from_u64(segment);
+        let mut sum = 0.0;
+        let raised = |rng: &mut SmallRng, by: f64, holds: bool| {
+            K::at_deviation(deviation(rng) + if holds { by } else { 0.0 })
+        };
         let mut keys: Vec<K> = (0..length)
-            .map(|_| match self {
+            .map(|i| match self {
                 Self::Normal | Self::Sorted | Self::Reversed => K::at_deviation(deviation(&mut rng)),
                 Self::UniformBits => K::from_low_bits(rng.random()),
                 Self::AllEqual => K::at_deviation(1.0),
                 Self::Clustered => K::clustered(rng.random()),
                 Self::FewDistinct => K::at_deviation(f64::from(rng.random_range(0..4))),
                 Self::Masked if rng.random_ratio(1, 1024) => K::at_deviation(deviation(&mut rng)),
-                Self::Masked => K::at_deviation(f64::NEG_INFINITY),
+                Self::PlateauInf if 128 * i < length => K::at_deviation(deviation(&mut rng)),
+                Self::Masked | Self::PlateauInf => K::at_deviation(f64::NEG_INFINITY),
+                Self::RunningSum => {
+                    sum += deviation(&mut rng);
+                    K::at_deviation(sum / (length as f64).sqrt())
+                }
+                Self::Period64 => raised(&mut rng, 10.0, i % 64 == 37),
+                Self::Period1024 => raised(&mut rng, 6.0, i % 1024 >= 1000),
+                Self::Ramp => raised(&mut rng, 8.0 * i as f64 / length as f64, true),
+                Self::Window => raised(&mut rng, 6.0, 16 * i / length == 8),
+                Self::PlateauZero => {
+                    let excess = deviation(&mut rng) - 3.0;
+                    K::at_deviation(if excess > 0.0 { excess } else { 0.0 })
+                }
             })
             .collect();
         match self {
@@ -87,4 +132,38 @@ impl Distribution {
 fn deviation(rng: &mut SmallRng) -> f64 {
     let radius = (-2.0 * (1.0 - rng.random::<f64>()).ln()).sqrt();
     radius * (core::f64::consts::TAU * rng.random::<f64>()).cos()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_best_keys_lie_where_the_name_says() {
+        const LENGTH: usize = 65_536;
+        let best = |distribution: Distribution| {
+            let keys = distribution.segment::<f32>(0, LENGTH);
+            let mut places: Vec<usize> = (0..LENGTH).collect();
+            places.sort_by(|&a, &b| keys[b].total_cmp(&keys[a]));
+            (places[..64].to_vec(), keys[places[1024]])
+        };
+        assert!(best(Distribution::Period64).0.iter().all(|i| i % 64 == 37));
+        assert!(best(Distribution::Period1024).0.iter().all(|i| i % 1024 >= 1000));
+        assert!(best(Distribution::Ramp).0.iter().all(|&i| i > LENGTH / 2));
+        assert!(best(Distribution::Window).0.iter().all(|i| 16 * i / LENGTH == 8));
+        let (places, _) = best(Distribution::RunningSum);
+        assert!(places.iter().filter(|&i| places.contains(&(i + 1))).count() > 16, "{places:?}");
+        assert_eq!(best(Distribution::PlateauZero).1, 0.0);
+        assert_eq!(best(Distribution::PlateauInf).1, f32::NEG_INFINITY);
+    }
+
+    /// The peers' programs refuse a name that they do not know.
+    #[test]
+    fn the_peers_know_every_name() {
+        for source in [include_str!("../peers/arguments.hpp"), include_str!("../peers/torch_topk.py")] {
+            for name in Distribution::ALL.map(Distribution::name) {
+                assert!(source.contains(&format!("\"{name}\"")), "{name}");
+            }
+        }
+    }
 }

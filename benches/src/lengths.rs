@@ -8,6 +8,8 @@ use clap::ValueEnum;
 pub enum Lengths {
     /// All as long as the shape says, which the host knows. The others are read on the device.
     Full,
+    /// All as long as the shape says.
+    FullOnDevice,
     /// Anything from one key to the shape's length, equally often.
     Uniform,
     /// Two to six times `k`.
@@ -22,6 +24,7 @@ impl Lengths {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Full => "full",
+            Self::FullOnDevice => "full-on-device",
             Self::Uniform => "uniform",
             Self::Short => "short",
             Self::Mixed => "mixed",
@@ -39,7 +42,7 @@ impl Lengths {
             least + ((random >> 8) % (most - least + 1) as u64) as usize
         };
         match self {
-            Self::Full => length,
+            Self::Full | Self::FullOnDevice => length,
             Self::Uniform => within(1, length),
             Self::Short => within(2 * k, 6 * k),
             Self::Mixed if random.is_multiple_of(10) => length,
@@ -49,7 +52,8 @@ impl Lengths {
 }
 
 /// The finalizer of MurmurHash3.
-fn hash(mut x: u64) -> u64 {
+#[must_use]
+pub const fn hash(mut x: u64) -> u64 {
     x = (x ^ x >> 33).wrapping_mul(0xFF51_AFD7_ED55_8CCD);
     x = (x ^ x >> 33).wrapping_mul(0xC4CE_B9FE_1A85_EC53);
     x ^ x >> 33

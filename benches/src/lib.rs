@@ -3,8 +3,9 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`shape`], [`sets`], [`lengths`], [`distribution`], [`bench_key`] | what is selected from |
-//! | [`contract`] | what is promised and written |
+//! | [`contract`], [`options`] | what is promised and written |
 //! | [`results`], [`comparison`] | rows of measurements, and their table beside those of other libraries' programs (`peers/`) |
+//! | [`slowdown`], [`goals`] | what options and distributions cost; the goals beside their figures |
 //! | [`tables`] | the tables of the documentation, from the files in `results/` |
 //! | [`fit`] | the planner's choices beside what was measured |
 //! | [`stage_marks`] | the instructions of the stage clock |
@@ -17,11 +18,14 @@ pub mod comparison;
 pub mod contract;
 pub mod distribution;
 pub mod fit;
+pub mod goals;
 pub mod lengths;
+pub mod options;
 pub mod ratios;
 pub mod results;
 pub mod sets;
 pub mod shape;
+pub mod slowdown;
 pub mod stage_marks;
 pub mod std_peer;
 pub mod tables;

@@ -1,13 +1,21 @@
 //! Rows of measurements, as the programs print them and as CSV files hold them.
 
 use crate::contract::{Contract, Outputs};
+use crate::options::{Extra, Options};
+use crate::sets::Set;
 use serde::{Deserialize, Serialize};
 use std::io;
+
+/// The name of the rows that need no further words: keys and indices, unsorted, any set of tied keys.
+pub const USUAL: &str = "ours-pairs-nondet";
+
+/// What the line of a file begins with that says that a program did not come to its end, or that a call of ours was left out.
+pub const CUT_SHORT: &str = "# cut short:";
 
 /// The time of a call.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Row {
-    /// `WHO-OUTPUTS-CONTRACT`, with what was forced behind it: see [`Name`].
+    /// `WHO-OUTPUTS-CONTRACT`, with what was forced and the options behind it: see [`Name`].
     pub name: String,
     /// The key type.
     pub dtype: String,
@@ -53,6 +61,26 @@ impl Row {
         })
     }
 
+    /// Whether it is a time of this library.
+    #[must_use]
+    pub fn is_ours(&self) -> bool {
+        self.name.starts_with("ours-")
+    }
+
+    /// Whether its shape is one of a set.
+    #[must_use]
+    pub fn is_in(&self, set: Set) -> bool {
+        let size = (self.dtype.as_str(), self.segments, self.length, self.k);
+        set.shapes().iter().any(|shape| (shape.dtype.name(), shape.segments, shape.length, shape.k) == size)
+    }
+
+    /// The shape, and what is unusual about the row.
+    #[must_use]
+    pub fn label(&self) -> String {
+        let name = (self.name != USUAL).then(|| self.name.trim_start_matches("ours-"));
+        self.unusual().chain(name).fold(self.shape(), |label, word| label + ", " + word)
+    }
+
     /// What was measured, but for who was.
     #[must_use]
     pub fn case(&self) -> (&str, usize, usize, usize, &str, &str) {
@@ -74,16 +102,22 @@ impl Row {
             .filter_map(|(value, usual)| (value != usual).then_some(value.as_str()))
     }
 
-    /// The bytes of keys that the call reads per microsecond, if it reads full segments once.
+    /// The bytes of the keys of full segments.
     #[must_use]
-    pub fn bytes_per_microsecond(&self) -> f64 {
+    pub fn bytes(&self) -> usize {
         let size = match self.dtype.as_str() {
             "u8" => 1,
             "f16" | "bf16" => 2,
             "u64" | "f64" => 8,
             _ => 4,
         };
-        (self.segments * self.length * size) as f64 / self.microseconds
+        self.segments * self.length * size
+    }
+
+    /// The bytes of keys that the call reads per microsecond, if it reads full segments once.
+    #[must_use]
+    pub fn bytes_per_microsecond(&self) -> f64 {
+        self.bytes() as f64 / self.microseconds
     }
 }
 
@@ -98,6 +132,8 @@ pub struct Run {
     pub command: Option<String>,
     /// The versions of the other libraries.
     pub peers: Option<String>,
+    /// Whether rows are missing that should be there.
+    pub is_cut_short: bool,
     /// The measurements.
     pub rows: Vec<Row>,
 }
@@ -119,6 +155,7 @@ impl Run {
             commit: field("commit"),
             command: field("command"),
             peers: field("peers"),
+            is_cut_short: text.contains(CUT_SHORT),
             rows: read(text.as_bytes())?,
         })
     }
@@ -128,6 +165,12 @@ impl Run {
     pub fn origin(&self) -> String {
         let commit = self.commit.iter().map(|commit| format!("commit {commit}"));
         self.machine.iter().cloned().chain(commit).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Whether other libraries were measured, too.
+    #[must_use]
+    pub fn has_peers(&self) -> bool {
+        !self.rows.iter().all(Row::is_ours)
     }
 
     /// The bytes per microsecond of a plain read, if the torch program has measured one.
@@ -145,6 +188,8 @@ pub fn library(who: &str) -> &str {
         "cub" | "cub-single" => "CUB",
         "flashinfer" => "FlashInfer",
         "raft" => "RAFT",
+        "sglang" => "SGLang",
+        "vllm" => "vLLM",
         other => other,
     }
 }
@@ -158,26 +203,35 @@ pub struct Name<'a> {
     pub outputs: Outputs,
     /// What is promised.
     pub contract: Contract,
+    /// Whether calls overlap by dependent launch.
+    pub is_dependent: bool,
+    /// What follows a `+`.
+    pub options: Options,
 }
 
 impl<'a> Name<'a> {
     /// Reads a name. There is none for rows that time something else.
     #[must_use]
     pub fn parse(name: &'a str) -> Option<Self> {
+        let (name, options) = name.split_once('+').unwrap_or((name, "none"));
+        let (options, is_dependent) = (options.parse().ok()?, name.contains("-dependent"));
         [Outputs::Keys, Outputs::Pairs, Outputs::Index].into_iter().find_map(|outputs| {
             let (who, rest) = name.split_once(&format!("-{}-", outputs.name()))?;
             // What was forced follows the contract.
             let ends = rest.match_indices('-').map(|(at, _)| at).chain([rest.len()]).rev();
             let contract = ends.filter_map(|end| rest[..end].parse().ok()).next()?;
-            Some(Self { who, outputs, contract })
+            Some(Self { who, outputs, contract, is_dependent, options })
         })
     }
 
-    /// Whether a call of this name does all that one of the name `other` does.
+    /// Whether a call of this name does all that one of the name `other` does, and is launched in the same way. It need not fill short rows: so
+    /// more peers count.
     #[must_use]
     pub fn includes(self, other: Name<'_>) -> bool {
         (self.outputs == Outputs::Pairs || self.outputs == other.outputs)
             && self.contract.includes(other.contract)
+            && self.is_dependent == other.is_dependent
+            && self.options.with(Extra::Fill) == other.options.with(Extra::Fill)
     }
 }
 
@@ -228,7 +282,9 @@ mod tests {
     #[test]
     fn names_say_who_writes_what() {
         let contract = |text: &str| text.parse::<Contract>().unwrap();
-        let name = |who, outputs, text| Some(Name { who, outputs, contract: contract(text) });
+        let name = |who, outputs, text| {
+            Some(Name { who, outputs, contract: contract(text), is_dependent: false, options: Options::NONE })
+        };
         assert_eq!(Name::parse("ours-pairs-nondet"), name("ours", Outputs::Pairs, "nondet"));
         assert_eq!(Name::parse("cub-pairs-smaller-rt"), name("cub", Outputs::Pairs, "smaller"));
         assert_eq!(
@@ -237,6 +293,20 @@ mod tests {
         );
         assert_eq!(Name::parse("read-ceiling"), None);
         assert_eq!(Name::parse("ours-host-cost"), None);
+    }
+
+    #[test]
+    fn like_is_compared_with_like() {
+        let includes = |theirs, ours| Name::parse(theirs).unwrap().includes(Name::parse(ours).unwrap());
+        assert!(includes("vllm-index-nondet+fill", "ours-index-nondet"));
+        assert!(includes("cub-pairs-nondet-rt", "ours-index-nondet+fill"));
+        assert!(includes(
+            "sglang-index-nondet-dependent+pages+fill",
+            "ours-index-nondet-dependent+pages+fill"
+        ));
+        assert!(!includes("vllm-index-nondet+fill", "ours-index-nondet+pages+fill"));
+        assert!(!includes("sglang-index-nondet-dependent+fill", "ours-index-nondet+fill"));
+        assert!(!includes("sglang-index-nondet+fill", "ours-index-nondet-dependent+fill"));
     }
 
     #[test]

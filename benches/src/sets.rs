@@ -22,6 +22,14 @@ pub enum Set {
     Streaming,
     /// For segments with lengths of their own.
     Ragged,
+    /// The indexer of sparse attention: 1 to 4,096 rows of 1,024 to 1,048,576 keys, `k` of 512, 1,024 and 2,048.
+    Indexer,
+    /// One shape with `k` from 16 to 8,192.
+    K,
+    /// A shape for each kind of kernel, for options and distributions.
+    Variants,
+    /// The shape on which the peers are timed with every distribution.
+    Distributions,
 }
 
 impl Set {
@@ -37,6 +45,10 @@ impl Set {
             Self::Long => LONG,
             Self::Streaming => STREAMING,
             Self::Ragged => RAGGED,
+            Self::Indexer => INDEXER,
+            Self::K => K,
+            Self::Variants => VARIANTS,
+            Self::Distributions => DISTRIBUTIONS,
         }
     }
 }
@@ -208,6 +220,71 @@ const RAGGED: &[Shape] = shapes! {
     }
     Bf16 { 64 x 131_072, 2048; }
 };
+
+const INDEXER: &[Shape] = shapes! {
+    F32 {
+        1 x 4096, 512;
+        16 x 1024, 512;
+        16 x MI, 512;
+        128 x 8192, 512;
+        256 x 131_072, 512;
+        4096 x 1024, 512;
+        4 x 262_144, 1024;
+        16 x 65_536, 1024;
+        64 x 32_768, 1024;
+        512 x 16_384, 1024;
+        2048 x 4096, 1024;
+        1 x 8192, 2048;
+        1 x 32_768, 2048;
+        1 x 131_072, 2048;
+        1 x MI, 2048;
+        8 x 32_768, 2048;
+        8 x 131_072, 2048;
+        8 x MI, 2048;
+        32 x 8192, 2048;
+        32 x 65_536, 2048;
+        32 x 262_144, 2048;
+        64 x 16_384, 2048;
+        64 x 131_072, 2048;
+        64 x MI, 2048;
+        128 x 32_768, 2048;
+        128 x 131_072, 2048;
+        256 x 65_536, 2048;
+        256 x 262_144, 2048;
+        1024 x 32_768, 2048;
+        4096 x 8192, 2048;
+    }
+};
+
+const K: &[Shape] = shapes! {
+    F32 {
+        64 x 131_072, 16;
+        64 x 131_072, 64;
+        64 x 131_072, 256;
+        64 x 131_072, 512;
+        64 x 131_072, 1024;
+        64 x 131_072, 2048;
+        64 x 131_072, 4096;
+        64 x 131_072, 8192;
+    }
+};
+
+const VARIANTS: &[Shape] = shapes! {
+    F32 {
+        16_384 x 256, 8;
+        16_384 x 1024, 32;
+        512 x 8192, 512;
+        1 x 131_072, 2048;
+        64 x 131_072, 2048;
+        256 x 151_936, 50;
+        1 x MI, 1024;
+        16 x MI, 1024;
+        1 x 16 * MI, 1024;
+    }
+    Bf16 { 64 x 131_072, 2048; }
+};
+
+const DISTRIBUTIONS: &[Shape] = shapes! { F32 { 64 x 131_072, 2048; } };
 
 #[cfg(test)]
 mod tests {

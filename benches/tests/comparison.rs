@@ -44,7 +44,7 @@ fn programs_are_compared() {
 
     let shapes = ["f32,64,131072,64".to_owned(), "bf16,1,1000,5".to_owned()];
     let programs = comparison::programs(&folder, &shapes).unwrap();
-    let measured = comparison::measure(programs, "full", Duration::from_secs(60));
+    let measured = comparison::measure(programs, Duration::from_secs(60), |_| ());
     assert_eq!(measured.rows.len(), 10);
     let table = Table(&measured).to_string();
     println!("{table}");

@@ -7,6 +7,7 @@
 use clap::Parser;
 use cluster_topk_benches::contract::{Order, Outputs, Pair};
 use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::options::Options;
 use cluster_topk_benches::results::{Name, Row, Run, grouped, library};
 use plotters::coord::Shift;
 use plotters::coord::combinators::{BindKeyPoints, LogCoord};
@@ -109,7 +110,9 @@ type Lines<'a> = BTreeMap<&'a str, Vec<(f64, f64)>>;
 
 /// A row's name in words: `cub-pairs-smaller` becomes `CUB, ties to the smaller index`.
 fn words(name: &str) -> String {
-    let Some(Name { who, outputs, contract }) = Name::parse(name) else { return name.into() };
+    let Some(Name { who, outputs, contract, is_dependent, options }) = Name::parse(name) else {
+        return name.into();
+    };
     let who = if who == "cub-single" { "CUB, one segment at a time" } else { library(who) };
     let set = match contract.pair {
         Pair::Nondet => "nondeterministic",
@@ -127,12 +130,14 @@ fn words(name: &str) -> String {
         Outputs::Keys => ", keys only",
         Outputs::Index => ", indices only",
     };
-    format!("{who}, {set}{order}{outputs}")
+    let launch = if is_dependent { ", dependent launch" } else { "" };
+    let options = if options == Options::NONE { String::new() } else { format!(", {options}") };
+    format!("{who}, {set}{order}{outputs}{launch}{options}")
 }
 
 /// A colour for each library; this one has the first.
 fn colour(name: &str) -> PaletteColor<Palette99> {
-    let known = ["ours", "cub", "cub-single", "flashinfer", "raft", "torch"];
+    let known = ["ours", "cub", "cub-single", "flashinfer", "raft", "torch", "sglang", "vllm"];
     let who = Name::parse(name).map_or(name, |name| name.who);
     Palette99::pick(known.iter().position(|known| *known == who).unwrap_or(known.len()))
 }

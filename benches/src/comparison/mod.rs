@@ -1,7 +1,8 @@
 //! Our benchmark and other libraries' programs, one after the other, and what they took.
 //!
-//! Every program prints lines of `name,dtype,segments,length,k,distribution,microseconds`, and `# skipped …` for what it leaves out. One
-//! that fails costs its own rows and no others. Another build of our benchmark can be such a program: its rows get its name instead of `ours`.
+//! Every program prints lines of `name,dtype,segments,length,k,distribution,microseconds`, and `# skipped …` for what it leaves out.
+//! `# lengths NAME` holds for the rows that follow; `# version: …` and `# note: …` are kept. A program
+//! that fails or hangs costs its own rows and no others. Another build of our benchmark can be such a program: its rows get its name instead of `ours`.
 
 mod line;
 mod table;
@@ -10,6 +11,7 @@ pub use line::Line;
 pub use table::Table;
 
 use crate::results::Row;
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, IsTerminal};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -61,24 +63,43 @@ pub struct Measured {
     pub rows: Vec<Row>,
     /// What was left out, and why: the program, and a line for each reason.
     pub notes: Vec<(String, String)>,
+    /// Those of the notes that are about our program, or about one that did not come to its end.
+    pub failures: Vec<String>,
+    /// The versions of the other libraries.
+    pub versions: BTreeSet<String>,
+    /// Every line, behind the name of its program.
+    pub log: String,
 }
 
-/// Runs the programs, one after the other, until `limit` has passed, and tells on standard error how far it is. The first one is ours.
-#[must_use]
-pub fn measure(programs: Vec<Program>, lengths: &str, limit: Duration) -> Measured {
-    let started = Instant::now();
+/// Runs the programs, one after the other, until `limit` has passed, and tells on standard error how far it is. The first one is ours. `save` gets
+/// what there is after each of them.
+pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Measured)) -> Measured {
+    let (started, count) = (Instant::now(), programs.len() as u32);
     let mut measured = Measured::default();
-    for (number, Program { name, command }) in programs.into_iter().enumerate() {
-        let before = measured.rows.len();
+    for (number, Program { name, command }) in (0..).zip(programs) {
+        let (before, mut lengths) = (measured.rows.len(), "full".to_owned());
+        // Whatever one program does, each later one has half of an equal share.
+        let until = started + (limit - limit / (2 * count) * (count - 1 - number));
         let outcome = command.and_then(|mut command| {
-            run(&mut command, started + limit, |line| {
-                if let Some(mut row) = Row::parse(line, lengths) {
+            run(&mut command, until, |line| {
+                measured.log += &format!("{name}: {line}\n");
+                if let Some(mut row) = Row::parse(line, &lengths) {
                     if let Some(rest) = row.name.strip_prefix("ours-").filter(|_| number > 0) {
                         row.name = format!("{name}-{rest}");
                     }
                     measured.rows.push(row);
-                } else if let Some(note) = line.strip_prefix("# skipped") {
-                    measured.notes.push((name.clone(), note.trim_start_matches([':', ' ']).into()));
+                } else if let Some(name) = line.strip_prefix("# lengths ") {
+                    lengths = name.into();
+                } else if let Some(version) = line.strip_prefix("# version: ") {
+                    measured.versions.insert(version.into());
+                } else if let Some(note) =
+                    line.strip_prefix("# skipped").or_else(|| line.strip_prefix("# note"))
+                {
+                    // The note of a whole program begins with a colon, that of a row with its name.
+                    let is_failure = line.starts_with("# skipped:") || number == 0;
+                    let note = note.trim_start_matches([':', ' ']);
+                    measured.failures.extend(is_failure.then(|| format!("{name}: {note}")));
+                    measured.notes.push((name.clone(), note.into()));
                 }
                 if io::stderr().is_terminal() {
                     eprint!("\r{}", progress(&name, started, measured.rows.len() - before));
@@ -86,8 +107,10 @@ pub fn measure(programs: Vec<Program>, lengths: &str, limit: Duration) -> Measur
             })
         });
         if let Err(why) = outcome {
+            measured.failures.push(format!("{name}: {why}"));
             measured.notes.push((name.clone(), why));
         }
+        save(&measured);
         let start_of_line = if io::stderr().is_terminal() { "\r" } else { "" };
         eprintln!("{start_of_line}{}", progress(&name, started, measured.rows.len() - before));
     }
@@ -141,14 +164,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_end_in_time() {
-        let sleeps = || {
+    fn a_program_that_hangs_leaves_time_for_the_next() {
+        let program = |name: &str, script: &str| {
             let mut command = Command::new("sh");
-            command.args(["-c", "exec sleep 100"]);
-            Program { name: "sleeps".into(), command: Ok(command) }
+            command.args(["-c", script]);
+            Program { name: name.into(), command: Ok(command) }
         };
-        let measured = measure(vec![sleeps(), sleeps()], "full", Duration::from_millis(100));
-        assert_eq!(measured.notes.len(), 2);
-        assert!(measured.notes.iter().all(|(_, why)| why.starts_with("out of time")), "{measured:?}");
+        let quick = program("quick", "echo '# lengths short'; echo a-keys-nondet,f32,1,9,1,normal,2.0");
+        let mut saved = Vec::new();
+        let measured =
+            measure(vec![program("hangs", "exec sleep 100"), quick], Duration::from_secs(4), |so_far| {
+                saved.push(so_far.rows.len())
+            });
+        assert_eq!(measured.failures, ["hangs: out of time; --time-limit gives more"]);
+        assert_eq!((saved, &*measured.rows[0].lengths), (vec![0, 1], "short"));
     }
 }

@@ -1,43 +1,45 @@
 //! The text of each table.
 
 use crate::comparison::Line;
+use crate::contract::Outputs;
 use crate::ratios::geometric_mean;
-use crate::results::{Row, Run, library, rounded};
+use crate::results::{Name, Row, Run, USUAL, library, rounded};
 use crate::sets::Set;
+use crate::slowdown::Slowdown;
 use std::collections::BTreeSet;
 
-/// The rows that need no further words: keys and indices, unsorted, any set of tied keys.
-const USUAL: &str = "ours-pairs-nondet";
+/// The rows that the table `indexer` shows: the call that SGLang and vLLM both have.
+const INDEXER: &str = "ours-index-nondet+fill";
+
+/// The most rows of the table `losses`.
+const MOST_LOSSES: usize = 20;
 
 /// Segments, length and `k` of README's f32 rows: routing, sampling for one row and for many, sparse attention, long segments.
 const HEADLINE: [(usize, usize, usize); 5] =
     [(65_536, 256, 8), (1, 131_072, 64), (256, 131_072, 64), (64, 131_072, 2048), (128, 1_048_576, 1024)];
 
 /// The tables of times. [`group`] puts each line into one of them.
-const GROUPS: [&str; 6] = ["attention", "routing", "sampling", "others", "distributions", "lengths"];
+const GROUPS: [&str; 8] =
+    ["attention", "routing", "sampling", "others", "distributions", "lengths", "indexer", "indices"];
 
 fn group(row: &Row) -> &'static str {
-    let is_in = |set: Set| {
-        let size = (row.dtype.as_str(), row.segments, row.length, row.k);
-        set.shapes().iter().any(|shape| (shape.dtype.name(), shape.segments, shape.length, shape.k) == size)
-    };
     match row {
+        _ if row.name.ends_with("+fill") && row.is_in(Set::Indexer) => "indexer",
+        _ if Name::parse(&row.name).is_some_and(|name| name.outputs == Outputs::Index) => "indices",
         _ if row.lengths != "full" => "lengths",
         _ if row.distribution != "normal" => "distributions",
-        _ if is_in(Set::Attention) => "attention",
-        _ if is_in(Set::Routing) => "routing",
-        _ if is_in(Set::Sampling) => "sampling",
+        _ if row.is_in(Set::Attention) => "attention",
+        _ if row.is_in(Set::Routing) => "routing",
+        _ if row.is_in(Set::Sampling) => "sampling",
         _ => "others",
     }
 }
 
-/// The shape, and what is unusual about the row.
-fn label(row: &Row) -> String {
-    let name = (row.name != USUAL).then(|| row.name.trim_start_matches("ours-"));
-    row.unusual().chain(name).fold(row.shape(), |label, word| label + ", " + word)
-}
-
 fn markdown(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut rows = rows.peekable();
+    if rows.peek().is_none() {
+        return "None was measured.\n".into();
+    }
     let start = format!("| {} |\n|{}\n", head.join(" | "), " --- |".repeat(head.len()));
     rows.fold(start, |text, row| text + &format!("| {} |\n", row.join(" | ")))
 }
@@ -52,10 +54,9 @@ fn times(lines: &[&Line<'_>]) -> String {
             let times = line.peers.iter().filter(|(who, _)| library(who) == *peer).map(|(_, time)| *time);
             times.min_by(f64::total_cmp).map(rounded).unwrap_or_default()
         };
-        [label(line.ours), rounded(line.ours.microseconds)]
-            .into_iter()
-            .chain(peers.iter().map(time))
-            .collect()
+        let label = line.ours.label();
+        let label = label.strip_suffix(&INDEXER.replace("ours-", ", ")).unwrap_or(&label).to_owned();
+        [label, rounded(line.ours.microseconds)].into_iter().chain(peers.iter().map(time)).collect()
     };
     markdown(&head, lines.iter().map(row))
 }
@@ -81,7 +82,8 @@ impl<'a> Figures<'a> {
             if let Some((field, _)) = fields.iter().find(|(_, value)| value.is_none()) {
                 return Err(format!("{file} needs a line `# {field}: …`"));
             }
-            let all = Line::all(&run.rows).into_iter();
+            // A run without peers is for the tables `options`, `slowdowns` and `first-calls`.
+            let all = Line::all(&run.rows).into_iter().filter(|_| run.has_peers());
             let new = all.filter(|line| seen.insert((&line.ours.name, line.ours.case())));
             lines.extend(new.map(|line| (line, run)));
         }
@@ -92,7 +94,8 @@ impl<'a> Figures<'a> {
         Ok(Self { runs, lines })
     }
 
-    /// The table `headline`, `runs`, `means` or `losses`, or the times of `attention`, `routing`, `sampling`, `others`, `distributions` or `lengths`.
+    /// The table `headline`, `runs`, `means`, `losses`, `options`, `slowdowns` or `first-calls`, or the times of `attention`, `routing`,
+    /// `sampling`, `others`, `distributions`, `lengths`, `indexer` or `indices`.
     ///
     /// # Errors
     ///
@@ -103,6 +106,12 @@ impl<'a> Figures<'a> {
             "runs" => Ok(self.runs()),
             "means" => Ok(self.means()),
             "losses" => Ok(self.losses()),
+            "options" => Ok(self.slowdowns("options", Slowdown::of_options)),
+            "slowdowns" => Ok(self.slowdowns("distribution", Slowdown::of_distributions)),
+            "first-calls" => Ok(self.first_calls()),
+            "indexer" => {
+                Ok(times(&self.of_group(name).filter(|line| line.ours.name == INDEXER).collect::<Vec<_>>()))
+            }
             _ if GROUPS.contains(&name) => Ok(times(&self.of_group(name).collect::<Vec<_>>())),
             _ => Err(format!("there is no table `{name}`")),
         }
@@ -144,7 +153,7 @@ impl<'a> Figures<'a> {
             format!(
                 "A peer is faster in {} of them, by a factor of at most {factor:.2} ({who}: {}).",
                 lost.len(),
-                label(row)
+                row.label()
             )
         });
         Ok(format!(
@@ -178,10 +187,35 @@ impl<'a> Figures<'a> {
     }
 
     fn losses(&self) -> String {
-        let rows = self
-            .lost()
-            .into_iter()
-            .map(|(row, who, factor)| vec![label(row), who.into(), format!("{factor:.3}")]);
-        markdown(&["segments × keys, k", "fastest peer", "our time over its time"], rows)
+        let lost = self.lost();
+        let rows = lost
+            .iter()
+            .take(MOST_LOSSES)
+            .map(|(row, who, factor)| vec![row.label(), (*who).into(), format!("{factor:.3}")]);
+        let table = markdown(&["segments × keys, k", "fastest peer", "our time over its time"], rows);
+        if lost.len() > MOST_LOSSES {
+            format!("{table}\nThese are the worst of {}.\n", lost.len())
+        } else {
+            table
+        }
+    }
+
+    fn alone(&self) -> impl Iterator<Item = &'a Run> {
+        self.runs.iter().map(|(_, run)| run).filter(|run| !run.has_peers())
+    }
+
+    fn slowdowns(&self, what: &str, of: fn(&'a [Row]) -> Vec<Slowdown<'a>>) -> String {
+        let rows =
+            self.alone().flat_map(|run| of(&run.rows)).map(|Slowdown { name, mean, greatest, worst }| {
+                vec![name.into(), format!("{mean:.2}"), format!("{greatest:.2}"), worst.shape()]
+            });
+        markdown(&[what, "geometric mean", "greatest", "at segments × keys, k"], rows)
+    }
+
+    fn first_calls(&self) -> String {
+        let rows = self.alone().flat_map(|run| &run.rows).filter(|row| Name::parse(&row.name).is_none());
+        let rows =
+            rows.map(|row| vec![row.name.trim_start_matches("ours-").into(), rounded(row.microseconds)]);
+        markdown(&["what", "microseconds"], rows)
     }
 }

@@ -7,8 +7,10 @@ use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::fit;
 use cluster_topk_benches::lengths::Lengths;
+use cluster_topk_benches::options::Options;
 use cluster_topk_benches::sets::Set;
 use cluster_topk_benches::shape::{Dtype, Shape};
+use std::iter;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
@@ -22,13 +24,18 @@ pub(crate) struct Arguments {
     set: Vec<Set>,
     /// The key type of all shapes, instead of their own.
     #[arg(long)]
-    dtype: Option<Dtype>,
-    /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered, few-distinct, masked or all.
-    #[arg(long, default_value = "normal")]
-    distribution: String,
+    pub(crate) dtype: Option<Dtype>,
+    /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered, few-distinct, masked, running-sum, period-64,
+    /// period-1024, ramp, window, plateau-zero, plateau-inf or all.
+    #[arg(long, default_values = ["normal"])]
+    distribution: Vec<String>,
     /// How long the segments are; but for full ones, the GPU reads their lengths.
-    #[arg(long, value_enum, default_value = "full")]
-    pub(crate) lengths: Lengths,
+    #[arg(long, value_enum, default_values = ["full"])]
+    pub(crate) lengths: Vec<Lengths>,
+    /// The options of a call, joined by `+`: mask, first, last, nan, kth, better, offsets, pages, fill, by-index; or none or all. `each` stands for
+    /// none, each one alone, and all. Appended to a row's name.
+    #[arg(long, value_parser = option_sets, default_values = ["none"])]
+    options: Vec<Box<[Options]>>,
     /// What is written of each item.
     #[arg(long, value_enum, default_values = ["pairs"])]
     pub(crate) outputs: Vec<Outputs>,
@@ -62,7 +69,13 @@ pub(crate) struct Arguments {
     /// The device.
     #[arg(long, default_value_t = 0)]
     pub(crate) device: usize,
-    /// Also print how long kernels take to load, and what a call costs the host.
+    /// Only load all kernels for the keys of `--dtype`, side by side, which fills the driver's cache.
+    #[arg(long, requires = "dtype")]
+    pub(crate) prepare: bool,
+    /// Time one launch by the host's clock. For the emulated driver, whose events have no times.
+    #[arg(long, hide = true)]
+    host_clock: bool,
+    /// Also print how long kernels take to load, for keys as wide as those of `--dtype` or else for all, and what a call costs the host.
     #[arg(long)]
     pub(crate) first_calls: bool,
     /// Check the results, and time nothing.
@@ -75,25 +88,36 @@ pub(crate) struct Arguments {
     /// shapes that the cost model was fitted to.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "distribution", "lengths", "outputs", "contract", "backend", "max_cluster_width", "max_resident_chunks",
-        "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers",
+        "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers", "options", "csv",
     ])]
     pub(crate) fit: Option<PathBuf>,
 
     /// Also run the programs in this folder, on the same shapes, and print a table of ratios.
     #[arg(long, value_name = "FOLDER")]
     pub(crate) peers: Option<PathBuf>,
-    /// Where the rows go that the table is made of.
-    #[arg(long, requires = "peers", default_value = "comparison.csv")]
-    pub(crate) csv: PathBuf,
-    /// The most seconds that all programs take together.
-    #[arg(long, requires = "peers", default_value_t = 110)]
+    /// Where the rows go that the table is made of; with `--peers` by default to `comparison.csv`.
+    #[arg(long)]
+    pub(crate) csv: Option<PathBuf>,
+    /// With `--peers` or `--csv`: where everything goes that the programs print, the plans among it.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) log: Option<PathBuf>,
+    /// With `--peers` or `--csv`: the most seconds that all programs take together.
+    #[arg(long, default_value_t = 110)]
     pub(crate) time_limit: u64,
     /// Given by a comparison to the process that measures this library.
     #[arg(long, hide = true)]
     pub(crate) alone: bool,
 }
 
+fn option_sets(text: &str) -> Result<Box<[Options]>, String> {
+    if text == "each" { Ok(Options::each().collect()) } else { Ok([text.parse()?].into()) }
+}
+
 impl Arguments {
+    pub(crate) fn options(&self) -> Vec<Options> {
+        self.options.concat()
+    }
+
     pub(crate) fn caps(&self) -> ClusterCaps {
         let Self { max_cluster_width, max_resident_chunks, streaming, .. } = *self;
         let unrestricted = if self.portable { ClusterCaps::PORTABLE } else { ClusterCaps::NONE };
@@ -103,20 +127,24 @@ impl Arguments {
     }
 
     /// All combinations that were asked for: at least one.
-    pub(crate) fn settings(&self) -> Vec<Setting> {
+    pub(crate) fn settings(&self, lengths: Lengths) -> Vec<Setting> {
         let mut settings = Vec::new();
-        for &outputs in &self.outputs {
+        for (options, &outputs) in
+            self.options().into_iter().flat_map(|options| iter::repeat(options).zip(&self.outputs))
+        {
             for &backend in &self.backend {
                 settings.extend(self.contract.iter().map(|&contract| Setting {
                     contract,
                     backend,
                     caps: self.caps(),
                     outputs,
-                    lengths: self.lengths,
+                    options,
+                    lengths,
                     element_stride: self.element_stride.get(),
                     dependent_launches: self.dependent_launches,
                     is_clocked: self.stage_clock,
                     checks_only: self.check,
+                    by_host_clock: self.host_clock,
                 }));
             }
         }
@@ -124,9 +152,9 @@ impl Arguments {
     }
 
     pub(crate) fn shapes(&self) -> Vec<Shape> {
-        let default = match self.lengths {
-            Lengths::Full if self.peers.is_some() => Set::Quick,
-            Lengths::Full => Set::Peers,
+        let default = match self.lengths[..] {
+            [Lengths::Full] if self.peers.is_some() => Set::Quick,
+            [Lengths::Full] => Set::Peers,
             _ => Set::Ragged,
         };
         let mut shapes = self.shapes.clone();
@@ -134,7 +162,9 @@ impl Arguments {
             shapes = fit::shapes();
         } else if shapes.is_empty() {
             let sets = if self.set.is_empty() { &[default][..] } else { &self.set };
-            shapes = sets.iter().flat_map(|set| set.shapes()).copied().collect();
+            for shape in sets.iter().flat_map(|set| set.shapes()) {
+                shapes.extend(Some(shape).filter(|shape| !shapes.contains(shape)));
+            }
         }
         for shape in &mut shapes {
             shape.dtype = self.dtype.unwrap_or(shape.dtype);
@@ -143,9 +173,14 @@ impl Arguments {
     }
 
     pub(crate) fn distributions(&self) -> Result<Vec<Distribution>, String> {
-        let name = &self.distribution;
-        let wanted = |one: &Distribution| name == "all" || name == one.name();
-        let all: Vec<_> = Distribution::ALL.into_iter().filter(wanted).collect();
-        if all.is_empty() { Err(format!("there is no distribution `{name}`")) } else { Ok(all) }
+        let mut all = Vec::new();
+        for name in &self.distribution {
+            let before = all.len();
+            all.extend(Distribution::ALL.into_iter().filter(|one| name == "all" || name == one.name()));
+            if all.len() == before {
+                return Err(format!("there is no distribution `{name}`"));
+            }
+        }
+        Ok(all)
     }
 }

@@ -1,19 +1,19 @@
 //! This program and those of other libraries, one after the other.
 
 use super::Arguments;
-use cluster_topk_benches::comparison::{self, Program, Table};
+use cluster_topk_benches::comparison::{self, Measured, Program, Table};
 use cluster_topk_benches::contract::Contract;
 use cluster_topk_benches::results;
 use std::error::Error;
-use std::fs::File;
+use std::fs;
 use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 /// Runs the programs, writes the CSV file, and prints the table.
-pub(crate) fn run(arguments: &Arguments, peers: &Path) -> Result<(), Box<dyn Error>> {
-    if arguments.device != 0 {
+pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
+    if arguments.device != 0 && arguments.peers.is_some() {
         return Err(
             "the peers run on the first GPU: choose another for all programs by CUDA_VISIBLE_DEVICES".into(),
         );
@@ -23,28 +23,47 @@ pub(crate) fn run(arguments: &Arguments, peers: &Path) -> Result<(), Box<dyn Err
     ours.args(std::env::args_os().skip(1)).arg("--alone");
     let mut programs = vec![Program { name: "ours".into(), command: Ok(ours) }];
     let contracts = peer_contracts(&arguments.contract);
-    for distribution in arguments.distributions()? {
-        let mut options: Vec<String> = vec!["--distribution".into(), distribution.name().into()];
-        options.extend(["--lengths".into(), arguments.lengths.name().into()]);
-        options.extend(contracts.iter().flat_map(|contract| ["--contract".into(), (*contract).into()]));
-        options.extend(arguments.shapes().iter().map(ToString::to_string));
-        if !contracts.is_empty() {
-            programs.extend(comparison::programs(peers, &options).unwrap_or_else(|error| {
-                let why = format!("{}: {error}; `cargo xtask gather --peers` builds them", peers.display());
-                vec![Program { name: "peers".into(), command: Err(why) }]
-            }));
-        }
+    let mut words: Vec<String> = arguments.shapes().iter().map(ToString::to_string).collect();
+    words.extend(arguments.dependent_launches.then(|| "--dependent-launches".into()));
+    let mut add = |option: &str, value: &str| words.extend([option.into(), value.into()]);
+    arguments.distributions()?.iter().for_each(|distribution| add("--distribution", distribution.name()));
+    arguments.lengths.iter().for_each(|lengths| add("--lengths", lengths.name()));
+    arguments.options().iter().for_each(|options| add("--options", &options.to_string()));
+    contracts.iter().for_each(|contract| add("--contract", contract));
+    if let Some(peers) = arguments.peers.as_ref().filter(|_| !contracts.is_empty()) {
+        programs.extend(comparison::programs(peers, &words).unwrap_or_else(|error| {
+            let why = format!("{}: {error}; `cargo xtask gather --peers` builds them", peers.display());
+            vec![Program { name: "peers".into(), command: Err(why) }]
+        }));
     }
-    let limit = Duration::from_secs(arguments.time_limit);
-    let measured = comparison::measure(programs, arguments.lengths.name(), limit);
-    let mut file = File::create(&arguments.csv)?;
-    let options: Vec<String> = std::env::args().skip(1).collect();
-    // The fields of a `results::Run`. This program does not know its commit, nor the versions of the peers.
-    writeln!(file, "# machine: {}\n# commit:", machine())?;
-    writeln!(file, "# command: `./gpu-bench {}`\n# peers:", options.join(" "))?;
-    results::write(&measured.rows, file)?;
+
+    let csv = arguments.csv.as_deref().unwrap_or(Path::new("comparison.csv"));
+    // `cargo xtask gather` writes this file.
+    let commit =
+        fs::read_to_string(std::env::current_exe()?.with_file_name("commit.txt")).unwrap_or_default();
+    let command: Vec<String> = std::env::args().skip(1).collect();
+    // The fields of a `results::Run`.
+    let head = format!(
+        "# machine: {}\n# commit: {}\n# command: `./gpu-bench {}`",
+        machine(),
+        commit.trim(),
+        command.join(" ")
+    );
+    let save = |measured: &Measured| -> Result<(), Box<dyn Error>> {
+        let versions = Vec::from_iter(measured.versions.iter().cloned()).join(", ");
+        let mut text = format!("{head}\n# peers: {versions}\n").into_bytes();
+        measured.failures.iter().try_for_each(|why| writeln!(text, "{} {why}", results::CUT_SHORT))?;
+        results::write(&measured.rows, &mut text)?;
+        fs::write(csv, text)?;
+        Ok(arguments.log.iter().try_for_each(|log| fs::write(log, &measured.log))?)
+    };
+    // An error shows before the first program, and after the last.
+    save(&Measured::default())?;
+    let measured =
+        comparison::measure(programs, Duration::from_secs(arguments.time_limit), |so_far| drop(save(so_far)));
     println!("{}", Table(&measured));
-    println!("All {} rows are in {}.", measured.rows.len(), arguments.csv.display());
+    save(&measured)?;
+    println!("All {} rows are in {}.", measured.rows.len(), csv.display());
     Ok(())
 }
 

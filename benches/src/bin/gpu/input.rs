@@ -1,7 +1,8 @@
 //! The keys and the outputs of a shape, and the calls on them.
 
 use super::Setting;
-use super::check::check;
+use super::check::{Reference, Written, no_key};
+use super::extras::{self, Extras, NO_INDEX};
 use cluster_topk::args::SizeArg;
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
 use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr, DriverError, ValidAsZeroBits};
@@ -13,6 +14,7 @@ use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::contract::Outputs;
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::lengths::Lengths;
+use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::shape::Shape;
 use rayon::prelude::*;
 use std::borrow::Cow;
@@ -23,14 +25,17 @@ pub(crate) struct Input<K> {
     pub(crate) shape: Shape,
     pub(crate) distribution: Distribution,
     /// The keys.
-    pub(crate) host: Vec<K>,
+    host: Vec<K>,
     /// Copies of them on the GPU, which calls use in turn.
     copies: Vec<CudaSlice<K>>,
     /// The lengths of each copy's segments, unless all are full.
     lengths: Vec<CudaSlice<u32>>,
-    pub(crate) keys: CudaSlice<K>,
-    pub(crate) indices: CudaSlice<u32>,
+    keys: CudaSlice<K>,
+    indices: CudaSlice<i32>,
+    extras: Extras<K>,
     workspace: Option<CudaSlice<u8>>,
+    /// That of the last check. Many settings have the same.
+    reference: Option<Reference<K>>,
 }
 
 /// Evaluates `$body` with `$rows` bound to the segments of a copy. Their type depends on where the lengths are.
@@ -51,34 +56,77 @@ macro_rules! with_rows {
     }};
 }
 
+/// Evaluates `$body` with `$request` bound to the whole request of a setting, on a copy. Its type depends on the outputs, too.
+macro_rules! with_request {
+    ($input:expr, $setting:expr, $rotation:expr, |$request:ident| $body:expr) => {{
+        let (shape, options) = ($input.shape, $setting.options);
+        let Extras { mask, offsets, pages, kth, better } = &mut $input.extras;
+        let (keys, indices, fills) = (&mut $input.keys, &mut $input.indices, options.has(Extra::Fill));
+        macro_rules! complete {
+            ($begun:expr) => {{
+                let request = extras::with_options($begun, (options, shape), &*mask, kth, better);
+                let $request = match &mut $input.workspace {
+                    Some(workspace) => request.workspace(workspace),
+                    None => request,
+                };
+                $body
+            }};
+        }
+        with_rows!($input, $setting, $rotation, |rows| match $setting.outputs {
+            Outputs::Keys => {
+                let plain = max_keys(rows, shape.k, keys);
+                complete!(if fills { plain.fill_with(no_key()) } else { plain })
+            }
+            Outputs::Pairs => {
+                let plain = max_keys_and_indices(rows, shape.k, keys, indices);
+                let plain = extras::with_index_map(plain, (options, shape), offsets, pages);
+                complete!(if fills { plain.fill_with(no_key(), NO_INDEX) } else { plain })
+            }
+            Outputs::Index => {
+                let plain = max_indices(rows, shape.k, indices);
+                let plain = extras::with_index_map(plain, (options, shape), offsets, pages);
+                complete!(if fills { plain.fill_with(NO_INDEX) } else { plain })
+            }
+        })
+    }};
+}
+
 impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
     /// Draws the keys, and copies them to the GPU.
     pub(crate) fn new(
         gpu: &Gpu,
         distribution: Distribution,
         shape: Shape,
-        setting: Setting,
+        (setting, options): (Setting, &[Options]),
     ) -> Result<Self, DriverError> {
         let stream = gpu.stream();
-        let host: Vec<K> = (0..shape.segments)
-            .into_par_iter()
-            .with_max_len(shape.segments.div_ceil(64))
-            .flat_map_iter(|segment| distribution.segment::<K>(segment as u64, shape.length))
-            .collect();
+        let mut host = vec![K::zeroed(); shape.segments * shape.length];
+        let segments = host.par_chunks_mut(shape.length.max(1)).enumerate();
+        segments.for_each(|(i, keys)| keys.copy_from_slice(&distribution.segment(i as u64, shape.length)));
         let laid_out = apart(&host, setting.element_stride);
         let keys_read: usize = lengths_of(0, shape, setting).iter().map(|&length| length as usize).sum();
         let read = keys_read * setting.element_stride * size_of::<K>();
         // A check does not depend on what the cache holds.
-        let rotations = if setting.checks_only { 2 } else { rotations(read, size_of_val(&laid_out[..])) };
+        let rotations = if setting.checks_only || setting.by_host_clock {
+            2
+        } else {
+            rotations(read, size_of_val(&laid_out[..]))
+        };
         let with_lengths = if setting.lengths == Lengths::Full { 0 } else { rotations };
         let lengths = (0..with_lengths).map(|i| stream.clone_htod(&lengths_of(i, shape, setting)));
+        let mut copies = vec![stream.clone_htod(&laid_out[..])?];
+        while copies.len() < rotations {
+            copies.push(stream.clone_dtod(&copies[0])?);
+        }
         Ok(Self {
             shape,
             distribution,
-            copies: (0..rotations).map(|_| stream.clone_htod(&laid_out[..])).collect::<Result<_, _>>()?,
+            copies,
             lengths: lengths.collect::<Result<_, _>>()?,
             keys: stream.alloc_zeros::<K>(shape.segments * shape.k)?,
-            indices: stream.alloc_zeros::<u32>(shape.segments * shape.k)?,
+            indices: stream.alloc_zeros(shape.segments * shape.k)?,
+            extras: Extras::new(stream, shape, options)?,
+            reference: None,
             workspace: None,
             host,
         })
@@ -91,17 +139,11 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
 
     /// Allocates the workspace for a setting, and plans its call.
     pub(crate) fn plan(&mut self, gpu: &Gpu, setting: Setting) -> Result<Plan, Box<dyn Error>> {
-        let (env, k) = (&setting.env(gpu)?, self.shape.k);
-        let bytes =
-            with_rows!(self, setting, 0, |rows| max_keys(rows, k, &mut self.keys).workspace_bytes(env)?);
+        let env = &setting.env(gpu)?;
+        self.workspace = None;
+        let bytes = with_request!(self, setting, 0, |request| request.workspace_bytes(env)?);
         self.workspace = (bytes > 0).then(|| gpu.stream().alloc_zeros::<u8>(bytes)).transpose()?;
-        with_rows!(self, setting, 0, |rows| {
-            let request = max_keys(rows, k, &mut self.keys);
-            Ok(match &mut self.workspace {
-                Some(workspace) => request.workspace(workspace).plan(env)?,
-                None => request.plan(env)?,
-            })
-        })
+        Ok(with_request!(self, setting, 0, |request| request.plan(env)?))
     }
 
     /// Runs the call that was [planned](Self::plan) last, checks its result, and captures a call for each copy.
@@ -114,41 +156,37 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         gpu: &Gpu,
         setting: Setting,
     ) -> Result<CudaGraph, Box<dyn Error>> {
-        let (env, k, stream) = (&setting.env(gpu)?, self.shape.k, gpu.stream());
-        let call = |input: &mut Self, rotation: usize, is_captured: bool| {
-            // The requests' types differ.
-            macro_rules! run {
-                ($request:expr) => {{
-                    let request = match &mut input.workspace {
-                        Some(workspace) => $request.workspace(workspace),
-                        None => $request,
-                    };
-                    if is_captured {
-                        // SAFETY: engine and buffers outlive the graph's launches, and all work is on one stream.
-                        unsafe { request.capture(env) }
-                    } else {
-                        request.run(env)
-                    }
-                }};
-            }
-            with_rows!(input, setting, rotation, |rows| match setting.outputs {
-                Outputs::Keys => run!(max_keys(rows, k, &mut input.keys)),
-                Outputs::Pairs => run!(max_keys_and_indices(rows, k, &mut input.keys, &mut input.indices)),
-                Outputs::Index => run!(max_indices(rows, k, &mut input.indices)),
-            })
-        };
+        let (env, stream) = (&setting.env(gpu)?, gpu.stream());
         // The result of the setting before must not pass for this one's.
         stream.memset_zeros(&mut self.keys)?;
         stream.memset_zeros(&mut self.indices)?;
-        call(self, 0, false)?;
+        stream.memset_zeros(&mut self.extras.kth)?;
+        stream.memset_zeros(&mut self.extras.better)?;
+        with_request!(self, setting, 0, |request| request.run(env)?);
+        let found = Written {
+            keys: stream.clone_dtoh(&self.keys)?,
+            indices: stream.clone_dtoh(&self.indices)?,
+            kth: stream.clone_dtoh(&self.extras.kth)?,
+            better: stream.clone_dtoh(&self.extras.better)?,
+        };
         stream.synchronize()?;
-        check(gpu, self, &lengths_of(0, self.shape, setting), setting)?;
+        let reference = match self.reference.take().filter(|reference| reference.serves(setting)) {
+            Some(reference) => reference,
+            None => Reference::new(&self.host, self.shape, lengths_of(0, self.shape, setting), setting)?,
+        };
+        self.reference.insert(reference).check(&self.host, setting, &found)?;
 
         stream.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_RELAXED)?;
-        for rotation in 0..self.calls() {
-            call(self, rotation, true)?;
-        }
-        Ok(stream.end_capture(CUgraphInstantiate_flags(0))?.ok_or("the capture gave no graph")?)
+        let captured = (0..self.calls()).try_for_each(|rotation| {
+            with_request!(self, setting, rotation, |request| {
+                // SAFETY: engine and buffers outlive the graph's launches, and all work is on one stream.
+                unsafe { request.capture(env) }
+            })
+        });
+        // Also after an error, or the stream would refuse all later shapes.
+        let graph = stream.end_capture(CUgraphInstantiate_flags(0));
+        captured?;
+        Ok(graph?.ok_or("the capture gave no graph")?)
     }
 }
 

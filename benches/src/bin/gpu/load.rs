@@ -3,10 +3,10 @@
 use super::measure::row;
 use cluster_topk::cudarc::driver::{CudaContext, DeviceRepr, ValidAsZeroBits};
 use cluster_topk::env::BackendOverride;
-use cluster_topk::half::f16;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, Key};
 use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::shape::Dtype;
 use std::error::Error;
 use std::time::Instant;
 
@@ -20,12 +20,13 @@ pub(crate) fn engine(ordinal: usize) -> Result<Gpu, Box<dyn Error>> {
     Ok(Gpu::on(context.new_stream()?)?)
 }
 
-/// Prints how long each family of kernels takes to load, for each width of a key.
-pub(crate) fn first_calls(gpu: &Gpu) -> Result<(), Box<dyn Error>> {
-    of_width::<u8>(gpu, "u8")?;
-    of_width::<f16>(gpu, "f16")?;
-    of_width::<f32>(gpu, "f32")?;
-    of_width::<u64>(gpu, "u64")
+/// Prints how long each family of kernels takes to load: for keys as wide as `only`, or else for each width.
+pub(crate) fn first_calls(gpu: &Gpu, only: Option<Dtype>) -> Result<(), Box<dyn Error>> {
+    let all = [Dtype::U8, Dtype::F16, Dtype::F32, Dtype::U64];
+    for &dtype in only.as_ref().map_or(&all[..], std::slice::from_ref) {
+        with_key!(dtype, |K| of_width::<K>(gpu, dtype.name()))?;
+    }
+    Ok(())
 }
 
 fn of_width<K: Key + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, dtype: &str) -> Result<(), Box<dyn Error>> {

@@ -7,14 +7,31 @@
 //! gpu --contract nondet --contract det-stable --backend cluster f32,64,131072,2048
 //! gpu --contract det --set streaming --portable
 //! gpu --peers peers --set routing --set sampling
+//! gpu --options each --set variants
 //! gpu --stage-clock f32,1,131072,64
 //! gpu --fit h200.csv
 //! ```
+
+/// Evaluates `$body` with `$key` as the type that a `Dtype` names.
+macro_rules! with_key {
+    ($dtype:expr, |$key:ident| $body:expr) => {
+        with_key!($dtype, $key, $body, U8 u8, F16 cluster_topk::half::f16, Bf16 cluster_topk::half::bf16, I32 i32, F32 f32, U64 u64, F64 f64)
+    };
+    ($dtype:expr, $key:ident, $body:expr, $($variant:ident $type:ty),*) => {
+        match $dtype {
+            $(Dtype::$variant => {
+                type $key = $type;
+                $body
+            })*
+        }
+    };
+}
 
 mod arguments;
 mod check;
 mod compare;
 mod every_kernel;
+mod extras;
 mod input;
 mod load;
 mod measure;
@@ -22,13 +39,15 @@ mod setting;
 mod stage_clock;
 
 use arguments::Arguments;
+use check::Wrong;
 use clap::Parser;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::sys::CUresult;
 use cluster_topk::cudarc::driver::{DeviceRepr, DriverError, ValidAsZeroBits};
-use cluster_topk::half::{bf16, f16};
 use cluster_topk_benches::bench_key::BenchKey;
+use cluster_topk_benches::contract::Outputs;
 use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::shape::{Dtype, Shape};
 use every_kernel::FitFile;
 use input::Input;
@@ -39,87 +58,97 @@ use std::fmt::Display;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments = Arguments::parse();
-    match &arguments.peers {
-        Some(peers) if !arguments.alone => compare::run(&arguments, peers),
-        _ => measure_all(&arguments),
+    let maps_indices = |options: &Options| options.has(Extra::Offsets) || options.has(Extra::Pages);
+    if arguments.outputs.contains(&Outputs::Keys) && arguments.options().iter().any(maps_indices) {
+        return Err("the options `offsets` and `pages` need indices among the outputs".into());
     }
+    let writes_a_file = arguments.peers.is_some() || arguments.csv.is_some();
+    if writes_a_file && !arguments.alone { compare::run(&arguments) } else { measure_all(&arguments) }
 }
 
 fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     let gpu = load::engine(arguments.device)?;
     if arguments.first_calls {
-        load::first_calls(&gpu)?;
+        load::first_calls(&gpu, arguments.dtype)?;
         measure::host_cost(&gpu)?;
     }
     let mut gpu = gpu.with_cluster_caps(arguments.caps())?;
     if arguments.dependent_launches {
         gpu = gpu.with_dependent_launches();
     }
+    if let Some(dtype) = arguments.dtype.filter(|_| arguments.prepare) {
+        return Ok(with_key!(dtype, |K| gpu.prepare_all::<K>())?);
+    }
     let clock = arguments.stage_clock.then(|| StageClock::new(&gpu)).transpose()?;
     if let Some(clock) = &clock {
         // SAFETY: `Run` keeps the clock for as long as the engine.
         gpu = unsafe { clock.engine(gpu) };
     }
-    let mut run =
-        Run { gpu, clock, settings: arguments.settings(), fit: arguments.fit.clone().map(FitFile::new) };
-    for distribution in arguments.distributions()? {
-        println!("# dist {}", distribution.name());
-        for shape in arguments.shapes() {
-            let measured = match shape.dtype {
-                Dtype::U8 => run.shape::<u8>(distribution, shape),
-                Dtype::F16 => run.shape::<f16>(distribution, shape),
-                Dtype::Bf16 => run.shape::<bf16>(distribution, shape),
-                Dtype::I32 => run.shape::<i32>(distribution, shape),
-                Dtype::F32 => run.shape::<f32>(distribution, shape),
-                Dtype::U64 => run.shape::<u64>(distribution, shape),
-                Dtype::F64 => run.shape::<f64>(distribution, shape),
-            };
-            skip_unserved(shape, measured)?;
+    let fit = arguments.fit.clone().map(FitFile::new);
+    let mut run = Run { gpu, clock, options: arguments.options(), fit, wrong: 0 };
+    for &lengths in &arguments.lengths {
+        println!("# lengths {}", lengths.name());
+        let settings = arguments.settings(lengths);
+        for distribution in arguments.distributions()? {
+            println!("# dist {}", distribution.name());
+            for shape in arguments.shapes() {
+                let measured = with_key!(shape.dtype, |K| run.shape::<K>(&settings, distribution, shape));
+                run.skip_failed(shape, measured)?;
+            }
         }
     }
-    Ok(())
+    if run.wrong == 0 { Ok(()) } else { Err(format!("{} results were wrong", run.wrong).into()) }
 }
 
 /// What all shapes are measured with.
 struct Run {
     gpu: Gpu,
     clock: Option<StageClock>,
-    settings: Vec<Setting>,
+    options: Vec<Options>,
     /// Where the rows go, if every kernel is measured.
     fit: Option<FitFile>,
+    /// The number of wrong results so far.
+    wrong: usize,
 }
 
 impl Run {
     fn shape<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
         &mut self,
+        settings: &[Setting],
         distribution: Distribution,
         shape: Shape,
     ) -> Result<(), Box<dyn Error>> {
-        let gpu = &self.gpu;
-        let mut input = Input::<K>::new(gpu, distribution, shape, self.settings[0])?;
+        let gpu = &self.gpu.clone();
+        let mut input = Input::<K>::new(gpu, distribution, shape, (settings[0], &self.options))?;
         if let Some(file) = &mut self.fit {
-            return file.add(every_kernel::measure(gpu, &mut input, self.settings[0])?);
+            return file.add(every_kernel::measure(gpu, &mut input, settings[0])?);
         }
-        for &setting in &self.settings {
+        for &setting in settings {
             let plan = input.plan(gpu, setting);
             let time = plan
                 .and_then(|plan| measure::planned(gpu, &mut input, (setting, &plan), self.clock.as_mut()));
-            skip_unserved(format_args!("{setting},{shape}"), time.map(|_| ()))?;
+            let (distribution, lengths) = (distribution.name(), setting.lengths.name());
+            self.skip_failed(format_args!("{setting},{shape},{distribution},{lengths}"), time.map(|_| ()))?;
         }
         Ok(())
     }
-}
 
-/// Prints a note instead of failing if the library has refused a call, or if the GPU has no room for the buffers.
-fn skip_unserved(what: impl Display, outcome: Result<(), Box<dyn Error>>) -> Result<(), Box<dyn Error>> {
-    let is_out_of_memory = |error: &DriverError| error.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY;
-    match outcome {
-        Err(error)
-            if error.is::<cluster_topk::Error>() || error.downcast_ref().is_some_and(is_out_of_memory) =>
+    /// Prints a note and goes on if the library has refused a call, if the GPU has no room for the buffers, or if a result is wrong.
+    fn skip_failed(
+        &mut self,
+        what: impl Display,
+        outcome: Result<(), Box<dyn Error>>,
+    ) -> Result<(), Box<dyn Error>> {
+        let Err(error) = outcome else { return Ok(()) };
+        let is_out_of_memory = |error: &DriverError| error.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY;
+        if !(error.is::<Wrong>()
+            || error.is::<cluster_topk::Error>()
+            || error.downcast_ref().is_some_and(is_out_of_memory))
         {
-            println!("# skipped {what}: {error}");
-            Ok(())
+            return Err(format!("{what}: {error}").into());
         }
-        other => other,
+        self.wrong += usize::from(error.is::<Wrong>());
+        println!("# skipped {what}: {error}");
+        Ok(())
     }
 }

@@ -73,8 +73,10 @@ pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     plan.to_string().lines().for_each(|line| println!("# {line}"));
     // SAFETY: the graph is dropped before this function returns.
     let graph = unsafe { input.checked_graph(gpu, setting) }?;
+    let started = Instant::now();
     graph.launch()?;
     stream.synchronize()?;
+    let first_launch = started.elapsed().as_secs_f64() * 1e6 / input.calls() as f64;
     if let Some(clock) = clock {
         clock.print(&graph, input.calls())?;
     }
@@ -82,13 +84,14 @@ pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
         println!("# checked {setting} {shape}");
         return Ok(None);
     }
-    let time = time_of(&graph, stream, input.calls())?;
+    let time = if setting.by_host_clock { first_launch } else { time_of(&graph, stream, input.calls())? };
     let Shape { dtype, segments, length, k } = shape;
     row(&setting.to_string(), dtype.name(), [segments, length, k], input.distribution, time);
     Ok(Some(time))
 }
 
-/// The median time of a launch of `graph`, in microseconds, divided by `calls`: 5 to 30 launches, which take about 15 ms in all.
+/// The median time of a launch of `graph`, in microseconds, divided by `calls`: 5 to 30 launches, and no further one after 15 ms.
+/// `peers/timing.cuh` and `peers/torch_topk.py` have the same rule.
 fn time_of(graph: &CudaGraph, stream: &CudaStream, calls: usize) -> Result<f64, DriverError> {
     let (calls, mut times) = (calls as f64, Vec::new());
     while times.len() < 5 || (times.len() < 30 && times.iter().sum::<f64>() * calls < 15e3) {

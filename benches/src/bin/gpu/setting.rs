@@ -3,9 +3,11 @@
 use clap::ValueEnum;
 use cluster_topk::env::{BackendOverride, Env};
 use cluster_topk::gpu::{ClusterCaps, ClusterSizing, Streaming};
+use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Error, Gpu};
 use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::lengths::Lengths;
+use cluster_topk_benches::options::{Extra, Options};
 use std::fmt;
 
 /// Who chooses the backend.
@@ -60,6 +62,7 @@ pub(crate) struct Setting {
     pub(crate) backend: Backend,
     pub(crate) caps: ClusterCaps,
     pub(crate) outputs: Outputs,
+    pub(crate) options: Options,
     pub(crate) lengths: Lengths,
     /// Elements from a key to the next.
     pub(crate) element_stride: usize,
@@ -68,17 +71,22 @@ pub(crate) struct Setting {
     pub(crate) is_clocked: bool,
     /// Whether the results are checked and not timed.
     pub(crate) checks_only: bool,
+    pub(crate) by_host_clock: bool,
 }
 
 impl Setting {
     /// The environment of its calls.
     pub(crate) fn env(self, gpu: &Gpu) -> Result<Env<Gpu>, Error> {
-        Env::gpu(gpu.clone()).backend(self.backend.choice()).require_contract(self.contract.requirement())
+        let mut contract = self.contract.requirement();
+        if self.options.has(Extra::ByIndex) {
+            contract.ordering = OutputOrdering::SortedByIndex;
+        }
+        Env::gpu(gpu.clone()).backend(self.backend.choice()).require_contract(contract)
     }
 }
 
 impl fmt::Display for Setting {
-    /// The name of a row: `ours-pairs-det-stable`, with what was forced or capped behind it.
+    /// The name of a row: `ours-pairs-det-stable`, with what was forced or capped and then the options behind it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let backend = match self.backend {
             Backend::Auto => "",
@@ -110,6 +118,9 @@ impl fmt::Display for Setting {
         }
         if self.is_clocked {
             f.write_str("-clocked")?;
+        }
+        if self.options != Options::NONE {
+            write!(f, "+{}", self.options)?;
         }
         Ok(())
     }
