@@ -9,6 +9,7 @@ mod package;
 mod plan;
 mod plot;
 mod process;
+mod results;
 mod soak;
 #[path = "../../host/source_hash.rs"]
 mod source_hash;
@@ -44,6 +45,8 @@ enum Command {
     Plan(plan::Command),
     /// Plot the measurements in a CSV file.
     Plot(plot::Plot),
+    /// Turn what `run-gpu.sh --release` has measured into the goals' figures, the tables, the pictures and the cost model.
+    Results(results::Results),
     /// Run all tests with all their seeds, check every kernel for every architecture, then try new seeds for a given time.
     Soak(soak::Soak),
     /// Build the GPU benchmark with other block sizes, occupancies or chunk sizes, to compare them in one run.
@@ -61,6 +64,7 @@ fn main() -> Result<()> {
         Command::Package(arguments) => package::run(&arguments),
         Command::Plan(command) => plan::run(&command),
         Command::Plot(arguments) => plot::run(&arguments),
+        Command::Results(arguments) => results::run(&arguments),
         Command::Soak(arguments) => soak::run(&arguments),
         Command::Sweep(arguments) => sweep::run(&arguments),
         Command::Tables(arguments) => tables::run(&arguments),

@@ -8,10 +8,10 @@ use std::path::{PathBuf, absolute};
 #[derive(Args)]
 pub(crate) struct Plot {
     /// A file that `run-gpu.sh --bench` wrote.
-    csv: PathBuf,
+    pub(crate) csv: PathBuf,
     /// The folder for the pictures.
     #[arg(long, default_value = "target/plots")]
-    out: PathBuf,
+    pub(crate) out: PathBuf,
 }
 
 pub(crate) fn run(arguments: &Plot) -> Result<()> {

@@ -3,16 +3,22 @@
 use crate::process;
 use anyhow::Result;
 use clap::Args;
+use std::process::Command;
 
 #[derive(Args)]
 pub(crate) struct Tables {
     /// Write nothing, and fail if a table differs.
     #[arg(long)]
-    check: bool,
+    pub(crate) check: bool,
 }
 
 pub(crate) fn run(arguments: &Tables) -> Result<()> {
+    process::run(benches_program("tables").args(arguments.check.then_some("--check")))
+}
+
+/// The command that runs a program of the benchmarks; its arguments may follow.
+pub(crate) fn benches_program(name: &str) -> Command {
     let mut cargo = process::cargo();
-    cargo.args(["run", "--quiet", "--package", "cluster-topk-benches", "--bin", "tables", "--"]);
-    process::run(cargo.args(arguments.check.then_some("--check")))
+    cargo.args(["run", "--quiet", "--package", "cluster-topk-benches", "--bin", name, "--"]);
+    cargo
 }

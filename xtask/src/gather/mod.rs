@@ -1,5 +1,6 @@
 //! One folder with everything a machine without Rust needs to test and time the GPU engine.
 
+mod pack;
 mod peers;
 
 use crate::{device, process, workspace};
@@ -16,9 +17,16 @@ pub(crate) struct Gather {
     /// The folder; what it held before is removed.
     #[arg(long, default_value = "target/gather")]
     out: PathBuf,
-    /// Also build programs that time CUB, FlashInfer, RAFT and torch, with a compiler and sources from PyPI: 10 minutes on two cores.
+    /// Also build programs that time CUB, FlashInfer, RAFT, SGLang, vLLM and torch, with a compiler and sources from PyPI. They are kept in
+    /// `target/peers`.
     #[arg(long)]
     peers: bool,
+    /// Also copy this folder into it, such as `python-tests` with its `run.sh`.
+    #[arg(long, value_name = "FOLDER")]
+    with: Vec<PathBuf>,
+    /// Also write it as one file, with `.tar.xz` behind its name.
+    #[arg(long)]
+    pack: bool,
 }
 
 /// A program: its package, the kind and name of its target, and its name in the folder.
@@ -37,7 +45,8 @@ const README: &str = "README.md";
 const README_TEXT: &str = include_str!("readme.md");
 /// Marks a folder as one that may be replaced, so it is written first.
 const SCRIPT: &str = "run-gpu.sh";
-const SCRIPT_TEXT: &str = include_str!("run-gpu.sh");
+const SCRIPTS: [(&str, &str); 2] =
+    [(SCRIPT, include_str!("run-gpu.sh")), ("release.sh", include_str!("release.sh"))];
 
 /// A profile of its own, so that these builds and ordinary release builds leave each other's results alone. Debug
 /// information is left out; the thousands of instances in the tests need no more than light optimisation.
@@ -52,13 +61,17 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
     if !device::is_current()? {
         device::run(device::Command::Build { force: false, bounded_waits: false })?;
     }
+    let commit = commit()?;
     let programs = build()?;
     // The library leaves modules out that do not fit the sources; then every GPU test would be skipped.
     ensure!(device::is_current()?, "the device sources changed during the build; gather again");
     let out = &arguments.out;
     replace(out)?;
-    fs::write(out.join(SCRIPT), SCRIPT_TEXT)?;
-    fs::set_permissions(out.join(SCRIPT), fs::Permissions::from_mode(0o755))?;
+    for (name, text) in SCRIPTS {
+        fs::write(out.join(name), text)?;
+        fs::set_permissions(out.join(name), fs::Permissions::from_mode(0o755))?;
+    }
+    fs::write(out.join("commit.txt"), commit)?;
     fs::create_dir_all(out.join("examples"))?;
     // An example holds the data set, whose licence asks for credit.
     fs::copy(workspace::root().join("host/examples/data/README.md"), out.join("examples/data.md"))?;
@@ -70,9 +83,23 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
     if arguments.peers {
         total += peers::gather(&out.join("peers"))?;
     }
+    for folder in &arguments.with {
+        process::run(Command::new("cp").arg("-RL").arg(folder).arg(out))?;
+    }
     fs::write(out.join(README), README_TEXT)?;
     println!("{}: {:.1} MB; run {SCRIPT} there", out.display(), total as f64 / 1e6);
-    Ok(())
+    if arguments.pack { pack::pack(out) } else { Ok(()) }
+}
+
+/// The commit that is checked out, and whether files differ from it. The compiled kernels follow from the other files, and are committed less often.
+fn commit() -> Result<String> {
+    let git = |arguments: &[&str]| {
+        process::stdout(Command::new("git").current_dir(workspace::root()).args(arguments))
+    };
+    // Sources without a repository can be gathered, too.
+    let Ok(hash) = git(&["rev-parse", "--short", "HEAD"]) else { return Ok(String::new()) };
+    let is_changed = !git(&["status", "--porcelain", "--", ".", ":!host/prebuilt"])?.is_empty();
+    Ok(format!("{}{}\n", hash.trim(), if is_changed { " with changes" } else { "" }))
 }
 
 /// Makes an empty folder, unless that would remove something else.

@@ -1,20 +1,23 @@
 #!/usr/bin/env bash
 # Runs the GPU tests, then a reduced set of them under each tool of compute-sanitizer, which must first catch a planted fault.
 # One test needs several GPUs, and is skipped, saying so, on a machine with one.
-# run-gpu.sh [--quick] [--no-sanitizers] [--jobs N]: N modules of the tests run side by side, each in its own process
+# run-gpu.sh [--quick] [--no-tests] [--no-sanitizers] [--jobs N]: N modules of the tests run side by side, each in its own process
 # run-gpu.sh --bench [OPTION...]: instead times this library and the programs in peers/; `./gpu-bench --help` lists the options.
+# run-gpu.sh --release|--release-2 [OPTION...]: all measurements, or all further tests, within nine minutes; README.md lists the options.
 set -uo pipefail
+[[ ${1-} != --release && ${1-} != --release-2 ]] || exec "$(dirname "$0")/release.sh" "$@"
 cd "$(dirname "$0")" || exit 2
 
 if [[ ${1-} == --bench ]]; then
     exec ./gpu-bench --peers peers "${@:2}"
 fi
 
-filter="" jobs=1 sanitizers=${SANITIZERS-memcheck racecheck initcheck synccheck}
+filter="" tests=yes jobs=1 sanitizers=${SANITIZERS-memcheck racecheck initcheck synccheck}
 usage() { sed -n 's/^# run-gpu.sh/usage: run-gpu.sh/p' "$0"; exit 2; }
 while (($#)); do
     case $1 in
     --quick) filter=quick ;;
+    --no-tests) tests="" ;;
     --no-sanitizers) sanitizers="" ;;
     --jobs) jobs=${2-}; [[ $jobs =~ ^[1-9][0-9]*$ ]] || usage; shift ;;
     *) usage ;;
@@ -93,10 +96,12 @@ side_by_side() {
     return "$status"
 }
 
-if [[ $jobs == 1 || -n $filter ]]; then step tests ./gpu-tests --require-gpu $filter; else step tests side_by_side; fi
-for example in examples/*; do
-    [[ -d $example ]] || step "$(basename "$example")" "./$example"
-done
+if [[ -n $tests ]]; then
+    if [[ $jobs == 1 || -n $filter ]]; then step tests ./gpu-tests --require-gpu $filter; else step tests side_by_side; fi
+    for example in examples/*; do
+        [[ ! -f $example || ! -x $example ]] || step "$(basename "$example")" "./$example"
+    done
+fi
 
 sanitizer=$(command -v compute-sanitizer || ls /usr/local/cuda*/bin/compute-sanitizer 2>/dev/null | head -n 1)
 for tool in $sanitizers; do
@@ -116,9 +121,11 @@ done
 [[ -n $sanitizers ]] || skipped+=("sanitizers: not asked for")
 
 printf '\n=== summary, %s s\n' "$SECONDS"
-grep -h '^# ' "$logs/tests.log" | sort -u
-grep -h '^test result' "$logs/tests.log"
-printf 'passed:  %s\n' "${passed[@]}"
+if [[ -n $tests ]]; then
+    grep -h '^# ' "$logs/tests.log" | sort -u
+    grep -h '^test result' "$logs/tests.log"
+fi
+((${#passed[@]} == 0)) || printf 'passed:  %s\n' "${passed[@]}"
 ((${#skipped[@]} == 0)) || printf 'SKIPPED: %s\n' "${skipped[@]}"
 ((${#failed[@]} == 0)) || printf 'FAILED:  %s\n' "${failed[@]}"
 ((${#failed[@]} == 0))

@@ -1,0 +1,171 @@
+#!/usr/bin/env bash
+# Everything that a release needs from a GPU, in parts that run one after the other, each with a time limit. `run-gpu.sh` starts this script.
+# run-gpu.sh --release|--release-2 [--results FOLDER] [--only PART,...] [--seconds PART=N,...] [-- OPTION of gpu-bench...]
+# shellcheck disable=SC2317,SC2329 # the parts are called by their names
+set -uo pipefail
+
+# The parts, and their seconds. A part also gets what those before it have left over, so a hang never costs a later one its time.
+name=${1#--}
+if [[ $name == release ]]; then
+    plan=(warm=30 tests=130 peers=80 indexer=50 dependent=15 lengths=25 options=20 distributions=20 slowdowns=20 fit=120 first-calls=15)
+else
+    plan=(warm=30 sanitizers=330 candle=40 python=120)
+fi
+declare -A seconds
+for part in "${plan[@]}"; do seconds[${part%=*}]=${part#*=}; done
+
+usage() {
+    sed -n 's/^# run-gpu.sh/usage: run-gpu.sh/p' "$0"
+    echo "the parts of --$name, with their seconds: ${plan[*]}"
+    exit 2
+}
+results=${RESULTS:-results} only="" extra=()
+shift
+while (($#)); do
+    [[ -n ${2-} ]] || usage
+    case $1 in
+    --results) results=$2 ;;
+    --only) only=$2; for part in ${2//,/ }; do [[ -v seconds[$part] ]] || usage; done ;;
+    --seconds) for part in ${2//,/ }; do [[ $part =~ ^(.+)=(0|[1-9][0-9]*)$ && -v seconds[${part%=*}] ]] || usage; seconds[${part%=*}]=${part#*=}; done ;;
+    --) extra=("${@:2}"); break ;;
+    *) usage ;;
+    esac
+    shift 2
+done
+mkdir -p "$results" && results=$(cd "$results" && pwd) && cd "$(dirname "$0")" || exit 2
+# It is kept, so that a part which is run again replaces its own files and no others.
+work=work/$name
+mkdir -p "$work/logs" || exit 2
+# All processes share what the driver has compiled.
+export CUDA_CACHE_PATH=${CUDA_CACHE_PATH:-$PWD/work/cache} CUDA_CACHE_MAXSIZE=$((4 << 30)) PYTHONUNBUFFERED=1
+
+say() { tee -a "$work/summary.txt"; }
+
+# Few files, of a bounded size, and whole at any moment.
+pack() {
+    find "$work/logs" -size +4M -exec truncate --size 4M {} +
+    tar -czf "$work.tar.gz" -C "$work" .
+    mv "$work.tar.gz" "$results/$name.tar.gz"
+    cp "$work/summary.txt" "$results/$name.txt"
+}
+
+# Ends all processes of the last command, and waits for that: they must not run beside the next timing.
+group="" clocks=""
+end_group() {
+    [[ -n $group ]] || return 0
+    for _ in {1..25}; do
+        kill -KILL -- "-$group" 2>/dev/null || break
+        sleep 0.2
+    done
+    group=""
+}
+trap 'end_group; [[ -z $clocks ]] || kill "$clocks" 2>/dev/null; pack' EXIT
+trap 'exit 130' INT TERM
+
+# Runs a command for the seconds that are left. `timeout` gives it a process group of its own.
+limited() {
+    timeout --kill-after 2 "$left" "$@" </dev/null >>"$log" 2>&1 &
+    group=$!
+    wait "$group" 2>/dev/null
+    local status=$?
+    end_group
+    return "$status"
+}
+
+# Fills the driver's cache, and the file cache for torch. Separate processes compile side by side even if a driver's threads do not.
+part_warm() {
+    # shellcheck disable=SC2016 # the inner shell expands it
+    limited bash -c '
+        python3 -c "import torch" &
+        printf "%s\n" f32 "f32 --dependent-launches" bf16 u8 u64 | xargs -P 5 -L 1 ./gpu-bench --prepare --dtype'
+}
+
+part_tests() {
+    local cores
+    cores=$(nproc)
+    LOGS=$work/logs/tests limited ./run-gpu.sh --no-sanitizers --jobs "$((cores > 4 ? cores - 2 : 2))"
+}
+
+bench() { # bench OPTION...: the rows go to PART.csv
+    local csv=$work/$part.csv status
+    rm -f "$csv"
+    # It ends by itself in time, and then says what is missing.
+    limited ./gpu-bench --csv "$csv" --log "$work/logs/$part-programs.log" --time-limit "$((left - 2))" "$@" "${extra[@]}"
+    status=$?
+    [[ -e $csv ]] || return 1
+    ((status == 0)) || echo "# cut short: gpu-bench ended with status $status" >>"$csv"
+    sed -i "s|^# command: .*|# command: \`./run-gpu.sh --release --only $part${extra:+ -- ${extra[*]//|/}}\`|" "$csv"
+    ! grep '^# cut short' "$csv" >>"$log"
+}
+
+# SGLang and vLLM write no keys, so we are timed without, too. The long segments come last: a peer that fails them may give up.
+both=(--peers peers --outputs pairs --outputs index)
+indexer=(--peers peers --set indexer --outputs index --lengths full-on-device --lengths mixed --options fill --options pages+fill)
+part_peers() { bench "${both[@]}" --set={peers,attention,routing,sampling,k,quick,long,streaming}; }
+part_indexer() { bench "${indexer[@]}"; }
+part_dependent() { bench "${indexer[@]}" --dependent-launches; }
+part_lengths() { bench "${both[@]}" --set ragged --lengths={uniform,short,mixed}; }
+part_options() { bench --set variants --options each; }
+part_distributions() { bench "${both[@]}" --set distributions --distribution all; }
+part_slowdowns() { bench --set variants --distribution all; }
+part_first-calls() { CUDA_CACHE_DISABLE=1 bench --first-calls --dtype f32 f32,1,256,4; }
+
+# The cost model must not be fitted to a part of the shapes.
+part_fit() {
+    rm -f "$work"/fit.{csv,partial}
+    limited ./gpu-bench --fit "$work/fit.partial" "${extra[@]}" && mv "$work"/fit.{partial,csv}
+}
+
+# Each tool watches its own process and context, and the reduced set needs little memory, so they do not disturb each other.
+part_sanitizers() {
+    # shellcheck disable=SC2016 # the inner shells expand it
+    limited bash -c 'printf "%s\n" $1 | xargs -P 4 -I{} env SANITIZERS={} LOGS="$0/{}" ./run-gpu.sh --no-tests' \
+        "$work/logs/sanitizers" "${SANITIZERS-memcheck racecheck initcheck synccheck}"
+}
+
+part_candle() { limited candle-tests/run.sh; }
+part_python() { limited python-tests/run.sh; }
+
+# The lines of a part's log that are worth a look.
+digest() {
+    grep -E '^ *[0-9]+ s  .* rows$' "$log" | sed 's/^ *//; s/  */ /g' | paste -s -d ';' | grep .
+    grep -E -e 'ratios:|^# (cut short|skipped)|wrong:|no result within|: signal|built for|^Error|panicked|run again alone' \
+        -e '^test .*FAILED|^(FAILED|SKIPPED):|^passed: .*check|[0-9]+ (passed|failed).* in [0-9.]+s( |$)' "$log" |
+        grep -v '^test result: ok' | uniq | head -n 10 | cut -c 1-200
+}
+
+{
+    echo "--$name, commit $(cat commit.txt 2>/dev/null); $(nvidia-smi --query-gpu=name,driver_version --format=csv,noheader 2>&1 | head -n 1)"
+    [[ ! -e peers/versions.txt ]] || paste -s -d ',' peers/versions.txt
+} | say
+# It shows whether the clocks were steady.
+nvidia-smi --query-gpu=timestamp,clocks.sm,clocks.mem,temperature.gpu,memory.used --format=csv --loop=10 >>"$work/logs/clocks.log" 2>&1 &
+clocks=$!
+
+failed=0 deadline=$SECONDS
+for part in "${plan[@]%=*}"; do
+    [[ ${seconds[$part]} != 0 && (-z $only || $part == warm || ,$only, == *,$part,*) ]] || continue
+    deadline=$((deadline + seconds[$part]))
+    if [[ ($part == candle || $part == python) && ! -e $part-tests/run.sh ]]; then
+        echo "$part: SKIPPED, since this folder has no $part-tests/run.sh" | say
+        continue
+    fi
+    begin=$SECONDS left=$((deadline - SECONDS > 3 ? deadline - SECONDS : 3)) log=$work/logs/$part.log
+    rm -rf "$log" "$work/logs/$part"
+    "part_$part"
+    status=$? verdict=passed
+    ((status == 0)) || verdict=FAILED failed=1
+    ((status == 0 || SECONDS - begin < left)) || verdict="OUT OF TIME"
+    {
+        echo "$part: $verdict after $((SECONDS - begin)) of $left s"
+        {
+            digest
+            # Where each of the processes stood.
+            [[ $verdict != "OUT OF TIME" || ! -d $work/logs/$part ]] || grep -rLE --exclude=tests.log '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
+                while read -r file; do echo "unfinished: ${file##*/}: $(tail -n 1 "$file" | cut -c 1-150)"; done
+        } | sed 's/^/    /'
+    } | say
+    pack
+done
+echo "$SECONDS s in all; $name.tar.gz holds the logs and the measurements" | say
+exit "$failed"
