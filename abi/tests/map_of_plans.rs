@@ -33,7 +33,7 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
 fn map_of_plans() {
     let mut map = String::from(
         "# architecture, bits of a key, segments x length, k: kernels, blocks x threads / blocks of a cluster, shared memory, workspace\n\
-         # Further lines where it differs for sorted output, or for lengths on the device.\n",
+         # Further lines where it differs for sorted output, for lengths on the device, or for ragged segments of this mean length.\n",
     );
     for (arch, multiprocessors, kib) in [(80, 108, 163), (86, 84, 99), (90, 132, 227), (120, 170, 99)] {
         let limits =
@@ -66,10 +66,21 @@ fn map_of_plans() {
                 let shape =
                     format!("sm_{arch} {} {num_segments}x{max_segment_size} {max_k}", key_width.bits());
                 writeln!(map, "{shape}: {plain}").unwrap();
+                let ragged = Demand {
+                    is_known: false,
+                    mean_length: Some(max_segment_size),
+                    ..Demand::rows(
+                        key_width,
+                        num_segments,
+                        (num_segments * max_segment_size).min(1 << 30),
+                        max_k,
+                    )
+                };
                 let others = [
                     ("sorted", sorted.clone(), &plain),
                     ("lengths", of(false, false), &plain),
                     ("sorted lengths", of(true, false), &sorted),
+                    ("ragged", launch(&planner, &ragged), &plain),
                 ];
                 for (name, launch, _) in others.iter().filter(|(_, launch, usual)| launch != *usual) {
                     writeln!(map, "{shape} {name}: {launch}").unwrap();

@@ -103,7 +103,7 @@ fn every_launch_is_checked_once_for_the_fit() {
 
     // Blocks with all their shared memory and with half of it, whichever the cost model prefers.
     let text = benchmark(&["--fit", file.to_str().unwrap(), "u64,9,16400,5000"]);
-    for launch in ["cluster-w1-s9", "cluster-w1-s5"] {
+    for launch in ["cluster-radix-w1-s9", "cluster-radix-w1-s5"] {
         assert!(text.contains(&format!("# choice {launch}\n")), "{text}");
     }
 }

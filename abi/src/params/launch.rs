@@ -4,7 +4,7 @@
 pub struct LaunchParams {
     /// Device address of the kernel's part of the workspace, aligned to 16 bytes.
     pub workspace: u64,
-    /// Groups of blocks: one for each segment, unless they go on with further segments.
+    /// Groups of blocks: one for each segment.
     pub groups: u32,
     /// Blocks of a group, at least 1.
     pub members: u32,

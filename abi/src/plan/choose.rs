@@ -12,6 +12,9 @@ const WARP_MAX_K: u32 = 128;
 /// The largest k for which small blocks are faster than clusters, if segments are many. With 2,048 they were slower.
 const SMALL_BLOCKS_MAX_K: u64 = 512;
 
+/// The clusters that hold all keys, in the order in which they are tried.
+const HELD: [Family; 3] = [Family::HeldClusterShort, Family::HeldCluster, Family::HeldClusterLong];
+
 /// What the choice depends on, beside the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Planner {
@@ -118,18 +121,13 @@ impl Planner {
             Backend::Grid => by_grid(longer)?,
             Backend::Cluster => {
                 let clusters = by_clusters(longer)?;
-                // No kernel was faster than these two, and a portable launch is one of clusters.
-                let is_settled =
-                    matches!(clusters.launch.family, Family::HeldClusterShort | Family::HeldCluster);
+                // No kernel was faster than clusters that hold all keys, and a portable launch is one of clusters.
+                let is_settled = HELD.contains(&clusters.launch.family);
                 if !is_free || is_settled || self.policy.sizing == ClusterSizing::Portable {
                     return Ok(clusters);
                 }
                 let grid = by_grid("expected to be faster than clusters")?;
-                if self.is_faster(&grid, &clusters.launch) {
-                    clusters.or_faster(grid, workspace)
-                } else {
-                    clusters
-                }
+                if self.is_faster(&grid) { clusters.or_faster(grid, workspace) } else { clusters }
             }
         })
     }
@@ -186,8 +184,7 @@ impl Planner {
                 || self.policy.forced_width.is_some()
                 || radix.ok().and_then(|radix| radix.time).is_none_or(|time| sampled.time <= Some(time))
         };
-        let held = [Family::HeldClusterShort, Family::HeldCluster, Family::HeldClusterLong];
-        let gathering = held
+        let gathering = HELD
             .iter()
             .filter(|_| self.policy.forced_width.is_none())
             .find_map(|family| family.launch(self, demand));
@@ -209,15 +206,13 @@ impl Planner {
     }
 
     /// Whether the grid's launch is faster than that of clusters. If both are about equal, clusters win, since they need no workspace.
-    fn is_faster(&self, Choice { launch: grid, demand, .. }: &Choice, clusters: &Launch) -> bool {
+    fn is_faster(&self, Choice { launch: grid, demand, .. }: &Choice) -> bool {
         let time = |family: Family| family.launch(self, demand).and_then(|launch| launch.time);
         let sampled = time(Family::SampledCluster);
         if grid.family == Family::SampledBlock && sampled.is_some() && demand.max_k <= SMALL_BLOCKS_MAX_K {
             return true;
         }
-        // Clusters that hold all keys have no estimate. Only more blocks that do the same were faster.
-        (grid.family == Family::HeldWorkspace || clusters.family != Family::HeldClusterLong)
-            && sampled.is_none_or(|sampled| grid.time < Some(sampled))
+        sampled.is_none_or(|sampled| grid.time < Some(sampled))
             && grid.time.is_some_and(|grid| Some(grid + grid / 20) < time(Family::ClusterRadix))
     }
 

@@ -40,6 +40,8 @@ pub struct Demand {
     pub sorts: bool,
     /// Whether the host knows every length and k. Otherwise the numbers above are upper bounds.
     pub is_known: bool,
+    /// The mean length, if the host knows no other: that of ragged segments.
+    pub mean_length: Option<u64>,
 }
 
 impl Demand {
@@ -53,6 +55,7 @@ impl Demand {
             max_k,
             sorts: false,
             is_known: true,
+            mean_length: None,
         }
     }
 
@@ -91,6 +94,12 @@ impl Demand {
     /// Whether all forms of the kernels are compiled for its keys. Those of 8 and 64 bits are rare, and have one.
     pub(super) const fn has_all_forms(&self) -> bool {
         matches!(self.key_width, KeyWidth::W16 | KeyWidth::W32)
+    }
+
+    /// The length that launches are sized and estimated for, if they serve longer segments, too.
+    pub(super) fn usual_len(&self) -> u32 {
+        self.mean_length
+            .map_or(self.len(), |mean| mean.saturating_mul(4).max(1 << 15).min(self.len().into()) as u32)
     }
 
     pub(super) const fn len(&self) -> u32 {

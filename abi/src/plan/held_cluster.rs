@@ -31,8 +31,8 @@ fn of(family: Family, tile: RegisterTile, planner: &Planner, demand: &Demand) ->
     };
     let runs_at_once = |width: &u32| {
         // Each block has a multiprocessor to itself. A cluster lies within one part of the device, which has an even number of them, so that some
-        // are left over by wider ones.
-        let left_over = if *width > 2 { limits.multiprocessors / 10 } else { 0 };
+        // are left over by wider ones: an H200 runs 30 of four blocks, and 15 of eight.
+        let left_over = if *width > 2 { limits.multiprocessors / 11 } else { 0 };
         let blocks =
             if policy.forced_width.is_some() { i32::MAX as u32 } else { limits.multiprocessors - left_over };
         demand.num_segments.saturating_mul(u64::from(*width)) <= blocks.into()
@@ -84,15 +84,15 @@ mod tests {
         // More blocks than hold the keys, so that each has fewer of the k best, if there is room for them.
         assert_eq!([64, 2048].map(|k| width(&policy, 1, 32_768, k)), [Some(2), Some(8)]);
         assert_eq!(
-            [14, 15, 66, 67].map(|segments| width(&policy, segments, 32_768, 2048)),
+            [15, 16, 66, 67].map(|segments| width(&policy, segments, 32_768, 2048)),
             [Some(8), Some(2), Some(2), None]
         );
-        assert_eq!([14, 15].map(|segments| width(&policy, segments, 131_072, 64)), [Some(8), None]);
+        assert_eq!([15, 16].map(|segments| width(&policy, segments, 131_072, 64)), [Some(8), None]);
         assert_eq!([131_072, 131_073].map(|size| width(&policy, 1, size, 64)), [Some(8), None]);
         // Few keys for each thread, where clusters of eight blocks all run at once.
         let short = |segments, size| of(&policy, tile.quartered(), segments, size, 64);
         assert_eq!(
-            [(14, 32_768), (15, 32_768), (1, 32_769)].map(|(segments, size)| short(segments, size)),
+            [(15, 32_768), (16, 32_768), (1, 32_769)].map(|(segments, size)| short(segments, size)),
             [Some(8), None, None]
         );
         let long = |segments, size, k| of(&policy, tile.doubled(), segments, size, k);

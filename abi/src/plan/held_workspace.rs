@@ -34,7 +34,7 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
             blocks,
             GridTileWorkspace::ROW_LEN,
         ) * u64::from(segments),
-        time: Some(limits.costs.grid_tile),
+        time: Some(limits.costs.held_workspace),
         ..Launch::of(
             Family::HeldWorkspace,
             kernel_for!(demand.key_width, "held_workspace"),

@@ -6,7 +6,8 @@ use crate::policy::{ClusterFilter, ClusterLists};
 
 /// The width that takes the least time by estimate. None if a block cannot sort so many items, or if its shared memory is too small.
 pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let (Planner { policy, limits, .. }, k, len) = (planner, demand.items(), demand.len());
+    let (Planner { policy, limits, .. }, k, len) =
+        (planner, demand.items(), demand.usual_len().max(demand.items()));
     let widest = planner.gathering_width(demand).filter(|_| demand.sorted() <= ClusterFilter::SORTS_UP_TO)?;
     let launch = |width: u32| {
         let candidates = ClusterFilter::row_len(demand.key_width, k, len, width);
@@ -41,7 +42,7 @@ fn time(width: u32, demand: &Demand, limits: &DeviceLimits) -> u64 {
         u64::try_from(all / u128::from(divisor * multiprocessors)).unwrap_or(u64::MAX)
     };
     let (segments, bytes) =
-        (demand.num_segments, u64::from(demand.len()) * u64::from(demand.key_width.bytes()));
+        (demand.num_segments, u64::from(demand.usual_len()) * u64::from(demand.key_width.bytes()));
     let blocks = segments.saturating_mul(width.into());
     let mebibyte = if blocks > multiprocessors { mebibyte.sharing } else { mebibyte.alone };
     let reading = busiest(mebibyte.saturating_mul(bytes), u64::from(width) << 20, blocks);

@@ -16,20 +16,16 @@ pub(super) fn cooperative(planner: &Planner, demand: &Demand) -> Option<Launch> 
     Some(launch(GridPolicy::DEFAULT, demand, &planner.limits))
 }
 
-/// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys. Under [`GridPolicy::BATCH`] each block works on
-/// segments of its own.
+/// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys. Under [`GridPolicy::BATCH`] each segment has one block.
 ///
 /// A block has room for as many candidates as a sample is expected to leave of the longest segment, with a margin, or for as many as shared
 /// memory holds. Then the last block that finishes a segment can take all of them.
 #[must_use]
 fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch {
-    let (word, len) = (word_bytes(demand.key_width), demand.len());
+    let (word, len) = (word_bytes(demand.key_width), demand.usual_len().max(demand.items()));
     let (k, sorted) = (demand.items(), demand.sorted());
-    let multiprocessors = arith::max(limits.multiprocessors as u64, 1) as u32;
-    let blocks = multiprocessors * policy.blocks_per_multiprocessor();
     // Segments beyond the limit of a launch would have more output than a GPU has memory.
-    let most = if policy.is_batch() { blocks } else { i32::MAX as u32 };
-    let groups = arith::max(arith::min(demand.num_segments, most as u64), 1) as u32;
+    let groups = demand.num_segments.clamp(1, i32::MAX as u64) as u32;
     let members = if policy.is_batch() {
         1
     } else {
@@ -58,12 +54,14 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
         policy.threads,
         GridMemory::of(policy, word, candidates, listed).bytes,
     );
+    // Up to half of what a block keeps room for is a margin.
+    let overflows = (kept / 2).max(k.into()) > u64::from(candidates) * u64::from(members);
     let workspace = GridWorkspace::of(policy, word, groups, members, candidates);
     Launch {
         is_cooperative: members > 1,
         workspace_bytes: workspace.bytes(),
         zeroed_bytes: workspace.zeroed_bytes(),
-        time: Some(time(demand, limits)),
+        time: Some(time(demand, limits, overflows)),
         ..Launch::of(
             family,
             kernel,
@@ -80,10 +78,11 @@ const fn room(policy: GridPolicy, word_bytes: u32, listed: u32, limits: &DeviceL
     (limits.smem_per_block_optin_bytes.saturating_sub(without) / if word_bytes > 4 { 12 } else { 8 }) as u64
 }
 
-/// What a launch takes by estimate, in nanoseconds.
-const fn time(demand: &Demand, limits: &DeviceLimits) -> u64 {
-    let CostModel { grid_wave, grid_kib, grid_kilo_item, .. } = limits.costs;
-    let kib = arith::div_ceil(demand.len() as u64 * demand.key_width.bytes() as u64, 1024);
+/// What a launch takes by estimate, in nanoseconds. It `overflows` if the blocks have no room for their candidates.
+fn time(demand: &Demand, limits: &DeviceLimits, overflows: bool) -> u64 {
+    let CostModel { grid_wave, grid_kib, grid_kilo_item, grid_overflow_kib, .. } = limits.costs;
+    let grid_kib = if overflows { grid_kib + grid_overflow_kib } else { grid_kib };
+    let kib = arith::div_ceil(u64::from(demand.usual_len()) * demand.key_width.bytes() as u64, 1024);
     let kilo_items = arith::min(demand.max_k, demand.len() as u64) / 1024;
     let multiprocessors = arith::max(limits.multiprocessors as u64, 1);
     let segments = arith::max(demand.num_segments, 1);
@@ -117,9 +116,8 @@ pub(super) mod tests {
         assert_eq!((room(1 << 17, 1), room(1000, 10), room(10, 1)), (4096, 1000, 256));
     }
 
-    /// Only the small blocks go on with further segments.
     #[test]
-    fn large_blocks_select_from_one_segment() {
+    fn each_segment_has_a_group() {
         let blocks = |policy, segments| {
             let plan = launch(policy, &demand(segments, 1 << 20, 2048, true), &DeviceLimits::H200);
             (plan.params.groups, plan.params.members)
@@ -128,7 +126,7 @@ pub(super) mod tests {
             [3, 67, 5000].map(|segments| blocks(GridPolicy::DEFAULT, segments)),
             [(3, 44), (67, 1), (5000, 1)]
         );
-        assert_eq!(blocks(GridPolicy::BATCH, 5000), (528, 1));
+        assert_eq!(blocks(GridPolicy::BATCH, 5000), (5000, 1));
     }
 
     /// With 99 KiB a list of 4,096 items would leave room for fewer than 4,096 candidates, so that every segment would be read again.

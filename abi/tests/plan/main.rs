@@ -90,6 +90,7 @@ fn the_default_policy_on_every_device() {
                                 loads,
                                 max_k,
                                 sorts,
+                                mean_length: None,
                                 is_known: true,
                             };
                             agrees(device, &ClusterPolicy::DEFAULT, &demand);
@@ -158,7 +159,7 @@ proptest! {
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
-        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, is_known: true });
+        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, is_known: true });
     }
 }
 
@@ -174,6 +175,7 @@ fn the_longest_segment_fits_but_a_shorter_one_does_not() {
         loads: Loads::Bulk,
         max_k: 0,
         sorts: false,
+        mean_length: None,
         is_known: true,
     };
     agrees(&DEVICES[0], &policy, &demand);
@@ -188,6 +190,7 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
         loads: Loads::Bulk,
         max_k: 64,
         sorts: false,
+        mean_length: None,
         is_known: true,
     };
     let plan = plan(&DEVICES[device], policy, &demand).unwrap();
@@ -234,6 +237,7 @@ fn what_was_measured() {
             loads: Loads::Bulk,
             max_k,
             sorts: false,
+            mean_length: None,
             is_known: true,
         };
         // What that device's driver answers, where a multiprocessor has room for one block and for two.
@@ -299,6 +303,7 @@ fn grids_have_an_end() {
         loads: Loads::Bulk,
         max_k: 64,
         sorts: false,
+        mean_length: None,
         is_known: true,
     };
     // A device that launches one width only.
@@ -327,6 +332,7 @@ fn no_plan() {
         loads: Loads::Plain,
         max_k: 5,
         sorts: false,
+        mean_length: None,
         is_known: true,
     };
     let policy = ClusterPolicy::DEFAULT;

@@ -2,7 +2,7 @@
 
 use super::Group;
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block};
+use crate::arch::{Scalar, block, opaque};
 use crate::primitives::extremes::extremes_words;
 use crate::primitives::{Bucket, clear, find_bucket, find_bucket_scratch};
 use cluster_topk_abi::policy::GridMemory;
@@ -25,6 +25,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Block<THREADS, BUCKETS> {
     /// # Safety
     ///
     /// The launch provides `memory`.
+    #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
         const { assert!(THREADS.is_power_of_two() && BUCKETS.is_power_of_two()) };
         // SAFETY: the caller's promise.
@@ -36,7 +37,15 @@ impl<const THREADS: u32, const BUCKETS: u32> Block<THREADS, BUCKETS> {
         Self { words, scratch, histogram, scratch_start: memory.scratch }
     }
 
+    /// The scratch, for a step that rarely runs: the compiler does not compute its addresses in advance.
+    #[inline(always)]
+    pub(crate) fn late_scratch(&self) -> Shared<u32> {
+        // SAFETY: the promise made with the memory.
+        unsafe { Shared::carve(opaque(self.scratch_start), self.scratch.len()) }
+    }
+
     /// The scratch, for [`block_extremes`](crate::primitives::extremes::block_extremes) of the keys that the memory is for.
+    #[inline(always)]
     pub(crate) fn extremes<W: Scalar>(&self) -> Shared<W> {
         // SAFETY: the promise made with the memory.
         unsafe { Shared::carve(self.scratch_start, const { extremes_words(THREADS) }) }
@@ -44,30 +53,37 @@ impl<const THREADS: u32, const BUCKETS: u32> Block<THREADS, BUCKETS> {
 }
 
 impl<const THREADS: u32, const BUCKETS: u32> Group for Block<THREADS, BUCKETS> {
+    #[inline(always)]
     fn rank(&self) -> u32 {
         0
     }
 
+    #[inline(always)]
     fn size(&self) -> u32 {
         1
     }
 
+    #[inline(always)]
     fn buckets(&self) -> u32 {
         BUCKETS
     }
 
+    #[inline(always)]
     fn count(&self, bucket: u32) {
         self.histogram.add(bucket, 1);
     }
 
+    #[inline(always)]
     unsafe fn clear(&self) {
         clear::<THREADS, BUCKETS>(self.histogram);
         // SAFETY: the caller's promise.
         unsafe { block::sync() };
     }
 
+    #[inline(always)]
     unsafe fn sum(&mut self) {}
 
+    #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> Bucket {
         // SAFETY: the caller's promise.
         unsafe { block::sync() };
@@ -75,6 +91,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Block<THREADS, BUCKETS> {
         unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
     }
 
+    #[inline(always)]
     unsafe fn claim(&mut self, _: u32) -> u32 {
         0
     }

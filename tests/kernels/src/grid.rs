@@ -11,7 +11,7 @@ use cluster_topk_device::sort::grid as sort_grid;
 pub struct Agent {
     /// Threads and buckets.
     pub policy: GridPolicy,
-    /// Whether its groups are single blocks, which go on with further segments.
+    /// Whether its groups are single blocks.
     pub is_single: bool,
     kernels: [unsafe fn(&KernelParams); 4],
 }

@@ -23,22 +23,16 @@ use rand::RngExt;
 /// How the agent is launched.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
-    /// Groups of an agent that goes on with further segments. The others have one for each segment.
-    pub(crate) groups: u32,
     pub(crate) members: u32,
     /// Candidates of a block, beyond one for each thread.
     pub(crate) candidates: u32,
 }
 
 impl Shape {
-    /// One at random: from a single block to a few groups of several.
+    /// One at random: from a single block to several.
     pub(crate) fn random(seed: u64) -> Self {
         let rng = &mut rng(seed ^ 0x9d1d);
-        Self {
-            groups: pick(rng, &[1, 1, 2, 3]),
-            members: pick(rng, &[1, 2, 3, 5, 8]),
-            candidates: pick(rng, &[0, 7, 100, 1000]),
-        }
+        Self { members: pick(rng, &[1, 2, 3, 5, 8]), candidates: pick(rng, &[0, 7, 100, 1000]) }
     }
 }
 
@@ -70,9 +64,9 @@ impl Emulated {
         prepared: &mut Prepared,
     ) -> (unsafe fn(&KernelParams), Launch, KernelParams) {
         let Agent { policy, .. } = self.agent;
-        let (Shape { groups, members, candidates }, word) = (self.shape, size_of::<K>().max(4) as u32);
+        let (Shape { members, candidates }, word) = (self.shape, size_of::<K>().max(4) as u32);
         let (groups, members) =
-            if self.agent.is_single { (groups, 1) } else { (prepared.params.num_segments, members) };
+            (prepared.params.num_segments, if self.agent.is_single { 1 } else { members });
         let items = prepared.max_k.min(prepared.max_size) as u32;
         let sorted = if prepared.params.flags.contains(Flags::SORTED) { items } else { 0 };
         assert!(sorted <= policy.order().capacity(), "{sorted} items");
@@ -171,7 +165,7 @@ fn sampled_together<K: TestKey>(seeds: core::ops::Range<u64>) {
             ..Request::single(pick(rng, &[1, 3, 9, 30]))
         };
         let members = 2 * GridPolicy::SAMPLING_TOGETHER + seed as u32 % 7;
-        let shape = Shape { groups: 1, members, candidates: pick(rng, &[100, 1000]) };
+        let shape = Shape { members, candidates: pick(rng, &[100, 1000]) };
         let runner = Emulated { agent: &AGENTS[0], shape, schedule: Schedule::nth(seed) };
         harness::run(&runner, &request, &keys);
     }
@@ -220,13 +214,14 @@ fn as_planned<K: TestKey>(
             max_k: k as u64,
             sorts: order != Order::Unsorted,
             is_known: true,
+            mean_length: None,
         };
         let family = if agent.is_single { Family::SampledBlock } else { Family::SampledCooperative };
         let plan = family.launch(&Planner { limits, ..Planner::H200 }, &demand).unwrap();
         let LaunchParams { groups, members, candidates, .. } = plan.params;
         assert_eq!(plan.shape.threads, agent.policy.threads);
         assert_eq!((groups, members > 1), (num_segments, num_segments == 1), "{plan:?}");
-        let shape = Shape { groups: 1, members, candidates: candidates - agent.policy.threads };
+        let shape = Shape { members, candidates: candidates - agent.policy.threads };
         harness::run(&Emulated { agent, shape, schedule: Schedule::nth(seed) }, &request, &keys);
     }
 }
@@ -255,11 +250,8 @@ fn a_launch_that_promises_nothing_is_refused() {
     let mut out = Outputs::canaries(&request, Layout::of(&request, keys.len()).elements);
     let values = values_for(&request, keys.len());
     let schedule = Schedule::nth(1);
-    let runner = |members| Emulated {
-        agent: &AGENTS[0],
-        shape: Shape { groups: 1, members, candidates: 100 },
-        schedule,
-    };
+    let runner =
+        |members| Emulated { agent: &AGENTS[0], shape: Shape { members, candidates: 100 }, schedule };
     let inputs = Inputs { keys: &keys, values: &values };
     let fault = runner(3).launch(schedule.into(), &request, inputs, &mut out).unwrap_err();
     assert_eq!(fault.rule, Rule::NotCooperative, "{fault}");

@@ -237,7 +237,7 @@ fn by_grid<K: cluster_topk_tests::key::TestKey>(
     let options = Options { mutation, ..grid::cooperative(Schedule::nth(seed)) };
     // A single block whose candidates overflow sorts items that its other warps have stored.
     let members = if seed % 24 == 6 { 1 } else { 3 };
-    let shape = grid::Shape { groups: 1, members, candidates: [0, 100, 2000][seed as usize % 3] };
+    let shape = grid::Shape { members, candidates: [0, 100, 2000][seed as usize % 3] };
     let emulated = grid::Emulated { agent, shape, schedule: options.schedule };
     judge(&request, &keys, |inputs, out| emulated.launch(options, &request, inputs, out))
 }

@@ -51,6 +51,7 @@ impl Planned {
             loads: Loads::of_stride(params.key_element_stride),
             max_k: prepared.max_k,
             sorts: false,
+            mean_length: None,
             is_known: true,
         };
         let device = ComputeCapability::new(9, 0).limits().expect("the table has it");

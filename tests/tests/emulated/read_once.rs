@@ -50,10 +50,11 @@ fn by_small_blocks<K: TestKey>(len: usize, k: usize) {
         loads: Loads::Bulk,
         max_k: k as u64,
         sorts: true,
+        mean_length: None,
         is_known: true,
     };
     let plan = Family::SampledBlock.launch(&Planner::H200, &demand).unwrap();
-    let shape = grid::Shape { groups: 1, members: 1, candidates: plan.block_keys - plan.shape.threads };
+    let shape = grid::Shape { members: 1, candidates: plan.block_keys - plan.shape.threads };
     let runner = grid::Emulated { agent: &grid::BATCH, shape, schedule: Schedule::nth(1) };
     reads_once::<K>(len, k, |request, keys| {
         judge(request, keys, |inputs, out| runner.launch(runner.schedule.into(), request, inputs, out))
@@ -77,7 +78,7 @@ fn small_blocks() {
 /// So many blocks take the sample together.
 #[test]
 fn many_blocks() {
-    let shape = grid::Shape { groups: 1, members: GridPolicy::SAMPLING_TOGETHER, candidates: 8000 };
+    let shape = grid::Shape { members: GridPolicy::SAMPLING_TOGETHER, candidates: 8000 };
     let runner = grid::Emulated { agent: &grid::AGENTS[1], shape, schedule: Schedule::nth(1) };
     reads_once::<f32>(1 << 18, 3, |request, keys| {
         let options = grid::cooperative(runner.schedule);

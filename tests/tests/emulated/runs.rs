@@ -46,7 +46,7 @@ fn clusters_that_read_once() {
 fn grids() {
     every_width(8000, |seed| grid::Emulated {
         agent: &grid::AGENTS[0],
-        shape: grid::Shape { groups: 1, members: 1 + seed as u32 % 3, candidates: 1000 },
+        shape: grid::Shape { members: 1 + seed as u32 % 3, candidates: 1000 },
         schedule: Schedule::nth(seed),
     });
 }

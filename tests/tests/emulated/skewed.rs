@@ -70,7 +70,7 @@ fn grids<K: TestKey>(seed: u64) {
     let mut lengths = 2000..12_000;
     if rng.random_bool(0.1) {
         // These blocks take the sample together.
-        (shape.groups, shape.members, lengths) = (1, 2 * GridPolicy::SAMPLING_TOGETHER, 20_000..40_000);
+        (shape.members, lengths) = (2 * GridPolicy::SAMPLING_TOGETHER, 20_000..40_000);
     }
     let runner = grid::Emulated { agent, shape, schedule: Schedule::nth(seed) };
     run::<K>(&runner, agent.policy.order(), seed, length(seed, lengths));

@@ -16,9 +16,10 @@ pub(super) const MODEL: CostModel = CostModel {
     unit: 100,
     grid_wave: 16002,
     grid_kib: 32,
-    grid_kilo_item: 8521,
-    grid_tile: 13500,
-    prefilter: PrefilterCosts { fixed: 1000000, kilo_item: 3000, mebibyte: 40000 },
+    grid_kilo_item: 6872,
+    grid_overflow_kib: 169,
+    held_workspace: 10200,
+    prefilter: PrefilterCosts { fixed: 1000000000, kilo_item: 3000, mebibyte: 40000 },
     filter: FilterCosts {
         fixed: 8636,
         doubling: 249,

@@ -29,8 +29,10 @@ pub struct CostModel {
     pub grid_kib: u64,
     /// What each 1,024 selected items of a segment add.
     pub grid_kilo_item: u64,
+    /// What each KiB of a block adds if its candidates overflow, so that every pass reads all keys.
+    pub grid_overflow_kib: u64,
     /// A call of the grid backend whose blocks hold all keys in registers, in nanoseconds.
-    pub grid_tile: u64,
+    pub held_workspace: u64,
     /// The grid kernel whose blocks prefilter their keys. Without measurements its fixed cost is so high that it is not chosen.
     pub prefilter: PrefilterCosts,
     /// The clusters that read the keys once.
@@ -87,7 +89,8 @@ impl CostModel {
             grid_wave,
             grid_kib,
             grid_kilo_item,
-            grid_tile,
+            grid_overflow_kib,
+            held_workspace,
             prefilter,
             filter: FilterCosts { fixed, doubling, kilo_item, mebibyte },
         } = self;
@@ -98,7 +101,8 @@ impl CostModel {
             grid_wave,
             grid_kib,
             grid_kilo_item,
-            grid_tile,
+            grid_overflow_kib,
+            held_workspace,
             fixed,
             doubling,
             kilo_item,

@@ -7,7 +7,7 @@ use super::deliver::workspace::Lists;
 use super::deliver::{Deliver, Header};
 use super::find::delegates::find;
 use super::finish::{BUCKETS, finish};
-use super::prologue::Member;
+use super::prologue::{Member, segment_or_return};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, thread};
 use crate::group::Grid;
@@ -31,11 +31,12 @@ const HELD: usize = 12;
 /// Launched for both steps in turn, as [`cooperative::run`] is, and with the same parameters; only the second launch needs to be cooperative, and nothing needs to
 /// be zero. There is a group of 2 to `THREADS` blocks for each segment. [`LaunchParams::listed`] is at least k, and [`LaunchParams::candidates`] at least the
 /// delegates of a block. Behind the [`GridWorkspace`] lie [`Prefilter::segment_bytes`] for each segment.
+#[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let LaunchParams { workspace, groups, members, candidates, listed, step, .. } = &params.launch;
     let member = Member::of_grid(*members);
     // SAFETY: the caller's promise, here and below.
-    let Some(segment) = (unsafe { member.begin::<K, THREADS>(params, *step == Step::Find) }) else { return };
+    let segment = unsafe { segment_or_return!(member, params, *step == Step::Find) };
     let (word, policy) = (<K::Ordered as Scalar>::BYTES, GridPolicy { threads: THREADS, buckets: BUCKETS });
     let (layout, memory) = (
         GridWorkspace::of(policy, word, *groups, member.size, *candidates),
@@ -68,6 +69,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
 /// # Safety
 ///
 /// As for [`run`]; all threads of the leader call it together, after the first launch.
+#[inline(always)]
 unsafe fn select<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     lists: &Lists<K::Ordered>,

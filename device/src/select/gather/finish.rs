@@ -32,6 +32,7 @@ pub(super) fn holds_candidates<K: Key>(segment: &Segment<'_, K>, blocks: u32, ro
 ///
 /// All `THREADS` threads of the block call it together, after the last write to the candidates, which all or none of them have, and with the same
 /// kind of coverage. The launch provides the shared memory of [`RegisterTile::selection_memory`] at the front, which nobody else uses.
+#[inline(always)]
 pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     segment: &Segment<'_, K>,
     mut candidates: Option<impl Source<K::Ordered>>,
@@ -77,7 +78,7 @@ pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     let sorted = if call.flags.contains(Flags::SORTED) { listed } else { 0 };
     // SAFETY: the launch provides the memory.
     let sort = unsafe { SortBuffer::<K::Ordered, THREADS, SORTED>::carve(memory.order, sorted) };
-    let scratch = group.scratch;
+    let scratch = group.late_scratch();
     let store = |place, ordered, index| sort.set_or_write(segment, key_order, (place, ordered, index));
     // SAFETY: the caller's promise, here and below.
     unsafe { scatter::<_, _, _, THREADS>(&mut group, &source, scratch, (cutoff, preference), store) };

@@ -4,7 +4,7 @@ use super::deliver::Deliver;
 use super::deliver::cluster::Lists;
 use super::find::held::find;
 use super::finish::{finish, holds_candidates};
-use super::prologue::Member;
+use super::prologue::{Member, segment_or_return};
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
 use crate::primitives::ordered_key::Key;
@@ -21,12 +21,13 @@ use cluster_topk_abi::policy::{ClusterLists, SegmentLines};
 /// `GROUPS` divides `ITEMS`. Launched with one cluster per segment, whose blocks hold the longest one, and blocks of `THREADS` threads; the width and
 /// `THREADS` are powers of two, `THREADS` at least 32. The launch provides the shared memory of [`ClusterLists::of_tile`] as `params.launch` says, for at
 /// least k selected items. `params` describes live device memory.
+#[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
 ) {
     let member = Member::of_cluster();
     // SAFETY: the caller's promise, here and below.
-    let Some(segment) = (unsafe { member.begin::<K, THREADS>(params, true) }) else { return };
+    let segment = unsafe { segment_or_return!(member, params, true) };
     let lines = SegmentLines::of(segment.len(), member.rank, member.size);
     if lines.keys == 0 {
         // The cluster barrier does not wait for threads that have exited, and no other block uses this one's memory.

@@ -5,7 +5,7 @@ use super::deliver::Deliver;
 use super::deliver::workspace::Lists;
 use super::find::held::find;
 use super::finish::{finish, holds_candidates};
-use super::prologue::Member;
+use super::prologue::{Member, segment_or_return};
 use crate::arch::begin_stage;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::ordered_key::{Key, OrderedKey};
@@ -39,7 +39,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     if *step == Step::Find {
         let member = Member::of_grid(*members);
         // SAFETY: the caller's promise, here and below.
-        let Some(segment) = (unsafe { member.begin::<K, THREADS>(params, false) }) else { return };
+        let segment = unsafe { segment_or_return!(member, params, false) };
         let lines = SegmentLines::of(segment.len(), member.rank, member.size);
         if lines.keys > 0 {
             // SAFETY: as above.
@@ -55,7 +55,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     }
     let leader = Member::of_grid(1);
     // SAFETY: the caller's promise, here and below.
-    let Some(segment) = (unsafe { leader.begin::<K, THREADS>(params, true) }) else { return };
+    let segment = unsafe { segment_or_return!(leader, params, true) };
     begin_stage!("load candidates");
     // SAFETY: as above.
     let lists = unsafe { Lists::at(*workspace, Member { size: *members, ..leader }, ROOM) };

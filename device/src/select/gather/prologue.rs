@@ -20,35 +20,52 @@ pub(super) struct Member {
 impl Member {
     /// This block, if groups are clusters whose width is a power of two. That saves a division.
     #[cfg(feature = "cluster")]
+    #[inline(always)]
     pub(super) fn of_cluster() -> Self {
         let log_width = cluster::width().trailing_zeros();
         Self { number: thread::block_index() >> log_width, rank: cluster::rank(), size: 1 << log_width }
     }
 
     /// This block, if groups are `size` consecutive blocks.
+    #[inline(always)]
     pub(super) fn of_grid(size: u32) -> Self {
         let size = size.max(1);
         Self { number: thread::block_index() / size, rank: thread::block_index() % size, size }
     }
 
-    /// Its segment, unless there is none or nothing is to be selected. If the block `fills`, it does its part of filling the output row.
+    /// Its segment. If the block `fills`, it does its part of filling the output row.
     ///
     /// # Safety
     ///
     /// `params` describes live device memory. Blocks have `THREADS` threads.
-    pub(super) unsafe fn begin<K: Key, const THREADS: u32>(
+    #[inline(always)]
+    pub(super) unsafe fn segment<K: Key, const THREADS: u32>(
         self,
         params: &KernelParams,
         fills: bool,
-    ) -> Option<Segment<'_, K>> {
-        if self.number >= params.num_segments {
-            return None;
-        }
+    ) -> Segment<'_, K> {
         // SAFETY: the caller's promise.
         let segment = unsafe { Segment::of(params, self.number.into()) };
         if fills {
             segment.fill(self.rank * THREADS + thread::index(), self.size * THREADS);
         }
-        (segment.selected() > 0).then_some(segment)
+        segment
     }
 }
+
+/// [`Member::segment`]. Returns from the function if there is none, or if nothing is to be selected.
+///
+/// An `Option` would do, but its choice between `params` and a null pointer makes the compiler copy the parameters to local memory.
+macro_rules! segment_or_return {
+    ($member:expr, $params:expr, $fills:expr) => {{
+        if $member.number >= $params.num_segments {
+            return;
+        }
+        let segment = $member.segment::<K, THREADS>($params, $fills);
+        if segment.selected() == 0 {
+            return;
+        }
+        segment
+    }};
+}
+pub(super) use segment_or_return;

@@ -4,7 +4,7 @@ use super::deliver::cluster::Lists;
 use super::deliver::{Deliver, Header};
 use super::find::sampled::find;
 use super::finish::{BUCKETS, finish};
-use super::prologue::Member;
+use super::prologue::{Member, segment_or_return};
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::group::Block;
 use crate::primitives::ordered_key::{Key, KeyOrder};
@@ -30,10 +30,11 @@ const PREFETCHED: u32 = 64 << 10;
 /// Launched with one cluster per segment and blocks of `THREADS` threads, at least 32; the width and `THREADS` are powers of two. The launch provides the
 /// shared memory of [`ClusterLists::of_filter`](cluster_topk_abi::policy::ClusterLists::of_filter) as `params.launch` says, for at least `THREADS`
 /// candidates in all and k selected items. `params` describes live device memory.
+#[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let member = Member::of_cluster();
     // SAFETY: the caller's promise, here and below: what is branched on is the same in all blocks of the cluster.
-    let Some(segment) = (unsafe { member.begin::<K, THREADS>(params, true) }) else { return };
+    let segment = unsafe { segment_or_return!(member, params, true) };
     // SAFETY: as above.
     let lists = unsafe { Lists::of(&params.launch, member) };
     if segment.len() > lists.all().1.min(const { SHORT * THREADS }) {
@@ -67,6 +68,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
 /// # Safety
 ///
 /// As for [`run`]; all threads of the cluster call it together.
+#[inline(always)]
 unsafe fn gather<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     member: Member,
@@ -101,6 +103,7 @@ unsafe fn gather<K: Key, const THREADS: u32>(
 }
 
 /// Writes all keys of a segment to the lists, one after another. All threads of the leader, if the lists have room and no other block uses them.
+#[inline(always)]
 fn take_all<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     member: Member,

@@ -133,6 +133,7 @@ impl<K: Key> Source<K::Ordered> for Sample<K> {
 /// # Safety
 ///
 /// All threads of the block call it together, and nobody else uses its memory.
+#[inline(always)]
 pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &mut Block<THREADS, BUCKETS>,
     keys: &Keys<'_, K, THREADS>,

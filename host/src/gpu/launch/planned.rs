@@ -62,6 +62,8 @@ impl Gpu {
             loads: Loads::of_stride(call.element_stride as u64),
             sorts: call.contract.is_sorted(),
             is_known: all_is_known(call),
+            mean_length: matches!(call.segments, SegmentsForm::Ragged { .. })
+                .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
             ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
         };
         Ok(Selection { shape, choice: self.planner.choose(&demand, backend, workspace).map_err(refused)? })

@@ -13,8 +13,8 @@
 mod steps;
 
 use super::find::sampled::find;
-use super::prologue::Member;
-use crate::arch::{Scalar, block, opaque};
+use super::prologue::{Member, segment_or_return};
+use crate::arch::{Scalar, opaque};
 use crate::group::{Grid, Group};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
@@ -42,29 +42,18 @@ const SHORT: u32 = 16;
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
-    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members) };
-    // SAFETY: as above; the whole group is here.
-    unsafe { worker.select(worker.group) };
+    unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members).select() };
 }
 
-/// [`run`] for groups of one block, without the code for larger ones. Each selects from one segment after another.
+/// [`run`] for groups of one block, without the code for larger ones.
 ///
 /// # Safety
 ///
-/// As for [`run`], but with any number of groups; [`LaunchParams::members`](cluster_topk_abi::params::LaunchParams::members) is 1.
+/// As for [`run`]; [`LaunchParams::members`](cluster_topk_abi::params::LaunchParams::members) is 1.
 #[inline(always)]
 pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
-    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1) };
-    let mut number = worker.group;
-    while number < params.num_segments {
-        // SAFETY: the caller's promise; the whole block is here.
-        unsafe { worker.select(number) };
-        number = number.saturating_add(params.launch.groups.max(1));
-        // Some threads may still be reading the candidates.
-        // SAFETY: as above; the trip count is the same in the whole block.
-        unsafe { block::sync() };
-    }
+    unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1).select() };
 }
 
 /// A block of the kernel: its parameters and its place in its group.
@@ -115,16 +104,16 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         (unsafe { Items::carve(memory.candidates, memory.indices, capacity) }, capacity)
     }
 
-    /// Selects from a segment.
+    /// Selects from the group's segment.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together; only once if it has several blocks.
+    /// All threads of the group call it together, once.
     #[inline(always)]
-    unsafe fn select(&mut self, number: u32) {
-        let member = Member { number, rank: self.grid.rank(), size: self.grid.size() };
+    unsafe fn select(&mut self) {
+        let member = Member { number: self.group, rank: self.grid.rank(), size: self.grid.size() };
         // SAFETY: the promise made with the parameters.
-        let Some(segment) = (unsafe { member.begin::<K, THREADS>(self.params, true) }) else { return };
+        let segment = unsafe { segment_or_return!(member, self.params, true) };
         if segment.len() <= const { SHORT * THREADS } {
             // One block alone takes less time than a barrier between several.
             if self.grid.rank() > 0 {

@@ -159,7 +159,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
                 buffer.set(place, ordered, index);
             }
         };
-        let scratch = group.block.scratch;
+        let scratch = group.block.late_scratch();
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
         unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, store) };
         if !is_sorted {

@@ -26,21 +26,25 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     ///
     /// From [`LaunchParams::selecting_bytes`] on the launch provides [`ClusterLists`] of [`LaunchParams::candidates`], which nobody else uses. The leader
     /// does not exit before all blocks that write have arrived at [`sync`](Self::sync).
+    #[inline(always)]
     pub(in super::super) unsafe fn of(launch: &'p LaunchParams, member: Member) -> Self {
         Self { launch, member, of: PhantomData }
     }
 
     /// Computed where it is used, from [`opaque`] values: otherwise the compiler computes it in advance and keeps it in registers.
+    #[inline(always)]
     fn memory(&self) -> ClusterLists {
         ClusterLists::at(opaque(self.launch.selecting_bytes), W::BYTES, self.member.size, opaque(self.room()))
     }
 
+    #[inline(always)]
     fn headers(&self) -> Shared<u64> {
         // SAFETY: the promise made with the lists.
         unsafe { Shared::carve(self.memory().headers, const { MAX_CLUSTER_WIDTH * HEADER_WORDS }) }
     }
 
     /// This block's memory for all lists, and its length.
+    #[inline(always)]
     pub(in super::super) fn all(&self) -> (Items<W, u32>, u32) {
         let (memory, len) = (self.memory(), self.room() * self.member.size);
         // SAFETY: the promise made with the lists.
@@ -48,6 +52,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     }
 
     /// This block's memory for its own list, and its length.
+    #[inline(always)]
     pub(in super::super) fn own(&self) -> (Items<W, u32>, u32) {
         (self.all().0.skip(self.member.rank * self.room()), self.room())
     }
@@ -57,6 +62,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     /// # Safety
     ///
     /// All threads of the cluster that have not exited call it, once.
+    #[inline(always)]
     pub(in super::super) unsafe fn start(&self) {
         // SAFETY: the caller's promise.
         unsafe { cluster::arrive_relaxed() };
@@ -67,6 +73,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     /// # Safety
     ///
     /// As for [`start`](Self::start), after [`Deliver::seal`].
+    #[inline(always)]
     pub(in super::super) unsafe fn sync(&self) {
         begin_stage!("barrier");
         // SAFETY: the caller's promise.
@@ -76,6 +83,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     }
 
     /// Writes the header of block `rank`. One thread, of the leader or after [`Deliver::wait`].
+    #[inline(always)]
     pub(in super::super) fn set_header(&self, rank: u32, header: Header<W>) {
         // SAFETY: the leader has started, and the promise made with the lists.
         let headers = unsafe { self.headers().at(0) };
@@ -85,12 +93,14 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     }
 
     /// The header of block `rank`. Any thread of the leader.
+    #[inline(always)]
     pub(in super::super) fn header(&self, rank: u32) -> Header<W> {
         let headers = self.headers();
         Header::of_words(core::array::from_fn(|nth| headers.load(rank * HEADER_WORDS + nth as u32)))
     }
 
     /// This thread's part of the candidates of the first `blocks` blocks. Any thread of the leader.
+    #[inline(always)]
     pub(in super::super) fn source<const THREADS: u32>(&self, blocks: u32) -> Part<W> {
         // As many threads for each list.
         let threads = THREADS >> self.member.size.trailing_zeros();
@@ -102,20 +112,24 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
 }
 
 impl<W: OrderedKey> Deliver<W> for Lists<'_, W> {
+    #[inline(always)]
     fn room(&self) -> u32 {
         self.launch.candidates
     }
 
+    #[inline(always)]
     unsafe fn wait(&self) {
         // SAFETY: the caller's promise; each thread has arrived, by `start`.
         unsafe { cluster::wait() };
     }
 
+    #[inline(always)]
     fn write(&self, at: u32, (ordered, index): (W, u32)) {
         // SAFETY: the leader has started, and the promise made with the lists.
         unsafe { self.all().0.set_in(0, self.member.rank * self.room() + at, ordered, index) };
     }
 
+    #[inline(always)]
     fn seal(&self, header: Header<W>) {
         if thread::index() == 0 {
             self.set_header(self.member.rank, header);
@@ -136,6 +150,7 @@ pub(in super::super) struct Part<W> {
 }
 
 impl<W: OrderedKey> Source<W> for Part<W> {
+    #[inline(always)]
     fn each(&self, mut each: impl FnMut(W, u32)) {
         for at in strided(self.next, self.end, self.threads) {
             each(self.candidates.ordered(at), self.candidates.index(at));

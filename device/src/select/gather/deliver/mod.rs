@@ -21,6 +21,7 @@ pub(super) trait Deliver<W> {
     /// # Safety
     ///
     /// All threads of the block call it together, once.
+    #[inline(always)]
     unsafe fn wait(&self) {}
 
     /// Writes candidate `at`: an ordered key, and its index in the segment. Any thread, after [`Self::wait`].
@@ -40,10 +41,12 @@ pub(super) struct Header<W> {
 }
 
 impl<W: OrderedKey> Header<W> {
+    #[inline(always)]
     fn words(self) -> [u64; HEADER_WORDS as usize] {
         [self.last.ordered.widen(), u64::from(self.last.preference) << 32 | u64::from(self.count)]
     }
 
+    #[inline(always)]
     fn of_words([ordered, rest]: [u64; HEADER_WORDS as usize]) -> Self {
         Self {
             last: Cutoff { ordered: W::truncate(ordered), preference: (rest >> 32) as u32 },

@@ -22,6 +22,7 @@ impl<W: OrderedKey> Lists<W> {
     /// # Safety
     ///
     /// The launch provides [`GridTileWorkspace::segment_bytes`] for each group, from a multiple of 16 on, and only that group uses them.
+    #[inline(always)]
     pub(in super::super) unsafe fn at(
         address: u64,
         Member { number, rank, size }: Member,
@@ -38,16 +39,19 @@ impl<W: OrderedKey> Lists<W> {
     }
 
     /// The list of block `rank`.
+    #[inline(always)]
     pub(in super::super) fn list(&self, rank: u32) -> Records<W> {
         self.candidates.slice(rank * self.room, self.room)
     }
 
     /// Candidate `at` of block `rank`. Any thread.
+    #[inline(always)]
     pub(in super::super) fn get(&self, rank: u32, at: u32) -> (W, u32) {
         self.candidates.get(rank * self.room + at)
     }
 
     /// The header of block `rank`. Any thread.
+    #[inline(always)]
     pub(in super::super) fn header(&self, rank: u32) -> Header<W> {
         Header::of_words(core::array::from_fn(|nth| {
             self.headers.load(u64::from(rank * HEADER_WORDS + nth as u32))
@@ -56,14 +60,17 @@ impl<W: OrderedKey> Lists<W> {
 }
 
 impl<W: OrderedKey> Deliver<W> for Lists<W> {
+    #[inline(always)]
     fn room(&self) -> u32 {
         self.room
     }
 
+    #[inline(always)]
     fn write(&self, at: u32, (ordered, index): (W, u32)) {
         self.candidates.set(self.rank * self.room + at, ordered, index);
     }
 
+    #[inline(always)]
     fn seal(&self, header: Header<W>) {
         if thread::index() == 0 {
             for (nth, word) in header.words().iter().enumerate() {

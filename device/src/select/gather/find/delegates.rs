@@ -18,6 +18,7 @@ use cluster_topk_abi::policy::{Prefilter, RegisterTile};
 ///
 /// All threads of the block call it together, for a segment that selects something. Behind the block's memory the launch provides eight bytes for each
 /// of its delegates.
+#[inline(always)]
 pub(in super::super) unsafe fn find<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     member: Member,

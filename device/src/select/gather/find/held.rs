@@ -23,6 +23,7 @@ const LISTED: u32 = 2 * BlockMemory::BUCKETS;
 ///
 /// All threads of the block call it together with the same `k`, at least 1. The lines have keys, and fit the tile. The launch provides
 /// [`BlockMemory::bytes`] of shared memory for `k` selected items.
+#[inline(always)]
 pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     segment: &Segment<'_, K>,
     lines: SegmentLines,

@@ -18,6 +18,7 @@ const COUNT: u32 = 2;
 /// # Safety
 ///
 /// As for [`filter`].
+#[inline(always)]
 pub(in super::super) unsafe fn find<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &Block<THREADS, BUCKETS>,
     keys: &Keys<'_, K, THREADS>,
