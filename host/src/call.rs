@@ -18,6 +18,10 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) k: Lowered<'i, M>,
     pub(crate) keys_out: Option<M::ViewMut<'o, K>>,
     pub(crate) payload: PayloadOut<'i, 'o, M>,
+    /// The indices before `index_map` applies. The payload is then an index of the same type, and has the same pitch and fill.
+    pub(crate) raw_indices: Option<IndexOut<'o, M>>,
+    /// How many items each segment has. It is written for every segment.
+    pub(crate) item_counts: Option<M::ViewMut<'o, u32>>,
     pub(crate) kth: KthOut<'o, K, M>,
     pub(crate) eligible: Eligible<'i, M>,
     pub(crate) index_map: IndexMap<'i, M>,
@@ -26,6 +30,8 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     /// The same for the keys, if it is not that of the other output.
     pub(crate) keys_pitch: Option<usize>,
     pub(crate) fill: Option<Fill<K>>,
+    /// Whether the rows of each output are filled up to its pitch, and not up to the segment's `k`. Without `fill` this is an error.
+    pub(crate) fills_to_pitch: bool,
     pub(crate) workspace: Option<M::ViewMut<'o, u8>>,
 }
 
@@ -47,13 +53,13 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
             keys_out: self.keys_out.as_deref_mut(),
             payload: match &mut self.payload {
                 PayloadOut::None => PayloadOut::None,
-                PayloadOut::Index(IndexOut::U32(out)) => PayloadOut::Index(IndexOut::U32(&mut **out)),
-                PayloadOut::Index(IndexOut::I32(out)) => PayloadOut::Index(IndexOut::I32(&mut **out)),
-                PayloadOut::Index(IndexOut::I64(out)) => PayloadOut::Index(IndexOut::I64(&mut **out)),
+                PayloadOut::Index(out) => PayloadOut::Index(out.reborrowed()),
                 PayloadOut::Values { width, input, output } => {
                     PayloadOut::Values { width: *width, input: *input, output: &mut **output }
                 }
             },
+            raw_indices: self.raw_indices.as_mut().map(IndexOut::reborrowed),
+            item_counts: self.item_counts.as_deref_mut(),
             kth: KthOut {
                 keys: self.kth.keys.as_deref_mut(),
                 better: self.kth.better.as_deref_mut(),
@@ -65,6 +71,7 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
     }
 
     /// The same call with the bits of all keys held as a type of the same width.
+    #[inline(always)]
     pub(crate) fn held_as<T: Key>(self) -> Call<'i, 'o, T, HostMemory> {
         debug_assert_eq!(size_of::<K>(), size_of::<T>());
         let cast = |Fill { key, value, index }| Fill { key: bytemuck::cast(key), value, index };
@@ -76,6 +83,8 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
             k: self.k,
             keys_out: self.keys_out.map(bytemuck::cast_slice_mut),
             payload: self.payload,
+            raw_indices: self.raw_indices,
+            item_counts: self.item_counts,
             kth: KthOut {
                 keys: self.kth.keys.map(bytemuck::cast_slice_mut),
                 better: self.kth.better,
@@ -86,6 +95,7 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
             pitch: self.pitch,
             keys_pitch: self.keys_pitch,
             fill: self.fill.map(cast),
+            fills_to_pitch: self.fills_to_pitch,
             workspace: self.workspace,
         }
     }
@@ -127,16 +137,33 @@ pub(crate) struct Eligible<'i, M: Memory> {
     /// Keys at its end.
     pub(crate) last: usize,
     pub(crate) nans: NanOrder,
+    /// Whether keys equal to −∞ are absent, as if the mask excluded them.
+    pub(crate) skips_negative_infinity: bool,
 }
 
 impl<M: Memory> Eligible<'_, M> {
     /// All keys, in their usual order.
-    pub(crate) const ALL: Self = Self { mask: None, first: 0, last: 0, nans: NanOrder::BySignAndPayload };
+    pub(crate) const ALL: Self = Self {
+        mask: None,
+        first: 0,
+        last: 0,
+        nans: NanOrder::BySignAndPayload,
+        skips_negative_infinity: false,
+    };
 
     /// Whether all keys of type `key` are eligible in their usual order.
     pub(crate) fn is_all(&self, key: KeyType) -> bool {
         let usual = self.nans == NanOrder::BySignAndPayload || key.nans_of_a_sign() == 0;
-        self.mask.is_none() && self.first == 0 && self.last == 0 && usual
+        self.mask.is_none() && self.first == 0 && self.last == 0 && usual && self.skipped_bits(key).is_none()
+    }
+
+    /// The bits of the keys of type `key` that are skipped, if any are.
+    pub(crate) const fn skipped_bits(&self, key: KeyType) -> Option<u64> {
+        // −∞ has all bits but those of the mantissa. Integers have no NaNs.
+        match key.nans_of_a_sign() {
+            mantissa @ 1.. if self.skips_negative_infinity => Some(key.width().mask() & !mantissa),
+            _ => None,
+        }
     }
 
     /// The keys that are always selected, as kernels have them: no segment is longer than 2^31 − 1.
@@ -181,8 +208,9 @@ pub(crate) struct Fill<K> {
 /// How the key buffer is cut into segments.
 #[derive(Clone, Copy)]
 pub(crate) enum Form<'a, M: Memory> {
-    /// Rows at a common pitch (that of the size's upper bound where none is given).
-    Rows { count: i128, size: Lowered<'a, M>, pitch: Option<usize> },
+    /// Rows at a common pitch (that of the size's upper bound where none is given). With `starts`, key `j` of row `i` is element
+    /// `i * pitch + (starts[i] + j) * element_stride`.
+    Rows { count: i128, size: Lowered<'a, M>, pitch: Option<usize>, starts: Option<IntView<'a, M>> },
     /// The lines of an array of shape [outer, length, inner] along its middle axis, with `element_stride` elements from one to the next. The
     /// length is declared to be at most `max_length`.
     Axis { outer: i128, length: i128, inner: i128, element_stride: usize, max_length: i128 },

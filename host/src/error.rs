@@ -27,8 +27,8 @@ pub use shard::{ShardError, ShardTerm};
 pub enum Error {
     /// A buffer holds fewer elements than the request may read or write.
     ///
-    /// An output needs (segments − 1) × pitch + min(`k`, longest segment) elements, with `fill_with` `k` instead of the minimum. The longest segment is
-    /// the declared one: without `max_length`, a ragged segment counts as long as the key buffer.
+    /// An output needs (segments − 1) × pitch + min(`k`, longest segment) elements, with `fill_with` `k` instead of the minimum, and with
+    /// `fill_to_pitch` segments × pitch. The longest segment is the declared one: without `max_length`, a ragged segment counts as long as the key buffer.
     #[error("{buffer} is too short: {required} elements are needed, {given} are there")]
     BufferTooShort {
         /// Which buffer.
@@ -58,7 +58,8 @@ pub enum Error {
         /// The number of keys.
         limit: u64,
     },
-    /// A segment of [`Segments::windows`](crate::Segments::windows) begins before the first key or ends beyond the last.
+    /// A segment of [`Segments::windows`](crate::Segments::windows) begins before the first key or ends beyond the last, or a row with
+    /// [`starts`](crate::Segments::starts) does not lie within its pitch.
     #[error("segment {segment} holds keys {begin} to {end}: it must lie within 0..{limit}")]
     WindowOutOfRange {
         /// Which segment.
@@ -67,7 +68,7 @@ pub enum Error {
         begin: i128,
         /// Its end.
         end: i128,
-        /// The number of keys.
+        /// The number of keys, of the buffer or of a pitch.
         limit: u64,
     },
     /// A number lies outside the bounds that were stated for it, or outside what its type allows.
@@ -305,6 +306,9 @@ pub enum Error {
         /// The driver's error name.
         code: String,
     },
+    /// [`Request::fill_to_pitch`](crate::Request::fill_to_pitch) was called, and `fill_with` was not.
+    #[error("`fill_to_pitch` has nothing to fill the rows with: call `fill_with`, too")]
+    FillMissing,
 }
 
 /// Why a pool of threads could not be started. Two are equal if they read the same.
@@ -372,6 +376,16 @@ names! {
         Experts = "the output of experts",
         /// Their weights.
         Weights = "the output of weights",
+        /// The first key of each row.
+        Starts = "the buffer of row starts",
+        /// Which row of the mask each segment has.
+        MaskRowMap = "the row map of the mask",
+        /// Which row of the page table each segment has.
+        PageTableRowMap = "the row map of the page table",
+        /// The indices before offset and page table.
+        RawIndices = "the output of raw indices",
+        /// How many items each segment has.
+        ItemCounts = "the output of counts of items",
     }
 }
 
@@ -408,6 +422,10 @@ names! {
         PagedIndex = "a paged index",
         /// How many multiprocessors an engine plans for.
         Multiprocessors = "the number of multiprocessors",
+        /// An entry of the mask's row map.
+        MaskRow = "the mask row",
+        /// An entry of the page table's row map.
+        PageTableRow = "the page table row",
     }
 }
 

@@ -1,6 +1,6 @@
 //! What is written beside a selected key: its payload, or its index.
 
-use crate::memory::Memory;
+use crate::memory::{HostMemory, Memory};
 
 /// A payload of a key: plain old data of 1 to 16 bytes.
 ///
@@ -63,6 +63,26 @@ impl<M: Memory> IndexOut<'_, M> {
             Self::U32(view) => M::view_mut_len::<u32>(view),
             Self::I32(view) => M::view_mut_len::<i32>(view),
             Self::I64(view) => M::view_mut_len::<i64>(view),
+        }
+    }
+}
+
+impl<'a> IndexOut<'a, HostMemory> {
+    /// The same output, borrowed from this one.
+    #[cfg(feature = "gpu")]
+    pub(crate) fn reborrowed(&mut self) -> IndexOut<'_, HostMemory> {
+        match self {
+            Self::U32(out) => IndexOut::U32(&mut **out),
+            Self::I32(out) => IndexOut::I32(&mut **out),
+            Self::I64(out) => IndexOut::I64(&mut **out),
+        }
+    }
+
+    pub(crate) fn into_bytes(self) -> &'a mut [u8] {
+        match self {
+            Self::U32(out) => bytemuck::must_cast_slice_mut(out),
+            Self::I32(out) => bytemuck::must_cast_slice_mut(out),
+            Self::I64(out) => bytemuck::must_cast_slice_mut(out),
         }
     }
 }

@@ -74,12 +74,15 @@ fn request<'i, 'o, G: IntoSegments<'i>, O>(
         k,
         keys_out,
         payload,
+        raw_indices: None,
+        item_counts: None,
         kth: KthOut::NONE,
         eligible: Eligible::ALL,
         index_map: IndexMap::NONE,
         pitch: None,
         keys_pitch: None,
         fill: None,
+        fills_to_pitch: false,
         workspace: None,
     };
     Request { call, marker: PhantomData }
@@ -211,7 +214,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    /// Selects, as `env` says, and writes min(k, length) items per segment, or fewer if a [`mask`](Self::mask) leaves fewer keys.
+    /// Selects, as `env` says, and writes min(k, length) items per segment, or fewer if a [`mask`](Self::mask) or
+    /// [`skip_negative_infinity`](Self::skip_negative_infinity) leaves fewer keys.
     ///
     /// The CPU engine returns when the results are written, the GPU engine when the work is enqueued on its stream.
     ///

@@ -17,6 +17,7 @@ mod array;
 /// | rows of one length | `Segments::rows(&keys, rows, length)` |
 /// | rows with gaps between them | `Segments::rows(&keys, rows, length).pitch(pitch)` |
 /// | a padded batch: rows of one pitch, each with a length of its own | `Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=pitch))` |
+/// | a part of each row | rows with [`starts`](Segments::starts) |
 /// | segments of any length, one behind the other | `Segments::ragged(&keys, &offsets)` |
 /// | segments that overlap, leave gaps or come in any order | `Segments::windows(&keys, &begins, &ends)` |
 /// | lines of an array along any axis | `Segments::axis(&keys, [outer, length, inner])` |
@@ -203,7 +204,8 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// upper bound of `size` unless [`pitch`](Self::pitch) says otherwise.
     #[must_use]
     pub fn rows(keys: impl Input<'a, Elem = K, Memory = M>, count: impl SegmentCount, size: S) -> Self {
-        let layout = Layout::Form(Form::Rows { count: count.count(), size: size.lower(), pitch: None });
+        let layout =
+            Layout::Form(Form::Rows { count: count.count(), size: size.lower(), pitch: None, starts: None });
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
@@ -214,6 +216,32 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     pub fn pitch(mut self, elements: usize) -> Self {
         if let Layout::Form(Form::Rows { pitch, .. }) = &mut self.layout {
             *pitch = Some(elements);
+        }
+        self
+    }
+
+    /// Lets row `i` begin with key `starts[i]` of its pitch, and hold its `size` keys from there on. `starts` may be of any integer type.
+    ///
+    /// Indices, masks and [`always_first`](crate::Request::always_first) count from the start, and payloads are read at the same places as the keys.
+    /// Like lengths, starts count keys: with an [`element_stride`](Self::element_stride) the first key is element `i × pitch + starts[i] × stride`.
+    /// Has no effect on segments of other forms.
+    ///
+    /// A negative start, or a start and a size that end beyond the pitch, is [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange). Numbers in
+    /// device memory are not checked.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// let scores = [9, 1, 4, 2, /**/ 5, 9, 2, 6];
+    /// let rows = Segments::rows(&scores, 2, DeferredSequence::new(&[3, 2]).bounds(0..=4)).starts(&[1, 2]);
+    /// let (mut best, mut place) = ([0; 2], [0u32; 2]);
+    /// max_keys_and_indices(rows, 1, &mut best, &mut place).run(&Env::cpu())?;
+    /// assert_eq!((best, place), ([4, 6], [1, 1]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    #[must_use]
+    pub fn starts<T: Integer>(mut self, starts: impl Input<'a, Elem = T, Memory = M>) -> Self {
+        if let Layout::Form(Form::Rows { starts: of_rows, .. }) = &mut self.layout {
+            *of_rows = Some(T::int_view::<M>(starts.into_view()));
         }
         self
     }
@@ -244,7 +272,11 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
                     let pitch = Some(length.saturating_mul(element_stride));
                     let (lo, hi) = (0, max_length);
                     let size = Lowered { source: Source::Immediate(length as i128), lo, hi };
-                    return (keys, Form::Rows { count: outer as i128, size, pitch }, element_stride);
+                    return (
+                        keys,
+                        Form::Rows { count: outer as i128, size, pitch, starts: None },
+                        element_stride,
+                    );
                 }
                 let [outer, length, inner] = [outer, length, inner].map(|count| count as i128);
                 let form = Form::Axis { outer, length, inner, element_stride, max_length };
@@ -255,7 +287,7 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
                 let length = M::view_len::<K>(&keys).div_ceil(element_stride.max(1));
                 let hi = max_length.unwrap_or(LIMIT.into());
                 let size = Lowered { source: Source::Immediate(length as i128), lo: 0, hi };
-                Form::Rows { count: 1, size, pitch: None }
+                Form::Rows { count: 1, size, pitch: None, starts: None }
             }
         };
         (keys, form, element_stride)
@@ -275,8 +307,9 @@ impl<K: Key, M: Memory, S> core::fmt::Debug for Segments<'_, K, M, S> {
         out.field("key_type", &K::TYPE).field("keys", &M::view_len::<K>(&self.keys));
         match &self.layout {
             Layout::Single { max_length } => out.field("form", &"single").field("max_length", max_length),
-            Layout::Form(Form::Rows { count, size, pitch }) => {
-                out.field("rows", count).field("size", &size.source).field("pitch", pitch)
+            Layout::Form(Form::Rows { count, size, pitch, starts }) => {
+                out.field("rows", count).field("size", &size.source).field("pitch", pitch);
+                out.field("starts", &starts.map(|starts| starts.len()))
             }
             Layout::Axis { shape, max_length } => out.field("shape", shape).field("max_length", max_length),
             Layout::Form(Form::Axis { outer, length, inner, .. }) => {

@@ -1,8 +1,8 @@
 //! Garbage arguments: every safe call ends in a result, and one that is refused has written nothing.
 
-use cluster_topk::Mask;
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
+use cluster_topk::{Mask, PageTable};
 use cluster_topk_tests::generators::{pick, rng};
 use proptest::prelude::*;
 use rand::RngExt;
@@ -149,7 +149,7 @@ fn call_with_methods(Garbage { seed, keys, values, out }: Garbage) -> bool {
     }
     if choice[4] {
         request = match choice[8] {
-            true => request.paged(cluster_topk::PageTable::rows(&table, table_pitch), page),
+            true => request.paged(PageTable::rows(&table, table_pitch), page),
             false => request.page_table(&table, page),
         };
     }
@@ -176,6 +176,66 @@ fn call_with_methods(Garbage { seed, keys, values, out }: Garbage) -> bool {
     ran.is_ok()
 }
 
+/// The options of an indexer, each in half of the calls. Whether the call went through.
+#[allow(deprecated, reason = "the form that guesses a pitch keeps working")]
+fn call_as_indexer(Garbage { seed, keys, values, out }: Garbage) -> bool {
+    let rng = &mut rng(seed);
+    let mut number = |small: f64| {
+        if rng.random_bool(small) { rng.random_range(0..4) } else { pick(rng, &NUMBERS) }
+    };
+    let [count, size, k, pitch, keys_pitch, table_pitch, first] = [(); 7].map(|()| number(0.9) as usize);
+    let [stride, page, row_pitch] = [1, 1, 6].map(|least| number(0.9).wrapping_add(least) as usize);
+    let [starts, mask_rows, page_rows, table] =
+        [16, 16, 16, 4].map(|share| (0..values / share).map(|_| number(0.9)).collect::<Vec<i64>>());
+    let choice = [(); 13].map(|()| number(1.0) % 2 == 0);
+
+    let keys: Vec<f32> = (0..keys).map(|i| [1.0, f32::NEG_INFINITY, 2.0][i % 3]).collect();
+    let words = vec![0x5555_5555u32; values / 8];
+    let (mut keys_out, mut indices) = (vec![-9.0; out], vec![9i64; out]);
+    let (mut raw, mut counts) = (vec![9; out / 2], vec![9; out / 16]);
+    let rows = Segments::rows(&keys, count, size).pitch(row_pitch).element_stride(stride);
+    let rows = if choice[0] { rows.starts(&starts) } else { rows };
+    let mut request = min_keys_and_indices(rows, k, &mut keys_out, &mut indices).always_first(first);
+    if choice[1] {
+        let each = if choice[2] { Mask::rows(&words, table_pitch) } else { Mask::per_segment(&words) };
+        request = request.mask(if choice[3] { Mask::shared(&words) } else { each }.row_map(&mask_rows));
+    }
+    if choice[4] {
+        request = request.paged(PageTable::rows(&table, table_pitch).row_map(&page_rows), page);
+    }
+    if choice[5] {
+        request = request.raw_indices(&mut raw);
+    }
+    if choice[6] {
+        request = request.item_counts(&mut counts);
+    }
+    if choice[7] {
+        request = request.skip_negative_infinity();
+    }
+    if choice[8] {
+        request = request.fill_to_pitch();
+    }
+    if choice[9] || choice[10] {
+        request = request.fill_with(0.0, -1);
+    }
+    if choice[11] {
+        request = request.output_pitch(pitch);
+    }
+    if choice[12] {
+        request = request.keys_pitch(keys_pitch);
+    }
+    let env = Env::cpu();
+    let planned = request.plan(&env).map(|_| ());
+    let ran = request.run(&env);
+    assert_eq!(planned, ran);
+    if ran.is_err() {
+        assert!(keys_out.iter().all(|&key| key == -9.0), "keys were written");
+        assert!(indices.iter().chain(&raw).all(|&index| index == 9), "indices were written");
+        assert!(counts.iter().all(|&count| count == 9), "counts were written");
+    }
+    ran.is_ok()
+}
+
 /// Expert routing. Whether the call went through.
 fn route(Garbage { seed, keys, values, out }: Garbage) -> bool {
     let rng = &mut rng(seed);
@@ -197,6 +257,7 @@ proptest! {
         let garbage = Garbage { seed, keys, values, out };
         call(garbage);
         call_with_methods(garbage);
+        call_as_indexer(garbage);
         route(garbage);
     }
 }
@@ -204,9 +265,12 @@ proptest! {
 /// Garbage that is always refused would test little.
 #[test]
 fn some_garbage_is_fine() {
-    for (call, name) in
-        [(call as fn(Garbage) -> bool, "plain"), (call_with_methods, "other"), (route, "routed")]
-    {
+    for (call, name) in [
+        (call as fn(Garbage) -> bool, "plain"),
+        (call_with_methods, "other"),
+        (call_as_indexer, "indexing"),
+        (route, "routed"),
+    ] {
         let fine = (0..10_000).filter(|&seed| call(Garbage { seed, keys: 60, values: 60, out: 80 })).count();
         assert!((500..9000).contains(&fine), "{fine} of 10000 {name} calls went through");
     }

@@ -360,6 +360,21 @@ fn errors_are_found_before_keys_are_exchanged() {
     });
     assert_eq!(offset, [Err(ShardError::Unsupported { method: "index_offsets" }.into()), refused(0)]);
 
+    each_rank(1, |rank| {
+        let (rows, mut out, mut beside) = (Segments::rows(&keys, 1, 1), [0u32; 3], [0u32; 3]);
+        macro_rules! is_refused {
+            ($method:literal, $request:expr) => {
+                let agreed = Sharded::agree(&rank, &$request, &env).map(drop);
+                assert_eq!(agreed, Err(ShardError::Unsupported { method: $method }.into()));
+            };
+        }
+        is_refused!("starts", max_indices(rows.starts(&[0]), 1, &mut out));
+        is_refused!("raw_indices", max_indices(rows, 1, &mut out).raw_indices(&mut beside));
+        is_refused!("item_counts", max_indices(rows, 1, &mut out).item_counts(&mut beside));
+        is_refused!("fill_to_pitch", max_indices(rows, 1, &mut out).fill_with(0).fill_to_pitch());
+        is_refused!("skip_negative_infinity", max_indices(rows, 1, &mut out).skip_negative_infinity());
+    });
+
     let negative = each_rank(2, |rank| match rank.place().rank {
         0 => Sharded::agree(&rank, &max_keys(&keys, -1, &mut [0; 3]), &env).map(drop),
         _ => agree(&rank, 1, &mut [0; 3]),

@@ -51,7 +51,10 @@ pub(crate) fn run_checked<'i, K: Key>(
     shape: &HostShape<'i>,
     spec: &Spec,
 ) -> Result<(), Error> {
-    if shape.output.elements == 0 {
+    if !shape.writes_rows() {
+        if let Some(counts) = call.item_counts {
+            counts[..shape.num_segments].fill(0);
+        }
         return Ok(());
     }
     select_rows(call, shape, spec.contract, (&cpu.pool, threads(cpu, shape)));

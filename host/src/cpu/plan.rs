@@ -23,12 +23,12 @@ pub(crate) fn plan<K: Key>(
     let shape = HostShape::resolve(call)?;
     let (size, k) = (shape.max_size as usize, shape.max_k as usize);
     let strategy = match delegates::group_size::<K>(size, k) {
-        _ if shape.output.elements == 0 => CpuStrategy::Nothing,
+        _ if k == 0 || shape.output.elements == 0 => CpuStrategy::Nothing,
         _ if k >= size => CpuStrategy::SelectAll,
         None => CpuStrategy::Direct,
         Some(group) => CpuStrategy::Delegates { group },
     };
-    let eligibility = Eligibility::of(call.eligible, (K::TYPE, call.direction), shape.num_segments);
+    let eligibility = Eligibility::of(&call.eligible, (K::TYPE, call.direction), shape.num_segments);
     let rules = Rules::new(call.needed(spec.contract));
     let path = Path::of(call, &shape, (&eligibility, rules), threads(cpu, &shape));
     let has_trees = path.method() == Some(batch::Method::Tournament);

@@ -1,4 +1,4 @@
-//! Masks, keys that are always selected, and the order of NaNs.
+//! Masks, keys that are skipped or always selected, and the order of NaNs.
 
 use super::Request;
 use crate::key::{Key, NanOrder};
@@ -14,6 +14,24 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// The GPU engine first copies the keys that may be selected to the [`workspace`](Self::workspace). This takes another pass over the keys.
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
         self.call.eligible.mask = Some(mask);
+        self
+    }
+
+    /// Skips keys that equal −∞, as if a [`mask`](Self::mask) excluded them: scores that a causal mask has overwritten, for example.
+    ///
+    /// They are not selected, by `max_*` or by `min_*`, and do not count for the [k-th key](Self::kth_keys) and its counts.
+    /// [`always_first`](Self::always_first) and [`always_last`](Self::always_last) still select them. Has no effect on integers.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// let scores = [0.5, f32::NEG_INFINITY, 0.9, f32::NEG_INFINITY];
+    /// let mut best = [0i32; 3];
+    /// max_indices(&scores, 3, &mut best).skip_negative_infinity().fill_with(-1).run(&Env::cpu())?;
+    /// assert_eq!(best, [2, 0, -1]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn skip_negative_infinity(mut self) -> Self {
+        self.call.eligible.skips_negative_infinity = true;
         self
     }
 

@@ -1,10 +1,10 @@
-//! Index offsets and page tables.
+//! Index offsets, page tables, and the indices before these.
 
 use super::{Indices, KeysAndIndices, Request};
 use crate::args::{Integer, OffsetArg};
 use crate::call::Pages;
 use crate::key::Key;
-use crate::memory::{Input, Memory};
+use crate::memory::{Input, Memory, Output};
 use crate::payload::Index;
 use crate::table::{PageTable, TableRows};
 
@@ -88,5 +88,32 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
         O: WithIndices,
     {
         self.paged(PageTable { rows: TableRows::Divided, ..PageTable::rows(table, 0) }, page_size)
+    }
+}
+
+impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, Indices<I>> {
+    /// Also writes the indices as they are before [`index_offsets`](Self::index_offsets) and the [page table](Self::paged) change them.
+    ///
+    /// This output has the type, the order, the pitch and the fill of the other indices.
+    ///
+    /// ```
+    /// use cluster_topk::{PageTable, prelude::*};
+    /// let (mut slots, mut tokens) = ([0i32; 2], [0; 2]);
+    /// let table = PageTable::rows(&[7, 2], 2);
+    /// max_indices(&[3, 1, 4, 1], 2, &mut slots).paged(table, 2).raw_indices(&mut tokens).run(&Env::cpu())?;
+    /// assert_eq!((slots, tokens), ([4, 14], [2, 0]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn raw_indices(mut self, indices: impl Output<'o, Elem = I, Memory = M>) -> Self {
+        self.call.raw_indices = Some(I::output::<M>(indices.into_view_mut()));
+        self
+    }
+}
+
+impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, KeysAndIndices<I>> {
+    /// Also writes the indices as they are before [`index_offsets`](Self::index_offsets) and the [page table](Self::paged) change them, as for indices alone.
+    pub fn raw_indices(mut self, indices: impl Output<'o, Elem = I, Memory = M>) -> Self {
+        self.call.raw_indices = Some(I::output::<M>(indices.into_view_mut()));
+        self
     }
 }

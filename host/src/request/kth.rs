@@ -1,4 +1,4 @@
-//! The k-th key of each segment, and the numbers of better and of equal keys.
+//! The k-th key of each segment, and the numbers of better keys, of equal keys and of items.
 
 use super::Request;
 use crate::key::Key;
@@ -45,6 +45,23 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// If not all of them are selected, the tie-break decides which.
     pub fn tie_counts(mut self, counts: impl Output<'o, Elem = u32, Memory = M>) -> Self {
         self.call.kth.ties = Some(counts.into_view_mut());
+        self
+    }
+
+    /// Also writes how many items each segment has, one element per segment. What [`fill_with`](Request::fill_with) writes is not counted, and keys that
+    /// are [always selected](Self::always_first) are.
+    ///
+    /// Every count is written, also if it is 0 or `k` is 0. [`kth_largest`](crate::kth_largest) counts the items that it does not write.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// let (mut best, mut counts) = ([0; 6], [9; 3]);
+    /// max_keys(Segments::ragged(&[3, 1, 4, 1], &[0, 3, 3, 4]), 2, &mut best).item_counts(&mut counts).run(&Env::cpu())?;
+    /// assert_eq!(counts, [2, 0, 1]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn item_counts(mut self, counts: impl Output<'o, Elem = u32, Memory = M>) -> Self {
+        self.call.item_counts = Some(counts.into_view_mut());
         self
     }
 }

@@ -60,6 +60,24 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         self.call.keys_pitch = Some(elements);
         self
     }
+
+    /// Lets [`fill_with`](Request::fill_with) fill each row up to the [pitch](Self::output_pitch) of its output, and not only up to the `k` of its segment.
+    ///
+    /// Each output then holds segments × pitch elements, and each pitch is at least the upper bound of `k`, also for a single segment. Without
+    /// `fill_with` the call returns [`Error::FillMissing`](crate::Error::FillMissing).
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// let (rows, ks) = (Segments::rows(&[3, 1, 4, /**/ 1, 5, 9], 2, 3), DeferredSequence::new(&[1, 2]).bounds(0..=3));
+    /// let mut best = [0i32; 6];
+    /// max_indices(rows, ks, &mut best).fill_with(-1).fill_to_pitch().run(&Env::cpu())?;
+    /// assert_eq!(best, [2, -1, -1, 2, 1, -1]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn fill_to_pitch(mut self) -> Self {
+        self.call.fills_to_pitch = true;
+        self
+    }
 }
 
 #[cfg(test)]

@@ -215,6 +215,8 @@ impl Candidates {
             k: call.k,
             keys_out: Some(keys),
             payload,
+            raw_indices: None,
+            item_counts: None,
             kth: KthOut::NONE,
             eligible: Eligible::ALL,
             index_map: match self.samples {
@@ -227,6 +229,7 @@ impl Candidates {
             pitch: Some(if self.samples.is_some() { self.list(self.rank) } else { self.row() }),
             keys_pitch: None,
             fill: None,
+            fills_to_pitch: false,
             workspace: None,
         }
     }
@@ -256,7 +259,7 @@ impl Candidates {
         let is_index = self.payload.is_index();
         Call {
             keys,
-            form: Form::Rows { count: self.segments as i128, size, pitch: Some(self.row()) },
+            form: Form::Rows { count: self.segments as i128, size, pitch: Some(self.row()), starts: None },
             element_stride: 1,
             direction: call.direction,
             k: number(self.k),
@@ -268,12 +271,15 @@ impl Candidates {
                 PayloadOut::Index(IndexOut::I32(out)) => values(M::bytes_mut::<i32>(out)),
                 PayloadOut::Index(IndexOut::I64(out)) => values(M::bytes_mut::<i64>(out)),
             },
+            raw_indices: None,
+            item_counts: None,
             kth: KthOut::NONE,
             eligible: Eligible::ALL,
             index_map: IndexMap::NONE,
             pitch: call.pitch,
             keys_pitch: call.keys_pitch,
             fill: call.fill.map(|fill| if is_index { index_as_value(fill, width) } else { fill }),
+            fills_to_pitch: false,
             workspace: None,
         }
     }

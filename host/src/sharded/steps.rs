@@ -208,18 +208,26 @@ impl Copying<'_> {
         let items = Lowered { source: Source::Immediate((own / step) as i128), lo: 0, hi: LIMIT.into() };
         Call {
             keys,
-            form: Form::Rows { count: self.candidates.segments() as i128, size: items, pitch: Some(own) },
+            form: Form::Rows {
+                count: self.candidates.segments() as i128,
+                size: items,
+                pitch: Some(own),
+                starts: None,
+            },
             element_stride: step,
             direction: self.direction,
             k: items,
             keys_out: Some(keys_out),
             payload,
+            raw_indices: None,
+            item_counts: None,
             kth: KthOut::NONE,
             eligible: Eligible::ALL,
             index_map: IndexMap::NONE,
             pitch: Some(pitch),
             keys_pitch: None,
             fill: None,
+            fills_to_pitch: false,
             workspace: None,
         }
     }

@@ -102,10 +102,10 @@ impl Terms {
         if let Form::Axis { .. } = &call.form {
             return Err(ShardError::Unsupported { method: "Segments::axis" }.into());
         }
-        let Form::Rows { count, size, .. } = &call.form else {
+        let Form::Rows { count, size, starts, .. } = &call.form else {
             return Err(ShardError::NotOneNumber { argument: ArgumentName::SegmentSize }.into());
         };
-        let Eligible { mask, first, last, nans } = &call.eligible;
+        let Eligible { mask, first, last, nans, skips_negative_infinity } = &call.eligible;
         for (is_used, method) in [
             (call.index_map.offset.is_some(), "index_offsets"),
             (call.index_map.pages.is_some(), "page_table"),
@@ -117,6 +117,11 @@ impl Terms {
             (*last > 0, "always_last"),
             (spec.contract.is_by_index(), "SortedByIndex"),
             (*nans != NanOrder::BySignAndPayload, "nan_order"),
+            (*skips_negative_infinity, "skip_negative_infinity"),
+            (starts.is_some(), "starts"),
+            (call.raw_indices.is_some(), "raw_indices"),
+            (call.item_counts.is_some(), "item_counts"),
+            (call.fills_to_pitch, "fill_to_pitch"),
         ] {
             if is_used {
                 return Err(ShardError::Unsupported { method }.into());

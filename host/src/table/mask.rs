@@ -1,6 +1,6 @@
 //! Which keys of a segment may be selected.
 
-use super::TableRows;
+use super::{TableRows, row_of};
 use crate::args::{IntView, Integer};
 use crate::memory::{HostMemory, Input, Memory};
 
@@ -23,6 +23,8 @@ use crate::memory::{HostMemory, Input, Memory};
 pub struct Mask<'a, M: Memory> {
     pub(crate) words: IntView<'a, M>,
     pub(crate) rows: TableRows,
+    /// The row of each segment; a negative one stands for no mask. Without a map, segment `i` has row `i`.
+    pub(crate) row_map: Option<IntView<'a, M>>,
 }
 
 impl<'a> Mask<'a, HostMemory> {
@@ -35,19 +37,45 @@ impl<'a> Mask<'a, HostMemory> {
             _ => &[],
         }
     }
+
+    /// The words from the row of one of `segments` on, unless it has no mask. The row was checked.
+    pub(crate) fn row(&self, segment: usize, segments: usize) -> Option<&'a [u32]> {
+        let (words, row) = (self.words(), usize::try_from(row_of(&self.row_map, segment)).ok()?);
+        Some(&words[row * self.rows.pitch(words.len(), segments)..])
+    }
 }
 
 impl<'a, M: Memory> Mask<'a, M> {
     /// The same bits for all segments.
     #[must_use]
     pub fn shared<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>) -> Self {
-        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Shared }
+        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Shared, row_map: None }
     }
 
     /// A row of `pitch` words for each segment. The buffer may have more rows than the call has segments.
     #[must_use]
     pub fn rows<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>, pitch: usize) -> Self {
-        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Pitched(pitch) }
+        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Pitched(pitch), row_map: None }
+    }
+
+    /// Gives segment `i` row `map[i]` of the mask, or no mask if that is negative. `map` may be of any integer type.
+    ///
+    /// A mask of [`rows`](Self::rows) then has as many rows as fit its buffer. A [`shared`](Self::shared) one has the single row 0, and one of
+    /// `per_segment` as many as there are segments. A row beyond these is [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is
+    /// empty or its `k` is 0. A map in device memory is not checked. A row still covers the longest segment, also if that has no mask.
+    ///
+    /// ```
+    /// use cluster_topk::{Mask, prelude::*};
+    /// let scores = [0.9, 0.8, 0.7, /**/ 0.9, 0.8, 0.7, /**/ 0.9, 0.8, 0.7];
+    /// let mask = Mask::rows(&[0b010u32, 0b100], 1).row_map(&[1, -1, 0]);
+    /// let mut best = [0u32; 3];
+    /// max_indices(Segments::rows(&scores, 3, 3), 1, &mut best).mask(mask).run(&Env::cpu())?;
+    /// assert_eq!(best, [2, 0, 1]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    #[must_use]
+    pub fn row_map<T: Integer>(self, map: impl Input<'a, Elem = T, Memory = M>) -> Self {
+        Self { rows: self.rows.mapped(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
     }
 
     /// A row for each segment, whose pitch is the number of words divided by the number of segments.
@@ -57,13 +85,17 @@ impl<'a, M: Memory> Mask<'a, M> {
     )]
     #[must_use]
     pub fn per_segment<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>) -> Self {
-        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Divided }
+        Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Divided, row_map: None }
     }
 }
 
 impl<M: Memory> core::fmt::Debug for Mask<'_, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Mask").field("words", &self.words.len()).field("rows", &self.rows).finish()
+        f.debug_struct("Mask")
+            .field("words", &self.words.len())
+            .field("rows", &self.rows)
+            .field("row_map", &self.row_map.map(|map| map.len()))
+            .finish()
     }
 }
 

@@ -148,6 +148,20 @@ pub(crate) fn output_along(
     Ok(OutputRows { elements: rows.elements * u128::from(inner), ..rows })
 }
 
+/// The rows of an output that is filled up to its pitch, along an axis or not. `name` is that of the pitch.
+pub(crate) fn whole_rows(
+    segments: u64,
+    max_k: u64,
+    name: ArgumentName,
+    pitch: Option<usize>,
+) -> Result<OutputRows, Error> {
+    let pitch = pitch.map_or(max_k, |pitch| pitch as u64);
+    if segments > 0 && pitch < max_k {
+        return Err(Error::PitchTooSmall { argument: name, required: max_k, given: pitch });
+    }
+    Ok(OutputRows { len: pitch, pitch, elements: u128::from(segments) * u128::from(pitch) })
+}
+
 /// Checks that no output shares bytes with an input or another output. Each entry is a name, an address and a length in bytes.
 pub(crate) fn no_overlap(
     written: &[(BufferName, u64, u64)],

@@ -15,10 +15,12 @@ fn row_width(
 ) -> Result<u64, Error> {
     let required = match rows {
         TableRows::Shared => u128::from(segments.min(1) * needed),
-        TableRows::Pitched(pitch) if segments > 0 && (pitch as u64) < needed => {
+        TableRows::Pitched(pitch) | TableRows::Mapped(pitch) if segments > 0 && (pitch as u64) < needed => {
             return Err(Error::PitchTooSmall { argument, required: needed, given: pitch as u64 });
         }
         TableRows::Pitched(pitch) => u128::from(segments) * pitch as u128,
+        // The row map says which rows are needed.
+        TableRows::Mapped(_) => 0,
         TableRows::Divided if segments > 0 && !(elements as u64).is_multiple_of(segments) => {
             return Err(Error::UnevenRows { buffer, elements, segments });
         }

@@ -2,7 +2,7 @@
 //!
 //! A thread writes the items of its segments as ordinary rows, and copies them to their places while they are in its cache.
 
-use super::output::{Row, RowPayload, RowsOut};
+use super::output::{Beside, Pitches, Row, RowPayload, RowsOut};
 use crate::call::KthOut;
 use crate::cpu::runtime::scratch::aligned;
 use crate::key::Key;
@@ -14,6 +14,7 @@ use core::mem;
 pub(crate) struct AxisOut<'o> {
     keys: Option<Columns<'o>>,
     payload: Option<Columns<'o>>,
+    raw_indices: Option<Columns<'o>>,
     /// Gives bytes the type of the call's indices or values. The second argument is the bytes of an element.
     as_payload: for<'b> fn(&'b mut [u8], usize) -> RowPayload<'b>,
     /// Whether the call writes every item of every row. Otherwise the rows start as a copy of the output.
@@ -21,14 +22,14 @@ pub(crate) struct AxisOut<'o> {
 }
 
 impl<'o> AxisOut<'o> {
-    /// The number of items of an ordinary row, if the outputs of a call are not ordinary rows already.
-    pub(crate) fn row(shape: &HostShape<'_>) -> Option<usize> {
-        let row = shape.output.len;
-        let is_one_item = row == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1;
-        (shape.axis.inner > 1 && !is_one_item).then_some(row as usize)
+    /// The lengths of ordinary rows, if the outputs of a call are not ordinary rows already.
+    pub(crate) fn rows(shape: &HostShape<'_>) -> Option<Pitches> {
+        let rows = Pitches { keys: shape.keys_output.len as usize, payload: shape.output.len as usize };
+        let is_one_item = rows.payload == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1;
+        (shape.axis.inner > 1 && !is_one_item).then_some(rows)
     }
 
-    /// Takes the keys and the payloads from `out`. A row has at least one item.
+    /// Takes the keys, the payloads and the raw indices from `out`.
     pub(crate) fn take<K: Key>(out: &mut RowsOut<'o, K>, shape: &HostShape<'_>, writes_all: bool) -> Self {
         let columns = |bytes, width, output: OutputRows| {
             let (inner, row) = (shape.axis.inner as usize, output.len as usize);
@@ -53,7 +54,11 @@ impl<'o> AxisOut<'o> {
                     (Some((bytes, width)), |bytes, width| RowPayload::Values { width, bytes })
                 }
             };
+        let raw_indices = Some(mem::take(&mut out.beside.raw_indices)).filter(|raw| !raw.is_empty());
         Self {
+            raw_indices: raw_indices
+                .zip(payload.as_ref())
+                .map(|(bytes, &(_, width))| columns(bytes, width, shape.output)),
             keys: out
                 .keys
                 .take()
@@ -67,29 +72,34 @@ impl<'o> AxisOut<'o> {
 
     /// Removes the outputs of the first `count` segments, and returns them.
     pub(crate) fn split_off(&mut self, count: usize) -> Self {
-        let [keys, payload] =
-            [&mut self.keys, &mut self.payload].map(|out| Some(out.as_mut()?.split_off(count)));
-        Self { keys, payload, ..*self }
+        let [keys, payload, raw_indices] = [&mut self.keys, &mut self.payload, &mut self.raw_indices]
+            .map(|out| Some(out.as_mut()?.split_off(count)));
+        Self { keys, payload, raw_indices, ..*self }
     }
 
-    /// Lets `select` write ordinary rows in `memory`, and copies them to the outputs. `out` has the outputs for the k-th keys.
+    /// Lets `select` write ordinary rows in `memory`, and copies them to the outputs. `out` has the outputs with an element for each segment.
     pub(crate) fn write<K: Key>(
-        mut self,
+        &mut self,
         out: RowsOut<'_, K>,
-        [keys, payload]: &mut [Vec<u64>; 2],
+        [keys, payload, raw]: &mut [Vec<u64>; 3],
         select: impl FnOnce(RowsOut<'_, K>),
     ) {
         let mut keys = self.keys.as_mut().map(|out| (out.rows(keys, self.writes_all), out));
         let mut payload = self.payload.as_mut().map(|out| (out.rows(payload, self.writes_all), out));
+        let mut raw = self.raw_indices.as_mut().map(|out| (out.rows(raw, self.writes_all), out));
         select(RowsOut {
             keys: keys.as_mut().map(|(rows, _)| cast_slice_mut(rows)),
             payload: payload
                 .as_mut()
                 .map_or(RowPayload::None, |(rows, out)| (self.as_payload)(rows, out.layout.width)),
+            beside: Beside {
+                raw_indices: raw.as_mut().map_or(&mut [], |(rows, _)| rows),
+                item_counts: out.beside.item_counts,
+            },
             kth: KthOut { keys: out.kth.keys, better: out.kth.better, ties: out.kth.ties },
             row: Row::FIRST,
         });
-        for (rows, out) in keys.into_iter().chain(payload) {
+        for (rows, out) in [keys, payload, raw].into_iter().flatten() {
             out.copy(rows, Towards::Output);
         }
     }

@@ -1,9 +1,10 @@
 //! How keys reach a selection, and items the outputs.
 //!
 //! Long strided segments are first copied ([`gather`]), and so are keys with a mask or another order of NaNs ([`eligible`]). Outputs along an [`axis`] are
-//! first written as [rows](output).
+//! first written as [rows](output). Fill, counts and mapped indices [`finish`] a row.
 
 pub(super) mod axis;
 pub(super) mod eligible;
+pub(super) mod finish;
 pub(super) mod gather;
 pub(super) mod output;

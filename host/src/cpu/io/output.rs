@@ -1,6 +1,6 @@
 //! The output rows, and how selected items are written to them.
 
-use crate::call::{Fill, KthOut, PayloadOut};
+use crate::call::{KthOut, PayloadOut};
 use crate::cpu::ranks::Order;
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -19,10 +19,19 @@ pub(crate) struct Pitches {
 pub(crate) struct RowsOut<'o, K: Key> {
     pub(crate) keys: Option<&'o mut [K]>,
     pub(crate) payload: RowPayload<'o>,
+    pub(crate) beside: Beside<'o>,
     /// An element for each segment.
     pub(crate) kth: KthOut<'o, K, HostMemory>,
     /// The row that is written.
     pub(crate) row: Row,
+}
+
+/// The outputs that are written when a row is [finished](super::finish). Those that a call does not have are empty.
+pub(crate) struct Beside<'o> {
+    /// The bytes of the raw indices, which lie as the indices do.
+    pub(crate) raw_indices: &'o mut [u8],
+    /// An element for each segment.
+    pub(crate) item_counts: &'o mut [u32],
 }
 
 /// One of the output rows. (Splitting the buffers for each row would take as long as selecting from eight keys.)
@@ -92,6 +101,17 @@ impl<'o> RowPayload<'o> {
         }
     }
 
+    /// The bytes of the output, and the number of bytes of an element.
+    pub(crate) fn bytes(&mut self) -> (&mut [u8], usize) {
+        match self {
+            Self::None => (&mut [], 0),
+            Self::U32(out) => (bytemuck::must_cast_slice_mut(out), 4),
+            Self::I32(out) => (bytemuck::must_cast_slice_mut(out), 4),
+            Self::I64(out) => (bytemuck::must_cast_slice_mut(out), 8),
+            Self::Values { width, bytes } => (bytes, *width),
+        }
+    }
+
     /// Writes `indices`, or the values of the keys with them, from element `first` on.
     #[inline(always)]
     fn write(&mut self, first: usize, indices: impl Iterator<Item = usize>, values: StridedValues<'_>) {
@@ -111,16 +131,20 @@ impl<'o> RowPayload<'o> {
 impl<'o, K: Key> RowsOut<'o, K> {
     /// A single row of indices.
     pub(crate) const fn of_indices(indices: &'o mut [u32]) -> Self {
-        Self { keys: None, payload: RowPayload::U32(indices), kth: KthOut::NONE, row: Row::FIRST }
+        let beside = Beside { raw_indices: &mut [], item_counts: &mut [] };
+        Self { keys: None, payload: RowPayload::U32(indices), beside, kth: KthOut::NONE, row: Row::FIRST }
     }
 
     /// Splits every buffer after `rows` rows; the last row may be shorter than the pitch.
     #[inline(always)]
-    pub(crate) fn split_at(self, rows: usize, pitches: Pitches) -> (Self, Self) {
+    pub(crate) fn split_at(mut self, rows: usize, pitches: Pitches) -> (Self, Self) {
         let elements = rows.saturating_mul(pitches.payload);
         fn split<T>(buffer: &mut [T], elements: usize) -> (&mut [T], &mut [T]) {
             buffer.split_at_mut(elements.min(buffer.len()))
         }
+        let (raw_indices, raw_back) =
+            split(self.beside.raw_indices, elements.saturating_mul(self.payload.bytes().1));
+        let (item_counts, counts_back) = split(self.beside.item_counts, rows);
         let (front, back) = match self.payload {
             RowPayload::None => (RowPayload::None, RowPayload::None),
             RowPayload::U32(out) => {
@@ -146,10 +170,17 @@ impl<'o, K: Key> RowsOut<'o, K> {
         let (better, better_back) = self.kth.better.map(|counts| split(counts, rows)).unzip();
         let (ties, ties_back) = self.kth.ties.map(|counts| split(counts, rows)).unzip();
         (
-            Self { keys, payload: front, kth: KthOut { keys: kth, better, ties }, row: Row::FIRST },
+            Self {
+                keys,
+                payload: front,
+                beside: Beside { raw_indices, item_counts },
+                kth: KthOut { keys: kth, better, ties },
+                row: Row::FIRST,
+            },
             Self {
                 keys: keys_back,
                 payload: back,
+                beside: Beside { raw_indices: raw_back, item_counts: counts_back },
                 kth: KthOut { keys: kth_back, better: better_back, ties: ties_back },
                 row: Row::FIRST,
             },
@@ -195,39 +226,6 @@ impl<'o, K: Key> RowsOut<'o, K> {
             indices.clone().zip(&mut out[self.row.keys + offset..]).for_each(|(index, to)| *to = key(index));
         }
         self.payload.write(self.row.payload + offset, indices, values);
-    }
-
-    /// Replaces the first `selected` indices by what `map` makes of them, cut to the type of the output.
-    pub(crate) fn map_indices(&mut self, selected: usize, map: impl Fn(i64) -> i64) {
-        let selected = self.row.payload..self.row.payload + selected;
-        match &mut self.payload {
-            RowPayload::None | RowPayload::Values { .. } => {}
-            RowPayload::U32(out) => {
-                out[selected].iter_mut().for_each(|index| *index = map((*index).into()) as u32);
-            }
-            RowPayload::I32(out) => {
-                out[selected].iter_mut().for_each(|index| *index = map((*index).into()) as i32);
-            }
-            RowPayload::I64(out) => out[selected].iter_mut().for_each(|index| *index = map(*index)),
-        }
-    }
-
-    pub(crate) fn fill(&mut self, offsets: Range<usize>, fill: &Fill<K>) {
-        if let Some(keys) = &mut self.keys {
-            keys[self.row.keys..][offsets.clone()].fill(fill.key);
-        }
-        let offsets = self.row.payload + offsets.start..self.row.payload + offsets.end;
-        match &mut self.payload {
-            RowPayload::None => {}
-            RowPayload::U32(out) => out[offsets].fill(fill.index as u32),
-            RowPayload::I32(out) => out[offsets].fill(fill.index as i32),
-            RowPayload::I64(out) => out[offsets].fill(fill.index),
-            RowPayload::Values { width, bytes } => {
-                for value in bytes[offsets.start * *width..offsets.end * *width].chunks_exact_mut(*width) {
-                    value.copy_from_slice(&fill.value[..*width]);
-                }
-            }
-        }
     }
 }
 

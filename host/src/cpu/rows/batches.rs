@@ -30,7 +30,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
     ) {
         out.row = Row::of(first - task_start, self.pitches);
         out.write_batch(self.pitches, (items, keys), (inputs, values));
-        if self.fill.is_some() || !self.index_map.is_none() {
+        if self.finish.is_some() {
             for (number, segment) in (first..).zip(inputs) {
                 out.row = Row::of(number - task_start, self.pitches);
                 self.finish_row(number, segment.len.min(segment.k), segment.k, out);

@@ -1,8 +1,8 @@
 //! What the rows of a call share, and the steps for a single row.
 
 use super::path::Path;
-use crate::call::{Fill, IndexMap, Pages};
 use crate::cpu::io::eligible::Eligibility;
+use crate::cpu::io::finish::Finish;
 use crate::cpu::io::output::{Pitches, Row, RowSink, RowsOut, StridedValues};
 use crate::cpu::ranks::{Order, Ranks};
 use crate::cpu::rules::Rules;
@@ -11,9 +11,7 @@ use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::workers::Workers;
 use crate::cpu::segment::select::{select_with_scratch, select_without_scratch};
 use crate::key::Key;
-use crate::memory::HostMemory;
 use crate::validate::{HostSegment, HostShape};
-use cluster_topk_abi::params as abi;
 use core::ops::Range;
 
 /// Everything the rows of a call share.
@@ -23,10 +21,9 @@ pub(super) struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     pub(super) values: StridedValues<'a>,
     pub(super) order: Order<K::Ordered>,
     pub(super) rules: Rules,
-    pub(super) fill: Option<Fill<K>>,
-    pub(super) eligibility: Eligibility<'a>,
+    pub(super) finish: Option<&'c Finish<'a, K>>,
+    pub(super) eligibility: &'c Eligibility<'a>,
     pub(super) path: Path,
-    pub(super) index_map: IndexMap<'a, HostMemory>,
     pub(super) pitches: Pitches,
     pub(super) shape: &'c HostShape<'a>,
     pub(super) pool: &'c Pool,
@@ -50,26 +47,12 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
     }
 
-    /// Fills the row of segment `segment` from its `items` items up to `k`, and maps its indices, if the call asks for these.
+    /// Finishes the row of segment `segment`, which has `items` of its `k` items, if the call asks for more than these.
     #[inline(always)]
     pub(super) fn finish_row(&self, segment: usize, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
-        if let Some(fill) = &self.fill {
-            out.fill(items..k.max(items), fill);
+        if let Some(finish) = self.finish {
+            finish.row(segment, items, k, out);
         }
-        if !self.index_map.is_none() {
-            out.map_indices(items, |index| self.mapped(segment, index));
-        }
-    }
-
-    /// What becomes of an index of segment `segment`.
-    fn mapped(&self, segment: usize, index: i64) -> i64 {
-        let IndexMap { offset, pages } = &self.index_map;
-        let offset = offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0);
-        let index = index.wrapping_add(offset as i64);
-        let Some(Pages { table, page_size }) = pages else { return index };
-        let pages = table.rows.pitch(table.entries.len(), self.shape.num_segments);
-        let entry = |page| table.entries.get(segment * pages + page as usize).unwrap_or(0) as i64;
-        abi::PageTable::translate(pages as u64, *page_size as u32, index, entry)
     }
 
     /// Selects from a segment whose keys lie side by side, in the order of the keys, and says how many items there are.

@@ -1,7 +1,7 @@
 //! Selection in three steps: make the keys contiguous, select their positions by the usual methods, and write the items.
 //!
-//! It serves calls with long strided segments, a mask, keys that are always selected, another order of NaNs, the k-th key, or long rows sorted by index.
-//! The last two steps take a batch of short segments at a time, or one long segment.
+//! It serves calls with long strided segments, a mask, keys that are skipped or always selected, another order of NaNs, the k-th key, or long rows
+//! sorted by index. The last two steps take a batch of short segments at a time, or one long segment.
 
 use super::context::Context;
 use super::path::Indirect;
@@ -73,7 +73,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
                     let (keys, workers) =
                         ((Ranks::new(keys, self.order), stride), self.workers(placed[0].len));
                     let source =
-                        self.on(workers, || copies.fill(keys, (first, placed), &self.eligibility, workers));
+                        self.on(workers, || copies.fill(keys, (first, placed), self.eligibility, workers));
                     self.select_part(&part, source, selector.as_mut(), positions, &mut out);
                 } else {
                     let inner = &mut between_ends[..placed.len()];

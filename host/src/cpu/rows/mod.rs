@@ -9,13 +9,15 @@ mod scratch;
 use crate::call::Call;
 use crate::cpu::io::axis::AxisOut;
 use crate::cpu::io::eligible::Eligibility;
-use crate::cpu::io::output::{Pitches, Row, RowPayload, RowsOut, StridedValues};
+use crate::cpu::io::finish::Finish;
+use crate::cpu::io::output::{Beside, Pitches, Row, RowPayload, RowsOut, StridedValues};
 use crate::cpu::ranks::Order;
 use crate::cpu::rules::Rules;
 use crate::cpu::runtime::parallel::Pool;
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
+use crate::payload::IndexOut;
 use crate::requirement::Contract;
 use crate::validate::HostShape;
 use context::Context;
@@ -31,9 +33,10 @@ const MIN_PREFETCHED_BYTES: u128 = 8 << 20;
 /// A range of segments, and their outputs.
 struct Task<'o, K: Key> {
     segments: Range<usize>,
-    /// Along an axis, it has only the outputs for the k-th keys.
+    /// Along an axis, it has only the outputs with an element for each segment.
     out: RowsOut<'o, K>,
-    axis: Option<AxisOut<'o>>,
+    /// It is boxed because tasks are moved several times, also those of other calls.
+    axis: Option<Box<AxisOut<'o>>>,
 }
 
 /// Selects every segment of a checked call, on `threads` threads: the calling one and others of the pool. `key` is the type of the keys, whose bits
@@ -46,37 +49,45 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     (pool, threads): (&Pool, usize),
 ) {
     let rules = Rules::new(call.needed(contract));
-    let eligibility = Eligibility::of(call.eligible, (key, call.direction), shape.num_segments);
+    let eligibility = Eligibility::of(&call.eligible, (key, call.direction), shape.num_segments);
     let path = Path::of(&call, shape, (&eligibility, rules), threads);
+    let axis_rows = AxisOut::rows(shape);
+    let pitches = match axis_rows {
+        Some(rows) => rows,
+        // A single row is as long as its buffers; only neighbours need a pitch.
+        None if shape.num_segments == 1 && !call.fills_to_pitch => {
+            Pitches { keys: usize::MAX, payload: usize::MAX }
+        }
+        None => Pitches { keys: shape.keys_output.pitch as usize, payload: shape.output.pitch as usize },
+    };
+    let finish = Finish::of(&call, shape.num_segments, pitches);
     let (values, payload) = RowPayload::of(call.payload);
     let mean = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
     let (stride, bytes) = (call.element_stride, shape.total_keys * size_of::<K>() as u128);
     let prefetches = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.needs_copies();
     let grain = (MIN_KEYS_PER_TASK / mean).max(1) as usize;
     let grain = if stride > 1 { grain.next_multiple_of(path.alignment()) } else { grain };
-    let mut out = RowsOut { keys: call.keys_out, payload, kth: call.kth, row: Row::FIRST };
-    let axis_row = AxisOut::row(shape);
-    let axis = axis_row.map(|row| {
+    let beside = Beside {
+        raw_indices: call.raw_indices.map_or(&mut [], IndexOut::into_bytes),
+        item_counts: call.item_counts.unwrap_or_default(),
+    };
+    let mut out = RowsOut { keys: call.keys_out, payload, beside, kth: call.kth, row: Row::FIRST };
+    let axis = axis_rows.map(|rows| {
         // A deferred `k` may be below its bound.
-        let has_full_rows = shape.has_one_k() && shape.segment(0).k >= row;
-        let writes_all = has_full_rows && (call.fill.is_some() || call.eligible.mask.is_none());
-        AxisOut::take(&mut out, shape, writes_all)
+        let has_full_rows = shape.has_one_k() && shape.segment(0).k >= rows.payload;
+        let writes_all =
+            call.fills_to_pitch || (has_full_rows && (call.fill.is_some() || !eligibility.excludes_keys()));
+        Box::new(AxisOut::take(&mut out, shape, writes_all))
     });
     let context = Context {
         keys: call.keys,
         values: StridedValues { bytes: values, start: 0, stride },
         order: Order::of::<K>(key, call.direction),
         rules,
-        fill: call.fill,
-        eligibility,
+        finish: finish.as_ref(),
+        eligibility: &eligibility,
         path,
-        index_map: call.index_map,
-        pitches: match axis_row {
-            Some(row) => Pitches { keys: row, payload: row },
-            // A single row is as long as its buffers; only neighbours need a pitch.
-            None if shape.num_segments == 1 => Pitches { keys: usize::MAX, payload: usize::MAX },
-            None => Pitches { keys: shape.keys_output.pitch as usize, payload: shape.output.pitch as usize },
-        },
+        pitches,
         prefetches,
         // Long tasks only help prefetching. They must not hold much of the work, even with the longest segments or the largest `k`.
         shares: if prefetches && shape.has_one_k() {
@@ -109,7 +120,7 @@ fn for_each_task<'o, K: Key>(
     let mut rows = Default::default();
     for Task { segments, out, axis } in tasks {
         match axis {
-            Some(axis) => axis.write(out, &mut rows, |out| select(segments, out)),
+            Some(mut axis) => axis.write(out, &mut rows, |out| select(segments, out)),
             None => select(segments, out),
         }
     }
@@ -129,7 +140,7 @@ impl<K: Key<Ordered: PooledIndirect>> Context<'_, '_, K> {
         let taken = Task {
             segments: start..start + count,
             out: front,
-            axis: axis.as_mut().map(|axis| axis.split_off(count)),
+            axis: axis.as_mut().map(|axis| Box::new(axis.split_off(count))),
         };
         *untaken = (start + count < end).then_some(Task { segments: start + count..end, out: back, axis });
         Some(taken)

@@ -115,7 +115,9 @@ impl<'o> Staging<'_, 'o> {
 
     fn form(&mut self, form: Form<'_, HostMemory>) -> Result<Form<'static, DeviceMemory>, Error> {
         Ok(match form {
-            Form::Rows { count, size, pitch } => Form::Rows { count, size: self.number(&size)?, pitch },
+            Form::Rows { count, size, pitch, .. } => {
+                Form::Rows { count, size: self.number(&size)?, pitch, starts: None }
+            }
             Form::Axis { outer, length, inner, element_stride, max_length } => {
                 Form::Axis { outer, length, inner, element_stride, max_length }
             }
@@ -147,20 +149,23 @@ impl<'o> Staging<'_, 'o> {
         &mut self,
         eligible: Eligible<'_, HostMemory>,
     ) -> Result<Eligible<'static, DeviceMemory>, Error> {
-        let Eligible { mask, first, last, nans } = eligible;
+        let Eligible { mask, first, last, nans, skips_negative_infinity } = eligible;
         let mask = match mask {
-            Some(Mask { words, rows }) => Some(Mask { words: self.integers(words)?, rows }),
+            Some(Mask { words, rows, .. }) => {
+                Some(Mask { words: self.integers(words)?, rows, row_map: None })
+            }
             None => None,
         };
-        Ok(Eligible { mask, first, last, nans })
+        Ok(Eligible { mask, first, last, nans, skips_negative_infinity })
     }
 
     fn index_map(&mut self, map: IndexMap<'_, HostMemory>) -> Result<IndexMap<'static, DeviceMemory>, Error> {
         let offset = map.offset.map(|offset| self.number(&offset)).transpose()?;
         let pages = match map.pages {
-            Some(Pages { table: PageTable { entries, rows }, page_size }) => {
-                Some(Pages { table: PageTable { entries: self.integers(entries)?, rows }, page_size })
-            }
+            Some(Pages { table: PageTable { entries, rows, .. }, page_size }) => Some(Pages {
+                table: PageTable { entries: self.integers(entries)?, rows, row_map: None },
+                page_size,
+            }),
             None => None,
         };
         Ok(IndexMap { offset, pages })
@@ -188,6 +193,8 @@ pub(crate) fn run<K: Key>(
         k: staging.number(&call.k)?,
         keys_out: call.keys_out.map(|out| staging.output(out)).transpose()?,
         payload: staging.payload(call.payload)?,
+        raw_indices: None,
+        item_counts: None,
         kth: KthOut {
             keys: call.kth.keys.map(|out| staging.output(out)).transpose()?,
             better: call.kth.better.map(|out| staging.output(out)).transpose()?,
@@ -198,6 +205,7 @@ pub(crate) fn run<K: Key>(
         pitch: call.pitch,
         keys_pitch: call.keys_pitch,
         fill: call.fill,
+        fills_to_pitch: call.fills_to_pitch,
         workspace: None,
     };
     call.workspace = staging.workspace(gpu.workspace_bytes(&call, spec)?)?;

@@ -126,7 +126,7 @@ pub enum SegmentsForm {
 impl SegmentsForm {
     pub(in crate::gpu) fn of<M: Memory>(form: &Form<'_, M>) -> Self {
         match form {
-            Form::Rows { count, size, pitch } => {
+            Form::Rows { count, size, pitch, .. } => {
                 Self::Rows { count: *count, size: number(size), pitch: *pitch }
             }
             Form::Axis { outer, length, inner, element_stride, max_length } => Self::Axis {

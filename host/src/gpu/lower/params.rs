@@ -134,7 +134,7 @@ fn eligibility(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) ->
     let count = shape.mask_words.min(1 << 26) as u32;
     let pitch = match rows {
         TableRows::Shared => 0,
-        TableRows::Pitched(_) | TableRows::Divided => shape.mask_words,
+        TableRows::Pitched(_) | TableRows::Mapped(_) | TableRows::Divided => shape.mask_words,
     };
     // An empty mask may lie at 0, which stands for none. It is not read.
     let mask = integers(buffers, BufferName::Mask, &words)?.max(4);

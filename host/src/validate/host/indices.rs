@@ -2,12 +2,14 @@
 
 use super::{HostSegment, HostShape};
 use crate::args::IntView;
-use crate::call::{Call, Eligible, Pages, PayloadOut};
-use crate::error::Error;
+use crate::call::{Call, Eligible, IndexMap, Pages, PayloadOut};
+use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
+use crate::table::row_of;
 use crate::validate::IndexRange;
+use cluster_topk_abi::key_order::KeyBits;
 
 /// What becomes of the indices of one segment.
 struct Mapping<'a> {
@@ -17,10 +19,12 @@ struct Mapping<'a> {
     output: IndexRange,
 }
 
-/// The row of a page table that begins at entry `first`.
+/// Row `number` of a page table of `rows` rows. It may be outside the table.
 struct PageRow<'a> {
     entries: IntView<'a, HostMemory>,
-    first: usize,
+    number: i128,
+    rows: usize,
+    pitch: usize,
     page_size: i128,
     covered: IndexRange,
 }
@@ -32,11 +36,15 @@ impl Mapping<'_> {
             ends.iter().try_for_each(|&end| range.holds(Some(self.segment), end))
         };
         let sums = [first, last].map(|index| self.offset + index as i128);
-        let Some(PageRow { entries, first: row, page_size, covered }) = &self.row else {
+        let Some(PageRow { entries, number, rows, pitch, page_size, covered }) = &self.row else {
             return holds(&self.output, sums);
         };
+        let (argument, segment, hi) = (ArgumentName::PageTableRow, Some(self.segment), *rows as i128 - 1);
+        if !(0..=hi).contains(number) {
+            return Err(Error::OutOfBounds { argument, segment, lo: 0, hi, value: *number });
+        }
         holds(covered, sums)?;
-        let [from, to] = sums.map(|sum| row + (sum / page_size) as usize);
+        let [from, to] = sums.map(|sum| *number as usize * pitch + (sum / page_size) as usize);
         let [least, greatest] = entries.extremes(from..=to);
         let within = if from == to { sums.map(|sum| sum % page_size) } else { [0, page_size - 1] };
         holds(&self.output, [least * page_size + within[0], greatest * page_size + within[1]])
@@ -53,39 +61,49 @@ impl HostShape<'_> {
             PayloadOut::Index(IndexOut::I32(_)) => IndexRange::I32,
             _ => IndexRange::I64,
         };
+        let skipped = call.eligible.skipped_bits(K::TYPE);
+        let is_skipped = |start: usize, index: usize| {
+            let key: K::Ordered = bytemuck::cast(call.keys[start + index * call.element_stride]);
+            skipped == Some(key.to_u64())
+        };
+        self.check_mapped(&call.index_map, output, &call.eligible, &is_skipped)
+    }
+
+    /// The part that is compiled once for all key types. `is_skipped` gets the start of a segment and the index of a key.
+    fn check_mapped(
+        &self,
+        map: &IndexMap<'_, HostMemory>,
+        output: IndexRange,
+        &Eligible { mask, first, last, .. }: &Eligible<'_, HostMemory>,
+        is_skipped: &dyn Fn(usize, usize) -> bool,
+    ) -> Result<(), Error> {
         for segment in 0..self.num_segments {
-            let HostSegment { len, k, .. } = self.segment(segment);
-            let row = call.index_map.pages.map(|Pages { table, page_size }| {
+            let HostSegment { start, len, k } = self.segment(segment);
+            let row = map.pages.map(|Pages { table, page_size }| {
                 let pitch = table.rows.pitch(table.entries.len(), self.num_segments);
-                let covered = IndexRange::of_pages(pitch as u64, page_size);
                 PageRow {
                     entries: table.entries,
-                    first: segment * pitch,
+                    number: row_of(&table.row_map, segment),
+                    rows: table.rows.count(table.entries.len(), self.num_segments),
+                    pitch,
                     page_size: page_size as i128,
-                    covered,
+                    covered: IndexRange::of_pages(pitch as u64, page_size),
                 }
             });
-            let offset = call.index_map.offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0);
+            let offset = map.offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0);
             let mapping = Mapping { segment, offset, row, output: output.clone() };
-            // Pages that a mask excludes may have any entry, such as −1.
+            // Pages whose keys are masked or skipped may have any entry, such as −1.
             if len > 0 && k > 0 && mapping.check(0, len - 1).is_err() {
-                self.eligible_keys(&call.eligible, segment).try_for_each(|key| mapping.check(key, key))?;
+                let words = mask.and_then(|mask| mask.row(segment, self.num_segments));
+                let is_allowed =
+                    |key: usize| words.is_none_or(|words| words[key / 32] >> (key % 32) & 1 == 1);
+                (0..len)
+                    .filter(|&key| {
+                        key < first || len - key <= last || (is_allowed(key) && !is_skipped(start, key))
+                    })
+                    .try_for_each(|key| mapping.check(key, key))?;
             }
         }
         Ok(())
-    }
-
-    /// The indices of the keys of a segment that may be selected.
-    fn eligible_keys(
-        &self,
-        eligible: &Eligible<'_, HostMemory>,
-        segment: usize,
-    ) -> impl Iterator<Item = usize> {
-        let (len, Eligible { mask, first, last, .. }) = (self.segment(segment).len, *eligible);
-        let row =
-            mask.map(|mask| &mask.words()[segment * mask.rows.pitch(mask.words.len(), self.num_segments)..]);
-        (0..len).filter(move |&key| {
-            key < first || len - key <= last || row.is_none_or(|row| row[key / 32] >> (key % 32) & 1 == 1)
-        })
     }
 }

@@ -43,6 +43,7 @@ pub(crate) struct HostSegment {
 enum Layout<'a> {
     Axis { axis: Axis, length: usize },
     Rows { pitch: usize, size: Values<'a> },
+    StartedRows { pitch: usize, size: Values<'a>, starts: IntView<'a, HostMemory>, stride: usize },
     Ragged { offsets: IntView<'a, HostMemory>, stride: usize },
     Windows { begins: IntView<'a, HostMemory>, ends: IntView<'a, HostMemory>, stride: usize },
 }
@@ -53,8 +54,8 @@ impl core::fmt::Debug for Layout<'_> {
             Self::Axis { axis, length } => {
                 f.debug_struct("Axis").field("axis", axis).field("length", length).finish()
             }
-            Self::Rows { pitch, size } => {
-                f.debug_struct("Rows").field("pitch", pitch).field("size", size).finish()
+            Self::Rows { pitch, size } | Self::StartedRows { pitch, size, .. } => {
+                f.debug_struct("Rows").field("pitch", pitch).field("size", size).finish_non_exhaustive()
             }
             Self::Ragged { stride, .. } => {
                 f.debug_struct("Ragged").field("stride", stride).finish_non_exhaustive()
@@ -97,9 +98,12 @@ impl HostShape<'_> {
     pub(crate) fn tighten<'f, M: Memory>(&self, form: Form<'f, M>) -> Form<'f, M> {
         let longest = i128::from(self.max_size);
         match (form, self.layout) {
-            (Form::Rows { count, size, .. }, Layout::Rows { pitch, .. }) => {
+            (
+                Form::Rows { count, size, starts, .. },
+                Layout::Rows { pitch, .. } | Layout::StartedRows { pitch, .. },
+            ) => {
                 let size = Lowered { lo: size.lo.min(longest), hi: longest, ..size };
-                Form::Rows { count, size, pitch: Some(pitch) }
+                Form::Rows { count, size, pitch: Some(pitch), starts }
             }
             (Form::Ragged { offsets, .. }, _) => Form::Ragged { offsets, max_length: Some(longest) },
             (Form::Windows { begins, ends, .. }, _) => {
@@ -107,6 +111,11 @@ impl HostShape<'_> {
             }
             (form, _) => form,
         }
+    }
+
+    /// Whether an output row may get an item or be filled. If not, the counts of items are all 0, and nothing else is written.
+    pub(crate) const fn writes_rows(&self) -> bool {
+        self.output.elements > 0 || self.keys_output.elements > 0
     }
 
     /// Whether the call has one `k` for all segments.
@@ -139,6 +148,17 @@ impl HostShape<'_> {
 
     /// Stores the segments from `first` on in `out`. The call must have that many.
     pub(crate) fn look_up(&self, first: usize, out: &mut [HostSegment]) {
+        if let Layout::Rows { pitch, size: Values::Each(sizes) } = self.layout {
+            let Ok(()) = sizes.try_for_each::<Infallible>(first..first + out.len(), |i, size| {
+                out[i - first] = HostSegment {
+                    start: i.saturating_mul(pitch),
+                    len: size.max(0) as usize,
+                    k: self.k.get(i),
+                };
+                Ok(())
+            });
+            return;
+        }
         let Layout::Ragged { offsets, stride } = self.layout else {
             return (first..).zip(out).for_each(|(i, to)| *to = self.segment(i));
         };
@@ -162,6 +182,10 @@ impl HostShape<'_> {
             Layout::Rows { pitch, size } => {
                 // An empty row may lie anywhere, even where the product overflows.
                 HostSegment { start: i.saturating_mul(pitch), len: size.get(i), k }
+            }
+            Layout::StartedRows { pitch, size, starts, stride } => {
+                let within = Values::Each(starts).get(i).saturating_mul(stride);
+                HostSegment { start: i.saturating_mul(pitch).saturating_add(within), len: size.get(i), k }
             }
             Layout::Ragged { offsets, stride } => {
                 let at = |i| offsets.get(i).and_then(|offset| usize::try_from(offset).ok()).unwrap_or(0);

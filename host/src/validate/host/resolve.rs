@@ -1,6 +1,6 @@
 //! The checks of a call whose numbers all lie in host memory.
 
-use super::{HostShape, Layout, Values, window};
+use super::{HostSegment, HostShape, Layout, Values, window};
 use crate::args::{IntView, Lowered, Source};
 use crate::call::{Call, Form, KthOut, Pages, PayloadOut};
 use crate::error::{ArgumentName, BufferName, Error};
@@ -9,7 +9,7 @@ use crate::memory::HostMemory;
 use crate::table::Mask;
 use crate::validate::{
     along_axis, declared_length, elements_along, known_k, known_size, long_enough, mask_words, output_along,
-    pages_per_segment, row_elements, segment_count, usable_bounds,
+    pages_per_segment, row_elements, segment_count, usable_bounds, whole_rows,
 };
 use cluster_topk_abi::params::Axis;
 
@@ -57,7 +57,7 @@ impl<'a> HostShape<'a> {
                 let length = *length as usize;
                 (lines as usize, length as u64, Layout::Axis { axis, length })
             }
-            Form::Rows { count, size, pitch } => {
+            Form::Rows { count, size, pitch, starts } => {
                 let segments = segment_count(*count, 1)? as usize;
                 let mut bound = usable_bounds(ArgumentName::SegmentSize, size.lo, size.hi)?;
                 let sizes = resolve(size, segments, BufferName::Sizes, known_size)?;
@@ -65,7 +65,14 @@ impl<'a> HostShape<'a> {
                     bound = sizes.get(0) as u64;
                 }
                 let pitch = pitch.unwrap_or(bound as usize);
-                (segments, size.source.at_most(bound), Layout::Rows { pitch, size: sizes })
+                let layout = match *starts {
+                    None => Layout::Rows { pitch, size: sizes },
+                    Some(starts) => {
+                        check_starts(&starts, &sizes, segments, pitch.div_ceil(stride) as u64)?;
+                        Layout::StartedRows { pitch, size: sizes, starts, stride }
+                    }
+                };
+                (segments, size.source.at_most(bound), layout)
             }
             Form::Ragged { offsets, max_length } => {
                 let segments = segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
@@ -95,9 +102,14 @@ impl<'a> HostShape<'a> {
         // An immediate is known exactly; its static bounds say no more.
         let max_k = if let Source::Immediate(_) = call.k.source { k.get(0) as u64 } else { max_k };
         let filled = call.fill.is_some();
-        let rows = |name, pitch| output_along(axis, num_segments as u64, max_k, bound, name, pitch, filled);
+        let rows = |name, pitch| match call.fills_to_pitch {
+            false => output_along(axis, num_segments as u64, max_k, bound, name, pitch, filled),
+            true if filled => whole_rows(num_segments as u64, max_k, name, pitch),
+            true => Err(Error::FillMissing),
+        };
         let output = rows(ArgumentName::OutputPitch, call.pitch)?;
-        let keys_output = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.pitch))?;
+        let keys_output =
+            call.keys_pitch.map_or(Ok(output), |pitch| rows(ArgumentName::KeysPitch, Some(pitch)))?;
 
         let mut shape =
             Self { num_segments, max_size: 0, max_k, total_keys: 0, output, keys_output, axis, layout, k };
@@ -106,9 +118,15 @@ impl<'a> HostShape<'a> {
             // With an offset the indices may lie anywhere.
             let length = if call.index_map.offset.is_none() { shape.max_size } else { 0 };
             pages_per_segment((table.entries.len(), table.rows), *page_size, num_segments as u64, length)?;
+            if let Some(map) = &table.row_map {
+                long_enough(BufferName::PageTableRowMap, num_segments as u128, map.len())?;
+            }
         }
-        if let Some(Mask { words, rows }) = &call.eligible.mask {
+        if let Some(Mask { words, rows, row_map }) = &call.eligible.mask {
             mask_words((words.len(), *rows), num_segments as u64, shape.max_size)?;
+            if let Some(map) = row_map {
+                shape.check_mask_rows(map, rows.count(words.len(), num_segments))?;
+            }
         }
         let elements = shape.count_keys(stride);
         long_enough(BufferName::Keys, elements, keys)?;
@@ -139,6 +157,17 @@ impl<'a> HostShape<'a> {
                 }
                 elements
             }
+            Layout::StartedRows { pitch, size, starts, .. } => {
+                let mut elements = 0;
+                for (i, size) in
+                    (0..self.num_segments).map(|i| (i, size.get(i))).filter(|&(_, size)| size > 0)
+                {
+                    self.total_keys += size as u128;
+                    let end = (Values::Each(starts).get(i) + size) as u64;
+                    elements = elements.max(row_elements(i as u64 + 1, pitch as u64, end, stride));
+                }
+                elements
+            }
             Layout::Ragged { offsets, .. } => {
                 let first = offsets.get(0).unwrap_or(0);
                 let last = offsets.get(self.num_segments).unwrap_or(first);
@@ -158,17 +187,39 @@ impl<'a> HostShape<'a> {
         }
     }
 
+    /// Checks that no segment which may select a key has a row beyond the `rows` of the mask.
+    fn check_mask_rows(&self, map: &IntView<'_, HostMemory>, rows: usize) -> Result<(), Error> {
+        long_enough(BufferName::MaskRowMap, self.num_segments as u128, map.len())?;
+        map.try_for_each(0..self.num_segments, |segment, value| {
+            let (HostSegment { len, k, .. }, hi) = (self.segment(segment), rows as i128 - 1);
+            if value <= hi || len == 0 || k == 0 {
+                return Ok(());
+            }
+            Err(Error::OutOfBounds {
+                argument: ArgumentName::MaskRow,
+                segment: Some(segment),
+                lo: -1,
+                hi,
+                value,
+            })
+        })
+    }
+
     fn check_outputs<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>) -> Result<(), Error> {
         let KthOut { keys, better, ties } = &call.kth;
         for (buffer, len) in [
             (BufferName::KthKeys, keys.as_deref().map(<[K]>::len)),
             (BufferName::BetterCounts, better.as_deref().map(<[u32]>::len)),
             (BufferName::TieCounts, ties.as_deref().map(<[u32]>::len)),
+            (BufferName::ItemCounts, call.item_counts.as_deref().map(<[u32]>::len)),
         ] {
             len.map_or(Ok(()), |len| long_enough(buffer, self.num_segments as u128, len))?;
         }
         if let Some(keys_out) = &call.keys_out {
             long_enough(BufferName::KeysOut, self.keys_output.elements, keys_out.len())?;
+        }
+        if let Some(raw) = &call.raw_indices {
+            long_enough(BufferName::RawIndices, self.output.elements, raw.len())?;
         }
         match &call.payload {
             PayloadOut::None => Ok(()),
@@ -207,6 +258,21 @@ fn check_offsets(offsets: &IntView<'_, HostMemory>, keys: u64, max_length: u64) 
         Ok(())
     })?;
     Ok(longest)
+}
+
+/// Rows with starts lie within the `limit` keys of a pitch, also empty ones.
+fn check_starts(
+    starts: &IntView<'_, HostMemory>,
+    sizes: &Values<'_>,
+    segments: usize,
+    limit: u64,
+) -> Result<(), Error> {
+    long_enough(BufferName::Starts, segments as u128, starts.len())?;
+    starts.try_for_each(0..segments, |segment, begin| {
+        let end = begin + sizes.get(segment) as i128;
+        let is_within = begin >= 0 && end <= limit.into();
+        if is_within { Ok(()) } else { Err(Error::WindowOutOfRange { segment, begin, end, limit }) }
+    })
 }
 
 /// Segments by begin and end lie within the keys, but for empty ones.

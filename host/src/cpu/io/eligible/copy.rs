@@ -1,9 +1,10 @@
 //! Copies the keys of a batch as ranks, with the mask and the order of NaNs applied.
 //!
-//! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes get rank zero. Words without a set bit are
-//! skipped, so the copy is short if the mask is sparse.
+//! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes, or that are [skipped](skip), get rank zero.
+//! Words without a set bit are left out, so the copy is short if the mask is sparse.
 
 use super::searched::{Source, Word};
+use super::skip::{self, RawKeys};
 use super::{Division, Eligibility, WORD};
 use crate::cpu::io::gather::PADDING;
 use crate::cpu::ranks::{Order, Ranks};
@@ -14,6 +15,7 @@ use crate::cpu::runtime::workers::{STRIPE, Workers};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::params as abi;
+use core::iter;
 use core::ops::Range;
 use fearless_simd::{Select, SimdBase, SimdMask};
 
@@ -26,9 +28,14 @@ pub(crate) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
 /// The memory for the copies of a batch. The vectors only grow, so that they are not filled twice.
 pub(crate) struct RankCopies<R> {
     ranks: Vec<R>,
-    /// With a mask, a word for every [`WORD`] ranks.
+    places: Places,
+}
+
+/// Where the copies of a batch lie, and which keys they have.
+struct Places {
+    /// If keys may be absent, a word for every [`WORD`] ranks.
     words: Vec<Word>,
-    /// Where each copy lies in `ranks`.
+    /// Where each copy lies among the ranks.
     segments: Vec<HostSegment>,
     /// For each copy, the element of the keys from which its words count.
     origins: Vec<usize>,
@@ -36,11 +43,14 @@ pub(crate) struct RankCopies<R> {
 
 impl<R: Pooled> RankCopies<R> {
     pub(crate) const fn new() -> Self {
-        Self { ranks: Vec::new(), words: Vec::new(), segments: Vec::new(), origins: Vec::new() }
+        Self {
+            ranks: Vec::new(),
+            places: Places { words: Vec::new(), segments: Vec::new(), origins: Vec::new() },
+        }
     }
 
     pub(crate) const fn bytes(&self) -> usize {
-        self.ranks.capacity() * size_of::<R>() + self.words.capacity() * size_of::<Word>()
+        self.ranks.capacity() * size_of::<R>() + self.places.words.capacity() * size_of::<Word>()
     }
 
     /// Copies `segments`, which have every `stride`-th of `keys`; without a mask `stride` is 1. The first of them is segment `first_segment` of the call.
@@ -53,47 +63,61 @@ impl<R: Pooled> RankCopies<R> {
         eligibility: &Eligibility<'_>,
         workers: Workers,
     ) -> Source<'_, R> {
-        let count = self.place(first_segment, segments, eligibility);
-        let words = if eligibility.words.is_some() { &self.words[..count] } else { &[] };
+        let raw = RawKeys { bytes: bytemuck::cast_slice(keys.keys), width: size_of::<K>(), stride };
+        let count = self.places.fill(raw, (first_segment, segments), eligibility, workers);
+        let Places { words, segments: to, origins } = &self.places;
+        let words = if eligibility.excludes_keys() { &words[..count] } else { &[] };
         let ranks = aligned(&mut self.ranks, count * WORD + PADDING);
-        let (shift, origins, to) = (R::from_u64(eligibility.shift), &self.origins[..], &self.segments[..]);
+        let shift = R::from_u64(eligibility.shift);
         workers.for_each_part(&mut ranks.as_chunks_mut().0[..count], STRIPE / WORD, |first_word, out| {
             dispatch(Copying { keys, stride, shift, words, origins, to, first_word, out });
         });
         Source { keys: ranks, order: Order::PLAIN, segments: to, words }
     }
+}
 
-    /// Lists where each copy lies, and the words of the mask that have a set bit. Returns the length of all copies, in words.
-    fn place(
+impl Places {
+    /// Lists where each copy lies, and the words that have a set bit. Returns the length of all copies, in words. `keys` start with the buffer.
+    fn fill(
         &mut self,
-        first_segment: usize,
-        segments: &[HostSegment],
+        keys: RawKeys<'_>,
+        (first_segment, segments): (usize, &[HostSegment]),
         eligibility: &Eligibility<'_>,
+        workers: Workers,
     ) -> usize {
-        let mut count = 0;
+        let (mut count, has_words) = (0, eligibility.excludes_keys());
         self.segments.clear();
         self.origins.clear();
         for (number, &segment) in (first_segment..).zip(segments) {
             let Division { between, k, .. } = eligibility.divide(segment);
-            self.origins.push(segment.start + if eligibility.words.is_some() { 0 } else { between.start });
-            let (len, k) = match eligibility.words {
-                _ if k == 0 => (0, 0),
-                None => (between.len(), k),
-                Some(mask) => {
-                    let mask = &mask[number * eligibility.pitch..][..between.end.div_ceil(WORD)];
-                    if self.words.len() < count + mask.len() {
-                        self.words.resize(count + mask.len(), Word { first_index: 0, bits: 0 });
-                    }
-                    let words = nonzero_words(mask, between, &mut self.words[count..]);
-                    // The copy ends with the last key that is allowed.
-                    let len = words
-                        .last()
-                        .map_or(0, |last| words.len() * WORD - last.bits.leading_zeros() as usize);
-                    // Each word allows a key, so `k` words are enough to know that there are `k` keys.
-                    let allowed: usize =
-                        words.iter().take(k).map(|word| word.bits.count_ones() as usize).sum();
-                    (len, k.min(allowed))
+            self.origins.push(segment.start + if has_words { 0 } else { between.start });
+            let (len, k) = if k == 0 {
+                (0, 0)
+            } else if has_words {
+                let most = count + between.end.div_ceil(WORD);
+                if self.words.len() < most {
+                    self.words.resize(most, Word { first_index: 0, bits: 0 });
                 }
+                let words = &mut self.words[count..most];
+                let mut listed =
+                    match eligibility.mask.as_ref().and_then(|mask| mask.row(number, eligibility.segments)) {
+                        Some(mask) => {
+                            nonzero_words(mask[between.start / WORD..].iter().copied(), between, words)
+                        }
+                        None => nonzero_words(iter::repeat(u32::MAX), between, words),
+                    };
+                if let Some(skipped) = eligibility.skipped {
+                    let keys = RawKeys { bytes: &keys.bytes[segment.start * keys.width..], ..keys };
+                    listed = skip::clear(keys, skipped, &mut words[..listed], workers);
+                }
+                let words = &words[..listed];
+                // The copy ends with the last key that is allowed.
+                let len = words.last().map_or(0, |last| listed * WORD - last.bits.leading_zeros() as usize);
+                // Each word allows a key, so `k` words are enough to know that there are `k` keys.
+                let allowed: usize = words.iter().take(k).map(|word| word.bits.count_ones() as usize).sum();
+                (len, k.min(allowed))
+            } else {
+                (between.len(), k)
             };
             self.segments.push(HostSegment { start: count * WORD, len, k });
             count += len.div_ceil(WORD);
@@ -102,19 +126,19 @@ impl<R: Pooled> RankCopies<R> {
     }
 }
 
-/// Lists the words of `mask` that have a set bit for the keys `between`. The last word is the one for the last of these keys.
+/// Lists the words that have a set bit for the keys `between`, and returns their number. `mask` starts with the word of the first of these keys.
 #[inline(always)]
-fn nonzero_words<'o>(mask: &[u32], between: Range<usize>, out: &'o mut [Word]) -> &'o [Word] {
-    let (first_word, mut count) = (between.start / WORD, 0);
-    for (word, mut bits) in (first_word..).zip(mask[first_word..].iter().copied()) {
-        if word == first_word || word + 1 == mask.len() {
+fn nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &mut [Word]) -> usize {
+    let (first_word, end, mut count) = (between.start / WORD, between.end.div_ceil(WORD), 0);
+    for (word, mut bits) in (first_word..end).zip(mask) {
+        if word == first_word || word + 1 == end {
             bits = abi::Eligibility::within(bits, word as u32, between.start as u32, between.end as u32);
         }
         // A branch on the bits would often be mispredicted.
         out[count] = Word { first_index: (word * WORD) as u32, bits };
         count += usize::from(bits != 0);
     }
-    &out[..count]
+    count
 }
 
 /// Fills `out` with the words of the copies from `first_word` on. `to` says where each copy lies.

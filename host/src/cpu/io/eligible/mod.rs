@@ -1,13 +1,16 @@
 //! Segments of which not every key may be selected, or not in its usual order.
 //!
-//! An ordinary selection runs on the keys between the ends that are always selected. With a mask or another order of NaNs it runs on a [`copy`].
+//! An ordinary selection runs on the keys between the ends that are always selected. With a mask, skipped keys or another order of NaNs it runs on a
+//! [`copy`].
 
 pub(crate) mod copy;
 pub(crate) mod searched;
+mod skip;
 
 use crate::call::Eligible;
 use crate::key::{Direction, KeyType};
 use crate::memory::HostMemory;
+use crate::table::Mask;
 use crate::validate::HostSegment;
 use core::ops::Range;
 
@@ -20,10 +23,11 @@ pub(crate) struct Eligibility<'a> {
     always_first: usize,
     /// The same at its end.
     always_last: usize,
-    /// The words of the mask, if there is one.
-    words: Option<&'a [u32]>,
-    /// Words from a segment's row of the mask to the next.
-    pitch: usize,
+    mask: Option<Mask<'a, HostMemory>>,
+    /// The number of segments of the call.
+    segments: usize,
+    /// The bits of the keys that are skipped, if any are.
+    skipped: Option<u64>,
     /// What is added to ordered keys, so that NaNs stand where they should.
     shift: u64,
 }
@@ -40,29 +44,36 @@ pub(crate) struct Division {
 
 impl<'a> Eligibility<'a> {
     pub(crate) fn of(
-        Eligible { mask, first, last, nans }: Eligible<'a, HostMemory>,
+        eligible: &Eligible<'a, HostMemory>,
         (key, direction): (KeyType, Direction),
         segments: usize,
     ) -> Self {
-        let pitch = mask.map_or(0, |mask| mask.rows.pitch(mask.words.len(), segments));
-        // Spare rows would mislead `is_sparse`.
-        let words = mask.map(|mask| if pitch > 0 { &mask.words()[..segments * pitch] } else { mask.words() });
-        Self { always_first: first, always_last: last, words, pitch, shift: nans.shift(key, direction) }
+        let Eligible { mask, first, last, nans, .. } = *eligible;
+        let (skipped, shift) = (eligible.skipped_bits(key), nans.shift(key, direction));
+        Self { always_first: first, always_last: last, mask, segments, skipped, shift }
+    }
+
+    /// Whether keys between the ends may be absent. A copy then has a bit for each key.
+    pub(crate) const fn excludes_keys(&self) -> bool {
+        self.mask.is_some() || self.skipped.is_some()
     }
 
     /// Whether the selection runs on all keys of a segment. Then a position is an index.
     pub(crate) const fn has_all_keys(&self) -> bool {
-        self.words.is_none() && self.always_first == 0 && self.always_last == 0
+        !self.excludes_keys() && self.always_first == 0 && self.always_last == 0
     }
 
     /// Whether the selection runs on a [`copy`].
     pub(crate) const fn needs_copies(&self) -> bool {
-        self.words.is_some() || self.shift != 0
+        self.excludes_keys() || self.shift != 0
     }
 
-    /// Whether there is a mask that allows at most an eighth of the keys, by a sample of its words.
+    /// Whether there is a mask that allows at most an eighth of the keys, by a sample of its words. With a row map they would say little.
     pub(crate) fn is_sparse(&self) -> bool {
-        self.words.is_some_and(|words| {
+        self.mask.filter(|mask| mask.row_map.is_none()).is_some_and(|mask| {
+            let (words, pitch) = (mask.words(), mask.rows.pitch(mask.words.len(), self.segments));
+            // Spare rows would mislead.
+            let words = if pitch > 0 { &words[..self.segments * pitch] } else { words };
             // An odd step does not sample the same word of every row, if rows have a power of two of words.
             let sample = words.iter().step_by((words.len() / 128) | 1);
             let most = sample.len() * WORD / 8;

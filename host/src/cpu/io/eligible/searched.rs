@@ -21,7 +21,7 @@ pub(crate) struct Word {
 /// The keys that a selection ran on, for one segment. A *position* is an index into them.
 pub(crate) struct Searched<'s, K: Key> {
     pub(crate) ranks: Ranks<'s, K>,
-    /// With a mask, a word for every [`WORD`] positions. Otherwise none.
+    /// If keys may be absent, a word for every [`WORD`] positions. Otherwise none.
     pub(crate) words: &'s [Word],
 }
 
@@ -98,7 +98,7 @@ pub(crate) struct Source<'s, K: Key> {
     pub(crate) keys: &'s [K],
     pub(crate) order: Order<K::Ordered>,
     pub(crate) segments: &'s [HostSegment],
-    /// With a mask, a word for every [`WORD`] keys. Otherwise none.
+    /// If keys may be absent, a word for every [`WORD`] keys. Otherwise none.
     pub(crate) words: &'s [Word],
 }
 
