@@ -1,4 +1,4 @@
-//! Masks, items that are always selected, and the place of NaNs, on the CPU engine.
+//! Masks, items that are always selected, the place of NaNs and the options of an indexer, on the CPU engine.
 
 use cluster_topk::Env;
 use cluster_topk::env::Cpu;
@@ -33,6 +33,7 @@ fn agree<K: TestKey>() {
         // Then the rows of a batch are written together.
         if seed % 3 == 0 {
             (case.mask, case.first, case.last, case.tells_kth) = (None, 0, 0, false);
+            case.skips_negative_infinity = false;
         }
         check(&case, &pools[seed as usize / 20 % 2]);
     }

@@ -6,12 +6,13 @@ use cluster_topk::memory::HostMemory;
 use cluster_topk::prelude::*;
 
 /// Makes the call of a case: `$keys`, `$begins`, `$ends`, `$ks` and `$mask` are buffers with what it holds, the others are outputs. `$then` is what is done with
-/// the request.
+/// the request, which must run it. The other buffers are made [beside](super::Neighbour) the keys, and the outputs among them are checked here.
 #[macro_export]
 macro_rules! eligible_request {
     ($case:expr, ($keys:expr, $begins:expr, $ends:expr, $ks:expr, $mask:expr), ($keys_out:expr, $indices_out:expr), ($kth:expr, $better:expr, $ties:expr), $request:ident => $then:expr) => {{
         use cluster_topk::args::{Argument, Deferred, DeferredSequence};
-        use cluster_topk::{Mask, Segments, max_keys_and_indices, min_keys_and_indices};
+        use cluster_topk::{Mask, PageTable, Segments, max_keys_and_indices, min_keys_and_indices};
+        use $crate::eligible::{Neighbour, UNTOUCHED};
         let case = $case;
         // The three forms have different types until they are lowered.
         let k = match case.ks.len() {
@@ -19,6 +20,15 @@ macro_rules! eligible_request {
             2.. => DeferredSequence::new($ks).bounds(0..=case.k).lower(),
             0 => case.k.lower(),
         };
+        let lengths: Vec<u32> = case.begins.iter().zip(&case.ends).map(|(begin, end)| end - begin).collect();
+        let (sizes, starts) =
+            ($keys.copied(&lengths), case.starts.as_ref().map(|starts| $keys.copied(starts)));
+        let mask_rows = case.mask_rows.as_ref().map(|rows| $keys.copied(rows));
+        let pages = case.pages.as_ref().map(|pages| {
+            (pages, $keys.copied(&pages.entries()), pages.row_map.as_ref().map(|map| $keys.copied(map)))
+        });
+        let [mut raw, mut counts] =
+            [case.slots(), lengths.len()].map(|len| $keys.copied(&vec![UNTOUCHED; len]));
         macro_rules! request {
             ($segments:expr) => {{
                 let segments = $segments.element_stride(case.stride);
@@ -36,11 +46,26 @@ macro_rules! eligible_request {
                 .always_last(case.last)
                 .nan_order(case.nans);
                 if case.mask.is_some() {
-                    $request = $request.mask(if case.each {
-                        Mask::rows($mask, case.mask_pitch)
-                    } else {
-                        Mask::shared($mask)
-                    });
+                    let mask =
+                        if case.each { Mask::rows($mask, case.mask_pitch) } else { Mask::shared($mask) };
+                    $request = $request.mask(mask_rows.as_ref().map_or(mask, |rows| mask.row_map(rows)));
+                }
+                if let Some((pages, entries, row_map)) = &pages {
+                    let table = PageTable::rows(entries, pages.pitch);
+                    let table = row_map.as_ref().map_or(table, |map| table.row_map(map));
+                    $request = $request.paged(table, pages.page_size);
+                }
+                if case.skips_negative_infinity {
+                    $request = $request.skip_negative_infinity();
+                }
+                if case.fills_to_pitch {
+                    $request = $request.fill_to_pitch();
+                }
+                if case.tells_raw_indices {
+                    $request = $request.raw_indices(&mut raw);
+                }
+                if case.tells_item_counts {
+                    $request = $request.item_counts(&mut counts);
                 }
                 if case.tells_kth {
                     $request = $request.kth_keys($kth).better_counts($better).tie_counts($ties);
@@ -56,9 +81,13 @@ macro_rules! eligible_request {
         }
         match case.form {
             $crate::eligible::Form::Rows => {
-                let length = case.ends[0] - case.begins[0];
-                let pitch = length as usize * case.stride;
-                request!(Segments::rows($keys, case.begins.len(), length).pitch(pitch))
+                let size = if lengths.iter().all(|&length| length == lengths[0]) {
+                    lengths[0].lower()
+                } else {
+                    DeferredSequence::new(&sizes).bounds(0..=case.row).lower()
+                };
+                let rows = Segments::rows($keys, lengths.len(), size).pitch(case.row * case.stride);
+                request!(starts.as_ref().map_or(rows, |starts| rows.starts(starts)))
             }
             $crate::eligible::Form::Axis => {
                 let shape = [case.begins.len() / case.inner, case.ends[0] as usize, case.inner];
@@ -67,6 +96,7 @@ macro_rules! eligible_request {
             $crate::eligible::Form::Ragged => request!(Segments::ragged($keys, $begins)),
             $crate::eligible::Form::Windows => request!(Segments::windows($keys, $begins, $ends)),
         }
+        case.check_beside(&$keys.read($indices_out), &$keys.read(&raw), &$keys.read(&counts));
     }};
 }
 

@@ -1,22 +1,26 @@
 //! Requests in which not every key may be selected, or not in its usual order: cases, and the answer by a full sort.
 
+mod buffers;
 mod calls;
+mod indexer;
 
 use crate::generators::{Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
 use crate::request::Direction;
+pub use buffers::Neighbour;
 pub use calls::outputs_agree;
 use cluster_topk::NanOrder;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use core::cmp::Ordering;
 use core::ops::RangeInclusive;
+pub use indexer::Pages;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// How the segments lie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Rows of one length.
+    /// Rows of one pitch. They fill it, unless they have starts.
     Rows,
     /// One behind the other.
     Ragged,
@@ -56,10 +60,36 @@ pub struct Case<K> {
     pub offset: Option<u32>,
     pub fill: Option<(K, u32)>,
     pub tells_kth: bool,
+    /// The keys of a pitch, if the segments are rows.
+    pub row: usize,
+    pub starts: Option<Vec<i64>>,
+    /// The row map of the mask.
+    pub mask_rows: Option<Vec<i32>>,
+    pub pages: Option<Pages>,
+    pub skips_negative_infinity: bool,
+    pub fills_to_pitch: bool,
+    pub tells_raw_indices: bool,
+    pub tells_item_counts: bool,
 }
 
 /// What an output holds before.
 pub const UNTOUCHED: u32 = 0xDEAD_BEEF;
+
+/// The bits of +∞. For integers they are those of a float of their width.
+fn infinity<K: TestKey>() -> u64 {
+    match K::BITS {
+        8 => 0x78,
+        16 if K::NAME == "bf16" => 0x7f80,
+        16 => 0x7c00,
+        32 => 0x7f80_0000,
+        _ => 0x7ff0 << 48,
+    }
+}
+
+/// The bits of −∞, likewise.
+fn negative_infinity<K: TestKey>() -> u64 {
+    infinity::<K>() | 1 << (K::BITS - 1)
+}
 
 impl<K: TestKey> Case<K> {
     /// The case of a seed, whose longest segment has one of `lengths` keys.
@@ -133,6 +163,14 @@ impl<K: TestKey> Case<K> {
             offset: rng.random_bool(0.3).then(|| rng.random_range(0..1000)),
             fill: rng.random_bool(0.3).then(|| (K::from_bits64(77), 7777)),
             tells_kth: rng.random_bool(0.4),
+            row,
+            starts: None,
+            mask_rows: None,
+            pages: None,
+            skips_negative_infinity: false,
+            fills_to_pitch: false,
+            tells_raw_indices: false,
+            tells_item_counts: false,
         };
         let ks = (0..pick(rng, &[0, 0, 1, segments])).map(|_| rng.random_range(0..=case.k as u32)).collect();
         // A pitch lies between rows, or between indices of the first axis. With one of these it may be less than `k`.
@@ -140,7 +178,11 @@ impl<K: TestKey> Case<K> {
         let pitches = [case.k, case.k, case.k + 3, least, least + 1];
         let pitch = pick(rng, &pitches);
         let keys_pitch = if rng.random_bool(0.2) { pick(rng, &pitches) } else { pitch };
-        Self { ks, pitch, keys_pitch, ..case }
+        let mut case = Self { ks, pitch, keys_pitch, ..case };
+        if rng.random_bool(0.7) {
+            case.add_indexer_options(rng);
+        }
+        case
     }
 
     /// The begins, and behind them the last end: the offsets where segments are ragged.
@@ -153,7 +195,7 @@ impl<K: TestKey> Case<K> {
     /// Elements that are enough for each output.
     #[must_use]
     pub fn slots(&self) -> usize {
-        self.begins.len() * self.k.max(self.pitch).max(self.keys_pitch)
+        self.begins.len() * self.k.max(self.pitch).max(self.keys_pitch).max(1)
     }
 
     /// The element of the key buffer that holds a key.
@@ -170,10 +212,10 @@ impl<K: TestKey> Case<K> {
         self.ks.get(segment).or(self.ks.first()).map_or(self.k, |&k| k as usize)
     }
 
-    /// The elements of an output for a segment's `k` items.
+    /// The elements of an output for a segment's `k` items, or its whole row if that is filled.
     fn slots_of(&self, segment: usize, pitch: usize) -> impl Iterator<Item = usize> {
-        let inner = self.inner;
-        (0..self.k_of(segment)).map(move |item| (segment / inner * pitch + item) * inner + segment % inner)
+        let (inner, row) = (self.inner, if self.fills_to_pitch { pitch } else { self.k_of(segment) });
+        (0..row).map(move |item| (segment / inner * pitch + item) * inner + segment % inner)
     }
 
     /// Whether `out` holds `before` in all elements that belong to no segment.
@@ -186,14 +228,7 @@ impl<K: TestKey> Case<K> {
 
     /// −1 for NaNs that stand below all other keys, 1 for those above, 0 for keys that stand where they usually do.
     fn rank(&self, key: K) -> i32 {
-        let infinity = match K::NAME {
-            "f16" => 0x7c00,
-            "bf16" => 0x7f80,
-            "f32" => 0x7f80_0000,
-            "f64" => 0x7ff0 << 48,
-            _ => return 0,
-        };
-        if key.bits() & ((1 << (K::BITS - 1)) - 1) <= infinity {
+        if !K::FLOAT || key.bits() & ((1 << (K::BITS - 1)) - 1) <= infinity::<K>() {
             return 0;
         }
         match (self.nans, self.direction) {
@@ -211,9 +246,52 @@ impl<K: TestKey> Case<K> {
     }
 
     fn allows(&self, segment: usize, index: usize) -> bool {
-        let Some(words) = &self.mask else { return true };
-        let row = if self.each { self.mask_pitch } else { 0 };
-        words[segment * row + index / 32] >> (index % 32) & 1 == 1
+        let key = self.keys[self.element(segment, index)];
+        if self.skips_negative_infinity && K::FLOAT && key.bits() == negative_infinity::<K>() {
+            return false;
+        }
+        let row = self.mask_rows.as_ref().map_or(Ok(segment), |rows| usize::try_from(rows[segment]));
+        let (Some(words), Ok(row)) = (&self.mask, row) else { return true };
+        let pitch = if self.each { self.mask_pitch } else { 0 };
+        words[row * pitch + index / 32] >> (index % 32) & 1 == 1
+    }
+
+    /// The number of items of a segment.
+    fn count(&self, segment: usize) -> usize {
+        let (len, k) = ((self.ends[segment] - self.begins[segment]) as usize, self.k_of(segment));
+        let is_eligible =
+            |&index: &usize| index < self.first || len - index <= self.last || self.allows(segment, index);
+        (0..len).filter(is_eligible).take(k).count()
+    }
+
+    /// The index in its segment of the key that was written as `written`.
+    fn unmapped(&self, segment: usize, written: u32) -> u32 {
+        self.pages.as_ref().map_or(written, |pages| pages.untranslated(segment, written))
+            - self.offset.unwrap_or(0)
+    }
+
+    /// Checks the raw indices against the `indices`, which [`check`](Self::check) judges, and the counts of items.
+    ///
+    /// # Panics
+    ///
+    /// When they are wrong.
+    pub fn check_beside(&self, indices: &[u32], raw_indices: &[u32], item_counts: &[u32]) {
+        let mut raw = indices.to_vec();
+        for (segment, &found) in item_counts.iter().enumerate() {
+            let count = self.count(segment);
+            assert_eq!(
+                found,
+                if self.tells_item_counts { count as u32 } else { UNTOUCHED },
+                "segment {segment}\n{self:?}"
+            );
+            for slot in self.slots_of(segment, self.pitch).take(count) {
+                raw[slot] = self.unmapped(segment, indices[slot]);
+            }
+        }
+        if !self.tells_raw_indices {
+            raw.fill(UNTOUCHED);
+        }
+        assert_eq!(raw_indices, raw, "{self:?}");
     }
 
     /// Checks the outputs.
@@ -238,8 +316,9 @@ impl<K: TestKey> Case<K> {
             let at_front = first.min(k);
             let at_end = last.min(k - at_front);
             let always: Vec<usize> = (0..at_front).chain(len - at_end..len).collect();
+            // With a `k` of 0 the segment may have no row in the mask.
             let mut others: Vec<usize> =
-                (first..len - last).filter(|&index| self.allows(segment, index)).collect();
+                (first..len - last).filter(|&index| k > 0 && self.allows(segment, index)).collect();
             if self.contract.tie_break == TieBreak::PreferLargerIndex {
                 others.reverse();
             }
@@ -247,8 +326,8 @@ impl<K: TestKey> Case<K> {
             others.truncate(k - always.len());
 
             let count = always.len() + others.len();
-            let offset = self.offset.unwrap_or(0);
-            let found: Vec<usize> = indices[..count].iter().map(|index| (index - offset) as usize).collect();
+            let found: Vec<usize> =
+                indices[..count].iter().map(|&index| self.unmapped(segment, index) as usize).collect();
             for (&index, written) in found.iter().zip(&keys) {
                 assert!(index < len && key(index).bits() == written.bits(), "{}", context());
             }
@@ -305,9 +384,8 @@ impl<K: TestKey> Case<K> {
             }
             // The key output held default keys before.
             let (rest, index_of_rest) = self.fill.unwrap_or((K::default(), UNTOUCHED));
-            for (key, index) in keys[count..].iter().zip(&indices[count..]) {
-                assert_eq!((key.bits(), *index), (rest.bits(), index_of_rest), "{}", context());
-            }
+            assert!(keys[count..].iter().all(|key| key.bits() == rest.bits()), "{keys:?}; {}", context());
+            assert!(indices[count..].iter().all(|&index| index == index_of_rest), "{}", context());
         }
     }
 }
