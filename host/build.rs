@@ -30,7 +30,7 @@ fn main() -> std::io::Result<()> {
         String::from("/// The device modules of this build.\npub(super) static MODULES: &[Embedded] = &[\n");
     for path in modules {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
-        let name = file.trim_end_matches(".ptx.zst");
+        let name = file.trim_end_matches(".zst");
         writeln!(text, "    Embedded {{ name: {name:?}, compressed: include_bytes!({path:?}) }},")
             .expect("a string takes it");
     }

@@ -34,6 +34,7 @@
 
 pub mod arch;
 mod arith;
+pub mod by_row;
 mod deprecated;
 pub mod key_order;
 pub mod layout;

@@ -5,7 +5,7 @@
 //!
 //! | value | becomes |
 //! | --- | --- |
-//! | a negative size or k | 0 |
+//! | a negative size, start or k | 0 |
 //! | a size or k above its declared upper bound | that bound |
 //! | a size that leaves the key buffer | what the buffer still holds |
 //! | an offset outside the key buffer | the nearest end of the buffer |
@@ -64,12 +64,15 @@ pub const fn keys_from(buffer_len: u64, first: u64, stride: u64) -> u64 {
     if stride <= 1 { elements } else { arith::div_ceil(elements, stride) }
 }
 
-/// The keys of segment `segment` of a [`SegmentForm::Strided`] batch, given its size as read.
+/// The keys of segment `segment` of a [`SegmentForm::Strided`] batch, given its size and its start as read.
 #[must_use]
-pub const fn strided_segment(params: &KernelParams, segment: u64, size: i64) -> SegmentRange {
+pub const fn strided_segment(params: &KernelParams, segment: u64, size: i64, start: i64) -> SegmentRange {
     let stride = arith::max(params.key_element_stride, 1);
     // Saturation keeps an absurd product outside the buffer.
-    let first = segment.saturating_mul(params.segment_stride);
+    let mut first = segment.saturating_mul(params.segment_stride);
+    if start > 0 {
+        first = first.saturating_add((start as u64).saturating_mul(stride));
+    }
     let size = cut_to_bound(&params.size, size) as u64;
     range(first, stride, arith::min(size, keys_from(params.keys_len, first, stride)))
 }
@@ -86,7 +89,7 @@ pub const fn offset_segment(params: &KernelParams, begin: i64, end: i64) -> Segm
     range(begin.wrapping_mul(stride), stride, len)
 }
 
-/// The keys of segment `segment`, given what was read for it: `size` for [`SegmentForm::Strided`], `begin` and `end` for the other forms.
+/// The keys of segment `segment`, given what was read for it: `size` and `begin` for [`SegmentForm::Strided`], `begin` and `end` for the other forms.
 #[must_use]
 pub const fn segment_range(
     params: &KernelParams,
@@ -96,7 +99,7 @@ pub const fn segment_range(
     end: i64,
 ) -> SegmentRange {
     match params.segment_form {
-        SegmentForm::Strided => strided_segment(params, segment, size),
+        SegmentForm::Strided => strided_segment(params, segment, size, begin),
         SegmentForm::Offsets | SegmentForm::Windows => offset_segment(params, begin, end),
     }
 }

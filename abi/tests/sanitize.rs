@@ -68,12 +68,12 @@ fn documented_table() {
         (u64::MAX, 5, 0, 0),
     ] {
         let expected = SegmentRange { first, stride: 1, len };
-        assert_eq!(strided_segment(&strided, segment, size), expected, "{segment} {size}");
+        assert_eq!(strided_segment(&strided, segment, size, 0), expected, "{segment} {size}");
         assert_eq!(segment_range(&strided, segment, size, 7, 9), expected);
     }
     // A product of 2^64 is beyond the buffer, not at its begin.
     let huge_stride = params(100, 1 << 32, 1, SegmentForm::Strided, 30);
-    assert_eq!(strided_segment(&huge_stride, 1 << 32, 10), SegmentRange::EMPTY);
+    assert_eq!(strided_segment(&huge_stride, 1 << 32, 10, 0), SegmentRange::EMPTY);
     let ragged = params(100, 0, 1, SegmentForm::Offsets, 30);
     for (begin, end, first, len) in [
         (10, 20, 10, 10),
@@ -108,9 +108,9 @@ fn selected_items_stay_in_the_row() {
 #[test]
 fn beyond_two_to_the_thirty_two_elements() {
     let call = params(5 << 32, 1 << 31, 1, SegmentForm::Strided, MAX);
-    let range = strided_segment(&call, 9, MAX);
+    let range = strided_segment(&call, 9, MAX, 0);
     assert_eq!((range.first, range.len), (9 << 31, MAX as u32));
-    let last = strided_segment(&call, 9, MAX).element(range.len - 1);
+    let last = strided_segment(&call, 9, MAX, 0).element(range.len - 1);
     assert_eq!(last, (9 << 31) + MAX as u64 - 1);
     let ragged = params(5 << 32, 0, 1, SegmentForm::Offsets, MAX);
     let range = offset_segment(&ragged, 4 << 32, i64::MAX);
@@ -214,7 +214,7 @@ proptest! {
         let len = size.clamp(0, max);
         let first = u128::from(segment) * u128::from(segment_stride);
         let expected = nominal(first, stride.into(), len as u128, keys_len);
-        prop_assert_eq!(elements(strided_segment(&call, segment, size)), expected);
+        prop_assert_eq!(elements(strided_segment(&call, segment, size, 0)), expected);
     }
 
     #[test]

@@ -24,26 +24,41 @@ pub struct Kernel {
     pub min_blocks: u32,
     /// Whether it needs sm_90. It is then compiled for sm_90, every other kernel for sm_80 alone.
     pub needs_cluster: bool,
+    /// Whether it serves options itself. It is then compiled with the feature `options`.
+    pub has_options: bool,
 }
 
 /// Defines entry points, and [`KERNELS`]. A line reads
 ///
 /// ```text
-/// target "family" "suffix", threads: function[parameter type], bits of a key => blocks of a multiprocessor, …;
+/// target "family" "suffix", threads: function[parameter type], bits of a key => blocks of a multiprocessor, … | options: bits => blocks, …;
 /// ```
 ///
-/// The target is `any` GPU, or one with a `cluster`. In the function, `K` is the key.
+/// The target is `any` GPU, or one with a `cluster`. In the function, `K` is the key. The last part adds the kernels of the family `family_options`.
 macro_rules! kernels {
-    ($($target:ident $family:literal $suffix:literal, $threads:tt: $run:path[$params:ty], $($bits:tt => $blocks:tt),+;)*) => {
+    ($($target:ident $family:literal $suffix:literal, $threads:tt: $run:path[$params:ty], $($bits:tt => $blocks:tt),+
+        $(| options: $($option_bits:tt => $option_blocks:tt),+)?;)*) => {
         /// Every entry point.
-        pub const KERNELS: &[Kernel] = &[$($(Kernel {
-            entry: concat!($family, "_", $bits, $suffix),
-            module: concat!($family, "_", $bits),
+        pub const KERNELS: &[Kernel] = &[$(
+            $(kernels!(@row $target concat!($family, "_", $bits), $suffix, $threads, $blocks, false),)+
+            $($(kernels!(@row $target concat!($family, "_options_", $option_bits), $suffix, $threads, $option_blocks, true),)+)?
+        )*];
+        $(
+            $(#[cfg(not(feature = "options"))] kernels! { @entry $target concat!($family, "_", $bits, $suffix), $bits, $run, $params })+
+            $($(#[cfg(feature = "options")] kernels! {
+                @entry $target concat!($family, "_options_", $option_bits, $suffix), $option_bits, $run, $params
+            })+)?
+        )*
+    };
+    (@row $target:ident $module:expr, $suffix:literal, $threads:tt, $blocks:tt, $has_options:literal) => {
+        Kernel {
+            entry: concat!($module, $suffix),
+            module: $module,
             max_threads: $threads,
             min_blocks: $blocks,
             needs_cluster: kernels!(@is_cluster $target),
-        },)+)*];
-        $($(kernels! { @entry $target concat!($family, "_", $bits, $suffix), $bits, $run, $params })+)*
+            has_options: $has_options,
+        }
     };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
@@ -78,37 +93,39 @@ kernels! {
     // The keys of a lane.
     any "warp" "x2", 128: warp::run::<K, 2, 4>[KernelParams], 8 => 5, 16 => 5, 32 => 5, 64 => 5;
     any "warp" "x4", 128: warp::run::<K, 4, 4>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 6;
-    any "warp" "x8", 128: warp::run::<K, 8, 4>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 6;
+    any "warp" "x8", 128: warp::run::<K, 8, 4>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 6 | options: 16 => 7, 32 => 7;
     any "warp" "x16", 128: warp::run::<K, 16, 4>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 5;
-    any "warp" "x32", 128: warp::run::<K, 32, 4>[KernelParams], 8 => 5, 16 => 6, 32 => 6, 64 => 3;
+    any "warp" "x32", 128: warp::run::<K, 32, 4>[KernelParams], 8 => 5, 16 => 6, 32 => 6, 64 => 3 | options: 16 => 6, 32 => 6;
 
     // The longest segment, and the threads of the form for few segments.
     any "block" "x1024", 128: block::run::<K, 8, 1, 128>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 5;
-    any "block" "x2048", 128: block::run::<K, 16, 2, 128>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 5;
-    any "block" "x4096", 128: block::run::<K, 32, 4, 128>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 3;
-    any "block" "x8192", 256: block::run::<K, 32, 4, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 2;
-    any "block" "x16384", 512: block::run::<K, 32, 4, 512>[KernelParams], 8 => 2, 16 => 2, 32 => 2, 64 => 1;
+    any "block" "x2048", 128: block::run::<K, 16, 2, 128>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 5 | options: 16 => 7, 32 => 7;
+    any "block" "x4096", 128: block::run::<K, 32, 4, 128>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 3 | options: 16 => 6, 32 => 6;
+    any "block" "x8192", 256: block::run::<K, 32, 4, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 2 | options: 16 => 4, 32 => 4;
+    any "block" "x16384", 512: block::run::<K, 32, 4, 512>[KernelParams], 8 => 2, 16 => 2, 32 => 2, 64 => 1 | options: 16 => 2, 32 => 2;
     any "block" "x1024_t256", 256: block::run::<K, 4, 1, 256>[KernelParams], 16 => 4, 32 => 4;
     any "block" "x2048_t256", 256: block::run::<K, 8, 1, 256>[KernelParams], 16 => 4, 32 => 4;
     any "block" "x4096_t256", 256: block::run::<K, 16, 2, 256>[KernelParams], 16 => 4, 32 => 4;
-    any "block" "x8192_t1024", 1024: block::run::<K, 8, 2, 1024>[KernelParams], 16 => 1, 32 => 1;
-    any "block" "x16384_t1024", 1024: block::run::<K, 16, 4, 1024>[KernelParams], 16 => 1, 32 => 1;
+    any "block" "x8192_t1024", 1024: block::run::<K, 8, 2, 1024>[KernelParams], 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
+    any "block" "x16384_t1024", 1024: block::run::<K, 16, 4, 1024>[KernelParams], 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
     cluster "block_pipelined" "x8192", 128: block::pipelined::run::<K, 64, 8, 128>[KernelParams], 16 => 4, 32 => 4;
     cluster "block_pipelined" "x16384", 256: block::pipelined::run::<K, 64, 8, 256>[KernelParams], 16 => 2, 32 => 2;
 
     // The keys of a thread.
     cluster "held_cluster" "x8", 512: gather::held_cluster::run::<K, 8, 8, 512>[KernelParams], 16 => 1, 32 => 1;
-    cluster "held_cluster" "x32", 512: gather::held_cluster::run::<K, 32, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
-    cluster "held_cluster" "x64", 512: gather::held_cluster::run::<K, 64, 8, 512>[KernelParams], 16 => 1, 32 => 1;
+    cluster "held_cluster" "x32", 512: gather::held_cluster::run::<K, 32, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
+    cluster "held_cluster" "x64", 512: gather::held_cluster::run::<K, 64, 8, 512>[KernelParams], 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
     cluster "held_cluster" "x16", 512: gather::held_cluster::run::<K, 16, 8, 512>[KernelParams], 64 => 1;
-    any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
+    any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[KernelParams], 64 => 1;
-    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
+        | options: 16 => 1, 32 => 1;
     cluster "sampled_cluster" "", FILTER_THREADS: gather::sampled_cluster::run::<K, FILTER_THREADS>[KernelParams],
-        8 => FILTER_BLOCKS, 16 => FILTER_BLOCKS, 32 => FILTER_BLOCKS, 64 => FILTER_BLOCKS;
+        8 => FILTER_BLOCKS, 16 => FILTER_BLOCKS, 32 => FILTER_BLOCKS, 64 => FILTER_BLOCKS | options: 16 => FILTER_BLOCKS, 32 => FILTER_BLOCKS;
     any "sampled_block" "", BATCH_THREADS: gather::cooperative::run_single::<K, BATCH_THREADS, 1024>[KernelParams],
-        8 => BATCH_BLOCKS, 16 => BATCH_BLOCKS, 32 => BATCH_BLOCKS, 64 => BATCH_BLOCKS;
-    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+        8 => BATCH_BLOCKS, 16 => BATCH_BLOCKS, 32 => BATCH_BLOCKS, 64 => BATCH_BLOCKS | options: 16 => BATCH_BLOCKS, 32 => BATCH_BLOCKS;
+    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
+        | options: 16 => 1, 32 => 1;
 
     cluster "radix_resident" "", STAGING_THREADS: cluster_radix::run::<K, DefaultTuning>[KernelParams],
         8 => STAGING_BLOCKS, 16 => STAGING_BLOCKS, 32 => STAGING_BLOCKS, 64 => STAGING_BLOCKS;
@@ -116,6 +133,10 @@ kernels! {
         8 => STAGING_BLOCKS, 16 => STAGING_BLOCKS, 32 => STAGING_BLOCKS, 64 => STAGING_BLOCKS;
     cluster "radix_large_k" "", STAGING_THREADS: cluster_radix::run::<K, LargeK<DefaultTuning>>[KernelParams],
         8 => STAGING_BLOCKS, 16 => STAGING_BLOCKS, 32 => STAGING_BLOCKS, 64 => STAGING_BLOCKS;
+
+    // They read no keys. The loader gives them the launch bounds of the kernel that it puts in.
+    any "by_row" "", 256: crate::select::by_row::run[KernelParams], 32 => 1;
+    any "by_row" "_by_warps", 256: crate::select::by_row::run_by_warps[KernelParams], 32 => 1;
 
     any "sort_block" "", 1024: sort::block::run::<K, 1024, 4>[OrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, GRID_THREADS, 2048>[GroupOrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;

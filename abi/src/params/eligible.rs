@@ -1,9 +1,9 @@
 //! Calls in which not every key may be selected, or not in its usual order: the eligible keys are collected first, another call selects from
 //! these, and a last kernel writes the items.
 
-use super::{Axis, IndexMap, KernelParams};
+use super::{Axis, KernelParams, TableRows};
 
-/// Which keys of a segment may be selected. 32 bytes.
+/// Which keys of a segment may be selected.
 ///
 /// The first and the last keys of a segment may be *always selected*, whatever their value and the mask: they are written first, unless items are
 /// written by index.
@@ -12,8 +12,8 @@ use super::{Axis, IndexMap, KernelParams};
 pub struct Eligibility {
     /// Device address of the mask: bit `i % 32` of word `i / 32` of a segment's row says whether key `i` may be selected. 0 if all may be.
     pub mask: u64,
-    /// Words from a segment's row to the next: 0 if all segments share one.
-    pub pitch: u64,
+    /// Its rows. A segment whose row is negative has no mask.
+    pub rows: TableRows,
     /// Words of a row. Keys beyond them may not be selected.
     pub words: u32,
     /// The number of keys at the front of a segment that are always selected.
@@ -26,7 +26,7 @@ pub struct Eligibility {
 
 impl Eligibility {
     /// Every key may be selected.
-    pub const ALL: Self = Self { mask: 0, pitch: 0, words: 0, first: 0, last: 0, reserved: 0 };
+    pub const ALL: Self = Self { mask: 0, rows: TableRows::SHARED, words: 0, first: 0, last: 0, reserved: 0 };
 
     /// How many keys at the front and at the end of a segment of `len` keys are always selected. Together at most `len`.
     #[must_use]
@@ -51,11 +51,11 @@ impl Eligibility {
 
 /// Where the eligible keys of all segments are collected. 40 bytes.
 ///
-/// Keys become ordered keys there, unsigned and ascending, and stay in the order of their indices.
+/// Keys are [rewritten](super::Rewrite) if the call asks for it, and stay in the order of their indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Collected {
-    /// Device address of the ordered keys.
+    /// Device address of the keys.
     pub keys: u64,
     /// Device address of their indices, a `u32` beside each key; 0 if each key lies at its index.
     pub indices: u64,
@@ -81,12 +81,8 @@ pub struct CollectParams {
     pub call: KernelParams,
     /// How its segments lie, if along an axis.
     pub axis: Axis,
-    /// Which keys are eligible.
-    pub eligible: Eligibility,
     /// Where they go.
     pub to: Collected,
-    /// What is added to their ordered keys, modulo the width: [`NanOrder::shift`](crate::key_order::NanOrder::shift).
-    pub shift: u64,
     /// Device address of a `u32` for each block: the number of eligible keys in its part of the segment. 0 if each block counts the keys before its part
     /// itself.
     pub counts: u64,
@@ -104,20 +100,16 @@ pub struct WriteParams {
     pub call: KernelParams,
     /// How its segments lie, if along an axis.
     pub axis: Axis,
-    /// Which keys are eligible.
-    pub eligible: Eligibility,
     /// Where they were collected.
     pub from: Collected,
-    /// What becomes of the indices.
-    pub map: IndexMap,
     /// Device address of the selected items' places among the collected keys of their segment, a `u32` each.
     pub selected: u64,
     /// Items from a segment's row there to the next.
     pub selected_pitch: u64,
     /// The threads that share a segment: two to this power.
     pub threads_log2: u32,
-    /// 1 if the items are written by ascending index, in which order `selected` has them; else 0.
-    pub by_index: u32,
+    /// Zero.
+    pub reserved: u32,
 }
 
 #[cfg(test)]

@@ -25,6 +25,12 @@ bitflags! {
         /// The host knows every size and k and has checked them: the segments are strided rows that lie within the key
         /// buffer, all of the immediate size, and the immediate k is at most the output pitch. Nothing is left to [sanitize](crate::sanitize).
         const CHECKED = 1 << 7;
+        /// The same but for the sizes, a sequence of 32-bit integers: a row of the greatest size lies within the key buffer.
+        const PADDED = 1 << 8;
+        /// Items are written by ascending index. Not together with `SORTED`; a plain selecting kernel ignores it.
+        const BY_INDEX = 1 << 9;
+        /// The selecting kernel serves the [options](super::Options).
+        const OPTIONS = 1 << 10;
     }
 }
 
@@ -44,6 +50,9 @@ impl Flags {
         }
         if contract.is_sorted() {
             flags = flags.union(Self::SORTED);
+        }
+        if contract.is_by_index() {
+            flags = flags.union(Self::BY_INDEX);
         }
         if contract.is_stable() {
             flags = flags.union(Self::STABLE);

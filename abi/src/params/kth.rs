@@ -1,4 +1,4 @@
-use super::{Axis, Collected, Eligibility, KernelParams};
+use super::{Axis, Collected, KernelParams};
 
 /// Parameters of the kernels `find_kth` and `count_kth`, which write the k-th key of each segment and the numbers of better and of equal keys.
 ///
@@ -10,8 +10,6 @@ pub struct KthParams {
     pub call: KernelParams,
     /// How its segments lie, if along an axis.
     pub axis: Axis,
-    /// Which keys are eligible.
-    pub eligible: Eligibility,
     /// Where they were collected.
     pub from: Collected,
     /// Device address of the selected items' places among the collected keys of their segment, a `u32` each, in any order.
@@ -20,12 +18,6 @@ pub struct KthParams {
     pub selected_pitch: u64,
     /// Device address of a `u64` for each segment, where the first kernel leaves the ordered key of the k-th for the second.
     pub ordered: u64,
-    /// Device address of the k-th keys; 0 if they are not asked for.
-    pub keys: u64,
-    /// Device address of the numbers of better keys, a `u32` each; 0 if they are not asked for.
-    pub better: u64,
-    /// Likewise of the keys that tie with the k-th, which is one of them.
-    pub ties: u64,
     /// Device address of a `u32` for each block of a first launch of `find_kth`, where it leaves the place of its worst item. A second launch finds the
     /// k-th among these. 0 in the last launch.
     pub worst_of_blocks: u64,

@@ -14,9 +14,15 @@ pub struct LaunchParams {
     pub listed: u32,
     /// Which launch this is, if candidates go through the workspace.
     pub step: Step,
-    /// Bytes of shared memory with which a warp or a block selects, a multiple of 16. Behind them lie the next warp's, a pipelined block's
+    /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie a pipelined block's
     /// [next keys](crate::policy::StageMemory), or the [lists](crate::policy::ClusterLists) of a cluster.
     pub selecting_bytes: u32,
+    /// Bytes of shared memory of a warp that has a segment to itself, a multiple of 16.
+    pub warp_bytes: u32,
+    /// With options: where a block lists the indices of its items in shared memory, behind all else. A warp has them [elsewhere](crate::policy::WarpMemory::list).
+    pub list: u32,
+    /// If the method is chosen for each row: the longest row that leaves the kernel's own.
+    pub short_len: u32,
     /// Cluster radix: the chunks that the shared memory of a block [holds](crate::layout).
     pub stages: u32,
     /// Cluster radix: one block takes segments of up to this many keys, if they fit it.
@@ -35,6 +41,9 @@ impl LaunchParams {
         listed: 0,
         step: Step::Find,
         selecting_bytes: 0,
+        warp_bytes: 0,
+        list: 0,
+        short_len: 0,
         stages: 0,
         single_block_max_seg_size: 0,
         min_chunks_per_block: 1,

@@ -1,28 +1,38 @@
-use super::{KernelParams, ScalarForm, ScalarSource, ScalarType};
+use super::{KernelParams, ScalarForm, ScalarSource, ScalarType, TableRows};
 
-/// A page table: where each page of a segment lies. 32 bytes.
+/// A page table: where each page of a segment lies.
 ///
-/// The table has a row of `pages` entries for each segment. Key `i` of a segment is key `i % page_size` of page `i / page_size`, and page `p`
+/// The table has a row of entries for each segment. Key `i` of a segment is key `i % page_size` of page `i / page_size`, and page `p`
 /// holds the keys from `row[p] * page_size` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PageTable {
     /// Device address of the entries, aligned to them.
     pub address: u64,
-    /// Entries of a row, at least 1.
-    pub pages: u64,
+    /// Its rows, whose pitch is at least 1. A negative row counts as 0.
+    pub rows: TableRows,
     /// Keys of a page; 0 if there is no table.
     pub page_size: u32,
     /// Type of the entries.
     pub scalar: ScalarType,
     /// Zero.
-    pub reserved: [u8; 11],
+    pub reserved: [u8; 3],
 }
 
 impl PageTable {
     /// No table: indices stay as they are.
     pub const NONE: Self =
-        Self { address: 0, pages: 0, page_size: 0, scalar: ScalarType::U8, reserved: [0; 11] };
+        Self { address: 0, rows: TableRows::SHARED, page_size: 0, scalar: ScalarType::U8, reserved: [0; 3] };
+
+    /// The page of the key with index `index`, in a row of `pages` entries, and its place in the page. No entry outside the row is named.
+    #[must_use]
+    #[inline(always)]
+    pub fn place(pages: u64, page_size: u32, index: i64) -> (u64, u32) {
+        let (index, size) = (index.max(0) as u64, u64::from(page_size.max(1)));
+        // A division of 64 bits costs a GPU about a hundred instructions.
+        let page = if size.is_power_of_two() { index >> size.trailing_zeros() } else { index / size };
+        (page.min(pages.saturating_sub(1)), (index - page * size) as u32)
+    }
 
     /// Where the key with index `index` lies, if `entry` gives the entries of its segment's row.
     ///
@@ -31,14 +41,12 @@ impl PageTable {
     #[must_use]
     #[inline(always)]
     pub fn translate(pages: u64, page_size: u32, index: i64, entry: impl FnOnce(u64) -> i64) -> i64 {
-        let (index, page_size) = (index.max(0) as u64, u64::from(page_size.max(1)));
-        let (page, within) = (index / page_size, index % page_size);
-        let first = entry(page.min(pages.saturating_sub(1))) as u64;
-        first.wrapping_mul(page_size).wrapping_add(within) as i64
+        let (page, within) = Self::place(pages, page_size, index);
+        entry(page).wrapping_mul(page_size.max(1).into()).wrapping_add(within.into())
     }
 }
 
-/// What an index becomes before it is written. 72 bytes.
+/// What an index becomes before it is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct IndexMap {
@@ -67,8 +75,6 @@ impl IndexMap {
 pub struct MapParams {
     /// The call, whose output holds indices.
     pub call: KernelParams,
-    /// What becomes of them.
-    pub map: IndexMap,
     /// The threads that share a segment: two to this power.
     pub threads_log2: u32,
     /// Zero.

@@ -9,8 +9,8 @@
 //! With `stride = key_element_stride`, key `i` of segment `s` is element
 //!
 //! ```text
-//! s * segment_stride + i * stride       SegmentForm::Strided
-//! (offsets[s] + i) * stride             SegmentForm::Offsets, SegmentForm::Windows
+//! s * segment_stride + (offsets[s] + i) * stride    SegmentForm::Strided
+//! (offsets[s] + i) * stride                         SegmentForm::Offsets, SegmentForm::Windows
 //! ```
 //!
 //! of the key buffer, and a payload lies at the same element of the value buffer. A batch of fixed-length rows is
@@ -25,6 +25,7 @@ mod flags;
 mod kth;
 mod launch;
 mod map;
+mod options;
 mod order;
 mod route;
 mod samples;
@@ -37,6 +38,7 @@ pub use flags::Flags;
 pub use kth::KthParams;
 pub use launch::{LaunchParams, Step};
 pub use map::{IndexMap, MapParams, PageTable};
+pub use options::{Options, Rewrite, TableRows};
 pub use order::{GroupOrderParams, OrderParams};
 pub use route::{RouteParams, RouterShape};
 pub use samples::{CandidateParams, Samples};
@@ -102,7 +104,7 @@ pub struct KernelParams {
     /// Number of items to select per segment.
     pub k: ScalarSource,
     /// Offsets, in keys: for [`SegmentForm::Offsets`] a non-decreasing sequence of `num_segments + 1` elements, for
-    /// [`SegmentForm::Windows`] the begins of the segments; unused (an immediate 0) for [`SegmentForm::Strided`].
+    /// [`SegmentForm::Windows`] the begins of the segments; for [`SegmentForm::Strided`] where each starts in its row, or an immediate 0.
     pub offsets: ScalarSource,
 
     /// Number of segments: at most 2^31 − 1 over the cluster width.
@@ -119,6 +121,8 @@ pub struct KernelParams {
     pub key_type: KeyType,
     /// What the planner has decided.
     pub launch: LaunchParams,
+    /// What the call asks beyond plain selection.
+    pub options: Options,
 }
 
 impl KernelParams {
@@ -149,10 +153,21 @@ impl KernelParams {
             segment_form: SegmentForm::Strided,
             key_type,
             launch: LaunchParams::NONE,
+            options: Options::NONE,
         }
+    }
+
+    /// These parameters for a kernel that serves the options itself. If it rewrites the keys, it selects the least of unsigned integers.
+    #[must_use]
+    pub const fn with_options(mut self) -> Self {
+        self.flags = self.flags.union(Flags::OPTIONS);
+        if !self.options.rewrite.is_none() {
+            (self.flags, self.key_masks) = (self.flags.difference(Flags::LARGEST), KeyType::U64.masks());
+        }
+        self
     }
 }
 
 // Host and device are compiled apart, for targets that lay out `repr(C)` structures of integers alike.
 assert_impl_all!(KernelParams: Copy, Send, Sync);
-const_assert_eq!(size_of::<KernelParams>(), 304);
+const_assert_eq!(size_of::<KernelParams>(), 608);

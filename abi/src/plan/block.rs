@@ -6,15 +6,16 @@ use crate::policy::{BlockMemory, StageMemory, baseline_tile_for, word_bytes};
 
 /// Few threads, so that many segments share a multiprocessor.
 pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
-    let tile = baseline_tile_for(demand.max_segment_size)?;
-    let kernel = kernel_among!(demand.key_width, "block", tile.capacity, 1024, 2048, 4096, 8192, 16384);
+    let tile = baseline_tile_for(demand.max_segment_size.max(if demand.has_options { 2048 } else { 0 }))?;
+    let kernel = kernel_among!(demand, "block", tile.capacity, 1024, 2048, 4096, 8192, 16384);
     of(Family::Block, kernel, demand, tile.capacity, tile.threads)
 }
 
 /// More threads, which finish a segment sooner.
 pub(super) fn of_more_threads(_: &Planner, demand: &Demand) -> Option<Launch> {
-    let tile = baseline_tile_for(demand.max_segment_size).filter(|_| demand.has_all_forms())?;
-    let kernel = kernel_among!(demand.key_width, "block", tile.capacity, 1024 "_t256", 2048 "_t256", 4096 "_t256", 8192 "_t1024", 16384 "_t1024");
+    let tile = baseline_tile_for(demand.max_segment_size)
+        .filter(|tile| demand.has_all_forms() && (!demand.has_options || tile.capacity >= 8192))?;
+    let kernel = kernel_among!(demand, "block", tile.capacity, 1024 "_t256", 2048 "_t256", 4096 "_t256", 8192 "_t1024", 16384 "_t1024");
     of(Family::BlockOfMoreThreads, kernel, demand, tile.capacity, tile.threads_if_few)
 }
 
@@ -22,7 +23,7 @@ pub(super) fn of_more_threads(_: &Planner, demand: &Demand) -> Option<Launch> {
 pub(super) fn pipelined(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let tile = baseline_tile_for(demand.max_segment_size)?;
     let (threads, resident) = tile.pipelined(demand.key_width)?;
-    let kernel = kernel_among!(demand.key_width, "block_pipelined", tile.capacity, 8192, 16384);
+    let kernel = kernel_among!(demand, "block_pipelined", tile.capacity, 8192, 16384);
     let mut launch = of(Family::BlockPipelined, kernel, demand, tile.capacity, threads)?;
     launch.params.selecting_bytes = launch.shape.shared_bytes.next_multiple_of(16);
     let shared_bytes =
@@ -35,11 +36,14 @@ pub(super) fn pipelined(planner: &Planner, demand: &Demand) -> Option<Launch> {
 }
 
 fn of(family: Family, kernel: KernelName, demand: &Demand, keys: u32, threads: u32) -> Option<Launch> {
-    let memory = memory(demand, keys, threads);
-    let shared_bytes =
-        if demand.sorts { memory.sorted_bytes(demand.items()) } else { memory.bytes(demand.items()) };
-    let shape = LaunchShape::of(demand.num_segments.try_into().ok()?, threads, shared_bytes);
+    let shape = LaunchShape::of(demand.num_segments.try_into().ok()?, threads, bytes(demand, keys, threads));
     Some(Launch::of(family, kernel, shape, LaunchParams::NONE, keys))
+}
+
+/// The shared memory of a block of `threads` threads that holds `keys` keys.
+pub(super) fn bytes(demand: &Demand, keys: u32, threads: u32) -> u32 {
+    let (memory, items) = (memory(demand, keys, threads), demand.items().min(keys));
+    if demand.sorts { memory.sorted_bytes(items) } else { memory.bytes(items) }
 }
 
 const fn memory(demand: &Demand, keys: u32, threads: u32) -> BlockMemory {

@@ -2,13 +2,13 @@
 
 use super::{Demand, DeviceLimits, Family, Launch, NoPlan, SortLaunch, block, sort};
 use crate::arch::ComputeCapability;
-use crate::policy::{ClusterPolicy, ClusterSizing, SortedBy, SubwarpTile, baseline_tile_for};
+use crate::by_row::{WARP_LEN, WARP_MAX_K};
+use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, SortedBy, SubwarpTile, baseline_tile_for};
 use crate::selector::{Backend, BackendOverride, select};
 use core::cell::LazyCell;
 
-/// The largest k that a warp selects fast. For more it searches for the k-th key bit by bit.
-const WARP_MAX_K: u32 = 128;
-
+/// The most items of a segment that a selecting kernel lists, to serve options itself.
+const MAX_LISTED: u32 = GridPolicy::MAX_LISTED;
 /// The largest k for which small blocks are faster than clusters, if segments are many. With 2,048 they were slower.
 const SMALL_BLOCKS_MAX_K: u64 = 512;
 
@@ -75,6 +75,8 @@ impl Planner {
 
     /// Chooses the kernels of a call that has `workspace` bytes of workspace. If it needs more in any case, it is planned as if it had them.
     ///
+    /// If no kernel serves its options, the choice is that of the plain call, and its [`demand`](Choice::demand) has none.
+    ///
     /// # Errors
     ///
     /// If no kernel serves the call, or none of the backend that is forced.
@@ -83,6 +85,56 @@ impl Planner {
         demand: &Demand,
         backend: BackendOverride,
         workspace: u64,
+    ) -> Result<Choice, NoPlan> {
+        let is_free = backend == BackendOverride::Automatic
+            && self.forced.is_none()
+            && self.policy.sizing != ClusterSizing::Portable;
+        // The families are compared in their plain form.
+        let plain = self.plain(
+            &Demand { has_options: false, lengths_vary: false, ..*demand },
+            backend,
+            (workspace, is_free && demand.lengths_vary),
+        )?;
+        let by_row = is_free && demand.lengths_vary && demand.has_all_forms() && demand.len() > WARP_LEN;
+        let lists = demand.has_options
+            && demand.has_all_forms()
+            && demand.items() <= MAX_LISTED
+            && plain.sort.is_none();
+        let in_form = |has_options: bool| {
+            let demand = Demand {
+                has_options,
+                lengths_vary: by_row && plain.launch.family != Family::Warp,
+                ..plain.demand
+            };
+            let of = |planner: &Self, family: Family| {
+                planner.in_form(&demand, |planner, demand| family.launch(planner, demand))
+            };
+            let family = plain.launch.family;
+            let launch = demand.lengths_vary.then(|| self.by_warps(&demand)).flatten().or_else(|| {
+                if !has_options {
+                    return of(self, family);
+                }
+                // One block for each segment needs no workspace.
+                let alone = Self { limits: DeviceLimits { cooperative: false, ..self.limits }, ..*self };
+                let may_leave_clusters = is_free && self.gathering_width(&demand).is_some();
+                let listing = family.with_options().into_iter().find_map(|family| of(self, family));
+                listing.or_else(|| of(&alone, Family::SampledCooperative).filter(|_| may_leave_clusters))
+            })?;
+            Some(Choice { demand, launch, ..plain })
+        };
+        Ok(lists
+            .then(|| in_form(true))
+            .flatten()
+            .or_else(|| by_row.then(|| in_form(false)).flatten())
+            .unwrap_or(plain))
+    }
+
+    /// [`choose`](Self::choose) among the plain kernels. If rows `may_be_short`, they are not to pay for a fill and a cooperative launch.
+    fn plain(
+        &self,
+        demand: &Demand,
+        backend: BackendOverride,
+        (workspace, may_be_short): (u64, bool),
     ) -> Result<Choice, NoPlan> {
         let selected =
             select(self.capability, demand.max_segment_size, backend).map_err(NoPlan::Unsupported)?;
@@ -96,7 +148,7 @@ impl Planner {
         let why = |why| if is_free { why } else { "forced" };
         let longer = why("longer segments than the baseline covers");
         let by_clusters = |why| self.by(Backend::Cluster, demand, why, |demand| self.of_clusters(demand));
-        let by_grid = |why| self.by(Backend::Grid, demand, why, |demand| self.of_grid(demand));
+        let by_grid = |why| self.by(Backend::Grid, demand, why, |demand| self.of_grid(demand, may_be_short));
         Ok(match selected {
             Backend::Baseline => {
                 let short =
@@ -127,7 +179,11 @@ impl Planner {
                     return Ok(clusters);
                 }
                 let grid = by_grid("expected to be faster than clusters")?;
-                if self.is_faster(&grid) { clusters.or_faster(grid, workspace) } else { clusters }
+                if self.is_faster(&grid, may_be_short) {
+                    clusters.or_faster(grid, workspace)
+                } else {
+                    clusters
+                }
             }
         })
     }
@@ -193,27 +249,33 @@ impl Planner {
             .map_or_else(|| *radix, Ok)
     }
 
-    /// Among the families without clusters: blocks that hold all keys if they can, otherwise the faster of the others.
-    fn of_grid(&self, demand: &Demand) -> Result<Launch, NoPlan> {
+    /// Among the families without clusters: blocks that hold all keys if they can, otherwise those that sample.
+    fn of_grid(&self, demand: &Demand, may_be_short: bool) -> Result<Launch, NoPlan> {
         let of = |family: Family| family.launch(self, demand);
         let are_many = demand.num_segments / 2 >= self.limits.multiprocessors.into();
-        let sampled =
-            are_many.then(|| of(Family::SampledBlock)).flatten().or_else(|| of(Family::SampledCooperative));
-        let others = || {
-            [sampled, of(Family::DelegatesWorkspace)].into_iter().flatten().min_by_key(|launch| launch.time)
+        let sampled = || {
+            are_many.then(|| of(Family::SampledBlock)).flatten().or_else(|| of(Family::SampledCooperative))
         };
-        of(Family::HeldWorkspace).or_else(others).ok_or(NoPlan::NothingLaunchable)
+        let not_cooperative = |sampled: Launch| {
+            // It has no measurements of its own.
+            let delegates = || Some(Launch { time: sampled.time, ..of(Family::DelegatesWorkspace)? });
+            (may_be_short && sampled.is_cooperative).then(delegates).flatten().unwrap_or(sampled)
+        };
+        of(Family::HeldWorkspace).or_else(|| sampled().map(not_cooperative)).ok_or(NoPlan::NothingLaunchable)
     }
 
-    /// Whether the grid's launch is faster than that of clusters. If both are about equal, clusters win, since they need no workspace.
-    fn is_faster(&self, Choice { launch: grid, demand, .. }: &Choice) -> bool {
+    /// Whether the grid's launch is faster than that of clusters. If both are about equal, clusters win, since they need no workspace. If rows
+    /// `may_be_short`, one launch wins against two unless it takes half as long again for full rows.
+    fn is_faster(&self, Choice { launch: grid, demand, .. }: &Choice, may_be_short: bool) -> bool {
         let time = |family: Family| family.launch(self, demand).and_then(|launch| launch.time);
         let sampled = time(Family::SampledCluster);
         if grid.family == Family::SampledBlock && sampled.is_some() && demand.max_k <= SMALL_BLOCKS_MAX_K {
             return true;
         }
-        sampled.is_none_or(|sampled| grid.time < Some(sampled))
-            && grid.time.is_some_and(|grid| Some(grid + grid / 20) < time(Family::ClusterRadix))
+        let takes_two = may_be_short && grid.workspace_bytes > 0;
+        let of_grid = grid.time.map(|time| if takes_two { time + time / 2 } else { time });
+        sampled.is_none_or(|sampled| of_grid < Some(sampled))
+            && of_grid.is_some_and(|grid| Some(grid + grid / 20) < time(Family::ClusterRadix))
     }
 
     /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.

@@ -2,9 +2,9 @@
 
 use super::{Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
-use crate::policy::{GridMemory, GridPolicy, GridWorkspace, Prefilter, word_bytes};
+use crate::policy::{GridMemory, GridPolicy, Prefilter, word_bytes};
 
-/// Candidates that a block has room for if the kernel falls back on a sample. More would take memory from the L1 cache, through which the keys pass.
+/// Candidates that a block has room for at a second attempt. More would take memory from the L1 cache, through which the keys pass.
 const CANDIDATES: u32 = 8192;
 
 /// The most blocks of a segment: the block that selects has four threads for the candidates of each.
@@ -18,8 +18,7 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
     let k = demand.items();
     let (key_bytes, word) = (demand.key_width.bytes(), word_bytes(demand.key_width));
     let threads = Prefilter::POLICY.threads;
-    let blocks =
-        limits.cooperating_blocks(segments.into()).min(MAX_BLOCKS).min(len / (16 / key_bytes) / threads);
+    let blocks = (limits.multiprocessors / segments).min(MAX_BLOCKS).min(len / (16 / key_bytes) / threads);
     if policy.read_once_max_k == 0 || blocks < 2 || k > GridPolicy::MAX_LISTED {
         return None;
     }
@@ -29,8 +28,6 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
     let dynamic_smem_bytes = GridMemory::of(Prefilter::POLICY, word, CANDIDATES, k).bytes;
     // Otherwise the bound is loose, and many groups have several keys within it.
     let are_few = prefilter.rank <= threads * Prefilter::DELEGATES / 3;
-    let workspace = GridWorkspace::of(Prefilter::POLICY, word, segments, blocks, CANDIDATES);
-    let (costs, kib) = (limits.costs.prefilter, (u64::from(len) * u64::from(key_bytes)).div_ceil(1024));
     let shape = LaunchShape::of(segments * blocks, threads, dynamic_smem_bytes);
     let params = LaunchParams {
         groups: segments,
@@ -40,16 +37,11 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
         ..LaunchParams::NONE
     };
     (are_few && dynamic_smem_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch {
-        second_blocks: Some(shape.blocks),
-        workspace_bytes: workspace.bytes() + prefilter.segment_bytes(word, blocks) * u64::from(segments),
-        time: Some(
-            costs.fixed
-                + costs.mebibyte * kib / 1024 / u64::from(blocks)
-                + costs.kilo_item * u64::from(k) / 1024,
-        ),
+        second_blocks: Some(segments),
+        workspace_bytes: prefilter.segment_bytes(word, blocks) * u64::from(segments),
         ..Launch::of(
             Family::DelegatesWorkspace,
-            kernel_for!(demand.key_width, "delegates_workspace"),
+            kernel_of!(demand, "delegates_workspace"),
             shape,
             params,
             CANDIDATES,

@@ -40,8 +40,12 @@ pub struct Demand {
     pub sorts: bool,
     /// Whether the host knows every length and k. Otherwise the numbers above are upper bounds.
     pub is_known: bool,
-    /// The mean length, if the host knows no other: that of ragged segments.
+    /// Whether only the device knows the lengths.
+    pub lengths_vary: bool,
+    /// Their mean, if the host knows it all the same.
     pub mean_length: Option<u64>,
+    /// Whether the selecting kernel is to serve options itself.
+    pub has_options: bool,
 }
 
 impl Demand {
@@ -55,7 +59,9 @@ impl Demand {
             max_k,
             sorts: false,
             is_known: true,
+            lengths_vary: false,
             mean_length: None,
+            has_options: false,
         }
     }
 

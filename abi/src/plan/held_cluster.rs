@@ -44,7 +44,7 @@ fn of(family: Family, tile: RegisterTile, planner: &Planner, demand: &Demand) ->
     let candidates = ClusterLists::row_len(candidates(width));
     let ClusterLists { headers: selecting_bytes, bytes: shared_bytes, .. } =
         ClusterLists::of_tile(tile, width, candidates, k);
-    let kernel = kernel_among!(demand.key_width, "held_cluster", tile.keys_per_thread, 8, 16, 32, 64);
+    let kernel = kernel_among!(demand, "held_cluster", tile.keys_per_thread, 8, 16, 32, 64);
     let shape = LaunchShape {
         blocks: demand.num_segments as u32 * width,
         threads: tile.threads,

@@ -24,9 +24,14 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
     // The rows of a matrix are often a power of two long. Each of an odd number of blocks has as much of a column as the others.
     let blocks = (least | 1..=most).step_by(2).find(serves).or_else(|| (least..=most).find(serves))?;
 
-    let shape =
-        LaunchShape::of(segments * blocks, tile.threads, tile.shared_bytes(GridTileWorkspace::ROW_LEN, k));
-    let params = LaunchParams { groups: segments, members: blocks, listed: k, ..LaunchParams::NONE };
+    let shape = LaunchShape::of(segments * blocks, tile.threads, GridTileWorkspace::shared_bytes(tile, k));
+    let params = LaunchParams {
+        groups: segments,
+        members: blocks,
+        candidates: GridTileWorkspace::reread(k),
+        listed: k,
+        ..LaunchParams::NONE
+    };
     (shape.shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch {
         second_blocks: Some(segments),
         workspace_bytes: GridTileWorkspace::segment_bytes(
@@ -37,7 +42,7 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
         time: Some(limits.costs.held_workspace),
         ..Launch::of(
             Family::HeldWorkspace,
-            kernel_for!(demand.key_width, "held_workspace"),
+            kernel_of!(demand, "held_workspace"),
             shape,
             params,
             tile.capacity(),

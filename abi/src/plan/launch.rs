@@ -16,7 +16,7 @@ pub struct KernelName {
 #[macro_export]
 #[doc(hidden)]
 macro_rules! kernel_for {
-    ($width:expr, $family:literal $(, $suffix:literal)*) => {{
+    ($width:expr, $family:expr $(, $suffix:literal)*) => {{
         use $crate::key_order::KeyWidth::*;
         let (module, entry) = match $width {
             W8 => (concat!($family, "_8"), concat!($family, "_8" $(, $suffix)*)),
@@ -28,11 +28,23 @@ macro_rules! kernel_for {
     }};
 }
 
-/// The kernel of a family whose suffix is `x` and `$number`, which is one of a list; returns `None` for another.
+/// The kernel of a family that serves a demand: with options or plain, and [by row](crate::by_row) if the lengths vary.
+macro_rules! kernel_of {
+    ($demand:expr, $family:literal $(, $suffix:literal)*) => {
+        match ($demand.has_options, $demand.lengths_vary) {
+            (false, false) => kernel_for!($demand.key_width, $family $(, $suffix)*),
+            (false, true) => kernel_for!($demand.key_width, $family $(, $suffix)*, "_by_row"),
+            (true, false) => kernel_for!($demand.key_width, concat!($family, "_options") $(, $suffix)*),
+            (true, true) => kernel_for!($demand.key_width, concat!($family, "_options") $(, $suffix)*, "_by_row"),
+        }
+    };
+}
+
+/// [`kernel_of`] with the suffix `x` and `$number`, which is one of a list; returns `None` for another.
 macro_rules! kernel_among {
-    ($width:expr, $family:literal, $number:expr, $($each:literal $($suffix:literal)?),*) => {
+    ($demand:expr, $family:literal, $number:expr, $($each:literal $($suffix:literal)?),*) => {
         match $number {
-            $($each => kernel_for!($width, $family, "x", $each $(, $suffix)?),)*
+            $($each => kernel_of!($demand, $family, "x", $each $(, $suffix)?),)*
             _ => return None,
         }
     };

@@ -13,6 +13,7 @@ mod cost;
 mod delegates_workspace;
 mod demand;
 mod device;
+mod forms;
 mod held_cluster;
 mod held_workspace;
 mod report;
@@ -24,7 +25,7 @@ mod warp;
 
 pub use choose::{Choice, Planner};
 pub use cluster_radix::{CLUSTER_WIDTHS, ClusterPlan, plan_cluster};
-pub use cost::{CostModel, FilterCosts, PrefilterCosts, Time};
+pub use cost::{CostModel, FilterCosts, Time};
 pub use demand::{Demand, Loads};
 pub use device::DeviceLimits;
 use device::SMEM_RESERVED_PER_BLOCK;

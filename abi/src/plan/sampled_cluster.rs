@@ -20,7 +20,7 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
             LaunchParams { members: width, candidates, listed: k, selecting_bytes, ..LaunchParams::NONE };
         let launch = Launch::of(
             Family::SampledCluster,
-            kernel_for!(demand.key_width, "sampled_cluster"),
+            kernel_of!(demand, "sampled_cluster"),
             shape,
             params,
             len.div_ceil(width),

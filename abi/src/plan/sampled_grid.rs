@@ -34,7 +34,8 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
         arith::max(arith::min(limits.cooperating_blocks(groups as u64) as u64, rows), 1) as u32
     };
 
-    let least = if policy.threads > sorted { policy.threads } else { sorted };
+    // Items that one block sorts or lists pass through the buffer of the candidates.
+    let least = policy.threads.max(if demand.has_options { k } else { sorted });
     // Unsorted items need no list. They get one unless it takes shared memory that the candidates need.
     let kept = policy.candidates(demand.key_width.bytes(), k, len) as u64;
     let needed = arith::min(kept, 4 * k as u64);
@@ -45,9 +46,9 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
     let expected = arith::min(expected, room(policy, word, listed, limits)) as u32;
     let candidates = if expected > least { expected } else { least };
     let (family, kernel) = if policy.is_batch() {
-        (Family::SampledBlock, kernel_for!(demand.key_width, "sampled_block"))
+        (Family::SampledBlock, kernel_of!(demand, "sampled_block"))
     } else {
-        (Family::SampledCooperative, kernel_for!(demand.key_width, "sampled_cooperative"))
+        (Family::SampledCooperative, kernel_of!(demand, "sampled_cooperative"))
     };
     let shape = LaunchShape::of(
         groups * members,

@@ -5,21 +5,33 @@ use crate::params::LaunchParams;
 use crate::policy::{WarpMemory, word_bytes};
 
 pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
-    let keys_of_lane = demand.len().div_ceil(32).next_power_of_two().max(2);
-    let kernel = kernel_among!(demand.key_width, "warp", keys_of_lane, 2, 4, 8, 16, 32);
-    let selecting_bytes =
-        WarpMemory::of(word_bytes(demand.key_width), keys_of_lane).bytes(demand.items(), demand.sorts);
-    let warps = WarpMemory::WARPS_PER_BLOCK;
+    let mut keys_of_lane = demand.len().div_ceil(32).next_power_of_two().max(2);
+    if demand.has_options {
+        keys_of_lane = keys_of_lane.max(if keys_of_lane > 8 { 32 } else { 8 });
+    }
+    let kernel = kernel_among!(demand, "warp", keys_of_lane, 2, 4, 8, 16, 32);
+    let (warps, warp_bytes) = (WarpMemory::WARPS_PER_BLOCK, bytes(demand, keys_of_lane));
     let shape = LaunchShape::of(
         u32::try_from(demand.num_segments).ok()?.div_ceil(warps),
         32 * warps,
-        warps * selecting_bytes,
+        warps * warp_bytes,
     );
     Some(Launch::of(
         Family::Warp,
         kernel,
         shape,
-        LaunchParams { selecting_bytes, ..LaunchParams::NONE },
+        LaunchParams { warp_bytes, ..LaunchParams::NONE },
         32 * keys_of_lane,
     ))
+}
+
+/// The shared memory of a warp.
+pub(super) fn bytes(demand: &Demand, keys_of_lane: u32) -> u32 {
+    let (memory, items) =
+        (WarpMemory::of(word_bytes(demand.key_width), keys_of_lane), demand.items().min(32 * keys_of_lane));
+    if demand.has_options {
+        memory.list() + (4 * items).next_multiple_of(16)
+    } else {
+        memory.bytes(items, demand.sorts)
+    }
 }

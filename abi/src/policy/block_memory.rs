@@ -66,6 +66,12 @@ impl WarpMemory {
         if self.most > Self::FEW && k > Self::K_OF_FEW { self.most } else { Self::FEW }
     }
 
+    /// Where it lists the indices of its items if the call has options: behind all else.
+    #[must_use]
+    pub const fn list(self) -> u32 {
+        self.bytes(u32::MAX, true)
+    }
+
     /// Its size for up to `k` selected items, to be `sorted` or not; a multiple of 16.
     #[must_use]
     pub const fn bytes(self, k: u32, sorted: bool) -> u32 {

@@ -91,6 +91,8 @@ fn the_default_policy_on_every_device() {
                                 max_k,
                                 sorts,
                                 mean_length: None,
+                                lengths_vary: false,
+                                has_options: false,
                                 is_known: true,
                             };
                             agrees(device, &ClusterPolicy::DEFAULT, &demand);
@@ -159,7 +161,7 @@ proptest! {
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
-        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, is_known: true });
+        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, is_known: true });
     }
 }
 
@@ -176,6 +178,8 @@ fn the_longest_segment_fits_but_a_shorter_one_does_not() {
         max_k: 0,
         sorts: false,
         mean_length: None,
+        lengths_vary: false,
+        has_options: false,
         is_known: true,
     };
     agrees(&DEVICES[0], &policy, &demand);
@@ -191,6 +195,8 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
         max_k: 64,
         sorts: false,
         mean_length: None,
+        lengths_vary: false,
+        has_options: false,
         is_known: true,
     };
     let plan = plan(&DEVICES[device], policy, &demand).unwrap();
@@ -238,6 +244,8 @@ fn what_was_measured() {
             max_k,
             sorts: false,
             mean_length: None,
+            lengths_vary: false,
+            has_options: false,
             is_known: true,
         };
         // What that device's driver answers, where a multiprocessor has room for one block and for two.
@@ -304,6 +312,8 @@ fn grids_have_an_end() {
         max_k: 64,
         sorts: false,
         mean_length: None,
+        lengths_vary: false,
+        has_options: false,
         is_known: true,
     };
     // A device that launches one width only.
@@ -333,6 +343,8 @@ fn no_plan() {
         max_k: 5,
         sorts: false,
         mean_length: None,
+        lengths_vary: false,
+        has_options: false,
         is_known: true,
     };
     let policy = ClusterPolicy::DEFAULT;

@@ -1,11 +1,12 @@
 //! Rewrites the indices that another kernel has written: it adds an offset to them, and translates them through a page table.
-//!
-//! This takes a launch of its own: in the selecting kernels there are no registers left for it. The cluster kernels spilled registers when their
-//! writes had this case, too.
+//! This serves the calls whose selecting kernel has no form with options.
 
+use crate::arch::global::Global;
 use crate::arch::thread;
-use crate::primitives::segment::{Segment, read, read_scalar};
-use cluster_topk_abi::params::{IndexMap, MapParams, PageTable};
+use crate::output::index_map::SegmentMap;
+use crate::primitives::segment::Segment;
+use crate::primitives::strided;
+use cluster_topk_abi::params::{MapParams, ValueKind};
 
 /// Rewrites the indices of all segments, each by 2^[`threads_log2`](MapParams::threads_log2) threads.
 ///
@@ -25,23 +26,13 @@ pub unsafe fn run<const THREADS: u32>(params: &MapParams) {
     // SAFETY: the caller's promise.
     let segment = unsafe { Segment::<u8>::of(call, number) };
     let threads = 1u32.wrapping_shl(params.threads_log2);
-    let mut at = own as u32 & threads.wrapping_sub(1);
-    while at < segment.selected() {
-        segment.map_index(segment.row() + u64::from(at), |index| mapped(&params.map, number, index));
-        at = at.saturating_add(threads);
+    let map = SegmentMap::of(&call.options.map, number);
+    // An index of 64 bits has its low word first.
+    let words = if call.value_kind == ValueKind::IndexI64 { 2 } else { 1 };
+    // SAFETY: the host checked that every row lies within the buffer.
+    let indices = unsafe { Global::<u32>::new(call.values_out, u64::MAX) };
+    for offset in strided(own as u32 & threads.wrapping_sub(1), segment.selected(), threads) {
+        let at = segment.row() + u64::from(offset);
+        segment.set_index(call.values_out, at, map.of_each([indices.load(at * words)])[0]);
     }
-}
-
-/// What becomes of index `index` of segment `number`. Any thread.
-#[inline(always)]
-pub fn mapped(map: &IndexMap, number: u64, index: i64) -> i64 {
-    let (index, table) = (index.wrapping_add(read(&map.offset, number)), &map.pages);
-    if table.page_size == 0 {
-        return index;
-    }
-    let bytes = u64::from(table.scalar.bytes());
-    let row = table.address.wrapping_add(number.wrapping_mul(table.pages).wrapping_mul(bytes));
-    PageTable::translate(table.pages, table.page_size, index, |page| {
-        read_scalar(row.wrapping_add(page.wrapping_mul(bytes)), table.scalar)
-    })
 }

@@ -27,14 +27,25 @@ impl<const THREADS: u32, const BUCKETS: u32> Block<THREADS, BUCKETS> {
     /// The launch provides `memory`.
     #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
+        // SAFETY: the caller's promise.
+        unsafe { Self::at(memory.scratch, memory.histogram) }
+    }
+
+    /// This block, with its scratch and its histogram from these bytes on.
+    ///
+    /// # Safety
+    ///
+    /// The launch provides them.
+    #[inline(always)]
+    pub unsafe fn at(scratch_start: u32, histogram: u32) -> Self {
         const { assert!(THREADS.is_power_of_two() && BUCKETS.is_power_of_two()) };
         // SAFETY: the caller's promise.
         let words = unsafe { Shared::carve(0, GridMemory::WORDS) };
         // SAFETY: as above.
-        let scratch = unsafe { Shared::carve(memory.scratch, const { find_bucket_scratch(THREADS) }) };
+        let scratch = unsafe { Shared::carve(scratch_start, const { find_bucket_scratch(THREADS) }) };
         // SAFETY: as above.
-        let histogram = unsafe { Shared::carve(memory.histogram, BUCKETS) };
-        Self { words, scratch, histogram, scratch_start: memory.scratch }
+        let histogram = unsafe { Shared::carve(histogram, BUCKETS) };
+        Self { words, scratch, histogram, scratch_start }
     }
 
     /// The scratch, for a step that rarely runs: the compiler does not compute its addresses in advance.
@@ -89,6 +100,12 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Block<THREADS, BUCKETS> {
         unsafe { block::sync() };
         // SAFETY: as above. The histogram is complete, and nobody uses the scratch.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
+    }
+
+    #[inline(always)]
+    unsafe fn knows_all(&self, test: impl FnOnce() -> bool) -> bool {
+        // SAFETY: the caller's promise.
+        unsafe { block::sync_all(test()) }
     }
 
     #[inline(always)]

@@ -51,6 +51,16 @@ pub trait Group {
     /// All threads of the group call it together with the same `k`.
     unsafe fn find_bucket(&mut self, k: u32) -> Bucket;
 
+    /// Whether `test` holds in every thread, if the group can tell that cheaply; otherwise false.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    unsafe fn knows_all(&self, _test: impl FnOnce() -> bool) -> bool {
+        false
+    }
+
     /// Reserves `count` consecutive numbers for this block and returns the first. The members' numbers follow one another from 0 on, in any order.
     ///
     /// # Safety

@@ -4,6 +4,7 @@
 
 use crate::arch::global::Global;
 use crate::arch::{Scalar, opaque};
+use crate::primitives::options::has_options;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
@@ -54,6 +55,9 @@ impl<K: Key> Segment<'_, K> {
     /// Writes the item of key `index`, which is loaded again if `known` does not give it.
     #[inline(always)]
     fn write_known(&self, offset: u32, index: u32, known: impl FnOnce() -> Option<K>) {
+        if has_options(self.params) {
+            return self.list().store(offset, index);
+        }
         let element = self.range.element(index);
         let to = self.row().wrapping_add(u64::from(offset));
         self.write_element(to, element, index, known);
@@ -119,26 +123,10 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Replaces the index in element `at` of the output by what `map` makes of it, cut to the type of the output. Any thread, one for each element.
-    #[inline(always)]
-    pub fn map_index(&self, at: u64, map: impl FnOnce(i64) -> i64) {
-        match self.params.value_kind {
-            ValueKind::None | ValueKind::Payload => {}
-            ValueKind::IndexU32 | ValueKind::IndexI32 => {
-                let indices = self.values_out::<u32>();
-                indices.store(at, map(indices.load(at).into()) as u32);
-            }
-            ValueKind::IndexI64 => {
-                let indices = self.values_out::<u64>();
-                indices.store(at, map(indices.load(at) as i64) as u64);
-            }
-        }
-    }
-
     /// Fills the row from min(k, length) up to k, if the call asks for it: the part of thread `first` of `step` threads.
     #[inline(always)]
     pub fn fill(&self, first: u32, step: u32) {
-        if !self.params.flags.contains(Flags::FILL) {
+        if !self.params.flags.contains(Flags::FILL) || has_options(self.params) {
             return;
         }
         // 64 bits, since the last offset plus the step may exceed 32.
@@ -163,7 +151,8 @@ impl<K: Key> Segment<'_, K> {
         // Computed even if it is not returned: the assembler reserves the registers of an undefined value from the start of the kernel.
         let (row, k) = (self.row(), self.selected().into());
         let row = PairsRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) };
-        (has_indices && self.params.flags.contains(Flags::WRITE_KEYS)).then_some(row)
+        (has_indices && self.params.flags.contains(Flags::WRITE_KEYS) && !has_options(self.params))
+            .then_some(row)
     }
 
     /// Writes the item of key `index` to its output offset, given its ordered key, and the [`pairs_row`](Self::pairs_row) if there is one.
@@ -181,7 +170,7 @@ impl<K: Key> Segment<'_, K> {
     }
 
     #[inline(always)]
-    fn keys_out(&self) -> Global<K> {
+    pub(super) fn keys_out(&self) -> Global<K> {
         // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the kernel runs.
         unsafe { Global::new(self.params.keys_out, u64::MAX) }
     }
@@ -205,7 +194,7 @@ impl<K: Key> Segment<'_, K> {
     /// Copies the payload of an element. One loop for all widths keeps the code small, which is inlined wherever items are
     /// written.
     #[inline(always)]
-    fn copy_payload(&self, to: u64, element: u64) {
+    pub(super) fn copy_payload(&self, to: u64, element: u64) {
         #[inline(always)]
         fn copy<T: Scalar>(to: u64, from: u64) {
             // SAFETY: the host checked every row of the output against its buffer, which is aligned to the unit, and

@@ -3,7 +3,7 @@
 //!
 //! | for | modules |
 //! | --- | --- |
-//! | a segment | [`segment`] |
+//! | a segment | [`segment`], and what [`options`] do to its keys |
 //! | its keys | [`ordered_key`], the [`interval`] that holds the k-th, [`ties`] |
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
 //! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`] |
@@ -18,6 +18,7 @@ pub mod distribution;
 pub mod extremes;
 pub mod interval;
 pub mod items;
+pub mod options;
 pub mod ordered_key;
 pub mod radix_sort;
 mod reduce;

@@ -1,12 +1,11 @@
 //! One segment of a call: where its keys lie, how many of them are selected, and its row in the outputs.
 
+use super::options::{Mask, has_options};
 use super::ordered_key::{Key, KeyOrder};
 use crate::arch::Scalar;
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
-use crate::arch::thread;
 use cluster_topk_abi::params::{Axis, Flags, KernelParams, ScalarSource, ScalarType, SegmentForm};
-use cluster_topk_abi::policy::SegmentLines;
 use cluster_topk_abi::sanitize::{self, SegmentRange};
 
 /// Reads a number that the call gives for segment `segment`: its size, its offset or its k. It can be any number, and callers cut it to
@@ -21,7 +20,7 @@ pub fn read(source: &ScalarSource, segment: u64) -> i64 {
 
 /// Reads a number at an address of device memory. Any thread.
 #[inline(always)]
-pub fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
+fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
     #[inline(always)]
     fn bits<T: Scalar>(address: u64) -> u64 {
         // SAFETY: the host checked that the buffer is aligned and as long as `ScalarSource::len` says, and the address lies
@@ -44,13 +43,17 @@ pub struct Segment<'p, K> {
     pub(crate) keys: Global<K>,
     pub(crate) range: SegmentRange,
     /// Its number among all segments.
-    number: u64,
+    pub(crate) number: u64,
     /// Items of its output row: k, at most.
     pub(crate) row_len: u32,
+    /// None, unless it is a window.
+    pub(crate) mask: Mask,
+    /// Where its items are listed in shared memory, if the kernel has options.
+    pub(crate) list: u32,
 }
 
 impl<'p, K: Key> Segment<'p, K> {
-    /// Segment `segment`, below the number of segments. Any thread.
+    /// Segment `segment`, below the number of segments; its [window](super::options) if the kernel has options. Any thread.
     ///
     /// Every thread reads the segment's numbers for itself, and threads that disagree about them would wait at different
     /// barriers: nobody may write the sizes, offsets and ks of a call while it runs.
@@ -60,25 +63,46 @@ impl<'p, K: Key> Segment<'p, K> {
     /// The parameters describe live device memory: the promise that the host gave at the launch.
     #[inline(always)]
     pub unsafe fn of(params: &'p KernelParams, segment: u64) -> Self {
+        // SAFETY: the caller's promise.
+        let whole = unsafe { Self::whole(params, segment) };
+        // SAFETY: as above.
+        if has_options(params) { unsafe { whole.window() } } else { whole }
+    }
+
+    /// [`of`](Self::of), whatever the options.
+    ///
+    /// # Safety
+    ///
+    /// As for that.
+    #[inline(always)]
+    pub unsafe fn whole(params: &'p KernelParams, segment: u64) -> Self {
         if params.flags.contains(Flags::CHECKED) {
             // The common case, in which sanitizing would take as long as selecting from a short segment.
             // SAFETY: as above.
             return unsafe { Self::checked(params, segment) };
         }
+        if params.flags.contains(Flags::PADDED) {
+            // SAFETY: as above; the host checked that there is a size for each segment.
+            let size = unsafe { Global::<u32>::new(params.size.address, params.size.len) }.load(segment);
+            let is_negative = (size as i32) < 0 && params.size.scalar == ScalarType::I32;
+            // SAFETY: as above.
+            let mut padded = unsafe { Self::checked(params, segment) };
+            padded.range.len = if is_negative { 0 } else { size.min(params.size.max as u32) };
+            return padded;
+        }
         // SAFETY: the caller's promise; the range is cut to the buffer.
         let keys = unsafe { Global::new(params.keys_in, params.keys_len) };
         let size = read(&params.size, segment);
-        let (begin, end) = match params.segment_form {
-            SegmentForm::Strided => (0, 0),
-            SegmentForm::Offsets => {
-                (read(&params.offsets, segment), read(&params.offsets, segment.wrapping_add(1)))
-            }
-            // The sizes are the ends.
-            SegmentForm::Windows => (read(&params.offsets, segment), size),
+        let begin = read(&params.offsets, segment);
+        // The sizes of windows are their ends.
+        let end = if params.segment_form == SegmentForm::Offsets {
+            read(&params.offsets, segment.wrapping_add(1))
+        } else {
+            size
         };
         let range = sanitize::segment_range(params, segment, size, begin, end);
         let row_len = sanitize::row_len(params, read(&params.k, segment));
-        Self { params, keys, range, number: segment, row_len }
+        Self { params, keys, range, number: segment, row_len, mask: Mask::none(), list: params.launch.list }
     }
 
     /// [`of`](Self::of) for a call that is [`Flags::CHECKED`]. Any thread.
@@ -93,7 +117,15 @@ impl<'p, K: Key> Segment<'p, K> {
         let first = segment.wrapping_mul(params.segment_stride);
         let range =
             SegmentRange { first, stride: params.key_element_stride, len: params.size.immediate as u32 };
-        Self { params, keys, range, number: segment, row_len: params.k.immediate as u32 }
+        Self {
+            params,
+            keys,
+            range,
+            number: segment,
+            row_len: params.k.immediate as u32,
+            mask: Mask::none(),
+            list: params.launch.list,
+        }
     }
 
     /// The same segment as a line of an array along `axis`.
@@ -205,82 +237,13 @@ impl<'p, K: Key> Segment<'p, K> {
     /// Loads key `index`, below the length, which is not needed again soon. Any thread.
     #[inline(always)]
     pub fn load_key(&self, index: u32) -> K {
-        self.keys.load_once(self.range.element(index))
-    }
-
-    /// The ordered keys of keys `first`, `first + STEP`, …, and beyond the last key that of the worst key there can be. Any thread.
-    ///
-    /// All keys are loaded before the first is used, without a branch for each, so that the loads are in flight together. Those of a whole tile stay in the
-    /// L1 cache, from where the selected ones are loaded again, but for warps and small blocks: 65,536 segments of 256 keys take 2 % less time without
-    /// that.
-    #[inline(always)]
-    pub fn ordered_keys<const ITEMS: usize, const STEP: u32>(
-        &self,
-        first: u32,
-        key_order: KeyOrder<K>,
-    ) -> [K::Ordered; ITEMS] {
-        let mut keys = [K::ZERO; ITEMS];
-        let start = self.range.element(first);
-        let from = self.keys.slice(start, self.keys.len().wrapping_sub(start));
-        if self.range.stride == 1 && self.range.len >= const { ITEMS as u32 * STEP } {
-            // A whole tile.
-            for (item, key) in keys.iter_mut().enumerate() {
-                let at = u64::from(item as u32 * STEP);
-                *key = if const { STEP < 256 } { from.load_once(at) } else { from.load(at) };
-            }
-            return key_order.ordered_each(&keys);
-        }
-        let (left, worst) = (self.left(first), key_order.worst());
-        let mut load = |step: u64| {
-            for (item, key) in keys.iter_mut().enumerate() {
-                *key = from.load_once_below(item as u64 * step, item as u32 * STEP, left, worst);
-            }
-        };
-        if self.range.stride == 1 {
-            // One address and constant offsets, as above.
-            load(STEP.into());
-        } else {
-            load(self.range.stride.wrapping_mul(STEP.into()));
-        }
-        key_order.ordered_each(&keys)
-    }
-
-    /// The ordered keys of a block's lines: item `i` of thread `t` is key `THREADS × i + t` of these. Beyond the last key that of the worst key
-    /// there can be. Any thread.
-    #[inline(always)]
-    pub fn ordered_keys_of_lines<const ITEMS: usize, const THREADS: u32>(
-        &self,
-        lines: SegmentLines,
-        key_order: KeyOrder<K>,
-    ) -> [K::Ordered; ITEMS] {
-        let mut keys = [K::ZERO; ITEMS];
-        let start = self.range.element(lines.index(thread::index()));
-        let from = self.keys.slice(start, self.keys.len().wrapping_sub(start));
-        let (left, worst) = (lines.keys.saturating_sub(thread::index()), key_order.worst());
-        let first_of = |item: usize| item as u32 * THREADS;
-        // One addition for each address.
-        let (mut at, step) = (from, self.range.stride.wrapping_mul((lines.blocks * THREADS).into()));
-        // Of each thread at most the last key is missing.
-        let is_full = lines.keys >= first_of(ITEMS - 1);
-        if is_full {
-            for key in &mut keys[..ITEMS - 1] {
-                *key = at.load_once(0);
-                at = at.slice(step, u64::MAX);
-            }
-            keys[ITEMS - 1] = at.load_once_below(0, first_of(ITEMS - 1), left, worst);
-        } else {
-            for (item, key) in keys.iter_mut().enumerate() {
-                *key = at.load_once_below(0, first_of(item), left, worst);
-                at = at.slice(step, u64::MAX);
-            }
-        }
-        key_order.ordered_each(&keys)
+        self.seen(self.keys.load_once(self.range.element(index)), index)
     }
 
     /// Loads the ordered key of key `index`, below the length. Any thread.
     #[inline(always)]
     pub fn ordered(&self, index: u32, key_order: KeyOrder<K>) -> K::Ordered {
-        key_order.ordered(self.keys.load(self.range.element(index)))
+        key_order.ordered(self.seen(self.keys.load(self.range.element(index)), index))
     }
 
     /// The number of keys from `first` on.

@@ -81,7 +81,8 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
     pub fn load<const N: usize>(&self, numbers: [u32; N]) -> [Vec16; N] {
         if self.segment.is_contiguous() {
             let first = |number: u32| u64::from(number) * const { K::PER_VEC16 as u64 };
-            numbers.map(|number| self.aligned.load16_once(first(number)))
+            let vectors = numbers.map(|number| self.aligned.load16_once(first(number)));
+            self.segment.seen_vectors(vectors, numbers.map(|number| self.index_of(number)))
         } else {
             numbers.map(|number| {
                 Vec16::gather(|lane| self.segment.load_key(self.index_of(number) + lane as u32))

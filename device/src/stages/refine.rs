@@ -105,5 +105,15 @@ where
                 None => Cutoff { ordered: interval.greatest, preference: u32::MAX },
             };
         }
+        // The last bucket often holds a plateau, such as −∞, and nothing else. To see that saves the passes that would narrow it.
+        let is_plateau = || {
+            let mut is_plateau = true;
+            source.each(|ordered, _| is_plateau &= !(interval.least..greatest).contains(&ordered));
+            is_plateau
+        };
+        // SAFETY: as above.
+        if tied.is_none() && interval.greatest == greatest && unsafe { group.knows_all(is_plateau) } {
+            interval.least = greatest;
+        }
     }
 }

@@ -11,7 +11,7 @@ use crate::primitives::ties::Preference;
 use crate::source::Source;
 
 /// Calls `store` with the offset, the ordered key and the index of each item within the cutoff. The offsets of all items of the group are
-/// consecutive from 0 on, and are assigned in no particular order.
+/// consecutive from 0 on, and are assigned in no particular order. Returns the offset behind those of this block.
 ///
 /// # Safety
 ///
@@ -24,7 +24,8 @@ pub unsafe fn scatter<G, S, W, const THREADS: u32>(
     scratch: Shared<u32>,
     (cutoff, preference): (Cutoff<W>, Preference),
     mut store: impl FnMut(u32, W, u32),
-) where
+) -> u32
+where
     G: Group,
     S: Source<W>,
     W: OrderedKey,
@@ -35,7 +36,8 @@ pub unsafe fn scatter<G, S, W, const THREADS: u32>(
     // SAFETY: the caller's promise.
     let (before, total) = unsafe { block_exclusive_sum::<THREADS>(scratch, own) };
     // SAFETY: as above.
-    let mut place = unsafe { group.claim(total) }.wrapping_add(before);
+    let first = unsafe { group.claim(total) };
+    let mut place = first.wrapping_add(before);
     source.each_that(
         |ordered, index| cutoff.admits(ordered, preference.of_index(index)),
         |ordered, index| {
@@ -43,4 +45,5 @@ pub unsafe fn scatter<G, S, W, const THREADS: u32>(
             place = place.wrapping_add(1);
         },
     );
+    first.wrapping_add(total)
 }

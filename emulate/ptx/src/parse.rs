@@ -57,6 +57,7 @@ impl<'t> Names<'t> {
         let mut names =
             Self { files: HashMap::new(), registers: 0, labels: HashMap::new(), tables: HashMap::new() };
         let (mut next, mut last_label) = (0, "");
+        let mut files = std::collections::BTreeMap::<&str, (u32, u64)>::new();
         let mut targets: HashMap<&str, Vec<&str>> = HashMap::new();
         for Statement { line, what } in statements {
             match what {
@@ -83,15 +84,17 @@ impl<'t> Names<'t> {
                         }
                         None => (name, 1),
                     };
-                    // A scope declares its names again.
-                    if !names.files.contains_key(name) {
-                        names.files.insert(name, Target { register: names.registers, mask: of.mask() });
-                        names.registers += count;
-                    }
+                    // Scopes that follow one another declare their names again.
+                    let (most, _) = files.entry(name).or_insert((0, of.mask()));
+                    *most = count.max(*most);
                 }
                 What::Words(name, _) if name.starts_with('.') => {}
                 What::Words(..) => next += 1,
             }
+        }
+        for (name, (count, mask)) in files {
+            names.files.insert(name, Target { register: names.registers, mask });
+            names.registers += count;
         }
         for (table, targets) in targets {
             let found: Option<Box<[usize]>> =

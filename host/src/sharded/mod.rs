@@ -172,7 +172,8 @@ pub struct Sharded<C> {
     communicator: C,
     terms: Terms,
     candidates: Candidates,
-    prepared: Prepared,
+    /// In a box, so that this type has no interior mutability of its own.
+    prepared: Box<Prepared>,
 }
 
 impl<C: Communicator> Sharded<C> {
@@ -220,7 +221,7 @@ impl<C: Communicator> Sharded<C> {
         let prepared = candidates
             .fit_outputs(call)
             .and_then(|()| M::prepare(engine, call, &candidates, &Specs::of(&spec, &candidates)));
-        let prepared = terms::all_ready(&communicator, place, prepared)?;
+        let prepared = Box::new(terms::all_ready(&communicator, place, prepared)?);
         Ok(Self { terms: all[rank], communicator, candidates, prepared })
     }
 

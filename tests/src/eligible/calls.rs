@@ -68,7 +68,10 @@ macro_rules! eligible_request {
                     $request = $request.item_counts(&mut counts);
                 }
                 if case.tells_kth {
-                    $request = $request.kth_keys($kth).better_counts($better).tie_counts($ties);
+                    $request = $request.kth_keys($kth).better_counts($better);
+                }
+                if case.tells_kth && case.tells_ties {
+                    $request = $request.tie_counts($ties);
                 }
                 if let Some(offset) = case.offset {
                     $request = $request.index_offsets(offset);

@@ -60,6 +60,8 @@ pub struct Case<K> {
     pub offset: Option<u32>,
     pub fill: Option<(K, u32)>,
     pub tells_kth: bool,
+    /// Whether the k-th key comes with its number of ties.
+    pub tells_ties: bool,
     /// The keys of a pitch, if the segments are rows.
     pub row: usize,
     pub starts: Option<Vec<i64>>,
@@ -163,6 +165,7 @@ impl<K: TestKey> Case<K> {
             offset: rng.random_bool(0.3).then(|| rng.random_range(0..1000)),
             fill: rng.random_bool(0.3).then(|| (K::from_bits64(77), 7777)),
             tells_kth: rng.random_bool(0.4),
+            tells_ties: true,
             row,
             starts: None,
             mask_rows: None,
@@ -183,6 +186,24 @@ impl<K: TestKey> Case<K> {
             case.add_indexer_options(rng);
         }
         case
+    }
+
+    /// The same segments in a plain call.
+    #[must_use]
+    pub fn without_options(mut self) -> Self {
+        (self.mask, self.mask_rows, self.pages, self.offset) = (None, None, None, None);
+        (self.first, self.last, self.nans) = (0, 0, NanOrder::BySignAndPayload);
+        [
+            self.tells_kth,
+            self.tells_raw_indices,
+            self.tells_item_counts,
+            self.skips_negative_infinity,
+            self.fills_to_pitch,
+        ] = [false; 5];
+        if self.contract.is_by_index() {
+            self.contract.ordering = OutputOrdering::Unsorted;
+        }
+        self
     }
 
     /// The begins, and behind them the last end: the offsets where segments are ragged.
@@ -365,7 +386,8 @@ impl<K: TestKey> Case<K> {
                 );
                 if self.rank(key(worst)) == 0 {
                     let counts = (better[segment], ties[segment]);
-                    assert_eq!(counts, (against(Ordering::Less), against(Ordering::Equal)), "{}", context());
+                    let ties = if self.tells_ties { against(Ordering::Equal) } else { UNTOUCHED };
+                    assert_eq!(counts, (against(Ordering::Less), ties), "{}", context());
                 }
             } else {
                 assert_eq!((better[segment], ties[segment]), (UNTOUCHED, UNTOUCHED), "{}", context());

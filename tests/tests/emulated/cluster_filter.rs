@@ -1,7 +1,7 @@
 //! The cluster agent that reads the keys once, with few threads.
 
 use crate::params::{Prepared, prepare};
-use crate::register_tile::{Holder, cases, long, two_barriers, width_of};
+use crate::register_tile::{Holder, cases, cluster_barriers, long, width_of};
 use crate::runner::{judge, run_prepared, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::KernelParams;
@@ -94,7 +94,7 @@ cluster_topk_tests::each_key_type!(every_form);
 /// One barrier of the cluster behind the sample, which nobody waits for long, and one for the candidates.
 #[test]
 fn two_barriers_of_the_cluster() {
-    two_barriers(AGENTS, 3000, |agent, width, schedule, request, keys| {
+    cluster_barriers(2, AGENTS, 3000, |agent, width, schedule, request, keys| {
         // With more room all keys would be candidates, and the blocks would not wait for each other.
         let runner = Emulated { agent, width, spare: 2000 / width, schedule };
         judge(request, keys, |inputs, out| runner.launch(schedule.into(), request, inputs, out))

@@ -1,7 +1,8 @@
 //! The cluster agent whose blocks hold all keys in registers, with small tiles.
 
+use crate::cluster::PAIRS;
 use crate::params::{Prepared, prepare};
-use crate::register_tile::{Holder, cases, long, order, two_barriers, width_of};
+use crate::register_tile::{Holder, cases, cluster_barriers, largest_in_one_block, long, order, width_of};
 use crate::runner::{judge, run_prepared, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::KernelParams;
@@ -11,7 +12,7 @@ use cluster_topk_test_kernels::register_tile::Agent;
 pub(crate) use cluster_topk_test_kernels::register_tile::CLUSTERS as AGENTS;
 use cluster_topk_tests::generators::{pick, rng};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::Request;
+use cluster_topk_tests::request::{Order, Request, Requirement};
 use cluster_topk_tests::runner::{Inputs, Outputs};
 
 /// Runs requests by the agent in an emulated launch.
@@ -94,10 +95,10 @@ macro_rules! every_form {
 }
 cluster_topk_tests::each_key_type!(every_form);
 
-/// One barrier of the cluster for the start, which nobody waits for long, and one for the candidates.
+/// One barrier of the cluster for the start, which nobody waits for long, one for the candidates, and one that lets the other blocks go.
 #[test]
-fn two_barriers_of_the_cluster() {
-    two_barriers(AGENTS, 127, |agent, width, schedule, request, keys| {
+fn three_barriers_of_the_cluster() {
+    cluster_barriers(3, AGENTS, 127, |agent, width, schedule, request, keys| {
         let runner = Emulated { agent, width, spare: 100, schedule };
         judge(request, keys, |inputs, out| runner.launch(schedule.into(), request, inputs, out))
     });
@@ -109,4 +110,25 @@ fn long_segments() {
     long::<Emulated, half::f16>(0..some(60));
     long::<Emulated, f32>(0..some(120));
     long::<Emulated, i64>(0..some(60));
+}
+
+/// The lines of a block, by the length and its rank.
+pub(crate) fn lines(agent: &Agent<KernelParams>, width: u32) -> impl Fn(u32, u32) -> SegmentLines {
+    move |len, rank| SegmentLines::shuffled(len, rank, width, agent.tile(width_of::<f32>()).threads / 32)
+}
+
+/// A block has more of the k best than it writes: the whole cluster selects again.
+#[test]
+fn missing_candidates_are_found() {
+    for seed in 0..some(30) {
+        let runner = Emulated { agent: &AGENTS[1], width: 8, spare: 0, schedule: Schedule::nth(seed) };
+        let order = [Order::Unsorted, Order::StableSorted][seed as usize % 2];
+        let requirement = Requirement::of(PAIRS[seed as usize % 5], order);
+        let request = Request { requirement, seed, ..Request::single(130 + seed as usize % 7 * 20) };
+        let keys = largest_in_one_block(seed, 2000, lines(runner.agent, 8));
+        let report = judge(&request, &keys, |inputs, out| {
+            runner.launch(runner.schedule.into(), &request, inputs, out)
+        });
+        assert!(report.unwrap().cluster_barriers > 3);
+    }
 }

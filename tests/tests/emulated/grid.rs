@@ -213,6 +213,8 @@ fn as_planned<K: TestKey>(
             loads: Loads::Bulk,
             max_k: k as u64,
             sorts: order != Order::Unsorted,
+            lengths_vary: false,
+            has_options: false,
             is_known: true,
             mean_length: None,
         };

@@ -1,14 +1,13 @@
 //! The grid agent whose blocks prefilter their keys, with small blocks.
 
 use crate::cluster::PAIRS;
-use crate::grid::cooperative;
 use crate::params::Prepared;
 use crate::register_tile::{Holder, cases, largest_in_one_block, long};
 use crate::runner::{Configured, judge, launch_twice, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::{KernelParams, LaunchParams, Step};
-use cluster_topk_abi::policy::{GridMemory, GridWorkspace, OrderPolicy, Prefilter};
-use cluster_topk_emulate::{Fault, Launch, Op, Options, Report, Schedule, Use};
+use cluster_topk_abi::policy::{GridMemory, OrderPolicy, Prefilter, SegmentLines};
+use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use};
 use cluster_topk_test_kernels::grid::Agent;
 pub(crate) use cluster_topk_test_kernels::grid::PREFILTER_AGENTS as AGENTS;
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
@@ -34,8 +33,7 @@ impl Emulated {
         let (word, selected) = (key_bytes.max(4), prepared.max_k.min(prepared.max_size) as u32);
         let candidates = policy.threads * Prefilter::DELEGATES;
         let rows = Prefilter::of(key_bytes, selected, members).segment_bytes(word, members);
-        let bytes = GridWorkspace::of(policy, word, groups, members, candidates).bytes();
-        let room = vec![0xa5; (bytes + rows * u64::from(groups)) as usize];
+        let room = vec![0xa5; (rows * u64::from(groups)) as usize];
         let workspace = prepared.memory.add("workspace", Use::Scratch, &room);
         let workspace = prepared.memory.address(workspace);
         let shape = Launch {
@@ -54,7 +52,8 @@ impl Emulated {
                 step,
                 ..call.launch
             };
-            (self.agent.kernel::<K>(), shape, KernelParams { launch, ..call })
+            let blocks = if step == Step::Find { shape.blocks } else { groups };
+            (self.agent.kernel::<K>(), Launch { blocks, ..shape }, KernelParams { launch, ..call })
         })
     }
 
@@ -68,12 +67,12 @@ impl Emulated {
         launch_twice(|prepared| self.configure::<K>(prepared), options, request, inputs, out)
     }
 
-    /// Judges a request, and tells whether the kernel fell back on a sample. Only then a barrier of the group is passed.
+    /// Judges a request, and tells whether the kernel has read keys again.
     fn falls_back<K: TestKey>(&self, request: &Request, keys: &[K]) -> bool {
-        let options = cooperative(self.schedule);
+        let options = Options::from(self.schedule);
         let report = judge(request, keys, |inputs, out| self.launch(options, request, inputs, out));
         let report = report.unwrap_or_else(|fault| panic!("{} blocks, {request:?}: {fault}", self.blocks));
-        report.sites.iter().any(|site| site.op == Op::FenceDevice)
+        report.sites.iter().any(|site| site.at.file().ends_with("reread.rs"))
     }
 }
 
@@ -90,7 +89,7 @@ impl Holder for Emulated {
     }
 }
 
-runs_by_launch!(Emulated, cooperative, |own| "{:?} by {} blocks", own.agent.policy, own.blocks);
+runs_by_launch!(Emulated, Options::from, |own| "{:?} by {} blocks", own.agent.policy, own.blocks);
 
 macro_rules! every_form {
     ($name:ident, $key:ty) => {
@@ -142,7 +141,10 @@ fn missing_candidates_are_found() {
         let runner = Emulated { agent: &AGENTS[1], blocks: 9, schedule: Schedule::nth(seed) };
         let requirement = Requirement::of(PAIRS[seed as usize % 5], Order::Unsorted);
         let request = Request { requirement, seed, ..Request::single(900 + seed as usize % 7 * 30) };
-        assert!(runner.falls_back(&request, &largest_in_one_block(seed, 20_000, 9)));
+        assert!(runner.falls_back(
+            &request,
+            &largest_in_one_block(seed, 20_000, |len, rank| SegmentLines::of(len, rank, 9))
+        ));
     }
 }
 

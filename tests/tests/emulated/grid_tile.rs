@@ -38,6 +38,8 @@ impl Emulated {
             workspace: prepared.memory.address(workspace),
             groups: call.num_segments,
             members: self.blocks,
+            // Sometimes too few, so that the second attempt reads the keys in every pass.
+            candidates: if self.blocks % 3 == 0 { 8 } else { GridTileWorkspace::reread(selected) },
             listed: selected,
             ..call.launch
         };
@@ -46,7 +48,7 @@ impl Emulated {
             blocks: call.num_segments * self.blocks,
             threads: tile.threads,
             cluster_width: 1,
-            shared_bytes: tile.shared_bytes(GridTileWorkspace::ROW_LEN, selected),
+            shared_bytes: GridTileWorkspace::shared_bytes(tile, selected),
         };
         let kernel = self.agent.kernel::<K>();
         let second = Launch { blocks: call.num_segments, ..shape };
@@ -112,6 +114,10 @@ fn missing_candidates_are_found() {
         let requirement = Requirement::of(PAIRS[seed as usize % 5], Order::Unsorted);
         let k = 60 + seed as usize % 7 * 30;
         let request = Request { requirement, seed, ..Request::single(k) };
-        harness::run(&runner, &request, &largest_in_one_block(seed, 1200, 5));
+        harness::run(
+            &runner,
+            &request,
+            &largest_in_one_block(seed, 1200, |len, rank| SegmentLines::short(len, rank, 5, 4)),
+        );
     }
 }

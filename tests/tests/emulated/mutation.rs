@@ -11,6 +11,7 @@ use crate::{
     bucket_sort, cluster, cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, group_order,
     ordered, pipeline, probe, runner, subwarp,
 };
+use cluster_topk_abi::policy::SegmentLines;
 use cluster_topk_emulate::{Mutation, Options, Report, Schedule, Site};
 use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
 use cluster_topk_tests::request::{Form, Number, Order, Pair, Request, Requirement};
@@ -285,20 +286,21 @@ fn by_order<K: cluster_topk_tests::key::TestKey>(
     judge(&request, &keys, |inputs, out| ordered.launch(options, &request, inputs, out))
 }
 
-/// Mutates launches in which one block selects from the candidates of `blocks`, and expects as many sites for unsorted and for sorted output. Every
+/// Mutates launches in which one block selects from the candidates of those that take these `lines`, and expects as many sites for unsorted and for sorted output. Every
 /// fourth seed puts the `k` best into one block, if these hold all keys: it has no room for so many candidates.
 fn selection_of_candidates(
-    blocks: u32,
+    lines: impl Fn(u64, u32, u32) -> SegmentLines,
     k: usize,
     sites: [usize; 2],
     run: impl Fn(u64, Options, &Request, &[f32]) -> Result<Report, String>,
 ) {
+    let blocks = lines(0, 0, 0).blocks;
     for (order, sites) in [Order::Unsorted, Order::StableSorted].into_iter().zip(sites) {
         let run = |seed: u64, mutation| {
             let len = 500 - seed as usize % 7;
             let distribution = Distribution::ALL[seed as usize % Distribution::ALL.len()];
             let (keys, k): (Vec<f32>, _) = if seed % 4 == 1 {
-                (largest_in_one_block(seed, len, blocks), k)
+                (largest_in_one_block(seed, len, |len, rank| lines(seed, len, rank)), k)
             } else if seed % 8 == 6 {
                 // The first bucket holds many keys, of which fewer than k equal the best one.
                 let key = |index: usize| if index % 97 == 2 { 1f32.next_up() } else { (index % 2) as f32 };
@@ -323,7 +325,10 @@ fn selection_of_candidates(
 
 #[test]
 fn cluster_selection_in_registers() {
-    selection_of_candidates(2, 100, [15, 20], |seed, options, request, keys| {
+    let lines = |seed: u64, len, rank| {
+        cluster_tile::lines(&cluster_tile::AGENTS[1 + seed as usize % 2], 2)(len, rank)
+    };
+    selection_of_candidates(lines, 100, [15, 20], |seed, options, request, keys| {
         let agent = &cluster_tile::AGENTS[1 + seed as usize % 2];
         let spare = [0, 10, 100][seed as usize % 3];
         let runner = cluster_tile::Emulated { agent, width: 2, spare, schedule: options.schedule };
@@ -334,24 +339,34 @@ fn cluster_selection_in_registers() {
 /// The sample, the filter and the selection from what is left, with rows that are too short for every third seed.
 #[test]
 fn cluster_that_reads_once() {
-    selection_of_candidates(2, 60, [12, 16], |seed, options, request, keys| {
-        let agent = &cluster_filter::AGENTS[seed as usize % 2];
-        let spare = [300, 100, 0][seed as usize % 3];
-        let runner = cluster_filter::Emulated { agent, width: 2, spare, schedule: options.schedule };
-        judge(request, keys, |inputs, out| runner.launch(options, request, inputs, out))
-    });
+    selection_of_candidates(
+        |_, len, rank| SegmentLines::of(len, rank, 2),
+        60,
+        [12, 16],
+        |seed, options, request, keys| {
+            let agent = &cluster_filter::AGENTS[seed as usize % 2];
+            let spare = [300, 100, 0][seed as usize % 3];
+            let runner = cluster_filter::Emulated { agent, width: 2, spare, schedule: options.schedule };
+            judge(request, keys, |inputs, out| runner.launch(options, request, inputs, out))
+        },
+    );
 }
 
 #[test]
 fn grid_selection_in_registers() {
-    selection_of_candidates(3, 60, [15, 20], |seed, options, request, keys| {
-        let agent = &grid_tile::AGENTS[1 + seed as usize % 2];
-        let runner = grid_tile::Emulated { agent, blocks: 3, schedule: options.schedule };
-        judge(request, keys, |inputs, out| runner.launch(options, request, inputs, out))
-    });
+    selection_of_candidates(
+        |_, len, rank| SegmentLines::short(len, rank, 3, 4),
+        60,
+        [15, 20],
+        |seed, options, request, keys| {
+            let agent = &grid_tile::AGENTS[1 + seed as usize % 2];
+            let runner = grid_tile::Emulated { agent, blocks: 3, schedule: options.schedule };
+            judge(request, keys, |inputs, out| runner.launch(options, request, inputs, out))
+        },
+    );
 }
 
-/// The prefilter, and the broadcast before the fallback. Keys of 8 bits overflow the rows.
+/// The prefilter, and the second attempt. Keys of 8 bits overflow the rows.
 #[test]
 fn grid_that_prefilters() {
     let run = |seed: u64, mutation| {
@@ -367,8 +382,10 @@ fn grid_that_prefilters() {
             schedule: options.schedule,
         };
         if seed % 10 == 8 {
-            let (request, keys) =
-                (Request { k: Number::plain(1000), ..request }, largest_in_one_block(seed, len, 9));
+            let (request, keys) = (
+                Request { k: Number::plain(1000), ..request },
+                largest_in_one_block(seed, len, |len, rank| SegmentLines::of(len, rank, 9)),
+            );
             let runner = grid_prefilter::Emulated { blocks: 9, ..runner };
             judge(&request, &keys, |inputs, out| runner.launch(options, &request, inputs, out))
         } else if seed.is_multiple_of(2) {
@@ -381,7 +398,7 @@ fn grid_that_prefilters() {
     };
     // The sites of the other stages are left to the tests above.
     let is_own =
-        |site: &Site| site.at.file().ends_with("delegates.rs") || site.op.name() == "block::sync_any";
+        |site: &Site| site.at.file().ends_with("delegates.rs") || site.at.file().ends_with("reread.rs");
     let (count, unnoticed) = survivors_among(is_own, run);
     assert_eq!(unnoticed, []);
     assert!(count >= 4, "{count} sites");

@@ -133,6 +133,7 @@ pub(crate) fn prepare<K: TestKey>(request: &Request, inputs: Inputs<'_, K>, out:
             let (key, value, index) = fill::<K>(request.seed);
             Fill { key: key.bits(), value: value.to_le_bytes(), index }
         }),
+        indexer: cluster_topk::gpu::lower::Indexer::NONE,
         workspace: None,
     };
     let shape = DeviceShape::of(&call).unwrap_or_else(|error| panic!("{error}: {request:?}"));

@@ -52,6 +52,8 @@ impl Planned {
             max_k: prepared.max_k,
             sorts: false,
             mean_length: None,
+            lengths_vary: false,
+            has_options: false,
             is_known: true,
         };
         let device = ComputeCapability::new(9, 0).limits().expect("the table has it");

@@ -51,6 +51,8 @@ fn by_small_blocks<K: TestKey>(len: usize, k: usize) {
         max_k: k as u64,
         sorts: true,
         mean_length: None,
+        lengths_vary: false,
+        has_options: false,
         is_known: true,
     };
     let plan = Family::SampledBlock.launch(&Planner::H200, &demand).unwrap();

@@ -63,7 +63,8 @@ pub(crate) fn long<R: Holder, K: TestKey>(seeds: Range<u64>) {
 }
 
 /// Clusters of each agent pass two barriers, over one segment of `len` keys. `run` judges a launch by an agent, of clusters of so many blocks.
-pub(crate) fn two_barriers<A>(
+pub(crate) fn cluster_barriers<A>(
+    barriers: u64,
     agents: &'static [A],
     len: usize,
     run: impl Fn(&'static A, u32, Schedule, &Request, &[f32]) -> Result<Report, String>,
@@ -73,16 +74,21 @@ pub(crate) fn two_barriers<A>(
             for k in [1, 20, 60] {
                 let keys: Vec<f32> = keys(&mut rng(7), Distribution::ALL[k % 10], len);
                 let report = run(agent, width, Schedule::nth(k as u64), &Request::single(k), &keys);
-                assert_eq!(report.unwrap().cluster_barriers, 2);
+                assert_eq!(report.unwrap().cluster_barriers, barriers);
             }
         }
     }
 }
 
-/// `len` different keys, of which one of `blocks` blocks gets the largest.
-pub(crate) fn largest_in_one_block(seed: u64, len: usize, blocks: u32) -> Vec<f32> {
+/// `len` different keys, of which one block gets the largest. `lines_of` deals them out, by their number and a rank.
+pub(crate) fn largest_in_one_block(
+    seed: u64,
+    len: usize,
+    lines_of: impl Fn(u32, u32) -> SegmentLines,
+) -> Vec<f32> {
+    let blocks = lines_of(0, 0).blocks;
     let of_block = |rank| {
-        let lines = SegmentLines::of(len as u32, rank, blocks);
+        let lines = lines_of(len as u32, rank);
         (0..lines.keys).map(move |key| lines.index(key) as usize)
     };
     let first = seed as u32 % blocks;

@@ -8,6 +8,7 @@ use cluster_topk::{Gpu, Mask, NanOrder, PageTable, cudarc};
 use cluster_topk_tests::eligible::{Case, UNTOUCHED, outputs_agree};
 use cluster_topk_tests::eligible_request;
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::runner::gpu::of_gpu;
 use core::ops::RangeInclusive;
 use cudarc::driver::{CudaContext, DeviceRepr, ValidAsZeroBits};
 
@@ -47,8 +48,12 @@ fn one<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     seed: u64,
     lengths: RangeInclusive<usize>,
 ) {
-    let case = Case::<K>::of(seed, lengths);
-    let stream = device.stream();
+    run_case(device.runner.gpu(), &Case::<K>::of(seed, lengths));
+}
+
+/// Runs a case and checks it. Returns the kernel that has selected.
+pub(crate) fn run_case<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, case: &Case<K>) -> &'static str {
+    let stream = gpu.stream();
     // A buffer of no elements has no address.
     let copied = |numbers: &[u32]| {
         stream.clone_htod(if numbers.is_empty() { &[0][..] } else { numbers }).expect("the GPU has room")
@@ -66,14 +71,15 @@ fn one<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     let mut kth = stream.alloc_zeros::<K>(segments).expect("the GPU has room");
     let [mut better, mut ties] = [(); 2].map(|()| copied(&vec![UNTOUCHED; segments]));
 
-    let env = Env::gpu(device.runner.gpu().clone()).require_contract(case.contract).expect("it is legal");
-    let plain = !case.tells_kth && case.mask.is_none() && case.first + case.last == 0;
-    let mut workspace = None;
-    eligible_request!(&case, (&keys, &offsets, &ends, &ks, &mask), (&mut keys_out, &mut indices_out), (&mut kth, &mut better, &mut ties), request => {
+    let env = Env::gpu(gpu.clone()).require_contract(case.contract).expect("it is legal");
+    let (mut workspace, kernel);
+    eligible_request!(case, (&keys, &offsets, &ends, &ks, &mask), (&mut keys_out, &mut indices_out), (&mut kth, &mut better, &mut ties), request => {
         let bytes = request.workspace_bytes(&env).expect("it is in order");
-        assert!(bytes > 0 || (plain && (!K::FLOAT || case.nans == NanOrder::BySignAndPayload)) || case.keys.is_empty());
-        let workspace = workspace.insert(stream.alloc_zeros::<u8>(bytes.max(1)).expect("the GPU has room"));
-        request.workspace(workspace).run(&env).expect("it is in order");
+        kernel = of_gpu(&request.plan(&env).expect("it is in order")).kernel;
+        // Ties are counted among collected keys.
+        assert!(bytes > 0 || !(case.tells_kth && case.tells_ties) || case.keys.is_empty() || case.k == 0);
+        workspace = stream.alloc_zeros::<u8>(bytes.max(1)).expect("the GPU has room");
+        request.workspace(&mut workspace).run(&env).expect("it is in order");
     });
     let keys = stream.clone_dtoh(&keys_out).expect("the GPU failed");
     let indices = stream.clone_dtoh(&indices_out).expect("the GPU failed");
@@ -81,6 +87,7 @@ fn one<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     let [better, ties] = [better, ties].map(|counts| stream.clone_dtoh(&counts).expect("the GPU failed"));
     stream.synchronize().expect("the GPU failed");
     case.check(&keys, &indices, (&kth, &better, &ties));
+    kernel
 }
 
 /// The work depends on the number of items and not on `k`. On the emulated driver, a loop up to this `k` would take hours.

@@ -1,4 +1,4 @@
-//! Every kernel that selects or sorts, once for each width of keys, on few enough keys that the emulated driver runs them in seconds. Without a GPU
+//! Every plain kernel that selects or sorts, once for each width of keys, on few enough keys that the emulated driver runs them in seconds. Without a GPU
 //! this is the test of the PTX that the library ships: the other tests of device code run it compiled for the CPU.
 
 use super::device::{Device, SERVED};
@@ -6,6 +6,7 @@ use super::harness::{Outcome, Tests};
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
+use cluster_topk_abi::by_row;
 use cluster_topk_abi::policy::SubwarpTile;
 use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
@@ -52,10 +53,17 @@ fn every_kernel(device: &'static Device) -> Outcome {
     of::<f32>(device);
     of::<u64>(device);
     kth_of_a_long_segment(device);
-    let launched: BTreeSet<&str> = device.runner.launched().into_iter().map(|(kernel, _)| kernel).collect();
+    // The first segment of each call is so long that it takes the planned kernel.
+    let launched: BTreeSet<&str> = device
+        .runner
+        .launched()
+        .into_iter()
+        .map(|(kernel, _)| kernel.trim_end_matches(by_row::SUFFIX))
+        .collect();
     let is_one = |entry: &str| FAMILIES.iter().any(|family| entry.starts_with(&format!("{family}_")));
     let missing: Vec<&str> = KERNELS
         .iter()
+        .filter(|kernel| !kernel.has_options)
         .map(|kernel| kernel.entry)
         .filter(|entry| is_one(entry) && !launched.contains(entry))
         .collect();

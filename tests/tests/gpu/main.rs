@@ -31,6 +31,7 @@ mod long;
 mod machines;
 mod matrix;
 mod nccl;
+mod options;
 mod order;
 mod prefilter;
 mod routing;
@@ -41,6 +42,7 @@ mod slow;
 mod special;
 mod streams;
 mod ties;
+mod work;
 mod workspace;
 mod wrong_numbers;
 
@@ -73,6 +75,8 @@ fn main() -> ExitCode {
     clusters::add(&mut tests);
     order::add(&mut tests);
     eligible::add(&mut tests);
+    options::add(&mut tests);
+    work::add(&mut tests);
     sets::add(&mut tests);
     large_k::add(&mut tests);
     limits::add(&mut tests);

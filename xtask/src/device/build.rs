@@ -110,7 +110,7 @@ fn target_dir(target: &Target) -> PathBuf {
 /// The compiler's flags. They go by the environment, so that they reach `core`, too.
 fn flags(target: &Target) -> Vec<String> {
     vec![
-        format!("-Ctarget-cpu={}", target.name),
+        format!("-Ctarget-cpu={}", target.arch),
         format!("-Ctarget-feature=+{}", target.ptx),
         // rustc has no unroll pragma, and LLVM's default threshold leaves loops over a thread's keys rolled, which puts the keys in
         // local memory. So does a closure that is called from two places and not inlined; LLVM has thresholds of their own for calls in
@@ -152,7 +152,10 @@ fn split(target: &Target, text: &str) -> Result<Vec<Module>> {
 
     let ptx = Ptx::parse(text)?;
     let mut by_module: BTreeMap<&str, Vec<&Kernel>> = BTreeMap::new();
-    for kernel in KERNELS.iter().filter(|kernel| target.cluster == kernel.needs_cluster) {
+    for kernel in KERNELS
+        .iter()
+        .filter(|kernel| (target.cluster, target.options) == (kernel.needs_cluster, kernel.has_options))
+    {
         by_module.entry(kernel.module).or_default().push(kernel);
     }
     let listed: usize = by_module.values().map(Vec::len).sum();

@@ -27,7 +27,9 @@ pub(crate) fn compare(before: &Path, arch: &str) -> Result<()> {
     for file in
         fs::read_dir(before.join("modules")).with_context(|| format!("no modules in {}", before.display()))?
     {
-        old.extend(kernels(&String::from_utf8(zstd::decode_all(fs::File::open(file?.path())?)?)?)?);
+        old.extend(kernels(&super::numbering::absolute(&String::from_utf8(zstd::decode_all(
+            fs::File::open(file?.path())?,
+        )?)?))?);
     }
     for module in build::compile_all(false, &[])?.modules {
         new.extend(kernels(&fs::read_to_string(module.path())?)?);

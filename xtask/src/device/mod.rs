@@ -10,12 +10,16 @@ mod compare;
 mod cuda_tools;
 mod debian;
 mod manifest;
+#[path = "../../../host/src/gpu/driver/numbering.rs"]
+mod numbering;
 mod prebuilt;
 mod ptx;
 mod ptxas;
 mod rust_src;
 mod sass;
 mod sites;
+#[path = "../../../host/src/gpu/driver/splice.rs"]
+mod splice;
 mod target;
 mod toolchain;
 

@@ -2,9 +2,10 @@
 //! the library needs no compiler for device code.
 
 use super::manifest::Manifest;
+use super::numbering;
 use super::source_hash::{hash_of, source_hash};
 use crate::workspace;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -63,8 +64,11 @@ pub(crate) fn is_current() -> Result<bool> {
 fn compressed(manifest: &Manifest) -> Result<BTreeMap<String, Vec<u8>>> {
     let modules = manifest.modules.par_iter();
     let compress = |module: &super::manifest::Module| {
-        let ptx = fs::read(module.path()).with_context(|| format!("no {}", module.path().display()))?;
-        Ok((format!("{}.ptx.zst", module.name), zstd::bulk::compress(&ptx, LEVEL)?))
+        let ptx =
+            fs::read_to_string(module.path()).with_context(|| format!("no {}", module.path().display()))?;
+        let stored = numbering::relative(&ptx);
+        ensure!(numbering::absolute(&stored) == ptx, "{} has a name that cannot be stored", module.name);
+        Ok((format!("{}.zst", module.name), zstd::bulk::compress(stored.as_bytes(), LEVEL)?))
     };
     modules.map(compress).collect()
 }

@@ -1,14 +1,18 @@
 //! What is compiled for.
 
-/// What one compilation makes: the kernels without clusters, for every GPU, or those with.
+/// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain, or with options.
 #[derive(Debug)]
 pub(crate) struct Target {
-    /// The architecture compiled for, and the name of the target.
+    /// The name of its folder.
     pub(crate) name: &'static str,
+    /// The architecture compiled for.
+    pub(crate) arch: &'static str,
     /// The PTX ISA version: the oldest that has what the kernels use, so that the oldest drivers load them.
     pub(crate) ptx: &'static str,
     /// Whether its kernels are those that need clusters.
     pub(crate) cluster: bool,
+    /// Whether they are those that serve options.
+    pub(crate) options: bool,
     /// The architectures that the check assembles the modules for.
     pub(crate) assembled_for: &'static [&'static str],
 }
@@ -16,19 +20,33 @@ pub(crate) struct Target {
 impl Target {
     /// The features that the device crate is compiled with, `more` among them.
     pub(crate) fn features(&self, more: &[&str]) -> Vec<String> {
-        let own = self.cluster.then_some("cluster");
-        own.iter().chain(more).map(|feature| (*feature).to_owned()).collect()
+        let own = [self.cluster.then_some("cluster"), self.options.then_some("options")];
+        own.iter().flatten().chain(more).map(|feature| (*feature).to_owned()).collect()
     }
 }
 
+/// PTX 7.4 has the `L1::no_allocate` hint.
+const ANY: Target = Target {
+    name: "sm_80",
+    arch: "sm_80",
+    ptx: "ptx74",
+    cluster: false,
+    options: false,
+    assembled_for: &["sm_80", "sm_90", "sm_100", "sm_120"],
+};
+/// PTX 8.0 has bulk copies, and acquire and release on cluster barriers.
+const CLUSTER: Target = Target {
+    name: "sm_90",
+    arch: "sm_90",
+    ptx: "ptx80",
+    cluster: true,
+    options: false,
+    assembled_for: &["sm_90", "sm_100", "sm_120"],
+};
+
 pub(crate) const TARGETS: &[Target] = &[
-    // 7.4 has the `L1::no_allocate` hint.
-    Target {
-        name: "sm_80",
-        ptx: "ptx74",
-        cluster: false,
-        assembled_for: &["sm_80", "sm_90", "sm_100", "sm_120"],
-    },
-    // 8.0 has bulk copies, and acquire and release on cluster barriers.
-    Target { name: "sm_90", ptx: "ptx80", cluster: true, assembled_for: &["sm_90", "sm_100", "sm_120"] },
+    ANY,
+    CLUSTER,
+    Target { name: "sm_80-options", options: true, ..ANY },
+    Target { name: "sm_90-options", options: true, ..CLUSTER },
 ];

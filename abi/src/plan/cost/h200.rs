@@ -1,6 +1,6 @@
 //! Fitted to the measurements in `benches/fit/`. `cargo xtask plan fit` writes this file.
 
-use super::{CostModel, FilterCosts, PrefilterCosts, Time};
+use super::{CostModel, FilterCosts, Time};
 
 pub(super) const MODEL: CostModel = CostModel {
     wave: Time { alone: 101, sharing: 129 },
@@ -19,7 +19,6 @@ pub(super) const MODEL: CostModel = CostModel {
     grid_kilo_item: 6872,
     grid_overflow_kib: 169,
     held_workspace: 10200,
-    prefilter: PrefilterCosts { fixed: 1000000000, kilo_item: 3000, mebibyte: 40000 },
     filter: FilterCosts {
         fixed: 8636,
         doubling: 249,

@@ -33,8 +33,6 @@ pub struct CostModel {
     pub grid_overflow_kib: u64,
     /// A call of the grid backend whose blocks hold all keys in registers, in nanoseconds.
     pub held_workspace: u64,
-    /// The grid kernel whose blocks prefilter their keys. Without measurements its fixed cost is so high that it is not chosen.
-    pub prefilter: PrefilterCosts,
     /// The clusters that read the keys once.
     pub filter: FilterCosts,
 }
@@ -50,17 +48,6 @@ pub struct FilterCosts {
     pub kilo_item: u64,
     /// A MiB of keys that the blocks of one multiprocessor read.
     pub mebibyte: Time,
-}
-
-/// How long parts of a call of the grid kernel whose blocks prefilter their keys take, in nanoseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct PrefilterCosts {
-    /// The launches, besides the following.
-    pub fixed: u64,
-    /// What each 1,024 selected items of a segment add.
-    pub kilo_item: u64,
-    /// A MiB of keys that a block reads.
-    pub mebibyte: u64,
 }
 
 /// A time where each block has a multiprocessor to itself, and one where blocks share.
@@ -91,7 +78,6 @@ impl CostModel {
             grid_kilo_item,
             grid_overflow_kib,
             held_workspace,
-            prefilter,
             filter: FilterCosts { fixed, doubling, kilo_item, mebibyte },
         } = self;
         let of_clusters = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave, mebibyte];
@@ -106,9 +92,6 @@ impl CostModel {
             fixed,
             doubling,
             kilo_item,
-            &mut prefilter.fixed,
-            &mut prefilter.kilo_item,
-            &mut prefilter.mebibyte,
         ])
     }
 }

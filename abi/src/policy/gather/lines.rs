@@ -1,8 +1,9 @@
 //! The grid kernel whose blocks hold all keys in registers: how they divide a segment, how many candidates each has, and where these lie.
 
 use crate::policy::{ClusterLists, Workspace, sample_rank};
+use crate::policy::{GridMemory, RegisterTile};
 
-/// The keys that one of several blocks takes of a segment: *lines* of 32 adjacent keys, one for each lane of a warp. The blocks take turns, so that
+/// The keys that one of several blocks takes of a segment: *lines* of up to 32 adjacent keys. The blocks take turns, so that
 /// each has keys from everywhere in the segment. If the best keys lie side by side, as in sorted input, no block has many of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentLines {
@@ -12,39 +13,75 @@ pub struct SegmentLines {
     pub blocks: u32,
     /// The keys in all lines of the block.
     pub keys: u32,
+    /// If the order of the turns changes: the lines that a block takes before it does. Otherwise 0.
+    pub round: u32,
+    /// Keys of a line: a power of two, at most [`LEN`](Self::LEN).
+    pub line: u32,
 }
 
 impl SegmentLines {
-    /// Keys of a line.
+    /// Keys of a whole line: one for each lane of a warp.
     pub const LEN: u32 = 32;
 
     /// The lines that block `rank` of `blocks` takes of a segment of `len` keys.
     #[must_use]
     #[inline(always)]
     pub const fn of(len: u32, rank: u32, blocks: u32) -> Self {
+        Self { rank, blocks, keys: 0, round: 0, line: Self::LEN }.counted(len)
+    }
+
+    /// The same for many blocks, each of which has room for few candidates. A line of keys of `key_bytes` is a sector of the cache then, or 8 keys: with
+    /// whole lines, every second running sum gives some block more of the best than it has room for.
+    #[must_use]
+    #[inline(always)]
+    pub const fn short(len: u32, rank: u32, blocks: u32, key_bytes: u32) -> Self {
+        Self { rank, blocks, keys: 0, round: 0, line: if key_bytes < 4 { 32 / key_bytes } else { 8 } }
+            .counted(len)
+    }
+
+    /// Whole lines if the order of the turns changes after each `round` lines of a block, for a number of blocks that is a power of two. Otherwise
+    /// keys whose period is one, too, would go to some of the blocks only.
+    #[must_use]
+    #[inline(always)]
+    pub const fn shuffled(len: u32, rank: u32, blocks: u32, round: u32) -> Self {
+        Self { rank, blocks, keys: 0, round, line: Self::LEN }.counted(len)
+    }
+
+    #[inline(always)]
+    const fn counted(mut self, len: u32) -> Self {
         // A kernel has no path for a division by zero.
-        let blocks = if blocks == 0 { 1 } else { blocks };
-        let (lines, rest) = (len / Self::LEN, len % Self::LEN);
-        let own = if lines > rank { (lines - rank - 1) / blocks + 1 } else { 0 };
-        // What is behind the last whole line is the next one.
-        let rest = if rank + own * blocks == lines { rest } else { 0 };
-        Self { rank, blocks, keys: own * Self::LEN + rest }
+        self.blocks = if self.blocks == 0 { 1 } else { self.blocks };
+        let whole = len / self.line / self.blocks * self.line;
+        // Not every block has a whole line of the last turns.
+        let rest = len.saturating_sub(self.index(whole));
+        Self { keys: whole + if rest < self.line { rest } else { self.line }, ..self }
+    }
+
+    /// Which turn the block has in round `round`. Rounds at any distance that is a power of two have different ones.
+    #[must_use]
+    #[inline(always)]
+    pub const fn turn(self, round: u32) -> u32 {
+        if self.round == 0 { self.rank } else { self.rank ^ ((round ^ round >> 3) & 7 & (self.blocks - 1)) }
     }
 
     /// The index in the segment of the block's key `key`.
     #[must_use]
     #[inline(always)]
     pub const fn index(self, key: u32) -> u32 {
-        let line = (key / Self::LEN).wrapping_mul(self.blocks).wrapping_add(self.rank);
-        line.wrapping_mul(Self::LEN).wrapping_add(key % Self::LEN)
+        let own = key / self.line;
+        let turn = self.turn(match own.checked_div(self.round) {
+            Some(round) => round,
+            None => 0,
+        });
+        own.wrapping_mul(self.blocks).wrapping_add(turn).wrapping_mul(self.line).wrapping_add(key % self.line)
     }
 
-    /// How many of the `blocks` blocks have keys of a segment of `len`.
+    /// How many of the blocks have keys of a segment of `len`.
     #[must_use]
     #[inline(always)]
-    pub const fn blocks_with_keys(len: u32, blocks: u32) -> u32 {
-        let lines = len.div_ceil(Self::LEN);
-        if lines < blocks { lines } else { blocks }
+    pub const fn blocks_with_keys(self, len: u32) -> u32 {
+        let lines = len.div_ceil(self.line);
+        if lines < self.blocks { lines } else { self.blocks }
     }
 
     /// How many of its best keys the block takes as candidates, if the `k` best of the segment's `len` are wanted. It has no more of these than
@@ -81,6 +118,22 @@ impl GridTileWorkspace {
         threads / 32 * Self::ROWS_PER_WARP
     }
 
+    /// The items that the selecting block has room for at its second attempt, if it selects `k`.
+    #[must_use]
+    pub const fn reread(k: u32) -> u32 {
+        k + k / 2 + 512
+    }
+
+    /// Bytes of shared memory of a block that holds `tile`.
+    #[must_use]
+    pub const fn shared_bytes(tile: RegisterTile, k: u32) -> u32 {
+        let (first, second) = (
+            tile.shared_bytes(Self::ROW_LEN, k),
+            GridMemory::of(tile.selection(), tile.word_bytes, Self::reread(k), k).bytes,
+        );
+        if first > second { first } else { second }
+    }
+
     /// Bytes of the headers of a segment.
     #[must_use]
     #[inline(always)]
@@ -107,22 +160,28 @@ mod tests {
     /// Every key is in one line, and the keys of a block are in the order of their indices.
     #[test]
     fn lines_cover_the_segment() {
-        for blocks in [1, 2, 3, 7, 127] {
+        type Form = fn(u32, u32, u32) -> SegmentLines;
+        let forms: [(Form, [u32; 5]); 3] = [
+            (SegmentLines::of, [1, 2, 3, 7, 127]),
+            (|len, rank, blocks| SegmentLines::short(len, rank, blocks, 4), [1, 2, 3, 7, 127]),
+            (|len, rank, blocks| SegmentLines::shuffled(len, rank, blocks, 2), [1, 2, 4, 8, 16]),
+        ];
+        for (of, blocks) in forms.into_iter().flat_map(|(of, all)| all.map(|blocks| (of, blocks))) {
             for len in [0, 1, 31, 32, 33, 95, 96, 97, 1000, 4064, 4065, 10_000] {
                 let mut seen = vec![false; len as usize];
                 let mut with_keys = 0;
                 for rank in 0..blocks {
-                    let lines = SegmentLines::of(len, rank, blocks);
+                    let lines = of(len, rank, blocks);
                     let indices: Vec<_> = (0..lines.keys).map(|key| lines.index(key)).collect();
                     assert!(indices.is_sorted());
                     for index in indices {
                         assert!(!core::mem::replace(&mut seen[index as usize], true), "{index} twice");
                     }
-                    assert!((lines.keys > 0) == (rank < SegmentLines::blocks_with_keys(len, blocks)));
+                    assert!((lines.keys > 0) == (rank < lines.blocks_with_keys(len)));
                     with_keys += u32::from(lines.keys > 0);
                 }
                 assert!(seen.iter().all(|&seen| seen), "{len} keys, {blocks} blocks");
-                assert_eq!(with_keys, SegmentLines::blocks_with_keys(len, blocks));
+                assert_eq!(with_keys, of(len, 0, blocks).blocks_with_keys(len));
             }
         }
     }

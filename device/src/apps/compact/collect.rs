@@ -1,6 +1,5 @@
 //! Compacts the *eligible* keys of each segment, which are those that may be selected, before a selecting kernel reads them. They stay in the order
-//! of their indices, and are stored as unsigned integers of the same order, with NaNs where the call wants them. Calls with a mask, with keys that
-//! are always selected, with an order for NaNs, with a k-th key to be written, or with segments along an axis need this.
+//! of their indices, and are [rewritten](cluster_topk_abi::params::Rewrite) if the call asks for it.
 //!
 //! Each block takes a part of a segment. A key's position among the collected keys is the number of eligible keys before it, so each block first
 //! counts the set bits of the mask before its part. In long segments many blocks would read the same words for this. There a first launch counts the
@@ -10,6 +9,7 @@ use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{block, warp};
+use crate::primitives::options::Mask;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::{block_exclusive_sum, block_reduce_add, strided, warps};
@@ -31,7 +31,8 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let number = u64::from(thread::block_index() / blocks_per_segment);
     // SAFETY: the caller's promise.
     let segment = unsafe { Segment::<K>::of(&params.call, number) }.along(params.axis);
-    let mask = Mask::of(&params.eligible, &segment, number);
+    // SAFETY: as above.
+    let mask = unsafe { Eligible::of(segment) };
 
     // A tile has a word of the mask for each thread. An empty segment has one, too: its block writes that there are no keys.
     let tiles = segment.len().div_ceil(const { CollectMemory::keys(THREADS) }).max(1);
@@ -57,7 +58,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     }
 
     let mut before = 0;
-    if !mask.is_there {
+    if !mask.mask.is_there && params.call.options.rewrite.skipped == 0 {
         if thread::index() == 0 {
             before =
                 (first * const { CollectMemory::keys(THREADS) }).min(mask.end).max(mask.first) - mask.first;
@@ -89,7 +90,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
 unsafe fn collect<K: Key, const THREADS: u32>(
     params: &CollectParams,
     segment: &Segment<'_, K>,
-    mask: &Mask,
+    mask: &Eligible<'_, K>,
     number: u64,
     (tile, before): (u32, u32),
 ) -> u32 {
@@ -120,11 +121,11 @@ unsafe fn collect<K: Key, const THREADS: u32>(
         let ks = unsafe { Global::new(to.ks, segments) };
         spans.store(number, start);
         spans.store(segments + number, start + u64::from(before + total));
-        let (first, last) = params.eligible.ends(segment.len());
+        let (first, last) = call.options.eligible.ends(segment.len());
         ks.store(number, segment.row_len().saturating_sub(first + last));
     }
 
-    let masks = K::narrow_masks(call.key_masks);
+    let rewrite = &call.options.rewrite;
     // SAFETY: there is a place for every key of every segment.
     let keys = unsafe { Global::<K>::new(to.keys, u64::MAX) };
     // SAFETY: as above.
@@ -142,9 +143,10 @@ unsafe fn collect<K: Key, const THREADS: u32>(
                 if bits[nth].wrapping_shr(thread::lane()) & 1 != 0 {
                     let below = (bits[nth] & warp::lanes_below()).count_ones();
                     let place = start + u64::from(places.load(word + nth as u32) + below);
-                    // The shift moves NaNs to the end of the order where the call wants them.
-                    let ordered = loaded[nth].to_ordered(masks).to_u64().wrapping_add(params.shift);
-                    keys.store(place, K::from_u64(ordered));
+                    keys.store(
+                        place,
+                        if rewrite.is_none() { loaded[nth] } else { rewrite.apply(loaded[nth]) },
+                    );
                     if to.indices != 0 {
                         indices.store(place, index(nth));
                     }
@@ -156,23 +158,28 @@ unsafe fn collect<K: Key, const THREADS: u32>(
     total
 }
 
-/// The mask of a segment, cut to the keys between those that are always selected.
-struct Mask {
-    /// Its words; none if all keys are eligible.
-    row: Global<u32>,
-    is_there: bool,
+/// The keys of a segment between those that are always selected, as far as they are not absent.
+struct Eligible<'p, K> {
+    segment: Segment<'p, K>,
+    mask: Mask,
     first: u32,
     end: u32,
 }
 
-impl Mask {
+impl<'p, K: Key> Eligible<'p, K> {
+    /// # Safety
+    ///
+    /// The parameters describe live device memory.
     #[inline(always)]
-    fn of<K: Key>(eligible: &Eligibility, segment: &Segment<'_, K>, number: u64) -> Self {
-        let (first, last) = eligible.ends(segment.len());
-        let at = eligible.mask.wrapping_add(number.wrapping_mul(eligible.pitch).wrapping_mul(4));
-        // SAFETY: the host checked that the buffer holds so many words for each segment.
-        let row = unsafe { Global::new(at, eligible.words.into()) };
-        Self { row, is_there: eligible.mask != 0, first, end: segment.len() - last }
+    unsafe fn of(segment: Segment<'p, K>) -> Self {
+        let (first, last) = segment.params.options.eligible.ends(segment.len());
+        // SAFETY: the caller's promise.
+        Self {
+            segment,
+            mask: unsafe { Mask::of(segment.params, segment.number) },
+            first,
+            end: segment.len() - last,
+        }
     }
 
     /// The number of eligible keys in the words `first`, `first + step`, … below `end`.
@@ -184,13 +191,21 @@ impl Mask {
     /// The eligible ones of keys `32 * word` and the next 31, a bit each.
     #[inline(always)]
     fn word(&self, word: u32) -> u32 {
-        let bits = if !self.is_there {
-            u32::MAX
-        } else if u64::from(word) < self.row.len() {
-            self.row.load(word.into())
-        } else {
-            0
+        let bits = match self.mask {
+            Mask { is_there: false, .. } => u32::MAX,
+            Mask { words, .. } if u64::from(word) < words.len() => words.load(word.into()),
+            Mask { .. } => 0,
         };
-        Eligibility::within(bits, word, self.first, self.end)
+        let mut bits = Eligibility::within(bits, word, self.first, self.end);
+        let skipped = self.segment.params.options.rewrite.skipped;
+        let mut left = if skipped == 0 { 0 } else { bits };
+        while left != 0 {
+            let bit = left.trailing_zeros();
+            bits ^= u32::from(
+                self.segment.keys.load(self.segment.range.element(word * WARP + bit)).widen() == skipped,
+            ) << bit;
+            left &= left - 1;
+        }
+        bits
     }
 }

@@ -6,10 +6,9 @@ use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, thread};
 use crate::primitives::extremes::{block_extremes, extremes_words};
-use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::{block_reduce_add, block_reduce_scratch, strided};
-use cluster_topk_abi::key_order::KeyBits;
 use cluster_topk_abi::params::KthParams;
 use cluster_topk_abi::policy::CollectMemory;
 
@@ -23,12 +22,14 @@ unsafe fn row<'p, K: Key>(
     let segment = unsafe { Segment::<K>::of(&params.call, number) }.along(params.axis);
     let rows = (params.selected, params.selected_pitch);
     // SAFETY: as above.
-    let row = unsafe { SelectedRow::of(&segment, number, &params.eligible, &params.from, rows) };
+    let row = unsafe { SelectedRow::of(&segment, number, &params.from, rows) };
     // SAFETY: as above; there are so many keys.
     let keys = unsafe { Global::<K>::new(params.from.keys, row.start.saturating_add(row.collected.into())) };
-    let direction = <K as KeyBits>::from_u64(params.call.flags.direction().mask());
-    let start = row.start;
-    (segment, row, move |place: u32| (keys.load(start + u64::from(place)) ^ direction).widened())
+    // Rewritten keys are ordered ones.
+    let (start, key_order, is_rewritten) =
+        (row.start, KeyOrder::of(&params.call), !params.call.options.rewrite.is_none());
+    let ordered = move |key: K| if is_rewritten { key.widened() } else { key_order.ordered(key) };
+    (segment, row, move |place: u32| ordered(keys.load(start + u64::from(place))))
 }
 
 /// The items that a thread loads before it compares the first.
@@ -99,19 +100,9 @@ pub unsafe fn find<K: Key, const THREADS: u32>(params: &KthParams) {
         let segments = u64::from(params.call.num_segments);
         // SAFETY: the workspace holds a number for each segment.
         unsafe { Global::<u64>::new(params.ordered, segments) }.store(number, kth.widen());
-        if params.keys != 0 {
-            let index = row.index_of(place).min(segment.len().wrapping_sub(1));
-            // SAFETY: the host checked that the output holds an element for each segment.
-            unsafe { Global::<K>::new(params.keys, segments) }.store(number, segment.load_key(index));
-        }
-        if params.better != 0 {
-            // SAFETY: as above.
-            unsafe { Global::<u32>::new(params.better, segments) }.store(number, 0);
-        }
-        if params.ties != 0 {
-            // SAFETY: as above.
-            unsafe { Global::<u32>::new(params.ties, segments) }.store(number, 0);
-        }
+        segment.set_kth_key(row.index_of(place));
+        segment.set_count(params.call.options.better_counts, 0);
+        segment.set_count(params.call.options.tie_counts, 0);
     }
 }
 
@@ -152,6 +143,6 @@ pub unsafe fn count<K: Key, const THREADS: u32>(params: &KthParams) {
             unsafe { Global::<u32>::new(counts, segments) }.add_in_grid(number, sum);
         }
     };
-    add(0, better, params.better);
-    add(1, ties, params.ties);
+    add(0, better, params.call.options.better_counts);
+    add(1, ties, params.call.options.tie_counts);
 }

@@ -16,6 +16,7 @@ pub mod fence;
 pub mod global;
 #[cfg(feature = "cluster")]
 pub mod grid;
+pub(super) mod kernel;
 #[cfg(feature = "cluster")]
 pub mod mbarrier;
 pub(super) mod opaque;

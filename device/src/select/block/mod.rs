@@ -29,6 +29,8 @@ mod write_sorted;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::arch::{Scalar, begin_stage, block};
+use crate::output::list::write_of_block;
+use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
@@ -59,9 +61,12 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     // SAFETY: the caller's promise.
     let segment = unsafe { Segment::<K>::of(params, number.into()) };
     begin_stage!("load");
-    let load = |key_order| segment.ordered_keys::<ITEMS, THREADS>(thread::index(), key_order);
+    // SAFETY: as above, here and below: the whole block is here.
+    let load = |key_order| unsafe { segment.ordered_keys::<ITEMS, THREADS>(thread::index(), key_order) };
     // SAFETY: as above.
-    unsafe { select::<K, ITEMS, GROUPS, THREADS>(params, segment, load) }
+    unsafe { select::<K, ITEMS, GROUPS, THREADS>(params, segment, load) };
+    // SAFETY: as above.
+    unsafe { write_of_block::<K, THREADS>(params, number) };
 }
 
 /// Selects from a segment, whose keys `load` gives: item `i` of thread `t` is key `THREADS × i + t`, or, beyond the last, the worst key there can be.
@@ -123,7 +128,17 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                 // SAFETY: as above.
                 unsafe { block::sync() };
                 begin_stage!("select");
-                let count = candidates.count();
+                let mut count = candidates.count();
+                // With fewer keys in a thread this saves nothing, and costs registers.
+                if ITEMS >= 64 && count > candidates.capacity {
+                    let (segment, _) = segment.load(stored_segment);
+                    // Keys that have changed stay within the bound.
+                    let KeyInterval { least, greatest, .. } = bound.interval;
+                    let ordered =
+                        |index| segment.ordered(index, KeyOrder::load(stored_order)).max(least).min(greatest);
+                    // SAFETY: as above.
+                    count = unsafe { candidates.complete::<THREADS>(count, ordered) };
+                }
                 if count <= candidates.capacity {
                     if by_warp && thread::warp_index() > 0 {
                         return;

@@ -1,25 +1,22 @@
 //! Gather by any number of blocks that keep delegates while they read. It serves few long segments with k up to 4,096. The kernel is launched twice, so
-//! that no block waits for another while keys are read. If a list leaves out one of the k best, all blocks select again as [`cooperative`] does. So the
-//! second launch has all blocks, too.
+//! that no block waits for another, and no counter needs to be cleared.
 
-use super::cooperative;
 use super::deliver::workspace::Lists;
 use super::deliver::{Deliver, Header};
 use super::find::delegates::find;
-use super::finish::{BUCKETS, finish};
+use super::finish::finish;
 use super::prologue::{Member, segment_or_return};
+use super::reread::reread;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, thread};
-use crate::group::Grid;
-use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::radix_sort::Records;
-use crate::primitives::segment::Segment;
 use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
-use crate::source::Source;
+use crate::source::{Keys, Source};
 use crate::stages::cutoff::Cutoff;
 use crate::stages::select::Coverage;
-use cluster_topk_abi::params::{KernelParams, LaunchParams, Step};
-use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace, Prefilter};
+use cluster_topk_abi::params::{KernelParams, Step};
+use cluster_topk_abi::policy::{Prefilter, RegisterTile};
 
 /// Candidates that a thread of the selecting block loads at once. The first so many stay in registers.
 const HELD: usize = 12;
@@ -28,70 +25,62 @@ const HELD: usize = 12;
 ///
 /// # Safety
 ///
-/// Launched for both steps in turn, as [`cooperative::run`] is, and with the same parameters; only the second launch needs to be cooperative, and nothing needs to
-/// be zero. There is a group of 2 to `THREADS` blocks for each segment. [`LaunchParams::listed`] is at least k, and [`LaunchParams::candidates`] at least the
-/// delegates of a block. Behind the [`GridWorkspace`] lie [`Prefilter::segment_bytes`] for each segment.
+/// Launched for both steps in turn with the same parameters: with 2 to `THREADS` blocks for each segment, and then with one. `listed` is at least k, and
+/// `candidates` at least the delegates of a block. The launches provide shared memory for both, and [`Prefilter::segment_bytes`] of workspace for each
+/// segment. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
-    let LaunchParams { workspace, groups, members, candidates, listed, step, .. } = &params.launch;
-    let member = Member::of_grid(*members);
-    // SAFETY: the caller's promise, here and below.
-    let segment = unsafe { segment_or_return!(member, params, *step == Step::Find) };
-    let (word, policy) = (<K::Ordered as Scalar>::BYTES, GridPolicy { threads: THREADS, buckets: BUCKETS });
-    let (layout, memory) = (
-        GridWorkspace::of(policy, word, *groups, member.size, *candidates),
-        GridMemory::of(policy, word, 0, 0),
-    );
-    let exchange = workspace.wrapping_add(layout.exchange_bytes.wrapping_mul(member.number.into()));
-    // SAFETY: as above; the first launch clears the exchange for the second.
-    let group = unsafe { Grid::<THREADS, BUCKETS>::new(member.rank, member.size, exchange, &memory) };
-    let planned = Prefilter::of(K::BYTES, *listed, member.size);
-    // SAFETY: as above.
-    let lists = unsafe { Lists::at(workspace.wrapping_add(layout.bytes()), member, planned.row_len) };
-    if *step == Step::Find {
-        group.clear_exchange();
+    let planned = Prefilter::of(K::BYTES, params.launch.listed, params.launch.members.max(1));
+    if params.launch.step == Step::Find {
+        let member = Member::of_grid(params.launch.members);
+        // SAFETY: the caller's promise, here and below.
+        let segment = unsafe { segment_or_return!(member, params, true) };
+        // SAFETY: as above.
+        let lists = unsafe { Lists::at(params.launch.workspace, member, planned.row_len) };
         // SAFETY: as above; the whole block is here.
         return lists.seal(unsafe { find::<K, THREADS>(&segment, member, &lists, planned) });
     }
-    // SAFETY: as above; the branch is the same in the whole block.
-    let is_incomplete =
-        member.rank == 0 && !unsafe { select::<K, THREADS>(&segment, &lists, member.size, &memory) };
-    begin_stage!("barrier");
     // SAFETY: as above.
-    if unsafe { group.broadcast_once(is_incomplete) } {
-        // SAFETY: as above; the whole group is here.
-        unsafe { cooperative::run::<K, THREADS, BUCKETS>(params) };
-    }
+    unsafe { select::<K, THREADS>(params, planned.row_len) };
+    // SAFETY: as above.
+    unsafe { Member::of_grid(1).end::<K, THREADS>(params) };
 }
 
-/// Selects from the lists of `blocks` blocks, and writes the items. Returns false, without writing any, if some of the k best may be missing.
+/// Selects from all lists, which have `room` places each.
 ///
 /// # Safety
 ///
-/// As for [`run`]; all threads of the leader call it together, after the first launch.
+/// As for [`run`], in the second launch.
 #[inline(always)]
-unsafe fn select<K: Key, const THREADS: u32>(
-    segment: &Segment<'_, K>,
-    lists: &Lists<K::Ordered>,
-    blocks: u32,
-    memory: &GridMemory,
-) -> bool {
+unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams, room: u32) {
+    let (leader, blocks) = (Member::of_grid(1), params.launch.members.max(1));
+    // SAFETY: the caller's promise, here and below.
+    let segment = unsafe { segment_or_return!(leader, params, false) };
     begin_stage!("load candidates");
+    // SAFETY: as above.
+    let lists = unsafe { Lists::at(params.launch.workspace, Member { size: blocks, ..leader }, room) };
     // As many threads for each list.
-    let threads = (THREADS / blocks.max(1)).max(1);
+    let threads = (THREADS / blocks).max(1);
     let (rank, first) = (thread::index() / threads, thread::index() % threads);
     let header = if rank < blocks { lists.header(rank) } else { Header { last: Cutoff::ALL, count: 0 } };
     let candidates =
         Part::load(lists.list(if rank < blocks { rank } else { 0 }), first, header.count, threads);
+    let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     // SAFETY: in place of the list of the selected items, which is written only after another barrier.
     let scratch = unsafe { Shared::carve(memory.order, const { block_scan_scratch(THREADS) }) };
     // Only keys that have changed can leave too few.
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller's promise; the whole block is here.
     let (_, all) =
         unsafe { block_exclusive_sum::<THREADS>(scratch, if first == 0 { header.count } else { 0 }) };
-    // SAFETY: as above; the branch is the same in the whole block.
-    all >= segment.selected()
-        && unsafe { finish::<K, THREADS, false>(segment, Some(candidates), Coverage::Within(header.last)) }
+    let candidates = (all >= segment.selected()).then_some(candidates);
+    // SAFETY: as above.
+    if let Some(missing) =
+        unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(header.last)) }
+    {
+        let keys_of = |rank| Keys::<K, THREADS>::of(&segment, KeyOrder::of(params), rank, blocks);
+        // SAFETY: as above.
+        unsafe { reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of) };
+    }
 }
 
 /// A thread's candidates: every `step`-th of a list of `count`, from `first` on.

@@ -2,31 +2,41 @@
 
 use crate::arch::{Scalar, block, opaque};
 use crate::group::Block;
-use crate::primitives::ordered_key::{Key, KeyOrder};
+use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Remaining, Source};
+use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::{Search, refine};
 use crate::stages::scatter::scatter;
 use crate::stages::select::{BucketSelect, Coverage, Outcome};
 use crate::stages::sort::{ITEMS as SORTED, SortBuffer};
 use cluster_topk_abi::params::Flags;
-use cluster_topk_abi::policy::{RegisterTile, SegmentLines};
+use cluster_topk_abi::policy::{GridMemory, GridPolicy, RegisterTile, SegmentLines};
 
 /// Buckets of the histograms.
 pub(super) const BUCKETS: u32 = RegisterTile::BUCKETS;
+
+/// What a first attempt has learnt whose candidates leave out some of the k best.
+#[derive(Clone, Copy)]
+pub(super) struct Missing<W> {
+    /// No key is better.
+    pub(super) least: W,
+    /// At least k items are within this.
+    pub(super) bound: Cutoff<W>,
+}
 
 /// For blocks that hold all keys of a segment in registers: whether each has room for all candidates that it wants to send, if that is `room`.
 #[inline(always)]
 pub(super) fn holds_candidates<K: Key>(segment: &Segment<'_, K>, blocks: u32, room: u32) -> bool {
     let (k, len) = (segment.selected(), segment.len());
-    // The first block has the most keys.
+    // No block has more keys than this one.
     let first = SegmentLines::of(len, 0, blocks);
     first.candidates(k, len).min(first.keys) <= room
 }
 
-/// Selects from the candidates, of which there are at least k, and writes the items. If their `coverage` leaves out some of the k best, or if there are no
-/// candidates, it selects from all keys instead if it `FALLS_BACK`, and otherwise returns false without writing any item.
+/// Selects from the candidates, of which there are at least k, and writes the items. If there are none, it selects from all keys instead if it
+/// `FALLS_BACK`. Otherwise, or if their `coverage` leaves out some of the k best, it writes no item, and returns what it knows.
 ///
 /// # Safety
 ///
@@ -35,58 +45,78 @@ pub(super) fn holds_candidates<K: Key>(segment: &Segment<'_, K>, blocks: u32, ro
 #[inline(always)]
 pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     segment: &Segment<'_, K>,
-    mut candidates: Option<impl Source<K::Ordered>>,
+    candidates: Option<impl Source<K::Ordered>>,
     coverage: Coverage<K::Ordered>,
-) -> bool {
+) -> Option<Missing<K::Ordered>> {
     let call = segment.params;
     let key_order = KeyOrder::of(call);
     // Opaque, so that the compiler does not keep what follows from it in registers from the start.
     let listed = opaque(call.launch.listed);
     let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
-    let all = Search::among_all::<K>(segment.selected());
-    let mut search = all;
+    let mut search = Search::among_all::<K>(segment.selected());
     if let Some(source) = &candidates {
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
         let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
         // SAFETY: as above.
         match unsafe { select.write_best(segment, key_order, source, coverage) } {
-            Outcome::Written => return true,
-            Outcome::Incomplete if FALLS_BACK => candidates = None,
-            Outcome::Incomplete => return false,
-            Outcome::Declined { least, greatest } => search = Search { least, greatest, ..all },
+            Outcome::Written => return None,
+            Outcome::Incomplete { least, bound } => return Some(Missing { least, bound }),
+            Outcome::Declined { least, greatest } => search = Search { least, greatest, ..search },
         }
+    } else if !FALLS_BACK {
+        return Some(Missing {
+            least: K::Ordered::BEST,
+            bound: Cutoff { ordered: search.greatest, preference: u32::MAX },
+        });
     }
 
-    let preference = Preference::of(call.flags, segment.len());
     let keys = Keys::<K, THREADS>::of(segment, key_order, 0, 1);
-    let mut source = Remaining { candidates, keys: &keys };
+    let source = Remaining { candidates, keys: &keys };
     // SAFETY: as above.
     let mut group = unsafe { Block::<THREADS, BUCKETS>::new(&memory) };
-    let cutoff = loop {
-        // SAFETY: as above.
-        let cutoff = unsafe { refine(&mut group, &source, preference, search) };
-        // SAFETY: as above.
-        if source.candidates.is_none() || unsafe { coverage.has_best(|last| last.includes(cutoff)) } {
-            break cutoff;
-        }
-        if !FALLS_BACK {
-            return false;
-        }
-        (source.candidates, search) = (None, all);
-    };
+    // SAFETY: as above.
+    let bound = unsafe { refine(&mut group, &source, Preference::of(call.flags, segment.len()), search) };
+    // SAFETY: as above.
+    if !unsafe { coverage.has_best(|last| last.includes(bound)) } {
+        return Some(Missing { least: search.least, bound });
+    }
+    // SAFETY: as above.
+    unsafe { write_within::<K, THREADS>(segment, &source, bound, 0) };
+    None
+}
 
-    let sorted = if call.flags.contains(Flags::SORTED) { listed } else { 0 };
-    // SAFETY: the launch provides the memory.
-    let sort = unsafe { SortBuffer::<K::Ordered, THREADS, SORTED>::carve(memory.order, sorted) };
-    let scratch = group.late_scratch();
-    let store = |place, ordered, index| sort.set_or_write(segment, key_order, (place, ordered, index));
+/// Writes the items within `cutoff`, which are the k best, to the output row.
+///
+/// # Safety
+///
+/// As for [`finish`], but the memory has room for `kept` candidates, too.
+#[inline(always)]
+pub(super) unsafe fn write_within<K: Key, const THREADS: u32>(
+    segment: &Segment<'_, K>,
+    source: &impl Source<K::Ordered>,
+    cutoff: Cutoff<K::Ordered>,
+    kept: u32,
+) {
+    let (key_order, listed) = (KeyOrder::of(segment.params), opaque(segment.params.launch.listed));
+    let memory = GridMemory::of(
+        GridPolicy { threads: THREADS, buckets: BUCKETS },
+        <K::Ordered as Scalar>::BYTES,
+        kept,
+        listed,
+    );
+    let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
     // SAFETY: the caller's promise, here and below.
-    unsafe { scatter::<_, _, _, THREADS>(&mut group, &source, scratch, (cutoff, preference), store) };
+    let mut group = unsafe { Block::<THREADS, BUCKETS>::new(&memory) };
+    // SAFETY: as above.
+    let sort = unsafe { SortBuffer::<K::Ordered, THREADS, SORTED>::carve(memory.order, sorted) };
+    let (scratch, within) = (group.late_scratch(), (cutoff, Preference::of(segment.flags(), segment.len())));
+    let store = |place, ordered, index| sort.set_or_write(segment, key_order, (place, ordered, index));
+    // SAFETY: as above.
+    unsafe { scatter::<_, _, _, THREADS>(&mut group, source, scratch, within, store) };
     if sorted > 0 {
         // SAFETY: as above.
         unsafe { block::sync() };
         // SAFETY: as above.
         unsafe { sort.write_sorted(segment, key_order, segment.selected().min(sort.capacity)) };
     }
-    true
 }

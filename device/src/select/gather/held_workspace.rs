@@ -6,18 +6,21 @@ use super::deliver::workspace::Lists;
 use super::find::held::find;
 use super::finish::{finish, holds_candidates};
 use super::prologue::{Member, segment_or_return};
+use super::reread::reread;
 use crate::arch::begin_stage;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::{strided, warps};
-use crate::source::Source;
+use crate::source::{Lines, Source};
 use crate::stages::cutoff::Cutoff;
 use crate::stages::select::Coverage;
-use cluster_topk_abi::params::{KernelParams, LaunchParams, Step};
+use cluster_topk_abi::params::{KernelParams, Step};
 use cluster_topk_abi::policy::{GridTileWorkspace, SegmentLines};
 
 /// Candidates that a thread of the selecting block holds.
 const HELD: usize = (GridTileWorkspace::ROWS_PER_WARP * GridTileWorkspace::ROW_LEN / WARP) as usize;
+
+const ROOM: u32 = GridTileWorkspace::ROW_LEN;
 
 /// The index of a place without a candidate.
 const NONE: u32 = u32::MAX;
@@ -26,45 +29,77 @@ const NONE: u32 = u32::MAX;
 ///
 /// # Safety
 ///
-/// `GROUPS` divides `ITEMS`. Launched for both steps in turn with the same parameters: with [`LaunchParams::members`] blocks for each segment, at most
+/// `GROUPS` divides `ITEMS`. Launched for both steps in turn with the same parameters: with `members` blocks for each segment, at most
 /// [`GridTileWorkspace::max_blocks`], and then with one. Blocks have `THREADS` threads, a power of two, at least 32. The launches provide the memory of
-/// [`GridTileWorkspace`], and shared memory for [`LaunchParams::listed`] selected items, at
-/// least k. The blocks hold the longest segment. `params` describes live device memory.
+/// [`GridTileWorkspace`], and the shared memory of
+/// [`GridTileWorkspace::shared_bytes`] for `listed` items, at least k. The blocks hold the longest segment. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
 ) {
-    const ROOM: u32 = GridTileWorkspace::ROW_LEN;
-    let LaunchParams { step, members, workspace, .. } = &params.launch;
-    if *step == Step::Find {
-        let member = Member::of_grid(*members);
+    if params.launch.step == Step::Find {
         // SAFETY: the caller's promise, here and below.
-        let segment = unsafe { segment_or_return!(member, params, false) };
-        let lines = SegmentLines::of(segment.len(), member.rank, member.size);
-        if lines.keys > 0 {
-            // SAFETY: as above.
-            let lists = unsafe { Lists::at(*workspace, member, ROOM) };
-            let wanted = lines.candidates(segment.selected(), segment.len());
-            // SAFETY: as above; the whole block is here.
-            let header = unsafe { find::<K, ITEMS, GROUPS, THREADS>(&segment, lines, &lists, wanted) };
-            strided(header.count + thread::index(), ROOM, THREADS)
-                .for_each(|at| lists.write(at, (K::Ordered::WORST, NONE)));
-            lists.seal(header);
-        }
-        return;
+        return unsafe { send::<K, ITEMS, GROUPS, THREADS>(params) };
     }
-    let leader = Member::of_grid(1);
+    // SAFETY: as above.
+    unsafe { select::<K, THREADS>(params) };
+    // SAFETY: as above.
+    unsafe { Member::of_grid(1).end::<K, THREADS>(params) };
+}
+
+/// Finds this block's candidates, and writes its list.
+///
+/// # Safety
+///
+/// As for [`run`], in the first launch.
+#[inline(always)]
+unsafe fn send<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(params: &KernelParams) {
+    let member = Member::of_grid(params.launch.members);
+    // SAFETY: the caller's promise, here and below.
+    let segment = unsafe { segment_or_return!(member, params, false) };
+    let lines = SegmentLines::short(segment.len(), member.rank, member.size, K::BYTES);
+    if lines.keys > 0 {
+        // SAFETY: as above.
+        let lists = unsafe { Lists::at(params.launch.workspace, member, ROOM) };
+        let wanted = lines.candidates(segment.selected(), segment.len());
+        // SAFETY: as above; the whole block is here.
+        let header = unsafe { find::<K, ITEMS, GROUPS, THREADS>(&segment, lines, &lists, wanted) };
+        strided(header.count + thread::index(), ROOM, THREADS)
+            .for_each(|at| lists.write(at, (K::Ordered::WORST, NONE)));
+        lists.seal(header);
+    }
+}
+
+/// Selects from all lists.
+///
+/// # Safety
+///
+/// As for [`run`], in the second launch.
+#[inline(always)]
+unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
+    let (leader, members) = (Member::of_grid(1), params.launch.members);
     // SAFETY: the caller's promise, here and below.
     let segment = unsafe { segment_or_return!(leader, params, true) };
     begin_stage!("load candidates");
     // SAFETY: as above.
-    let lists = unsafe { Lists::at(*workspace, Member { size: *members, ..leader }, ROOM) };
-    let blocks = SegmentLines::blocks_with_keys(segment.len(), *members);
+    let lists = unsafe { Lists::at(params.launch.workspace, Member { size: members, ..leader }, ROOM) };
+    let lines_of = |rank| SegmentLines::short(segment.len(), rank, members, K::BYTES);
+    let blocks = lines_of(0).blocks_with_keys(segment.len());
     let last = if thread::index() < blocks { lists.header(thread::index()).last } else { Cutoff::ALL };
     let candidates = Held::load::<THREADS>(&lists, blocks);
-    let candidates = holds_candidates(&segment, *members, ROOM).then_some(candidates);
+    let candidates = holds_candidates(&segment, members, ROOM).then_some(candidates);
     // SAFETY: as above; the whole block is here, and the first launch has written the lists.
-    unsafe { finish::<K, THREADS, true>(&segment, candidates, Coverage::Within(last)) };
+    if let Some(missing) =
+        unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(last)) }
+    {
+        let keys_of = |rank| Lines::<K, THREADS> {
+            segment: &segment,
+            lines: lines_of(rank),
+            greatest: missing.bound.ordered,
+        };
+        // SAFETY: as above.
+        unsafe { reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of) };
+    }
 }
 
 /// The candidates that a thread holds.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Blocks take short runs of keys in turns, so that each has a like share of the best, also of sorted keys. A list may still leave out one of the k
-//! best. The headers show that, and all keys are selected from again.
+//! best. The headers show that. A cluster then selects again by radix passes; a leader whose group has ended reads again only the keys behind such lists.
 //!
 //! | kernel | finds candidates | delivers them through |
 //! | --- | --- | --- |
@@ -30,5 +30,6 @@ mod finish;
 pub mod held_cluster;
 pub mod held_workspace;
 mod prologue;
+mod reread;
 #[cfg(feature = "cluster")]
 pub mod sampled_cluster;

@@ -1,8 +1,9 @@
-//! How each block of a gather kernel starts: it finds its place in its group, and its segment.
+//! How each block of a gather kernel starts, by finding its place in its group and its segment, and how it ends.
 
 #[cfg(feature = "cluster")]
 use crate::arch::cluster;
 use crate::arch::thread;
+use crate::output::list::write_of_block;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::KernelParams;
@@ -51,19 +52,32 @@ impl Member {
         }
         segment
     }
+
+    /// The leader writes the row from its list, if the kernel has options.
+    ///
+    /// # Safety
+    ///
+    /// As for [`write_of_block`].
+    #[inline(always)]
+    pub(super) unsafe fn end<K: Key, const THREADS: u32>(self, params: &KernelParams) {
+        if self.rank == 0 {
+            // SAFETY: the caller's promise.
+            unsafe { write_of_block::<K, THREADS>(params, self.number) };
+        }
+    }
 }
 
 /// [`Member::segment`]. Returns from the function if there is none, or if nothing is to be selected.
 ///
 /// An `Option` would do, but its choice between `params` and a null pointer makes the compiler copy the parameters to local memory.
 macro_rules! segment_or_return {
-    ($member:expr, $params:expr, $fills:expr) => {{
+    ($member:expr, $params:expr, $fills:expr $(, $otherwise:expr)?) => {{
         if $member.number >= $params.num_segments {
-            return;
+            return $($otherwise)?;
         }
         let segment = $member.segment::<K, THREADS>($params, $fills);
         if segment.selected() == 0 {
-            return;
+            return $($otherwise)?;
         }
         segment
     }};

@@ -1,7 +1,7 @@
 //! Gather by a cluster that bounds the k-th key by a sample. It serves batches of segments that do not fit the registers of their clusters.
 
+use super::deliver::Deliver;
 use super::deliver::cluster::Lists;
-use super::deliver::{Deliver, Header};
 use super::find::sampled::find;
 use super::finish::{BUCKETS, finish};
 use super::prologue::{Member, segment_or_return};
@@ -13,7 +13,6 @@ use crate::primitives::strided;
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Source};
 use crate::stages::bound::sample::sample;
-use crate::stages::cutoff::Cutoff;
 use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::RegisterTile;
@@ -32,6 +31,17 @@ const PREFETCHED: u32 = 64 << 10;
 /// candidates in all and k selected items. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
+    // SAFETY: the caller's promise, here and below.
+    unsafe { select::<K, THREADS>(params) };
+    // SAFETY: as above.
+    unsafe { Member::of_cluster().end::<K, THREADS>(params) };
+}
+
+/// # Safety
+///
+/// As for [`run`].
+#[inline(always)]
+unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
     let member = Member::of_cluster();
     // SAFETY: the caller's promise, here and below: what is branched on is the same in all blocks of the cluster.
     let segment = unsafe { segment_or_return!(member, params, true) };
@@ -41,7 +51,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
         // SAFETY: as above.
         unsafe { gather::<K, THREADS>(&segment, member, lists) };
     } else if member.rank == 0 {
-        take_all::<K, THREADS>(&segment, member, lists);
+        take_all::<K, THREADS>(&segment, lists);
     }
     if member.rank > 0 {
         return;
@@ -104,17 +114,9 @@ unsafe fn gather<K: Key, const THREADS: u32>(
 
 /// Writes all keys of a segment to the lists, one after another. All threads of the leader, if the lists have room and no other block uses them.
 #[inline(always)]
-fn take_all<K: Key, const THREADS: u32>(
-    segment: &Segment<'_, K>,
-    member: Member,
-    lists: Lists<'_, K::Ordered>,
-) {
+fn take_all<K: Key, const THREADS: u32>(segment: &Segment<'_, K>, lists: Lists<'_, K::Ordered>) {
     let (items, _) = lists.all();
     Keys::<K, THREADS>::of(segment, KeyOrder::of(segment.params), 0, 1)
         .each(|ordered, index| items.set(index, ordered, index));
-    let rank = thread::index();
-    if rank < member.size {
-        let count = segment.len().saturating_sub(rank * lists.room()).min(lists.room());
-        lists.set_header(rank, Header { last: Cutoff::ALL, count });
-    }
+    lists.seal_as_one(segment.len());
 }

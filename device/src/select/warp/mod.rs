@@ -20,7 +20,8 @@ mod write_best;
 
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
-use crate::arch::{Scalar, warp};
+use crate::arch::{Scalar, opaque, warp};
+use crate::output::list::write_of_warp;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
@@ -36,7 +37,7 @@ use tile::{Tile, select_equal};
 /// # Safety
 ///
 /// Launched with blocks of `32 × WARPS` threads and [`WarpMemory`] for each warp as dynamic shared memory, of
-/// [`LaunchParams::selecting_bytes`](cluster_topk_abi::params::LaunchParams::selecting_bytes); `params` describes live device memory, and no segment is longer than `32 × ITEMS` keys.
+/// [`warp_bytes`](cluster_topk_abi::params::LaunchParams::warp_bytes); `params` describes live device memory, and no segment is longer than `32 × ITEMS` keys.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelParams) {
     let number = u64::from(thread::block_index()) * u64::from(WARPS) + u64::from(thread::warp_index());
@@ -45,12 +46,24 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     }
     // SAFETY: the caller's promise.
     let segment = unsafe { Segment::<K>::of(params, number) };
+    let front = thread::warp_index() * params.launch.warp_bytes;
+    let list = front + const { WarpMemory::of(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list() };
+    // SAFETY: as above; all lanes are here.
+    unsafe { select::<K, ITEMS>(params, Segment { list, ..segment }, front) };
+    // SAFETY: as above.
+    unsafe { write_of_warp::<K>(params, number as u32, (front, list)) };
+}
+
+/// # Safety
+///
+/// As for [`run`]. All lanes call it together; the warp's shared memory starts at byte `front`.
+#[inline(always)]
+unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Segment<'_, K>, front: u32) {
     let (len, k) = (segment.len(), segment.selected());
     segment.fill(thread::lane(), WARP);
     let memory = const { WarpMemory::of(<K::Ordered as Scalar>::BYTES, ITEMS as u32) };
     let sorted = params.flags.contains(Flags::SORTED);
     let preference = Preference::of(params.flags, segment.len());
-    let front = thread::warp_index() * params.launch.selecting_bytes;
     // SAFETY: this warp's part of the bytes that the launch provides; the candidates' are not used any more once it is.
     let selected = unsafe { Shared::<u32>::carve(front + memory.staged, ITEMS as u32 * WARP) };
     // SAFETY: as above, where the output is sorted.
@@ -73,14 +86,16 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
             candidates.clear();
         }
         let key_order = KeyOrder::of(params);
-        let held = segment.ordered_keys::<ITEMS, WARP>(thread::lane(), key_order);
+        // SAFETY: all lanes are here.
+        let held = unsafe { segment.ordered_keys::<ITEMS, WARP>(thread::lane(), key_order) };
         let tile = Tile { held, left: segment.left(thread::lane()) };
         // SAFETY: all lanes are here: what was branched on is the same for the whole warp.
-        let (bound, is_best) = unsafe { tile.bound(k, K::ONES.widened()) };
+        let (mut bound, is_best) = unsafe { tile.bound(k, K::ONES.widened()) };
         // What is held beyond the last key must not be within the bound.
         let is_bounded = bound < KeyOrder::<K>::least_worst();
         // SAFETY: as above.
         unsafe { warp::sync(warp::ALL) };
+        let mut count = if len <= FEW { len } else { u32::MAX };
         if is_bounded {
             let staged =
                 Staged::<_, ITEMS, WARP>::new(&tile.held, bound, staging, ITEMS as u32, thread::lane());
@@ -96,18 +111,20 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
                 return;
             }
             candidates.add(&staged, thread::lane());
+            // SAFETY: as above, here and below.
+            unsafe { warp::sync(warp::ALL) };
+            count = candidates.count();
+            if count > candidates.capacity {
+                // SAFETY: as above.
+                (bound, count) = unsafe {
+                    tile.thin_out(staged, candidates, (bound, k, Preference::of(params.flags, opaque(len))))
+                };
+            }
         } else if len <= FEW {
             tile.each_of_few(|item, ordered| candidates.items.set(item, ordered, item));
+            // SAFETY: as above.
+            unsafe { warp::sync(warp::ALL) };
         }
-        // SAFETY: as above; the branches have ended.
-        unsafe { warp::sync(warp::ALL) };
-        let count = if is_bounded {
-            candidates.count()
-        } else if len <= FEW {
-            len
-        } else {
-            u32::MAX
-        };
         if count <= candidates.capacity {
             // SAFETY: as above, and at least k keys are within the bound.
             unsafe { candidates.write_best(&segment, key_order, (count, k, bound)) };

@@ -3,6 +3,7 @@
 
 use super::bound::{bisect_within, kth_distinct};
 use super::candidates::MAX_K;
+use super::candidates::{Candidates, Staged};
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp;
 use crate::primitives::ordered_key::OrderedKey;
@@ -97,6 +98,17 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         };
         // SAFETY: as above.
         let greatest = unsafe { enough.warp_max() };
+        // A search would take a step for each bit to arrive at a plateau.
+        // SAFETY: as above.
+        if ITEMS > DELEGATES
+            && unsafe { warp::ballot(warp::ALL, enough == greatest) }.count_ones() >= WARP / 4
+        {
+            let better = delegates.iter().map(|&delegate| u32::from(delegate < greatest)).sum();
+            // SAFETY: as above.
+            if unsafe { warp::reduce_add(warp::ALL, better) } < k {
+                return (greatest, false);
+            }
+        }
         let slack = k / 8 + 2;
         let bound = if k > K_OF_FOUR {
             // SAFETY: as above.
@@ -109,6 +121,52 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
             unsafe { bisect_within(&[one], best, greatest, k, slack) }
         };
         (bound, false)
+    }
+
+    /// Replaces candidates that are too many, since the bound is loose or many keys equal it, by some that fit and include the `k` best. Returns their bound
+    /// and their number.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together, with their keys within `bound`, of which there are at least `k`. So many candidates fit.
+    #[inline(always)]
+    pub(super) unsafe fn thin_out(
+        &self,
+        mut staged: Staged<W, ITEMS, WARP>,
+        candidates: Candidates<W>,
+        (mut bound, k, preference): (W, u32, Preference),
+    ) -> (W, u32) {
+        let mut within = staged.items;
+        let count = loop {
+            staged.items = Set::matching(&self.held, |ordered| ordered < bound);
+            // SAFETY: the caller's promise, here and below: what is branched on is the same in all lanes.
+            let count = unsafe { warp::reduce_add(warp::ALL, staged.items.count()) };
+            if count <= candidates.capacity {
+                break count;
+            }
+            // SAFETY: as above.
+            let least =
+                unsafe { self.held.iter().fold(bound, |least, &ordered| least.min(ordered)).warp_min() };
+            // SAFETY: as above.
+            bound = unsafe { bisect_within(&self.held, least, bound, k, candidates.capacity - k) };
+            within = Set::matching(&self.held, |ordered| ordered <= bound);
+        };
+        // SAFETY: as above. All lanes have read the count.
+        unsafe { warp::sync(warp::ALL) };
+        if thread::lane() == 0 {
+            candidates.clear();
+        }
+        // SAFETY: as above.
+        unsafe { warp::sync(warp::ALL) };
+        candidates.add(&staged, thread::lane());
+        let store = |offset, index| candidates.items.set(count + offset, bound, index);
+        // SAFETY: as above.
+        unsafe {
+            select_equal::<ITEMS>(within.without(staged.items), k.saturating_sub(count), preference, store)
+        };
+        // SAFETY: as above.
+        unsafe { warp::sync(warp::ALL) };
+        (bound, count.max(k))
     }
 
     /// Calls `store` with the output offset, the index and the ordered key of each of this lane's keys among the `k` best.

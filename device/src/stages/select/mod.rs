@@ -37,6 +37,9 @@ pub enum Coverage<W> {
     Best,
     /// Those within the cutoffs of all threads of the block, each of which names one.
     Within(Cutoff<W>),
+    /// The same for the leader of a cluster, whose other blocks wait at its barrier. If the k best are candidates, it lets them go at once.
+    #[cfg(feature = "cluster")]
+    OfCluster(Cutoff<W>),
 }
 
 impl<W: OrderedKey> Coverage<W> {
@@ -51,6 +54,18 @@ impl<W: OrderedKey> Coverage<W> {
             Self::Best => true,
             // SAFETY: the caller's promise.
             Self::Within(cutoff) => unsafe { block::sync_all(has_k(cutoff)) },
+            #[cfg(feature = "cluster")]
+            Self::OfCluster(cutoff) => {
+                // SAFETY: the caller's promise.
+                let has_best = unsafe { block::sync_all(has_k(cutoff)) };
+                if has_best {
+                    // SAFETY: as above.
+                    unsafe { crate::arch::cluster::arrive_relaxed() };
+                    // SAFETY: as above; the others have arrived long since.
+                    unsafe { crate::arch::cluster::wait() };
+                }
+                has_best
+            }
         }
     }
 }
@@ -61,7 +76,12 @@ pub enum Outcome<W> {
     /// It has written the k best items.
     Written,
     /// It has written nothing, since some of the k best items may not be candidates.
-    Incomplete,
+    Incomplete {
+        /// The best ordered key.
+        least: W,
+        /// At least k candidates are within this.
+        bound: Cutoff<W>,
+    },
     /// It has written nothing. The ordered keys of the candidates lie within these limits.
     Declined {
         /// The best one.
@@ -152,7 +172,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             Outcome::Declined { .. } => unsafe {
                 self.write_ties_apart(call, key_order, candidates, coverage, (least, greatest))
             },
-            Outcome::Written | Outcome::Incomplete => outcome,
+            Outcome::Written | Outcome::Incomplete { .. } => outcome,
         }
     }
 
@@ -244,7 +264,10 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         };
         // SAFETY: as above.
         if !unsafe { coverage.has_best(has_k) } {
-            return Outcome::Incomplete;
+            let of_boundary = strided(boundary.start, boundary.end, 1)
+                .map(|at| (self.list.ordered(at), self.list.index(at)));
+            let (ordered, preference) = of_boundary.fold((least, 0), Ord::max);
+            return Outcome::Incomplete { least, bound: Cutoff { ordered, preference } };
         }
 
         begin_stage!("write");

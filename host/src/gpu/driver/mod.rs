@@ -6,7 +6,9 @@ pub(super) mod built;
 pub(super) mod default_stream;
 pub(super) mod memory;
 pub(super) mod modules;
+mod numbering;
 pub(super) mod probe;
+mod splice;
 pub(super) mod stream_order;
 
 use crate::error::Error;

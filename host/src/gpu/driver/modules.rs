@@ -1,8 +1,7 @@
 //! The embedded device code, and the kernels that are loaded from it.
 
-use super::Function;
+use super::{Function, numbering, splice};
 use crate::error::Error;
-use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::KernelName;
 use cudarc::driver::CudaContext;
@@ -19,7 +18,7 @@ use std::{fmt, iter, thread};
 pub(in crate::gpu) struct Embedded {
     /// Its agent family and key width.
     pub(in crate::gpu) name: &'static str,
-    /// The PTX, compressed by zstd.
+    /// The PTX with [relative numbers](numbering), compressed by zstd.
     compressed: &'static [u8],
 }
 
@@ -39,35 +38,7 @@ pub(in crate::gpu) fn ptx(name: &str) -> Result<String, Error> {
     let mut ptx = String::new();
     // The build script compared the modules with their hash, so neither step fails.
     decoder.read_to_string(&mut ptx).map_err(|_| MISSING)?;
-    Ok(ptx)
-}
-
-/// What a kernel's PTX begins with.
-pub(in crate::gpu) const ENTRY: &str = ".visible .entry ";
-
-/// The entry points of a module.
-fn entries(module: &str) -> impl Iterator<Item = &str> {
-    module.split(ENTRY).skip(1).filter_map(|kernel| kernel.split('(').next())
-}
-
-/// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and share only the module's head.
-fn alone(module: &str, entry: &str) -> Option<String> {
-    let mut parts = module.split(ENTRY);
-    let head = parts.next()?;
-    let kernel = parts.find(|kernel| kernel.strip_prefix(entry).is_some_and(|rest| rest.starts_with('(')))?;
-    Some([head, ENTRY, kernel].concat())
-}
-
-/// What the name of a kernel ends in whose clusters have 8 blocks, whatever the launch says. It is made from the one without the suffix.
-const PORTABLE: &str = "_portable";
-
-fn portable(module: &str, entry: &str) -> Option<String> {
-    let kernel = alone(module, entry)?.replace(entry, &[entry, PORTABLE].concat());
-    Some(kernel.replacen(
-        "\n{\n",
-        &format!("\n.reqnctapercluster {MAX_PORTABLE_CLUSTER_WIDTH}, 1, 1\n{{\n"),
-        1,
-    ))
+    Ok(numbering::absolute(&ptx))
 }
 
 /// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one before it in the stream still runs,
@@ -145,15 +116,14 @@ impl Modules {
         kernel: KernelName,
         is_dependent: bool,
     ) -> Result<Arc<Function>, Error> {
-        self.load(kernel.entry, is_dependent, || self.text(&ptx(kernel.module)?, kernel.entry, is_dependent))
+        self.load(kernel.entry, is_dependent, || self.text(kernel.module, kernel.entry, is_dependent))
     }
 
     /// What the driver gets to compile for a kernel of `module`.
     fn text(&self, module: &str, entry: &str, is_dependent: bool) -> Result<String, Error> {
-        let text = entry
-            .strip_suffix(PORTABLE)
-            .map_or_else(|| alone(module, entry), |entry| portable(module, entry));
-        let mut text = text.ok_or(MISSING)?;
+        let mut unpacked = HashMap::new();
+        let once = |name: &str| unpacked.entry(name.to_owned()).or_insert_with(|| ptx(name).ok()).clone();
+        let mut text = splice::kernel(module, entry, once).ok_or(MISSING)?;
         if let Some(Edit(edit)) = &self.edit {
             text = edit(&text);
         }
@@ -168,17 +138,19 @@ impl Modules {
         is_dependent: bool,
     ) -> Result<(), Error> {
         let bits = |module: &Embedded| module.name.rsplit('_').next()?.parse::<u32>().ok();
-        let mut modules = Vec::new();
+        let mut kernels = Vec::new();
         for module in MODULES
             .iter()
             .filter(|module| bits(module) == Some(width.bits()) || module.name.starts_with("map_indices"))
         {
-            modules.extend(
-                Some(ptx(module.name)?).filter(|text| has_clusters || text.contains(".target sm_80")),
-            );
+            let text = ptx(module.name)?;
+            if has_clusters || text.contains(".target sm_80") {
+                kernels.extend(
+                    splice::entries(module.name, &text).into_iter().map(|entry| (module.name, entry)),
+                );
+            }
         }
-        let kernels =
-            Mutex::new(modules.iter().flat_map(|module| entries(module).map(move |entry| (module, entry))));
+        let kernels = Mutex::new(kernels.iter());
         let next = || kernels.lock().unwrap_or_else(PoisonError::into_inner).next();
         let work = || {
             iter::from_fn(next).try_for_each(|(module, entry)| {
@@ -226,7 +198,7 @@ impl Modules {
 
 #[cfg(test)]
 mod tests {
-    use super::{MODULES, alone, dependent, ptx};
+    use super::{MODULES, dependent, ptx, splice};
     use crate::gpu::driver::built::KERNELS;
     use crate::gpu::driver::probe::empty_kernel;
     use cluster_topk_abi::arch::ComputeCapability;
@@ -237,8 +209,9 @@ mod tests {
             let text = ptx(module.name).expect("it is there");
             let kernels = || KERNELS.iter().filter(|kernel| kernel.module == module.name);
             assert!(kernels().count() > 0 && !text.contains(".func"), "{}", module.name);
-            for kernel in kernels() {
-                let own = alone(&text, &kernel.entry).expect(&kernel.entry);
+            for kernel in kernels().filter(|kernel| text.contains(&format!("{}(", kernel.entry))) {
+                let own =
+                    splice::kernel(module.name, &kernel.entry, |_| Some(text.clone())).expect(&kernel.entry);
                 assert!(own.contains(&format!(".entry {}(", kernel.entry)), "{}", kernel.entry);
                 assert_eq!(own.matches(".entry").count(), 1, "{}", kernel.entry);
                 // A driver that compiles the empty kernel reads this version, too.

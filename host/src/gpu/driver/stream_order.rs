@@ -13,10 +13,11 @@ use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaEvent, CudaStream, DriverError, SyncOnDrop};
 use std::sync::Arc;
 
-/// Buffers that a call can write: two outputs of items, three of k-th keys, and the workspace.
-pub(crate) const WRITTEN: usize = 6;
-/// Buffers that a call can read: keys; `k`; a mask; values, or offsets of indices and a page table; and sizes, offsets, or begins and ends.
-pub(crate) const READ: usize = 7;
+/// Buffers that a call can write: three outputs of items, their counts, three of k-th keys, and the workspace.
+pub(crate) const WRITTEN: usize = 8;
+/// Buffers that a call can read: keys; `k`; a mask and its row map; values, or offsets of indices, a page table and its row map; and two that
+/// delimit the segments.
+pub(crate) const READ: usize = 9;
 
 /// Buffers that a call can have: what [`lower`](crate::gpu::lower::lower) checks against each other.
 const BUFFERS: usize = READ + WRITTEN;

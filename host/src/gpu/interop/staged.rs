@@ -104,6 +104,21 @@ impl<'o> Staging<'_, 'o> {
         })
     }
 
+    fn optional(
+        &mut self,
+        view: Option<IntView<'_, HostMemory>>,
+    ) -> Result<Option<IntView<'static, DeviceMemory>>, Error> {
+        view.map(|view| self.integers(view)).transpose()
+    }
+
+    fn indices(&mut self, out: IndexOut<'o, HostMemory>) -> Result<IndexOut<'static, DeviceMemory>, Error> {
+        Ok(match out {
+            IndexOut::U32(out) => IndexOut::U32(self.output(out)?),
+            IndexOut::I32(out) => IndexOut::I32(self.output(out)?),
+            IndexOut::I64(out) => IndexOut::I64(self.output(out)?),
+        })
+    }
+
     fn number(&mut self, number: &Lowered<'_, HostMemory>) -> Result<Lowered<'static, DeviceMemory>, Error> {
         let source = match number.source {
             Source::Immediate(value) => Source::Immediate(value),
@@ -115,8 +130,8 @@ impl<'o> Staging<'_, 'o> {
 
     fn form(&mut self, form: Form<'_, HostMemory>) -> Result<Form<'static, DeviceMemory>, Error> {
         Ok(match form {
-            Form::Rows { count, size, pitch, .. } => {
-                Form::Rows { count, size: self.number(&size)?, pitch, starts: None }
+            Form::Rows { count, size, pitch, starts } => {
+                Form::Rows { count, size: self.number(&size)?, pitch, starts: self.optional(starts)? }
             }
             Form::Axis { outer, length, inner, element_stride, max_length } => {
                 Form::Axis { outer, length, inner, element_stride, max_length }
@@ -136,9 +151,7 @@ impl<'o> Staging<'_, 'o> {
     ) -> Result<PayloadOut<'static, 'static, DeviceMemory>, Error> {
         Ok(match payload {
             PayloadOut::None => PayloadOut::None,
-            PayloadOut::Index(IndexOut::U32(out)) => PayloadOut::Index(IndexOut::U32(self.output(out)?)),
-            PayloadOut::Index(IndexOut::I32(out)) => PayloadOut::Index(IndexOut::I32(self.output(out)?)),
-            PayloadOut::Index(IndexOut::I64(out)) => PayloadOut::Index(IndexOut::I64(self.output(out)?)),
+            PayloadOut::Index(out) => PayloadOut::Index(self.indices(out)?),
             PayloadOut::Values { width, input, output } => {
                 PayloadOut::Values { width, input: self.input(input)?, output: self.output(output)? }
             }
@@ -151,8 +164,8 @@ impl<'o> Staging<'_, 'o> {
     ) -> Result<Eligible<'static, DeviceMemory>, Error> {
         let Eligible { mask, first, last, nans, skips_negative_infinity } = eligible;
         let mask = match mask {
-            Some(Mask { words, rows, .. }) => {
-                Some(Mask { words: self.integers(words)?, rows, row_map: None })
+            Some(Mask { words, rows, row_map }) => {
+                Some(Mask { words: self.integers(words)?, rows, row_map: self.optional(row_map)? })
             }
             None => None,
         };
@@ -162,8 +175,8 @@ impl<'o> Staging<'_, 'o> {
     fn index_map(&mut self, map: IndexMap<'_, HostMemory>) -> Result<IndexMap<'static, DeviceMemory>, Error> {
         let offset = map.offset.map(|offset| self.number(&offset)).transpose()?;
         let pages = match map.pages {
-            Some(Pages { table: PageTable { entries, rows, .. }, page_size }) => Some(Pages {
-                table: PageTable { entries: self.integers(entries)?, rows, row_map: None },
+            Some(Pages { table: PageTable { entries, rows, row_map }, page_size }) => Some(Pages {
+                table: PageTable { entries: self.integers(entries)?, rows, row_map: self.optional(row_map)? },
                 page_size,
             }),
             None => None,
@@ -181,7 +194,8 @@ pub(crate) fn run<K: Key>(
 ) -> Result<(), Error> {
     // Before the copies, which a capture would record, and the wait, which would end it.
     gpu.check_capture(Lifetimes::Ordered)?;
-    if shape.output.elements == 0 {
+    if !shape.writes_rows() {
+        call.item_counts.into_iter().flatten().take(shape.num_segments).for_each(|count| *count = 0);
         return Ok(());
     }
     let mut staging = Staging { gpu, buffers: Vec::new(), outputs: Vec::new() };
@@ -193,8 +207,8 @@ pub(crate) fn run<K: Key>(
         k: staging.number(&call.k)?,
         keys_out: call.keys_out.map(|out| staging.output(out)).transpose()?,
         payload: staging.payload(call.payload)?,
-        raw_indices: None,
-        item_counts: None,
+        raw_indices: call.raw_indices.map(|out| staging.indices(out)).transpose()?,
+        item_counts: call.item_counts.map(|out| staging.output(out)).transpose()?,
         kth: KthOut {
             keys: call.kth.keys.map(|out| staging.output(out)).transpose()?,
             better: call.kth.better.map(|out| staging.output(out)).transpose()?,

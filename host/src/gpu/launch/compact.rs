@@ -5,7 +5,7 @@ use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
 use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions, Lowered, PayloadRegions};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{
-    CollectParams, Collected, Flags, IndexMap, KernelParams, KthParams, ValueKind, WriteParams,
+    CollectParams, Collected, Flags, KernelParams, KthParams, Options, ValueKind, WriteParams,
 };
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 use cluster_topk_abi::policy::CollectMemory;
@@ -52,7 +52,12 @@ impl Job {
             Self::FindWorst => (layout.find_kth_blocks > 1, layout.find_kth_blocks),
             Self::FindKth => (call.kth != KthRegions::NONE, 1),
             Self::CountKth => (call.kth.counts(), layout.blocks_per_segment),
-            Self::Write => (call.keys_out.is_some() || call.payload != PayloadRegions::None, 0),
+            Self::Write => (
+                call.keys_out.is_some()
+                    || call.payload != PayloadRegions::None
+                    || call.indexer.item_counts.is_some(),
+                0,
+            ),
             Self::WriteKeys => (writes_twice(call, shape), 0),
         };
         let threads = CollectMemory::threads(shape.max_size);
@@ -92,7 +97,7 @@ impl Job {
         shape: &DeviceShape,
         lowered: &Lowered,
     ) -> Params {
-        let Lowered { params: call, workspace: at, eligible, kth: [keys, better, ties], .. } = *lowered;
+        let Lowered { params: call, workspace: at } = *lowered;
         let indices = if numbers.eligible.keeps_indices() { 0 } else { at + layout.indices_offset };
         let collected = Collected {
             keys: at + layout.keys_offset,
@@ -108,9 +113,7 @@ impl Job {
             Self::CountEligible | Self::Collect => Params::Collect(CollectParams {
                 call,
                 axis,
-                eligible,
                 to: from,
-                shift: numbers.eligible.nans.shift(numbers.key_type, numbers.direction),
                 counts: layout.counts_offset.map_or(0, |offset| at + offset),
                 blocks_per_segment,
                 only_counts: (self == Self::CountEligible).into(),
@@ -120,14 +123,10 @@ impl Job {
                 let all = KthParams {
                     call,
                     axis,
-                    eligible,
                     from,
                     selected,
                     selected_pitch,
                     ordered,
-                    keys,
-                    better,
-                    ties,
                     worst_of_blocks: 0,
                     blocks_per_segment,
                     find_blocks: 1,
@@ -145,11 +144,12 @@ impl Job {
                 })
             }
             Self::Write | Self::WriteKeys => {
-                let (mut call, mut map) = (call, lowered.mapped.unwrap_or(IndexMap::NONE));
+                let mut call = call;
                 if self == Self::WriteKeys {
                     call =
                         KernelParams { output_pitch: shape.keys_pitch, value_kind: ValueKind::None, ..call };
-                    map = IndexMap::NONE;
+                    let filled_len = if numbers.indexer.fills_to_pitch { shape.keys_pitch } else { 0 };
+                    call.options = Options { eligible: call.options.eligible, filled_len, ..Options::NONE };
                 } else if writes_twice(numbers, shape) {
                     call.flags.remove(Flags::WRITE_KEYS);
                 }
@@ -159,13 +159,11 @@ impl Job {
                 Params::Write(WriteParams {
                     call,
                     axis,
-                    eligible,
                     from,
-                    map,
                     selected,
                     selected_pitch,
                     threads_log2,
-                    by_index: by_index.into(),
+                    reserved: 0,
                 })
             }
         }

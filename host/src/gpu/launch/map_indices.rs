@@ -2,7 +2,7 @@
 //! numbers.
 
 use crate::gpu::lower::DeviceShape;
-use cluster_topk_abi::params::{IndexMap, KernelParams, MapParams};
+use cluster_topk_abi::params::{KernelParams, MapParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
 /// One for all key types, since keys are not read.
@@ -27,8 +27,8 @@ pub(super) fn launch(shape: &DeviceShape) -> (KernelName, LaunchShape) {
     (KERNEL, of_call(shape).0)
 }
 
-pub(super) fn params(shape: &DeviceShape, call: KernelParams, map: IndexMap) -> MapParams {
-    MapParams { call, map, threads_log2: of_call(shape).1, reserved: 0 }
+pub(super) fn params(shape: &DeviceShape, call: KernelParams) -> MapParams {
+    MapParams { call, threads_log2: of_call(shape).1, reserved: 0 }
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
-use crate::gpu::lower::compact::WorkspaceLayout;
-use crate::gpu::lower::{DeviceCall, DeviceShape, SegmentsForm, all_is_known};
+use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
+use crate::gpu::lower::{DeviceCall, DeviceShape, SegmentsForm};
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -36,13 +36,26 @@ impl Gpu {
     /// Checks a call that has `workspace` bytes of workspace, and chooses its kernels. Loads nothing and does not call the driver.
     fn plan_kernels(&self, numbers: DeviceCall, spec: &Spec, workspace: u64) -> Result<Planned, Error> {
         let shape = DeviceShape::of(&numbers)?;
-        let Some(layout) = WorkspaceLayout::of(&numbers, &shape) else {
-            let items = self.choose(&numbers, shape, spec.backend, workspace)?;
-            return Ok(Planned { numbers, shape, items, compact: None, places: None });
+        let layout = WorkspaceLayout::of(&numbers, &shape);
+        // Ties are counted among all keys, and a selecting kernel writes rows of one pitch.
+        let has_options = (layout.is_some() || numbers.maps_indices())
+            && numbers.kth.ties.is_none()
+            && shape.axis.inner <= 1
+            && !writes_twice(&numbers, &shape);
+        let direct = (has_options || layout.is_none())
+            .then(|| self.choose(&numbers, shape, (spec.backend, workspace), has_options))
+            .transpose()?;
+        let layout = match (direct, layout) {
+            (Some(items), _) if layout.is_none() || items.choice.demand.has_options => {
+                return Ok(Planned { numbers, shape, items, compact: None, places: None });
+            }
+            (_, Some(layout)) => layout,
+            (_, None) => return Err(refused(NoPlan::NothingLaunchable)),
         };
         let workspace = workspace.saturating_sub(layout.rest_offset);
-        let inner =
-            |call: DeviceCall, backend| self.choose(&call, DeviceShape::of(&call)?, backend, workspace);
+        let inner = |call: DeviceCall, backend| {
+            self.choose(&call, DeviceShape::of(&call)?, (backend, workspace), false)
+        };
         let items = inner(layout.selection(&numbers, &shape, None), spec.backend)?;
         let places = layout
             .sorting(&numbers, &shape, None)
@@ -55,13 +68,15 @@ impl Gpu {
         &self,
         call: &DeviceCall,
         shape: DeviceShape,
-        backend: BackendOverride,
-        workspace: u64,
+        (backend, workspace): (BackendOverride, u64),
+        has_options: bool,
     ) -> Result<Selection, Error> {
         let demand = Demand {
             loads: Loads::of_stride(call.element_stride as u64),
             sorts: call.contract.is_sorted(),
-            is_known: all_is_known(call),
+            is_known: call.is_known(),
+            lengths_vary: call.lengths_vary(),
+            has_options,
             mean_length: matches!(call.segments, SegmentsForm::Ragged { .. })
                 .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
             ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)

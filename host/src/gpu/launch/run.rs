@@ -74,7 +74,7 @@ impl Gpu {
         self.check_capture(lifetimes)?;
         let mut planned = self.plan_call(&call, spec)?;
         if planned.shape.output_elements == 0 {
-            return Ok(());
+            return self.clear_item_counts(call, planned, lifetimes);
         }
         // Whatever can fail comes before the first step.
         self.ask_driver(&mut planned)?;
@@ -144,6 +144,7 @@ impl Gpu {
                     let call = choice
                         .sort
                         .map_or(call, |sort| OrderParams::of(call, sort.rows, selections_start).selection());
+                    let call = if choice.demand.has_options { call.with_options() } else { call };
                     launch!(KernelParams {
                         launch: LaunchParams { workspace: address, step, ..choice.launch.params },
                         ..call
@@ -167,14 +168,31 @@ impl Gpu {
                     compact::Params::Write(params) => launch!(params),
                 },
                 (Job::MapIndices | Job::Compact(_), _) => {
-                    launch!(map_indices::params(
-                        shape,
-                        lowered.params,
-                        lowered.mapped.unwrap_or(cluster_topk_abi::params::IndexMap::NONE)
-                    ));
+                    launch!(map_indices::params(shape, lowered.params));
                 }
             }
         }
         Ok(())
+    }
+
+    /// All that a call does whose rows get no item.
+    #[allow(unsafe_code, reason = "a fill takes an address")]
+    fn clear_item_counts<K: Key>(
+        &self,
+        mut call: Call<'_, '_, K, DeviceMemory>,
+        Planned { mut numbers, shape, .. }: Planned,
+        lifetimes: Lifetimes,
+    ) -> Result<(), Error> {
+        if numbers.indexer.item_counts.is_none() || shape.num_segments == 0 {
+            return Ok(());
+        }
+        self.make_current()?;
+        call.workspace = None;
+        let mut streams = StreamOrder::new(&self.stream, lifetimes);
+        acquire(&mut call, &mut numbers, &mut streams)?;
+        let counts = lower(&numbers, &shape, 0)?.params.options.item_counts;
+        streams.begin()?;
+        // SAFETY: as for a launch: `DeviceShape::of` checked the length, `lower` the alignment, and `streams` orders the fill.
+        unsafe { driver::set_words(&self.stream, counts, 4 * shape.num_segments, 0) }
     }
 }

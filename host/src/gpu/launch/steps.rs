@@ -4,7 +4,7 @@ use super::planned::Planned;
 use super::{compact, map_indices};
 use arrayvec::ArrayVec;
 use cluster_topk_abi::params;
-use cluster_topk_abi::plan::{Choice, Family, KernelName, LaunchShape};
+use cluster_topk_abi::plan::{Choice, KernelName, LaunchShape};
 use cluster_topk_abi::selector::Backend;
 use std::ops::Range;
 
@@ -91,11 +91,10 @@ impl Steps {
             own.clone(),
         );
         if let Some(blocks) = launch.second_blocks {
-            let waits = launch.family == Family::DelegatesWorkspace;
             self.launch(
                 Job::Select(part, params::Step::Select),
                 (launch.kernel, LaunchShape { blocks, ..launch.shape }),
-                waits,
+                false,
                 own,
             );
         }
@@ -116,7 +115,7 @@ impl Planned {
         let (Self { numbers, shape, items, places, .. }, mut steps) = (self, Steps::default());
         let Some(layout) = &self.compact else {
             steps.select(Part::Items, &items.choice, 0);
-            if numbers.index_offset.is_some() || numbers.page_table.is_some() {
+            if numbers.maps_indices() && !items.choice.demand.has_options {
                 steps.launch(Job::MapIndices, map_indices::launch(shape), false, 0..0);
             }
             return steps;

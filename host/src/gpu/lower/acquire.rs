@@ -1,6 +1,6 @@
 //! Gets the device addresses of a call's buffers, and notes in [`StreamOrder`] which streams own them.
 
-use super::{DeviceCall, Integers, Number, NumberSource, PayloadRegions, SegmentsForm};
+use super::{DeviceCall, Indexer, Integers, Number, NumberSource, PayloadRegions, SegmentsForm};
 use crate::args::{self, IntView};
 use crate::call::{Call, Form, PayloadOut};
 use crate::error::{BufferName, Error};
@@ -25,6 +25,34 @@ pub(in crate::gpu) fn acquire<'s, K: Key>(
     }
     if let (Some(pages), Some(to)) = (&call.index_map.pages, &mut numbers.page_table) {
         integers(&pages.table.entries, &mut to.entries, BufferName::PageTable, streams)?;
+    }
+    let Indexer { starts, mask_rows, page_rows, raw_indices, item_counts, .. } = &mut numbers.indexer;
+    for (from, to, name) in [
+        (
+            if let Form::Rows { starts, .. } = &call.form { starts.as_ref() } else { None },
+            starts,
+            BufferName::Starts,
+        ),
+        (
+            call.eligible.mask.as_ref().and_then(|mask| mask.row_map.as_ref()),
+            mask_rows,
+            BufferName::MaskRowMap,
+        ),
+        (
+            call.index_map.pages.as_ref().and_then(|pages| pages.table.row_map.as_ref()),
+            page_rows,
+            BufferName::PageTableRowMap,
+        ),
+    ] {
+        if let (Some(from), Some(to)) = (from, to) {
+            integers(from, to, name, streams)?;
+        }
+    }
+    if let (Some(out), Some(to)) = (&mut call.raw_indices, raw_indices) {
+        to.address = indices(out, BufferName::RawIndices, streams)?;
+    }
+    if let (Some(out), Some(to)) = (&mut call.item_counts, item_counts) {
+        to.address = out.source.address(streams, BufferName::ItemCounts)?;
     }
     match (&call.form, &mut numbers.segments) {
         (Form::Rows { size, .. }, SegmentsForm::Rows { size: to, .. }) => {
@@ -56,12 +84,7 @@ pub(in crate::gpu) fn acquire<'s, K: Key>(
     }
     match (&mut call.payload, &mut numbers.payload) {
         (PayloadOut::Index(out), PayloadRegions::Index { output, .. }) => {
-            let source = match out {
-                IndexOut::U32(out) => &mut out.source,
-                IndexOut::I32(out) => &mut out.source,
-                IndexOut::I64(out) => &mut out.source,
-            };
-            output.address = source.address(streams, BufferName::IndicesOut)?;
+            output.address = indices(out, BufferName::IndicesOut, streams)?;
         }
         (
             PayloadOut::Values { input, output, .. },
@@ -76,6 +99,19 @@ pub(in crate::gpu) fn acquire<'s, K: Key>(
         to.address = workspace.source.address(streams, BufferName::Workspace)?;
     }
     Ok(())
+}
+
+fn indices<'s>(
+    out: &'s mut IndexOut<'_, DeviceMemory>,
+    name: BufferName,
+    streams: &mut StreamOrder<'s>,
+) -> Result<u64, Error> {
+    let source = match out {
+        IndexOut::U32(out) => &mut out.source,
+        IndexOut::I32(out) => &mut out.source,
+        IndexOut::I64(out) => &mut out.source,
+    };
+    source.address(streams, name)
 }
 
 fn number<'s>(

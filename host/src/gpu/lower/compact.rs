@@ -1,4 +1,4 @@
-//! Calls that take several steps, with intermediate results in the workspace: pure functions over plain numbers.
+//! Calls whose selecting kernel does not serve their options. They take several steps, with intermediate results in the workspace: pure functions over plain numbers.
 //!
 //! 1. For masks, orders of NaNs, k-th keys and segments along an axis, a kernel compacts the eligible keys.
 //! 2. An ordinary call selects among these, or among all keys, and writes their places.
@@ -7,8 +7,8 @@
 //! 5. A kernel writes the items: keys and the other output one after the other if their pitches differ.
 
 use super::{
-    DeviceCall, DeviceShape, EligibleKeys, Integers, KthRegions, Number, NumberSource, PayloadRegions,
-    Region, SegmentsForm,
+    DeviceCall, DeviceShape, EligibleKeys, Indexer, Integers, KthRegions, Number, NumberSource,
+    PayloadRegions, Region, SegmentsForm,
 };
 use crate::key::{Direction, KeyType};
 use crate::requirement::{Contract, OutputOrdering};
@@ -74,12 +74,14 @@ pub(in crate::gpu) struct WorkspaceLayout {
 }
 
 impl WorkspaceLayout {
-    /// The layout for a call of that shape; `None` if a selecting kernel writes its items.
+    /// The layout for a call of that shape; `None` if a plain selecting kernel writes its items.
     pub(in crate::gpu) fn of(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
         let tells_kth = call.kth != KthRegions::NONE;
         let collects = tells_kth || call.eligible != EligibleKeys::ALL || shape.axis.inner > 1;
         let by_index = call.contract.is_by_index();
-        if shape.output_elements == 0 || !(collects || by_index || writes_twice(call, shape)) {
+        if shape.output_elements == 0
+            || !(collects || by_index || call.indexer.writes() || writes_twice(call, shape))
+        {
             return None;
         }
         let segments = shape.num_segments;
@@ -93,9 +95,9 @@ impl WorkspaceLayout {
             }
         };
         let blocks_per_segment = collecting_blocks(shape, max_collected_keys);
-        // Each block counts the words before its part, of which there are many in long segments.
-        let counts_first =
-            call.eligible.mask.is_some() && blocks_per_segment > 1 && shape.max_size > COUNTED_FIRST;
+        // Each block counts the words before its part, of which there are many in long segments. To find skipped keys it would read all.
+        let counts_first = blocks_per_segment > 1
+            && (call.eligible.skipped != 0 || call.eligible.mask.is_some() && shape.max_size > COUNTED_FIRST);
         let selected_pitch = shape.max_k.min(shape.max_size);
         let find_kth_blocks =
             if tells_kth { selected_pitch.div_ceil(ITEMS_PER_FIND_BLOCK).min(MAX_BLOCKS) } else { 1 };
@@ -162,6 +164,7 @@ impl WorkspaceLayout {
             output_pitch: Some(self.selected_pitch as usize),
             keys_pitch: None,
             fill: None,
+            indexer: Indexer { starts: call.indexer.starts, ..Indexer::NONE },
             workspace: self.rest_of(workspace),
             ..*call
         };
@@ -170,8 +173,15 @@ impl WorkspaceLayout {
         }
         let integers =
             |offset, scalar| Integers { region: self.region(workspace, offset, shape.num_segments), scalar };
+        let (key_type, direction) = if call.rewrite().is_none() {
+            (call.key_type, call.direction)
+        } else {
+            (unsigned(call.key_type.width()), Direction::Smallest)
+        };
         DeviceCall {
-            key_type: unsigned(call.key_type.width()),
+            key_type,
+            direction,
+            indexer: Indexer::NONE,
             keys: self.region(workspace, self.keys_offset, self.max_collected_keys),
             element_stride: 1,
             segments: SegmentsForm::Windows {
@@ -215,6 +225,7 @@ impl WorkspaceLayout {
             output_pitch: None,
             keys_pitch: None,
             fill: None,
+            indexer: Indexer::NONE,
             workspace: self.rest_of(workspace),
         })
     }
@@ -236,10 +247,12 @@ impl WorkspaceLayout {
 /// Whether the key output has another pitch than the other output. A kernel writes with one pitch.
 pub(in crate::gpu) fn writes_twice(call: &DeviceCall, shape: &DeviceShape) -> bool {
     let has_two = call.keys_out.is_some() && call.payload != PayloadRegions::None;
-    has_two && shape.num_segments > shape.axis.inner.into() && shape.keys_pitch != shape.output_pitch
+    has_two
+        && (shape.num_segments > shape.axis.inner.into() || call.indexer.fills_to_pitch)
+        && shape.keys_pitch != shape.output_pitch
 }
 
-/// Ordered keys of a width.
+/// Rewritten keys of a width.
 const fn unsigned(width: KeyWidth) -> KeyType {
     match width {
         KeyWidth::W8 => KeyType::U8,

@@ -15,7 +15,6 @@ mod shapes_agree;
 #[cfg(test)]
 mod tests;
 
-pub(in crate::gpu) use params::all_is_known;
 pub use params::{Lowered, lower};
 pub use shape::DeviceShape;
 
@@ -26,7 +25,7 @@ use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::Contract;
 use crate::table::TableRows;
-use cluster_topk_abi::params::{ScalarType, ValueKind};
+use cluster_topk_abi::params::{Rewrite, ScalarType, ValueKind};
 
 /// A run of elements in device memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,11 +198,14 @@ pub struct EligibleKeys {
     pub last: u32,
     /// Where NaNs stand, if there are any in the key type.
     pub nans: NanOrder,
+    /// The bits of the key that is absent; 0 if none is.
+    pub skipped: u64,
 }
 
 impl EligibleKeys {
     /// All keys, in their usual order.
-    pub const ALL: Self = Self { mask: None, first: 0, last: 0, nans: NanOrder::BySignAndPayload };
+    pub const ALL: Self =
+        Self { mask: None, first: 0, last: 0, nans: NanOrder::BySignAndPayload, skipped: 0 };
 
     fn of<K: Key, M: Memory>(eligible: &Eligible<'_, M>) -> Self {
         if eligible.is_all(K::TYPE) {
@@ -211,12 +213,12 @@ impl EligibleKeys {
         }
         let (first, last) = eligible.ends();
         let mask = eligible.mask.as_ref().map(|mask| (integers(&mask.words), mask.rows));
-        Self { mask, first, last, nans: eligible.nans }
+        Self { mask, first, last, nans: eligible.nans, skipped: eligible.skipped_bits(K::TYPE).unwrap_or(0) }
     }
 
     /// Whether every key may be selected, so that the eligible ones have the same indices.
     pub(in crate::gpu) const fn keeps_indices(&self) -> bool {
-        self.mask.is_none() && self.first == 0 && self.last == 0
+        self.mask.is_none() && self.first == 0 && self.last == 0 && self.skipped == 0
     }
 }
 
@@ -239,6 +241,60 @@ pub struct Fill {
     pub value: [u8; 16],
     /// The index.
     pub index: i64,
+}
+
+/// What an indexer of sparse attention adds to a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Indexer {
+    /// The first key of each row.
+    pub starts: Option<Integers>,
+    /// The row of the mask that each segment has.
+    pub mask_rows: Option<Integers>,
+    /// Likewise of the page table.
+    pub page_rows: Option<Integers>,
+    /// The output of indices before offset and page table.
+    pub raw_indices: Option<Region>,
+    /// The output of the number of items of each segment.
+    pub item_counts: Option<Region>,
+    /// Whether rows are filled up to their pitch.
+    pub fills_to_pitch: bool,
+}
+
+impl Indexer {
+    /// Nothing.
+    pub const NONE: Self = Self {
+        starts: None,
+        mask_rows: None,
+        page_rows: None,
+        raw_indices: None,
+        item_counts: None,
+        fills_to_pitch: false,
+    };
+
+    fn of<K: Key, M: Memory>(call: &Call<'_, '_, K, M>) -> Self {
+        Self {
+            starts: if let Form::Rows { starts, .. } = &call.form {
+                starts.as_ref().map(integers)
+            } else {
+                None
+            },
+            mask_rows: call.eligible.mask.as_ref().and_then(|mask| mask.row_map.as_ref()).map(integers),
+            page_rows: call
+                .index_map
+                .pages
+                .as_ref()
+                .and_then(|pages| pages.table.row_map.as_ref())
+                .map(integers),
+            raw_indices: call.raw_indices.as_ref().map(|out| Region::of_len(out.len())),
+            item_counts: call.item_counts.as_ref().map(|out| Region::of_len(M::view_mut_len::<u32>(out))),
+            fills_to_pitch: call.fills_to_pitch,
+        }
+    }
+
+    /// Whether it writes more than a plain kernel does.
+    pub(in crate::gpu) const fn writes(&self) -> bool {
+        self.raw_indices.is_some() || self.item_counts.is_some() || self.fills_to_pitch
+    }
 }
 
 /// A request on device buffers.
@@ -276,11 +332,39 @@ pub struct DeviceCall {
     pub keys_pitch: Option<usize>,
     /// What unused places are filled with, if they are.
     pub fill: Option<Fill>,
+    /// Row maps, starts and further outputs.
+    pub indexer: Indexer,
     /// Device memory beside the outputs, in bytes.
     pub workspace: Option<Region>,
 }
 
 impl DeviceCall {
+    /// Whether indices become others before they are written.
+    pub(in crate::gpu) const fn maps_indices(&self) -> bool {
+        self.index_offset.is_some() || self.page_table.is_some()
+    }
+
+    /// How keys change before they are compared.
+    pub(in crate::gpu) const fn rewrite(&self) -> Rewrite {
+        Rewrite::of(self.key_type, self.direction, self.eligible.nans, self.eligible.skipped)
+    }
+
+    /// Whether only the device knows the lengths.
+    pub(in crate::gpu) const fn lengths_vary(&self) -> bool {
+        match &self.segments {
+            SegmentsForm::Rows { size, .. } => !matches!(size.source, NumberSource::Immediate(_)),
+            SegmentsForm::Axis { .. } => false,
+            SegmentsForm::Ragged { .. } | SegmentsForm::Windows { .. } => true,
+        }
+    }
+
+    /// Whether the host knows the place, the length and `k` of every segment.
+    pub(in crate::gpu) const fn is_known(&self) -> bool {
+        !self.lengths_vary()
+            && self.indexer.starts.is_none()
+            && matches!(self.k.source, NumberSource::Immediate(_))
+    }
+
     /// The numbers of a typed call; its addresses are not known yet.
     pub(in crate::gpu) fn of<K: Key, M: Memory>(call: &Call<'_, '_, K, M>, contract: Contract) -> Self {
         let payload = match &call.payload {
@@ -329,6 +413,7 @@ impl DeviceCall {
             output_pitch: call.pitch,
             keys_pitch: call.keys_pitch,
             fill,
+            indexer: Indexer::of(call),
             workspace: call.workspace.as_ref().map(|bytes| Region::of_len(M::view_mut_len::<u8>(bytes))),
         }
     }

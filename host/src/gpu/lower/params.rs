@@ -1,13 +1,13 @@
 //! The parameter block of a kernel.
 
 use super::{
-    DeviceCall, DeviceShape, EligibleKeys, Integers, KthRegions, Number, NumberSource, PageTable,
-    PayloadRegions, Region, SegmentsForm,
+    DeviceCall, DeviceShape, EligibleKeys, Integers, Number, NumberSource, PageTable, PayloadRegions, Region,
+    SegmentsForm,
 };
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::stream_order::{READ, WRITTEN};
 use crate::table::TableRows;
-use crate::validate::{long_enough, no_overlap};
+use crate::validate::{long_enough, no_overlap, row_elements};
 use arrayvec::ArrayVec;
 use cluster_topk_abi::params::{
     self as abi, Eligibility, Flags, IndexMap, KernelParams, ScalarSource, ScalarType, SegmentForm, ValueKind,
@@ -21,12 +21,6 @@ pub struct Lowered {
     pub params: KernelParams,
     /// Device address of the workspace; 0 where the call needs none.
     pub workspace: u64,
-    /// What becomes of the indices that the kernels have written.
-    pub mapped: Option<IndexMap>,
-    /// Which keys may be selected.
-    pub eligible: Eligibility,
-    /// Device addresses of the k-th keys, of the counts of better keys and of those of ties; 0 for each that is not asked for.
-    pub kth: [u64; 3],
 }
 
 /// Lowers a call that [`DeviceShape::of`] has checked and that needs `workspace_bytes` bytes of workspace. A workspace that is not
@@ -51,6 +45,9 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
         SegmentsForm::Rows { size, .. } => {
             params.size = scalar(&mut buffers, BufferName::Sizes, size)?;
             params.segment_stride = shape.row_pitch;
+            if let Some(starts) = &call.indexer.starts {
+                params.offsets = sequence(&mut buffers, BufferName::Starts, starts, i64::MAX)?;
+            }
         }
         // Only kernels that know the axis read these segments.
         SegmentsForm::Axis { .. } => params.size = ScalarSource::immediate(shape.max_size as i64),
@@ -65,24 +62,30 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
             params.size = sequence(&mut buffers, BufferName::Ends, ends, shape.max_size as i64)?;
         }
     }
-    if all_is_known(call) {
+    let k = ScalarSource::immediate(shape.max_k.min(params.output_pitch) as i64);
+    if call.is_known() {
         // `DeviceShape::of` found every row within the key buffer.
         params.flags.insert(Flags::CHECKED);
         params.size = ScalarSource::immediate(shape.max_size as i64);
-        params.k = ScalarSource::immediate(shape.max_k.min(params.output_pitch) as i64);
+        params.k = k;
+    } else if is_padded(call, shape) {
+        params.flags.insert(Flags::PADDED);
+        (params.size.max, params.k) = (shape.max_size as i64, k);
     }
     if let Some(out) = call.keys_out {
         params.keys_out = buffers.written(BufferName::KeysOut, out, key_bytes, key_bytes)?;
         params.flags.insert(Flags::WRITE_KEYS);
     }
-    let mut mapped = None;
+    let options = &mut params.options;
     match call.payload {
         PayloadRegions::None => {}
         PayloadRegions::Index { kind, output } => {
             let bytes = if kind == ValueKind::IndexI64 { 8 } else { 4 };
             params.value_kind = kind;
             params.values_out = buffers.written(BufferName::IndicesOut, output, bytes, bytes)?;
-            mapped = mapped_indices(&mut buffers, call, shape)?;
+            options.map = index_map(&mut buffers, call, shape)?;
+            options.raw_indices =
+                buffers.optional(BufferName::RawIndices, call.indexer.raw_indices, bytes)?;
         }
         PayloadRegions::Values { width, input, output } => {
             params.value_kind = ValueKind::Payload;
@@ -92,8 +95,13 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
             params.values_out = buffers.written(BufferName::ValuesOut, output, 1, 1)?;
         }
     }
-    let eligible = eligibility(&mut buffers, call, shape)?;
-    let kth = kth_outputs(&mut buffers, call, key_bytes)?;
+    options.eligible = eligibility(&mut buffers, call, shape)?;
+    options.rewrite = call.rewrite();
+    options.kth_keys = buffers.optional(BufferName::KthKeys, call.kth.keys, key_bytes)?;
+    options.better_counts = buffers.optional(BufferName::BetterCounts, call.kth.better, 4)?;
+    options.tie_counts = buffers.optional(BufferName::TieCounts, call.kth.ties, 4)?;
+    options.item_counts = buffers.optional(BufferName::ItemCounts, call.indexer.item_counts, 4)?;
+    options.filled_len = if call.indexer.fills_to_pitch { shape.output_pitch } else { 0 };
     if let Some(fill) = &call.fill {
         let value = u128::from_le_bytes(fill.value);
         params.flags.insert(Flags::FILL);
@@ -110,19 +118,37 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
         workspace = buffers.written(name, given, 1, const { Workspace::ALIGN as usize })?;
     }
     no_overlap(&buffers.written, &buffers.read)?;
-    Ok(Lowered { params, workspace, mapped, eligible, kth })
+    Ok(Lowered { params, workspace })
 }
 
-/// Where the k-th keys and their counts are written.
-fn kth_outputs(buffers: &mut Buffers, call: &DeviceCall, key_bytes: usize) -> Result<[u64; 3], Error> {
-    let KthRegions { keys, better, ties } = call.kth;
-    let mut address =
-        |name, out: Option<Region>, width| out.map_or(Ok(0), |out| buffers.written(name, out, width, width));
-    Ok([
-        address(BufferName::KthKeys, keys, key_bytes)?,
-        address(BufferName::BetterCounts, better, 4)?,
-        address(BufferName::TieCounts, ties, 4)?,
-    ])
+/// Whether the call has what [`Flags::PADDED`] says.
+fn is_padded(call: &DeviceCall, shape: &DeviceShape) -> bool {
+    let SegmentsForm::Rows { size: Number { source: NumberSource::Sequence(sizes), .. }, .. } = call.segments
+    else {
+        return false;
+    };
+    let reached = row_elements(shape.num_segments, shape.row_pitch, shape.max_size, call.element_stride);
+    sizes.scalar.bytes() == 4
+        && matches!(call.k.source, NumberSource::Immediate(_))
+        && call.indexer.starts.is_none()
+        && reached <= shape.readable_elements.into()
+}
+
+/// The rows of a table of `elements`, with their row map.
+fn table_rows(
+    buffers: &mut Buffers,
+    (name, map): (BufferName, &Option<Integers>),
+    (elements, rows): (usize, TableRows),
+    shape: &DeviceShape,
+) -> Result<abi::TableRows, Error> {
+    let segments = shape.num_segments as usize;
+    let map =
+        map.as_ref().map_or(Ok(ScalarSource::immediate(0)), |map| sequence(buffers, name, map, i64::MAX))?;
+    Ok(abi::TableRows {
+        map,
+        pitch: rows.pitch(elements, segments) as u64,
+        count: rows.count(elements, segments) as u64,
+    })
 }
 
 /// Which keys of the call may be selected.
@@ -132,52 +158,44 @@ fn eligibility(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) ->
     let Some((words, rows)) = mask else { return Ok(ends) };
     // No segment is so long that it needs more.
     let count = shape.mask_words.min(1 << 26) as u32;
-    let pitch = match rows {
-        TableRows::Shared => 0,
-        TableRows::Pitched(_) | TableRows::Mapped(_) | TableRows::Divided => shape.mask_words,
-    };
+    let rows = table_rows(
+        buffers,
+        (BufferName::MaskRowMap, &call.indexer.mask_rows),
+        (words.region.len, rows),
+        shape,
+    )?;
+    // A row map may name a row where there is none.
+    let count = if rows.count == 0 { 0 } else { count };
     // An empty mask may lie at 0, which stands for none. It is not read.
     let mask = integers(buffers, BufferName::Mask, &words)?.max(4);
-    Ok(Eligibility { mask, words: count, pitch, ..ends })
+    Ok(Eligibility { mask, words: count, rows, ..ends })
 }
 
-/// What becomes of the call's indices, if they do not stay as they are.
-fn mapped_indices(
-    buffers: &mut Buffers,
-    call: &DeviceCall,
-    shape: &DeviceShape,
-) -> Result<Option<IndexMap>, Error> {
+/// What becomes of the call's indices.
+fn index_map(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) -> Result<IndexMap, Error> {
     // Sums are taken modulo 2^64, where `u64` and `i64` are the same. A kernel cuts a `u64` to the largest `i64`.
     let wrapping = |scalar| if scalar == ScalarType::U64 { ScalarType::I64 } else { scalar };
-    if call.index_offset.is_none() && call.page_table.is_none() {
-        return Ok(None);
-    }
     let mut offset = match &call.index_offset {
         Some(offset) => scalar(buffers, BufferName::IndexOffsets, offset)?,
         None => ScalarSource::immediate(0),
     };
     offset.scalar = wrapping(offset.scalar);
     let pages = match &call.page_table {
-        Some(PageTable { entries, page_size, .. }) => abi::PageTable {
+        Some(PageTable { entries, page_size, rows }) => abi::PageTable {
             address: integers(buffers, BufferName::PageTable, entries)?,
-            pages: shape.pages,
+            rows: table_rows(
+                buffers,
+                (BufferName::PageTableRowMap, &call.indexer.page_rows),
+                (entries.region.len, *rows),
+                shape,
+            )?,
             page_size: *page_size as u32,
             scalar: wrapping(entries.scalar),
             ..abi::PageTable::NONE
         },
         None => abi::PageTable::NONE,
     };
-    Ok(Some(IndexMap { offset, pages }))
-}
-
-/// Whether the host knows the length and `k` of every segment.
-pub(crate) const fn all_is_known(call: &DeviceCall) -> bool {
-    let sizes = match &call.segments {
-        SegmentsForm::Rows { size, .. } => matches!(size.source, NumberSource::Immediate(_)),
-        SegmentsForm::Axis { .. } => true,
-        SegmentsForm::Ragged { .. } | SegmentsForm::Windows { .. } => false,
-    };
-    sizes && matches!(call.k.source, NumberSource::Immediate(_))
+    Ok(IndexMap { offset, pages })
 }
 
 /// The bytes that a call reads and writes: name, address and length of each buffer.
@@ -202,6 +220,11 @@ impl Buffers {
     ) -> Result<u64, Error> {
         self.written.push(bytes(name, region, width, align)?);
         Ok(region.address)
+    }
+
+    /// An output that may not be asked for: its address is 0 then.
+    fn optional(&mut self, name: BufferName, region: Option<Region>, width: usize) -> Result<u64, Error> {
+        region.map_or(Ok(0), |region| self.written(name, region, width, width))
     }
 }
 

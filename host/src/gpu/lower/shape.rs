@@ -1,11 +1,11 @@
 //! What the host can check of a call whose numbers may lie in device memory.
 
-use super::{DeviceCall, KthRegions, Number, NumberSource, PageTable, PayloadRegions, SegmentsForm};
+use super::{DeviceCall, Indexer, KthRegions, Number, NumberSource, PageTable, PayloadRegions, SegmentsForm};
 use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::validate::{
     IndexRange, OutputRows, along_axis, declared_length, elements_along, known_k, known_size, long_enough,
-    mask_words, output_along, pages_per_segment, row_elements, segment_count, usable_bounds,
+    mask_words, output_along, pages_per_segment, row_elements, segment_count, usable_bounds, whole_rows,
 };
 use cluster_topk_abi::params::{Axis, ValueKind};
 
@@ -26,8 +26,6 @@ pub struct DeviceShape {
     pub keys_pitch: u64,
     /// How segments and output rows lie, if along an axis.
     pub(crate) axis: Axis,
-    /// Entries of the page table for each segment; 0 without one.
-    pub(in crate::gpu) pages: u64,
     /// Words of the mask for each segment, or for all that share them; 0 without one.
     pub(in crate::gpu) mask_words: u64,
     /// Elements that each output must hold; 0 where nothing is selected.
@@ -99,7 +97,12 @@ impl DeviceShape {
         let pages = match &call.page_table {
             Some(PageTable { entries, rows, page_size }) => {
                 let length = if call.index_offset.is_none() { known_size } else { 0 };
-                pages_per_segment((entries.region.len, *rows), *page_size, num_segments, length)?
+                let pages = pages_per_segment((entries.region.len, *rows), *page_size, num_segments, length)?;
+                // Whatever a row map names, a kernel reads a row.
+                if num_segments > 0 && max_k > 0 && max_size > 0 {
+                    long_enough(BufferName::PageTable, pages.into(), entries.region.len)?;
+                }
+                pages
             }
             None => 0,
         };
@@ -108,7 +111,11 @@ impl DeviceShape {
             None => 0,
         };
         let filled = call.fill.is_some();
-        let rows = |name, pitch| output_along(axis, num_segments, max_k, max_size, name, pitch, filled);
+        let rows = |name, pitch| match call.indexer.fills_to_pitch {
+            false => output_along(axis, num_segments, max_k, max_size, name, pitch, filled),
+            true if filled => whole_rows(num_segments, max_k, name, pitch),
+            true => Err(Error::FillMissing),
+        };
         let OutputRows { len, pitch, elements } = rows(ArgumentName::OutputPitch, call.output_pitch)?;
         let keys_out = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
@@ -122,11 +129,10 @@ impl DeviceShape {
             num_segments,
             max_size,
             max_k,
-            output_len: len,
+            output_len: len.max(keys_out.len),
             output_pitch: pitch,
             keys_pitch: keys_out.pitch,
             axis,
-            pages,
             mask_words,
             output_elements: elements,
             row_pitch,
@@ -147,7 +153,7 @@ fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -
         (None, PayloadRegions::Index { kind: ValueKind::IndexI32, .. }) => IndexRange::I32,
         (None, _) => IndexRange::I64,
     };
-    if call.eligible.mask.is_some() {
+    if call.eligible.mask.is_some() || call.eligible.skipped != 0 {
         // The mask may leave any key: it is enough if one has an index.
         return sums.holds(None, (*sums.range.start()).clamp(offset, offset + i128::from(max_size - 1)));
     }
@@ -157,13 +163,25 @@ fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -
 
 /// Checks the lengths of values and of outputs other than keys, and returns the number of values, or `usize::MAX` without values.
 ///
-/// Outputs of k-th keys need an element for each segment, the others `elements`. There must be a value for each of the `reached` elements of the
+/// Starts, row maps, counts and k-th keys need an element for each segment, the others `elements`. There must be a value for each of the `reached` elements of the
 /// key buffer.
 fn check_buffers(call: &DeviceCall, segments: u64, reached: u128, elements: u128) -> Result<usize, Error> {
     let KthRegions { keys, better, ties } = &call.kth;
-    for (buffer, out) in
-        [(BufferName::KthKeys, keys), (BufferName::BetterCounts, better), (BufferName::TieCounts, ties)]
-    {
+    let Indexer { starts, mask_rows, page_rows, raw_indices, item_counts, .. } = &call.indexer;
+    let [starts, mask_rows, page_rows] =
+        &[starts, mask_rows, page_rows].map(|each| each.map(|each| each.region));
+    if let Some(out) = raw_indices {
+        long_enough(BufferName::RawIndices, elements, out.len)?;
+    }
+    for (buffer, out) in [
+        (BufferName::Starts, starts),
+        (BufferName::PageTableRowMap, page_rows),
+        (BufferName::MaskRowMap, mask_rows),
+        (BufferName::KthKeys, keys),
+        (BufferName::BetterCounts, better),
+        (BufferName::TieCounts, ties),
+        (BufferName::ItemCounts, item_counts),
+    ] {
         if let Some(out) = out {
             long_enough(buffer, segments.into(), out.len)?;
         }

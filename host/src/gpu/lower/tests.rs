@@ -41,6 +41,7 @@ const CALL: DeviceCall = DeviceCall {
     output_pitch: None,
     keys_pitch: None,
     fill: None,
+    indexer: super::Indexer::NONE,
     workspace: None,
 };
 
@@ -181,10 +182,10 @@ fn begins_and_ends_are_one_per_segment() {
 #[test]
 fn offsets_of_indices_and_page_tables_reach_the_kernel() {
     let mapped = |call: &DeviceCall| {
-        lower(call, &DeviceShape::of(call)?, 0).map(|Lowered { params, mapped, .. }| {
-            // They are no numbers of which segments or rows are made, and the selecting kernel does not see them.
+        lower(call, &DeviceShape::of(call)?, 0).map(|Lowered { params, .. }| {
+            // They are no numbers of which segments or rows are made.
             assert!(params.flags.contains(Flags::CHECKED) && params.value_kind == ValueKind::IndexU32);
-            mapped
+            Some(params.options.map).filter(|map| *map != IndexMap::NONE)
         })
     };
     assert_eq!(mapped(&CALL), Ok(None));
@@ -200,7 +201,8 @@ fn offsets_of_indices_and_page_tables_reach_the_kernel() {
 
     let table = |len, page_size| Some(PageTable { entries: each(len), rows: TableRows::Divided, page_size });
     let paged = |len, page_size| DeviceCall { page_table: table(len, page_size), ..CALL };
-    let pages = abi::PageTable { address: 6 << 20, pages: 4, page_size: 2, scalar: ScalarType::I64, ..pages };
+    let rows = abi::TableRows { pitch: 4, count: 3, ..abi::TableRows::SHARED };
+    let pages = abi::PageTable { address: 6 << 20, rows, page_size: 2, scalar: ScalarType::I64, ..pages };
     assert_eq!(mapped(&paged(12, 2)), Ok(Some(IndexMap { offset: ScalarSource::immediate(0), pages })));
     // Five keys a segment take three pages of two, if nothing is added to their indices.
     too_short(&paged(6, 2), BufferName::PageTable, 9);
@@ -307,7 +309,8 @@ fn what_needs_further_kernels() {
     let kth = KthRegions { keys: some, better: None, ties: Some(region(5, 3)) };
     let call = DeviceCall { kth, ..CALL };
     let lowered = lower(&call, &DeviceShape::of(&call).unwrap(), 0).unwrap();
-    assert_eq!(lowered.kth, [4 << 20, 0, 5 << 20]);
+    let options = lowered.params.options;
+    assert_eq!([options.kth_keys, options.better_counts, options.tie_counts], [4 << 20, 0, 5 << 20]);
 
     let mask = Some((Integers { region: region(4, 3), scalar: ScalarType::U32 }, TableRows::Shared));
     assert!(EligibleKeys { nans: NanOrder::Last, ..EligibleKeys::ALL }.keeps_indices());
@@ -333,9 +336,10 @@ fn what_may_be_selected_reaches_the_kernel() {
         let eligible = EligibleKeys { mask, first: 1, last: 2, ..EligibleKeys::ALL };
         let call = DeviceCall { eligible, ..call };
         let lowered = lower(&call, &DeviceShape::of(&call).unwrap(), 0).unwrap();
+        let rows = abi::TableRows { pitch, count: pitch.max(1), ..abi::TableRows::SHARED };
         let expected =
-            abi::Eligibility { mask: address, words, pitch, first: 1, last: 2, ..abi::Eligibility::ALL };
-        assert_eq!(lowered.eligible, expected);
+            abi::Eligibility { mask: address, words, rows, first: 1, last: 2, ..abi::Eligibility::ALL };
+        assert_eq!(lowered.params.options.eligible, expected);
     }
 }
 

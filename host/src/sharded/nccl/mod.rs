@@ -81,16 +81,16 @@ impl NcclId {
 /// waits in the same way, for ten minutes if it has no time limit.
 #[derive(Debug)]
 pub struct Nccl {
-    /// Null once it is aborted.
-    communicator: AtomicPtr<c_void>,
+    /// Null once it is aborted. What changes lies in boxes, so that this type has no interior mutability of its own.
+    communicator: Box<AtomicPtr<c_void>>,
     nccl: &'static Functions,
     place: Place,
     gpu: Gpu,
     time_limit: Option<Duration>,
     /// Whether [`Communicator::leave`] was called.
-    has_left: AtomicBool,
+    has_left: Box<AtomicBool>,
     /// Whether a graph may hold a call.
-    is_captured: AtomicBool,
+    is_captured: Box<AtomicBool>,
     /// NCCL lets a communicator be used by any thread, but by one at a time.
     not_sync: PhantomData<*mut ()>,
 }
@@ -138,7 +138,7 @@ impl Nccl {
         };
         nccl.check("ncclCommInitRank", code)?;
         let (has_left, is_captured) = Default::default();
-        let (communicator, gpu) = (AtomicPtr::new(communicator), gpu.clone());
+        let (communicator, gpu) = (Box::new(AtomicPtr::new(communicator)), gpu.clone());
         let new =
             Self { communicator, nccl, place, gpu, time_limit, has_left, is_captured, not_sync: PhantomData };
         new.poll("ncclCommInitRank", time_limit, || Ok(true))?;

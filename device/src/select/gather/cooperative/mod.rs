@@ -16,6 +16,7 @@ use super::find::sampled::find;
 use super::prologue::{Member, segment_or_return};
 use crate::arch::{Scalar, opaque};
 use crate::group::{Grid, Group};
+use crate::output::list::write_of_block;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
@@ -42,7 +43,7 @@ const SHORT: u32 = 16;
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
-    unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members).select() };
+    unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members).run() };
 }
 
 /// [`run`] for groups of one block, without the code for larger ones.
@@ -53,7 +54,7 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &Kerne
 #[inline(always)]
 pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
-    unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1).select() };
+    unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1).run() };
 }
 
 /// A block of the kernel: its parameters and its place in its group.
@@ -104,25 +105,39 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         (unsafe { Items::carve(memory.candidates, memory.indices, capacity) }, capacity)
     }
 
-    /// Selects from the group's segment.
+    /// Selects from the group's segment, and writes its row.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, once.
     #[inline(always)]
-    unsafe fn select(&mut self) {
+    unsafe fn run(&mut self) {
+        // SAFETY: the caller's promise, here and below.
+        if unsafe { self.select() } {
+            // SAFETY: as above; the branch is the same in the whole block.
+            unsafe { write_of_block::<K, THREADS>(self.params, self.group) };
+        }
+    }
+
+    /// Selects from the group's segment. If the kernel has options, one block lists all items: returns whether it is this one.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, once.
+    #[inline(always)]
+    unsafe fn select(&mut self) -> bool {
         let member = Member { number: self.group, rank: self.grid.rank(), size: self.grid.size() };
         // SAFETY: the promise made with the parameters.
-        let segment = unsafe { segment_or_return!(member, self.params, true) };
+        let segment = unsafe { segment_or_return!(member, self.params, true, member.rank == 0) };
         if segment.len() <= const { SHORT * THREADS } {
             // One block alone takes less time than a barrier between several.
             if self.grid.rank() > 0 {
-                return;
+                return false;
             }
             self.grid = self.grid.alone();
         }
         // SAFETY: the caller's promise; a block that is alone is a group.
-        unsafe { self.select_together(&segment, segment.selected()) };
+        unsafe { self.select_together(&segment, segment.selected()) }
     }
 
     /// Selects the `k` best keys of a segment, at least one.
@@ -131,7 +146,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     ///
     /// All threads of the group call it together.
     #[inline(always)]
-    unsafe fn select_together(&mut self, segment: &Segment<'_, K>, k: u32) {
+    unsafe fn select_together(&mut self, segment: &Segment<'_, K>, k: u32) -> bool {
         let call = self.params;
         let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, segment.len()));
         let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
@@ -141,7 +156,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         let own =
             unsafe { find(&self.grid.block, &keys, (sampled.cutoff, preference), self.candidates()) }.count;
         // SAFETY: as above.
-        let Some(gathered) = (unsafe { self.gather(own, k, sampled) }) else { return };
+        let Some(gathered) = (unsafe { self.gather(own, k, sampled) }) else { return false };
         let Gathered { mut group, candidates, mut search } = gathered;
         let (memory, listed) = self.memory();
         if let Some(candidates) = &candidates
@@ -152,13 +167,13 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
             let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
             // SAFETY: the caller's promise; each thread reads the candidates that it has written.
             let outcome = unsafe { select.write_best(segment, key_order, candidates, Coverage::Best) };
-            let Outcome::Declined { least, greatest } = outcome else { return };
+            let Outcome::Declined { least, greatest } = outcome else { return true };
             search = Search { least, greatest, has_better: false, ..search };
         }
         let source = Remaining { candidates, keys: &keys };
         // SAFETY: the caller's promise, here and below.
         let cutoff = unsafe { refine(&mut group, &source, preference, search) };
         // SAFETY: as above.
-        unsafe { self.write(segment, &mut group, &source, (cutoff, preference)) };
+        unsafe { self.write(segment, &mut group, &source, (cutoff, preference)) }
     }
 }

@@ -3,6 +3,7 @@
 use super::Worker;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
 use crate::group::{Counter, Grid, Group};
+use crate::primitives::options::has_options;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::radix_sort::Records;
 use crate::primitives::segment::Segment;
@@ -132,7 +133,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         })
     }
 
-    /// Writes the items within the cutoff to the segment's output row.
+    /// Writes the items within the cutoff to the segment's output row. Returns whether this block has written all.
     ///
     /// # Safety
     ///
@@ -144,7 +145,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         group: &mut Grid<THREADS, BUCKETS>,
         source: &Remaining<'_, '_, K, Candidates<K::Ordered, THREADS>, THREADS>,
         cutoff: (Cutoff<K::Ordered>, Preference),
-    ) {
+    ) -> bool {
         let key_order = source.keys.key_order;
         let ((memory, listed), capacity) = (self.memory(), self.params.launch.candidates);
         let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
@@ -152,8 +153,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         // SAFETY: the launch provides the memory for so many items.
         let sort = unsafe { SortBuffer::<K::Ordered, THREADS, ITEMS>::carve(memory.order, sorted) };
         let (is_sorted, is_alone, selected) = (sorted > 0, group.size() == 1, segment.selected());
+        let is_buffered = !is_alone && (is_sorted || has_options(self.params));
         let store = |place, ordered, index| {
-            if is_alone || !is_sorted {
+            if !is_buffered {
                 sort.set_or_write(segment, key_order, (place, ordered, index));
             } else if place < capacity {
                 buffer.set(place, ordered, index);
@@ -162,20 +164,22 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         let scratch = group.block.late_scratch();
         // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
         unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, store) };
-        if !is_sorted {
-            return;
-        }
-        let count = selected.min(sort.capacity);
-        if !is_alone {
+        if is_buffered {
             // SAFETY: as above.
             if !unsafe { group.sync() } {
-                return;
+                return false;
             }
-            buffer.copy_to(sort.items, count.min(capacity), THREADS);
+            for at in strided(thread::index(), selected.min(capacity), THREADS) {
+                let (ordered, index) = buffer.get(at);
+                sort.set_or_write(segment, key_order, (at, ordered, index));
+            }
         }
-        // SAFETY: as above.
-        unsafe { block::sync() };
-        // SAFETY: as above.
-        unsafe { sort.write_sorted(segment, key_order, count) };
+        if is_sorted {
+            // SAFETY: as above.
+            unsafe { block::sync() };
+            // SAFETY: as above.
+            unsafe { sort.write_sorted(segment, key_order, selected.min(sort.capacity)) };
+        }
+        is_alone || is_buffered
     }
 }

@@ -6,8 +6,10 @@ use crate::arch::{begin_stage, cluster, fence, opaque, thread};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::strided;
+use crate::select::gather::finish::Missing;
 use crate::select::gather::prologue::Member;
 use crate::source::Source;
+use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::params::LaunchParams;
 use cluster_topk_abi::policy::ClusterLists;
@@ -90,6 +92,55 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
         for (nth, word) in header.words().iter().enumerate() {
             headers.store(rank * HEADER_WORDS + nth as u32, *word);
         }
+    }
+
+    /// Writes the headers of `count` candidates that lie in the lists one after another, and include the k best. All threads of one block.
+    #[inline(always)]
+    pub(in super::super) fn seal_as_one(&self, count: u32) {
+        let rank = thread::index();
+        if rank < self.member.size {
+            let count = count.saturating_sub(rank * self.room()).min(self.room());
+            self.set_header(rank, Header { last: Cutoff::ALL, count });
+        }
+    }
+
+    /// Prepares for the [`verdict`](Self::verdict), which goes where the leader has the headers. The block's first thread, before [`Deliver::seal`].
+    #[inline(always)]
+    pub(in super::super) fn expect_nothing(&self) {
+        self.headers().store(1, 0);
+    }
+
+    /// Tells the other blocks what the leader has found `missing`. If that is nothing, it just passes the barrier, or exits.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the leader call it together, after [`sync`](Self::sync). No block has exited.
+    #[inline(always)]
+    pub(in super::super) unsafe fn report(&self, Missing { least, bound }: Missing<W>) {
+        if (1..self.member.size).contains(&thread::index()) {
+            // SAFETY: the caller's promise, here and below.
+            let words = unsafe { self.headers().at(thread::index()) };
+            let [ordered, rest] = Header { last: bound, count: 1 }.words();
+            words.store(0, ordered);
+            words.store(1, rest);
+            words.store(2, least.widen());
+        }
+        // SAFETY: as above.
+        unsafe { cluster::sync() };
+    }
+
+    /// Waits for what the leader may [`report`](Self::report).
+    ///
+    /// # Safety
+    ///
+    /// All threads of the other blocks call it together, after [`sync`](Self::sync).
+    #[inline(always)]
+    pub(in super::super) unsafe fn verdict(&self) -> Option<Missing<W>> {
+        // SAFETY: the caller's promise.
+        unsafe { self.sync() };
+        let words = self.headers();
+        (words.load(1) != 0)
+            .then(|| Missing { least: W::truncate(words.load(2)), bound: self.header(0).last })
     }
 
     /// The header of block `rank`. Any thread of the leader.

@@ -12,7 +12,7 @@ use cluster_topk_abi::policy::GridTileWorkspace;
 pub(in super::super) struct Lists<W> {
     headers: Global<u64>,
     candidates: Records<W>,
-    room: u32,
+    pub(in super::super) room: u32,
     rank: u32,
 }
 

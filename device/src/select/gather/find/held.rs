@@ -3,6 +3,8 @@
 
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, thread};
+use crate::group::Block;
+use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
@@ -11,11 +13,17 @@ use crate::primitives::ties::Preference;
 use crate::select::block::tile::{Partitioned, Tile, list_items};
 use crate::select::gather::deliver::{Deliver, Header};
 use crate::select::warp::candidates::Staged;
+use crate::source::Source;
 use crate::stages::cutoff::Cutoff;
+use crate::stages::refine::{Search, refine};
+use crate::stages::scatter::scatter;
 use cluster_topk_abi::policy::{BlockMemory, SegmentLines};
 
 /// The most candidates that have room in place of the histogram, each as a 16-bit number.
 const LISTED: u32 = 2 * BlockMemory::BUCKETS;
+
+/// Those of them that a thread takes if they are too many to send.
+const HELD: usize = 4;
 
 /// Loads the keys of the block's lines, and writes the `k` best of them to its list, perhaps with some more. Returns the header.
 ///
@@ -33,7 +41,8 @@ pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: us
     begin_stage!("load");
     let key_order = KeyOrder::of(segment.params);
     let tile = &Tile::<_, ITEMS, GROUPS, THREADS, true> {
-        held: segment.ordered_keys_of_lines::<ITEMS, THREADS>(lines, key_order),
+        // SAFETY: the caller's promise.
+        held: unsafe { segment.ordered_keys_of_lines::<ITEMS, THREADS>(lines, key_order) },
         len: lines.keys,
         left: lines.keys.saturating_sub(thread::index()),
     };
@@ -58,19 +67,31 @@ pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: us
         unsafe { own.wait() };
         if let Some(staged) = &staged {
             // SAFETY: in place of the histogram, whose last use a barrier has followed.
-            let list = unsafe { Shared::<u16>::carve(memory.histogram, own.room().min(LISTED)) };
+            let list = unsafe {
+                Shared::<u16>::carve(memory.histogram, LISTED.min(const { HELD as u32 * THREADS }))
+            };
             list_staged(staged, count, list);
             // SAFETY: as above.
             unsafe { block::sync() };
             out.count = count.load(0);
-            if out.count <= list.len() {
-                // SAFETY: as above. Item `i` of thread `t` is key `THREADS × i + t`, and has this place.
-                let columns = unsafe { Shared::<K::Ordered>::carve(memory.selected, memory.rows * THREADS) };
-                for at in strided(thread::index(), out.count, THREADS) {
-                    let key = u32::from(list.load(at));
-                    own.write(at, (columns.load(key), lines.index(key)));
-                }
+            // SAFETY: as above. Item `i` of thread `t` is key `THREADS × i + t`, and has this place.
+            let columns = unsafe { Shared::<K::Ordered>::carve(memory.selected, memory.rows * THREADS) };
+            let listed = |at| {
+                let key = u32::from(list.load(at));
+                (columns.load(key), lines.index(key))
+            };
+            if out.count <= own.room().min(list.len()) {
+                strided(thread::index(), out.count, THREADS).for_each(|at| own.write(at, listed(at)));
                 return out;
+            }
+            if out.count <= list.len() {
+                let dealt = Dealt::<_, THREADS>::of(out.count, listed);
+                let KeyInterval { least, greatest, .. } = bound.interval;
+                let search = Search { k, least, greatest, slack: own.room() - k, has_better: false };
+                // SAFETY: as above.
+                return unsafe {
+                    dealt.send(memory, (search, Preference::of(segment.flags(), segment.len())), own)
+                };
             }
         }
         // SAFETY: as above.
@@ -110,5 +131,65 @@ fn list_staged<W: OrderedKey, const ITEMS: usize, const THREADS: u32>(
     let own = staged.items.count();
     if own > 0 {
         list_items::<THREADS>(staged.items, count.fetch_add(0, own), list);
+    }
+}
+
+/// The keys within a bound, dealt out evenly. If the best keys have a period, few threads hold them all, and their delegates give a loose bound.
+struct Dealt<W, const THREADS: u32> {
+    items: [(W, u32); HELD],
+    count: u32,
+}
+
+impl<W: OrderedKey, const THREADS: u32> Dealt<W, THREADS> {
+    /// This thread's part of `count` items, at least one.
+    #[inline(always)]
+    fn of(count: u32, item: impl Fn(u32) -> (W, u32)) -> Self {
+        Self {
+            items: core::array::from_fn(|nth| item((nth as u32 * THREADS + thread::index()).min(count - 1))),
+            count,
+        }
+    }
+
+    /// Writes the best items to the block's list, as many as `search` says. Returns the header.
+    ///
+    /// # Safety
+    ///
+    /// As for [`find`]. Nobody else uses the histogram and the scratch of `memory` once all threads are here.
+    #[inline(always)]
+    unsafe fn send(
+        &self,
+        memory: BlockMemory,
+        (search, preference): (Search<W>, Preference),
+        own: &impl Deliver<W>,
+    ) -> Header<W> {
+        // SAFETY: the caller's promise, here and below.
+        let mut block =
+            unsafe { Block::<THREADS, { BlockMemory::BUCKETS }>::at(memory.scratch, memory.histogram) };
+        // SAFETY: as above.
+        unsafe { block::sync() };
+        // SAFETY: as above.
+        let last = unsafe { refine(&mut block, self, preference, search) };
+        // SAFETY: as above. Some threads may still read the scratch.
+        unsafe { block::sync() };
+        let (scratch, write) = (block.late_scratch(), |at, ordered, index| own.write(at, (ordered, index)));
+        // SAFETY: as above; the items are in registers, so no more are within the cutoff than were counted.
+        let count =
+            unsafe { scatter::<_, _, _, THREADS>(&mut block, self, scratch, (last, preference), write) };
+        // Only the first threads are expected to have written.
+        // SAFETY: as above.
+        unsafe { block::sync() };
+        Header { last, count }
+    }
+}
+
+impl<W: OrderedKey, const THREADS: u32> Source<W> for Dealt<W, THREADS> {
+    #[inline(always)]
+    fn each(&self, mut each: impl FnMut(W, u32)) {
+        for (nth, (ordered, index)) in self.items.iter().enumerate() {
+            if nth as u32 * THREADS + thread::index() >= self.count {
+                break;
+            }
+            each(*ordered, *index);
+        }
     }
 }

@@ -1,0 +1,116 @@
+//! What a call asks beyond plain selection.
+
+use super::{Eligibility, IndexMap, ScalarSource};
+use crate::key_order::{Direction, KeyMasks, KeyType, NanOrder};
+
+/// The options of a call. Plain selecting kernels do not read them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct Options {
+    /// Which keys may be selected.
+    pub eligible: Eligibility,
+    /// How they compare.
+    pub rewrite: Rewrite,
+    /// What becomes of the indices.
+    pub map: IndexMap,
+    /// Device address of the indices before that, laid out as the others; 0 if they are not asked for, here and below.
+    pub raw_indices: u64,
+    /// Device address of a `u32` for each segment: the number of its items.
+    pub item_counts: u64,
+    /// Device address of the k-th key of each segment: the worst of those that were selected by their value.
+    pub kth_keys: u64,
+    /// Device address of a `u32` for each segment: the number of keys that are better than the k-th.
+    pub better_counts: u64,
+    /// Likewise of the keys that tie with the k-th, which is one of them. No selecting kernel writes these.
+    pub tie_counts: u64,
+    /// Rows are filled up to this many items, if that is more than their k.
+    pub filled_len: u64,
+}
+
+impl Options {
+    /// None.
+    pub const NONE: Self = Self {
+        eligible: Eligibility::ALL,
+        rewrite: Rewrite::NONE,
+        map: IndexMap::NONE,
+        raw_indices: 0,
+        item_counts: 0,
+        kth_keys: 0,
+        better_counts: 0,
+        tie_counts: 0,
+        filled_len: 0,
+    };
+}
+
+/// The rows of a mask or of a page table, and which of them each segment has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct TableRows {
+    /// The row of each segment. If it is an immediate, segment `s` has row `s`.
+    pub map: ScalarSource,
+    /// Elements from a row to the next.
+    pub pitch: u64,
+    /// The number of rows. A greater row counts as the last.
+    pub count: u64,
+}
+
+impl TableRows {
+    /// One row for all segments.
+    pub const SHARED: Self = Self { map: ScalarSource::immediate(0), pitch: 0, count: 1 };
+}
+
+/// A map from floats to unsigned integers of their width, of which the least is the best. It moves NaNs to where the call wants them. Since the two zeros
+/// share a value, the greatest is left over for keys that are absent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct Rewrite {
+    /// The order-preserving map of the key type, and the mask of the direction.
+    masks: KeyMasks<u64>,
+    direction: u64,
+    /// What is added then, modulo the width; it is 0 if NaNs stay where they are.
+    shift: u64,
+    /// The lower of the two zeros after that.
+    zero: u64,
+    /// The bits of the key that is absent, −∞; 0 if none is.
+    pub skipped: u64,
+}
+
+impl Rewrite {
+    /// Keys stay as they are.
+    pub const NONE: Self = Self { masks: KeyType::U64.masks(), direction: 0, shift: 0, zero: 0, skipped: 0 };
+
+    /// The map of a call.
+    #[must_use]
+    pub const fn of(key_type: KeyType, direction: Direction, nans: NanOrder, skipped: u64) -> Self {
+        let (ones, shift) = (key_type.width().mask(), nans.shift(key_type, direction));
+        let shift = if matches!(direction, Direction::Largest) { shift.wrapping_neg() } else { shift } & ones;
+        Self {
+            masks: key_type.masks(),
+            direction: direction.mask(),
+            shift,
+            zero: (ones / 2).wrapping_add(shift) & ones,
+            skipped,
+        }
+    }
+
+    /// Whether keys stay as they are.
+    #[must_use]
+    #[inline(always)]
+    pub const fn is_none(&self) -> bool {
+        self.shift | self.skipped == 0
+    }
+
+    /// The integer of a float.
+    #[must_use]
+    #[inline(always)]
+    pub fn apply<K: crate::key_order::KeyBits>(&self, key: K) -> K {
+        let cut = |value: u64| K::from_u64(value).to_u64();
+        let (bits, masks) = (key.to_u64(), &self.masks);
+        let flipped = bits
+            ^ (if bits >> (K::WIDTH.bits() - 1) != 0 { masks.m1 } else { 0 } | masks.m2)
+            ^ self.direction;
+        let moved = cut(flipped.wrapping_add(self.shift));
+        let is_skipped = self.skipped != 0 && bits == cut(self.skipped);
+        if is_skipped { K::ONES } else { K::from_u64(moved.wrapping_sub((moved > cut(self.zero)).into())) }
+    }
+}

@@ -1,0 +1,119 @@
+//! Writes a whole output row, with all that the options of a call add to it.
+
+use super::index_map::SegmentMap;
+use crate::arch::global::Global;
+use crate::primitives::ordered_key::Key;
+use crate::primitives::segment::Segment;
+use crate::primitives::strided;
+use cluster_topk_abi::params::{Flags, ValueKind};
+
+/// Where the items of a row lie in the outputs.
+#[derive(Clone, Copy, Debug)]
+pub struct Row {
+    /// The element of the first.
+    pub first: u64,
+    /// Elements from one to the next.
+    pub step: u64,
+}
+
+impl<K: Key> Segment<'_, K> {
+    /// Writes the row of a whole segment: the part of thread `own` of `threads`, `N` items at a time. `count` items were selected by their keys, and
+    /// `index_of` gives their indices. The keys that are always selected come first, unless items are written by index.
+    #[inline(always)]
+    pub fn write_row<const N: usize>(
+        &self,
+        row: Row,
+        (own, threads): (u32, u32),
+        count: u32,
+        index_of: impl Fn(u32) -> u32,
+    ) {
+        let (params, options) = (self.params, &self.params.options);
+        let (first, last) = options.eligible.ends(self.len());
+        let first = first.min(self.row_len);
+        let last = last.min(self.row_len - first);
+        let (end, to) = (first + last + count, |at: u64| row.first.wrapping_add(at.wrapping_mul(row.step)));
+        let before = if params.flags.contains(Flags::BY_INDEX) { first } else { first + last };
+        let index_at = |at: u32| match at.wrapping_sub(before) {
+            // Whatever a list holds, no access leaves the segment.
+            nth if nth < count => index_of(nth).min(self.len().wrapping_sub(1)),
+            _ if at < first => at,
+            _ => self.len() - (if at < before { before } else { end } - at),
+        };
+        if own < end {
+            let map = SegmentMap::of(&options.map, self.number);
+            for next in strided(own, end, threads.saturating_mul(N as u32)) {
+                // Beyond the end the last item is loaded again: without a branch all loads are in flight together.
+                let offsets: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads);
+                let indices = offsets.map(|at| index_at(at.min(end - 1)));
+                let each = |act: &dyn Fn(u64, usize)| {
+                    (0..N).filter(|&nth| offsets[nth] < end).for_each(|nth| act(to(offsets[nth].into()), nth))
+                };
+                let writes_keys = params.flags.contains(Flags::WRITE_KEYS);
+                let keys = if writes_keys {
+                    indices.map(|index| self.keys.load(self.range.element(index)))
+                } else {
+                    [K::ZERO; N]
+                };
+                let mapped = map.of_each(indices);
+                if writes_keys {
+                    each(&|to, nth| self.keys_out().store(to, keys[nth]));
+                }
+                if options.raw_indices != 0 {
+                    each(&|to, nth| self.set_index(options.raw_indices, to, indices[nth].into()));
+                }
+                if !matches!(params.value_kind, ValueKind::None | ValueKind::Payload) {
+                    each(&|to, nth| self.set_index(params.values_out, to, mapped[nth]));
+                }
+            }
+            if params.value_kind == ValueKind::Payload {
+                strided(own, end, threads)
+                    .for_each(|at| self.copy_payload(to(at.into()), self.range.element(index_at(at))));
+            }
+        }
+        if params.flags.contains(Flags::FILL) {
+            let mut at = u64::from(end) + u64::from(own);
+            while at < options.filled_len.max(self.row_len.into()) {
+                self.fill_element(to(at));
+                if options.raw_indices != 0 {
+                    self.set_index(options.raw_indices, to(at), params.fill_index);
+                }
+                at += u64::from(threads);
+            }
+        }
+        if own == 0 {
+            self.set_count(options.item_counts, end);
+        }
+    }
+
+    /// Writes element `at` of the output of indices at `address`, cut to the call's type.
+    #[inline(always)]
+    pub fn set_index(&self, address: u64, at: u64, index: i64) {
+        if self.params.value_kind == ValueKind::IndexI64 {
+            // SAFETY: the host checked that every row lies within the buffer, here and below.
+            unsafe { Global::<u64>::new(address, u64::MAX) }.store(at, index as u64);
+        } else {
+            // SAFETY: as above.
+            unsafe { Global::<u32>::new(address, u64::MAX) }.store(at, index as u32);
+        }
+    }
+
+    /// Writes the segment's element of the counts at `address`, unless that is 0.
+    #[inline(always)]
+    pub fn set_count(&self, address: u64, count: u32) {
+        if address != 0 {
+            // SAFETY: the host checked that the output holds a number for each segment.
+            unsafe { Global::new(address, self.num_segments().into()) }.store(self.number, count);
+        }
+    }
+
+    /// Writes key `index` as the k-th, if the call asks for that.
+    #[inline(always)]
+    pub fn set_kth_key(&self, index: u32) {
+        if self.params.options.kth_keys != 0 {
+            let key = self.keys.load(self.range.element(index.min(self.len().wrapping_sub(1))));
+            // SAFETY: the host checked that the output holds a key for each segment.
+            unsafe { Global::new(self.params.options.kth_keys, self.num_segments().into()) }
+                .store(self.number, key);
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! What the options of a call do to the keys of a segment, as a selecting kernel sees them.
+//!
+//! Such a kernel is the plain one, compiled again. It selects from the *window* between the keys that are always selected. It loads a key that is
+//! absent as the worst there can be, and leaves its items in a [list](crate::output::list), which drops those.
+
+use super::ordered_key::{Key, KeyOrder};
+use super::segment::{Segment, read};
+use crate::arch::global::Global;
+use crate::arch::thread::{self, WARP};
+use crate::arch::{Vec16, warp};
+use cluster_topk_abi::params::{Flags, KernelParams, ScalarForm, TableRows};
+
+/// Whether the selecting kernel serves the options. On a GPU that is a constant, so that plain kernels have none of this code.
+#[inline(always)]
+pub fn has_options(params: &KernelParams) -> bool {
+    if cfg!(target_arch = "nvptx64") {
+        cfg!(feature = "options")
+    } else {
+        params.flags.contains(Flags::OPTIONS)
+    }
+}
+
+/// The first element of the row that segment `number` has in a table, and whether the map names a negative row. Any thread.
+#[inline(always)]
+pub fn table_row(rows: &TableRows, number: u64) -> (u64, bool) {
+    let row = if rows.map.form == ScalarForm::Immediate { number as i64 } else { read(&rows.map, number) };
+    ((row.max(0) as u64).min(rows.count.saturating_sub(1)).wrapping_mul(rows.pitch), row < 0)
+}
+
+/// The mask of a segment.
+#[derive(Clone, Copy, Debug)]
+pub struct Mask {
+    /// Whether it has one. Keys beyond its words are absent then.
+    pub is_there: bool,
+    /// Its words.
+    pub words: Global<u32>,
+    /// The bit of the window's first key.
+    first: u32,
+}
+
+impl Mask {
+    /// That of a segment without one.
+    #[inline(always)]
+    pub(super) fn none() -> Self {
+        // SAFETY: there are no elements.
+        Self { is_there: false, words: unsafe { Global::new(0, 0) }, first: 0 }
+    }
+
+    /// That of segment `number`. Any thread.
+    ///
+    /// # Safety
+    ///
+    /// The parameters describe live device memory.
+    #[inline(always)]
+    pub unsafe fn of(params: &KernelParams, number: u64) -> Self {
+        let eligible = &params.options.eligible;
+        if eligible.mask == 0 {
+            return Self::none();
+        }
+        let (first, is_negative) = table_row(&eligible.rows, number);
+        // SAFETY: the host checked that the buffer holds so many words in each row.
+        let words =
+            unsafe { Global::new(eligible.mask.wrapping_add(first.wrapping_mul(4)), eligible.words.into()) };
+        Self { is_there: !is_negative, words, first: 0 }
+    }
+
+    /// The bits of the `count` keys from `index` on, 1 to 32 of the window, and any others above them.
+    #[inline(always)]
+    pub fn bits(&self, index: u32, count: u32) -> u32 {
+        let first = self.first + index;
+        let [low, high] = [first, first + count - 1].map(|bit| self.words.load((bit / 32).into()));
+        ((u64::from(high) << 32 | u64::from(low)) >> (first % 32)) as u32
+    }
+}
+
+impl<K: Key> Segment<'_, K> {
+    /// The window of a whole segment, with the items that are left to select from it.
+    ///
+    /// # Safety
+    ///
+    /// The parameters describe live device memory.
+    #[inline(always)]
+    pub(crate) unsafe fn window(mut self) -> Self {
+        let (first, last) = self.params.options.eligible.ends(self.len());
+        // SAFETY: the caller's promise.
+        self.mask = Mask { first, ..unsafe { Mask::of(self.params, self.number) } };
+        let covered =
+            if self.mask.is_there { self.params.options.eligible.words.saturating_mul(32) } else { u32::MAX };
+        self.range.first = self.range.element(first);
+        self.range.len = (self.len() - last).min(covered).saturating_sub(first);
+        self.row_len = self.row_len.saturating_sub(first + last);
+        self
+    }
+
+    /// Whether keys are [rewritten](cluster_topk_abi::params::Rewrite).
+    #[inline(always)]
+    pub fn rewrites(&self) -> bool {
+        has_options(self.params) && !self.params.options.rewrite.is_none()
+    }
+
+    /// Whether the kernel sees any key as another.
+    #[inline(always)]
+    pub fn changes_keys(&self) -> bool {
+        self.mask.is_there || self.rewrites()
+    }
+
+    /// The keys as the kernel sees them. Key `nth` is absent unless `is_there` says otherwise.
+    #[inline(always)]
+    fn seen_each<const N: usize>(&self, keys: &mut [K; N], is_there: impl Fn(usize) -> bool) {
+        if self.rewrites() {
+            keys.iter_mut().for_each(|key| *key = self.params.options.rewrite.apply(*key));
+        }
+        let worst = KeyOrder::of(self.params).worst();
+        for (nth, key) in keys.iter_mut().enumerate() {
+            *key = if is_there(nth) { *key } else { worst };
+        }
+    }
+
+    /// Key `index` as the kernel sees it. Any thread.
+    #[inline(always)]
+    pub fn seen(&self, key: K, index: u32) -> K {
+        let mut keys = [key];
+        if self.changes_keys() {
+            self.seen_each(&mut keys, |_| !self.mask.is_there || self.mask.bits(index, 1) & 1 != 0);
+        }
+        keys[0]
+    }
+
+    /// Vectors as the kernel sees them, each with the index of its first key. Any thread.
+    #[inline(always)]
+    pub fn seen_vectors<const N: usize>(&self, vectors: [Vec16; N], indices: [u32; N]) -> [Vec16; N] {
+        let mut vectors = vectors;
+        if self.rewrites() {
+            vectors = vectors
+                .map(|vector| Vec16::gather(|lane| self.params.options.rewrite.apply(vector.get::<K>(lane))));
+        }
+        if self.mask.is_there {
+            let (bits, worst) = (
+                indices.map(|index| self.mask.bits(index, K::PER_VEC16 as u32)),
+                KeyOrder::<K>::of(self.params).worst(),
+            );
+            for (vector, bits) in vectors.iter_mut().zip(&bits) {
+                *vector = Vec16::gather(|lane| if bits >> lane & 1 != 0 { vector.get(lane) } else { worst });
+            }
+        }
+        vectors
+    }
+
+    /// Loads keys by `load`, and returns them as the kernel sees them. Item `i` of `line` lanes from lane `l` on are adjacent keys, the first of
+    /// which is `first(i, l)`. Those beyond the end are the worst key, before and after.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together with the same numbers.
+    #[inline(always)]
+    pub unsafe fn seen_lines<const ITEMS: usize>(
+        &self,
+        (first, line): (impl Fn(u32, u32) -> u32, u32),
+        load: impl FnOnce() -> [K; ITEMS],
+    ) -> [K; ITEMS] {
+        // A lane loads the bits of an item of all lanes, or of two, which takes fewer loads and registers than a word for each key.
+        let of_line = |item: u32| {
+            (0..WARP / line).map(|nth| nth * line).fold(0, |all, lane| {
+                let index = first(item, lane);
+                let count = if item < ITEMS as u32 { self.left(index).min(line) } else { 0 };
+                let bits =
+                    if self.mask.is_there && count > 0 { self.mask.bits(index, count) } else { u32::MAX };
+                all | (bits & u32::MAX.checked_shr(WARP - count).unwrap_or(0)) << lane
+            })
+        };
+        let mut lines = [0; 2];
+        if self.changes_keys() {
+            lines = [of_line(thread::lane()), if ITEMS > 32 { of_line(WARP + thread::lane()) } else { 0 }];
+        }
+        let mut keys = load();
+        if self.changes_keys() {
+            // SAFETY: the caller's promise; the branch is the same for the whole segment.
+            let bits =
+                |item: usize| unsafe { warp::shuffle(warp::ALL, lines[item / 32], item as u32 % WARP) };
+            self.seen_each(&mut keys, |item| bits(item) & 1u32.wrapping_shl(thread::lane()) != 0);
+        }
+        keys
+    }
+}

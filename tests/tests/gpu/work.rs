@@ -1,0 +1,273 @@
+//! What calls cost, as the emulated driver counts it: launches, workspace, bytes read and instructions.
+
+use super::harness::Tests;
+use cluster_topk::args::Argument;
+use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, CudaStream, DevicePtr};
+use cluster_topk::prelude::*;
+use cluster_topk::requirement::{Contract, OutputOrdering};
+use cluster_topk::{Gpu, Mask, NanOrder, PageTable};
+use cluster_topk_abi::policy::SegmentLines;
+use cluster_topk_tests::generators::rng;
+use rand::RngExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{env, fs};
+
+pub(crate) fn add(tests: &mut Tests) {
+    macro_rules! add {
+        ($test:ident, $multiprocessors:literal) => {
+            let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/work/", stringify!($test));
+            let settings = [("EMULATED_PROFILE", folder), ("EMULATED_MULTIPROCESSORS", $multiprocessors)];
+            tests.add_on_emulated(concat!("work::", stringify!($test)), &settings, $test);
+        };
+    }
+    add!(options_cost_no_launch, "2");
+    add!(options_cost_no_launch_of_a_group, "132");
+    add!(short_rows_in_wide_buffers, "132");
+    add!(ragged_segments_by_their_mean, "2");
+    add!(no_keys_are_slow, "132");
+    add!(second_attempts, "132");
+}
+
+/// A call for the `k` largest keys of each row, and their indices.
+#[derive(Clone, Copy, Debug)]
+struct Call<'a> {
+    rows: usize,
+    pitch: usize,
+    k: usize,
+    /// The length of all rows, if only the device knows it.
+    length: Option<usize>,
+    options: &'a [&'a str],
+}
+
+#[derive(Debug, Default)]
+struct Work {
+    /// The kernels, and `memset` for a fill.
+    steps: Vec<String>,
+    is_cooperative: bool,
+    workspace: usize,
+    /// Bytes of keys.
+    read: usize,
+    /// The instructions of the busiest block.
+    busiest: f64,
+}
+
+const OPTIONS: [&str; 13] = [
+    "mask", "first", "last", "nans", "kth", "better", "offsets", "pages", "fill", "by index", "raw",
+    "counts", "skip",
+];
+
+fn stream() -> Arc<CudaStream> {
+    CudaContext::new(0).unwrap().new_stream().unwrap()
+}
+
+/// The work of what `run` enqueues.
+fn counted(stream: &Arc<CudaStream>, keys: &CudaSlice<f32>, run: impl FnOnce()) -> Work {
+    let folder = PathBuf::from(env::var_os("EMULATED_PROFILE").unwrap());
+    stream.synchronize().unwrap();
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join("work.csv"), "").unwrap();
+    run();
+    stream.synchronize().unwrap();
+    let (mut work, of_keys) = (Work::default(), format!("{}:", keys.device_ptr(stream).0));
+    for line in fs::read_to_string(folder.join("work.csv")).unwrap().lines() {
+        let fields: Vec<&str> = line.split(',').collect();
+        work.steps.push(fields[0].into());
+        if let [_, cooperative, _, busiest, read @ ..] = &fields[..] {
+            work.is_cooperative |= *cooperative == "true";
+            work.busiest = work.busiest.max(busiest.parse().unwrap());
+            work.read += read
+                .iter()
+                .filter_map(|read| read.strip_prefix(&of_keys)?.parse::<usize>().ok())
+                .sum::<usize>();
+        }
+    }
+    work
+}
+
+impl Call<'_> {
+    const fn plain(rows: usize, pitch: usize, k: usize) -> Self {
+        Self { rows, pitch, k, length: None, options: &[] }
+    }
+
+    /// Runs it on the keys that `key` gives for each index and a standard normal number. Without options it checks the result.
+    fn work(self, stream: &Arc<CudaStream>, mut key: impl FnMut(usize, f32) -> f32) -> Work {
+        let Self { rows, pitch, k, length, options } = self;
+        let (rng, len) = (&mut rng(3), length.unwrap_or(pitch));
+        let mut normal = || (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0;
+        let mut host = vec![0.0; rows * pitch];
+        host.chunks_mut(pitch).for_each(|row| (0..len).for_each(|index| row[index] = key(index, normal())));
+        let (keys, lengths) =
+            (stream.clone_htod(&host).unwrap(), stream.clone_htod(&vec![len as i32; rows]).unwrap());
+        let (words, pages) = (pitch.div_ceil(32), pitch.div_ceil(64) + 1);
+        let [mask, table] =
+            [words, pages].map(|pitch| stream.clone_htod(&vec![0x5a5a_1234u32; rows * pitch]).unwrap());
+        let [mut indices, mut raw, mut better, mut counts] =
+            [k, k, 1, 1].map(|each| stream.alloc_zeros::<u32>(rows * each).unwrap());
+        let (mut kth, mut workspace) =
+            (stream.alloc_zeros::<f32>(rows).unwrap(), stream.alloc_zeros::<u8>(8 << 20).unwrap());
+
+        let size =
+            length.map_or(pitch.lower(), |_| DeferredSequence::new(&lengths).bounds(0..=pitch).lower());
+        let mut request = max_indices(Segments::rows(&keys, rows, size).pitch(pitch), k, &mut indices);
+        let mut contract = Contract::WEAKEST;
+        let has = |option| options.contains(&option);
+        macro_rules! add {
+            ($($option:literal => $method:ident($($argument:expr),*),)*) => { $(if has($option) { request = request.$method($($argument),*); })* };
+        }
+        add! {
+            "mask" => mask(Mask::rows(&mask, words)),
+            "first" => always_first(4),
+            "last" => always_last(3),
+            "nans" => nan_order(NanOrder::Last),
+            "kth" => kth_keys(&mut kth),
+            "better" => better_counts(&mut better),
+            "offsets" => index_offsets(5),
+            "pages" => paged(PageTable::rows(&table, pages), 64),
+            "fill" => fill_with(u32::MAX),
+            "raw" => raw_indices(&mut raw),
+            "counts" => item_counts(&mut counts),
+            "skip" => skip_negative_infinity(),
+        }
+        if has("by index") {
+            contract.ordering = OutputOrdering::SortedByIndex;
+        }
+        let env = Env::gpu(Gpu::on(stream.clone()).unwrap()).require_contract(contract).unwrap();
+        let bytes = request.workspace_bytes(&env).unwrap();
+        let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
+
+        let indices = stream.clone_dtoh(&indices).unwrap();
+        for (row, indices) in host.chunks(pitch).zip(indices.chunks(k)).filter(|_| options.is_empty()) {
+            let mut indices = indices[..k.min(len)].to_vec();
+            indices.sort_unstable();
+            indices.dedup();
+            let [found, all] =
+                [indices.iter().map(|&index| row[index as usize]).collect(), row[..len].to_vec()].map(
+                    |mut keys: Vec<f32>| {
+                        keys.sort_by(|one, other| other.total_cmp(one));
+                        keys
+                    },
+                );
+            assert_eq!(found, all[..k.min(len)], "{self:?}");
+        }
+        Work { workspace: bytes, ..work }
+    }
+
+    fn of_normal_keys(self, stream: &Arc<CudaStream>) -> Work {
+        self.work(stream, |_, normal| normal)
+    }
+
+    /// Each of the `alone` options, and all together, take what the plain call takes. Selected keys may be loaded again, a few times.
+    fn options_cost_nothing(self, family: &str, alone: &[&str]) {
+        let stream = &stream();
+        let plain = self.of_normal_keys(stream);
+        assert!(plain.steps.last().unwrap().starts_with(family), "{plain:?}");
+        for options in alone.chunks(1).chain([&OPTIONS[..]]) {
+            let work = Call { options, rows: self.rows, pitch: self.pitch, k: self.k, length: None }
+                .of_normal_keys(stream);
+            assert_eq!(
+                (work.steps.len(), work.workspace),
+                (plain.steps.len(), plain.workspace),
+                "{options:?}: {work:?}"
+            );
+            assert!(
+                work.read <= plain.read + plain.read / 50 + 16 * self.k * self.rows,
+                "{options:?}: {work:?}, {plain:?}"
+            );
+        }
+    }
+}
+
+fn options_cost_no_launch() {
+    Call::plain(5, 1000, 50).options_cost_nothing("warp", &OPTIONS);
+    Call::plain(2, 8000, 2048).options_cost_nothing("block", &OPTIONS);
+    Call::plain(2, 70_000, 4096).options_cost_nothing("sampled", &["mask", "by index"]);
+    Call::plain(4, 40_000, 50).options_cost_nothing("sampled_block", &OPTIONS);
+}
+
+fn options_cost_no_launch_of_a_group() {
+    Call::plain(1, 40_000, 50).options_cost_nothing("held_cluster", &OPTIONS);
+    Call::plain(1, 300_000, 512).options_cost_nothing("held_workspace", &[]);
+}
+
+fn short_rows_in_wide_buffers() {
+    let stream = &stream();
+    for pitch in [16_384, 131_072, 1 << 20, 1 << 22] {
+        for length in [60, 3000, 8000, 16_000] {
+            let call = Call { length: Some(length), ..Call::plain(1, pitch, 64) };
+            let work = call.of_normal_keys(stream);
+            assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{call:?}: {work:?}");
+            if length <= call.k {
+                assert_eq!(work.read, 0, "{call:?}");
+                continue;
+            }
+            let own = Call::plain(1, length, 64).of_normal_keys(stream);
+            assert!(work.busiest <= 1.2 * own.busiest, "{call:?}: {work:?}, {own:?}");
+        }
+    }
+}
+
+/// Without `max_length` each of these segments could hold all keys.
+fn ragged_segments_by_their_mean() {
+    let (stream, segments) = (&stream(), 256);
+    let keys: Vec<f32> = (0..segments * 200).map(|index| (index * 7919 % 10_007) as f32).collect();
+    let offsets: Vec<u32> = (0..=segments).map(|segment| segment * 200).collect();
+    let (keys, offsets) = (stream.clone_htod(&keys).unwrap(), stream.clone_htod(&offsets).unwrap());
+    let mut out = stream.alloc_zeros::<u32>(segments as usize * 8).unwrap();
+    let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
+    let stated = counted(stream, &keys, || {
+        max_indices(Segments::ragged(&keys, &offsets).max_length(200), 8, &mut out).run(&env).unwrap()
+    });
+    let unknown = counted(stream, &keys, || {
+        max_indices(Segments::ragged(&keys, &offsets), 8, &mut out).run(&env).unwrap()
+    });
+    // A block has eight segments there, and four otherwise.
+    assert!(
+        unknown.steps.len() == 1 && unknown.busiest <= 2.0 * 1.3 * stated.busiest,
+        "{unknown:?}, {stated:?}"
+    );
+}
+
+fn no_keys_are_slow() {
+    let stream = &stream();
+    for (call, some) in [(Call::plain(1, 131_072, 2048), 9), (Call::plain(1, 1 << 20, 1024), 3)] {
+        let (len, mut sum) = (call.pitch, 0.0);
+        let all: [(&str, &mut dyn FnMut(usize, f32) -> f32); 9] = [
+            ("a running sum", &mut |_, z| {
+                sum += z;
+                sum
+            }),
+            ("a period of 64", &mut |i, z| if i % 64 == 37 { z + 10.0 } else { z }),
+            ("a period of 1,024", &mut |i, z| if i % 1024 >= 1000 { z + 6.0 } else { z }),
+            ("a period of 4,096", &mut |i, z| if i % 4096 >= 4000 { z + 6.0 } else { z }),
+            ("a period of 100", &mut |i, z| if i % 100 == 37 { z + 10.0 } else { z }),
+            ("a ramp", &mut |i, z| z + 20.0 * i as f32 / len as f32),
+            ("a window", &mut |i, z| if (40_000..43_000).contains(&i) { z + 8.0 } else { z }),
+            ("zeros", &mut |_, z| (z - 3.0).max(0.0)),
+            ("−∞", &mut |i, z| if i < 1000 { z } else { f32::NEG_INFINITY }),
+        ];
+        let normal = call.of_normal_keys(stream);
+        for (name, key) in all.into_iter().take(some) {
+            let work = call.work(stream, key);
+            assert!(work.busiest <= 1.5 * normal.busiest, "{name}: {work:?}, {normal:?}");
+        }
+    }
+}
+
+/// The best keys are those of one block, whose list cannot hold them.
+fn second_attempts() {
+    let stream = &stream();
+    for (call, lines, reads, most) in [
+        (Call::plain(1, 131_072, 2048), SegmentLines::shuffled(131_072, 3, 8, 16), 3.0..5.1, 4.0),
+        (Call::plain(1, 300_000, 256), SegmentLines::short(300_000, 3, 19, 4), 1.05..1.1, 4.0),
+    ] {
+        let mut is_high = vec![false; call.pitch];
+        (0..lines.keys).step_by(5).for_each(|key| is_high[lines.index(key) as usize] = true);
+        let (normal, work) =
+            (call.of_normal_keys(stream), call.work(stream, |i, z| if is_high[i] { z + 2.0 } else { z }));
+        assert!(
+            reads.contains(&(work.read as f64 / normal.read as f64)) && work.busiest <= most * normal.busiest,
+            "{work:?}, {normal:?}"
+        );
+    }
+}
