@@ -1,0 +1,24 @@
+"""The host time that the package adds to a call: 4 of 64 floats on the CPU engine, beside the same call in Rust.
+
+Needs the package built with `--release`, NumPy, torch and cargo. Each figure is the best of 300 batches of 1,000 calls.
+"""
+
+import subprocess
+import timeit
+from pathlib import Path
+
+import numpy as np
+import torch
+
+from cluster_topk import topk
+
+command = ["cargo", "bench", "--quiet", "--bench", "rust_call"]
+rust = float(subprocess.check_output(command, cwd=Path(__file__).parent))
+print(f"{'Rust':40}{rust:6.2f} µs")
+
+keys = (np.arange(64) * 37 % 64).astype(np.float32)[None]
+for name, x, calls in [("NumPy", keys, ["topk"]), ("torch", torch.tensor(keys), ["topk", "torch.topk"])]:
+    names = {"topk": topk, "torch": torch, "x": x, "out": tuple(topk(x, 4))}
+    for call in (f"{function}(x, 4{out})" for function in calls for out in (", out=out", "")):
+        time = min(timeit.repeat(call, globals=names, number=1000, repeat=300)) * 1e3
+        print(f"{name + ': ' + call:40}{time:6.2f} µs, {time - rust:5.2f} more")

@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# gather.sh FOLDER: fills it with the wheel, the tests and run.sh, for a machine with a GPU and without Rust or a network.
+set -euo pipefail
+[[ $# == 1 ]] || { echo "usage: $0 FOLDER" >&2; exit 2; }
+mkdir -p "$1/tests"
+out=$(realpath "$1")
+cd "$(dirname "$0")"
+# Set by a cargo that runs this script; rust-toolchain.toml is to decide.
+unset RUSTUP_TOOLCHAIN CARGO
+
+rm -f "$out"/cluster_topk-*.whl "$out"/tests/*.py
+python3 -m venv target/maturin
+target/maturin/bin/pip install --quiet --disable-pip-version-check maturin
+target/maturin/bin/maturin build --release --out "$out"
+cp tests/*.py "$out/tests"
+cp tests/run.sh "$out"

@@ -1,0 +1,143 @@
+//! An array that DLPack has described, and how its elements lie.
+
+use crate::buffer::Buffer;
+use crate::dtype;
+use cluster_topk::KeyType;
+use dlpark::ffi::DLDeviceType;
+use dlpark::python::ImportedDlpack;
+use dlpark::{DlpackFlags, TensorRef};
+use pyo3::exceptions::{PyBufferError, PyTypeError, PyValueError};
+use pyo3::prelude::*;
+use smallvec::SmallVec;
+use std::fmt;
+
+/// A number for each dimension.
+pub(crate) type Dims<T = usize> = SmallVec<[T; 4]>;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Device {
+    Cpu,
+    Gpu(usize),
+}
+
+impl fmt::Display for Device {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cpu => f.write_str("the CPU"),
+            Self::Gpu(ordinal) => write!(f, "GPU {ordinal}"),
+        }
+    }
+}
+
+/// Boxed, since a call moves it often enough to show in the benchmark.
+pub(crate) type Array<'py> = Box<Described<'py>>;
+
+pub(crate) struct Described<'py> {
+    /// The argument that errors name.
+    pub(crate) name: &'static str,
+    pub(crate) object: Bound<'py, PyAny>,
+    pub(crate) device: Device,
+    pub(crate) dtype: KeyType,
+    pub(crate) shape: Dims,
+    /// In elements.
+    pub(crate) strides: Dims<i64>,
+    /// The memory, unless it is unaligned or a stride is negative.
+    pub(crate) buffer: Option<Buffer>,
+    /// The same, if it holds the elements in row-major order and nothing else.
+    pub(crate) contiguous: Option<Buffer>,
+    /// The export, if it came in a capsule. Else `object` keeps the memory alive.
+    pub(crate) export: Option<ImportedDlpack>,
+}
+
+impl<'py> Described<'py> {
+    /// `object`, which has described itself by `view`, if its elements have one of the `allowed` types.
+    pub(crate) fn new(
+        name: &'static str,
+        object: &Bound<'py, PyAny>,
+        view: Result<TensorRef<'_>, dlpark::tensor::Error>,
+        allowed: &[KeyType],
+    ) -> PyResult<Array<'py>> {
+        let invalid = |error| PyBufferError::new_err(format!("{name}: {error}"));
+        let view = view.map_err(invalid)?;
+        let Some(dtype) = dtype::among(allowed, view.dtype()) else {
+            let names: Vec<_> = allowed.iter().copied().map(dtype::name).collect();
+            let (given, names) = (object.getattr("dtype")?, names.join(" or "));
+            return Err(PyTypeError::new_err(format!("{name} has the dtype {given}: it must be {names}")));
+        };
+        let device = match (view.device().device_type, usize::try_from(view.device().device_id)) {
+            (DLDeviceType::CPU | DLDeviceType::CUDAHOST, _) => Device::Cpu,
+            (DLDeviceType::CUDA | DLDeviceType::CUDAMANAGED, Ok(ordinal)) => Device::Gpu(ordinal),
+            _ => {
+                return Err(PyValueError::new_err(format!(
+                    "{name} is neither on the CPU nor on a CUDA device"
+                )));
+            }
+        };
+        if view.data_ptr().is_null() && view.num_elements() > 0 {
+            return Err(PyBufferError::new_err(format!("{name} has elements, but no memory")));
+        }
+        let address = view.data_ptr().expose_provenance().wrapping_add(view.byte_offset() as usize);
+        let shape: Dims = view.shape().iter().map(|&length| length as usize).collect();
+        let strides: Dims<i64> = view.strides_or_compact().map_err(invalid)?.iter().copied().collect();
+        let memory = memory(address, dtype, &shape, &strides);
+        let (buffer, contiguous) =
+            (memory.map(|memory| memory.0), memory.and_then(|(buffer, is)| is.then_some(buffer)));
+        Ok(Box::new(Self {
+            name,
+            object: object.clone(),
+            device,
+            dtype,
+            shape,
+            strides,
+            buffer,
+            contiguous,
+            export: None,
+        }))
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.export.as_ref().is_some_and(|export| export.flags().contains(DlpackFlags::READ_ONLY))
+    }
+
+    /// Refuses any other shape.
+    pub(crate) fn expect_shape(&self, required: &[usize]) -> PyResult<()> {
+        if *self.shape == *required {
+            return Ok(());
+        }
+        let Self { name, shape, .. } = self;
+        Err(PyValueError::new_err(format!("{name} has the shape {shape:?}: it must be {required:?}")))
+    }
+
+    /// The distance between the elements of the dimensions `dims`, taken as one, if it is the same everywhere.
+    pub(crate) fn step(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
+        if self.shape.contains(&0) {
+            return Some(1);
+        }
+        let (mut step, mut count) = (None, 1);
+        // The stride of a dimension of one element means nothing.
+        for dim in dims.rev().filter(|&dim| self.shape[dim] != 1) {
+            let stride = usize::try_from(self.strides[dim]).ok()?;
+            if step.get_or_insert(stride).checked_mul(count)? != stride {
+                return None;
+            }
+            count *= self.shape[dim];
+        }
+        Some(step.unwrap_or(1))
+    }
+}
+
+/// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is contiguous.
+fn memory(address: usize, dtype: KeyType, shape: &[usize], strides: &[i64]) -> Option<(Buffer, bool)> {
+    let (mut len, mut is_contiguous, size) = (1usize, true, dtype::size(dtype));
+    if shape.contains(&0) {
+        return Some((Buffer { address: 0, len: 0, dtype }, true));
+    }
+    for (&length, &stride) in shape.iter().zip(strides).rev().filter(|(length, _)| **length > 1) {
+        let stride = usize::try_from(stride).ok()?;
+        is_contiguous &= stride == len;
+        len = len.checked_add(stride.checked_mul(length - 1)?)?;
+    }
+    // CuPy divides strides without their sign, so that a negative one arrives as a huge one.
+    isize::try_from(len.checked_mul(size)?).ok()?;
+    address.is_multiple_of(size).then_some((Buffer { address, len, dtype }, is_contiguous))
+}

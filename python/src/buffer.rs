@@ -1,0 +1,85 @@
+//! The memory of an array, as the library takes it.
+
+use cluster_topk::KeyType;
+use cluster_topk::gpu::{DeviceMemory, DeviceView, DeviceViewMut};
+use cluster_topk::memory::{HostMemory, Input, Memory, Output};
+use std::{ptr, slice};
+
+/// The elements from the first of an array to its last. The address is a multiple of their size, and not null unless there are none.
+#[derive(Clone, Copy)]
+pub(crate) struct Buffer {
+    pub(crate) address: usize,
+    pub(crate) len: usize,
+    pub(crate) dtype: KeyType,
+}
+
+impl Buffer {
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        let end = |buffer: Self| buffer.address + buffer.len * crate::dtype::size(buffer.dtype);
+        self.address.max(other.address) < end(self).min(end(other))
+    }
+}
+
+/// A kind of memory in which an address can be borrowed.
+pub(crate) trait Addressed: Memory {
+    /// # Safety
+    ///
+    /// The buffer lies in this memory and holds `T`s. It is there, and not written, until the work that it is given to is done.
+    unsafe fn read<'a, T: Copy + 'a>(buffer: Buffer) -> Read<'a, T, Self>;
+
+    /// # Safety
+    ///
+    /// As for [`read`](Self::read), and nothing else reads it either.
+    unsafe fn written<'a, T: Copy + 'a>(buffer: Buffer) -> Written<'a, T, Self>;
+}
+
+/// An input, in code that is generic over the memory.
+pub(crate) struct Read<'a, T: Copy + 'a, M: Memory>(M::View<'a, T>);
+
+/// An output, in such code.
+pub(crate) struct Written<'a, T: Copy + 'a, M: Memory>(M::ViewMut<'a, T>);
+
+impl<'a, T: Copy + 'a, M: Memory> Input<'a> for Read<'a, T, M> {
+    type Elem = T;
+    type Memory = M;
+    fn into_view(self) -> M::View<'a, T> {
+        self.0
+    }
+}
+
+impl<'a, T: Copy + 'a, M: Memory> Output<'a> for Written<'a, T, M> {
+    type Elem = T;
+    type Memory = M;
+    fn into_view_mut(self) -> M::ViewMut<'a, T> {
+        self.0
+    }
+}
+
+/// A slice may not begin at null, as an empty array may.
+fn start<T>(buffer: Buffer) -> *mut T {
+    if buffer.len == 0 { ptr::dangling_mut() } else { ptr::with_exposed_provenance_mut(buffer.address) }
+}
+
+impl Addressed for HostMemory {
+    unsafe fn read<'a, T: Copy + 'a>(buffer: Buffer) -> Read<'a, T, Self> {
+        // SAFETY: the caller's promise; a buffer is aligned.
+        Read(unsafe { slice::from_raw_parts(start(buffer), buffer.len) })
+    }
+
+    unsafe fn written<'a, T: Copy + 'a>(buffer: Buffer) -> Written<'a, T, Self> {
+        // SAFETY: as above.
+        Written(unsafe { slice::from_raw_parts_mut(start(buffer), buffer.len) })
+    }
+}
+
+impl Addressed for DeviceMemory {
+    unsafe fn read<'a, T: Copy + 'a>(buffer: Buffer) -> Read<'a, T, Self> {
+        // SAFETY: the caller's promise; a buffer is aligned.
+        Read(unsafe { DeviceView::from_raw(buffer.address as u64, buffer.len) })
+    }
+
+    unsafe fn written<'a, T: Copy + 'a>(buffer: Buffer) -> Written<'a, T, Self> {
+        // SAFETY: as above.
+        Written(unsafe { DeviceViewMut::from_raw(buffer.address as u64, buffer.len) })
+    }
+}

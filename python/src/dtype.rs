@@ -1,0 +1,71 @@
+//! The types of elements. Every array of a call has one of the library's key types.
+
+use cluster_topk::KeyType;
+use dlpark::ffi::{DLDataType, DLDataTypeCode};
+
+/// Evaluates `$body` with `$T` as the Rust type of a [`KeyType`]: any of them, or one of those listed.
+macro_rules! with_type {
+    ($dtype:expr, $T:ident => $body:expr) => {
+        with_type!($dtype, $T in [U8 u8, I8 i8, U16 u16, I16 i16, U32 u32, I32 i32, U64 u64, I64 i64, F32 f32, F64 f64,
+            F16 cluster_topk::half::f16, BF16 cluster_topk::half::bf16] => $body)
+    };
+    ($dtype:expr, $T:ident in integers => $body:expr) => {
+        with_type!($dtype, $T in [U8 u8, I8 i8, U16 u16, I16 i16, U32 u32, I32 i32, U64 u64, I64 i64] => $body)
+    };
+    ($dtype:expr, $T:ident in [$($variant:ident $type:ty),*] => $body:expr) => {
+        match $dtype {
+            $(cluster_topk::KeyType::$variant => {
+                type $T = $type;
+                $body
+            })*
+            #[allow(unreachable_patterns, reason = "the list may hold all types")]
+            other => unreachable!("the import has let {other} pass"),
+        }
+    };
+}
+pub(crate) use with_type;
+
+/// What `with_type!` calls `integers`.
+pub(crate) const INTEGERS: &[KeyType] = &[
+    KeyType::U8,
+    KeyType::I8,
+    KeyType::U16,
+    KeyType::I16,
+    KeyType::U32,
+    KeyType::I32,
+    KeyType::U64,
+    KeyType::I64,
+];
+
+/// The name that all frameworks have for a type, and DLPack's code.
+const fn describe(dtype: KeyType) -> (&'static str, DLDataTypeCode) {
+    match dtype {
+        KeyType::U8 => ("uint8", DLDataTypeCode::UINT),
+        KeyType::I8 => ("int8", DLDataTypeCode::INT),
+        KeyType::U16 => ("uint16", DLDataTypeCode::UINT),
+        KeyType::I16 => ("int16", DLDataTypeCode::INT),
+        KeyType::U32 => ("uint32", DLDataTypeCode::UINT),
+        KeyType::I32 => ("int32", DLDataTypeCode::INT),
+        KeyType::U64 => ("uint64", DLDataTypeCode::UINT),
+        KeyType::I64 => ("int64", DLDataTypeCode::INT),
+        KeyType::F16 => ("float16", DLDataTypeCode::FLOAT),
+        KeyType::BF16 => ("bfloat16", DLDataTypeCode::BFLOAT),
+        KeyType::F32 => ("float32", DLDataTypeCode::FLOAT),
+        KeyType::F64 => ("float64", DLDataTypeCode::FLOAT),
+    }
+}
+
+pub(crate) const fn name(dtype: KeyType) -> &'static str {
+    describe(dtype).0
+}
+
+pub(crate) const fn size(dtype: KeyType) -> usize {
+    dtype.width().bytes() as usize
+}
+
+/// The one of `allowed` that DLPack describes.
+pub(crate) fn among(allowed: &[KeyType], given: DLDataType) -> Option<KeyType> {
+    let is_given =
+        |&dtype: &KeyType| (describe(dtype).1, dtype.width().bits()) == (given.code, given.bits.into());
+    allowed.iter().copied().find(is_given).filter(|_| given.lanes == 1)
+}

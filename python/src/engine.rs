@@ -1,0 +1,79 @@
+//! The engines that are kept between calls, and how work gets to one.
+
+use crate::array::Device;
+use crate::error::raised;
+use crate::framework::Framework;
+use cluster_topk::cudarc::driver::{result, sys};
+use cluster_topk::env::Cpu;
+use cluster_topk::{Error, Gpu};
+use pyo3::prelude::*;
+use std::collections::BTreeMap;
+use std::ptr;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+
+/// By device and stream. An engine is never dropped: a CUDA graph may hold its kernels.
+static ENGINES: Mutex<BTreeMap<(Device, usize), Engine>> = Mutex::new(BTreeMap::new());
+
+#[derive(Clone, Copy)]
+pub(crate) enum Engine {
+    Cpu(&'static Cpu),
+    Gpu(&'static Gpu),
+}
+
+/// Only under the GIL, so that no thread holds the lock when another forks.
+fn engines(_: Python<'_>) -> MutexGuard<'static, BTreeMap<(Device, usize), Engine>> {
+    ENGINES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Engine {
+    /// The engine for the device and the current stream of a call.
+    pub(crate) fn of(framework: &Framework<'_>) -> PyResult<Self> {
+        let (py, device, stream) = (framework.py(), framework.device, framework.stream);
+        if let Some(&engine) = engines(py).get(&(device, stream)) {
+            return Ok(engine);
+        }
+        let engine = py.detach(|| match device {
+            // Not rayon's global pool, which could not be replaced after a fork.
+            Device::Cpu => Cpu::with_threads(0).map(|cpu| Self::Cpu(Box::leak(cpu.into()))),
+            Device::Gpu(ordinal) => keeping_context(|| {
+                // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and is used only while a
+                // framework names this handle as a live stream of this device.
+                unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) }
+                    .map(|gpu| Self::Gpu(Box::leak(gpu.into())))
+            }),
+        });
+        let engine = engine.map_err(raised)?;
+        Ok(*engines(py).entry((device, stream)).or_insert(engine))
+    }
+}
+
+/// For the child of a fork, which would wait for ever for the parent's threads.
+#[pyfunction]
+pub(crate) fn forget_threads(py: Python<'_>) {
+    engines(py).remove(&(Device::Cpu, 0));
+}
+
+/// Calls a GPU engine, which makes its context current, and restores the caller's: that is the framework's current device.
+pub(crate) fn keeping_context<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    // SAFETY: opens the driver's library, which runs no more than its initialisers.
+    static HAS_DRIVER: LazyLock<bool> = LazyLock::new(|| unsafe { sys::is_culib_present() });
+    if !*HAS_DRIVER {
+        return Err(Error::NoDriver);
+    }
+    let before = result::ctx::get_current();
+    let done = call();
+    if let Ok(context) = before
+        && result::ctx::get_current() != before
+    {
+        // SAFETY: null, or the context that this thread had a moment ago. The call's result matters more than a failure here.
+        let _ = unsafe { result::ctx::set_current(context.unwrap_or(ptr::null_mut())) };
+    }
+    done
+}
+
+/// Whether the engine's stream is being captured into a CUDA graph. If the driver fails, it does so again in the call, which reports it.
+pub(crate) fn is_capturing(gpu: &Gpu) -> bool {
+    gpu.stream()
+        .capture_status()
+        .is_ok_and(|status| status != sys::CUstreamCaptureStatus::CU_STREAM_CAPTURE_STATUS_NONE)
+}

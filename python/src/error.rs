@@ -1,0 +1,49 @@
+//! The library's errors as exceptions.
+
+use cluster_topk::Error;
+use pyo3::exceptions::{PyRuntimeError, PyValueError};
+use pyo3::prelude::*;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// `ValueError` if the arguments are at fault, else `RuntimeError`. Advice that names Rust functions is replaced.
+pub(crate) fn raised(error: Error) -> PyErr {
+    match error {
+        Error::BufferTooShort { .. }
+        | Error::OutOfBounds { .. }
+        | Error::IllegalContract { .. }
+        | Error::BadBounds { .. }
+        | Error::PitchTooSmall { .. }
+        | Error::TooManySegments { .. }
+        | Error::Unaligned { .. }
+        | Error::Overlap { .. } => PyValueError::new_err(error.to_string()),
+        Error::NotPrepared => PyRuntimeError::new_err(
+            "the stream is being captured and these kernels are not loaded yet: make the same call once before the capture",
+        ),
+        Error::PerThreadStream { .. } => PyRuntimeError::new_err(
+            "the current stream is the per-thread default stream, which is another stream on each thread: create a stream",
+        ),
+        Error::NoDriver => PyRuntimeError::new_err("no CUDA driver was found on this machine"),
+        _ => PyRuntimeError::new_err(error.to_string()),
+    }
+}
+
+/// Runs the body of a function. PyO3 would turn a panic into a `BaseException`, which `except Exception` does not catch.
+pub(crate) fn without_panic<T>(body: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
+    catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+        Err(PyRuntimeError::new_err(format!("cluster_topk has failed: {}", text.unwrap_or("a panic"))))
+    })
+}
+
+/// The one of `choices` whose `word` the argument `name` is.
+pub(crate) fn choice<T: Copy>(
+    name: &str,
+    given: &str,
+    choices: &[T],
+    word: fn(T) -> &'static str,
+) -> PyResult<T> {
+    choices.iter().copied().find(|&choice| word(choice) == given).ok_or_else(|| {
+        let words: Vec<_> = choices.iter().copied().map(word).collect();
+        PyValueError::new_err(format!("{name} is '{given}': it must be one of {}", words.join(", ")))
+    })
+}

@@ -1,0 +1,185 @@
+//! The arrays of one call. They are of one framework and on one device; `_frameworks.py` has the methods that are called here.
+
+use crate::array::{Array, Described, Device};
+use crate::buffer::Buffer;
+use crate::dtype;
+use crate::error::choice;
+use cluster_topk::KeyType;
+use dlpark::TensorRef;
+use dlpark::python::consumer::exchange::ExchangeApi;
+use dlpark::python::from_dlpack;
+use pyo3::exceptions::{PyBufferError, PyTypeError, PyValueError};
+use pyo3::intern;
+use pyo3::prelude::*;
+use pyo3::types::PyTuple;
+
+pub(crate) struct Framework<'py> {
+    adapter: Bound<'py, PyAny>,
+    /// The class of its arrays.
+    class: Bound<'py, PyAny>,
+    export: Export<'py>,
+    /// The first array of the call. New ones are made on its device.
+    first: Bound<'py, PyAny>,
+    pub(crate) device: Device,
+    /// The handle of the framework's current stream on that device.
+    pub(crate) stream: usize,
+}
+
+/// How arrays get here, in either case without a synchronisation.
+enum Export<'py> {
+    Exchange(ExchangeApi),
+    /// A function that returns a capsule.
+    Capsule(Bound<'py, PyAny>),
+}
+
+impl<'py> Export<'py> {
+    /// The array, and the current stream if it comes with it.
+    fn of(
+        &self,
+        name: &'static str,
+        object: &Bound<'py, PyAny>,
+        allowed: &[KeyType],
+    ) -> PyResult<(Array<'py>, Option<usize>)> {
+        match self {
+            Self::Exchange(api) => api.with_tensor_view_no_sync(object.as_borrowed(), |tensor, stream| {
+                // SAFETY: shape and strides are valid during this closure, and are copied.
+                let view = unsafe { TensorRef::from_raw(tensor) };
+                Ok((Described::new(name, object, view, allowed)?, Some(stream.expose_provenance())))
+            })?,
+            Self::Capsule(export) => {
+                let export = from_dlpack(export.call1((object,))?.as_borrowed(), None, None)?;
+                let mut array = Described::new(name, object, export.validate(), allowed)?;
+                array.export = Some(export);
+                Ok((array, None))
+            }
+        }
+    }
+}
+
+/// An array with the memory that the engine uses for it.
+pub(crate) struct Held<'py> {
+    pub(crate) array: Array<'py>,
+    pub(crate) buffer: Buffer,
+}
+
+impl<'py> Framework<'py> {
+    /// The framework of a call, and its first array, which `adapter` was chosen for.
+    pub(crate) fn of(
+        adapter: &Bound<'py, PyAny>,
+        name: &'static str,
+        first: &Bound<'py, PyAny>,
+        allowed: &[KeyType],
+    ) -> PyResult<(Self, Array<'py>)> {
+        let py = adapter.py();
+        let export = adapter.getattr(intern!(py, "export"))?;
+        let export = if export.is_none() {
+            let missing =
+                || PyBufferError::new_err(format!("{name} has an unknown version of DLPack's exchange API"));
+            Export::Exchange(ExchangeApi::from_object(first.as_borrowed())?.ok_or_else(missing)?)
+        } else {
+            Export::Capsule(export)
+        };
+        let (array, stream) = export.of(name, first, allowed)?;
+        let stream = match (array.device, stream) {
+            (Device::Cpu, _) => 0,
+            (_, Some(stream)) => stream,
+            (_, None) => adapter.call_method1(intern!(py, "stream"), (first,))?.extract()?,
+        };
+        let (adapter, class) = (adapter.clone(), adapter.getattr(intern!(py, "array"))?);
+        Ok((Self { adapter, class, export, first: first.clone(), device: array.device, stream }, array))
+    }
+
+    pub(crate) fn py(&self) -> Python<'py> {
+        self.adapter.py()
+    }
+
+    /// A further array of the call, whose elements have one of the `allowed` types.
+    pub(crate) fn import(
+        &self,
+        name: &'static str,
+        object: Bound<'py, PyAny>,
+        allowed: &[KeyType],
+    ) -> PyResult<Array<'py>> {
+        if !object.is_instance(&self.class)? {
+            let (given, required) = (object.get_type(), &self.class);
+            return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
+        }
+        let (array, _) = self.export.of(name, &object, allowed)?;
+        if array.device != self.device {
+            let (given, required) = (array.device, self.device);
+            return Err(PyValueError::new_err(format!("{name} is on {given}: it must be on {required}")));
+        }
+        Ok(array)
+    }
+
+    /// An array that the caller has given for a result.
+    pub(crate) fn output(
+        &self,
+        name: &'static str,
+        object: Bound<'py, PyAny>,
+        shape: &[usize],
+        allowed: &[KeyType],
+    ) -> PyResult<Array<'py>> {
+        let array = self.import(name, object, allowed)?;
+        array.expect_shape(shape)?;
+        let repeats = shape.iter().zip(&array.strides).any(|(&length, &stride)| length > 1 && stride == 0);
+        if array.is_read_only() || repeats && !shape.contains(&0) {
+            return Err(PyValueError::new_err(format!("{name} is read-only or broadcast")));
+        }
+        Ok(array)
+    }
+
+    /// The one of `allowed` that the argument `name`, a dtype of the framework, stands for.
+    pub(crate) fn dtype(
+        &self,
+        name: &str,
+        given: &Bound<'py, PyAny>,
+        allowed: &[KeyType],
+    ) -> PyResult<KeyType> {
+        let given = self.adapter.call_method1(intern!(self.py(), "dtype_name"), (given,))?;
+        choice(name, given.extract()?, allowed, dtype::name)
+    }
+
+    /// A new array from the framework's allocator, full of `value` if there is one.
+    pub(crate) fn allocate(
+        &self,
+        shape: &[usize],
+        dtype: KeyType,
+        value: Option<&Bound<'py, PyAny>>,
+    ) -> PyResult<Held<'py>> {
+        let arguments = (&self.first, PyTuple::new(self.py(), shape)?, dtype::name(dtype), value);
+        self.made(self.adapter.call_method1(intern!(self.py(), "allocate"), arguments)?, shape, dtype)
+    }
+
+    /// A contiguous copy.
+    pub(crate) fn copy(&self, array: &Array<'py>) -> PyResult<Held<'py>> {
+        let copy = self.adapter.call_method1(intern!(self.py(), "copy"), (&array.object,))?;
+        self.made(copy, &array.shape, array.dtype)
+    }
+
+    /// The array if it is contiguous, else a copy.
+    pub(crate) fn contiguous(&self, array: Array<'py>) -> PyResult<Held<'py>> {
+        match array.contiguous {
+            Some(buffer) => Ok(Held { array, buffer }),
+            None => self.copy(&array),
+        }
+    }
+
+    /// A view in which dimension `dim` is the last.
+    pub(crate) fn moved_last(&self, array: &Array<'py>, dim: usize) -> PyResult<Array<'py>> {
+        let view = self.adapter.call_method1(intern!(self.py(), "moved_last"), (&array.object, dim))?;
+        self.import(array.name, view, &[array.dtype])
+    }
+
+    pub(crate) fn assign(&self, to: &Array<'py>, from: &Array<'py>) -> PyResult<()> {
+        self.adapter.call_method1(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
+    }
+
+    /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it does.
+    fn made(&self, object: Bound<'py, PyAny>, shape: &[usize], dtype: KeyType) -> PyResult<Held<'py>> {
+        let array = self.output("a new array", object, shape, &[dtype])?;
+        let buffer =
+            array.contiguous.ok_or_else(|| PyBufferError::new_err("a new array is not contiguous"))?;
+        Ok(Held { array, buffer })
+    }
+}

@@ -1,0 +1,105 @@
+//! A selection on the engine of its arrays.
+
+use super::selection::{Action, Selection};
+use crate::buffer::{Addressed, Written};
+use crate::engine::{Engine, is_capturing, keeping_context};
+use crate::error::raised;
+use crate::framework::Framework;
+use cluster_topk::args::Argument;
+use cluster_topk::env::Cpu;
+use cluster_topk::gpu::DeviceMemory;
+use cluster_topk::memory::HostMemory;
+use cluster_topk::requirement::Contract;
+use cluster_topk::{Env, Error, Gpu, Key, KeyType, Request};
+use pyo3::prelude::*;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    Results,
+    Plan,
+}
+
+/// Does the work without the GIL. Returns the text of the plan, if that is the goal.
+///
+/// # Safety
+///
+/// The buffers are those of live arrays of `framework`, and the outputs overlap no other buffer.
+pub(super) unsafe fn run(
+    framework: &Framework<'_>,
+    selection: &Selection,
+    contract: Contract,
+    goal: Goal,
+) -> PyResult<Option<String>> {
+    let py = framework.py();
+    let done = match Engine::of(framework)? {
+        Engine::Cpu(cpu) => {
+            let action = OnCpu(Env::new(cpu.clone()).require_contract(contract).map_err(raised)?, goal);
+            // SAFETY: the caller's promise. As with the frameworks' own functions, the user's other threads leave the arrays alone meanwhile.
+            py.detach(|| unsafe { selection.apply(action) })
+        }
+        Engine::Gpu(gpu) => {
+            let env = Env::gpu(gpu.clone()).require_contract(contract).map_err(raised)?;
+            // SAFETY: the caller's promise; nothing is accessed.
+            let workspace = match unsafe { selection.apply(WorkspaceBytes(&env)) }.map_err(raised)? {
+                0 => None,
+                bytes => Some(framework.allocate(&[bytes], KeyType::U8, None)?),
+            };
+            let buffer = workspace.as_ref().map(|held| held.buffer);
+            py.detach(|| {
+                // SAFETY: a new array. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
+                let workspace = buffer.map(|buffer| unsafe { DeviceMemory::written(buffer) });
+                // SAFETY: the caller's promise, and the same order. That with other streams is the user's, as for the framework's kernels.
+                keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, goal)) })
+            })
+        }
+    };
+    done.map_err(raised)
+}
+
+struct OnCpu(Env<Cpu>, Goal);
+
+impl<'a> Action<'a, HostMemory> for OnCpu {
+    type Output = Result<Option<String>, Error>;
+    fn on<K: Key, S: Argument<'a, HostMemory>, O>(
+        self,
+        request: Request<'a, 'a, K, HostMemory, S, O>,
+    ) -> Self::Output {
+        match self.1 {
+            Goal::Plan => request.plan(&self.0).map(|plan| Some(plan.to_string())),
+            Goal::Results => request.run(&self.0).map(|()| None),
+        }
+    }
+}
+
+struct WorkspaceBytes<'e>(&'e Env<Gpu>);
+
+impl<'a> Action<'a, DeviceMemory> for WorkspaceBytes<'_> {
+    type Output = Result<usize, Error>;
+    fn on<K: Key, S: Argument<'a, DeviceMemory>, O>(
+        self,
+        request: Request<'a, 'a, K, DeviceMemory, S, O>,
+    ) -> Self::Output {
+        request.workspace_bytes(self.0)
+    }
+}
+
+struct OnGpu<'a>(&'a Env<Gpu>, Option<Written<'a, u8, DeviceMemory>>, Goal);
+
+impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
+    type Output = Result<Option<String>, Error>;
+    fn on<K: Key, S: Argument<'a, DeviceMemory>, O>(
+        self,
+        mut request: Request<'a, 'a, K, DeviceMemory, S, O>,
+    ) -> Self::Output {
+        let Self(env, workspace, goal) = self;
+        if let Some(workspace) = workspace {
+            request = request.workspace(workspace);
+        }
+        match goal {
+            Goal::Plan => request.plan(env).map(|plan| Some(plan.to_string())),
+            // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
+            Goal::Results if is_capturing(env.engine()) => unsafe { request.capture(env) }.map(|()| None),
+            Goal::Results => request.run(env).map(|()| None),
+        }
+    }
+}

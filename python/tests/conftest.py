@@ -1,0 +1,78 @@
+"""`--arrays` names the kinds of array to test. One that is not available fails; nothing is skipped."""
+
+import importlib
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import pytest
+from hypothesis import HealthCheck, settings
+
+KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy")
+
+settings.register_profile(
+    "tests", deadline=None, derandomize=True, database=None, suppress_health_check=list(HealthCheck)
+)
+settings.load_profile("tests")
+
+
+@dataclass
+class Kind:
+    name: str
+    xp: Any
+
+    @property
+    def device(self):
+        return "cpu" if self.name in ("numpy", "torch") else "cuda"
+
+    @property
+    def is_torch(self):
+        return self.name.startswith("torch")
+
+    def put(self, values, dtype=None):
+        values = np.array(values, dtype, order="C")
+        return self.xp.from_numpy(values).to(self.device) if self.is_torch else self.xp.asarray(values)
+
+    def get(self, array):
+        assert type(array) is (self.xp.Tensor if self.is_torch else self.xp.ndarray)
+        if self.is_torch:
+            assert array.device.type == self.device
+            return array.detach().cpu().numpy()
+        return array if self.name == "numpy" else array.get()
+
+    def lists(self, arrays):
+        return [self.get(array).tolist() for array in arrays]
+
+    def dtype(self, name):
+        return getattr(self.xp, name) if self.is_torch else np.dtype(name)
+
+
+def pytest_addoption(parser):
+    parser.addoption("--arrays", default="numpy", help=f"some of {','.join(KINDS)}")
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "only(*kinds): the test is for these kinds of array")
+    if unknown := set(config.getoption("arrays").split(",")) - set(KINDS):
+        raise pytest.UsageError(f"--arrays: {unknown} is not among {KINDS}")
+
+
+def pytest_ignore_collect(collection_path, config):
+    # These files import what they are named after.
+    for module in ("torch", "emulated", "cupy"):
+        if collection_path.name.startswith(f"test_{module}") and module not in config.getoption("arrays"):
+            return True
+    return None
+
+
+def pytest_collection_modifyitems(config, items):
+    def is_wanted(item):
+        name, only = item.callspec.params["kind"], item.get_closest_marker("only")
+        return name in config.getoption("arrays").split(",") and (only is None or name in only.args)
+
+    items[:] = filter(is_wanted, items)
+
+
+@pytest.fixture(params=KINDS, autouse=True)
+def kind(request):
+    return Kind(request.param, importlib.import_module(request.param.removesuffix("-cuda")))

@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# Installs the wheel beside this script into a temporary folder, and runs the tests with CUDA arrays, in under two minutes.
+# Needs python3 with torch, CuPy, NumPy, pytest, pytest-timeout and hypothesis. An argument replaces the kinds of array.
+set -euo pipefail
+here=$(dirname "$(realpath "$0")")
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+export DEADLINE=$(($(date +%s) + 110))
+export PYTHONPATH=$work/site PYTHONUNBUFFERED=1
+export OMP_NUM_THREADS=1 TORCHINDUCTOR_COMPILE_THREADS=1
+python3 -m pip install --quiet --no-index --no-deps --no-cache-dir --target site "$here"/cluster_topk-*.whl
+cp -r "$here/tests" .
+
+# A process for each job, since one fault of a kernel makes all later calls of its process fail. The slowest are first.
+jobs=()
+IFS=, read -ra kinds <<<"${1:-torch-cuda,cupy}"
+for kind in "${kinds[@]}"; do
+    case $kind in
+    torch-cuda) jobs+=("$kind "{"test_torch_cuda.py compile","test_torch_cuda.py graph and not compile","test_torch_cuda.py not graph"}) ;;&
+    torch*) jobs+=("$kind test_torch.py "{compile,"opcheck or tracers","not compile and not opcheck and not tracers"}) ;;
+    cupy) jobs+=("$kind test_cupy.py") ;;
+    esac
+    jobs+=("$kind "{"test_topk.py key_types","test_topk.py not key_types",test_options.py,test_errors.py})
+done
+
+job() { # job "KIND FILE [KEYWORDS]"
+    local kind file keywords status=0 log left=$((DEADLINE - $(date +%s)))
+    read -r kind file keywords <<<"$1"
+    log=$(mktemp -p .)
+    timeout --kill-after 3 $((left > 1 ? left : 1)) \
+        python3 -m pytest -v --tb=short -W ignore -p no:cacheprovider -p pytest_timeout -p _hypothesis_pytestplugin --timeout 90 \
+        "tests/$file" --arrays="$kind" -k "$keywords" >"$log" 2>&1 || status=$?
+    echo "$1: status $status: $(tail -n 1 "$log" | tr -d =)" >>summary
+    if ((status != 0)); then
+        printf '\n### %s\n%s\n' "$1" "$(grep -v PASSED "$log")" >>failures
+        return 1
+    fi
+}
+export -f job
+status=0
+printf '%s\0' "${jobs[@]}" | PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 xargs -0 -n 1 -P "$(getconf _NPROCESSORS_ONLN)" bash -c 'job "$1"' _ || status=1
+[[ ! -e failures ]] || cat failures
+cat summary
+exit $status

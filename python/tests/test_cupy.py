@@ -1,0 +1,37 @@
+"""CuPy's streams and graphs, on a GPU."""
+
+import cupy
+import pytest
+from oracle import assert_same, expected, keys
+
+from cluster_topk import topk
+
+pytestmark = pytest.mark.only("cupy")
+
+
+def test_the_current_stream_gets_the_work_and_nothing_waits(kind):
+    source = 'extern "C" __global__ void spin(long long n) { for (long long t = clock64(); clock64() - t < n;); }'
+    spin, later = cupy.RawKernel(source, "spin"), keys((4, 5000))
+    with cupy.cuda.Stream(non_blocking=True) as stream:
+        x, given = kind.put(keys((4, 5000), seed=1)), kind.put(later)
+        # To load a kernel or to fill the allocator's cache may wait.
+        spin((1,), (1,), (cupy.int64(1),))
+        topk(x, 20)
+        spin((1,), (1,), (cupy.int64(2_000_000_000),))
+        x.data.copy_from_device_async(given.data, x.nbytes, stream)
+        results = topk(x, 20)
+        assert not stream.done
+        assert_same(kind, results, expected(later, 20))
+
+
+def test_graph(kind):
+    # CuPy has no pool for a graph, so this is a call that allocates nothing.
+    with cupy.cuda.Stream(non_blocking=True) as stream:
+        x, later = kind.put(keys((4, 500), "int32")), keys((4, 500), "int32", seed=1)
+        out = topk(x, 20)
+        stream.begin_capture()
+        topk(x, 20, out=out)
+        graph = stream.end_capture()
+        x.set(later)
+        graph.launch(stream)
+        assert_same(kind, out, expected(later, 20))

@@ -1,0 +1,98 @@
+"""Streams, graphs and devices, on the emulated driver with `EMULATED_DEVICES=2`."""
+
+import ctypes
+import os
+import subprocess
+import sys
+
+import emulated
+import numpy as np
+import pytest
+from oracle import assert_same, expected, keys
+
+from cluster_topk import _frameworks, topk
+
+pytestmark = pytest.mark.only("emulated")
+NOT_READY = 600
+
+
+@pytest.fixture(params=[emulated.Exchanging, _frameworks.CuPy], autouse=True)
+def protocol(request):
+    emulated.use(request.param)
+    yield
+    emulated.use(_frameworks.CuPy)
+
+
+def test_the_current_stream_gets_the_work_and_nothing_waits(kind):
+    x = keys((2, 100))
+    for _ in range(2):
+        with emulated.stream() as stream:
+            results = topk(kind.put(x), 5)
+            assert emulated.driver.cuStreamQuery(ctypes.c_void_p(stream)) == NOT_READY
+            assert_same(kind, results, expected(x, 5))
+
+
+def test_results_and_workspace_are_the_frameworks(kind):
+    x = kind.put(keys((2, 100)))
+    emulated.state.allocations.clear()
+    out = topk(x, 5, nans="by_sign_and_payload")
+    assert emulated.state.allocations == [2 * 5 * 4, 2 * 5 * 8]
+    topk(x, 5, out=out, nans="by_sign_and_payload")
+    assert len(emulated.state.allocations) == 2
+    topk(x, 5, out=out, order="sorted_by_index")
+    assert len(emulated.state.allocations) == 3
+
+
+def test_a_graph_selects_from_what_the_arrays_hold_then(kind):
+    x, lengths = kind.put(keys((2, 100))), kind.put([100, 100])
+    topk(x, 5, lengths=lengths)
+    with emulated.graph() as replay:
+        results = topk(x, 5, lengths=lengths)
+    for seed in (1, 2):
+        x.set(keys((2, 100), seed=seed))
+        lengths.set([seed, 50])
+        replay()
+        assert_same(kind, results, expected(x.get(), 5, lengths=lengths.get(), fill=(-np.inf, -1)))
+
+
+def test_a_capture_needs_a_warm_up(kind):
+    with emulated.DEVICES[1]:  # which has run no kernel for these keys
+        x = kind.put(keys(9, "int8"))
+        with emulated.graph(), pytest.raises(RuntimeError, match="make the same call once before the capture"):
+            topk(x, 2)
+
+
+def test_the_current_device_stays(kind):
+    x = keys((2, 100))
+    with emulated.DEVICES[1]:
+        there = kind.put(x)
+    for _ in range(2):
+        results = topk(there, 5)
+        assert emulated.made("cuCtxGetCurrent") == emulated.DEVICES[0].context
+        assert results.values.device.id == 1
+        assert_same(kind, results, expected(x, 5))
+    with pytest.raises(ValueError, match="lengths is on GPU 0: it must be on GPU 1"):
+        topk(there, 5, lengths=kind.put([1, 1]))
+
+
+def test_the_per_thread_stream_is_refused(kind):
+    x = kind.put([1, 2])
+    with emulated.stream(2), pytest.raises(RuntimeError, match="per-thread default stream"):
+        topk(x, 1)
+
+
+def test_memory_that_no_engine_reaches(kind):
+    x = kind.put([1, 2])
+    x.tensor.device[0] = 10  # ROCm
+    with pytest.raises(ValueError, match="x is neither on the CPU nor on a CUDA device"):
+        topk(x, 1)
+    x.tensor.device[0], x.tensor.data = 2, None
+    with pytest.raises(BufferError, match="x has elements, but no memory"):
+        topk(x, 1)
+
+
+def test_an_old_driver_is_named():
+    program = "import cluster_topk, emulated; cluster_topk.topk(emulated.empty((2,), 'int32'), 1)"
+    variables = {**os.environ, "EMULATED_DRIVER_VERSION": "11040", "PYTHONPATH": os.path.dirname(__file__)}
+    done = subprocess.run([sys.executable, "-c", program], env=variables, capture_output=True, text=True, check=False)
+    assert "RuntimeError: the driver supports CUDA 11.4" in done.stderr

@@ -1,0 +1,76 @@
+"""A bad call names its fault, and writes nothing."""
+
+import numpy as np
+import pytest
+
+from cluster_topk import topk
+
+ROWS = np.array([1, 1])
+CASES = [
+    ({"k": 41}, ValueError, r"k is 41: it must lie within 0\.\.=40"),
+    ({"k": -1}, ValueError, "k is -1"),
+    ({"k": 2**70}, OverflowError, "too large"),
+    ({"k": 2.0}, TypeError, "float"),
+    ({"k": 3}, ValueError, r"out\[0\] has the shape \[2, 2\]: it must be \[2, 3\]"),
+    ({"dim": 2}, IndexError, r"dim is 2: it must lie within -2\.\.=1"),
+    ({"dim": -3}, IndexError, "dim is -3"),
+    ({"x": [1, 2]}, TypeError, "x is of <class 'list'>"),
+    ({"x": np.ones((2, 40), bool)}, TypeError, "x has the dtype .*bool"),
+    ({"x": np.ones((2, 40), np.complex64)}, TypeError, "x has the dtype .*complex64"),
+    ({"x": np.ones((2, 40), np.int32)}, TypeError, r"out\[0\] has the dtype .*float32: it must be int32"),
+    ({"out": 1}, TypeError, "out must be a tuple of two"),
+    ({"lenghts": ROWS}, TypeError, "unexpected keyword argument 'lenghts'"),
+    ({"lengths": [1, 1]}, TypeError, "lengths is of <class 'list'>"),
+    ({"lengths": ROWS * 1.0}, TypeError, "lengths has the dtype .*float64"),
+    ({"ks": ROWS[:1]}, ValueError, r"ks has the shape \[1\]: it must be \[2\]"),
+    ({"mask": np.ones((2, 40), bool)}, TypeError, "mask has the dtype .*bool: it must be int32 or uint32"),
+    ({"mask": np.ones(1, np.int32)}, ValueError, "the mask is too short"),
+    ({"mask": np.ones((2, 1), np.int32), "ks": ROWS}, ValueError, "the pitch of the mask is 1"),
+    ({"mask": np.ones((3, 2), np.int32)}, ValueError, r"mask has the shape \[3, 2\]"),
+    ({"page_size": 4}, ValueError, "go together"),
+    ({"page_table": ROWS[:, None]}, ValueError, "go together"),
+    ({"page_table": ROWS[:, None], "page_size": 0}, ValueError, "the page size is 0"),
+    ({"page_table": ROWS[:, None], "page_size": 8}, ValueError, "the pitch of the page table is 1"),
+    ({"lengths": ROWS, "fill_index": 2**63}, ValueError, "fill_index is .*: int64 cannot hold it"),
+    ({"lengths": ROWS, "fill_value": "x"}, TypeError, "str"),
+    ({"nans": "first"}, ValueError, "nans is 'first': it must be one of by_sign_and_payload, largest"),
+    ({"determinism": "run_to_run", "tie_break": "prefer_larger_index"}, ValueError, "requires gpu_to_gpu"),
+    ({"sorted": False, "order": "sorted"}, ValueError, "but sorted is False"),
+]
+
+
+def assert_refused(kind, arguments, error, message):
+    out = kind.put([[7, 7]] * 2, np.float32), kind.put([[7, 7]] * 2, np.int64)
+    arguments = {"x": np.ones((2, 40), np.float32), "k": 2, "out": out, **arguments}
+    arguments = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in arguments.items()}
+    with pytest.raises(error, match=message):
+        topk(**arguments)
+    assert kind.lists(out) == [[[7, 7]] * 2] * 2
+
+
+@pytest.mark.parametrize(("arguments", "error", "message"), CASES, ids=[case[2] for case in CASES])
+def test_refused(kind, arguments, error, message):
+    assert_refused(kind, arguments, error, message)
+
+
+def test_index_dtype_is_an_index_type_and_that_of_out(kind):
+    assert_refused(kind, {"index_dtype": kind.dtype("int8")}, ValueError, "index_dtype is 'int8'")
+    assert_refused(kind, {"index_dtype": kind.dtype("int32")}, TypeError, r"out\[1\] has the dtype .*int64")
+
+
+def test_numbers_above_their_bound(kind):
+    if kind.device == "cpu":
+        assert_refused(kind, {"lengths": ROWS * 41}, ValueError, "the segment size of segment 0 is 41")
+        assert_refused(kind, {"ks": ROWS * 3}, ValueError, "k of segment 0 is 3")
+    else:
+        results = topk(kind.put([[1, 2, 3], [6, 5, 4]]), 2, lengths=kind.put(ROWS * 99), ks=kind.put(ROWS * 99))
+        assert kind.lists(results) == [[[3, 2], [6, 5]], [[2, 1], [0, 1]]]
+
+
+def test_outputs_that_share_memory(kind):
+    x, both = kind.put([1, 2, 3]), kind.put([7, 7, 7])
+    with pytest.raises(ValueError, match="share memory"):
+        topk(x, 2, out=(both[:2], both[1:]))
+    with pytest.raises(ValueError, match=r"out\[1\] is read-only or broadcast"):
+        topk(x, 2, out=(both[:2], kind.xp.broadcast_to(both[2:], (2,))))
+    assert kind.get(both).tolist() == [7, 7, 7]

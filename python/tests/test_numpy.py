@@ -1,0 +1,91 @@
+"""What only NumPy's arrays can be, and the process around the CPU engine."""
+
+import doctest
+import subprocess
+import sys
+import threading
+import tracemalloc
+
+import numpy as np
+import pytest
+
+import cluster_topk
+from cluster_topk import topk
+
+pytestmark = pytest.mark.only("numpy")
+
+
+def run(program):
+    return subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True).stdout
+
+
+def test_read_only_arrays_are_only_read(kind):
+    x = np.frombuffer(bytes([1, 3, 2]), np.uint8)
+    assert kind.lists(topk(x, 1)) == [[3], [1]]
+    with pytest.raises(ValueError, match=r"out\[0\] is read-only"):
+        topk(x.copy(), 3, out=(x, np.empty(3, np.int64)))
+
+
+def test_unaligned_arrays(kind):
+    x, values = np.zeros(25, np.uint8)[1:].view(np.float64), np.zeros(17, np.uint8)[1:].view(np.float64)
+    x[:] = 1, 3, 2
+    assert kind.lists(topk(x, 2, out=(values, np.empty(2, np.int64)))) == [[3, 2], [1, 2]]
+
+
+def test_other_byte_order_is_refused():
+    with pytest.raises(BufferError, match="byte order"):
+        topk(np.ones(3, np.dtype("i4").newbyteorder()), 1)
+
+
+def test_no_copy_and_no_leak():
+    x = np.ones((100, 3, 1000))[:, -1]
+    topk(x, 1)
+    references = sys.getrefcount(x)
+    tracemalloc.start()
+    for _ in range(300):
+        topk(x, 1)
+        topk(x.T, 1, 0)
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < x.nbytes / 10
+    assert sys.getrefcount(x) == references
+
+
+def test_other_threads_run_during_a_call():
+    x, start, ran = np.arange(1 << 20), threading.Event(), []
+    out = np.empty(1000, np.int64), np.empty(1000, np.int64)
+    topk(x, 1000, out=out)
+    other = threading.Thread(target=lambda: (start.wait(), ran.append(True)))
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1000)  # so that only a call can give up the GIL
+    try:
+        other.start()
+        start.set()
+        assert any(topk(x, 1000, out=out) and ran for _ in range(1000))
+    finally:
+        sys.setswitchinterval(interval)
+        other.join()
+
+
+def test_the_child_of_a_fork_has_threads_of_its_own():
+    program = """
+import os, signal
+os.environ["RAYON_NUM_THREADS"] = "2"
+import numpy, cluster_topk
+x = numpy.arange(1 << 20)
+cluster_topk.topk(x, 1)
+if os.fork() == 0:
+    signal.alarm(20)
+    print(cluster_topk.topk(x, 1).values, flush=True)
+    os._exit(0)
+os.wait()
+"""
+    assert run(program) == "[1048575]\n"
+
+
+def test_no_framework_is_imported():
+    assert run("import sys, cluster_topk; print({'numpy', 'torch', 'cupy'} & set(sys.modules))") == "set()\n"
+
+
+def test_docstrings():
+    assert tuple(doctest.testmod(cluster_topk)) == (0, 2)

@@ -1,0 +1,86 @@
+"""torch's streams, graphs and allocator, on a GPU."""
+
+import threading
+
+import pytest
+import torch
+from test_torch import assert_equal, distinct
+
+from cluster_topk import topk
+
+pytestmark = pytest.mark.only("torch-cuda")
+# One launch; a pass for the NaNs; the whole GPU for a row; a sort in the workspace.
+CALLS = [((64, 4096), 8, "by_sign_and_payload"), ((64, 4096), 8, None), ((1, 1 << 20), 50, None), ((4, 131_072), 5000, None)]
+
+
+@pytest.mark.parametrize("stream", [torch.cuda.default_stream, torch.cuda.Stream], ids=["default", "new"])
+def test_the_current_stream_gets_the_work_and_nothing_waits(kind, stream):
+    later, stream = distinct(kind, 8, 50_000), stream()
+    x = torch.zeros_like(later)
+    torch.cuda.synchronize()
+    with torch.cuda.stream(stream):
+        # To load a kernel or to fill the allocator's cache may wait.
+        torch.cuda._sleep(1)
+        topk(x, 20)
+        torch.cuda._sleep(2_000_000_000)  # cycles
+        x.copy_(later)
+        results = topk(x, 20)
+        assert not stream.query()
+        assert_equal(results, torch.topk(later, 20))
+
+
+@pytest.mark.parametrize(("shape", "k", "nans"), CALLS)
+def test_graph(kind, shape, k, nans):
+    x, graph = distinct(kind, *shape), torch.cuda.CUDAGraph()
+    topk(x, k, nans=nans)
+    with torch.cuda.graph(graph):
+        results = topk(x, k, nans=nans)
+    for _ in range(2):
+        x.neg_()
+        graph.replay()
+        assert_equal(results, torch.topk(x, k))
+
+
+def test_graph_with_copies_and_options(kind):
+    x, ks, graph = distinct(kind, 3, 4, 100)[:, :2], kind.put([[1, 2]] * 3), torch.cuda.CUDAGraph()
+    out = topk(x, 2, ks=ks)
+    with torch.cuda.graph(graph):
+        topk(x, 2, ks=ks, out=out)
+    x.neg_()
+    ks.copy_(3 - ks)
+    graph.replay()
+    values, indices = torch.topk(x, 2)
+    values[:, 1, 1], indices[:, 1, 1] = -torch.inf, -1
+    assert_equal(out, (values, indices))
+
+
+def test_compile_into_graphs(kind):
+    compiled = torch.compile(lambda x: topk(x + 1, 10), fullgraph=True, mode="reduce-overhead")
+    for factor in (1, -1, 2, -2):  # warm-up, capture, replays
+        x = distinct(kind, 4, 30_000) * factor
+        assert_equal(compiled(x), torch.topk(x + 1, 10))
+
+
+def test_the_workspace_is_torchs(kind):
+    x = distinct(kind, 4, 131_072)
+    out = topk(x, 5000)
+    before = torch.cuda.memory_allocated()
+    torch.cuda.reset_peak_memory_stats()
+    topk(x, 5000, out=out)
+    assert torch.cuda.max_memory_allocated() > before == torch.cuda.memory_allocated()
+
+
+def test_a_thread_that_has_not_used_cuda(kind):
+    x = distinct(kind, 4, 1000)
+    out = topk(-x, 5, nans="by_sign_and_payload")
+    thread = threading.Thread(target=lambda: topk(x, 5, out=out, nans="by_sign_and_payload"))
+    thread.start()
+    thread.join()
+    assert_equal(out, torch.topk(x, 5))
+
+
+def test_host_tensors_beside_a_gpu(kind):
+    x = distinct(kind, 2, 9)
+    assert_equal(topk(x.cpu().pin_memory(), 3), torch.topk(x.cpu(), 3))
+    with pytest.raises(ValueError, match="lengths is on the CPU: it must be on GPU 0"):
+        topk(x, 3, lengths=torch.tensor([1, 1]))
