@@ -105,6 +105,8 @@ class _Frameworks(dict[type, Framework]):
             from ._torch import TORCH
 
             return self.setdefault(array, TORCH)
+        if (masked := sys.modules.get("numpy.ma")) and issubclass(array, masked.MaskedArray):
+            raise TypeError("x is a masked array, whose mask DLPack would drop: pass x.filled(…), or x.data and a mask")
         for name, adapter in (("numpy", NumPy), ("cupy", CuPy)):
             if (module := sys.modules.get(name)) and issubclass(array, module.ndarray):
                 return self.setdefault(array, adapter(module))

@@ -5,6 +5,7 @@ from typing import Any
 import torch
 from torch import Tensor
 from torch._C import _are_functorch_transforms_active, _increment_version, _is_tracing, _len_torch_dispatch_stack
+from torch.autograd import forward_ad
 from torch.utils.dlpack import to_dlpack
 
 
@@ -38,6 +39,8 @@ class Torch:
     def needs_operator(self, x: Tensor, out: Any) -> Any:
         # Bypassed, a trace would lack the call, a gradient would be lost, or a pending negation.
         if _len_torch_dispatch_stack() or _is_tracing() or type(x) is not Tensor or x.requires_grad or x.is_neg():
+            return True
+        if forward_ad._current_level >= 0:
             return True
         if out is None:
             # These tensors have no memory, which is an error with `out`. Each check shows in the benchmark.

@@ -8,6 +8,8 @@ from typing import Any, cast
 
 import torch
 from torch import Tensor
+from torch._C import _are_functorch_transforms_active
+from torch.autograd import forward_ad
 from torch.types import Number
 
 from . import _native
@@ -51,17 +53,21 @@ def _fake(
     return x.new_empty(shape[: x.dim()]), x.new_empty(shape[: x.dim()], dtype=index_dtype or torch.int64)
 
 
-def _remember(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
-    x, _, ctx.dim, _, _, lengths, ks, mask, page_table = inputs
-    ctx.shape = x.shape
-    ctx.length = x.shape[ctx.dim] if x.dim() else 1
-    fill_index = keyword_only_inputs["fill_index"]
-    fills = fill_index is not None and any(table is not None for table in (lengths, ks, mask))
-    if page_table is not None or (fills and 0 <= fill_index < ctx.length):
+def _expect_places(length: int, page_table: Any, fill_index: int | None, shortening: list[Any], advice: str) -> None:
+    """Refuses a call whose indices are not the places of its items in a row."""
+    may_fill = any(table is not None for table in shortening)
+    if page_table is not None or (may_fill and fill_index is not None and 0 <= fill_index < length):
         raise ValueError(
             "with page_table, or a fill_index within the row, the indices do not tell where the gradient belongs: "
-            "pass x.detach()"
+            + advice
         )
+
+
+def _remember(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
+    x, _, ctx.dim, _, _, *shortening, page_table = inputs
+    ctx.shape = x.shape
+    ctx.length = x.shape[ctx.dim] if x.dim() else 1
+    _expect_places(ctx.length, page_table, keyword_only_inputs["fill_index"], shortening, "pass x.detach()")
     ctx.save_for_backward(output[1])
 
 
@@ -79,6 +85,17 @@ _operator.register_fake(_fake)
 _operator.register_autograd(_backward, setup_context=_remember)
 
 
+def _gathered(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Options) -> tuple[Tensor, Tensor]:
+    """Takes the values by `gather`: torch gives a custom operator a tangent of zero, and no `torch.func.grad`."""
+    values, indices = torch.ops.cluster_topk.topk.default(x.detach(), k, dim, largest, sorted, **options)
+    length = x.shape[dim] if x.dim() else 1
+    shortening = [options.get(name) for name in ("lengths", "ks", "mask")]
+    _expect_places(length, options.get("page_table"), options.get("fill_index"), shortening, "map them afterwards")
+    places = indices.long()
+    is_item = (places >= 0) & (places < length)
+    return x.gather(dim, places.where(is_item, 0)).where(is_item, values), indices
+
+
 def _dispatch(
     x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: tuple[Tensor, Tensor] | None, options: Options
 ) -> tuple[Tensor, Tensor]:
@@ -87,6 +104,9 @@ def _dispatch(
         if name not in Options.__annotations__:
             raise TypeError(f"unexpected keyword argument '{name}'")
     if out is None:
+        may_have_tangent = forward_ad._current_level >= 0 and x.is_floating_point()
+        if may_have_tangent or (x.requires_grad and _are_functorch_transforms_active()):
+            return _gathered(x, k, dim, largest, sorted, options)
         values, indices = torch.ops.cluster_topk.topk.default(x, k, dim, largest, sorted, **options)
         return values, indices
     if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):

@@ -116,7 +116,13 @@ class ndarray:
     """`view` lies in the mirror of `memory` as the array does on the device."""
 
     def __init__(self, memory, view):
-        self.memory, self.view, self.device, self.shape, self.dtype = memory, view, memory.device, view.shape, view.dtype
+        self.memory, self.view, self.device, self.shape, self.dtype = (
+            memory,
+            view,
+            memory.device,
+            view.shape,
+            view.dtype,
+        )
         numbers = c_int64 * view.ndim
         self.tensor = DLManagedTensorVersioned(
             version=(1, 3),

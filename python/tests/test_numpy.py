@@ -16,7 +16,9 @@ pytestmark = pytest.mark.only("numpy")
 
 
 def run(program):
-    return subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True).stdout
+    return subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True
+    ).stdout
 
 
 def test_read_only_arrays_are_only_read(kind):
@@ -89,3 +91,8 @@ def test_no_framework_is_imported():
 
 def test_docstrings():
     assert tuple(doctest.testmod(cluster_topk)) == (0, 2)
+
+
+def test_a_masked_array_is_refused():
+    with pytest.raises(TypeError, match="x is a masked array"):
+        topk(np.ma.array([1, 9, 2], mask=[0, 1, 0]), 1)

@@ -10,7 +10,9 @@ from oracle import assert_same, expected, keys
 
 from cluster_topk import plan, topk
 
-DTYPES = [f"{kind}{bits}" for kind in ("uint", "int", "float") for bits in (8, 16, 32, 64) if (kind, bits) != ("float", 8)]
+DTYPES = [
+    f"{kind}{bits}" for kind in ("uint", "int", "float") for bits in (8, 16, 32, 64) if (kind, bits) != ("float", 8)
+]
 
 
 def planned(*arguments, **options):
@@ -99,7 +101,16 @@ def test_unsorted_gives_the_same_items(kind):
 def test_x_is_copied_only_for_its_layout(kind):
     x = kind.put(keys((4, 6, 8)))
     across = kind.xp.moveaxis(x, 0, 2)
-    for view, dim in [(x, 0), (x, 1), (x, 2), (x[:, -1], 1), (x[..., :5], 2), (x[..., ::2], 1), (across, 2), (across[0], 0)]:
+    for view, dim in [
+        (x, 0),
+        (x, 1),
+        (x, 2),
+        (x[:, -1], 1),
+        (x[..., :5], 2),
+        (x[..., ::2], 1),
+        (across, 2),
+        (across[0], 0),
+    ]:
         assert "copied" not in planned(view, 2, dim)
     assert "x is copied" in planned(x[:, :5], 2)
 

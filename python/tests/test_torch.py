@@ -5,6 +5,7 @@ import sys
 
 import pytest
 import torch
+from torch.autograd import forward_ad
 from torch.fx.experimental.proxy_tensor import make_fx
 from torch.testing import assert_close
 
@@ -23,7 +24,9 @@ def assert_equal(results, wanted):
 
 
 @pytest.mark.parametrize("dtype", ["bfloat16", "float32", "int64"])
-@pytest.mark.parametrize(("shape", "k", "dim"), [((4, 5, 6), 3, 0), ((4, 30), 30, -1), ((0, 3), 2, 1), ((3, 0), 0, 1), ((), 1, 0)])
+@pytest.mark.parametrize(
+    ("shape", "k", "dim"), [((4, 5, 6), 3, 0), ((4, 30), 30, -1), ((0, 3), 2, 1), ((3, 0), 0, 1), ((), 1, 0)]
+)
 def test_as_torch(kind, dtype, shape, k, dim):
     x = distinct(kind, *shape).to(kind.dtype(dtype))
     if x.is_floating_point():
@@ -54,6 +57,28 @@ def test_gradient_of_short_rows(kind):
     for options in ({"lengths": lengths, "fill_index": 0}, {"page_table": lengths[:, None], "page_size": 8}):
         with pytest.raises(ValueError, match=r"pass x.detach\(\)"):
             topk(x, 3, **options)
+
+
+@pytest.mark.parametrize(("shape", "k", "dim"), [((4, 5, 3), 2, 1), ((), 1, 0)])
+@pytest.mark.parametrize("transform", [torch.func.jacfwd, torch.func.jacrev])
+def test_transforms_of_torch_func(kind, transform, shape, k, dim):
+    x = distinct(kind, *shape) if shape else kind.put(2.5)
+    ours, theirs = (transform(lambda x, f=f: f(x, k, dim).values)(x) for f in (topk, torch.topk))
+    assert_close(ours, theirs, rtol=0, atol=0)
+
+
+def test_forward_mode(kind):
+    x, lengths = distinct(kind, 3, 6).double().requires_grad_(), kind.put([0, 2, 6])
+    assert torch.autograd.gradcheck(lambda x: topk(x, 3).values, x, check_forward_ad=True)
+    assert torch.autograd.gradcheck(
+        lambda x: topk(x, 3, lengths=lengths, fill_value=0).values, x, check_forward_ad=True
+    )
+    with forward_ad.dual_level():
+        dual = forward_ad.make_dual(x.detach(), 2 * x.detach())
+        values, tangent = forward_ad.unpack_dual(topk(dual, 3, out=topk(x.detach(), 3)).values)
+        assert_equal((values, tangent), (torch.topk(x, 3).values, 2 * torch.topk(x, 3).values))
+        with pytest.raises(ValueError, match="where the gradient belongs"):
+            topk(dual, 3, lengths=lengths, fill_index=0)
 
 
 def test_autograd_sees_that_out_is_written(kind):

@@ -10,7 +10,12 @@ from cluster_topk import topk
 
 pytestmark = pytest.mark.only("torch-cuda")
 # One launch; a pass for the NaNs; the whole GPU for a row; a sort in the workspace.
-CALLS = [((64, 4096), 8, "by_sign_and_payload"), ((64, 4096), 8, None), ((1, 1 << 20), 50, None), ((4, 131_072), 5000, None)]
+CALLS = [
+    ((64, 4096), 8, "by_sign_and_payload"),
+    ((64, 4096), 8, None),
+    ((1, 1 << 20), 50, None),
+    ((4, 131_072), 5000, None),
+]
 
 
 @pytest.mark.parametrize("stream", [torch.cuda.default_stream, torch.cuda.Stream], ids=["default", "new"])
