@@ -1,0 +1,56 @@
+#!/usr/bin/env bash
+# ci.sh [--torch]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
+# Needs stable Rust, python3, and the network for crates and PyPI. `--torch` adds torch's tests, for which pip fetches gigabytes.
+set -euo pipefail
+case $* in
+"") arrays=numpy,emulated frameworks=(numpy) ;;
+--torch) arrays=numpy,emulated,torch frameworks=(numpy torch) ;;
+*) echo "usage: $0 [--torch]" >&2; exit 2 ;;
+esac
+cd "$(dirname "$0")"
+package=$PWD work=$(mktemp -d)
+trap 'wait; rm -rf "$work"' EXIT
+# A cargo that runs this script sets the first two; rust-toolchain.toml is to decide.
+unset RUSTUP_TOOLCHAIN CARGO CARGO_TARGET_DIR PYTHONPATH
+export CARGO_INCREMENTAL=0 PATH=$work/env/bin:$PATH
+
+step() { # step COMMAND...: runs it, and takes the time
+    local begin=$SECONDS
+    "$@"
+    echo "--- $*: passed in $((SECONDS - begin)) s"
+}
+
+install() { pip install --quiet --disable-pip-version-check --no-compile "$@"; }
+
+# As the workspace's tests build it, so that this takes no time after them.
+driver() {
+    cd ..
+    cargo build --quiet --locked --profile test --package cluster-topk-emulated-driver
+    mkdir "$work/driver"
+    cp target/debug/libemulated_driver.so "$work/driver/libcuda.so"
+}
+
+# What the wheel does not need is made beside it, since much of its build uses one core.
+beside() {
+    step install "${frameworks[@]}" hypothesis pytest pytest-timeout 'ruff==0.17.*' 'mypy==2.5.*'
+    step cargo fmt --check
+    step ruff check --no-cache
+    step ruff format --no-cache --check
+    step mypy --cache-dir /dev/null
+    step cargo clippy --quiet --locked --all-targets --target-dir target/clippy -- --deny warnings
+    step driver
+}
+
+python3 -m venv "$work/env"
+install maturin
+beside &
+others=$!
+# Not optimised: that would take most of the time, and this way arithmetic is checked for overflow.
+step maturin build --quiet --profile dev --out "$work/wheel"
+wait "$others"
+
+install --no-index "$work"/wheel/*.whl
+cp -r "$package/tests" "$work"
+cd "$work"
+LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
+echo "The Python package passed in $SECONDS s"
