@@ -27,6 +27,10 @@ class TopK(NamedTuple):
     indices: Any
 
 
+# Makes a `TopK` in half the time of its constructor.
+_new_tuple = tuple.__new__
+
+
 def topk(
     x: Any,
     k: int,
@@ -88,7 +92,7 @@ def topk(
     results = _native.topk(framework, x, k, dim, largest, sorted, out, options, False)
     if out is not None:
         framework.mark_written(out)
-    return tuple.__new__(TopK, results)  # in half the time of the constructor
+    return _new_tuple(TopK, results)
 
 
 def plan(

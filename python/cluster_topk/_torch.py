@@ -46,7 +46,8 @@ class Torch:
             # These tensors have no memory, which is an error with `out`. Each check shows in the benchmark.
             return x.is_meta or _are_functorch_transforms_active()
         try:
-            return out[0].requires_grad or out[0].is_neg()
+            values = out[0]
+            return values.requires_grad or values.is_neg()
         except (AttributeError, LookupError, TypeError):
             return False  # the native module says what is wrong with it
 
