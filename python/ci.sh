@@ -22,7 +22,7 @@ step() { # step COMMAND...: runs it, and takes the time
 
 install() { pip install --quiet --disable-pip-version-check --no-compile "$@"; }
 
-# As the workspace's tests build it, so that this takes no time after them.
+# The workspace's profile for tests optimises the emulator and little else.
 driver() {
     cd ..
     cargo build --quiet --locked --profile test --package cluster-topk-emulated-driver

@@ -77,22 +77,26 @@ impl<'py> Described<'py> {
             return Err(PyBufferError::new_err(format!("{name} has elements, but no memory")));
         }
         let address = view.data_ptr().expose_provenance().wrapping_add(view.byte_offset() as usize);
-        let shape: Dims = view.shape().iter().map(|&length| length as usize).collect();
-        let strides: Dims<i64> = view.strides_or_compact().map_err(invalid)?.iter().copied().collect();
-        let memory = memory(address, dtype, &shape, &strides);
-        let (buffer, contiguous) =
-            (memory.map(|memory| memory.0), memory.and_then(|(buffer, is)| is.then_some(buffer)));
-        Ok(Box::new(Self {
+        let mut array = Box::new(Self {
             name,
             object: object.clone(),
             device,
             dtype,
-            shape,
-            strides,
-            buffer,
-            contiguous,
+            shape: Dims::new(),
+            strides: Dims::new(),
+            buffer: None,
+            contiguous: None,
             export: None,
-        }))
+        });
+        // In place: to move numbers that were just written shows in the benchmark.
+        for (&length, &stride) in view.shape().iter().zip(&*view.strides_or_compact().map_err(invalid)?) {
+            array.shape.push(length as usize);
+            array.strides.push(stride);
+        }
+        if let Some((buffer, is_contiguous)) = memory(address, dtype, &array.shape, &array.strides) {
+            (array.buffer, array.contiguous) = (Some(buffer), is_contiguous.then_some(buffer));
+        }
+        Ok(array)
     }
 
     pub(crate) fn is_read_only(&self) -> bool {

@@ -4,9 +4,10 @@ use crate::array::{Array, Described, Device};
 use crate::buffer::Buffer;
 use crate::dtype;
 use crate::error::choice;
+use crate::exchange::Exchange;
 use cluster_topk::KeyType;
 use dlpark::TensorRef;
-use dlpark::python::consumer::exchange::ExchangeApi;
+use dlpark::ffi::{DLDevice, DLDeviceType};
 use dlpark::python::from_dlpack;
 use pyo3::exceptions::{PyBufferError, PyTypeError, PyValueError};
 use pyo3::intern;
@@ -15,9 +16,7 @@ use pyo3::types::PyTuple;
 
 pub(crate) struct Framework<'py> {
     adapter: Bound<'py, PyAny>,
-    /// The class of its arrays.
-    class: Bound<'py, PyAny>,
-    export: Export<'py>,
+    import: Import<'py>,
     /// The first array of the call. New ones are made on its device.
     first: Bound<'py, PyAny>,
     pub(crate) device: Device,
@@ -26,31 +25,51 @@ pub(crate) struct Framework<'py> {
 }
 
 /// How arrays get here, in either case without a synchronisation.
+struct Import<'py> {
+    /// The class of the framework's arrays.
+    class: Bound<'py, PyAny>,
+    export: Export<'py>,
+}
+
 enum Export<'py> {
-    Exchange(ExchangeApi),
+    /// That of the class.
+    Exchange(Exchange),
     /// A function that returns a capsule.
     Capsule(Bound<'py, PyAny>),
 }
 
-impl<'py> Export<'py> {
-    /// The array, and the current stream if it comes with it.
-    fn of(
+impl<'py> Import<'py> {
+    fn of(adapter: &Bound<'py, PyAny>) -> PyResult<Self> {
+        let class = adapter.getattr(intern!(adapter.py(), "array"))?;
+        let export = adapter.getattr(intern!(adapter.py(), "export"))?;
+        let export =
+            if export.is_none() { Export::Exchange(Exchange::of(&class)?) } else { Export::Capsule(export) };
+        Ok(Self { class, export })
+    }
+
+    fn array(
         &self,
         name: &'static str,
         object: &Bound<'py, PyAny>,
         allowed: &[KeyType],
-    ) -> PyResult<(Array<'py>, Option<usize>)> {
-        match self {
-            Self::Exchange(api) => api.with_tensor_view_no_sync(object.as_borrowed(), |tensor, stream| {
-                // SAFETY: shape and strides are valid during this closure, and are copied.
-                let view = unsafe { TensorRef::from_raw(tensor) };
-                Ok((Described::new(name, object, view, allowed)?, Some(stream.expose_provenance())))
-            })?,
-            Self::Capsule(export) => {
+    ) -> PyResult<Array<'py>> {
+        // Not `isinstance`, which believes a mock's `__class__`.
+        let (given, required) = (object.get_type(), &self.class);
+        if !given.is(required) && !given.is_subclass(required)? {
+            return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
+        }
+        match &self.export {
+            Export::Exchange(exchange) => {
+                // SAFETY: it is an instance of the class.
+                let tensor = unsafe { exchange.describe(object) }?;
+                // SAFETY: shape and strides are copied before Python code runs.
+                Described::new(name, object, unsafe { TensorRef::from_raw(&tensor) }, allowed)
+            }
+            Export::Capsule(export) => {
                 let export = from_dlpack(export.call1((object,))?.as_borrowed(), None, None)?;
                 let mut array = Described::new(name, object, export.validate(), allowed)?;
                 array.export = Some(export);
-                Ok((array, None))
+                Ok(array)
             }
         }
     }
@@ -70,23 +89,21 @@ impl<'py> Framework<'py> {
         first: &Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<(Self, Array<'py>)> {
-        let py = adapter.py();
-        let export = adapter.getattr(intern!(py, "export"))?;
-        let export = if export.is_none() {
-            let missing =
-                || PyBufferError::new_err(format!("{name} has an unknown version of DLPack's exchange API"));
-            Export::Exchange(ExchangeApi::from_object(first.as_borrowed())?.ok_or_else(missing)?)
-        } else {
-            Export::Capsule(export)
-        };
-        let (array, stream) = export.of(name, first, allowed)?;
-        let stream = match (array.device, stream) {
+        let (py, import) = (adapter.py(), Import::of(adapter)?);
+        let array = import.array(name, first, allowed)?;
+        let stream = match (array.device, &import.export) {
             (Device::Cpu, _) => 0,
-            (_, Some(stream)) => stream,
-            (_, None) => adapter.call_method1(intern!(py, "stream"), (first,))?.extract()?,
+            (Device::Gpu(ordinal), Export::Exchange(exchange)) => {
+                // The ordinal came from DLPack, so it fits.
+                exchange
+                    .stream(py, DLDevice { device_type: DLDeviceType::CUDA, device_id: ordinal as i32 })?
+            }
+            (_, Export::Capsule(_)) => adapter.call_method1(intern!(py, "stream"), (first,))?.extract()?,
         };
-        let (adapter, class) = (adapter.clone(), adapter.getattr(intern!(py, "array"))?);
-        Ok((Self { adapter, class, export, first: first.clone(), device: array.device, stream }, array))
+        Ok((
+            Self { adapter: adapter.clone(), import, first: first.clone(), device: array.device, stream },
+            array,
+        ))
     }
 
     pub(crate) fn py(&self) -> Python<'py> {
@@ -100,11 +117,7 @@ impl<'py> Framework<'py> {
         object: Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<Array<'py>> {
-        if !object.is_instance(&self.class)? {
-            let (given, required) = (object.get_type(), &self.class);
-            return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
-        }
-        let (array, _) = self.export.of(name, &object, allowed)?;
+        let array = self.import.array(name, &object, allowed)?;
         if array.device != self.device {
             let (given, required) = (array.device, self.device);
             return Err(PyValueError::new_err(format!("{name} is on {given}: it must be on {required}")));

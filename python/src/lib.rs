@@ -6,6 +6,7 @@
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
 //! | `engine` | the engines that are kept, and how a request gets to one |
 //! | `array`, `dtype` | an imported array, and the type of its elements |
+//! | `exchange` | how torch describes an array, and names its stream |
 //! | `buffer` | its memory, as the library takes it |
 //! | `error` | the library's errors as exceptions |
 
@@ -14,6 +15,7 @@ mod buffer;
 mod dtype;
 mod engine;
 mod error;
+mod exchange;
 mod framework;
 mod topk;
 

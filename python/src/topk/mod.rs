@@ -42,10 +42,13 @@ pub(crate) fn topk<'py>(
         let contract = options.contract(sorted)?;
         let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
         let (dim, k) = checked(&x.shape, dim, k)?;
-        let dims = || x.shape.iter().copied().enumerate();
-        let shape: Dims = dims().map(|(other, length)| if other == dim { k } else { length }).collect();
-        let mut of_rows: Dims =
-            dims().filter_map(|(other, length)| (other != dim).then_some(length)).collect();
+        let (mut shape, mut of_rows) = (Dims::new(), Dims::new());
+        for (other, &length) in x.shape.iter().enumerate() {
+            shape.push(if other == dim { k } else { length });
+            if other != dim {
+                of_rows.push(length);
+            }
+        }
         let tables = options.tables(&framework, &of_rows)?;
 
         let index =

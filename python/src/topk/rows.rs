@@ -34,6 +34,10 @@ impl Rows {
     fn in_place(x: &Array<'_>, dim: usize, has_lengths: bool) -> Option<(Self, Buffer)> {
         let (buffer, all) = (x.buffer?, 0..x.shape.len());
         let shape @ [outer, length, inner] = around(&x.shape, dim);
+        // The usual case, without a look at each stride.
+        if inner == 1 && x.contiguous.is_some() {
+            return Some((Self::Pitched { count: outer, length, pitch: length, stride: 1 }, buffer));
+        }
         let forward = |stride: &usize| *stride > 0;
         if let Some(stride) =
             x.step(all.clone()).filter(|stride| forward(stride) && inner > 1 && !has_lengths)
