@@ -21,7 +21,10 @@ pub(crate) struct Gather {
     /// `target/peers`.
     #[arg(long)]
     peers: bool,
-    /// Also copy this folder into it, such as `python-tests` with its `run.sh`.
+    /// Also build the Python package, with maturin from PyPI, and add it and its tests as `python-tests`.
+    #[arg(long)]
+    python: bool,
+    /// Also copy this folder into it, such as `candle-tests` with its `run.sh`.
     #[arg(long, value_name = "FOLDER")]
     with: Vec<PathBuf>,
     /// Also write it as one file, with `.tar.xz` behind its name.
@@ -82,6 +85,9 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
     }
     if arguments.peers {
         total += peers::gather(&out.join("peers"))?;
+    }
+    if arguments.python {
+        process::run(Command::new(workspace::root().join("python/gather.sh")).arg(out.join("python-tests")))?;
     }
     for folder in &arguments.with {
         process::run(Command::new("cp").arg("-RL").arg(folder).arg(out))?;
