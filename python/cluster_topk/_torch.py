@@ -4,9 +4,12 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch._C import _are_functorch_transforms_active, _increment_version, _is_tracing, _len_torch_dispatch_stack
+from torch._C import _are_functorch_transforms_active, _increment_version, _len_torch_dispatch_stack
 from torch.autograd import forward_ad
 from torch.utils.dlpack import to_dlpack
+
+# It belongs to `torch.jit.trace`, which newer versions lack.
+_is_tracing = getattr(torch._C, "_is_tracing", lambda: False)
 
 
 class Torch:

@@ -120,7 +120,8 @@ def test_tensors_that_are_more_than_their_memory(kind):
         topk(x.to_sparse(), 3)
 
 
-@pytest.mark.parametrize("tracer", ["make_fx", "jit", "export"])
+# torch 2.16 has no `jit.trace`.
+@pytest.mark.parametrize("tracer", ["make_fx", "export", *(["jit"] if hasattr(torch.jit, "trace") else [])])
 def test_tracers_see_the_call(kind, tracer):
     class Best(torch.nn.Module):
         def forward(self, x):
