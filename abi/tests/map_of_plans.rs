@@ -33,7 +33,7 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
 fn map_of_plans() {
     let mut map = String::from(
         "# architecture, bits of a key, segments x length, k: kernels, blocks x threads / blocks of a cluster, shared memory, workspace\n\
-         # Further lines where it differs for sorted output, for lengths on the device, or for ragged segments of this mean length.\n",
+         # Further lines where it differs for sorted output, for lengths on the device, for options, or for ragged segments of this mean length.\n",
     );
     for (arch, multiprocessors, kib) in [(80, 108, 163), (86, 84, 99), (90, 132, 227), (120, 170, 99)] {
         let limits =
@@ -58,6 +58,7 @@ fn map_of_plans() {
                         &Demand {
                             sorts,
                             is_known,
+                            lengths_vary: !is_known,
                             ..Demand::rows(key_width, num_segments, max_segment_size, max_k)
                         },
                     )
@@ -68,6 +69,7 @@ fn map_of_plans() {
                 writeln!(map, "{shape}: {plain}").unwrap();
                 let ragged = Demand {
                     is_known: false,
+                    lengths_vary: true,
                     mean_length: Some(max_segment_size),
                     ..Demand::rows(
                         key_width,
@@ -80,6 +82,17 @@ fn map_of_plans() {
                     ("sorted", sorted.clone(), &plain),
                     ("lengths", of(false, false), &plain),
                     ("sorted lengths", of(true, false), &sorted),
+                    (
+                        "options",
+                        launch(
+                            &planner,
+                            &Demand {
+                                has_options: true,
+                                ..Demand::rows(key_width, num_segments, max_segment_size, max_k)
+                            },
+                        ),
+                        &plain,
+                    ),
                     ("ragged", launch(&planner, &ragged), &plain),
                 ];
                 for (name, launch, _) in others.iter().filter(|(_, launch, usual)| launch != *usual) {

@@ -69,8 +69,10 @@ fn documented_table() {
     ] {
         let expected = SegmentRange { first, stride: 1, len };
         assert_eq!(strided_segment(&strided, segment, size, 0), expected, "{segment} {size}");
-        assert_eq!(segment_range(&strided, segment, size, 7, 9), expected);
+        assert_eq!(segment_range(&strided, segment, size, -7, 9), expected);
     }
+    // A start moves the row, which then ends with the buffer.
+    assert_eq!(segment_range(&strided, 2, 25, 7, 9), SegmentRange { first: 87, stride: 1, len: 13 });
     // A product of 2^64 is beyond the buffer, not at its begin.
     let huge_stride = params(100, 1 << 32, 1, SegmentForm::Strided, 30);
     assert_eq!(strided_segment(&huge_stride, 1 << 32, 10, 0), SegmentRange::EMPTY);
@@ -239,11 +241,8 @@ proptest! {
         let call = params(keys_len, segment_stride, stride, form, max);
         let range = segment_range(&call, segment, size, begin, end);
         if range.len > 0 {
-            let first = if form != SegmentForm::Strided {
-                u128::from(begin.max(0) as u64) * u128::from(stride.max(1))
-            } else {
-                u128::from(segment) * u128::from(segment_stride)
-            };
+            let row = if form == SegmentForm::Strided { u128::from(segment) * u128::from(segment_stride) } else { 0 };
+            let first = row + u128::from(begin.max(0) as u64) * u128::from(stride.max(1));
             prop_assert_eq!(u128::from(range.first), first);
             let last = u128::from(range.first) + u128::from(range.stride) * u128::from(range.len - 1);
             prop_assert!(last < u128::from(keys_len));

@@ -95,8 +95,9 @@ fn every_launch_is_checked_once_for_the_fit() {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-written.csv");
     let text = benchmark(&["--fit", file.to_str().unwrap(), "bf16,1,17000,10"]);
     let launches: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# choice ")).collect();
-    // Three chunks are too few for wider clusters that stage them.
-    let all = "grid-tile grid-prefilter grid cluster-tile filter-w8 filter-w4 filter-w2 filter-w1 cluster-w4-s1 cluster-w2-s2 cluster-w1-s3";
+    let all = "held-cluster-short-w8 held-cluster-w2 held-cluster-w8 held-cluster-w4 held-cluster-long-w1 held-cluster-long-w8 \
+               held-cluster-long-w4 held-cluster-long-w2 held-workspace delegates-workspace sampled-cluster-w4 sampled-cluster-w8 \
+               sampled-cluster-w2 sampled-cluster-w1 sampled-block sampled-cooperative cluster-radix-w4-s1";
     assert_eq!(launches.join(" "), all);
     assert_eq!(text.matches("# checked").count(), launches.len());
     assert!(!file.exists(), "nothing was timed");

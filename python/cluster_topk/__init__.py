@@ -69,7 +69,7 @@ def topk(
         fill_index: The index there. By default -1, or 2**32 - 1 in uint32.
         index_dtype: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
         nans: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload", which saves
-            a GPU a pass over `x`.
+            a GPU some work.
         determinism: "gpu_to_gpu" (default), "run_to_run" or "not_guaranteed".
         tie_break: "prefer_smaller_index" (default with "gpu_to_gpu"), "prefer_larger_index" or "unspecified".
         order: "stable_sorted" (default), "sorted", "unsorted" or "sorted_by_index".

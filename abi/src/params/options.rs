@@ -104,13 +104,19 @@ impl Rewrite {
     #[must_use]
     #[inline(always)]
     pub fn apply<K: crate::key_order::KeyBits>(&self, key: K) -> K {
-        let cut = |value: u64| K::from_u64(value).to_u64();
-        let (bits, masks) = (key.to_u64(), &self.masks);
-        let flipped = bits
-            ^ (if bits >> (K::WIDTH.bits() - 1) != 0 { masks.m1 } else { 0 } | masks.m2)
-            ^ self.direction;
-        let moved = cut(flipped.wrapping_add(self.shift));
-        let is_skipped = self.skipped != 0 && bits == cut(self.skipped);
-        if is_skipped { K::ONES } else { K::from_u64(moved.wrapping_sub((moved > cut(self.zero)).into())) }
+        // In words of the key's own size: with longer ones a kernel spills the keys that it holds.
+        macro_rules! within {
+            ($word:ty) => {{
+                let cut = |value: u64| K::from_u64(value).to_u64() as $word;
+                let (bits, ones) = (cut(key.to_u64()), cut(u64::MAX));
+                let sign = (bits >> (K::WIDTH.bits() - 1)).wrapping_neg();
+                let flipped = bits ^ (sign & cut(self.masks.m1) | cut(self.masks.m2)) ^ cut(self.direction);
+                let moved = flipped.wrapping_add(cut(self.shift)) & ones;
+                let absent = if self.skipped == 0 { 0 } else { ones };
+                let absent = if bits == cut(self.skipped) { absent } else { 0 };
+                K::from_u64((moved.wrapping_sub((moved > cut(self.zero)).into()) | absent) as u64)
+            }};
+        }
+        if K::WIDTH.bits() <= 32 { within!(u32) } else { within!(u64) }
     }
 }

@@ -110,17 +110,25 @@ impl Planner {
                 planner.in_form(&demand, |planner, demand| family.launch(planner, demand))
             };
             let family = plain.launch.family;
+            let planner = &if plain.launch.is_cooperative { *self } else { self.without_cooperation() };
             let launch = demand.lengths_vary.then(|| self.by_warps(&demand)).flatten().or_else(|| {
                 if !has_options {
-                    return of(self, family);
+                    return of(planner, family);
                 }
-                // One block for each segment needs no workspace.
-                let alone = Self { limits: DeviceLimits { cooperative: false, ..self.limits }, ..*self };
-                let may_leave_clusters = is_free && self.gathering_width(&demand).is_some();
-                let listing = family.with_options().into_iter().find_map(|family| of(self, family));
-                listing.or_else(|| of(&alone, Family::SampledCooperative).filter(|_| may_leave_clusters))
+                let may_leave_clusters =
+                    is_free && family == Family::ClusterRadix && self.gathering_width(&demand).is_some();
+                let listing = family.with_options().into_iter().find_map(|family| of(planner, family));
+                listing.or_else(|| {
+                    of(&self.without_cooperation(), Family::SampledCooperative).filter(|_| may_leave_clusters)
+                })
             })?;
-            Some(Choice { demand, launch, ..plain })
+            // The list may take room from the candidates. One size for calls with and without options is simpler for the caller.
+            let workspace_bytes = launch.workspace_bytes.max(if launch.family == family {
+                plain.launch.workspace_bytes
+            } else {
+                0
+            });
+            Some(Choice { demand, launch: Launch { workspace_bytes, ..launch }, ..plain })
         };
         Ok(lists
             .then(|| in_form(true))
@@ -186,6 +194,11 @@ impl Planner {
                 }
             }
         })
+    }
+
+    /// The same planner, whose blocks that sample have a segment each, and need no workspace.
+    fn without_cooperation(&self) -> Self {
+        Self { limits: DeviceLimits { cooperative: false, ..self.limits }, ..*self }
     }
 
     /// The `launch` of a backend, with one that sorts if its kernels do not sort so many items.
@@ -259,7 +272,11 @@ impl Planner {
         let not_cooperative = |sampled: Launch| {
             // It has no measurements of its own.
             let delegates = || Some(Launch { time: sampled.time, ..of(Family::DelegatesWorkspace)? });
-            (may_be_short && sampled.is_cooperative).then(delegates).flatten().unwrap_or(sampled)
+            let alone = || Family::SampledCooperative.launch(&self.without_cooperation(), demand);
+            (may_be_short && sampled.is_cooperative)
+                .then(|| delegates().or_else(alone))
+                .flatten()
+                .unwrap_or(sampled)
         };
         of(Family::HeldWorkspace).or_else(|| sampled().map(not_cooperative)).ok_or(NoPlan::NothingLaunchable)
     }

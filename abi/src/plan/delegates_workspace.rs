@@ -4,8 +4,9 @@ use super::{Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
 use crate::policy::{GridMemory, GridPolicy, Prefilter, word_bytes};
 
-/// Candidates that a block has room for at a second attempt. More would take memory from the L1 cache, through which the keys pass.
-const CANDIDATES: u32 = 8192;
+/// Candidates that a block has room for at a second attempt, if the device allows it, or else. More would take memory from the L1 cache, through which
+/// the keys pass.
+const CANDIDATES: [u32; 2] = [8192, Prefilter::POLICY.threads * Prefilter::DELEGATES];
 
 /// The most blocks of a segment: the block that selects has four threads for the candidates of each.
 const MAX_BLOCKS: u32 = Prefilter::POLICY.threads / 4;
@@ -25,18 +26,15 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
     // The rows of a matrix are often a power of two long. Each of an odd number of blocks has as much of a column as the others.
     let blocks = if blocks > 8 { (blocks - 1) | 1 } else { blocks };
     let prefilter = Prefilter::of(key_bytes, k, blocks);
-    let dynamic_smem_bytes = GridMemory::of(Prefilter::POLICY, word, CANDIDATES, k).bytes;
+    let bytes = |candidates| GridMemory::of(Prefilter::POLICY, word, candidates, k).bytes;
+    let candidates =
+        CANDIDATES.into_iter().find(|&candidates| bytes(candidates) <= limits.smem_per_block_optin_bytes)?;
     // Otherwise the bound is loose, and many groups have several keys within it.
     let are_few = prefilter.rank <= threads * Prefilter::DELEGATES / 3;
-    let shape = LaunchShape::of(segments * blocks, threads, dynamic_smem_bytes);
-    let params = LaunchParams {
-        groups: segments,
-        members: blocks,
-        candidates: CANDIDATES,
-        listed: k,
-        ..LaunchParams::NONE
-    };
-    (are_few && dynamic_smem_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch {
+    let shape = LaunchShape::of(segments * blocks, threads, bytes(candidates));
+    let params =
+        LaunchParams { groups: segments, members: blocks, candidates, listed: k, ..LaunchParams::NONE };
+    are_few.then_some(Launch {
         second_blocks: Some(segments),
         workspace_bytes: prefilter.segment_bytes(word, blocks) * u64::from(segments),
         ..Launch::of(
@@ -44,7 +42,7 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
             kernel_of!(demand, "delegates_workspace"),
             shape,
             params,
-            CANDIDATES,
+            candidates,
         )
     })
 }

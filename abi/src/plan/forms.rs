@@ -15,6 +15,9 @@ impl Planner {
         demand: &Demand,
         launch: impl FnOnce(&Self, &Demand) -> Option<Launch>,
     ) -> Option<Launch> {
+        if !(demand.has_options || demand.lengths_vary) {
+            return launch(self, demand);
+        }
         let list_bytes = if demand.has_options { 4 * demand.items() } else { 0 };
         let most = self.limits.smem_per_block_optin_bytes;
         let limits = DeviceLimits {

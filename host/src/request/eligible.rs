@@ -11,7 +11,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// If fewer than `k` bits of a segment are set, the rest of its output row is unchanged, unless [`fill_with`](Request::fill_with) fills it up to
     /// the `k` of that segment. Indices count all keys of the segment.
     ///
-    /// The GPU engine first copies the keys that may be selected to the [`workspace`](Self::workspace). This takes another pass over the keys.
+    /// For large `k`, and keys of 8 or 64 bits, the GPU engine first copies the keys that may be selected to the [workspace](Self::workspace_bytes).
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
         self.call.eligible.mask = Some(mask);
         self
@@ -78,7 +78,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     ///
     /// With `Largest` and `Smallest`, negative NaNs (0.0 / 0.0 on x86) are above positive ones. `Last` acts like `Smallest` for `max_*` and like
     /// `Largest` for `min_*`. Among NaNs of one sign the payload decides: the larger payload is the larger key if they are positive, and the smaller key
-    /// if they are negative. Like a [`mask`](Self::mask), this costs the GPU engine another pass over the keys.
+    /// if they are negative. Like a [`mask`](Self::mask), this may cost the GPU engine another pass over the keys.
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.call.eligible.nans = nans;
         self

@@ -26,7 +26,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// [`kth_largest`](crate::kth_largest) writes it without the items. The GPU engine takes another pass over the keys for it, and one more for the counts.
+    /// [`kth_largest`](crate::kth_largest) writes it without the items. Like a [`mask`](Self::mask), it may cost the GPU engine further passes over the keys.
     pub fn kth_keys(mut self, keys: impl Output<'o, Elem = K, Memory = M>) -> Self {
         self.call.kth.keys = Some(keys.into_view_mut());
         self

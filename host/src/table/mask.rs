@@ -62,7 +62,7 @@ impl<'a, M: Memory> Mask<'a, M> {
     ///
     /// A mask of [`rows`](Self::rows) then has as many rows as fit its buffer. A [`shared`](Self::shared) one has the single row 0, and one of
     /// `per_segment` as many as there are segments. A row beyond these is [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is
-    /// empty or its `k` is 0. A map in device memory is not checked. A row still covers the longest segment, also if that has no mask.
+    /// empty or its `k` is 0. In a map in device memory it counts as the last row. A row still covers the longest segment, also if that has no mask.
     ///
     /// ```
     /// use cluster_topk::{Mask, prelude::*};

@@ -27,7 +27,7 @@ impl<'a, M: Memory> PageTable<'a, M> {
     /// Gives segment `i` row `map[i]` of the table: the tokens of one sequence share a row, for example. `map` may be of any integer type.
     ///
     /// The table then has as many rows as fit its buffer. A row outside it is [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment
-    /// selects nothing. A map in device memory is not checked.
+    /// selects nothing. In a map in device memory it counts as the nearest row.
     ///
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};

@@ -8,7 +8,7 @@ pub(crate) use cluster_topk_test_kernels::baseline::{AGENTS, Agent, SUBWARPS};
 /// The launch of an agent for up to `selected` items a segment, which the parameters are told of.
 pub(crate) fn configure(agent: &Agent, params: &mut KernelParams, selected: u32) -> Launch {
     let shared_bytes = (agent.shared_bytes)(selected, params.flags.contains(Flags::SORTED));
-    params.launch.selecting_bytes = shared_bytes / agent.segments;
+    params.launch.warp_bytes = shared_bytes / agent.segments;
     let blocks = params.num_segments.div_ceil(agent.segments);
     Launch { blocks, threads: agent.threads, cluster_width: 1, shared_bytes }
 }

@@ -1,5 +1,6 @@
 //! The planner: every launch fits its kernel, every kernel has a launch, and the thresholds between families.
 
+mod forms;
 mod long;
 mod short;
 mod sort;
@@ -39,10 +40,16 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
             KeyWidth::ALL.into_iter().flat_map(|width| sizes.iter().map(move |size| (width, size)))
         {
             for segments in [1, 3, 40, 133, 5000, 1 << 20] {
-                for (k, sorts) in
-                    [(1, true), (8, false), (200, false), (2048, true), (100_000, false), (size, true)]
-                {
-                    let demand = Demand { sorts, ..Demand::rows(width, segments, size, k) };
+                for (k, sorts, has_options) in [
+                    (1, true, false),
+                    (8, false, false),
+                    (200, false, false),
+                    (200, true, true),
+                    (2048, true, false),
+                    (100_000, false, false),
+                    (size, true, false),
+                ] {
+                    let demand = Demand { sorts, has_options, ..Demand::rows(width, segments, size, k) };
                     let forced =
                         Family::ALL.iter().map(|&family| Planner { forced: Some(family), ..planner });
                     for Choice { launch, sort, demand, .. } in
@@ -57,7 +64,7 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
             }
         }
     }
-    let others = ["compact", "shard_candidates", "route", "map_indices"];
+    let others = ["compact", "shard_candidates", "route", "map_indices", "by_row"];
     let selecting = KERNELS
         .iter()
         .map(|kernel| kernel.entry)

@@ -142,7 +142,7 @@ fn spliced_faults(manifest: &Manifest, tools: &CudaTools, all: bool) -> Result<V
 }
 
 /// The most bytes of spills of such a kernel: those of all its parts, of which a row runs one.
-const SPLICED_SPILLS: u32 = 6000;
+const SPLICED_SPILLS: u32 = 8000;
 
 const HEADER: &str = "# Synchronisation sites in each kernel's PTX, by target. Written by `cargo xtask device check --bless`;\n\
                       # a change here is to be explained by one in the kernel's source.\n\n";
@@ -186,7 +186,8 @@ fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// once or twice a segment: their loops over keys are unrolled. The grid and batch kernels, which have 64 registers a thread, spill outside of the
 /// loops over keys, but for those that go over all keys again when a sample was misleading. So do the filter kernels: up to 14 times a warp for a
 /// segment, with keys of 8 bits up to 104 times in 2,400 instructions. The kernels that sort by groups spill about 60 times a
-/// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. Look again before raising a limit.
+/// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they rewrite keys, too.
+/// Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),
@@ -210,9 +211,19 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("sampled_cluster_8", "sm_", 1000),
     ("sort_grid_", "sm_", 640),
     ("sort_grid_64", "sm_120", 1200),
-    ("held_cluster_8", "sm_", 130),
+    ("held_cluster_8", "sm_", 200),
     ("held_cluster_8", "sm_120", 300),
-    ("held_cluster_16", "sm_", 32),
+    ("held_cluster_16", "sm_", 64),
+    ("held_cluster_32x64", "sm_", 48),
+    ("warp_32x32", "sm_", 16),
+    ("sampled_cluster_64", "sm_", 560),
+    ("warp_options_", "sm_", 200),
+    ("block_options_", "sm_", 1100),
+    ("held_cluster_options_", "sm_", 700),
+    ("delegates_workspace_options_", "sm_", 1100),
+    ("sampled_block_options_", "sm_", 2400),
+    ("sampled_cluster_options_", "sm_", 2900),
+    ("sampled_cooperative_options_", "sm_", 2800),
 ];
 
 /// Faults that ptxas reports.

@@ -11,8 +11,10 @@ use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, thread};
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::radix_sort::Records;
+use crate::primitives::ties::Preference;
 use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
 use crate::source::{Keys, Source};
+use crate::stages::bound::delegates::KeysOfBlock;
 use crate::stages::cutoff::Cutoff;
 use crate::stages::select::Coverage;
 use cluster_topk_abi::params::{KernelParams, Step};
@@ -77,7 +79,10 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams, room: u32) {
     if let Some(missing) =
         unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(header.last)) }
     {
-        let keys_of = |rank| Keys::<K, THREADS>::of(&segment, KeyOrder::of(params), rank, blocks);
+        let preference = Preference::of(params.flags, segment.len());
+        let keys_of = |rank| {
+            KeysOfBlock(Keys::<K, THREADS>::of(&segment, KeyOrder::of(params), rank, blocks), preference)
+        };
         // SAFETY: as above.
         unsafe { reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of) };
     }

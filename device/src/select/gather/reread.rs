@@ -46,12 +46,10 @@ pub(super) unsafe fn reread<K: Key, S: Source<K::Ordered>, const THREADS: u32>(
     // SAFETY: as above.
     let items = unsafe { Items::carve(memory.candidates, memory.indices, room) };
     let mut source = Rest::<_, _, THREADS> { lists, blocks, bound, keys_of, kept: None };
-    // SAFETY: as above. Some threads may still read the memory of the first attempt.
-    unsafe { block::sync() };
     if thread::index() == 0 {
         group.words.store(COUNT, 0);
     }
-    // SAFETY: as above.
+    // SAFETY: as above. Some threads may still read the memory of the first attempt.
     unsafe { block::sync() };
     source.each(|ordered, index| {
         if bound.admits(ordered, preference.of_index(index)) {

@@ -110,7 +110,7 @@ impl<W: OrderedKey> Delegates<W> {
         positions: Preference,
     ) -> Self {
         let (step, vectors) = (keys.members() * THREADS, keys.vectors());
-        let first = (thread::index() / LINE * keys.members() + keys.rank()) * LINE + thread::index() % LINE;
+        let first = first_position(keys);
         let from = |next: u32| -> [u32; GROUPS] { core::array::from_fn(|group| next + group as u32 * step) };
         let (mut best, mut second) = ([W::WORST; GROUPS], [W::WORST; GROUPS]);
         let mut position = from(first);
@@ -247,5 +247,41 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for Reloaded<'_, '_, K, THRE
             }
         }
         keys.each_edge(within);
+    }
+}
+
+/// The position of this thread's first vector. The blocks take lines in turns, in the order of preference.
+#[inline(always)]
+fn first_position<K: Key, const THREADS: u32>(keys: &Keys<'_, K, THREADS>) -> u32 {
+    (thread::index() / LINE * keys.members() + keys.rank()) * LINE + thread::index() % LINE
+}
+
+/// All keys that [`keep_best`] reads with these arguments.
+#[derive(Debug)]
+pub struct KeysOfBlock<'p, K: Key, const THREADS: u32>(pub Keys<'p, K, THREADS>, pub Preference);
+
+impl<K: Key, const THREADS: u32> Source<K::Ordered> for KeysOfBlock<'_, K, THREADS> {
+    #[inline(always)]
+    fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
+        const BATCH: usize = 4;
+        let Self(keys, preference) = self;
+        let (positions, step) = (preference.among(keys.vectors()), keys.members() * THREADS);
+        for next in strided(first_position(keys), keys.vectors(), BATCH as u32 * step) {
+            let own: [u32; BATCH] = core::array::from_fn(|nth| next + nth as u32 * step);
+            // Beyond the end the last vector is loaded again: without a branch all loads are in flight together.
+            let numbers = own.map(|at| positions.index_of(at.min(positions.greatest())));
+            let vectors = keys.load(numbers);
+            for nth in 0..BATCH {
+                if own[nth] < keys.vectors() {
+                    for lane in 0..K::PER_VEC16 {
+                        each(
+                            keys.key_order.ordered(vectors[nth].get(lane)),
+                            keys.index_of(numbers[nth]) + lane as u32,
+                        );
+                    }
+                }
+            }
+        }
+        keys.each_edge(each);
     }
 }

@@ -209,7 +209,7 @@ mod tests {
             let text = ptx(module.name).expect("it is there");
             let kernels = || KERNELS.iter().filter(|kernel| kernel.module == module.name);
             assert!(kernels().count() > 0 && !text.contains(".func"), "{}", module.name);
-            for kernel in kernels().filter(|kernel| text.contains(&format!("{}(", kernel.entry))) {
+            for kernel in kernels() {
                 let own =
                     splice::kernel(module.name, &kernel.entry, |_| Some(text.clone())).expect(&kernel.entry);
                 assert!(own.contains(&format!(".entry {}(", kernel.entry)), "{}", kernel.entry);

@@ -19,8 +19,10 @@ pub(crate) fn kernel(
     entry: &str,
     mut ptx: impl FnMut(&str) -> Option<String>,
 ) -> Option<String> {
-    let stored =
-        [PORTABLE, SUFFIX, SUFFIX_OF_WARPS].into_iter().find_map(|suffix| entry.strip_suffix(suffix));
+    let stored = [PORTABLE, SUFFIX, SUFFIX_OF_WARPS]
+        .into_iter()
+        .find_map(|suffix| entry.strip_suffix(suffix))
+        .filter(|_| module != BY_ROW);
     let text = alone(&ptx(module)?, stored.unwrap_or(entry))?;
     let Some(stored) = stored else { return Some(text) };
     let text = text.replace(stored, entry);

@@ -149,7 +149,16 @@ impl GpuRunner {
             (BackendOverride::ForceBaseline, None) => assert_eq!(gpu.grid, None, "{plan}"),
             (BackendOverride::ForceGrid, None) => {
                 let grid = gpu.grid.as_ref().expect("the plan says how the grid backend works");
-                assert_eq!(gpu.blocks, grid.blocks_per_segment * grid.segments_at_once, "{plan}");
+                assert_eq!(
+                    u64::from(gpu.blocks),
+                    u64::from(grid.blocks_per_segment) * plan.num_segments.max(1),
+                    "{plan}"
+                );
+                assert!(
+                    grid.blocks_per_segment == 1
+                        || gpu.blocks == grid.blocks_per_segment * grid.segments_at_once,
+                    "{plan}"
+                );
             }
             (BackendOverride::ForceCluster, Some(cluster)) => {
                 assert!(gpu.cluster_width <= self.caps.max_cluster_width.unwrap_or(16), "{plan}");

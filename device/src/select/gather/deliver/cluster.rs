@@ -2,7 +2,7 @@
 
 use super::{Deliver, HEADER_WORDS, Header};
 use crate::arch::shared::Shared;
-use crate::arch::{begin_stage, cluster, fence, opaque, thread};
+use crate::arch::{begin_stage, block, cluster, fence, opaque, thread};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::strided;
@@ -178,6 +178,13 @@ impl<W: OrderedKey> Deliver<W> for Lists<'_, W> {
     fn write(&self, at: u32, (ordered, index): (W, u32)) {
         // SAFETY: the leader has started, and the promise made with the lists.
         unsafe { self.all().0.set_in(0, self.member.rank * self.room() + at, ordered, index) };
+    }
+
+    #[inline(always)]
+    unsafe fn written_by_any(&self) {
+        // The fences of the first threads then cover the writes of the others.
+        // SAFETY: the caller's promise.
+        unsafe { block::sync() };
     }
 
     #[inline(always)]

@@ -27,6 +27,14 @@ pub(super) trait Deliver<W> {
     /// Writes candidate `at`: an ordered key, and its index in the segment. Any thread, after [`Self::wait`].
     fn write(&self, at: u32, candidate: (W, u32));
 
+    /// Precedes [`seal`](Self::seal) if any threads have written candidates.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together.
+    #[inline(always)]
+    unsafe fn written_by_any(&self) {}
+
     /// Completes the list. All threads of the block; only the first `header.count` have written candidates.
     fn seal(&self, header: Header<W>);
 }

@@ -169,15 +169,12 @@ impl<W: OrderedKey, const THREADS: u32> Dealt<W, THREADS> {
         unsafe { block::sync() };
         // SAFETY: as above.
         let last = unsafe { refine(&mut block, self, preference, search) };
-        // SAFETY: as above. Some threads may still read the scratch.
-        unsafe { block::sync() };
         let (scratch, write) = (block.late_scratch(), |at, ordered, index| own.write(at, (ordered, index)));
         // SAFETY: as above; the items are in registers, so no more are within the cutoff than were counted.
         let count =
             unsafe { scatter::<_, _, _, THREADS>(&mut block, self, scratch, (last, preference), write) };
-        // Only the first threads are expected to have written.
         // SAFETY: as above.
-        unsafe { block::sync() };
+        unsafe { own.written_by_any() };
         Header { last, count }
     }
 }
