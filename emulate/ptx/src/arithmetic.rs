@@ -16,6 +16,8 @@ pub(crate) fn unary(function: Unary, of: Type, a: u64) -> u64 {
     let a = extend(of, a);
     match function {
         Unary::Not => !a,
+        Unary::Negate if of.kind == Kind::Float => (-float(a)).to_bits().into(),
+        Unary::Absolute if of.kind == Kind::Float => float(a).abs().to_bits().into(),
         Unary::Negate => a.wrapping_neg(),
         Unary::Absolute => (a as i64).wrapping_abs() as u64,
         Unary::CountOnes => a.count_ones().into(),
@@ -84,6 +86,9 @@ pub(crate) fn compare(comparison: Comparison, of: Type, a: u64, b: u64) -> bool 
         Comparison::Greater => order.is_some_and(|order| order.is_gt()),
         Comparison::GreaterOrEqual => order.is_some_and(|order| order.is_ge()),
         Comparison::LessOrNan => order.is_none_or(|order| order.is_lt()),
+        Comparison::LessOrEqualOrNan => order.is_none_or(|order| order.is_le()),
+        Comparison::GreaterOrEqualOrNan => order.is_none_or(|order| order.is_ge()),
+        Comparison::NotEqualOrNan => order.is_none_or(|order| order.is_ne()),
         Comparison::NoNan => order.is_some(),
         Comparison::Nan => order.is_none(),
     }

@@ -108,7 +108,7 @@ pub(crate) enum Binary {
     ShiftRight,
 }
 
-/// Comparisons. Of floats all but the last three are false if an operand is NaN.
+/// Comparisons. Of floats only those whose name says so are true if an operand is NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
     Equal,
@@ -118,6 +118,9 @@ pub(crate) enum Comparison {
     Greater,
     GreaterOrEqual,
     LessOrNan,
+    LessOrEqualOrNan,
+    GreaterOrEqualOrNan,
+    NotEqualOrNan,
     NoNan,
     Nan,
 }
