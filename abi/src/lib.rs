@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | which request is this, and is it legal | [`requirement`] |
 //! | which key comes before which | [`key_order`] |
+//! | what is the probability of a logit | [`logits`] |
 //! | how many keys fit in shared memory | [`layout`] |
 //! | which thread block works on which keys | [`partition`] |
 //! | what is tunable, and within what limits | [`policy`] |
@@ -37,6 +38,7 @@ mod arith;
 mod deprecated;
 pub mod key_order;
 pub mod layout;
+pub mod logits;
 pub mod params;
 pub mod partition;
 pub mod plan;

@@ -3,7 +3,7 @@
 #![allow(unused_imports, reason = "a build compiles a part of the entry points, or none")]
 
 use crate::apps::compact::{collect, kth, write_items};
-use crate::apps::{map_indices, route, shard_candidates};
+use crate::apps::{draw, join_lists, map_indices, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
 use crate::select::{block, gather, subwarp, warp};
@@ -128,7 +128,9 @@ kernels! {
     any "compact" "_count_kth_t32", 32: kth::count::<K, 32>[KthParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
     any "compact" "_write", 256: write_items::run::<K, 256>[WriteParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "shard_candidates" "", 256: shard_candidates::run::<K, 256>[CandidateParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    any "route" "", 128: route::run::<128>[RouteParams], 32 => 8;
+    any "route" "", 128: route::run::<K, 128>[RouteParams], 16 => 8, 32 => 8;
+    any "draw" "", 256: draw::run::<K>[DrawParams], 16 => 4, 32 => 4;
+    any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     // It reads no keys, and serves those of any width.
     any "map_indices" "", 256: map_indices::run::<256>[MapParams], 32 => 4;
 }

@@ -6,7 +6,7 @@ use crate::memory::{HostMemory, Memory};
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, OutputOrdering};
 use crate::table::{Mask, PageTable};
-use cluster_topk_abi::params::RouterShape;
+use cluster_topk_abi::params::{RouterRule, RouterShape};
 use cluster_topk_abi::selector::BackendOverride;
 
 /// The buffers and numbers of a request.
@@ -151,11 +151,13 @@ impl<M: Memory> Eligible<'_, M> {
 pub(crate) struct IndexMap<'i, M: Memory> {
     pub(crate) offset: Option<Lowered<'i, M>>,
     pub(crate) pages: Option<Pages<'i, M>>,
+    /// Whether the output holds no negative index. Engines write a `u64` as an `i64`.
+    pub(crate) is_unsigned: bool,
 }
 
 impl<M: Memory> IndexMap<'_, M> {
     /// Indices count from the start of their segment.
-    pub(crate) const NONE: Self = Self { offset: None, pages: None };
+    pub(crate) const NONE: Self = Self { offset: None, pages: None, is_unsigned: false };
 
     /// Whether indices stay as they are.
     pub(crate) const fn is_none(&self) -> bool {
@@ -196,12 +198,15 @@ pub(crate) enum Form<'a, M: Memory> {
 pub(crate) struct RouteCall<'i, 'o, M: Memory> {
     pub(crate) shape: RouterShape,
     pub(crate) tokens: u32,
-    pub(crate) scores: M::View<'i, f32>,
+    /// Scores or logits of type `score_type`.
+    pub(crate) scores: M::View<'i, u8>,
+    pub(crate) score_type: KeyType,
     pub(crate) bias: Option<M::View<'i, f32>>,
     pub(crate) experts: M::ViewMut<'o, u32>,
     pub(crate) weights: M::ViewMut<'o, f32>,
-    /// What the weights of a token are scaled to.
-    pub(crate) weight_sum: Option<f32>,
+    pub(crate) rule: RouterRule,
+    /// Its first number is that of the tokens before the padding.
+    pub(crate) unpadded: Option<IntView<'i, M>>,
 }
 
 /// What the types of the environment say.

@@ -136,9 +136,42 @@ pub enum Error {
         /// The number of groups.
         groups: u32,
     },
-    /// An array is not contiguous in row-major order, nor, with two axes, in column-major order.
+    /// A parameter of [`sampling`](crate::sampling) lies outside its range.
+    #[error("{argument}{} is {value}: it must {required}", of_segment(*.segment))]
+    BadParameter {
+        /// Which parameter.
+        argument: ArgumentName,
+        /// The row it belongs to, where there is one number per row.
+        segment: Option<usize>,
+        /// Its range, in words.
+        required: &'static str,
+        /// The value given, as it prints.
+        value: String,
+    },
+    /// Logits, or the chunk of an accumulator, are segments of another form than rows of one length that the host knows.
     #[error(
-        "the array of shape {shape:?} has gaps or an unusual order of axes: write `&array.as_standard_layout()`"
+        "this call takes rows of one length: write `Segments::rows(&keys, rows, length)` with a plain length"
+    )]
+    NotRows,
+    /// An array has fewer axes than the one to select along.
+    #[error("there is no axis {axis}: the number of axes is {axes}, and numbering starts at 0")]
+    NoSuchAxis {
+        /// The axis asked for.
+        axis: usize,
+        /// How many there are.
+        axes: usize,
+    },
+    /// A slice does not fit the array that it is to be taken of.
+    #[error("the slice {slice} does not fit an array of shape {shape:?}")]
+    BadSlice {
+        /// The slice, as it prints.
+        slice: String,
+        /// The array's shape.
+        shape: Vec<usize>,
+    },
+    /// An array has gaps, or its rows are reversed or not evenly spaced.
+    #[error(
+        "the array of shape {shape:?} has gaps or an unusual order of axes: write `Segments::array_slice(&whole, s![…])` for a part of an array, or `&array.as_standard_layout()` for a copy"
     )]
     ArrayLayout {
         /// The array's shape.
@@ -372,6 +405,30 @@ names! {
         Experts = "the output of experts",
         /// Their weights.
         Weights = "the output of weights",
+        /// How many tokens are not padding.
+        UnpaddedTokens = "the buffer of the number of unpadded tokens",
+        /// The seeds of a draw.
+        Seeds = "the buffer of seeds",
+        /// Its positions.
+        Positions = "the buffer of positions",
+        /// Its temperatures.
+        Temperatures = "the buffer of temperatures",
+        /// Its min-p.
+        MinPs = "the buffer of min-p",
+        /// Its top-p.
+        TopPs = "the buffer of top-p",
+        /// The tokens drawn.
+        Tokens = "the output of tokens",
+        /// The tokens that they are drawn from.
+        Survivors = "the output of surviving tokens",
+        /// Their probabilities.
+        Probabilities = "the output of probabilities",
+        /// The ids of lists or of a chunk.
+        Ids = "the buffer of ids",
+        /// The numbers that are added to them.
+        IdOffsets = "the buffer of id offsets",
+        /// The ids written.
+        IdsOut = "the output of ids",
     }
 }
 
@@ -408,6 +465,16 @@ names! {
         PagedIndex = "a paged index",
         /// How many multiprocessors an engine plans for.
         Multiprocessors = "the number of multiprocessors",
+        /// What logits are divided by.
+        Temperature = "the temperature",
+        /// The least probability that survives, relative to the largest.
+        MinP = "min-p",
+        /// The share of the probability that survives.
+        TopP = "top-p",
+        /// The id of a merged item, as it would be written.
+        Id = "an id",
+        /// An index that a mask is made from.
+        MaskedIndex = "an index of the mask",
     }
 }
 

@@ -25,7 +25,10 @@
 //! | masks, thresholds, mapped indices | methods of [`Request`] |
 //! | which engine, which architectures | [`Env`] |
 //! | one segment on several devices | [`sharded`] |
+//! | from logits to tokens | [`sampling`] |
 //! | group-limited expert routing | [`routing`] |
+//! | a search over shards or chunks | [`merging`] |
+//! | one call that allocates its results | [`Top`] |
 //! | what would run, and why | [`Request::plan`], [`Plan`] |
 //! | what can go wrong | [`Error`] |
 //!
@@ -57,14 +60,18 @@ pub mod gpu;
 #[cfg(feature = "gpu")]
 mod graph;
 mod key;
+mod logit;
 pub mod manual;
 pub mod memory;
+pub mod merging;
 mod owned;
 mod payload;
 pub mod plan;
 pub mod request;
 pub mod requirement;
 pub mod routing;
+mod rows;
+pub mod sampling;
 pub mod segments;
 pub mod sharded;
 mod table;
@@ -82,7 +89,8 @@ pub use error::{ArgumentName, BufferName, Error, ShardError, ShardTerm, ThreadPo
 pub use gpu::Gpu;
 pub use half;
 pub use key::{Direction, Key, KeyType, NanOrder};
-pub use owned::{Ragged, topk};
+pub use logit::Logit;
+pub use owned::{MaskBits, Ragged, Top, topk};
 pub use payload::{Index, Payload};
 pub use plan::Plan;
 pub use request::Request;

@@ -28,6 +28,9 @@ pub trait Memory: sealed::Sealed + Copy + core::fmt::Debug + 'static {
     fn bytes<'a, T: bytemuck::Pod + 'a>(view: Self::View<'a, T>) -> Self::View<'a, u8>;
     /// The bytes of an exclusive view.
     fn bytes_mut<'a, T: bytemuck::Pod + 'a>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, u8>;
+    /// An exclusive view as one of another type of the same layout.
+    #[doc(hidden)]
+    fn cast_mut<'a, T: bytemuck::Pod, U: bytemuck::Pod>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, U>;
 }
 
 /// Ordinary memory of this process: slices, vectors, arrays.
@@ -49,6 +52,9 @@ impl Memory for HostMemory {
         bytemuck::must_cast_slice(view)
     }
     fn bytes_mut<'a, T: bytemuck::Pod + 'a>(view: &'a mut [T]) -> &'a mut [u8] {
+        bytemuck::must_cast_slice_mut(view)
+    }
+    fn cast_mut<'a, T: bytemuck::Pod, U: bytemuck::Pod>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, U> {
         bytemuck::must_cast_slice_mut(view)
     }
 }

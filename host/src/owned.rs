@@ -1,5 +1,11 @@
 //! Shortcuts that allocate the buffers themselves.
 
+mod mask_bits;
+mod top;
+
+pub use mask_bits::MaskBits;
+pub use top::Top;
+
 use crate::error::{BufferName, Error};
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -8,8 +14,8 @@ use crate::{Env, max_keys_and_indices};
 
 /// The `k` largest keys of each row, best first, and where in the row they are; equal keys by smaller index.
 ///
-/// `keys` holds `rows` rows of `length` keys, one behind the other. The results have min(`k`, `length`) items for each row. Runs on the CPU;
-/// for the GPU, other contracts, or buffers that are used again, make a request: [`max_keys_and_indices`].
+/// `keys` holds `rows` rows of `length` keys, one behind the other. The results have min(`k`, `length`) items for each row. Runs on the CPU. [`Top`] has
+/// other axes and directions; for the GPU, other contracts, or buffers that are used again, make a request: [`max_keys_and_indices`].
 ///
 /// ```
 /// let scores = [0.1f32, 0.9, 0.4, 0.9, 0.7, 0.2, 0.8, 0.3];

@@ -33,14 +33,15 @@ mod sealed {
     pub trait Sealed {}
 }
 
-/// An integer type that indices are written as: `u32`, `i32`, `i64`.
+/// An integer type that indices are written as: `u32`, `i32`, `u64`, `i64`, `usize`.
 ///
 /// Indices count from the start of their segment, so every one of them fits, unless
-/// [`index_offsets`](crate::Request::index_offsets) or a [`page_table`](crate::Request::page_table) changes them.
+/// [`index_offsets`](crate::Request::index_offsets) or a [`page_table`](crate::Request::page_table) changes them. Then no type holds
+/// more than 2^63 − 1.
 #[diagnostic::on_unimplemented(
     message = "indices cannot be written as `{Self}`",
     label = "not an index type",
-    note = "give an output buffer of u32, i32 or i64; u32 holds every index, there are at most 2^31 - 1 keys in a segment"
+    note = "give an output buffer of u32, i32, u64, i64 or usize; u32 holds every index, there are at most 2^31 - 1 keys in a segment"
 )]
 pub trait Index: sealed::Sealed + bytemuck::Pod + Send + Sync {
     #[doc(hidden)]
@@ -48,6 +49,8 @@ pub trait Index: sealed::Sealed + bytemuck::Pod + Send + Sync {
     fn output<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M>;
     #[doc(hidden)]
     fn widen(self) -> i64;
+    #[doc(hidden)]
+    const IS_UNSIGNED: bool;
 }
 
 /// An index output of any type.
@@ -73,12 +76,17 @@ macro_rules! indices {
         impl Index for $t {
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
             fn output<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M> {
-                IndexOut::$variant(view)
+                IndexOut::$variant(M::cast_mut::<Self, _>(view))
             }
             fn widen(self) -> i64 {
-                self.into()
+                self as i64
             }
+            const IS_UNSIGNED: bool = <$t>::MIN == 0;
         }
     )*};
 }
-indices!(u32 => U32, i32 => I32, i64 => I64);
+indices!(u32 => U32, i32 => I32, u64 => I64, i64 => I64);
+#[cfg(target_pointer_width = "64")]
+indices!(usize => I64);
+#[cfg(target_pointer_width = "32")]
+indices!(usize => U32);

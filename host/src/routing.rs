@@ -16,10 +16,12 @@
 //!
 //! For each token:
 //!
-//! 1. The [`bias`](Routing::bias) is added to the scores. It balances the load between experts, and counts for the selection only.
-//! 2. The score of a group is the sum of its two best experts' scores, or the score of its only expert.
-//! 3. The best groups are selected, and the `k` best experts of these groups.
-//! 4. The weight of a selected expert is its score without the bias. [`weight_sum`](Routing::weight_sum) scales the weights of a token.
+//! 1. [`route_logits`](GroupedRouter::route_logits) turns logits into scores, by a softmax or a sigmoid. [`route`](GroupedRouter::route) takes scores.
+//! 2. The [`bias`](Routing::bias) is added to the scores. It balances the load between experts, and counts for the selection only.
+//! 3. The [score of a group](Routing::group_score) is the sum of its two best experts' scores, or that of its best or only expert.
+//! 4. The best groups are selected, and the `k` best experts of these groups.
+//! 5. The weight of a selected expert is its score without the bias. [`weight_sum`](Routing::weight_sum) or
+//!    [`weight_factor`](Routing::weight_factor) scales the weights of a token.
 //!
 //! Experts are written best first. Ties between groups and between experts go to the smaller number. So the CPU and the GPU engine select the same
 //! experts, with the same weights bit for bit, except for NaNs.
@@ -27,15 +29,39 @@
 //! If a biased score or the score of a group is a NaN, it counts as −∞. `k` experts are always selected, so a bias of −∞ only ranks an expert last.
 //! It also ranks its group last if that has only one other usable expert. With scores between 0 and 1, use a bias of −1 to avoid this.
 //!
-//! Without groups, [`max_keys_and_indices`](crate::max_keys_and_indices) routes any number of experts.
+//! A router without groups has one group. Beyond its limits, [`max_keys_and_indices`](crate::max_keys_and_indices) selects from any number of experts.
 
+use crate::args::{IntView, Integer};
 use crate::call::RouteCall;
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::{ArgumentName, BufferName, Error};
+use crate::key::KeyType;
+use crate::logit::Logit;
 use crate::memory::{Input, Memory, Output};
 use crate::requirement::Requirements;
 use crate::validate::long_enough;
-use cluster_topk_abi::params::RouterShape;
+use cluster_topk_abi::params::{RouterRule, RouterShape, Scaling, Scoring};
+
+/// How logits become scores, in `f32`. A NaN gets the score 0, as −∞ does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Activation {
+    /// The softmax over all experts of a token, as in DeepSeek-V2 and Qwen3. Logits of +∞ share the sum 1.
+    Softmax,
+    /// The sigmoid of each logit, as in DeepSeek-V3.
+    Sigmoid,
+}
+
+/// What the groups are selected by.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum GroupScore {
+    /// The sum of the two best biased scores, as in DeepSeek-V3.
+    #[default]
+    BestTwo,
+    /// The best biased score, as in DeepSeek-V2.
+    Best,
+}
 
 /// How the experts lie in groups, and how many of them serve a token. The [module](self) has an example.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -62,9 +88,64 @@ impl GroupedRouter {
         experts_out: impl Output<'o, Elem = u32, Memory = M>,
         weights_out: impl Output<'o, Elem = f32, Memory = M>,
     ) -> Routing<'i, 'o, M> {
-        let (scores, experts, weights) =
-            (scores.into_view(), experts_out.into_view_mut(), weights_out.into_view_mut());
-        Routing { router: self, tokens, scores, bias: None, experts, weights, weight_sum: None }
+        self.routing(scores, tokens, Scoring::Given, experts_out.into_view_mut(), weights_out.into_view_mut())
+    }
+
+    /// [`route`](Self::route) for the logits of a router, in the same single launch. Experts are written as `i32`.
+    ///
+    /// ```
+    /// use cluster_topk::routing::{Activation, GroupedRouter};
+    /// use cluster_topk::{half::bf16, prelude::*};
+    ///
+    /// let router = GroupedRouter { experts: 4, groups: 1, best_groups: 1, k: 2 };
+    /// let logits = [0.0, 3.0, -1.0, 3.0, /**/ 0.0, 0.0, 0.0, 0.0].map(bf16::from_f32);
+    /// let (mut experts, mut weights) = ([0; 4], [0.0; 4]);
+    /// router
+    ///     .route_logits(&logits, 2, Activation::Softmax, &mut experts, &mut weights)
+    ///     .weight_sum(1.0)
+    ///     .unpadded_tokens(&[1])
+    ///     .run(&Env::cpu())?;
+    /// assert_eq!((experts, weights), ([1, 3, -1, -1], [0.5, 0.5, 0.0, 0.0]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn route_logits<'i, 'o, K: Logit, M: Memory>(
+        self,
+        logits: impl Input<'i, Elem = K, Memory = M>,
+        tokens: usize,
+        activation: Activation,
+        experts_out: impl Output<'o, Elem = i32, Memory = M>,
+        weights_out: impl Output<'o, Elem = f32, Memory = M>,
+    ) -> Routing<'i, 'o, M> {
+        let scoring = match activation {
+            Activation::Softmax => Scoring::Softmax,
+            Activation::Sigmoid => Scoring::Sigmoid,
+        };
+        let experts = M::cast_mut::<i32, u32>(experts_out.into_view_mut());
+        self.routing(logits, tokens, scoring, experts, weights_out.into_view_mut())
+    }
+
+    fn routing<'i, 'o, K: Logit, M: Memory>(
+        self,
+        scores: impl Input<'i, Elem = K, Memory = M>,
+        tokens: usize,
+        scoring: Scoring,
+        experts: M::ViewMut<'o, u32>,
+        weights: M::ViewMut<'o, f32>,
+    ) -> Routing<'i, 'o, M> {
+        let (scores, score_type) = (M::bytes::<K>(scores.into_view()), K::TYPE);
+        let is_bf16 = score_type == KeyType::BF16;
+        let rule = RouterRule { scale: 1.0, scaling: Scaling::None, scoring, is_by_best: false, is_bf16 };
+        Routing {
+            router: self,
+            tokens,
+            scores,
+            score_type,
+            bias: None,
+            experts,
+            weights,
+            rule,
+            unpadded: None,
+        }
     }
 
     /// Checks the numbers.
@@ -93,11 +174,13 @@ impl GroupedRouter {
 pub struct Routing<'i, 'o, M: Memory> {
     router: GroupedRouter,
     tokens: usize,
-    scores: M::View<'i, f32>,
+    scores: M::View<'i, u8>,
+    score_type: KeyType,
     bias: Option<M::View<'i, f32>>,
     experts: M::ViewMut<'o, u32>,
     weights: M::ViewMut<'o, f32>,
-    weight_sum: Option<f32>,
+    rule: RouterRule,
+    unpadded: Option<IntView<'i, M>>,
 }
 
 impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
@@ -111,7 +194,24 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// Weights whose sum is 0 stay as they are: a sigmoid reaches 0, and a bias can select such experts. Any other finite sum is scaled, however
     /// small.
     pub fn weight_sum(self, sum: f32) -> Self {
-        Self { weight_sum: Some(sum), ..self }
+        Self { rule: RouterRule { scale: sum, scaling: Scaling::Sum, ..self.rule }, ..self }
+    }
+
+    /// Multiplies the weights by `factor`, whatever their sum. Of this and [`weight_sum`](Self::weight_sum) the last call counts.
+    pub fn weight_factor(self, factor: f32) -> Self {
+        Self { rule: RouterRule { scale: factor, scaling: Scaling::Factor, ..self.rule }, ..self }
+    }
+
+    /// Sets what the groups are selected by.
+    pub fn group_score(self, score: GroupScore) -> Self {
+        Self { rule: RouterRule { is_by_best: score == GroupScore::Best, ..self.rule }, ..self }
+    }
+
+    /// Routes only as many tokens as the first number of `count` says when the work runs, such as in a CUDA graph for a larger batch.
+    ///
+    /// The others are padding: their scores are not read, their experts are −1 (`u32::MAX` in a `u32`), and their weights 0.
+    pub fn unpadded_tokens<T: Integer>(self, count: impl Input<'i, Elem = T, Memory = M>) -> Self {
+        Self { unpadded: Some(T::int_view::<M>(count.into_view())), ..self }
     }
 
     /// Routes the tokens on the engine of `env`. Its requirement, target architectures and backend are ignored.
@@ -135,7 +235,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     }
 
     fn checked(self) -> Result<RouteCall<'i, 'o, M>, Error> {
-        let Self { router, tokens, scores, bias, experts, weights, weight_sum } = self;
+        let Self { router, tokens, scores, score_type, bias, experts, weights, rule, unpadded } = self;
         let shape = router.shape()?;
         let within = i32::try_from(tokens).is_ok();
         if !within {
@@ -143,13 +243,27 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             return Err(Error::OutOfBounds { argument: ArgumentName::Tokens, segment: None, lo, hi, value });
         }
         let of_all = |each: u32| tokens as u128 * u128::from(each);
-        long_enough(BufferName::Scores, of_all(shape.experts), M::view_len::<f32>(&scores))?;
+        let given = M::view_len::<u8>(&scores) / score_type.width().bytes() as usize;
+        long_enough(BufferName::Scores, of_all(shape.experts), given)?;
+        if let Some(count) = &unpadded {
+            long_enough(BufferName::UnpaddedTokens, 1, count.len())?;
+        }
         if let Some(bias) = &bias {
             long_enough(BufferName::Bias, shape.experts.into(), M::view_len::<f32>(bias))?;
         }
         long_enough(BufferName::Experts, of_all(shape.k), M::view_mut_len::<u32>(&experts))?;
         long_enough(BufferName::Weights, of_all(shape.k), M::view_mut_len::<f32>(&weights))?;
-        Ok(RouteCall { shape, tokens: tokens as u32, scores, bias, experts, weights, weight_sum })
+        Ok(RouteCall {
+            shape,
+            tokens: tokens as u32,
+            scores,
+            score_type,
+            bias,
+            experts,
+            weights,
+            rule,
+            unpadded,
+        })
     }
 }
 
@@ -161,8 +275,7 @@ impl Routing<'_, '_, crate::gpu::DeviceMemory> {
     ///
     /// Those of [`run`](Self::run).
     pub fn prepare<R, A, D, B>(self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
-        self.checked()?;
-        env.engine.prepare_routing()
+        env.engine.prepare_routing(self.checked()?.score_type)
     }
 
     /// Adds the call to the CUDA graph that the engine's stream is being captured into, as [`Request::capture`](crate::Request::capture) does.
@@ -185,6 +298,6 @@ impl<M: Memory> core::fmt::Debug for Routing<'_, '_, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut out = f.debug_struct("Routing");
         out.field("router", &self.router).field("tokens", &self.tokens);
-        out.field("has_bias", &self.bias.is_some()).field("weight_sum", &self.weight_sum).finish()
+        out.field("has_bias", &self.bias.is_some()).field("rule", &self.rule).finish()
     }
 }

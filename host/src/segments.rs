@@ -20,7 +20,7 @@ mod array;
 /// | segments of any length, one behind the other | `Segments::ragged(&keys, &offsets)` |
 /// | segments that overlap, leave gaps or come in any order | `Segments::windows(&keys, &begins, &ends)` |
 /// | lines of an array along any axis | `Segments::axis(&keys, [outer, length, inner])` |
-/// | an array of ndarray | `Segments::array(&array)?`, with the feature `ndarray` |
+/// | an array of ndarray | `Segments::array(&array)?` or `Segments::array_slice(&array, s![.., -1, ..])?`, with the feature `ndarray` |
 /// | a column, or every n-th element | any of these with [`element_stride`](Segments::element_stride) |
 ///
 /// To start a segment elsewhere than at the first element, slice the buffer: `&keys[3..]`, or `&keys.slice(3..)` on a GPU. Segments are a view; a copy of one can be used
@@ -230,6 +230,12 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
     pub fn element_stride(mut self, elements: usize) -> Self {
         self.element_stride = elements;
         self
+    }
+
+    /// The same segments, whose type states no bound.
+    pub(crate) fn unbounded(self) -> Segments<'a, K, M, WholeBuffer> {
+        let Self { keys, layout, element_stride, .. } = self;
+        Segments { keys, layout, element_stride, bound: PhantomData }
     }
 
     /// The keys, how they are cut, and the distance between neighbouring ones.

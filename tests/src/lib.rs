@@ -13,10 +13,13 @@ pub mod generators;
 pub mod harness;
 pub mod key;
 pub mod layout;
+pub mod logit_routing;
+pub mod merging;
 pub mod oracle;
 pub mod request;
 pub mod routing;
 pub mod runner;
+pub mod sampling;
 pub mod worked_example;
 
 // The Rust code of the pages in `docs/` runs from here, since the package `cluster-topk` does not contain them.

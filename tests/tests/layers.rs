@@ -7,14 +7,14 @@ use std::path::Path;
 const LIBRARY: &[&[&str]] = &[
     &["memory", "error", "requirement"],
     &["key", "args", "payload"],
-    &["table"],
+    &["table", "logit"],
     &["call"],
     &["segments", "validate", "plan"],
     &["cpu", "gpu"],
     &["env"],
-    &["request"],
+    &["request", "rows"],
     &["entry", "graph", "routing", "sharded"],
-    &["owned"],
+    &["owned", "sampling", "merging"],
     &["manual"],
     &["lib"],
 ];

@@ -20,8 +20,10 @@
 //! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output. [`Axis`] describes segments along an axis.
 
 mod axis;
+mod draw;
 mod eligible;
 mod flags;
+mod join;
 mod kth;
 mod launch;
 mod map;
@@ -32,13 +34,15 @@ mod scalar;
 mod value;
 
 pub use axis::Axis;
+pub use draw::{DrawParams, DrawRule, RowParameter};
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
 pub use flags::Flags;
+pub use join::JoinParams;
 pub use kth::KthParams;
 pub use launch::{LaunchParams, Step};
 pub use map::{IndexMap, MapParams, PageTable};
 pub use order::{GroupOrderParams, OrderParams};
-pub use route::{RouteParams, RouterShape};
+pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
 use static_assertions::{assert_impl_all, const_assert_eq};

@@ -1,3 +1,6 @@
+use super::ScalarSource;
+use crate::logits::{sigmoid, softmax_term};
+
 /// How the experts of a mixture lie in groups, and how many of them serve a token. 16 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
@@ -36,22 +39,80 @@ impl RouterShape {
         let sum = one + other;
         if sum.is_nan() { f32::NEG_INFINITY } else { sum }
     }
+}
 
-    /// One of the weights whose sum is `sum`, scaled so that it becomes `wanted`. No factor does that for a sum of 0, so the weight stays.
+/// How the numbers that a router gets become scores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Scoring {
+    /// They are the scores.
+    Given,
+    /// By a softmax over all experts.
+    Softmax,
+    /// By a sigmoid.
+    Sigmoid,
+}
+
+/// How the scores of the selected experts become weights.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Scaling {
+    /// They are the weights.
+    None,
+    /// They are multiplied by [`RouterRule::scale`].
+    Factor,
+    /// They are scaled so that this is their sum.
+    Sum,
+}
+
+/// How a router computes scores and weights. 8 bytes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[repr(C)]
+pub struct RouterRule {
+    /// See [`Scaling`].
+    pub scale: f32,
+    /// How weights are made.
+    pub scaling: Scaling,
+    /// How scores are made.
+    pub scoring: Scoring,
+    /// Whether the score of a group is that of its best expert, and not the sum of two.
+    pub is_by_best: bool,
+    /// Whether logits of 16 bits are `bf16` and not `f16`.
+    pub is_bf16: bool,
+}
+
+impl RouterRule {
+    /// The score of an expert. Only a softmax uses `best`, the token's largest logit, and `sum`, that of its [terms](softmax_term).
     #[must_use]
     #[inline(always)]
-    pub const fn scaled(weight: f32, sum: f32, wanted: f32) -> f32 {
-        if sum == 0.0 { weight } else { weight / sum * wanted }
+    pub const fn score(self, given: f32, best: f32, sum: f32) -> f32 {
+        match self.scoring {
+            Scoring::Given => given,
+            Scoring::Softmax if sum == 0.0 => 0.0,
+            Scoring::Softmax => softmax_term(given, best, 1.0) / sum,
+            Scoring::Sigmoid => sigmoid(given),
+        }
+    }
+
+    /// The weight for one of the selected scores, whose sum is `sum`. No factor scales a sum of 0 to another, so the score then stays.
+    #[must_use]
+    #[inline(always)]
+    pub const fn weight(self, score: f32, sum: f32) -> f32 {
+        match self.scaling {
+            Scaling::Factor => score * self.scale,
+            Scaling::Sum if sum != 0.0 => score / sum * self.scale,
+            Scaling::Sum | Scaling::None => score,
+        }
     }
 }
 
-/// Parameters of the kernel `route`. 64 bytes, aligned to 8.
+/// Parameters of the kernel `route`. 104 bytes, aligned to 8.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct RouteParams {
-    /// Device address of the scores, an `f32` for each expert of each token.
+    /// Device address of the scores or logits, one for each expert of each token.
     pub scores: u64,
-    /// Device address of what is added to them for the selection, an `f32` for each expert; 0 for nothing.
+    /// Device address of what is added to the scores for the selection, an `f32` for each expert; 0 for nothing.
     pub bias: u64,
     /// Device address of the numbers of the selected experts, `k` `u32` for each token.
     pub experts: u64,
@@ -59,17 +120,19 @@ pub struct RouteParams {
     pub weights: u64,
     /// Groups and experts.
     pub shape: RouterShape,
+    /// Scores and weights.
+    pub rule: RouterRule,
+    /// The tokens from this one on are padding.
+    pub unpadded: ScalarSource,
     /// The number of tokens.
     pub tokens: u32,
-    /// Whether the weights of a token are scaled to a sum, 0 or 1.
-    pub scales: u32,
-    /// That sum.
-    pub weight_sum: f32,
     /// Zero.
     pub reserved: u32,
 }
 
 impl RouteParams {
+    /// The expert of a token that is padding: the bits of −1.
+    pub const NO_EXPERT: u32 = u32::MAX;
     /// Threads of a block, a warp for each token.
     pub const THREADS: u32 = 128;
 
@@ -82,8 +145,8 @@ impl RouteParams {
 
 const _: () = {
     use core::mem::{align_of, offset_of, size_of};
-    assert!(size_of::<RouteParams>() == 64 && align_of::<RouteParams>() == 8);
-    assert!(offset_of!(RouteParams, shape) == 32 && offset_of!(RouteParams, weight_sum) == 56);
+    assert!(size_of::<RouteParams>() == 104 && align_of::<RouteParams>() == 8);
+    assert!(offset_of!(RouteParams, shape) == 32 && offset_of!(RouteParams, unpadded) == 56);
     // What every GPU gives without being asked.
     assert!(RouteParams::shared_bytes(RouterShape::MAX_EXPERTS) <= 48 << 10);
 };

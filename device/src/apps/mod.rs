@@ -1,6 +1,8 @@
 //! Kernels that run before or after a selection, or instead of one.
 
 pub mod compact;
+pub mod draw;
+pub mod join_lists;
 pub mod map_indices;
 pub mod route;
 pub mod shard_candidates;

@@ -14,7 +14,8 @@
 mod index;
 mod picture;
 
-use cluster_topk::prelude::*;
+use cluster_topk::merging::Accumulator;
+use cluster_topk::{Direction, prelude::*};
 use index::{Index, similarities};
 use indicatif::{ProgressBar, ProgressStyle};
 use ndarray::{Array2, ArrayView2, Axis};
@@ -35,6 +36,8 @@ const QUERIES: usize = 1000;
 /// Queries that are searched for at once.
 const BATCH: usize = 100;
 const K: usize = 10;
+/// Vectors that the exact search compares a batch with at once.
+const CHUNK: usize = 10_000;
 /// How many lists a search looks at; each number makes a point of the picture.
 const PROBES: [usize; 7] = [1, 2, 4, 8, 16, 32, 64];
 /// Each batch is searched for so many times, and the shortest time counts: other programs disturb the rest.
@@ -91,16 +94,18 @@ fn around(themes: &Array2<f32>, count: usize, random: &mut SmallRng) -> Array2<f
     vectors
 }
 
-/// Compares each query with every vector: one row of scores a query, and the `K` largest of each row.
+/// Compares each query with every vector. Only the scores of one chunk of vectors exist at a time, beside the `K` best so far.
 fn search_all(
     vectors: ArrayView2<f32>,
     queries: ArrayView2<f32>,
     env: &Env,
 ) -> Result<Vec<u32>, Box<dyn Error>> {
-    let scores = similarities(queries, vectors)?;
-    let mut nearest = vec![0; queries.nrows() * K];
-    max_indices(Segments::rows(&scores, queries.nrows(), vectors.nrows()), K, &mut nearest).run(env)?;
-    Ok(nearest)
+    let (mut scores, mut nearest) = (vec![0.0; queries.nrows() * K], vec![0; queries.nrows() * K]);
+    let mut best = Accumulator::new(Direction::Largest, [queries.nrows(), K], &mut scores, &mut nearest);
+    for chunk in vectors.axis_chunks_iter(Axis(0), CHUNK) {
+        best.add(Segments::rows(&similarities(queries, chunk)?, queries.nrows(), chunk.nrows())).run(env)?;
+    }
+    Ok(nearest.into_iter().map(u32::try_from).collect::<Result<_, _>>()?)
 }
 
 /// The answers of `search`, `K` for each query, and the time that one query takes.

@@ -4,9 +4,12 @@ use crate::call::RouteCall;
 use crate::cpu::engine::Cpu;
 use crate::cpu::runtime::parallel::for_each_chunk;
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
-use crate::key::Key;
+use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
-use cluster_topk_abi::params::RouterShape;
+use cluster_topk_abi::logits::softmax_term;
+use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, Scoring};
+use half::slice::HalfFloatSliceExt;
+use half::{bf16, f16};
 
 /// Tokens that a thread takes at a time.
 const TOKENS: usize = 64;
@@ -14,20 +17,29 @@ const TOKENS: usize = 64;
 const MOST: usize = RouterShape::MAX_K as usize;
 
 pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
-    let RouteCall { shape, tokens, scores, bias, experts, weights, weight_sum } = call;
+    let RouteCall { shape, tokens, scores, score_type, bias, experts, weights, rule, unpadded } = call;
     let (row, k) = (shape.experts as usize, shape.k as usize);
     if tokens == 0 || k == 0 {
         return;
     }
-    let of_all = tokens as usize * k;
+    let routed =
+        unpadded.and_then(|count| count.get(0)).map_or(tokens, |count| count.clamp(0, tokens.into()) as u32);
+    let (of_all, with_padding) = (routed as usize * k, tokens as usize * k);
+    experts[of_all..with_padding].fill(RouteParams::NO_EXPERT);
+    weights[of_all..with_padding].fill(0.0);
+    let row_bytes = row * score_type.width().bytes() as usize;
     let parts = experts[..of_all].chunks_mut(TOKENS * k).zip(weights[..of_all].chunks_mut(TOKENS * k));
     let mut parts: Vec<_> = parts.collect();
     let route = |part: usize, (experts, weights): &mut (&mut [u32], &mut [f32])| {
-        let scores = scores[part * TOKENS * row..].chunks_exact(row);
-        let mut biased = vec![0.0; row];
-        for (scores, (experts, weights)) in
-            scores.zip(experts.chunks_exact_mut(k).zip(weights.chunks_exact_mut(k)))
+        let rows = scores[part * TOKENS * row_bytes..].chunks_exact(row_bytes);
+        let (mut biased, mut activated) = (vec![0.0; row], Vec::new());
+        for (given, (experts, weights)) in
+            rows.zip(experts.chunks_exact_mut(k).zip(weights.chunks_exact_mut(k)))
         {
+            let scores = match rule.scoring {
+                Scoring::Given => bytemuck::cast_slice(given),
+                _ => activate(rule, (given, score_type), &mut activated),
+            };
             let with_bias = |(score, bias): (&f32, &f32)| RouterShape::sum(*score, *bias);
             match bias {
                 Some(bias) => {
@@ -35,24 +47,45 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
                 }
                 None => biased.iter_mut().zip(scores).for_each(|(to, score)| *to = with_bias((score, &0.0))),
             }
-            select(shape, &biased, experts);
+            select(shape, rule, &biased, experts);
             experts.iter().zip(&mut *weights).for_each(|(expert, weight)| *weight = scores[*expert as usize]);
-            if let Some(all) = weight_sum {
-                // From 0.0 on, one after the other, as on the GPU.
-                let sum = weights.iter().fold(0.0, |sum, weight| sum + weight);
-                weights.iter_mut().for_each(|weight| *weight = RouterShape::scaled(*weight, sum, all));
-            }
+            // From 0.0 on, one after the other, as on the GPU.
+            let sum = weights.iter().fold(0.0, |sum, weight| sum + weight);
+            weights.iter_mut().for_each(|weight| *weight = rule.weight(*weight, sum));
         }
     };
-    if cpu.threads() > 1 && tokens as u64 * row as u64 >= MIN_KEYS_PER_TASK {
+    if cpu.threads() > 1 && routed as u64 * row as u64 >= MIN_KEYS_PER_TASK {
         cpu.pool.install(|| for_each_chunk(&mut parts, 1, |part, of_part| route(part, &mut of_part[0])));
     } else {
         parts.iter_mut().enumerate().for_each(|(part, of_part)| route(part, of_part));
     }
 }
 
+/// The scores for the bytes of a token's logits.
+fn activate<'s>(rule: RouterRule, (logits, of): (&[u8], KeyType), scores: &'s mut Vec<f32>) -> &'s [f32] {
+    scores.resize(logits.len() / of.width().bytes() as usize, 0.0);
+    match of {
+        KeyType::F16 => bytemuck::cast_slice::<_, f16>(logits).convert_to_f32_slice(scores),
+        KeyType::BF16 => bytemuck::cast_slice::<_, bf16>(logits).convert_to_f32_slice(scores),
+        _ => scores.copy_from_slice(bytemuck::cast_slice(logits)),
+    }
+    let (mut best, mut sums) = (f32::NEG_INFINITY, [0.0; 32]);
+    if rule.scoring == Scoring::Softmax {
+        best = scores.iter().fold(best, |best, &logit| if logit > best { logit } else { best });
+        // In the order of the lanes of a warp, which changes the last bits.
+        for logits in scores.chunks(32) {
+            sums.iter_mut().zip(logits).for_each(|(sum, &logit)| *sum += softmax_term(logit, best, 1.0));
+        }
+        for lanes in [16, 8, 4, 2, 1] {
+            (0..lanes).for_each(|lane| sums[lane] += sums[lane + lanes]);
+        }
+    }
+    scores.iter_mut().for_each(|score| *score = rule.score(*score, best, sums[0]));
+    scores
+}
+
 /// Writes the numbers of a token's experts.
-fn select(shape: RouterShape, biased: &[f32], experts: &mut [u32]) {
+fn select(shape: RouterShape, rule: RouterRule, biased: &[f32], experts: &mut [u32]) {
     let size = shape.group_size() as usize;
     let mut groups = Best::new(shape.best_groups as usize);
     for (group, scores) in (0..).zip(biased.chunks_exact(size)) {
@@ -63,7 +96,8 @@ fn select(shape: RouterShape, biased: &[f32], experts: &mut [u32]) {
             second = if worse > second { worse } else { second };
             best = if score > best { score } else { best };
         }
-        groups.insert(if size == 1 { best } else { RouterShape::sum(best, second) }, group);
+        groups
+            .insert(if size == 1 || rule.is_by_best { best } else { RouterShape::sum(best, second) }, group);
     }
     let mut of_groups = Best::new(experts.len());
     let best = groups.numbers();

@@ -21,6 +21,7 @@ pub(crate) use driver::stream_order::Lifetimes;
 #[cfg(feature = "cust")]
 pub use interop::cust;
 pub(crate) use interop::staged::run as run_staged;
+pub(crate) use launch::beside::{Beside, Part, Scratch};
 pub(crate) use launch::planned::Planned;
 pub(crate) use launch::shard_candidates::Sampled;
 #[doc(hidden)]

@@ -19,9 +19,15 @@ impl<I: Index> WithIndices for Indices<I> {}
 impl<I: Index> WithIndices for KeysAndIndices<I> {}
 
 mod sealed {
-    pub trait Sealed {}
-    impl<I> Sealed for super::Indices<I> {}
-    impl<I> Sealed for super::KeysAndIndices<I> {}
+    pub trait Sealed {
+        const IS_UNSIGNED: bool;
+    }
+    impl<I: super::Index> Sealed for super::Indices<I> {
+        const IS_UNSIGNED: bool = I::IS_UNSIGNED;
+    }
+    impl<I: super::Index> Sealed for super::KeysAndIndices<I> {
+        const IS_UNSIGNED: bool = I::IS_UNSIGNED;
+    }
 }
 
 impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
@@ -48,6 +54,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     where
         O: WithIndices,
     {
+        self.call.index_map.is_unsigned = O::IS_UNSIGNED;
         self.call.index_map.offset = Some(offsets.lower_offset());
         self
     }
@@ -74,6 +81,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     where
         O: WithIndices,
     {
+        self.call.index_map.is_unsigned = O::IS_UNSIGNED;
         self.call.index_map.pages = Some(Pages { table, page_size });
         self
     }

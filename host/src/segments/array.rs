@@ -4,7 +4,7 @@ use super::Segments;
 use crate::error::Error;
 use crate::key::Key;
 use crate::memory::HostMemory;
-use ndarray::{ArrayRef, Dimension};
+use ndarray::{ArrayRef, ArrayView, Dimension, SliceArg, SliceInfoElem};
 
 impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     /// The rows of an array, or of a view of one: a segment is a run along the last axis (feature `ndarray`).
@@ -28,22 +28,85 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     ///
     /// # Errors
     ///
-    /// [`Error::ArrayLayout`] unless the elements are one run of memory, in the order of the axes or, with two axes, in the reverse order. A
-    /// slice of an array that leaves out whole rows is one, a slice that leaves out columns is not.
+    /// [`Error::ArrayLayout`] unless the elements are one run of memory in which the rows are evenly spaced. A slice of an array that leaves out whole
+    /// rows at its ends is one. For a slice with gaps use [`array_slice`](Self::array_slice): a view does not borrow its gaps, which may be written
+    /// meanwhile, and an engine takes one run of memory.
     pub fn array<D: Dimension>(array: &'a ArrayRef<K, D>) -> Result<Self, Error> {
-        let shape = array.shape();
-        let length = shape.last().copied().unwrap_or(1);
-        let count = shape.iter().rev().skip(1).product::<usize>();
-        if let Some(keys) = array.as_slice() {
-            return Ok(Segments::rows(keys, count, length));
-        }
-        if shape.len() == 2
-            && let Some(keys) = array.t().to_slice()
-        {
-            return Ok(Segments::rows(keys, count, length).pitch(1).element_stride(count));
-        }
-        Err(Error::ArrayLayout { shape: shape.to_vec() })
+        Self::within(array.as_slice_memory_order(), array.view())
     }
+
+    /// The rows of `array.slice(slice)`, which may have gaps; nothing is copied (feature `ndarray`).
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// use ndarray::{array, s};
+    ///
+    /// // The logits of two sequences at two positions; those of the last position count.
+    /// let logits = array![[[9.0f32, 0.0, 0.0], [0.1, 0.2, 0.7]], [[9.0, 0.0, 0.0], [0.3, 0.6, 0.1]]];
+    /// let mut tokens = [0usize; 2];
+    /// max_indices(Segments::array_slice(&logits, s![.., -1, ..])?, 1, &mut tokens).run(&Env::cpu())?;
+    /// assert_eq!(tokens, [2, 1]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::BadSlice`]; [`Error::ArrayLayout`] if `array` has gaps itself, or the rows of the slice are reversed or not evenly spaced.
+    pub fn array_slice<D: Dimension>(
+        array: &'a ArrayRef<K, D>,
+        slice: impl SliceArg<D>,
+    ) -> Result<Self, Error> {
+        // ndarray panics for a slice that does not fit.
+        if slice.in_ndim() != array.ndim() || !fits(slice.as_ref(), array.shape()) {
+            let slice = Vec::from_iter(slice.as_ref().iter().map(ToString::to_string)).join(", ");
+            return Err(Error::BadSlice { slice: format!("[{slice}]"), shape: array.shape().to_vec() });
+        }
+        Self::within(array.as_slice_memory_order(), array.slice(slice))
+    }
+
+    /// The rows of a view whose elements lie in `memory`.
+    fn within<D: Dimension>(memory: Option<&'a [K]>, view: ArrayView<'_, K, D>) -> Result<Self, Error> {
+        let shape = view.shape();
+        let (&length, outer) = shape.split_last().unwrap_or((&1, &[]));
+        let count = outer.iter().product::<usize>();
+        if view.is_empty() {
+            return Ok(Segments::rows(&[], count, length));
+        }
+        let refused = || Error::ArrayLayout { shape: shape.to_vec() };
+        let (mut stride, mut pitch, mut rows) = (1, length, 1);
+        // The distance along an axis of one element is not used, and may be anything.
+        for axis in (0..shape.len()).rev().filter(|&axis| shape[axis] > 1) {
+            let distance = usize::try_from(view.strides()[axis]).map_err(|_| refused())?;
+            if axis == outer.len() {
+                stride = distance;
+                continue;
+            }
+            if rows == 1 {
+                pitch = distance;
+            } else if distance != pitch * rows {
+                return Err(refused());
+            }
+            rows *= shape[axis];
+        }
+        let memory = memory.ok_or_else(refused)?;
+        let first = (view.as_ptr().addr() - memory.as_ptr().addr()) / size_of::<K>();
+        Ok(Segments::rows(&memory[first..], count, length).pitch(pitch).element_stride(stride))
+    }
+}
+
+/// Whether all indices of a slice lie within the axes, which are as many as it takes.
+#[inline]
+fn fits(slice: &[SliceInfoElem], shape: &[usize]) -> bool {
+    slice.iter().filter(|element| !element.is_new_axis()).zip(shape).all(|(element, &length)| {
+        let length = length as isize;
+        match *element {
+            SliceInfoElem::Index(index) => (-length..length).contains(&index),
+            SliceInfoElem::Slice { start, end, step } => {
+                step != 0 && [start, end.unwrap_or(0)].iter().all(|end| (-length..=length).contains(end))
+            }
+            SliceInfoElem::NewAxis => true,
+        }
+    })
 }
 
 #[cfg(test)]
@@ -69,6 +132,45 @@ mod tests {
         assert_eq!(smallest(&plane.row(2)), Ok(vec![120]));
         assert_eq!(smallest(&arr0(7)), Ok(vec![7]));
         assert_eq!(smallest(&plane.slice(s![.., ..0])), Ok(vec![]));
+    }
+
+    #[test]
+    fn slices_with_gaps_are_read_in_place() {
+        let array = Array::from_shape_fn((3, 4, 6), |(i, j, l)| ((i * 24 + j * 6 + l) * 37 % 73) as i32);
+        let of_slice = |slice: &[SliceInfoElem]| -> Result<(), Error> {
+            let array = array.view().into_dyn();
+            let segments = Segments::array_slice(&array, slice)?;
+            let view = array.slice(slice);
+            let expected = Vec::from_iter(view.rows().into_iter().map(|row| *row.iter().min().unwrap()));
+            let mut smallest = vec![0; expected.len()];
+            min_keys(segments, 1, &mut smallest).run(&Env::cpu())?;
+            assert_eq!(smallest, expected, "{slice:?}");
+            Ok(())
+        };
+        assert_eq!(of_slice(s![.., -1, ..].as_ref()), Ok(()));
+        assert_eq!(of_slice(s![1.., .., 1..5].as_ref()), Ok(()));
+        assert_eq!(of_slice(s![.., ..;2, 1..;2].as_ref()), Ok(()));
+        assert_eq!(of_slice(s![.., ndarray::NewAxis, .., 2].as_ref()), Ok(()));
+        assert_eq!(of_slice(s![3.., 0, ..].as_ref()), Ok(()));
+        assert_eq!(of_slice(s![.., 1.., ..].as_ref()), Err(Error::ArrayLayout { shape: vec![3, 3, 6] }));
+        assert_eq!(of_slice(s![..;-1, 0, ..].as_ref()), Err(Error::ArrayLayout { shape: vec![3, 6] }));
+        for slice in
+            [s![.., 4, ..].as_ref(), s![.., -5, ..].as_ref(), s![..4, .., ..].as_ref(), s![.., 0].as_ref()]
+        {
+            assert!(matches!(of_slice(slice), Err(Error::BadSlice { .. })), "{slice:?}");
+        }
+    }
+
+    #[test]
+    fn the_short_way_takes_any_view() {
+        let array = ndarray::array![[3, 8, 5], [9, 1, 5]];
+        let top = crate::Top::smallest(5).axis(0).of_array(&array.slice(s![.., ..;-2]).t());
+        assert_eq!(top, Ok((ndarray::array![[3, 5], [5, 9]], ndarray::array![[1, 0], [0, 1]])));
+        assert_eq!(crate::Top::largest(1).of_array(&arr0(7)), Err(Error::NoSuchAxis { axis: 0, axes: 0 }));
+        assert_eq!(
+            crate::Top::largest(2).of_array(&array.slice(s![..0, ..])).map(|top| top.1.dim()),
+            Ok((0, 2))
+        );
     }
 
     #[test]

@@ -220,7 +220,7 @@ impl Candidates {
             index_map: match self.samples {
                 Some(_) if self.payload.is_index() => {
                     let first = Source::Immediate(self.first() as i128);
-                    IndexMap { offset: Some(Lowered::any(first)), pages: None }
+                    IndexMap { offset: Some(Lowered::any(first)), ..IndexMap::NONE }
                 }
                 _ => IndexMap::NONE,
             },

@@ -57,6 +57,7 @@ pub(crate) struct IndexRange {
 impl IndexRange {
     pub(crate) const U32: Self = Self::output(0, u32::MAX as i128);
     pub(crate) const I32: Self = Self::output(i32::MIN as i128, i32::MAX as i128);
+    pub(crate) const U64: Self = Self::output(0, i64::MAX as i128);
     pub(crate) const I64: Self = Self::output(i64::MIN as i128, i64::MAX as i128);
 
     const fn output(lo: i128, hi: i128) -> Self {

@@ -126,6 +126,7 @@ pub(crate) fn prepare<K: TestKey>(request: &Request, inputs: Inputs<'_, K>, out:
         kth: KthRegions::NONE,
         eligible: EligibleKeys::ALL,
         index_offset: None,
+        has_unsigned_indices: false,
         page_table: None,
         output_pitch: request.output_pitch,
         keys_pitch: None,

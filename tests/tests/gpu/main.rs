@@ -24,6 +24,7 @@ mod faults;
 mod graphs;
 mod harness;
 mod host_memory;
+mod jobs;
 mod large_k;
 mod lifetimes;
 mod limits;
@@ -86,6 +87,7 @@ fn main() -> ExitCode {
     lifetimes::add(&mut tests);
     host_memory::add(&mut tests);
     routing::add(&mut tests);
+    jobs::add(&mut tests);
     sharded::add(&mut tests);
     machines::add(&mut tests);
     nccl::add(&mut tests);

@@ -44,7 +44,7 @@ fn main() {
         f16: f16::NEG_ONE, f16::ONE; bf16: bf16::NEG_ONE, bf16::ONE;
     }
     values!([u8; 1] [u8; 2] [u8; 3] [u8; 4] [u8; 7] [u8; 8] [u8; 12] [u8; 15] [u8; 16]);
-    indices!(u32 i32 i64);
+    indices!(u32 i32 u64 i64 usize);
 
     // Slices, vectors, arrays.
     let keys = vec![3, 1, 2];

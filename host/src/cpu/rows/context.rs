@@ -63,7 +63,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
 
     /// What becomes of an index of segment `segment`.
     fn mapped(&self, segment: usize, index: i64) -> i64 {
-        let IndexMap { offset, pages } = &self.index_map;
+        let IndexMap { offset, pages, .. } = &self.index_map;
         let offset = offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0);
         let index = index.wrapping_add(offset as i64);
         let Some(Pages { table, page_size }) = pages else { return index };

@@ -140,6 +140,10 @@ impl Memory for DeviceMemory {
     fn bytes_mut<'a, T: bytemuck::Pod + 'a>(view: DeviceViewMut<'a, T>) -> DeviceViewMut<'a, u8> {
         DeviceViewMut { source: view.source, len: view.len * size_of::<T>(), elements: PhantomData }
     }
+    fn cast_mut<'a, T: bytemuck::Pod, U: bytemuck::Pod>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, U> {
+        const { assert!(size_of::<T>() == size_of::<U>() && align_of::<T>() == align_of::<U>()) };
+        DeviceViewMut { source: view.source, len: view.len, elements: PhantomData }
+    }
 }
 
 impl<'a, T: Copy + 'a> Input<'a> for DeviceView<'a, T> {

@@ -163,7 +163,7 @@ impl<'o> Staging<'_, 'o> {
             }
             None => None,
         };
-        Ok(IndexMap { offset, pages })
+        Ok(IndexMap { offset, pages, is_unsigned: map.is_unsigned })
     }
 }
 

@@ -210,6 +210,7 @@ impl WorkspaceLayout {
             payload: PayloadRegions::None,
             kth: KthRegions::NONE,
             eligible: EligibleKeys::ALL,
+            has_unsigned_indices: false,
             index_offset: None,
             page_table: None,
             output_pitch: None,

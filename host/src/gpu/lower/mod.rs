@@ -268,6 +268,8 @@ pub struct DeviceCall {
     pub eligible: EligibleKeys,
     /// What is added to the indices of each segment; its bounds do not matter.
     pub index_offset: Option<Number>,
+    /// Whether the sum must not be negative, although it is written as an `i64`.
+    pub has_unsigned_indices: bool,
     /// The page table that translates the indices, after the offset was added.
     pub page_table: Option<PageTable>,
     /// Elements between neighbouring output rows; the upper bound of `k` where none is given.
@@ -320,6 +322,7 @@ impl DeviceCall {
                 ties: call.kth.ties.as_ref().map(|out| Region::of_len(M::view_mut_len::<u32>(out))),
             },
             eligible: EligibleKeys::of::<K, M>(&call.eligible),
+            has_unsigned_indices: call.index_map.is_unsigned,
             index_offset: call.index_map.offset.as_ref().map(number),
             page_table: call.index_map.pages.as_ref().map(|Pages { table, page_size }| PageTable {
                 entries: integers(&table.entries),

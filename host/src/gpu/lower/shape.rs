@@ -145,6 +145,7 @@ fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -
         (Some(table), _) => IndexRange::of_pages(pages, table.page_size),
         (None, PayloadRegions::Index { kind: ValueKind::IndexU32, .. }) => IndexRange::U32,
         (None, PayloadRegions::Index { kind: ValueKind::IndexI32, .. }) => IndexRange::I32,
+        (None, _) if call.has_unsigned_indices => IndexRange::U64,
         (None, _) => IndexRange::I64,
     };
     if call.eligible.mask.is_some() {

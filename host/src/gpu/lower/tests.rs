@@ -37,6 +37,7 @@ const CALL: DeviceCall = DeviceCall {
     kth: KthRegions::NONE,
     eligible: EligibleKeys::ALL,
     index_offset: None,
+    has_unsigned_indices: false,
     page_table: None,
     output_pitch: None,
     keys_pitch: None,

@@ -51,6 +51,7 @@ impl HostShape<'_> {
             _ if call.index_map.is_none() || self.max_size == 0 || self.max_k == 0 => return Ok(()),
             PayloadOut::Index(IndexOut::U32(_)) => IndexRange::U32,
             PayloadOut::Index(IndexOut::I32(_)) => IndexRange::I32,
+            _ if call.index_map.is_unsigned => IndexRange::U64,
             _ => IndexRange::I64,
         };
         for segment in 0..self.num_segments {

@@ -1,0 +1,65 @@
+//! Arithmetic on logits that gives the same bits on every engine.
+//!
+//! The `exp` of a CPU's library and that of a GPU round differently. These functions only add, multiply and divide, which IEEE 754 pins.
+
+/// A logit of `bytes` bytes, given as its bits: an `f32`, an `f16` or a `bf16`.
+#[must_use]
+#[inline(always)]
+pub const fn widened(bits: u32, bytes: u32, is_bf16: bool) -> f32 {
+    if bytes == 4 {
+        return f32::from_bits(bits);
+    }
+    if is_bf16 {
+        return f32::from_bits(bits << 16);
+    }
+    let moved = (bits & 0x8000) << 16 | (bits & 0x7fff) << 13;
+    if bits & 0x7c00 == 0x7c00 {
+        f32::from_bits(moved | 0x7f80_0000)
+    } else {
+        // The biases of the exponents differ by 112. A product also normalises subnormal numbers.
+        f32::from_bits(moved) * f32::from_bits((127 + 112) << 23)
+    }
+}
+
+/// Whether a logit stands for a probability above 0: it is neither −∞ nor a NaN.
+#[must_use]
+#[inline(always)]
+pub const fn is_possible(logit: f32) -> bool {
+    logit > f32::NEG_INFINITY
+}
+
+/// e^`x` for `x` ≤ 0. It is 0 for a NaN, and from −87 down, where it would soon be subnormal.
+#[must_use]
+#[inline(always)]
+pub const fn exp(x: f32) -> f32 {
+    /// A sum with it has no bits for a fraction, and the integer in its low bits.
+    const ROUNDS: f32 = (3 << 22) as f32;
+    /// ln 2 in two parts. The first has so few bits that its multiples are exact.
+    const LN_2: (f32, f32) = (355.0 / 512.0, -2.121_944_4e-4);
+    if x > -87.0 {
+        let rounded = x * core::f32::consts::LOG2_E + ROUNDS;
+        let twos = rounded - ROUNDS;
+        let r = x - twos * LN_2.0 - twos * LN_2.1;
+        // Taylor's series, for |r| ≤ ln 2 / 2.
+        let tail = 1.0 / 24.0 + r * (1.0 / 120.0 + r * (1.0 / 720.0 + r * (1.0 / 5040.0)));
+        let series = 1.0 + r * (1.0 + r * (0.5 + r * (1.0 / 6.0 + r * tail)));
+        series * f32::from_bits(rounded.to_bits().wrapping_add(127) << 23)
+    } else {
+        0.0
+    }
+}
+
+/// The term of `logit` in a softmax whose largest logit is `best`: from 0 to 1. Logits of +∞ share all probability.
+#[must_use]
+#[inline(always)]
+pub const fn softmax_term(logit: f32, best: f32, temperature: f32) -> f32 {
+    if logit == f32::INFINITY { 1.0 } else { exp((logit - best) / temperature) }
+}
+
+/// 1 / (1 + e^−`logit`), and 0 for a NaN.
+#[must_use]
+#[inline(always)]
+pub const fn sigmoid(logit: f32) -> f32 {
+    let small = exp(-logit.abs());
+    (if logit >= 0.0 { 1.0 } else { small }) / (1.0 + small)
+}

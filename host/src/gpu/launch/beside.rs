@@ -1,0 +1,219 @@
+//! A small kernel that runs beside selections or instead of one: its buffers, a workspace that it shares with them, and its launch.
+#![allow(unsafe_code, reason = "a launch is unsafe, and parts of a workspace are addresses")]
+
+use crate::args::{IntView, Lowered, Source};
+use crate::call::{Call, Spec};
+use crate::error::{BufferName, Error};
+use crate::gpu::driver::Function;
+use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
+use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu};
+use crate::key::Key;
+use crate::validate::{long_enough, no_overlap};
+use arrayvec::ArrayVec;
+use cluster_topk_abi::params::{ScalarSource, ScalarType};
+use cluster_topk_abi::plan::{KernelName, LaunchShape};
+use cluster_topk_abi::policy::Workspace;
+use core::marker::PhantomData;
+use std::sync::Arc;
+
+/// A launch in the making. Until it is dropped, all work on the engine's stream is ordered with the owners of the buffers that it was given.
+pub(crate) struct Beside<'s> {
+    gpu: &'s Gpu,
+    function: Arc<Function>,
+    streams: StreamOrder<'s>,
+    /// Names, addresses and bytes. A draw has the most: `k` and five parameters; three outputs and the workspace.
+    read: ArrayVec<(BufferName, u64, u64), 6>,
+    written: ArrayVec<(BufferName, u64, u64), 4>,
+}
+
+impl Gpu {
+    /// Loads a kernel, so that its launches can be captured.
+    pub(crate) fn prepare_kernel(&self, kernel: KernelName) -> Result<(), Error> {
+        self.function(kernel).map(drop)
+    }
+
+    /// Begins a launch of `kernel`.
+    pub(crate) fn beside(&self, kernel: KernelName, lifetimes: Lifetimes) -> Result<Beside<'_>, Error> {
+        self.check_capture(lifetimes)?;
+        let function = self.function(kernel)?;
+        self.make_current()?;
+        let streams = StreamOrder::new(&self.stream, lifetimes);
+        Ok(Beside { gpu: self, function, streams, read: ArrayVec::new(), written: ArrayVec::new() })
+    }
+}
+
+fn aligned(buffer: BufferName, address: u64, required: usize) -> Result<u64, Error> {
+    let is_aligned = address.is_multiple_of(required as u64);
+    if is_aligned { Ok(address) } else { Err(Error::Unaligned { buffer, address, required }) }
+}
+
+impl<'s> Beside<'s> {
+    /// The address of an input, of which `count` elements of `width` bytes are read.
+    pub(crate) fn read_as<T>(
+        &mut self,
+        name: BufferName,
+        view: &'s DeviceView<'_, T>,
+        [count, width]: [usize; 2],
+    ) -> Result<u64, Error> {
+        let address = aligned(name, view.source.address(&mut self.streams, name)?, width)?;
+        self.read.push((name, address, (count * width) as u64));
+        Ok(address)
+    }
+
+    /// The address of an input, of which `count` elements are read.
+    pub(crate) fn read<T>(
+        &mut self,
+        name: BufferName,
+        view: &'s DeviceView<'_, T>,
+        count: usize,
+    ) -> Result<u64, Error> {
+        self.read_as(name, view, [count, size_of::<T>()])
+    }
+
+    /// The first `count` elements of an output, which has as many.
+    pub(crate) fn write<T>(
+        &mut self,
+        name: BufferName,
+        view: &'s mut DeviceViewMut<'_, T>,
+        count: usize,
+    ) -> Result<Part<T>, Error> {
+        let address = aligned(name, view.source.address(&mut self.streams, name)?, size_of::<T>())?;
+        self.written.push((name, address, (count * size_of::<T>()) as u64));
+        Ok(Part { address, count, elements: PhantomData })
+    }
+
+    /// The address and the type of integers, of which `count` are read.
+    pub(crate) fn integers(
+        &mut self,
+        name: BufferName,
+        view: &'s IntView<'_, DeviceMemory>,
+        count: usize,
+    ) -> Result<(u64, ScalarType), Error> {
+        Ok(match view {
+            IntView::I8(view) => (self.read(name, view, count)?, ScalarType::I8),
+            IntView::I16(view) => (self.read(name, view, count)?, ScalarType::I16),
+            IntView::I32(view) => (self.read(name, view, count)?, ScalarType::I32),
+            IntView::I64(view) => (self.read(name, view, count)?, ScalarType::I64),
+            IntView::Isize(view) => (self.read(name, view, count)?, ScalarType::I64),
+            IntView::U8(view) => (self.read(name, view, count)?, ScalarType::U8),
+            IntView::U16(view) => (self.read(name, view, count)?, ScalarType::U16),
+            IntView::U32(view) => (self.read(name, view, count)?, ScalarType::U32),
+            IntView::U64(view) => (self.read(name, view, count)?, ScalarType::U64),
+            IntView::Usize(view) => (self.read(name, view, count)?, ScalarType::U64),
+        })
+    }
+
+    /// A number for each of `count` rows. An immediate fits an `i64`.
+    pub(crate) fn number(
+        &mut self,
+        name: BufferName,
+        number: &'s Lowered<'_, DeviceMemory>,
+        count: usize,
+    ) -> Result<ScalarSource, Error> {
+        Ok(match &number.source {
+            Source::Immediate(value) => ScalarSource::immediate(*value as i64),
+            Source::Deferred(view) => {
+                long_enough(name, count.min(1) as u128, view.len())?;
+                let (address, scalar) = self.integers(name, view, count.min(1))?;
+                ScalarSource::deferred(address, scalar, i64::MAX)
+            }
+            Source::Sequence(view) => {
+                long_enough(name, count as u128, view.len())?;
+                let (address, scalar) = self.integers(name, view, count)?;
+                ScalarSource::deferred_sequence(address, count as u64, scalar, i64::MAX)
+            }
+        })
+    }
+
+    /// The workspace, to be divided. [`begin`](Self::begin) checks that it has room for the parts.
+    pub(crate) fn scratch(
+        &mut self,
+        workspace: &'s mut Option<DeviceViewMut<'_, u8>>,
+    ) -> Result<Scratch, Error> {
+        let Some(workspace) = workspace else { return Ok(Scratch::NONE) };
+        let address = workspace.source.address(&mut self.streams, BufferName::Workspace)?;
+        Ok(Scratch { address, given: Some(workspace.len), used: 0 })
+    }
+
+    /// Checks the workspace, and the buffers against each other. Called when all are known, before anything is enqueued.
+    pub(crate) fn begin(&mut self, scratch: &Scratch) -> Result<(), Error> {
+        if scratch.used > 0 {
+            let (name, required) = (BufferName::Workspace, scratch.used as u64);
+            long_enough(name, required.into(), scratch.given.ok_or(Error::WorkspaceMissing { required })?)?;
+            self.written.push((name, aligned(name, scratch.address, Workspace::ALIGN as usize)?, required));
+        }
+        no_overlap(&self.written, &self.read)?;
+        self.streams.begin()
+    }
+
+    /// Enqueues the kernel, with `[threads, shared_bytes]` for each of `blocks` blocks.
+    ///
+    /// # Safety
+    ///
+    /// [`begin`](Self::begin) has succeeded. Parameters and shape are those that the kernel documents, and their addresses come from this launch. Where
+    /// it is captured: the promise of [`Request::capture`](crate::Request::capture).
+    pub(crate) unsafe fn launch<P: Copy>(
+        &self,
+        blocks: u32,
+        [threads, shared_bytes]: [u32; 2],
+        params: &P,
+    ) -> Result<(), Error> {
+        let shape = LaunchShape { blocks, threads, shared_bytes, cluster_width: 1 };
+        // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams` keeps their order and lifetimes.
+        unsafe { self.function.launch(&self.gpu.stream, (shape, false), params) }
+    }
+}
+
+/// Hands out the parts of a workspace, one behind the other.
+pub(crate) struct Scratch {
+    address: u64,
+    given: Option<usize>,
+    /// The bytes of the parts so far. Where they exceed `usize`, they exceed every buffer.
+    pub(crate) used: usize,
+}
+
+impl Scratch {
+    /// No workspace: for calls that are only measured or prepared.
+    pub(crate) const NONE: Self = Self { address: 0, given: None, used: 0 };
+
+    pub(crate) fn take<T>(&mut self, count: usize) -> Part<T> {
+        let address = self.address.wrapping_add(self.used as u64);
+        let end = self.used.saturating_add(count.saturating_mul(size_of::<T>()));
+        self.used = end.checked_next_multiple_of(Workspace::ALIGN as usize).unwrap_or(usize::MAX);
+        Part { address, count, elements: PhantomData }
+    }
+
+    /// A selection with the part that it needs as its own workspace.
+    pub(crate) fn serve<'i, 'o, K: Key>(
+        &mut self,
+        gpu: &Gpu,
+        mut call: Call<'i, 'o, K, DeviceMemory>,
+        spec: &Spec,
+    ) -> Result<Call<'i, 'o, K, DeviceMemory>, Error> {
+        let bytes = usize::try_from(gpu.workspace_bytes(&call, spec)?).unwrap_or(usize::MAX);
+        call.workspace = Some(self.take(bytes).view_mut());
+        Ok(call)
+    }
+}
+
+/// Elements of the workspace or of an output.
+///
+/// A selection with its views may be enqueued only between [`Beside::begin`] and the drop of that launch. Whoever enqueues one promises that.
+#[derive(Clone, Copy)]
+pub(crate) struct Part<T> {
+    pub(crate) address: u64,
+    count: usize,
+    elements: PhantomData<T>,
+}
+
+impl<T> Part<T> {
+    pub(crate) const fn view<'a>(self) -> DeviceView<'a, T> {
+        // SAFETY: by the rule above the memory is checked and ordered before it is accessed. A step before has written what is read.
+        unsafe { DeviceView::from_raw(self.address, self.count) }
+    }
+
+    pub(crate) const fn view_mut<'a>(self) -> DeviceViewMut<'a, T> {
+        // SAFETY: as above. Parts do not overlap, and the steps that use one follow each other on one stream.
+        unsafe { DeviceViewMut::from_raw(self.address, self.count) }
+    }
+}

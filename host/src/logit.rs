@@ -1,0 +1,25 @@
+//! The types that logits may have.
+
+use crate::key::Key;
+use half::{bf16, f16};
+
+/// A type of logits: `f32`, `f16` or `bf16`. All arithmetic on them is done in `f32`.
+#[diagnostic::on_unimplemented(
+    message = "logits cannot be of type `{Self}`",
+    label = "not a type of logits",
+    note = "logits are f32, half::f16 or half::bf16; a literal such as `0.5` is an f64 unless it is written `0.5f32`"
+)]
+pub trait Logit: Key + Into<f32> {
+    #[doc(hidden)]
+    const IMPOSSIBLE: Self;
+}
+
+impl Logit for f32 {
+    const IMPOSSIBLE: Self = Self::NEG_INFINITY;
+}
+impl Logit for f16 {
+    const IMPOSSIBLE: Self = Self::NEG_INFINITY;
+}
+impl Logit for bf16 {
+    const IMPOSSIBLE: Self = Self::NEG_INFINITY;
+}

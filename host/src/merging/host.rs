@@ -1,0 +1,85 @@
+//! Merging in host memory.
+
+use super::accumulator::lists_of_chunk;
+use super::lists::IdMap;
+use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
+use crate::call::Spec;
+use crate::env::{Engine, Env};
+use crate::error::Error;
+use crate::key::Key;
+use crate::memory::HostMemory;
+
+impl<K: Key> Merging<'_, '_, K, HostMemory> {
+    /// Merges, and selects on the engine of `env`.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Request::run`](crate::Request::run), and [`Error::OutOfBounds`] for an id. Nothing is written then.
+    pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+        self.check()?;
+        join(&env.engine, &spec(env.contract), self.goal, (&mut self.best, 0), self.lists)
+    }
+}
+
+impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
+    /// Selects from the chunk on the engine of `env`, and merges the result with those so far.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Request::run`](crate::Request::run), [`Error::NotRows`], and [`Error::OutOfBounds`] for an id or the number of rows. Nothing is
+    /// written then.
+    pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+        let length = self.checked()?;
+        let Self { accumulator, chunk, .. } = self;
+        let (goal, held, spec) = (accumulator.goal, accumulator.held(), spec(env.contract));
+        let k = goal.k.min(length);
+        let (mut keys, mut columns) = (vec![K::zeroed(); goal.queries * k], vec![0; goal.queries * k]);
+        env.engine.run(chunk.selection(goal, k, &mut keys, &mut columns), &spec)?;
+        let lists = lists_of_chunk((chunk.ids, chunk.first_id), [goal.queries, k], &keys, &columns);
+        join(&env.engine, &spec, goal, (&mut accumulator.best, held), lists)?;
+        accumulator.advance(length);
+        Ok(())
+    }
+}
+
+/// Selects from the first `held` places of each row of `best` and from the lists, into `best`.
+fn join<K: Key>(
+    engine: &impl Engine<HostMemory>,
+    spec: &Spec,
+    goal: Goal,
+    (best, held): (&mut Best<'_, K, HostMemory>, usize),
+    lists: Lists<'_, K, HostMemory>,
+) -> Result<(), Error> {
+    if goal.is_empty() {
+        return Ok(());
+    }
+    let [parts, queries, length] = lists.shape;
+    let places = held + parts * length;
+    let (mut keys, mut ids) = (vec![K::zeroed(); queries * places], vec![0; queries * places]);
+    let mut lengths = vec![0u32; queries];
+    for (query, count) in lengths.iter_mut().enumerate() {
+        let mut push = |key: K, id: i64| {
+            let at = query * places + *count as usize;
+            (keys[at], ids[at]) = (key, id);
+            *count += 1;
+        };
+        for at in (query * held..(query + 1) * held).filter(|&at| best.ids[at] != NO_ID) {
+            push(best.keys[at], best.ids[at]);
+        }
+        // Parts without places may be billions.
+        for part in 0..if length > 0 { parts } else { 0 } {
+            let first = (part * queries + query) * length;
+            lists.ids.try_for_each(first..first + length, |at, listed| {
+                if listed != lists.no_id {
+                    let id = match lists.map {
+                        IdMap::Offsets(offsets) => listed + offsets.source.get(part).unwrap_or(0),
+                        IdMap::Table(table) => table[listed as usize].into(),
+                    };
+                    push(lists.keys[at], checked_id(id)?);
+                }
+                Ok::<(), Error>(())
+            })?;
+        }
+    }
+    engine.run(goal.selection(places, &keys, &ids, &lengths, &mut *best.keys, &mut *best.ids), spec)
+}

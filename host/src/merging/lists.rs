@@ -1,0 +1,126 @@
+//! The results of several searches, and the call that merges them.
+
+use super::{Best, Goal, checked_id};
+use crate::args::{IntView, Integer, Lowered, OffsetArg, Source};
+use crate::error::{BufferName, Error};
+use crate::key::{Direction, Key, NanOrder};
+use crate::memory::{Input, Memory, Output};
+use crate::validate::long_enough;
+
+/// The items that each of several parts has found for each query.
+#[derive(Clone, Copy)]
+pub struct Lists<'i, K: Key, M: Memory> {
+    pub(super) keys: M::View<'i, K>,
+    pub(super) ids: IntView<'i, M>,
+    /// The id of an empty place.
+    pub(super) no_id: i128,
+    pub(super) shape: [usize; 3],
+    pub(super) map: IdMap<'i, M>,
+}
+
+/// What becomes of the ids in the lists.
+#[derive(Clone, Copy)]
+pub(super) enum IdMap<'i, M: Memory> {
+    /// A number for each part is added.
+    Offsets(Lowered<'i, M>),
+    /// They are looked up.
+    Table(M::View<'i, i64>),
+}
+
+impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
+    /// Keys and their ids, both of the shape `[parts, queries, length]`: the outputs of one call for each part, one behind the other.
+    ///
+    /// Ids may be of any integer type. One whose bits are all set, such as −1 or `u32::MAX`, marks an empty place, whatever its key.
+    ///
+    /// Lists need not be sorted. For the same ties as one call over all keys, each must have been selected with the same tie-break, and hold equal keys
+    /// by ascending index, as the default contract writes them.
+    #[must_use]
+    pub fn new<T: Integer>(
+        keys: impl Input<'i, Elem = K, Memory = M>,
+        ids: impl Input<'i, Elem = T, Memory = M>,
+        shape: [usize; 3],
+    ) -> Self {
+        let is_unsigned = T::MAX.count_ones() as usize == 8 * size_of::<T>();
+        let (ids, no_id) = (T::int_view::<M>(ids.into_view()), if is_unsigned { T::MAX } else { -1 });
+        Self { keys: keys.into_view(), ids, no_id, shape, map: IdMap::Offsets(0.lower_offset()) }
+    }
+
+    /// Adds a number to the ids of each part, usually a [`DeferredSequence`](crate::args::DeferredSequence) of the parts' first ids.
+    #[must_use]
+    pub fn id_offsets(self, offsets: impl OffsetArg<'i, M>) -> Self {
+        Self { map: IdMap::Offsets(offsets.lower_offset()), ..self }
+    }
+
+    /// The places that all parts together have for a query.
+    pub(super) const fn places(&self) -> u128 {
+        self.shape[0] as u128 * self.shape[2] as u128
+    }
+}
+
+impl<K: Key, M: Memory> core::fmt::Debug for Lists<'_, K, M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Lists")
+            .field("key_type", &K::TYPE)
+            .field("shape", &self.shape)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Selects the `k` best items of each query's lists, into outputs of the shape `[queries, k]`. The [module](super) has the rules and an example.
+pub fn merge<'i, 'o, K: Key, M: Memory>(
+    direction: Direction,
+    lists: Lists<'i, K, M>,
+    k: usize,
+    keys_out: impl Output<'o, Elem = K, Memory = M>,
+    ids_out: impl Output<'o, Elem = i64, Memory = M>,
+) -> Merging<'i, 'o, K, M> {
+    let goal = Goal { direction, nans: NanOrder::default(), queries: lists.shape[1], k };
+    let best = Best { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
+    Merging { goal, lists, best, workspace: None }
+}
+
+/// Lists to be merged, by `run`. Made by [`merge`].
+#[must_use = "nothing is merged before `run`"]
+pub struct Merging<'i, 'o, K: Key, M: Memory> {
+    pub(super) goal: Goal,
+    pub(super) lists: Lists<'i, K, M>,
+    pub(super) best: Best<'o, K, M>,
+    pub(super) workspace: Option<M::ViewMut<'o, u8>>,
+}
+
+impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
+    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does. Give the one that the lists were selected with.
+    pub fn nan_order(mut self, nans: NanOrder) -> Self {
+        self.goal.nans = nans;
+        self
+    }
+
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        Self { workspace: Some(bytes.into_view_mut()), ..self }
+    }
+
+    /// Checks what the host knows in any memory.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let Lists { keys, ids, shape: [parts, queries, _], map, .. } = &self.lists;
+        self.goal.check(&self.best, self.lists.places())?;
+        let all = self.lists.places() * *queries as u128;
+        long_enough(BufferName::Keys, all, M::view_len::<K>(keys))?;
+        long_enough(BufferName::Ids, all, ids.len())?;
+        let IdMap::Offsets(offsets) = map else { return Ok(()) };
+        match offsets.source {
+            Source::Immediate(offset) => checked_id(offset.max(0)).map(drop),
+            Source::Deferred(one) => long_enough(BufferName::IdOffsets, u128::from(*parts > 0), one.len()),
+            Source::Sequence(each) => long_enough(BufferName::IdOffsets, *parts as u128, each.len()),
+        }
+    }
+}
+
+impl<K: Key, M: Memory> core::fmt::Debug for Merging<'_, '_, K, M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Merging")
+            .field("goal", &self.goal)
+            .field("lists", &self.lists)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,133 @@
+//! A search over keys that come in parts: [`merge`] joins the results of shards, and an [`Accumulator`] takes one chunk of keys after another.
+//!
+//! ```
+//! use cluster_topk::merging::{Lists, merge};
+//! use cluster_topk::{Direction, prelude::*};
+//!
+//! // Two shards of 1,000 vectors have each found the two nearest to one query.
+//! let (distances, indices) = ([0.2f32, 0.7, /**/ 0.1, 0.2], [31u32, 5, /**/ 8, 2]);
+//! let lists = Lists::new(&distances, &indices, [2, 1, 2]).id_offsets(DeferredSequence::new(&[0, 1000]));
+//! let (mut nearest, mut ids) = ([0.0; 3], [0; 3]);
+//! merge(Direction::Smallest, lists, 3, &mut nearest, &mut ids).run(&Env::cpu())?;
+//! assert_eq!((nearest, ids), ([0.1, 0.2, 0.2], [1008, 31, 1002]));
+//! # Ok::<(), cluster_topk::Error>(())
+//! ```
+//!
+//! The result is that of one call over all keys, one part behind the other. Of equal keys the earlier is selected, or the later if the environment
+//! requires [`PreferLargerIndex`](crate::requirement::PreferLargerIndex); ids decide nothing. Results are stable-sorted, or in the order of the keys under
+//! [`SortedByIndex`](crate::requirement::SortedByIndex). The target architectures and the backend of the environment are ignored.
+//!
+//! Ids are written as `i64`. The id −1 marks an empty place. If a query has fewer than `k` items, the rest of its row gets that id and the worst number of
+//! the key type, such as +∞ for the smallest floats. An item whose id would be −1 or exceed an `i64` is an error if the host can tell; otherwise the id
+//! keeps its low 64 bits, and an item with −1 is dropped.
+//!
+//! The GPU engine always needs a workspace.
+
+mod accumulator;
+#[cfg(feature = "gpu")]
+mod device;
+mod host;
+mod lists;
+
+pub use accumulator::{Accumulator, Adding};
+pub use lists::{Lists, Merging, merge};
+
+use crate::args::{DeferredSequence, LIMIT};
+use crate::call::{Call, Spec};
+use crate::entry::{max_pairs, min_pairs};
+use crate::env::BackendOverride;
+use crate::error::{ArgumentName, BufferName, Error};
+use crate::key::{Direction, Key, NanOrder};
+use crate::memory::{Input, Memory, Output};
+use crate::requirement::{Contract, OutputOrdering, TieBreak};
+use crate::segments::Segments;
+use crate::validate::{known_k, known_size, long_enough, segment_count};
+use cluster_topk_abi::key_order::KeyKind;
+use cluster_topk_abi::params::JoinParams;
+
+const NO_ID: i64 = JoinParams::NO_ID;
+
+/// A contract that serves the one asked for, and writes equal keys in the order in which they came. The next merge breaks its ties by that order.
+#[inline]
+fn spec(asked: Contract) -> Spec {
+    let mut contract = Contract::DEFAULT;
+    if asked.tie_break == TieBreak::PreferLargerIndex {
+        contract.tie_break = asked.tie_break;
+    }
+    if asked.ordering == OutputOrdering::SortedByIndex {
+        contract.ordering = asked.ordering;
+    }
+    Spec { contract, backend: BackendOverride::Automatic }
+}
+
+/// What is selected for each query.
+#[derive(Clone, Copy, Debug)]
+struct Goal {
+    direction: Direction,
+    nans: NanOrder,
+    queries: usize,
+    k: usize,
+}
+
+/// The outputs: a row of `k` for each query.
+struct Best<'o, K: Key, M: Memory> {
+    keys: M::ViewMut<'o, K>,
+    ids: M::ViewMut<'o, i64>,
+}
+
+impl Goal {
+    /// Checks the outputs, and that a selection takes rows of `places` items.
+    fn check<K: Key, M: Memory>(self, best: &Best<'_, K, M>, places: u128) -> Result<(), Error> {
+        segment_count(self.queries as i128, 1)?;
+        known_k(None, self.k as i128, 0, LIMIT.into())?;
+        known_size(None, places.try_into().unwrap_or(i128::MAX), 0, LIMIT.into())?;
+        let all = self.queries as u128 * self.k as u128;
+        long_enough(BufferName::KeysOut, all, M::view_mut_len::<K>(&best.keys))?;
+        long_enough(BufferName::IdsOut, all, M::view_mut_len::<i64>(&best.ids))
+    }
+
+    #[inline]
+    const fn is_empty(self) -> bool {
+        self.queries == 0 || self.k == 0
+    }
+
+    /// The key of an empty place.
+    fn worst<K: Key>(self) -> K {
+        let (all, sign) = (K::TYPE.width().mask(), K::TYPE.width().sign_bit());
+        let [least, greatest] = match K::TYPE.kind() {
+            KeyKind::Unsigned => [0, all],
+            KeyKind::Signed => [sign, sign - 1],
+            KeyKind::Float => [all, sign - 1].map(|bits| bits & !K::TYPE.nans_of_a_sign()),
+        };
+        let bits = if self.direction == Direction::Largest { least } else { greatest };
+        bytemuck::cast(<K::Ordered as cluster_topk_abi::key_order::KeyBits>::from_u64(bits))
+    }
+
+    /// The selection from the joined lists: rows of `places` keys and ids, of which `lengths` are items.
+    fn selection<'i, 'o, K: Key, M: Memory>(
+        self,
+        places: usize,
+        keys: impl Input<'i, Elem = K, Memory = M>,
+        ids: impl Input<'i, Elem = i64, Memory = M>,
+        lengths: impl Input<'i, Elem = u32, Memory = M>,
+        keys_out: impl Output<'o, Elem = K, Memory = M>,
+        ids_out: impl Output<'o, Elem = i64, Memory = M>,
+    ) -> Call<'i, 'o, K, M> {
+        let rows = Segments::rows(keys, self.queries, DeferredSequence::new(lengths).bounds(0..=places));
+        let select = if self.direction == Direction::Largest { max_pairs } else { min_pairs };
+        select(rows, ids, self.k, keys_out, ids_out).nan_order(self.nans).fill_with(self.worst(), NO_ID).call
+    }
+}
+
+/// An id as it is written.
+#[inline]
+fn checked_id(id: i128) -> Result<i64, Error> {
+    let refused = Error::OutOfBounds {
+        argument: ArgumentName::Id,
+        segment: None,
+        lo: 0,
+        hi: i64::MAX.into(),
+        value: id,
+    };
+    i64::try_from(id).ok().filter(|&id| id != NO_ID).ok_or(refused)
+}

@@ -1,0 +1,230 @@
+//! From the logits of a language model to one token for each row.
+//!
+//! ```
+//! use cluster_topk::prelude::*;
+//! use cluster_topk::sampling::{Draw, Parameter, sample};
+//!
+//! let logits = [1.0f32, 4.0, 3.9, 0.5, /**/ 2.0, 0.1, 0.3, 2.1];
+//! let mut tokens = [0; 2];
+//! let draw = Draw { seed: Parameter::rows(&[17, 4]), position: 0 };
+//! sample(Segments::rows(&logits, 2, 4), 3, draw, &mut tokens)
+//!     .temperature(Parameter::rows(&[0.8, 0.0])) // the second row is greedy
+//!     .top_p(0.9)
+//!     .run(&Env::cpu())?;
+//! assert!(matches!(tokens, [1 | 2, 3]));
+//! # Ok::<(), cluster_topk::Error>(())
+//! ```
+//!
+//! For each row:
+//!
+//! 1. Tokens that the [`mask`](Sampling::mask) excludes, and those whose logit is −∞ or a NaN, are left out. If none is left, the token is −1.
+//! 2. The `k` largest logits are the candidates, equal ones by smaller token.
+//! 3. They get probabilities by a softmax of the logits divided by the [`temperature`](Sampling::temperature). Logits of +∞ share all probability.
+//! 4. [`min_p`](Sampling::min_p), then [`top_p`](Sampling::top_p) remove the least likely. The most likely always survives.
+//! 5. One survivor is drawn, by its probability. One that is less than 2^−31 times as likely as the first is never drawn.
+//!
+//! The result depends only on the row's logits and parameters, and is the same on every engine, bit for bit. There is no sampling without a `k`: for
+//! top-p over the whole vocabulary choose a `k` whose candidates hold nearly all probability.
+//!
+//! The GPU engine selects, and launches one more kernel. It always needs a [`workspace`](Sampling::workspace).
+
+#[cfg(feature = "gpu")]
+mod device;
+mod host;
+mod parameter;
+
+pub use parameter::{IntoParameter, Parameter};
+
+use crate::args::{KArg, Lowered, Source};
+use crate::call::{Call, Spec};
+use crate::entry::max_keys_and_indices;
+use crate::env::BackendOverride;
+use crate::error::{ArgumentName, BufferName, Error};
+use crate::key::NanOrder;
+use crate::logit::Logit;
+use crate::memory::{Memory, Output};
+use crate::requirement::Contract;
+use crate::rows::dimensions;
+use crate::segments::{IntoSegments, Segments, WholeBuffer};
+use crate::table::Mask;
+use crate::validate::{known_k, long_enough, usable_bounds};
+
+/// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the batch.
+const SPEC: Spec = Spec { contract: Contract::DEFAULT, backend: BackendOverride::Automatic };
+
+/// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64` or a [`Parameter`].
+///
+/// Rows with the same seed and position get the same number. So give each sequence a seed of its own.
+#[derive(Clone, Copy, Debug)]
+pub struct Draw<S, P> {
+    /// The seed of the row's sequence.
+    pub seed: S,
+    /// The position of the token in its sequence, or any other number that differs from one draw to the next.
+    pub position: P,
+}
+
+/// Draws a token for each row of `logits` from its `k` most likely ones. The [module](self) has the rules and an example.
+///
+/// `logits` are [rows](Segments::rows) of one length, at any pitch, or a buffer that is one row. `k` has one of the forms of [`args`](crate::args),
+/// and its upper bound is at most that length. A row whose `k` is 0 gives −1.
+pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
+    logits: G,
+    k: impl KArg<'i, G::Memory>,
+    draw: Draw<impl IntoParameter<'i, u64, G::Memory>, impl IntoParameter<'i, u64, G::Memory>>,
+    tokens_out: impl Output<'o, Elem = i32, Memory = G::Memory>,
+) -> Sampling<'i, 'o, G::Key, G::Memory> {
+    Sampling {
+        candidates: Candidates { logits: logits.into_segments().unbounded(), k: k.lower(), mask: None },
+        seed: draw.seed.into_parameter(),
+        position: draw.position.into_parameter(),
+        temperature: 1.0.into_parameter(),
+        min_p: 0.0.into_parameter(),
+        top_p: 1.0.into_parameter(),
+        tokens: tokens_out.into_view_mut(),
+        survivors: None,
+        workspace: None,
+    }
+}
+
+/// Tokens to be drawn, by `run`. Made by [`sample`].
+///
+/// A parameter outside its range is [`Error::BadParameter`] if the host can read it. In device memory, a negative or NaN temperature counts as 0, a NaN
+/// for min-p or top-p removes nothing, a min-p above 1 leaves one survivor, and other values count as the nearest valid one.
+#[must_use = "nothing is drawn before `run`"]
+pub struct Sampling<'i, 'o, K: Logit, M: Memory> {
+    candidates: Candidates<'i, K, M>,
+    seed: Parameter<'i, u64, M>,
+    position: Parameter<'i, u64, M>,
+    temperature: Parameter<'i, f32, M>,
+    min_p: Parameter<'i, f32, M>,
+    top_p: Parameter<'i, f32, M>,
+    tokens: M::ViewMut<'o, i32>,
+    survivors: Option<Survivors<'o, M>>,
+    workspace: Option<M::ViewMut<'o, u8>>,
+}
+
+/// What the selection gets.
+#[derive(Clone, Copy)]
+struct Candidates<'i, K: Logit, M: Memory> {
+    logits: Segments<'i, K, M, WholeBuffer>,
+    k: Lowered<'i, M>,
+    mask: Option<Mask<'i, M>>,
+}
+
+struct Survivors<'o, M: Memory> {
+    tokens: M::ViewMut<'o, i32>,
+    probabilities: M::ViewMut<'o, f32>,
+}
+
+/// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
+type Range = (ArgumentName, f32, &'static str);
+
+impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
+    /// Allows only the tokens whose bit is set.
+    pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
+        self.candidates.mask = Some(mask);
+        self
+    }
+
+    /// Divides the logits by a finite number; by default 1. With 0 the row is greedy: its most likely token is the only survivor.
+    pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
+        Self { temperature: temperature.into_parameter(), ..self }
+    }
+
+    /// Removes the candidates that are less than `min_p` times as likely as the first. From 0, the default, to 1.
+    pub fn min_p(self, min_p: impl IntoParameter<'i, f32, M>) -> Self {
+        Self { min_p: min_p.into_parameter(), ..self }
+    }
+
+    /// Keeps the fewest candidates that have the share `top_p` of the probability which top-k and min-p have left. From 0 to 1, the default.
+    pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
+        Self { top_p: top_p.into_parameter(), ..self }
+    }
+
+    /// Also writes the survivors, the most likely first, and the probabilities with which they are drawn.
+    ///
+    /// A row of each output has as many elements as the upper bound of `k`. Those behind the survivors become −1 and 0.
+    pub fn survivors(
+        self,
+        tokens_out: impl Output<'o, Elem = i32, Memory = M>,
+        probabilities_out: impl Output<'o, Elem = f32, Memory = M>,
+    ) -> Self {
+        let (tokens, probabilities) = (tokens_out.into_view_mut(), probabilities_out.into_view_mut());
+        Self { survivors: Some(Survivors { tokens, probabilities }), ..self }
+    }
+
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        Self { workspace: Some(bytes.into_view_mut()), ..self }
+    }
+
+    fn floats(&self) -> [(Parameter<'i, f32, M>, BufferName, Range); 3] {
+        let temperature = (ArgumentName::Temperature, f32::MAX, "be finite and not negative");
+        [
+            (self.temperature, BufferName::Temperatures, temperature),
+            (self.min_p, BufferName::MinPs, (ArgumentName::MinP, 1.0, "lie within 0..=1")),
+            (self.top_p, BufferName::TopPs, (ArgumentName::TopP, 1.0, "lie within 0..=1")),
+        ]
+    }
+
+    /// Checks what the host knows in any memory, and returns the number of rows and the upper bound of `k`.
+    fn checked(&self) -> Result<[usize; 2], Error> {
+        let [rows, length] = dimensions(self.candidates.logits)?;
+        let Lowered { source, lo, hi } = self.candidates.k;
+        let pitch = match source {
+            Source::Immediate(k) => known_k(None, k, lo, hi)?,
+            _ => usable_bounds(ArgumentName::K, lo, hi)? as usize,
+        };
+        if pitch > length {
+            let (hi, value) = (length as i128, pitch as i128);
+            return Err(Error::OutOfBounds { argument: ArgumentName::K, segment: None, lo: 0, hi, value });
+        }
+        self.seed.covers(BufferName::Seeds, rows)?;
+        self.position.covers(BufferName::Positions, rows)?;
+        for (parameter, buffer, range) in self.floats() {
+            parameter.covers(buffer, rows)?;
+            parameter.immediate().map_or(Ok(()), |value| within(range, None, value))?;
+        }
+        long_enough(BufferName::Tokens, rows as u128, M::view_mut_len::<i32>(&self.tokens))?;
+        if let Some(Survivors { tokens, probabilities }) = &self.survivors {
+            let all = rows as u128 * pitch as u128;
+            long_enough(BufferName::Survivors, all, M::view_mut_len::<i32>(tokens))?;
+            long_enough(BufferName::Probabilities, all, M::view_mut_len::<f32>(probabilities))?;
+        }
+        Ok([rows, pitch])
+    }
+}
+
+#[inline]
+fn within((argument, most, required): Range, segment: Option<usize>, value: f32) -> Result<(), Error> {
+    if (0.0..=most).contains(&value) {
+        return Ok(());
+    }
+    Err(Error::BadParameter { argument, segment, required, value: value.to_string() })
+}
+
+impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
+    /// The selection into rows of `pitch` elements. In the first `k` of a row, whatever cannot be drawn comes behind all that can.
+    fn selection<'o>(
+        self,
+        pitch: usize,
+        logits: impl Output<'o, Elem = K, Memory = M>,
+        tokens: impl Output<'o, Elem = i32, Memory = M>,
+    ) -> Call<'i, 'o, K, M> {
+        let request = max_keys_and_indices(self.logits, self.k, logits, tokens);
+        let request = request.output_pitch(pitch).nan_order(NanOrder::Last).fill_with(K::IMPOSSIBLE, -1);
+        match self.mask {
+            Some(mask) => request.mask(mask).call,
+            None => request.call,
+        }
+    }
+}
+
+impl<K: Logit, M: Memory> core::fmt::Debug for Sampling<'_, '_, K, M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let mut out = f.debug_struct("Sampling");
+        out.field("logits", &self.candidates.logits).field("k", &self.candidates.k.source);
+        out.field("temperature", &self.temperature).field("min_p", &self.min_p).field("top_p", &self.top_p);
+        out.finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,94 @@
+//! A number for all rows, or one for each.
+
+use crate::error::{BufferName, Error};
+use crate::memory::{HostMemory, Input, Memory};
+use crate::validate::long_enough;
+
+/// A parameter that lies in the engine's memory, and is read when the work runs. So it can change between the launches of a CUDA graph.
+#[derive(Clone, Copy)]
+pub struct Parameter<'a, T: Copy + 'a, M: Memory>(pub(super) Place<'a, T, M>);
+
+#[derive(Clone, Copy)]
+pub(super) enum Place<'a, T: Copy + 'a, M: Memory> {
+    Immediate(T),
+    Shared(M::View<'a, T>),
+    Rows(M::View<'a, T>),
+}
+
+impl<'a, T: Copy + 'a, M: Memory> Parameter<'a, T, M> {
+    /// The first number of `value`, for all rows.
+    #[must_use]
+    pub fn shared(value: impl Input<'a, Elem = T, Memory = M>) -> Self {
+        Self(Place::Shared(value.into_view()))
+    }
+
+    /// A number for each row. More may follow.
+    #[must_use]
+    pub fn rows(values: impl Input<'a, Elem = T, Memory = M>) -> Self {
+        Self(Place::Rows(values.into_view()))
+    }
+
+    pub(super) const fn immediate(&self) -> Option<T> {
+        if let Place::Immediate(value) = self.0 { Some(value) } else { None }
+    }
+
+    /// Refuses a buffer that is too short for `rows` rows.
+    pub(super) fn covers(&self, buffer: BufferName, rows: usize) -> Result<(), Error> {
+        match &self.0 {
+            Place::Immediate(_) => Ok(()),
+            Place::Shared(view) => long_enough(buffer, rows.min(1) as u128, M::view_len::<T>(view)),
+            Place::Rows(view) => long_enough(buffer, rows as u128, M::view_len::<T>(view)),
+        }
+    }
+}
+
+impl<T: Copy> Parameter<'_, T, HostMemory> {
+    /// The number of a row that it [covers](Self::covers).
+    pub(super) fn of(&self, row: usize) -> T {
+        match self.0 {
+            Place::Immediate(value) => value,
+            Place::Shared(value) => value[0],
+            Place::Rows(values) => values[row],
+        }
+    }
+}
+
+impl<T: Copy + core::fmt::Debug, M: Memory> core::fmt::Debug for Parameter<'_, T, M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        match &self.0 {
+            Place::Immediate(value) => value.fmt(f),
+            Place::Shared(_) => write!(f, "one number in {}", M::NAME),
+            Place::Rows(_) => write!(f, "one number per row in {}", M::NAME),
+        }
+    }
+}
+
+/// What a parameter of type `T` may be written as: a `T`, for all rows, or a [`Parameter`].
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be a parameter of type `{T}`",
+    label = "expected `{T}` or a `Parameter`",
+    note = "write a number, `Parameter::rows(&values)` for one per row, or `Parameter::shared(&value)` for one in memory",
+    note = "a `Parameter` holds `{T}` and lies where the logits do, here in `{M}`"
+)]
+pub trait IntoParameter<'a, T: Copy + 'a, M: Memory> {
+    /// The parameter.
+    fn into_parameter(self) -> Parameter<'a, T, M>;
+}
+
+impl<'a, T: Copy + 'a, M: Memory> IntoParameter<'a, T, M> for Parameter<'a, T, M> {
+    fn into_parameter(self) -> Self {
+        self
+    }
+}
+
+impl<'a, M: Memory> IntoParameter<'a, f32, M> for f32 {
+    fn into_parameter(self) -> Parameter<'a, f32, M> {
+        Parameter(Place::Immediate(self))
+    }
+}
+
+impl<'a, M: Memory> IntoParameter<'a, u64, M> for u64 {
+    fn into_parameter(self) -> Parameter<'a, u64, M> {
+        Parameter(Place::Immediate(self))
+    }
+}

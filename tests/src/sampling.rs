@@ -1,0 +1,150 @@
+//! Rows to be sampled from, and which tokens should survive.
+
+use crate::generators::{pick, rng};
+use cluster_topk::prelude::*;
+use cluster_topk::sampling::{Draw, Parameter, sample};
+use cluster_topk::{Logit, MaskBits};
+use rand::RngExt;
+
+/// Logits, and the parameters of each row.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "the arguments of `sample`")]
+pub struct Case {
+    pub rows: usize,
+    pub length: usize,
+    /// Rows of `length` + 1, the last of which is a gap. Every type of logits holds them exactly.
+    pub logits: Vec<f32>,
+    pub allowed: Option<Vec<bool>>,
+    pub max_k: usize,
+    pub ks: Vec<u32>,
+    pub temperatures: Vec<f32>,
+    pub min_ps: Vec<f32>,
+    pub top_ps: Vec<f32>,
+    pub seeds: Vec<u64>,
+    pub positions: Vec<u64>,
+}
+
+/// The tokens, the survivors, and their probabilities.
+pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>);
+
+impl Case {
+    /// Rows of `length` logits, of which many are equal; now and then some that are not finite. The first row has the largest `k`.
+    #[must_use]
+    pub fn random(seed: u64, rows: usize, length: usize, max_k: usize) -> Self {
+        let random = &mut rng(seed);
+        let (steps, odd) = (random.random_range(1..128), pick(random, &[0.0, 0.0, 0.05, 0.9]));
+        let special = [f32::NAN, -f32::NAN, f32::NEG_INFINITY, -0.0, pick(random, &[0.0, f32::INFINITY])];
+        let logits = (0..rows * (length + 1)).map(|at| match at % (length + 1) {
+            gap if gap == length => 99.0,
+            _ if random.random_bool(odd) => pick(random, &special),
+            _ => random.random_range(-steps..steps) as f32 / 8.0,
+        });
+        let logits = logits.collect();
+        let share = pick(random, &[None, None, Some(0.5), Some(0.02)]);
+        let allowed = share.map(|share| (0..rows * length).map(|_| random.random_bool(share)).collect());
+        let ks = (0..rows)
+            .map(|row| if row == 0 { max_k } else { random.random_range(0..=max_k) } as u32)
+            .collect();
+        let mut each = |values: &[f32]| (0..rows).map(|_| pick(random, values)).collect();
+        let temperatures = each(&[0.0, 1e-30, 0.3, 0.7, 1.0, 1.0, 5.0, 1e30]);
+        let (min_ps, top_ps) =
+            (each(&[0.0, 0.0, 0.0, 0.01, 0.3, 1.0]), each(&[0.0, 0.3, 0.9, 0.99, 1.0, 1.0]));
+        let [seeds, positions] = [(); 2].map(|()| (0..rows).map(|_| random.random()).collect());
+        Self { rows, length, logits, allowed, max_k, ks, temperatures, min_ps, top_ps, seeds, positions }
+    }
+
+    /// The mask, if there is one.
+    #[must_use]
+    pub fn mask(&self) -> Option<MaskBits> {
+        self.allowed.as_ref().map(|allowed| allowed.chunks(self.length).map(MaskBits::from_bools).collect())
+    }
+
+    /// Outputs full of numbers that no call writes.
+    #[must_use]
+    pub fn unwritten(&self) -> Drawn {
+        (vec![-7; self.rows], vec![-7; self.rows * self.max_k], vec![-7.0; self.rows * self.max_k])
+    }
+
+    /// What the CPU engine draws from logits of type `K`.
+    #[must_use]
+    pub fn on_cpu<K: Logit>(&self, convert: fn(f32) -> K) -> Drawn {
+        let (logits, mask) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.mask());
+        let mut drawn = self.unwritten();
+        let rows = Segments::rows(&logits, self.rows, self.length).pitch(self.length + 1);
+        let draw = Draw { seed: Parameter::rows(&self.seeds), position: Parameter::rows(&self.positions) };
+        let mut sampling =
+            sample(rows, DeferredSequence::new(&self.ks).bounds(0..=self.max_k), draw, &mut drawn.0)
+                .temperature(Parameter::rows(&self.temperatures))
+                .min_p(Parameter::rows(&self.min_ps))
+                .top_p(Parameter::rows(&self.top_ps))
+                .survivors(&mut drawn.1, &mut drawn.2);
+        if let Some(mask) = &mask {
+            sampling = sampling.mask(mask.mask());
+        }
+        sampling.run(&Env::cpu()).expect("the case is valid");
+        drawn
+    }
+
+    /// The candidates of a row with their weights, by a full sort and in `f64`.
+    fn candidates(&self, row: usize) -> Vec<(i32, f64)> {
+        let logit = |token: usize| f64::from(self.logits[row * (self.length + 1) + token]);
+        let is_allowed =
+            |token| self.allowed.as_ref().is_none_or(|allowed| allowed[row * self.length + token]);
+        let mut tokens = Vec::from_iter(
+            (0..self.length).filter(|&token| is_allowed(token) && logit(token) > f64::NEG_INFINITY),
+        );
+        tokens.sort_by(|&one, &other| logit(other).partial_cmp(&logit(one)).expect("numbers"));
+        let temperature = f64::from(self.temperatures[row]);
+        tokens.truncate((self.ks[row] as usize).min(if temperature == 0.0 { 1 } else { usize::MAX }));
+        let weight = |token| match (logit(token), logit(tokens[0])) {
+            (own, best) if own == best => 1.0,
+            (own, best) => ((own - best) / temperature).exp(),
+        };
+        tokens.iter().map(|&token| (token as i32, weight(token))).collect()
+    }
+
+    /// Checks the survivors and their probabilities, and that the token is one of them.
+    ///
+    /// # Panics
+    ///
+    /// If they are wrong.
+    pub fn check(&self, (tokens, survivors, probabilities): &Drawn) {
+        for (row, token) in tokens.iter().enumerate() {
+            let candidates = self.candidates(row);
+            let (min_p, top_p) = (f64::from(self.min_ps[row]), f64::from(self.top_ps[row]));
+            // A candidate that is within rounding of a limit may be on either side.
+            let [fewest, most] = [-1e-5, 1e-5].map(|slack| {
+                let left = candidates
+                    .iter()
+                    .take_while(|(_, weight)| *weight == 1.0 || weight * (1.0 + slack) >= min_p);
+                let (total, mut before) = (left.clone().map(|(_, weight)| weight).sum::<f64>(), 0.0);
+                let nucleus = left.take_while(|(_, weight)| {
+                    let is_in = top_p == 1.0 || before == 0.0 || before < (top_p + slack) * total;
+                    before += weight;
+                    is_in
+                });
+                nucleus.count()
+            });
+            let places = row * self.max_k..(row + 1) * self.max_k;
+            let (survivors, probabilities) = (&survivors[places.clone()], &probabilities[places]);
+            let count = survivors.iter().take_while(|&&token| token != -1).count();
+            assert!((fewest..=most).contains(&count), "row {row}: {count} survivors for {fewest} to {most}");
+            let total: f64 = candidates[..count].iter().map(|(_, weight)| weight).sum();
+            for (rank, (&token, &probability)) in survivors.iter().zip(probabilities).enumerate() {
+                let (expected, weight) = candidates[..count]
+                    .get(rank)
+                    .map_or((-1, 0.0), |(token, weight)| (*token, weight / total));
+                assert_eq!(token, expected, "row {row}, rank {rank}");
+                assert!(
+                    (f64::from(probability) - weight).abs() <= 2e-5 * weight + 1e-37,
+                    "{probability} for {weight}"
+                );
+            }
+            let rank = survivors[..count].iter().position(|survivor| survivor == token);
+            assert!(
+                rank.map_or(count == 0 && *token == -1, |rank| probabilities[rank] > 0.0),
+                "row {row}: token {token}"
+            );
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! What is built on the selection, on the CPU engine. `gpu` compares the GPU engine with the same references.
+
+mod merging;
+mod routing;
+mod sampling;
+mod short_way;
+
+use cluster_topk::{ArgumentName, BufferName, Error};
+
+fn too_short<T>(buffer: BufferName, required: u128, given: u128) -> Result<T, Error> {
+    Err(Error::BufferTooShort { buffer, required, given })
+}
+
+fn outside<T>(argument: ArgumentName, [lo, hi]: [i128; 2], value: i128) -> Result<T, Error> {
+    Err(Error::OutOfBounds { argument, segment: None, lo, hi, value })
+}

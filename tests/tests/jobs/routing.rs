@@ -1,0 +1,39 @@
+use crate::too_short;
+use cluster_topk::routing::{Activation, GroupedRouter};
+use cluster_topk::{BufferName, Env};
+use cluster_topk_tests::logit_routing::Case;
+use half::{bf16, f16};
+
+#[test]
+fn logits_are_routed_as_by_a_reference_in_f64() {
+    let mut certain = 0;
+    for case in (0..300).map(Case::random) {
+        let routed = case.on_cpu(|logit| logit);
+        certain += case.check(&routed);
+        assert_eq!(case.on_cpu(f16::from_f32), routed);
+        assert_eq!(case.on_cpu(bf16::from_f32), routed);
+    }
+    assert!(certain > 500, "{certain}");
+}
+
+#[test]
+fn padding_begins_within_the_part_of_a_thread() {
+    let case = Case::random(1);
+    let logits = case.logits.iter().copied().cycle().take(200 * case.router.experts).collect();
+    let case = Case { tokens: 200, unpadded: 150, logits, ..case };
+    case.check(&case.on_cpu(bf16::from_f32));
+}
+
+#[test]
+fn short_buffers_are_refused() {
+    let (router, logits) = (GroupedRouter { experts: 2, groups: 1, best_groups: 1, k: 1 }, [bf16::ONE; 3]);
+    let (mut experts, mut weights) = ([9; 2], [9.0; 2]);
+    let routing = router.route_logits(&logits, 2, Activation::Sigmoid, &mut experts, &mut weights);
+    assert_eq!(routing.run(&Env::cpu()), too_short(BufferName::Scores, 4, 3));
+    let routing = router.route_logits(&logits, 1, Activation::Sigmoid, &mut experts, &mut weights);
+    assert_eq!(
+        routing.unpadded_tokens(&[0; 0]).run(&Env::cpu()),
+        too_short(BufferName::UnpaddedTokens, 1, 0)
+    );
+    assert_eq!((experts, weights), ([9; 2], [9.0; 2]));
+}

@@ -1,0 +1,110 @@
+use crate::{outside, too_short};
+use cluster_topk::prelude::*;
+use cluster_topk::sampling::{Draw, Parameter, sample};
+use cluster_topk::{ArgumentName, BufferName, Error};
+use cluster_topk_tests::sampling::Case;
+use half::{bf16, f16};
+
+const DRAW: Draw<u64, u64> = Draw { seed: 1, position: 2 };
+
+#[test]
+fn survivors_are_those_of_a_reference_in_f64() {
+    let small = (0..400).map(|seed| (seed, 1 + seed as usize % 90, seed as usize % 47));
+    for (seed, length, k) in small.chain((0..4).map(|seed| (seed, 9000, 4096))) {
+        let case = Case::random(seed, 5, length, k.min(length));
+        let drawn = case.on_cpu(|logit| logit);
+        case.check(&drawn);
+        assert_eq!(case.on_cpu(f16::from_f32), drawn);
+        assert_eq!(case.on_cpu(bf16::from_f32), drawn);
+    }
+}
+
+#[test]
+fn top_p_keeps_the_fewest_that_reach_it() {
+    for (top_p, expected) in [(0.5, [0, 1, -1, -1]), (0.500_001, [0, 1, 2, -1]), (0.0, [0, -1, -1, -1])] {
+        let (mut survivors, mut token, mut probabilities) = ([9; 4], [9], [9.0; 4]);
+        let sampling = sample(&[3f32; 6], 4, DRAW, &mut token).top_p(top_p);
+        sampling.survivors(&mut survivors, &mut probabilities).run(&Env::cpu()).unwrap();
+        assert_eq!(survivors, expected);
+    }
+}
+
+/// Whether the seed counts up or the position, and in whichever half.
+#[test]
+fn frequencies_pass_a_chi_squared_test() {
+    const DRAWS: usize = 20_000;
+    let logits = [0.5f32, 2.0, f32::NAN, -1.0, 1.0, 1.5, -9.0, 0.0];
+    // Top-k removes −9, and top-p then −1.
+    let weights = [0.5f64, 2.0, -1e9, -1e9, 1.0, 1.5, -1e9, 0.0].map(|logit| (logit / 1.25).exp());
+    let expected = weights.map(|weight| DRAWS as f64 * weight / weights.iter().sum::<f64>());
+    for (shift, counts_seeds) in [(0, true), (32, true), (0, false), (32, false)] {
+        let counted = Vec::from_iter((0..DRAWS as u64).map(|number| number << shift));
+        let (mut seed, mut position) = (Parameter::rows(&counted), Parameter::shared(&[5]));
+        if !counts_seeds {
+            (seed, position) = (position, seed);
+        }
+        let mut tokens = vec![0; DRAWS];
+        let sampling =
+            sample(Segments::rows(&logits, DRAWS, 8).pitch(0), 6, Draw { seed, position }, &mut tokens);
+        sampling.temperature(1.25).top_p(0.95).run(&Env::cpu()).unwrap();
+        let squares = (0..).zip(expected).map(|(token, expected)| {
+            let found = tokens.iter().filter(|&&drawn| drawn == token).count() as f64;
+            if found == expected { 0.0 } else { (found - expected).powi(2) / expected }
+        });
+        // The quantile 0.999 for four degrees of freedom.
+        let chi_squared: f64 = squares.sum();
+        assert!(chi_squared < 18.47, "{chi_squared}");
+    }
+}
+
+#[test]
+fn a_row_draws_the_same_in_any_batch_and_under_any_contract() {
+    let case = Case { allowed: None, ..Case::random(3, 40, 50, 20) };
+    let env = Env::cpu().require((GpuToGpu, PreferLargerIndex, Unsorted));
+    for (row, expected) in case.on_cpu(|logit| logit).0.into_iter().enumerate() {
+        let (draw, mut token) = (Draw { seed: case.seeds[row], position: case.positions[row] }, [9]);
+        let sampling = sample(&case.logits[row * 51..][..50], case.ks[row], draw, &mut token);
+        sampling
+            .temperature(case.temperatures[row])
+            .min_p(case.min_ps[row])
+            .top_p(case.top_ps[row])
+            .run(&env)
+            .unwrap();
+        assert_eq!(token, [expected]);
+    }
+}
+
+#[test]
+fn wrong_arguments_are_refused_and_nothing_is_written() {
+    let (env, logits, mut tokens) = (Env::cpu(), [0f32; 6], [9; 2]);
+    let rows = Segments::rows(&logits, 2, 3);
+    let text = |result: Result<(), Error>| result.unwrap_err().to_string();
+    let refused = sample(rows, 2, DRAW, &mut tokens).temperature(Parameter::rows(&[1.0, f32::NAN])).run(&env);
+    assert_eq!(text(refused), "the temperature of segment 1 is NaN: it must be finite and not negative");
+    assert_eq!(
+        text(sample(rows, 2, DRAW, &mut tokens).top_p(1.5).run(&env)),
+        "top-p is 1.5: it must lie within 0..=1"
+    );
+    let refused = sample(rows, 2, DRAW, &mut tokens).min_p(Parameter::shared(&[-0.5])).run(&env);
+    assert_eq!(text(refused), "min-p is -0.5: it must lie within 0..=1");
+    assert_eq!(sample(rows, 4, DRAW, &mut tokens).run(&env), outside(ArgumentName::K, [0, 3], 4));
+    assert_eq!(sample(rows, 2, DRAW, &mut tokens[..1]).run(&env), too_short(BufferName::Tokens, 2, 1));
+    let draw = Draw { seed: Parameter::rows(&[1]), position: 0 };
+    assert_eq!(sample(rows, 2, draw, &mut tokens).run(&env), too_short(BufferName::Seeds, 2, 1));
+    let refused = sample(rows, 2, DRAW, &mut tokens).top_p(Parameter::shared(&[])).run(&env);
+    assert_eq!(refused, too_short(BufferName::TopPs, 1, 0));
+    let refused = sample(rows, 2, DRAW, &mut tokens).survivors(&mut [0; 4], &mut [0.0; 3]).run(&env);
+    assert_eq!(refused, too_short(BufferName::Probabilities, 4, 3));
+    // Before the candidates are allocated.
+    let huge = Segments::rows(&logits, 2, i32::MAX);
+    assert_eq!(
+        sample(huge, i32::MAX, DRAW, &mut tokens).run(&env),
+        too_short(BufferName::Keys, (1 << 32) - 2, 6)
+    );
+    assert_eq!(
+        sample(Segments::ragged(&logits, &[0, 3, 6]), 1, DRAW, &mut tokens).run(&env),
+        Err(Error::NotRows)
+    );
+    assert_eq!(sample(Segments::rows(&logits, 0, 3), 1, DRAW, &mut tokens).run(&env), Ok(()));
+    assert_eq!(tokens, [9; 2]);
+}
