@@ -38,6 +38,16 @@ fn the_gpu_benchmark_checks_its_results() {
     assert!(text.contains("# checked ours-index-nondet bf16,12,300,7"), "{text}");
 }
 
+#[test]
+fn every_job_is_checked() {
+    let text = benchmark(&Vec::from_iter(
+        "--job sample --job route --job merge --job accumulate bf16,3,256,8".split(' '),
+    ));
+    for job in ["sample", "route", "merge", "accumulate"] {
+        assert!(text.contains(&format!("# checked ours-{job} bf16,3,256,8")), "{text}");
+    }
+}
+
 /// Rows shorter than `k` are filled, and uniform bits hold NaNs.
 #[test]
 fn every_option_is_checked_alone_and_with_the_others() {

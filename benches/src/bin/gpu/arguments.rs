@@ -1,5 +1,6 @@
 //! The command line.
 
+use super::jobs::Job;
 use super::setting::{Backend, Setting, Streams};
 use clap::Parser;
 use cluster_topk::gpu::ClusterCaps;
@@ -22,6 +23,11 @@ pub(crate) struct Arguments {
     /// The shapes where none is given; by default `quick` beside peers, `ragged` with `--lengths`, else `peers`.
     #[arg(long, value_enum)]
     set: Vec<Set>,
+    /// Time these instead of plain selections, by default on shapes of their own.
+    #[arg(long, value_enum, conflicts_with_all = [
+        "lengths", "options", "outputs", "contract", "backend", "element_stride", "stage_clock", "fit", "peers", "host_clock",
+    ])]
+    pub(crate) job: Vec<Job>,
     /// The key type of all shapes, instead of their own.
     #[arg(long)]
     pub(crate) dtype: Option<Dtype>,
@@ -170,6 +176,11 @@ impl Arguments {
             shape.dtype = self.dtype.unwrap_or(shape.dtype);
         }
         shapes
+    }
+
+    pub(crate) fn shapes_of(&self, job: Job) -> Vec<Shape> {
+        let shapes = if self.shapes.is_empty() && self.set.is_empty() { job.shapes() } else { self.shapes() };
+        shapes.into_iter().map(|shape| Shape { dtype: self.dtype.unwrap_or(shape.dtype), ..shape }).collect()
     }
 
     pub(crate) fn distributions(&self) -> Result<Vec<Distribution>, String> {

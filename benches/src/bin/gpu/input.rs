@@ -192,7 +192,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
 
 /// The number of inputs in rotation: so many that calls read 512 MiB of keys in all, but at most 32. So inputs of less than about 1.5 MiB are read
 /// from the L2 cache, which has 50 MB on an H200, and larger ones from memory. Short segments far apart take at most 48 GiB.
-fn rotations(read: usize, bytes: usize) -> usize {
+pub(crate) fn rotations(read: usize, bytes: usize) -> usize {
     let wanted = ((512 << 20) / read.max(1)).clamp(2, 32);
     ((48 << 30) / bytes.max(1)).clamp(2, wanted)
 }

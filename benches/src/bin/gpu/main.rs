@@ -8,6 +8,7 @@
 //! gpu --contract det --set streaming --portable
 //! gpu --peers peers --set routing --set sampling
 //! gpu --options each --set variants
+//! gpu --job sample --job route --job merge --job accumulate
 //! gpu --stage-clock f32,1,131072,64
 //! gpu --fit h200.csv
 //! ```
@@ -33,6 +34,7 @@ mod compare;
 mod every_kernel;
 mod extras;
 mod input;
+mod jobs;
 mod load;
 mod measure;
 mod setting;
@@ -91,7 +93,14 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         let settings = arguments.settings(lengths);
         for distribution in arguments.distributions()? {
             println!("# dist {}", distribution.name());
-            for shape in arguments.shapes() {
+            for &job in &arguments.job {
+                for shape in arguments.shapes_of(job) {
+                    let measured =
+                        jobs::Timed { gpu: &run.gpu, arguments, job, distribution, shape }.measure();
+                    run.skip_failed(shape, measured)?;
+                }
+            }
+            for shape in arguments.shapes().into_iter().filter(|_| arguments.job.is_empty()) {
                 let measured = with_key!(shape.dtype, |K| run.shape::<K>(&settings, distribution, shape));
                 run.skip_failed(shape, measured)?;
             }

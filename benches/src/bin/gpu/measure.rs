@@ -92,7 +92,7 @@ pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
 
 /// The median time of a launch of `graph`, in microseconds, divided by `calls`: 5 to 30 launches, and no further one after 15 ms.
 /// `peers/timing.cuh` and `peers/torch_topk.py` have the same rule.
-fn time_of(graph: &CudaGraph, stream: &CudaStream, calls: usize) -> Result<f64, DriverError> {
+pub(crate) fn time_of(graph: &CudaGraph, stream: &CudaStream, calls: usize) -> Result<f64, DriverError> {
     let (calls, mut times) = (calls as f64, Vec::new());
     while times.len() < 5 || (times.len() < 30 && times.iter().sum::<f64>() * calls < 15e3) {
         let timing = Some(CUevent_flags::CU_EVENT_DEFAULT);

@@ -1,0 +1,220 @@
+//! Times what is built on the selection: sampling, routing from logits and merging. Each result is compared with the CPU engine's.
+
+use super::arguments::Arguments;
+use super::check::Wrong;
+use super::input::rotations;
+use super::measure;
+use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
+use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr};
+use cluster_topk::half::{bf16, f16};
+use cluster_topk::merging::{Accumulator, Lists, merge};
+use cluster_topk::prelude::*;
+use cluster_topk::routing::{Activation, GroupedRouter};
+use cluster_topk::sampling::{Draw, Parameter, sample};
+use cluster_topk::{Direction, Gpu, Logit};
+use cluster_topk_benches::bench_key::BenchKey;
+use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::shape::{Dtype, Shape};
+use std::error::Error;
+
+/// What is timed instead of a plain selection.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Job {
+    /// Rows of logits to tokens, with temperature, min-p and top-p.
+    Sample,
+    /// Tokens to experts by a sigmoid, as many experts as the length; from 256 on in 8 groups, of which 4 serve a token.
+    Route,
+    /// For each query, length / k lists of k items with an id offset each.
+    Merge,
+    /// One more chunk of that length, with ids.
+    Accumulate,
+}
+
+impl Job {
+    /// The shapes where none is given.
+    pub(crate) fn shapes(self) -> Vec<Shape> {
+        let (dtype, shapes) = match self {
+            Self::Sample => (Dtype::Bf16, [(1, 151_936, 50), (64, 151_936, 50), (64, 151_936, 4096)]),
+            Self::Route => (Dtype::Bf16, [(1, 256, 8), (4096, 256, 8), (4096, 128, 8)]),
+            Self::Merge => (Dtype::F32, [(1, 800, 100), (1024, 800, 100), (64, 65_536, 2048)]),
+            Self::Accumulate => (Dtype::F32, [(1, 1 << 20, 100), (1024, 16_384, 100), (64, 131_072, 2048)]),
+        };
+        shapes.map(|(segments, length, k)| Shape { dtype, segments, length, k }).into()
+    }
+}
+
+/// A job on one shape.
+pub(crate) struct Timed<'a> {
+    pub(crate) gpu: &'a Gpu,
+    pub(crate) arguments: &'a Arguments,
+    pub(crate) job: Job,
+    pub(crate) distribution: Distribution,
+    pub(crate) shape: Shape,
+}
+
+/// Runs a call, or captures it.
+macro_rules! enqueue {
+    ($call:expr, $env:expr, $captures:expr) => {{
+        let call = $call;
+        // SAFETY: `Timed::graph` drops the graph before it returns, and all work is on one stream.
+        if $captures { unsafe { call.capture($env) } } else { call.run($env) }
+    }};
+}
+
+impl Timed<'_> {
+    /// Checks and times the job, and prints its row.
+    pub(crate) fn measure(&self) -> Result<(), Box<dyn Error>> {
+        match self.shape.dtype {
+            Dtype::F32 => self.of::<f32>(),
+            Dtype::F16 => self.of::<f16>(),
+            Dtype::Bf16 => self.of::<bf16>(),
+            _ => Err("jobs are timed for f32, f16 and bf16".into()),
+        }
+    }
+
+    fn of<K: Logit + BenchKey + DeviceRepr>(&self) -> Result<(), Box<dyn Error>> {
+        let keys: Vec<K> = self.distribution.keys(self.shape.segments, self.shape.length);
+        let bytes = size_of_val(&keys[..]);
+        let count = if self.arguments.check { 2 } else { rotations(bytes, bytes) };
+        let copies =
+            (0..count).map(|_| self.gpu.stream().clone_htod(&keys)).collect::<Result<Vec<_>, _>>()?;
+        let env = &Env::gpu(self.gpu.clone());
+        let (name, (is_right, time)) = match self.job {
+            Job::Sample => ("ours-sample", self.sample(env, &keys, &copies)?),
+            Job::Route => ("ours-route", self.route(env, &keys, &copies)?),
+            Job::Merge => ("ours-merge", self.merge(env, &keys, &copies)?),
+            Job::Accumulate => ("ours-accumulate", self.accumulate(env, &keys, &copies)?),
+        };
+        let Shape { dtype, segments, length, k } = self.shape;
+        match time {
+            _ if !is_right => return Err(Wrong("it differs from the CPU engine's result".into()).into()),
+            Some(time) => measure::row(name, dtype.name(), [segments, length, k], self.distribution, time),
+            None => println!("# checked {name} {}", self.shape),
+        }
+        Ok(())
+    }
+
+    /// Runs `call` once, which loads its kernels, and launches a graph of a call for each copy. Returns the microseconds of a call, unless only
+    /// results are checked.
+    fn graph<K>(
+        &self,
+        copies: &[CudaSlice<K>],
+        mut call: impl FnMut(&CudaSlice<K>, bool) -> Result<(), cluster_topk::Error>,
+    ) -> Result<Option<f64>, Box<dyn Error>> {
+        let stream = self.gpu.stream();
+        call(&copies[0], false)?;
+        stream.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_RELAXED)?;
+        let captured = copies.iter().try_for_each(|copy| call(copy, true));
+        // Also after an error, or the stream would refuse all later shapes.
+        let graph = stream.end_capture(CUgraphInstantiate_flags(0));
+        captured?;
+        let graph = graph?.ok_or("the capture gave no graph")?;
+        graph.launch()?;
+        stream.synchronize()?;
+        Ok((!self.arguments.check).then(|| measure::time_of(&graph, stream, copies.len())).transpose()?)
+    }
+
+    fn sample<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {
+        let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
+        macro_rules! call {
+            ($logits:expr, $seeds:expr, $tokens:expr) => {{
+                let draw = Draw { seed: Parameter::rows($seeds), position: 0 };
+                sample(Segments::rows($logits, rows, length), k, draw, $tokens)
+                    .temperature(0.8)
+                    .min_p(0.001)
+                    .top_p(0.95)
+            }};
+        }
+        let (seeds, mut tokens) = (Vec::from_iter(0..rows as u64), vec![-1; rows]);
+        let (seeds_in, mut out) = (stream.clone_htod(&seeds)?, stream.clone_htod(&tokens)?);
+        call!(keys, &seeds, &mut tokens).run(&Env::cpu())?;
+        let mut workspace =
+            stream.alloc_zeros(call!(&copies[0], &seeds_in, &mut out).workspace_bytes(env)?)?;
+        let time = self.graph(copies, |logits, captures| {
+            enqueue!(call!(logits, &seeds_in, &mut out).workspace(&mut workspace), env, captures)
+        })?;
+        Ok((stream.clone_dtoh(&out)? == tokens, time))
+    }
+
+    fn route<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {
+        let (Shape { segments: tokens, length, k, .. }, stream) = (self.shape, self.gpu.stream());
+        let (groups, best_groups) = if length >= 256 { (8, 4) } else { (1, 1) };
+        let router = GroupedRouter { experts: length, groups, best_groups, k };
+        macro_rules! call {
+            ($logits:expr, $bias:expr, $out:expr) => {
+                router
+                    .route_logits($logits, tokens, Activation::Sigmoid, &mut $out.0, &mut $out.1)
+                    .bias($bias)
+                    .weight_sum(2.5)
+            };
+        }
+        let bias = Vec::from_iter((0..length).map(|expert| (expert % 7) as f32 / 100.0));
+        let mut routed = (vec![-1; tokens * k], vec![0.0; tokens * k]);
+        let (bias_in, mut out) =
+            (stream.clone_htod(&bias)?, (stream.clone_htod(&routed.0)?, stream.clone_htod(&routed.1)?));
+        call!(keys, &bias, routed).run(&Env::cpu())?;
+        let time =
+            self.graph(copies, |logits, captures| enqueue!(call!(logits, &bias_in, out), env, captures))?;
+        Ok(((stream.clone_dtoh(&out.0)?, stream.clone_dtoh(&out.1)?) == routed, time))
+    }
+
+    fn merge<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {
+        let (Shape { segments: queries, length, k, .. }, stream) = (self.shape, self.gpu.stream());
+        let parts = length / k.max(1);
+        macro_rules! call {
+            ($keys:expr, $indices:expr, $firsts:expr, $out:expr) => {{
+                let lists = Lists::new($keys, $indices, [parts, queries, k])
+                    .id_offsets(DeferredSequence::new($firsts));
+                merge(Direction::Smallest, lists, k, &mut $out.0, &mut $out.1)
+            }};
+        }
+        let indices = Vec::from_iter((0..keys.len()).map(|at| (at % length) as u32));
+        let firsts = Vec::from_iter((0..=parts as i64).map(|part| part << 32));
+        let mut best = (vec![K::zeroed(); queries * k], vec![-1; queries * k]);
+        let (indices_in, firsts_in) = (stream.clone_htod(&indices)?, stream.clone_htod(&firsts)?);
+        let mut out = (stream.clone_htod(&best.0)?, stream.clone_htod(&best.1)?);
+        call!(keys, &indices, &firsts, best).run(&Env::cpu())?;
+        let mut workspace =
+            stream.alloc_zeros(call!(&copies[0], &indices_in, &firsts_in, out).workspace_bytes(env)?)?;
+        let time = self.graph(copies, |keys, captures| {
+            enqueue!(call!(keys, &indices_in, &firsts_in, out).workspace(&mut workspace), env, captures)
+        })?;
+        Ok((stream.clone_dtoh(&out.1)? == best.1, time))
+    }
+
+    /// Each launch of the graph begins anew, and adds all copies.
+    fn accumulate<K: Logit + DeviceRepr>(
+        &self,
+        env: &Env<Gpu>,
+        keys: &[K],
+        copies: &[CudaSlice<K>],
+    ) -> Outcome {
+        let (Shape { segments: queries, length, k, .. }, stream) = (self.shape, self.gpu.stream());
+        let ids = Vec::from_iter((0..length as i64).map(|column| column << 20));
+        let mut best = (vec![K::zeroed(); queries * k], vec![-1; queries * k]);
+        let (ids_in, mut out) =
+            (stream.clone_htod(&ids)?, (stream.clone_htod(&best.0)?, stream.clone_htod(&best.1)?));
+        let mut on_cpu = Accumulator::new(Direction::Smallest, [queries, k], &mut best.0, &mut best.1);
+        copies
+            .iter()
+            .try_for_each(|_| on_cpu.add(Segments::rows(keys, queries, length)).ids(&ids).run(&Env::cpu()))?;
+
+        let mut first = Accumulator::new(Direction::Smallest, [queries, k], &mut out.0, &mut out.1);
+        let adding = first.add(Segments::rows(&copies[0], queries, length)).ids(&ids_in);
+        adding.prepare(env)?;
+        let mut workspace = stream.alloc_zeros(adding.workspace_bytes(env)?)?;
+        let time = self.graph(copies, |keys, captures| {
+            let new = Accumulator::new(Direction::Smallest, [queries, k], &mut out.0, &mut out.1);
+            let mut best = if std::ptr::eq(keys, &copies[0]) { new } else { new.resume(0) };
+            enqueue!(
+                best.add(Segments::rows(keys, queries, length)).ids(&ids_in).workspace(&mut workspace),
+                env,
+                captures
+            )
+        })?;
+        Ok((stream.clone_dtoh(&out.1)? == best.1, time))
+    }
+}
+
+/// Whether the result is right, and the microseconds of a call.
+type Outcome = Result<(bool, Option<f64>), Box<dyn Error>>;
