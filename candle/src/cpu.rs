@@ -1,9 +1,10 @@
 //! Tensors in host memory.
 
 use crate::rows::Call;
+use crate::sample::Batch;
 use crate::{Error, for_each_type};
 use candle_core::{CpuStorage, Device, Tensor, WithDType};
-use cluster_topk::{Env, Key, Plan};
+use cluster_topk::{Env, Key, Logit, Plan};
 
 pub(crate) fn select(call: &Call, keys: &CpuStorage) -> Result<(Tensor, Tensor), Error> {
     for_each_type!(call, keys, CpuStorage, keys => run(call, keys))
@@ -24,6 +25,20 @@ fn run<K: Key + WithDType>(call: &Call, keys: &[K]) -> Result<(Tensor, Tensor), 
     let values = Tensor::from_vec(values, call.shape.clone(), &Device::Cpu)?;
     let indices = Tensor::from_vec(indices, call.shape.clone(), &Device::Cpu)?;
     Ok((values, indices))
+}
+
+pub(crate) fn sample<K: Logit>(batch: &Batch<'_>, logits: &[K]) -> Result<Tensor, Error> {
+    let mut tokens = vec![0; batch.ks.len()];
+    let mask = batch.mask.map(|mask| mask.mask());
+    let rows = batch.call.segments(&logits[batch.call.start..]);
+    batch
+        .sampling(rows, &batch.ks, batch.integers.each_ref(), batch.floats.each_ref(), mask, &mut tokens)
+        .run(&Env::cpu())?;
+    Ok(Tensor::from_vec(
+        tokens.into_iter().map(i32::cast_unsigned).collect(),
+        batch.shape.clone(),
+        &Device::Cpu,
+    )?)
 }
 
 /// Buffers for the results.

@@ -6,6 +6,7 @@
 #![allow(unsafe_code, reason = "addresses of candle's buffers go to an engine on another stream")]
 
 use crate::rows::Call;
+use crate::sample::Batch;
 use crate::{Error, for_each_type};
 use candle_core::cuda_backend::{CudaDType, CudaStorageSlice, DeviceId, WrapErr};
 use candle_core::op::BackpropOp;
@@ -14,7 +15,7 @@ use cluster_topk::cudarc::driver::{
     CudaContext, CudaSlice, CudaStream, DevicePtr, DevicePtrMut, DeviceRepr, DriverError,
 };
 use cluster_topk::gpu::{DeviceView, DeviceViewMut};
-use cluster_topk::{Env, Gpu, Key, Plan};
+use cluster_topk::{Env, Gpu, Key, Logit, Plan};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The engine of each device met so far.
@@ -102,6 +103,51 @@ fn run<K: Key + CudaDType + DeviceRepr>(
         tensor(CudaStorage::wrap_cuda_slice(values, device.clone())),
         tensor(CudaStorage::wrap_cuda_slice(indices, device.clone())),
     ))
+}
+
+/// Samples a batch that has rows.
+pub(crate) fn sample<K: Logit + DeviceRepr>(
+    batch: &Batch<'_>,
+    engines: &Engines,
+    device: &CudaDevice,
+    logits: &CudaSlice<K>,
+) -> Result<Tensor, Error> {
+    let env = Env::gpu(engines.of(device)?);
+    let (ours, theirs, rows) = (env.engine().stream(), &device.cuda_stream(), batch.ks.len());
+    let ks = ours.clone_htod(&batch.ks).w()?;
+    let [seeds, positions] = batch.integers.each_ref().map(|each| ours.clone_htod(each).w());
+    let [temperatures, min_ps, top_ps] = batch.floats.each_ref().map(|each| ours.clone_htod(each).w());
+    let (integers, floats) = ([seeds?, positions?], [temperatures?, min_ps?, top_ps?]);
+    let words = batch.mask.map(|mask| ours.clone_htod(mask.words()).w()).transpose()?;
+    // SAFETY: the call writes every element, and none is read before.
+    let mut tokens = unsafe { device.alloc::<u32>(rows) }?;
+    {
+        // As in `run`.
+        let (logits_at, _read) = logits.device_ptr(theirs);
+        let (tokens_at, _written) = tokens.device_ptr_mut(theirs);
+        let start = batch.call.start;
+        // SAFETY: as for the keys in `run`.
+        let logits = unsafe {
+            DeviceView::<K>::from_raw(logits_at + (start * size_of::<K>()) as u64, logits.len() - start)
+        };
+        // SAFETY: as for the indices there; an `i32` has the layout of a `u32`.
+        let tokens = unsafe { DeviceViewMut::<i32>::from_raw(tokens_at, rows) };
+        let mask = batch.mask.zip(words.as_ref()).map(|(mask, words)| mask.mask_in(words));
+        let sampling = batch.sampling(
+            batch.call.segments(logits),
+            &ks,
+            integers.each_ref(),
+            floats.each_ref(),
+            mask,
+            tokens,
+        );
+        // SAFETY: the kernels write what they read of a workspace.
+        let mut workspace = unsafe { ours.alloc::<u8>(sampling.workspace_bytes(&env)?.max(1)) }.w()?;
+        let _joined = if ours == theirs { None } else { Some(Joined::new(ours, theirs).w()?) };
+        sampling.workspace(&mut workspace).run(&env)?;
+    }
+    let storage = Storage::Cuda(CudaStorage::wrap_cuda_slice(tokens, device.clone()));
+    Ok(Tensor::from_storage(storage, batch.shape.clone(), BackpropOp::none(), false))
 }
 
 /// Buffers for the results; the driver refuses to allocate nothing.

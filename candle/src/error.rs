@@ -33,6 +33,14 @@ pub enum Error {
         /// The type of the elements.
         dtype: DType,
     },
+    /// There is not one [`Sampler`](crate::Sampler) for each row of logits.
+    #[error("there are {samplers} samplers for {rows} rows of logits: give one for each row")]
+    Samplers {
+        /// The number of samplers.
+        samplers: usize,
+        /// The number of rows.
+        rows: usize,
+    },
     /// The tensor is on a device that this build has no engine for.
     #[error(
         "there is no engine for {device:?}: CUDA needs the feature `cuda`, and for Metal write `.to_device(&Device::Cpu)?`"

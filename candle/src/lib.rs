@@ -1,4 +1,4 @@
-//! Top-k along the last dimension of [candle](candle_core) tensors: values and indices, by `cluster-topk`.
+//! Top-k along the last dimension of [candle](candle_core) tensors: values and indices, by `cluster-topk`. [`TopK::sample`] draws tokens.
 //!
 //! ```
 //! use candle_core::{Device, Tensor};
@@ -29,9 +29,11 @@ mod cpu;
 mod cuda;
 mod error;
 mod rows;
+mod sample;
 
 pub use cluster_topk;
 pub use error::Error;
+pub use sample::Sampler;
 
 use candle_core::{Storage, Tensor};
 use cluster_topk::requirement::{Contract, Requirements};

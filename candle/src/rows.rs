@@ -54,6 +54,15 @@ impl Call {
         Ok(Self { contract, dtype, direction, k, start, rows, shape: shape.into() })
     }
 
+    /// The rows, for keys from the first row on.
+    pub(crate) fn segments<'i, K: Key, M: Memory>(
+        &self,
+        keys: impl Input<'i, Elem = K, Memory = M>,
+    ) -> Segments<'i, K, M, usize> {
+        let Rows { count, length, pitch, stride } = self.rows;
+        Segments::rows(keys, count, length).pitch(pitch).element_stride(stride)
+    }
+
     /// The request, for keys from the first row on.
     pub(crate) fn request<'i, 'o, K: Key, M: Memory>(
         &self,
@@ -61,8 +70,7 @@ impl Call {
         values: impl Output<'o, Elem = K, Memory = M>,
         indices: impl Output<'o, Elem = u32, Memory = M>,
     ) -> Request<'i, 'o, K, M, usize, KeysAndIndices<u32>> {
-        let Rows { count, length, pitch, stride } = self.rows;
-        let rows = Segments::rows(keys, count, length).pitch(pitch).element_stride(stride);
+        let rows = self.segments(keys);
         match self.direction {
             Direction::Largest => max_keys_and_indices(rows, self.k, values, indices),
             Direction::Smallest => min_keys_and_indices(rows, self.k, values, indices),

@@ -2,7 +2,7 @@
 #![cfg(feature = "cuda")]
 
 use candle_core::{DType, Device, Result, Tensor};
-use cluster_topk_candle::{TopK, cluster_topk::Direction};
+use cluster_topk_candle::{Sampler, TopK, cluster_topk::Direction};
 
 /// Devices with a stream of their own, and with the default stream of the thread.
 fn devices() -> Vec<Device> {
@@ -41,6 +41,21 @@ fn results_are_those_of_the_cpu() -> Result<()> {
             check(&top, &keys.narrow(0, 1, 2)?.narrow(1, 0, 9)?.t()?, 2)?;
         }
         println!("{}", top.plan(Direction::Largest, &keys, 50)?);
+    }
+    Ok(())
+}
+
+#[test]
+fn tokens_are_those_of_the_cpu() -> Result<()> {
+    let top = TopK::new();
+    let samplers = Vec::from_iter((0..6).map(|seed| Sampler { top_p: 0.9, ..Sampler::new(50, seed) }));
+    let mask =
+        cluster_topk_candle::cluster_topk::MaskBits::from_bools((0..50_000).map(|token| token % 3 > 0));
+    for device in devices() {
+        let logits =
+            Tensor::randn(0f32, 1.0, (6, 2, 50_000), &device)?.to_dtype(DType::BF16)?.narrow(1, 1, 1)?;
+        let tokens = |logits| top.sample(logits, &samplers, Some(&mask))?.flatten_all()?.to_vec1::<u32>();
+        assert_eq!(tokens(&logits)?, tokens(&logits.to_device(&Device::Cpu)?)?);
     }
     Ok(())
 }

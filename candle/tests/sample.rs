@@ -1,0 +1,40 @@
+//! Sampling from CPU tensors. The library tests the draw itself.
+
+use candle_core::{DType, Device, IndexOp, Result, Tensor};
+use cluster_topk_candle::cluster_topk::MaskBits;
+use cluster_topk_candle::{Error, Sampler, TopK};
+
+#[test]
+fn each_row_has_its_own_sampler_and_mask() -> Result<()> {
+    let (top, row) =
+        (TopK::new(), Tensor::new(&[[9f32, 0.0, 0.0, 0.0], [1.0, 1.5, 2.0, 1.0]], &Device::Cpu)?);
+    let all = Sampler::new(4, 0);
+    let samplers =
+        [all, Sampler { k: 2, ..all }, Sampler { min_p: 0.5, ..all }, Sampler { top_p: 0.1, ..all }, all];
+    let masks = (0..5).map(|row| MaskBits::from_bools([row != 1 && row != 4, row != 4, row != 4, row != 4]));
+    let mask = MaskBits::from_iter(masks);
+    for dtype in [DType::F32, DType::F16, DType::BF16] {
+        let logits = Tensor::stack(&[&row; 5], 0)?.to_dtype(dtype)?.i((.., 1, ..))?;
+        let mut seen = [0u32; 5];
+        for position in 0..100 {
+            let tokens =
+                top.sample(&logits, &samplers.map(|sampler| Sampler { position, ..sampler }), Some(&mask))?;
+            seen.iter_mut()
+                .zip(tokens.to_vec1::<u32>()?)
+                .for_each(|(seen, token)| *seen |= 1 << token.min(4));
+        }
+        assert_eq!(seen, [0b1111, 0b110, 0b110, 0b100, 0b1_0000]);
+    }
+    Ok(())
+}
+
+#[test]
+fn wrong_arguments_are_refused() -> Result<()> {
+    let (top, logits, sampler) = (TopK::new(), Tensor::new(&[1f32, 2.0], &Device::Cpu)?, Sampler::new(1, 0));
+    assert_eq!(top.sample(&logits, &[sampler], None)?.to_scalar::<u32>()?, 1);
+    assert!(matches!(top.sample(&logits, &[], None), Err(Error::Samplers { samplers: 0, rows: 1 })));
+    assert!(matches!(top.sample(&logits, &[Sampler::new(3, 0)], None), Err(Error::KTooLarge { .. })));
+    assert!(matches!(top.sample(&logits, &[Sampler { top_p: 2.0, ..sampler }], None), Err(Error::TopK(_))));
+    assert!(matches!(top.sample(&logits.to_dtype(DType::F64)?, &[sampler], None), Err(Error::DType { .. })));
+    Ok(())
+}
