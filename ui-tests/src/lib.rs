@@ -87,6 +87,8 @@ pub const TOPICS: &[Topic] = topics! {
     key_type          ByBound      "keys are u8, i8, u16, i16, u32, i32, u64, i64, half::f16, half::bf16, f32 or f64";
     value_type        ByBound      "for anything else select indices";
     value_width       ByAssertion  "for a wider one select indices";
+    logit_type        ByBound      "logits are f32, half::f16 or half::bf16";
+    parameter_form    ByBound      "`Parameter::rows(&values)` for one per row";
     index_type        ByBound      "give an output buffer of u32, i32, u64, i64 or usize";
     without_indices   ByBound      "select indices by `max_indices`, `max_keys_and_indices`";
     one_output        ByBound      "set the pitch by `output_pitch`";

@@ -1,5 +1,5 @@
 //! An index output of `f32`.
-//! Give `u32`, `i32` or `i64`.
+//! Give `u32`, `i32`, `u64`, `i64` or `usize`.
 
 use cluster_topk::prelude::*;
 
