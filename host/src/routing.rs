@@ -31,7 +31,7 @@
 //!
 //! A router without groups has one group. Beyond its limits, [`max_keys_and_indices`](crate::max_keys_and_indices) selects from any number of experts.
 
-use crate::args::{IntView, Integer};
+use crate::args::Integer;
 use crate::call::RouteCall;
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::{ArgumentName, BufferName, Error};
@@ -40,7 +40,7 @@ use crate::logit::Logit;
 use crate::memory::{Input, Memory, Output};
 use crate::requirement::Requirements;
 use crate::validate::long_enough;
-use cluster_topk_abi::params::{RouterRule, RouterShape, Scaling, Scoring};
+use cluster_topk_abi::params::{RouterRule, RouterShape, ScalarType, Scaling, Scoring};
 
 /// How logits become scores, in `f32`. A NaN gets the score 0, as −∞ does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -174,19 +174,20 @@ impl GroupedRouter {
 pub struct Routing<'i, 'o, M: Memory> {
     router: GroupedRouter,
     tokens: usize,
+    /// All inputs are held as bytes: the released bounds of this type's auto traits name one type of view.
     scores: M::View<'i, u8>,
     score_type: KeyType,
-    bias: Option<M::View<'i, f32>>,
+    bias: Option<M::View<'i, u8>>,
     experts: M::ViewMut<'o, u32>,
     weights: M::ViewMut<'o, f32>,
     rule: RouterRule,
-    unpadded: Option<IntView<'i, M>>,
+    unpadded: Option<(M::View<'i, u8>, ScalarType)>,
 }
 
 impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// Adds a number for each expert to its scores, for the selection only.
     pub fn bias(self, bias: impl Input<'i, Elem = f32, Memory = M>) -> Self {
-        Self { bias: Some(bias.into_view()), ..self }
+        Self { bias: Some(M::bytes::<f32>(bias.into_view())), ..self }
     }
 
     /// Scales the weights of each token to the sum `sum`, up to rounding.
@@ -210,8 +211,14 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// Routes only as many tokens as the first number of `count` says when the work runs, such as in a CUDA graph for a larger batch.
     ///
     /// The others are padding: their scores are not read, their experts are −1 (`u32::MAX` in a `u32`), and their weights 0.
-    pub fn unpadded_tokens<T: Integer>(self, count: impl Input<'i, Elem = T, Memory = M>) -> Self {
-        Self { unpadded: Some(T::int_view::<M>(count.into_view())), ..self }
+    pub fn unpadded_tokens<T: Integer + bytemuck::Pod>(
+        self,
+        count: impl Input<'i, Elem = T, Memory = M>,
+    ) -> Self {
+        // Each integer type has the largest value of exactly one.
+        let is_it = |&scalar: &ScalarType| i128::from(scalar.max()) == T::MAX;
+        let scalar = ScalarType::ALL.into_iter().find(is_it).unwrap_or(ScalarType::U64);
+        Self { unpadded: Some((M::bytes::<T>(count.into_view()), scalar)), ..self }
     }
 
     /// Routes the tokens on the engine of `env`. Its requirement, target architectures and backend are ignored.
@@ -245,11 +252,11 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         let of_all = |each: u32| tokens as u128 * u128::from(each);
         let given = M::view_len::<u8>(&scores) / score_type.width().bytes() as usize;
         long_enough(BufferName::Scores, of_all(shape.experts), given)?;
-        if let Some(count) = &unpadded {
-            long_enough(BufferName::UnpaddedTokens, 1, count.len())?;
+        if let Some((count, _)) = &unpadded {
+            long_enough(BufferName::UnpaddedTokens, 1, M::view_len::<u8>(count))?;
         }
         if let Some(bias) = &bias {
-            long_enough(BufferName::Bias, shape.experts.into(), M::view_len::<f32>(bias))?;
+            long_enough(BufferName::Bias, shape.experts.into(), M::view_len::<u8>(bias) / 4)?;
         }
         long_enough(BufferName::Experts, of_all(shape.k), M::view_mut_len::<u32>(&experts))?;
         long_enough(BufferName::Weights, of_all(shape.k), M::view_mut_len::<f32>(&weights))?;

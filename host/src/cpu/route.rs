@@ -7,7 +7,7 @@ use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
 use cluster_topk_abi::logits::softmax_term;
-use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, Scoring};
+use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, ScalarType, Scoring};
 use half::slice::HalfFloatSliceExt;
 use half::{bf16, f16};
 
@@ -22,8 +22,9 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
     if tokens == 0 || k == 0 {
         return;
     }
+    let bias = bias.map(bytemuck::cast_slice::<u8, f32>);
     let routed =
-        unpadded.and_then(|count| count.get(0)).map_or(tokens, |count| count.clamp(0, tokens.into()) as u32);
+        unpadded.map_or(tokens, |(count, scalar)| first(count, scalar).clamp(0, tokens.into()) as u32);
     let (of_all, with_padding) = (routed as usize * k, tokens as usize * k);
     experts[of_all..with_padding].fill(RouteParams::NO_EXPERT);
     weights[of_all..with_padding].fill(0.0);
@@ -59,6 +60,16 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
     } else {
         parts.iter_mut().enumerate().for_each(|(part, of_part)| route(part, of_part));
     }
+}
+
+/// The first of the integers that have these bytes.
+fn first(bytes: &[u8], scalar: ScalarType) -> i64 {
+    scalar.value(match scalar.bytes() {
+        1 => bytes[0].into(),
+        2 => bytemuck::cast_slice::<_, u16>(bytes)[0].into(),
+        4 => bytemuck::cast_slice::<_, u32>(bytes)[0].into(),
+        _ => bytemuck::cast_slice::<_, u64>(bytes)[0],
+    })
 }
 
 /// The scores for the bytes of a token's logits.

@@ -1,4 +1,5 @@
 use crate::too_short;
+use cluster_topk::args::Integer;
 use cluster_topk::routing::{Activation, GroupedRouter};
 use cluster_topk::{BufferName, Env};
 use cluster_topk_tests::logit_routing::Case;
@@ -22,6 +23,19 @@ fn padding_begins_within_the_part_of_a_thread() {
     let logits = case.logits.iter().copied().cycle().take(200 * case.router.experts).collect();
     let case = Case { tokens: 200, unpadded: 150, logits, ..case };
     case.check(&case.on_cpu(bf16::from_f32));
+}
+
+#[test]
+fn the_number_of_tokens_has_any_type() {
+    fn routed<T: Integer + bytemuck::Pod>(count: T) -> usize {
+        let (router, mut experts) = (GroupedRouter { experts: 1, groups: 1, best_groups: 1, k: 1 }, [9; 3]);
+        let mut weights = [0.0; 3];
+        let routing = router.route_logits(&[0f32; 3], 3, Activation::Sigmoid, &mut experts, &mut weights);
+        routing.unpadded_tokens(&[count; 2]).run(&Env::cpu()).unwrap();
+        experts.iter().filter(|&&expert| expert == 0).count()
+    }
+    let counts = [routed(-1i8), routed(255u8), routed(2i16), routed(-9i32), routed(1usize), routed(u64::MAX)];
+    assert_eq!(counts, [0, 3, 2, 0, 1, 3]);
 }
 
 #[test]
