@@ -26,7 +26,7 @@ pub struct NearestParams {
     pub dimensions: u32,
     /// Queries; one block each.
     pub queries: u32,
-    /// How many vectors each query asks for, at most [`BlockTopK::MAX_K`](crate::top_k::BlockTopK::MAX_K).
+    /// How many vectors each query asks for, at most [`BlockTopK::MAX_K`](cluster_topk_device::top_k::BlockTopK::MAX_K).
     pub k: u32,
 }
 

@@ -35,7 +35,7 @@ pub enum WidthReason {
     ReadsOnce,
     /// The least time, as far as the search can estimate it.
     LeastTime,
-    /// [`ClusterSizing::Portable`]: the one width that every GPU with clusters launches, and no device was asked.
+    /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable): the one width that every GPU with clusters launches, and no device was asked.
     Portable,
 }
 

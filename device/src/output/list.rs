@@ -71,8 +71,8 @@ unsafe fn write<K: Key, const THREADS: u32, const IS_WARP: bool>(
     // SAFETY: as above.
     let window = Segment { list, ..unsafe { whole.window() } };
     // SAFETY: as above.
-    let mut items =
-        List { team: unsafe { Team::<THREADS, IS_WARP>::new() }, window, count: window.selected() };
+    let team = unsafe { Team::<THREADS, IS_WARP>::new() };
+    let mut items = List { team, window, count: window.selected() };
     items.team.sync();
     let options = &params.options;
     let (may_be_absent, tells_kth) =

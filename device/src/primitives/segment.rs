@@ -20,7 +20,7 @@ pub fn read(source: &ScalarSource, segment: u64) -> i64 {
 
 /// Reads a number at an address of device memory. Any thread.
 #[inline(always)]
-fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
+pub fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
     #[inline(always)]
     fn bits<T: Scalar>(address: u64) -> u64 {
         // SAFETY: the host checked that the buffer is aligned and as long as `ScalarSource::len` says, and the address lies

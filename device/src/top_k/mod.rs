@@ -7,7 +7,7 @@
 //! | a thread block | [`BlockTopK`] | up to 31 for each thread | sorted |
 //! | a cluster | [`BlockTopK`] in each block, with `finish_in_cluster` | the same | in any order |
 //!
-//! The [`nearest`](crate::agents::nearest) kernel is an example. It scores vectors against queries, and keeps the best of each query:
+//! The kernel in `examples/nearest.rs` shows how. It scores vectors against queries, and keeps the best of each query:
 //!
 //! ```text
 //! let mut best = unsafe { BlockTopK::<u32, 256, 1024, 8>::new(k) };

@@ -4,7 +4,7 @@ use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy};
 use cluster_topk_device::arch::shared::Shared;
 use cluster_topk_device::arch::{Scalar, cluster, thread};
-use cluster_topk_device::group::{Cluster, Grid, Group};
+use cluster_topk_device::group::{Block, Cluster, Grid, Group};
 use cluster_topk_device::primitives::block_scan_scratch;
 use cluster_topk_device::primitives::ordered_key::{Key, KeyOrder};
 use cluster_topk_device::primitives::segment::Segment;
@@ -54,6 +54,19 @@ pub unsafe fn by_cluster<K: Key>(params: &KernelParams) {
     unsafe { select::<K, _>(params, &mut group, &memory) };
     // SAFETY: as above.
     unsafe { cluster::sync() };
+}
+
+/// By one block.
+///
+/// # Safety
+///
+/// As for [`by_cluster`], but for the cluster.
+pub unsafe fn by_block<K: Key>(params: &KernelParams) {
+    let memory = GridMemory::of(POLICY, K::Ordered::BYTES, 0, 0);
+    // SAFETY: the caller's promise.
+    let mut group = unsafe { Block::<THREADS, BUCKETS>::new(&memory) };
+    // SAFETY: as above.
+    unsafe { select::<K, _>(params, &mut group, &memory) };
 }
 
 /// By all blocks of the launch.

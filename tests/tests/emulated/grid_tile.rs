@@ -39,7 +39,7 @@ impl Emulated {
             groups: call.num_segments,
             members: self.blocks,
             // Sometimes too few, so that the second attempt reads the keys in every pass.
-            candidates: if self.blocks % 3 == 0 { 8 } else { GridTileWorkspace::reread(selected) },
+            candidates: if self.blocks.is_multiple_of(3) { 8 } else { GridTileWorkspace::reread(selected) },
             listed: selected,
             ..call.launch
         };

@@ -78,10 +78,9 @@ fn survivors_among(
     })
 }
 
-/// Equal keys, but for some that are just above them, and few that are far above.
-fn above_a_plateau<K: cluster_topk_tests::key::TestKey>(len: usize) -> Vec<K> {
-    let bits = |index: u64| if index % 201 == 7 { 1 << 30 } else { 1 + u64::from(index % 5 == 3) };
-    (0..len as u64).map(|index| K::from_bits64(bits(index))).collect()
+/// The vote by which a block finds a plateau. It rarely decides a result here: `stages` has keys for which it does.
+fn is_vote_on_plateau(site: &Site) -> bool {
+    site.at.file().ends_with("group/block.rs") && site.op.name() == "block::sync_all"
 }
 
 fn agent(name: &str) -> &'static Agent {
@@ -261,11 +260,7 @@ fn grid_selection() {
             _ => by_grid::<u64>(&grid::AGENTS[1], order, seed, mutation),
         }
     };
-    // Here only a sample tests for a plateau, and a loose bound from it costs nothing but time.
-    let (count, unnoticed) = survivors_among(
-        |site| !site.at.file().ends_with("group/block.rs") || site.op.name() != "block::sync_all",
-        run,
-    );
+    let (count, unnoticed) = survivors_among(|site| !is_vote_on_plateau(site), run);
     assert_eq!(unnoticed, []);
     assert!(count >= 22, "{count} sites");
 }
@@ -305,8 +300,6 @@ fn selection_of_candidates(
                 // The first bucket holds many keys, of which fewer than k equal the best one.
                 let key = |index: usize| if index % 97 == 2 { 1f32.next_up() } else { (index % 2) as f32 };
                 ((0..len).map(key).collect(), 10)
-            } else if seed % 12 == 0 {
-                (above_a_plateau(len), 95)
             } else if seed % 12 == 8 {
                 // Any of the ties may be selected. One warp of each block holds them all, so it must keep more than its share.
                 let key =
@@ -320,7 +313,10 @@ fn selection_of_candidates(
             run(seed, Options { mutation, ..Schedule::nth(seed).into() }, &request, &keys)
         };
         // A cluster as a group has barriers for stages that these kernels do not use.
-        let (count, unnoticed) = survivors_among(|site| !site.at.file().ends_with("group/cluster.rs"), run);
+        let (count, unnoticed) = survivors_among(
+            |site| !site.at.file().ends_with("group/cluster.rs") && !is_vote_on_plateau(site),
+            run,
+        );
         assert_eq!(unnoticed, []);
         assert!(count >= sites, "{count} sites");
     }

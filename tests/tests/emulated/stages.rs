@@ -8,7 +8,7 @@ use crate::some;
 use cluster_topk::Error;
 use cluster_topk_abi::policy::{GridMemory, GridWorkspace};
 use cluster_topk_emulate::{Launch, Schedule, Use};
-use cluster_topk_test_kernels::stages::{POLICY, by_cluster, by_grid};
+use cluster_topk_test_kernels::stages::{POLICY, by_block, by_cluster, by_grid};
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
 use cluster_topk_tests::harness;
 use cluster_topk_tests::key::TestKey;
@@ -19,6 +19,7 @@ use rand::RngExt;
 /// Who works on the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
+    Block,
     Cluster,
     Grid,
 }
@@ -52,6 +53,7 @@ impl Runner for Stages {
             shared_bytes: GridMemory::of(POLICY, size_of::<K>().max(4) as u32, 0, 0).bytes,
         };
         let kernels = match by {
+            By::Block => [by_block::<u8>, by_block::<u16>, by_block::<u32>, by_block::<u64>],
             By::Cluster => [by_cluster::<u8>, by_cluster::<u16>, by_cluster::<u32>, by_cluster::<u64>],
             By::Grid => [by_grid::<u8>, by_grid::<u16>, by_grid::<u32>, by_grid::<u64>],
         };
@@ -76,13 +78,17 @@ fn both<K: TestKey>(seeds: core::ops::Range<u64>) {
             seed,
             ..Request::single(rng.random_range(1..=len))
         };
-        let sets = [By::Cluster, By::Grid].map(|by| {
-            let stages = Stages { by, blocks: pick(rng, &[1, 2, 3, 8]), schedule: Schedule::nth(seed) };
+        let sets = [By::Cluster, By::Grid, By::Block].map(|by| {
+            let stages = Stages {
+                by,
+                blocks: if by == By::Block { 1 } else { pick(rng, &[1, 2, 3, 8]) },
+                schedule: Schedule::nth(seed),
+            };
             let mut selected = harness::run(&stages, &request, &keys).selected.remove(0);
             selected.sort_unstable();
             selected
         });
-        assert_eq!(sets[0], sets[1], "seed {seed}");
+        assert_eq!([&sets[1], &sets[2]], [&sets[0]; 2], "seed {seed}");
     }
 }
 
@@ -92,4 +98,17 @@ fn every_group_selects_the_same_items() {
     both::<half::f16>(0..some(40));
     both::<f32>(0..some(80));
     both::<i64>(0..some(40));
+}
+
+/// The last bucket holds the worst key there can be, and either nothing else, or also the k-th key.
+#[test]
+fn a_plateau_in_the_last_bucket() {
+    for (above, k) in [(0, 50), (1, 50), (1, 500)] {
+        let key = |index: u32| if index % 201 == 7 { 1 << 30 } else { above * u32::from(index % 5 == 3) };
+        let requirement = Requirement::of(PAIRS[3], Order::Unsorted);
+        let request =
+            Request { requirement, written: Written::KeysAndIndices(IndexType::U32), ..Request::single(k) };
+        let stages = Stages { by: By::Block, blocks: 1, schedule: Schedule::nth(0) };
+        harness::run(&stages, &request, &(0..1000).map(key).collect::<Vec<u32>>());
+    }
 }

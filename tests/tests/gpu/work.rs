@@ -75,7 +75,7 @@ fn counted(stream: &Arc<CudaStream>, keys: &CudaSlice<f32>, run: impl FnOnce()) 
         work.steps.push(fields[0].into());
         if let [_, cooperative, _, busiest, read @ ..] = &fields[..] {
             work.is_cooperative |= *cooperative == "true";
-            work.busiest = work.busiest.max(busiest.parse().unwrap());
+            work.busiest = std::cmp::max_by(work.busiest, busiest.parse().unwrap(), f64::total_cmp);
             work.read += read
                 .iter()
                 .filter_map(|read| read.strip_prefix(&of_keys)?.parse::<usize>().ok())
@@ -232,7 +232,8 @@ fn no_keys_are_slow() {
     let stream = &stream();
     for (call, some) in [(Call::plain(1, 131_072, 2048), 9), (Call::plain(1, 1 << 20, 1024), 3)] {
         let (len, mut sum) = (call.pitch, 0.0);
-        let all: [(&str, &mut dyn FnMut(usize, f32) -> f32); 9] = [
+        type Keys<'k> = &'k mut dyn FnMut(usize, f32) -> f32;
+        let all: [(&str, Keys<'_>); 9] = [
             ("a running sum", &mut |_, z| {
                 sum += z;
                 sum
@@ -243,7 +244,7 @@ fn no_keys_are_slow() {
             ("a period of 100", &mut |i, z| if i % 100 == 37 { z + 10.0 } else { z }),
             ("a ramp", &mut |i, z| z + 20.0 * i as f32 / len as f32),
             ("a window", &mut |i, z| if (40_000..43_000).contains(&i) { z + 8.0 } else { z }),
-            ("zeros", &mut |_, z| (z - 3.0).max(0.0)),
+            ("zeros", &mut |_, z| if z > 3.0 { z - 3.0 } else { 0.0 }),
             ("−∞", &mut |i, z| if i < 1000 { z } else { f32::NEG_INFINITY }),
         ];
         let normal = call.of_normal_keys(stream);

@@ -64,7 +64,7 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
             }
         }
     }
-    let others = ["compact", "shard_candidates", "route", "map_indices", "by_row"];
+    let others = ["compact", "shard_candidates", "route", "map_indices", "by_row", "draw", "join_lists"];
     let selecting = KERNELS
         .iter()
         .map(|kernel| kernel.entry)

@@ -174,12 +174,8 @@ impl<'p, K: Key> Eligible<'p, K> {
     unsafe fn of(segment: Segment<'p, K>) -> Self {
         let (first, last) = segment.params.options.eligible.ends(segment.len());
         // SAFETY: the caller's promise.
-        Self {
-            segment,
-            mask: unsafe { Mask::of(segment.params, segment.number) },
-            first,
-            end: segment.len() - last,
-        }
+        let mask = unsafe { Mask::of(segment.params, segment.number) };
+        Self { segment, mask, first, end: segment.len() - last }
     }
 
     /// The number of eligible keys in the words `first`, `first + step`, … below `end`.

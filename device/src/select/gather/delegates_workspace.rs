@@ -76,9 +76,8 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams, room: u32) {
         unsafe { block_exclusive_sum::<THREADS>(scratch, if first == 0 { header.count } else { 0 }) };
     let candidates = (all >= segment.selected()).then_some(candidates);
     // SAFETY: as above.
-    if let Some(missing) =
-        unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(header.last)) }
-    {
+    let missing = unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(header.last)) };
+    if let Some(missing) = missing {
         let preference = Preference::of(params.flags, segment.len());
         let keys_of = |rank| {
             KeysOfBlock(Keys::<K, THREADS>::of(&segment, KeyOrder::of(params), rank, blocks), preference)

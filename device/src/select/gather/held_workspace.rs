@@ -89,9 +89,8 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
     let candidates = Held::load::<THREADS>(&lists, blocks);
     let candidates = holds_candidates(&segment, members, ROOM).then_some(candidates);
     // SAFETY: as above; the whole block is here, and the first launch has written the lists.
-    if let Some(missing) =
-        unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(last)) }
-    {
+    let missing = unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(last)) };
+    if let Some(missing) = missing {
         let keys_of = |rank| Lines::<K, THREADS> {
             segment: &segment,
             lines: lines_of(rank),

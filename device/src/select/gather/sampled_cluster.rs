@@ -92,7 +92,11 @@ unsafe fn gather<K: Key, const THREADS: u32>(
     // SAFETY: as above.
     let mut block = unsafe { Block::<THREADS, BUCKETS>::new(&memory) };
     // The sample would leave the memory idle.
-    let prefetch = || (thread::index() == 0).then(|| keys.prefetch(PREFETCHED)).unwrap_or_default();
+    let prefetch = || {
+        if thread::index() == 0 {
+            keys.prefetch(PREFETCHED);
+        }
+    };
     // SAFETY: as above.
     let sampled = unsafe {
         sample(&mut block, &keys, (segment.selected(), segment.len()), preference, lists.all().1, prefetch)

@@ -100,9 +100,8 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         let greatest = unsafe { enough.warp_max() };
         // A search would take a step for each bit to arrive at a plateau.
         // SAFETY: as above.
-        if ITEMS > DELEGATES
-            && unsafe { warp::ballot(warp::ALL, enough == greatest) }.count_ones() >= WARP / 4
-        {
+        let ending = || unsafe { warp::ballot(warp::ALL, enough == greatest) };
+        if ITEMS > DELEGATES && ending().count_ones() >= WARP / 4 {
             let better = delegates.iter().map(|&delegate| u32::from(delegate < greatest)).sum();
             // SAFETY: as above.
             if unsafe { warp::reduce_add(warp::ALL, better) } < k {

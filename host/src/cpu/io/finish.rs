@@ -87,7 +87,7 @@ impl Steps<'_> {
 
     /// Replaces the indices of segment `segment` by what the call makes of them, cut to the type of the output.
     fn map(&self, segment: usize, payload: &mut RowPayload<'_>, items: Range<usize>) {
-        let IndexMap { offset, pages } = &self.index_map;
+        let IndexMap { offset, pages, .. } = &self.index_map;
         let offset = offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0) as i64;
         let pages = pages.as_ref().map(|Pages { table, page_size }| {
             let pitch = table.rows.pitch(table.entries.len(), self.segments);

@@ -43,7 +43,9 @@ const SHORT: u32 = 16;
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
-    unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members).run() };
+    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members) };
+    // SAFETY: as above; the whole group is here.
+    unsafe { worker.run() };
 }
 
 /// [`run`] for groups of one block, without the code for larger ones.
@@ -54,7 +56,9 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &Kerne
 #[inline(always)]
 pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     // SAFETY: the caller's promise.
-    unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1).run() };
+    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1) };
+    // SAFETY: as above; the whole group is here.
+    unsafe { worker.run() };
 }
 
 /// A block of the kernel: its parameters and its place in its group.
