@@ -8,12 +8,28 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from . import _native
 from ._frameworks import FRAMEWORKS
+from ._jobs import Accumulator, Merged, Routed, Sampled, merge, route, sample
+from ._masks import pack_mask, token_mask
 from ._options import Options
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-__all__ = ["Options", "TopK", "plan", "topk"]
+__all__ = [
+    "Accumulator",
+    "Merged",
+    "Options",
+    "Routed",
+    "Sampled",
+    "TopK",
+    "merge",
+    "pack_mask",
+    "plan",
+    "route",
+    "sample",
+    "token_mask",
+    "topk",
+]
 __version__ = _native.VERSION
 
 if hasattr(os, "register_at_fork"):

@@ -31,6 +31,9 @@ class Framework(Protocol):
     def assign(self, to: Any, source: Any) -> None:
         """Copies the elements of an array of the same shape."""
 
+    def put(self, to: Any, places: Any, value: bool) -> None:
+        """Sets the elements of each row that the same row of `places` names."""
+
     def dtype_name(self, dtype: Any) -> str:
         """The name of a dtype, such as "int32"."""
 
@@ -66,6 +69,11 @@ class NumPy:
 
     def assign(self, to: Any, source: Any) -> None:
         self.module.copyto(to, source)
+
+    def put(self, to: Any, places: Any, value: bool) -> None:
+        # Not by `put_along_axis`, which older versions of CuPy lack.
+        rows = self.module.indices(places.shape[:-1])
+        to[(*(row[..., None] for row in rows), places)] = value
 
     def dtype_name(self, dtype: Any) -> str:
         return str(self.module.dtype(dtype))

@@ -34,6 +34,9 @@ class Torch:
     def assign(self, to: Tensor, source: Tensor) -> None:
         to.copy_(source)
 
+    def put(self, to: Tensor, places: Tensor, value: bool) -> None:
+        to.scatter_(-1, places, value)
+
     def dtype_name(self, dtype: Any) -> str:
         if not isinstance(dtype, torch.dtype):
             raise TypeError(f"{dtype!r} is not a dtype of torch")

@@ -12,6 +12,8 @@ pub(crate) fn raised(error: Error) -> PyErr {
         | Error::OutOfBounds { .. }
         | Error::IllegalContract { .. }
         | Error::BadBounds { .. }
+        | Error::BadParameter { .. }
+        | Error::UnequalGroups { .. }
         | Error::PitchTooSmall { .. }
         | Error::TooManySegments { .. }
         | Error::Unaligned { .. }

@@ -3,6 +3,7 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `topk` | the function: its arguments, and the request that they become |
+//! | `jobs` | sampling, routing and merging |
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
 //! | `engine` | the engines that are kept, and how a request gets to one |
 //! | `array`, `dtype` | an imported array, and the type of its elements |
@@ -17,10 +18,13 @@ mod engine;
 mod error;
 mod exchange;
 mod framework;
+mod jobs;
 mod topk;
 
 #[pyo3::pymodule]
 mod _native {
+    #[pymodule_export]
+    use crate::jobs::{merge::accumulate, merge::merge, route::route, sample::sample};
     #[pymodule_export]
     use crate::{engine::forget_threads, topk::topk};
 

@@ -91,6 +91,7 @@ def test_no_framework_is_imported():
 
 def test_docstrings():
     assert tuple(doctest.testmod(cluster_topk)) == (0, 2)
+    assert tuple(doctest.testmod(cluster_topk._jobs)) == (0, 6)
 
 
 def test_a_masked_array_is_refused():

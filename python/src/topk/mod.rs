@@ -1,9 +1,9 @@
 //! `topk` and `plan`: from the arguments to buffers that the library takes, and back.
 
 mod fill;
-mod options;
+pub(crate) mod options;
 mod results;
-mod rows;
+pub(crate) mod rows;
 mod run;
 mod selection;
 

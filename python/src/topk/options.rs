@@ -124,7 +124,7 @@ fn named<T: Copy>(
     value.map(|value| choice(name, value.str()?.to_str()?, choices, word)).transpose()
 }
 
-const fn word_of_nans(nans: NanOrder) -> &'static str {
+pub(crate) const fn word_of_nans(nans: NanOrder) -> &'static str {
     match nans {
         NanOrder::BySignAndPayload => "by_sign_and_payload",
         NanOrder::Largest => "largest",

@@ -6,7 +6,7 @@ use crate::framework::{Framework, Held};
 use pyo3::PyResult;
 
 #[derive(Clone, Copy)]
-pub(super) enum Rows {
+pub(crate) enum Rows {
     /// Key `j` of row `i` is element `i × pitch + j × stride`. The results are rows, too, whichever dimension was asked for.
     Pitched { count: usize, length: usize, pitch: usize, stride: usize },
     /// Along the middle dimension of `shape`, as the results are.
@@ -15,7 +15,7 @@ pub(super) enum Rows {
 
 impl Rows {
     /// The rows along `dim`, their memory, and the copy of `x` that it belongs to, if one is needed.
-    pub(super) fn of<'py>(
+    pub(crate) fn of<'py>(
         framework: &Framework<'py>,
         x: &Array<'py>,
         dim: usize,

@@ -1,0 +1,199 @@
+//! `merge`, and the step of an `Accumulator`.
+
+use super::{Inputs, MaskedRows, Object, count, split, with_last};
+use crate::buffer::{Addressed, Buffer};
+use crate::dtype::with_type;
+use crate::error::{choice, without_panic};
+use crate::framework::{Framework, Held};
+use crate::topk::options::word_of_nans;
+use cluster_topk::args::DeferredSequence;
+use cluster_topk::merging::{self, Accumulator, Adding, Lists, Merging};
+use cluster_topk::{Direction, Key, KeyType, NanOrder};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+
+/// What is selected, and where it is written.
+#[derive(Clone, Copy)]
+struct Goal {
+    direction: Direction,
+    nans: NanOrder,
+    k: usize,
+    values: Buffer,
+    ids: Buffer,
+}
+
+impl Goal {
+    fn new(k: usize, largest: bool, nans: &str, [values, ids]: &[Held<'_>; 2]) -> PyResult<Self> {
+        let direction = if largest { Direction::Largest } else { Direction::Smallest };
+        let nans = choice("nans", nans, &NanOrder::ALL, word_of_nans)?;
+        Ok(Self { direction, nans, k, values: values.buffer, ids: ids.buffer })
+    }
+}
+
+fn results<'py>(framework: &Framework<'py>, shape: &[usize], dtype: KeyType) -> PyResult<[Held<'py>; 2]> {
+    Ok([framework.allocate(shape, dtype, None)?, framework.allocate(shape, KeyType::I64, None)?])
+}
+
+/// Returns the values and the ids.
+#[pyfunction]
+pub(crate) fn merge<'py>(
+    adapter: &Object<'py>,
+    values: &Object<'py>,
+    ids: Object<'py>,
+    id_offsets: Option<Object<'py>>,
+    k: i64,
+    largest: bool,
+    nans: &str,
+) -> PyResult<[Object<'py>; 2]> {
+    without_panic(|| {
+        let (framework, values) = Framework::of(adapter, "values", values, &KeyType::ALL)?;
+        let (&[parts, ref rows @ .., length], k) = (&values.shape.clone()[..], count("k", k)?) else {
+            return Err(PyValueError::new_err("values must have the shape (parts, *rows, length)"));
+        };
+        let inputs = &mut Inputs::new(&framework);
+        let ids = inputs.of_shape("ids", ids, &values.shape, &[KeyType::I64, KeyType::I32, KeyType::U32])?;
+        let offsets = id_offsets
+            .map(|each| inputs.of_shape("id_offsets", each, &[parts], &[KeyType::I64]))
+            .transpose()?;
+        let values = inputs.contiguous(values)?;
+        let results = results(&framework, &with_last(rows, k), values.dtype)?;
+        let shape = [parts, rows.iter().fold(1usize, |all, &length| all.saturating_mul(length)), length];
+        let call = Merge { goal: Goal::new(k, largest, nans, &results)?, values, ids, offsets, shape };
+        with_type!(values.dtype, K => {
+            // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
+            run!(&framework, M => unsafe { call.merging::<K, M>() }, with_workspace)
+        })?;
+        Ok(results.map(|held| held.array.object))
+    })
+}
+
+struct Merge {
+    goal: Goal,
+    values: Buffer,
+    ids: Buffer,
+    offsets: Option<Buffer>,
+    shape: [usize; 3],
+}
+
+impl Merge {
+    /// # Safety
+    ///
+    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The values are `K`s.
+    unsafe fn merging<'a, K: Key, M: Addressed>(&self) -> Merging<'a, 'a, K, M> {
+        let Goal { direction, nans, k, values, ids } = self.goal;
+        // SAFETY: the caller's promise, here and below. The import has checked the other types.
+        let keys = unsafe { M::read::<K>(self.values) };
+        let mut lists = with_type!(self.ids.dtype, I in [I64 i64, I32 i32, U32 u32] => {
+            // SAFETY: as above.
+            Lists::new(keys, unsafe { M::read::<I>(self.ids) }, self.shape)
+        });
+        if let Some(offsets) = self.offsets {
+            // SAFETY: as above.
+            lists = lists.id_offsets(DeferredSequence::new(unsafe { M::read::<i64>(offsets) }));
+        }
+        // SAFETY: as above.
+        merging::merge(direction, lists, k, unsafe { M::written(values) }, unsafe { M::written(ids) })
+            .nan_order(nans)
+    }
+}
+
+/// Adds a chunk to the results so far, which are made if there are none, and returns them.
+#[pyfunction]
+#[allow(
+    clippy::too_many_arguments,
+    reason = "the state of the object in Python, and the arguments of its method"
+)]
+pub(crate) fn accumulate<'py>(
+    adapter: &Object<'py>,
+    x: &Object<'py>,
+    arrays: [Option<Object<'py>>; 2],
+    so_far: Option<[Object<'py>; 2]>,
+    next_id: u64,
+    k: i64,
+    largest: bool,
+    nans: &str,
+) -> PyResult<[Object<'py>; 2]> {
+    let [ids, mask] = arrays;
+    without_panic(|| {
+        let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
+        let ((rows, length), k, dtype) = (split(&x)?, count("k", k)?, x.dtype);
+        let inputs = &mut Inputs::new(&framework);
+        let ids = ids.map(|ids| inputs.of_shape("ids", ids, &[length], &[KeyType::I64])).transpose()?;
+        let chunk = inputs.rows(x, mask)?;
+        let (shape, resumes) = (with_last(&rows, k), so_far.is_some());
+        let held = |name, object, dtype| {
+            let array = framework.output(name, object, &shape, &[dtype])?;
+            let read = [Some(chunk.keys), ids, chunk.mask.map(|(words, _)| words)];
+            match array
+                .contiguous
+                .filter(|buffer| !read.iter().flatten().any(|input| input.overlaps(*buffer)))
+            {
+                Some(buffer) => Ok(Held { array, buffer }),
+                None => {
+                    Err(PyValueError::new_err(format!("{name} has gaps, or shares memory with an argument")))
+                }
+            }
+        };
+        let results = match so_far {
+            Some([values, ids]) => {
+                [held("best.values", values, dtype)?, held("best.indices", ids, KeyType::I64)?]
+            }
+            None => results(&framework, &shape, dtype)?,
+        };
+        if results[0].buffer.overlaps(results[1].buffer) {
+            return Err(PyValueError::new_err("best.values and best.indices share memory"));
+        }
+        let call = Add {
+            goal: Goal::new(k, largest, nans, &results)?,
+            chunk,
+            ids,
+            next_id: resumes.then_some(next_id),
+        };
+        with_type!(dtype, K => {
+            run!(
+                &framework,
+                // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results overlap nothing.
+                [best = unsafe { call.accumulator::<K, M>() }]
+                // SAFETY: as above.
+                M => unsafe { call.adding(&mut best) },
+                with_workspace
+            )
+        })?;
+        Ok(results.map(|held| held.array.object))
+    })
+}
+
+struct Add {
+    goal: Goal,
+    chunk: MaskedRows,
+    ids: Option<Buffer>,
+    /// Unless this is the first chunk.
+    next_id: Option<u64>,
+}
+
+impl Add {
+    /// # Safety
+    ///
+    /// The results lie in `M`, and are as [`Addressed::written`] requires. The values are `K`s.
+    unsafe fn accumulator<'a, K: Key, M: Addressed>(&self) -> Accumulator<'a, K, M> {
+        let Goal { direction, nans, k, values, ids } = self.goal;
+        // SAFETY: the caller's promise.
+        let (values, ids) = (unsafe { M::written(values) }, unsafe { M::written(ids) });
+        let new = Accumulator::new(direction, [self.chunk.count, k], values, ids).nan_order(nans);
+        if let Some(next_id) = self.next_id { new.resume(next_id) } else { new }
+    }
+
+    /// # Safety
+    ///
+    /// The inputs lie in `M`, and are as [`Addressed::read`] requires. The keys are `K`s.
+    unsafe fn adding<'a, 'o, K: Key, M: Addressed>(
+        &self,
+        to: &'a mut Accumulator<'o, K, M>,
+    ) -> Adding<'a, 'a, 'o, K, M> {
+        // SAFETY: the caller's promise.
+        let (rows, mask) = unsafe { self.chunk.read::<K, M>() };
+        let adding = if let Some(mask) = mask { to.add(rows).mask(mask) } else { to.add(rows) };
+        // SAFETY: as above; the import has checked the type.
+        if let Some(ids) = self.ids { adding.ids(unsafe { M::read(ids) }) } else { adding }
+    }
+}

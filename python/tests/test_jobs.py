@@ -1,0 +1,132 @@
+"""Sampling, routing, merging and masks. The library's own tests cover their arithmetic; these cover each argument."""
+
+import numpy as np
+import pytest
+
+from cluster_topk import Accumulator, merge, pack_mask, route, sample, token_mask, topk
+
+LOGITS = np.log(np.array([[1, 4, 2, 1], [8, 1, 1, 6]], "float32"))
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, [[4, 2, 1], [8, 6, 1]]),
+        ({"temperature": 0.5}, [[16, 4, 1], [64, 36, 1]]),
+        ({"temperature": np.float32([0, 1])}, [[1, 0, 0], [8, 6, 1]]),
+        ({"min_p": np.array(0.6, "float32")}, [[1, 0, 0], [8, 6, 0]]),
+        ({"top_p": np.float32([0.8, 0.5])}, [[4, 2, 0], [1, 0, 0]]),
+        ({"ks": np.uint8([2, 1])}, [[4, 2, 0], [1, 0, 0]]),
+    ],
+)
+def test_each_parameter_shapes_the_probabilities(kind, options, expected):
+    options = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in options.items()}
+    last = kind.put(np.stack([LOGITS[::-1], LOGITS], axis=1))[:, -1, :]
+    tokens, survivors, probabilities = map(kind.get, sample(last, 3, seed=1, position=2, survivors=True, **options))
+    expected = np.array(expected)
+    np.testing.assert_allclose(probabilities, expected / expected.sum(1, keepdims=True), rtol=1e-5)
+    assert survivors.tolist() == np.where(expected > 0, [[1, 2, 0], [0, 3, 1]], -1).tolist()
+    assert all(token in row[row >= 0] for token, row in zip(tokens, survivors, strict=True))
+
+
+def test_a_token_depends_on_seed_and_position_alone(kind):
+    logits, numbers = np.zeros((6, 50), "float16"), np.arange(-3, 3)
+    for each, other in (("seed", "position"), ("position", "seed")):
+        tokens = kind.get(sample(kind.put(logits), 50, **{each: kind.put(numbers), other: 9}).tokens).tolist()
+        assert tokens == [sample(logits[0], 50, **{each: int(number), other: 9}).tokens for number in numbers]
+        assert len(set(tokens)) > 3
+
+
+def test_a_mask_leaves_one_token_or_none(kind):
+    sampled = sample(kind.put(LOGITS), 2, seed=0, position=0, mask=kind.put([[8], [0]], "int32"))
+    assert (kind.get(sampled.tokens).tolist(), sampled.survivors) == ([3, -1], None)
+
+
+def test_routing(kind):
+    logits = kind.put(LOGITS)
+    experts, weights = route(logits, 2, activation="softmax", weight_factor=2)
+    assert kind.get(experts).tolist() == [[1, 2], [0, 3]]
+    np.testing.assert_allclose(kind.get(weights), [[1, 0.5], [1, 0.75]], rtol=1e-5)
+    # The biased scores of the first token are 0.5, 0.8, 0.67 and 0.7.
+    options = {"groups": 2, "bias": kind.put([0, 0, 0, 0.2], "float32"), "unpadded_tokens": kind.put(1)}
+    for score, first, shares in (("best_two", [3, 2], [3 / 7, 4 / 7]), ("best", [1, 0], [8 / 13, 5 / 13])):
+        experts, weights = route(logits, 2, activation="sigmoid", group_score=score, weight_sum=1, **options)
+        assert kind.get(experts).tolist() == [first, [-1, -1]]
+        np.testing.assert_allclose(kind.get(weights), [shares, [0, 0]], rtol=1e-5)
+
+
+@pytest.mark.parametrize("largest", [True, False])
+def test_parts_and_chunks_give_what_one_sort_does(kind, largest):
+    x = np.random.default_rng(1).integers(0, 5, (2, 3, 30)).astype("int16")
+    order = np.argsort(-x if largest else x, kind="stable")[..., :7]
+    expected = [np.take_along_axis(x, order, -1).tolist(), order.tolist()]
+    parts = [topk(part, 7, largest=largest, index_dtype=np.int32) for part in np.split(x, 3, -1)]
+    values, ids = (kind.put(np.stack(each)) for each in zip(*parts, strict=True))
+    assert kind.lists(merge(values, ids, 7, largest=largest, id_offsets=kind.put([0, 10, 20]))) == expected
+
+    accumulator, whole = Accumulator(7, largest=largest), kind.put(x)
+    accumulator.add(whole[..., :4])
+    accumulator.add(whole[..., 4:20], ids=kind.put(np.arange(4, 20)))
+    assert kind.lists(accumulator.add(whole[..., 20:])) == expected
+
+
+def test_empty_places_and_nans(kind):
+    x, ids = kind.put([[1, np.nan], [9, 2]]), kind.put([[5, 6], [-1, 7]])
+    assert kind.get(merge(x, ids, 4).indices).tolist() == [6, 7, 5, -1]
+    assert kind.get(merge(x, ids, 4, nans="last").indices).tolist() == [7, 5, 6, -1]
+    assert kind.get(Accumulator(2).add(x, mask=kind.put([2], "int32")).indices).tolist() == [[1, -1], [1, -1]]
+    assert kind.get(sample(kind.put(LOGITS[:0]), 2, seed=0, position=0).tokens).shape == (0,)
+
+
+@pytest.mark.only("numpy", "torch", "torch-cuda", "cupy")
+def test_masks_from_booleans_and_tokens(kind):
+    allowed = np.random.default_rng(2).random((3, 64)) < 0.5
+    allowed[:, 41:] = False
+    expected = np.packbits(allowed, axis=-1, bitorder="little").view("int32")
+    assert kind.get(pack_mask(kind.put(allowed[:, :41]))).tolist() == expected.tolist()
+    tokens = kind.put([[31, -1, 33], [0, 0, 99]], "int8")
+    assert kind.get(token_mask(tokens, 34, allowed=True)).tolist() == [[-(2**31), 2], [1, 0]]
+    assert kind.get(token_mask(tokens[1], 34, allowed=False)).tolist() == [-2, 3]
+    with pytest.raises(TypeError, match="it must be bool"):
+        pack_mask(tokens)
+
+
+def test_wrong_arguments(kind):
+    logits, draw, accumulator = kind.put(LOGITS), {"seed": 0, "position": 0}, Accumulator(2)
+    before = kind.lists(accumulator.add(logits))
+    for call, error, message in [
+        (lambda: sample(logits, 5, **draw), ValueError, "k is 5"),
+        (lambda: sample(logits, 2, top_p=2, **draw), ValueError, "top-p is 2"),
+        (lambda: sample(logits, 2, top_p=kind.put([1.0, 1.0]), **draw), TypeError, "top_p has the dtype"),
+        (lambda: sample(logits, 2, seed=kind.put([1]), position=0), ValueError, "seed has the shape"),
+        (lambda: sample(kind.put([1.0]), 1, **draw), TypeError, "logits has the dtype"),
+        (lambda: route(logits, 2, activation="relu"), ValueError, "activation is 'relu'"),
+        (lambda: route(logits, 1, activation="sigmoid", groups=3), ValueError, "do not make 3 groups"),
+        (lambda: route(logits, 2**60, activation="sigmoid"), ValueError, "k is"),
+        (lambda: merge(kind.put([1]), kind.put([1]), 1), ValueError, "must have the shape"),
+        (lambda: merge(logits, kind.put([1]), 1), ValueError, "ids has the shape"),
+        (lambda: accumulator.add(logits[:1]), ValueError, "best.values has the shape"),
+        (lambda: accumulator.add(accumulator.best.values), ValueError, "shares memory"),
+    ]:
+        with pytest.raises(error, match=message):
+            call()
+    assert kind.lists(accumulator.best) == before
+
+
+@pytest.mark.only("torch", "torch-cuda")
+def test_a_gradient_is_not_dropped_silently(kind):
+    with pytest.raises(TypeError, match="no gradient"):
+        route(kind.put(LOGITS).requires_grad_(), 2, activation="softmax")
+
+
+@pytest.mark.only("emulated")
+def test_a_graph_draws_for_the_position_of_its_launch(kind):
+    host = np.zeros((1, 50), "float32")
+    logits, position = kind.put(host), kind.put(0)
+    sample(logits, 50, seed=3, position=position)
+    with kind.xp.graph() as replay:
+        tokens = sample(logits, 50, seed=3, position=position).tokens
+    for step in range(3):
+        position.set(step)
+        replay()
+        assert tokens.get() == sample(host, 50, seed=3, position=step).tokens
