@@ -115,8 +115,9 @@ impl Planner {
                 if !has_options {
                     return of(planner, family);
                 }
-                let may_leave_clusters =
-                    is_free && family == Family::ClusterRadix && self.gathering_width(&demand).is_some();
+                let may_leave_clusters = is_free
+                    && family.words().1 == Backend::Cluster
+                    && self.gathering_width(&demand).is_some();
                 let listing = family.with_options().into_iter().find_map(|family| of(planner, family));
                 listing.or_else(|| {
                     of(&self.without_cooperation(), Family::SampledCooperative).filter(|_| may_leave_clusters)
