@@ -38,9 +38,11 @@ def test_results_and_workspace_are_the_frameworks(kind):
     out = topk(x, 5, nans="by_sign_and_payload")
     assert emulated.state.allocations == [2 * 5 * 4, 2 * 5 * 8]
     topk(x, 5, out=out, nans="by_sign_and_payload")
-    assert len(emulated.state.allocations) == 2
     topk(x, 5, out=out, order="sorted_by_index")
-    assert len(emulated.state.allocations) == 3
+    assert len(emulated.state.allocations) == 2
+    # No kernel for keys of 64 bits serves options itself.
+    topk(kind.put(keys((2, 100)).astype("float64")), 5, order="sorted_by_index")
+    assert len(emulated.state.allocations) == 2 + 3
 
 
 def test_a_graph_selects_from_what_the_arrays_hold_then(kind):
