@@ -43,8 +43,18 @@ pub(crate) fn run(arguments: &Api) -> Result<()> {
     Ok(())
 }
 
+/// A line and the bounds behind its `where`, whose order means nothing: for auto traits it is that of private fields.
+fn with_sorted_bounds(line: &str) -> (&str, Vec<&str>) {
+    let (head, bounds) = line.split_once(" where ").unwrap_or((line, ""));
+    let mut bounds: Vec<_> = bounds.split(", ").collect();
+    bounds.sort_unstable();
+    (head, bounds)
+}
+
 fn compare(released: &str, today: &BTreeSet<String>) -> Result<()> {
-    let gone: Vec<&str> = released.lines().filter(|line| !today.contains(*line)).collect();
+    let sorted: BTreeSet<_> = today.iter().map(|line| with_sorted_bounds(line)).collect();
+    let gone: Vec<&str> =
+        released.lines().filter(|line| !sorted.contains(&with_sorted_bounds(line))).collect();
     if !gone.is_empty() {
         bail!("these released items were removed or changed; keep them, deprecated:\n{}", gone.join("\n"));
     }
