@@ -33,7 +33,7 @@ def test_the_current_stream_gets_the_work_and_nothing_waits(kind):
 
 
 def test_results_and_workspace_are_the_frameworks(kind):
-    x = kind.put(keys((2, 100)))
+    x, wide = kind.put(keys((2, 100))), kind.put(keys((2, 100), "float64"))
     emulated.state.allocations.clear()
     out = topk(x, 5, nans="by_sign_and_payload")
     assert emulated.state.allocations == [2 * 5 * 4, 2 * 5 * 8]
@@ -41,7 +41,7 @@ def test_results_and_workspace_are_the_frameworks(kind):
     topk(x, 5, out=out, order="sorted_by_index")
     assert len(emulated.state.allocations) == 2
     # No kernel for keys of 64 bits serves options itself.
-    topk(kind.put(keys((2, 100)).astype("float64")), 5, order="sorted_by_index")
+    topk(wide, 5, order="sorted_by_index")
     assert len(emulated.state.allocations) == 2 + 3
 
 
