@@ -26,9 +26,6 @@ pub enum Counter {
 /// Where the limits of the first member's sample lie in an area, low words first.
 const LIMITS: u64 = 4;
 
-/// The word of [`Grid::broadcast_once`] in the exchange, behind the arrival counter.
-const BROADCAST: u64 = 1;
-
 /// Where the words of this block lie at the front of its shared memory.
 const IS_LAST: u32 = 0;
 const CLAIMED: u32 = 1;
@@ -156,35 +153,6 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
     #[inline(always)]
     pub fn buffer_parity(&self) -> u32 {
         self.barriers & 1
-    }
-
-    /// Sets the exchange to zero for the next launch: the part of this thread. Nobody uses it in this launch.
-    #[inline(always)]
-    pub fn clear_exchange(&self) {
-        let words = const { GridWorkspace::exchange_words(BUCKETS) };
-        for word in strided(self.rank * THREADS + thread::index(), words, self.size * THREADS) {
-            self.exchange.store(word.into(), 0);
-        }
-    }
-
-    /// The first member's `flag`, in every thread of the group. The others wait for it, but it orders no other accesses to global memory.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the group call it together, once in a launch.
-    #[inline(always)]
-    pub unsafe fn broadcast_once(&self, flag: bool) -> bool {
-        let mut word = 0;
-        if thread::index() == 0 {
-            if self.rank == 0 {
-                word = 1 + u32::from(flag);
-                self.exchange.add_in_grid(BROADCAST, word);
-            } else {
-                word = self.exchange.wait_until(BROADCAST, |word| word != 0);
-            }
-        }
-        // SAFETY: the caller's promise.
-        unsafe { block::sync_any(word == 2) }
     }
 
     /// Waits for all members, and makes what each has written visible to all. Whether this block was the last to arrive, in every thread.
