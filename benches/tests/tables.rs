@@ -44,9 +44,42 @@ flashinfer-pairs-nondet,bf16,2,1000,5,normal,short,5
     );
     assert_eq!(rows("lengths"), ["| bf16 2 × 1,000, 5, short | 10.0 | 5.0 |"]);
     assert_eq!(rows("losses"), ["| bf16 2 × 1,000, 5, short | FlashInfer | 2.000 |"]);
-    assert_eq!(rows("means").last().unwrap(), "| all | 2 | 2.00 | 8.00 |");
+    assert_eq!(
+        rows("standing"),
+        ["| keys and indices | CUB, FlashInfer, RAFT, torch | **ahead**: 2.00 | 1 of 2 |"]
+    );
     assert_eq!(figures.table("headline").unwrap_err(), "no run has f32,65536,256,8");
     assert_eq!(figures.table("other").unwrap_err(), "there is no table `other`");
+}
+
+#[test]
+fn the_servers_stand_beside_our_calls_that_do_the_same() {
+    let rows = "\
+ours-pairs-nondet,f32,1,2000,5,normal,full,10
+ours-index-nondet,f32,1,2000,5,normal,full,8
+cub-pairs-nondet,f32,1,2000,5,normal,full,2
+sglang-index-nondet+fill,f32,1,2000,5,normal,full,6
+vllm-index-nondet+fill,f32,1,2000,5,normal,full,4
+ours-index-nondet,f32,1,64,5,normal,full,1
+sglang-index-nondet+fill,f32,1,64,5,normal,full,100
+ours-index-nondet+fill,f32,1,4096,512,normal,mixed,5
+ours-index-nondet+pages+fill,f32,1,4096,512,normal,mixed,7
+sglang-index-nondet+fill,f32,1,4096,512,normal,mixed,5
+sglang-index-nondet+pages+fill,f32,1,4096,512,normal,mixed,21
+";
+    let runs = [run(DESCRIPTION, rows)];
+    let figures = Figures::of(&runs).unwrap();
+    let rows = |name| figures.table(name).unwrap().lines().skip(2).map(String::from).collect::<Vec<_>>();
+    assert_eq!(rows("others"), ["| 1 × 2,000, 5 | 10.0 | 2.0 | 8.0 | 4.0 |"]);
+    assert_eq!(rows("indexer"), ["| 1 × 4,096, 512, mixed | 5.0 | 5.0 | 7.0 | 21.0 |"]);
+    assert_eq!(
+        rows("standing")[1..],
+        [
+            "| indices of few shorter rows, up to 1,048,576 keys in all | SGLang, vLLM | **behind**: 0.50 | 1 of 1 |",
+            "| indices, mixed lengths on the device | SGLang, vLLM | **level**: 1.00 | 0 of 1 |",
+            "| indices, lengths on the device and a page table | SGLang | **ahead**: 3.00 | 0 of 1 |",
+        ]
+    );
 }
 
 /// `gpu-bench` leaves the commit empty.

@@ -2,14 +2,21 @@
 
 use crate::comparison::Line;
 use crate::contract::Outputs;
+use crate::options::Options;
 use crate::ratios::geometric_mean;
-use crate::results::{Name, Row, Run, USUAL, library, rounded};
+use crate::results::{Name, Row, Run, USUAL, grouped, library, rounded};
 use crate::sets::Set;
 use crate::slowdown::Slowdown;
 use std::collections::BTreeSet;
 
-/// The rows that the table `indexer` shows: the call that SGLang and vLLM both have.
+/// Our calls that write indices only: the plain one, that of SGLang and vLLM, and that of SGLang with a page table.
+const INDICES: &str = "ours-index-nondet";
 const INDEXER: &str = "ours-index-nondet+fill";
+const PAGED: &str = "ours-index-nondet+pages+fill";
+
+/// The peers that write keys, too, and those that do not.
+const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
+const SERVERS: &[&str] = &["SGLang", "vLLM"];
 
 /// The most rows of the table `losses`.
 const MOST_LOSSES: usize = 20;
@@ -18,21 +25,32 @@ const MOST_LOSSES: usize = 20;
 const HEADLINE: [(usize, usize, usize); 5] =
     [(65_536, 256, 8), (1, 131_072, 64), (256, 131_072, 64), (64, 131_072, 2048), (128, 1_048_576, 1024)];
 
-/// The tables of times. [`group`] puts each line into one of them.
-const GROUPS: [&str; 8] =
-    ["attention", "routing", "sampling", "others", "distributions", "lengths", "indexer", "indices"];
+/// Those of README's rows with a page table.
+const HEADLINE_PAGED: [(usize, usize, usize); 2] = [(1, 131_072, 2048), (64, 131_072, 2048)];
 
-fn group(row: &Row) -> &'static str {
-    match row {
-        _ if row.name.ends_with("+fill") && row.is_in(Set::Indexer) => "indexer",
-        _ if Name::parse(&row.name).is_some_and(|name| name.outputs == Outputs::Index) => "indices",
+/// The servers' kernels are not made for shorter rows, on which they would lose by so much that it hides all else in a mean.
+const SHORTEST: usize = 1024;
+
+/// From this length on a row counts as long. A call of shorter ones counts as few if it has at most [`FEW`] keys.
+const LONG: usize = 1 << 19;
+const FEW: usize = 1 << 20;
+
+/// The tables of times.
+const GROUPS: [&str; 7] =
+    ["attention", "routing", "sampling", "others", "distributions", "lengths", "indexer"];
+
+/// The table in which a row has a line. Other calls that write indices only are further columns of such lines.
+fn group(row: &Row) -> Option<&'static str> {
+    Some(match row {
+        _ if row.name == INDEXER && row.is_in(Set::Indexer) => "indexer",
+        _ if Name::parse(&row.name)?.outputs == Outputs::Index => return None,
         _ if row.lengths != "full" => "lengths",
         _ if row.distribution != "normal" => "distributions",
         _ if row.is_in(Set::Attention) => "attention",
         _ if row.is_in(Set::Routing) => "routing",
         _ if row.is_in(Set::Sampling) => "sampling",
         _ => "others",
-    }
+    })
 }
 
 fn markdown(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
@@ -44,21 +62,10 @@ fn markdown(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     rows.fold(start, |text, row| text + &format!("| {} |\n", row.join(" | ")))
 }
 
-/// Our time and that of each library that serves one of the lines.
-fn times(lines: &[&Line<'_>]) -> String {
-    let peers: BTreeSet<&str> =
-        lines.iter().flat_map(|line| line.peers.keys().map(|who| library(who))).collect();
-    let head: Vec<&str> = ["segments × keys, k", library("ours")].into_iter().chain(peers.clone()).collect();
-    let row = |line: &&Line<'_>| {
-        let time = |peer: &&str| {
-            let times = line.peers.iter().filter(|(who, _)| library(who) == *peer).map(|(_, time)| *time);
-            times.min_by(f64::total_cmp).map(rounded).unwrap_or_default()
-        };
-        let label = line.ours.label();
-        let label = label.strip_suffix(&INDEXER.replace("ours-", ", ")).unwrap_or(&label).to_owned();
-        [label, rounded(line.ours.microseconds)].into_iter().chain(peers.iter().map(time)).collect()
-    };
-    markdown(&head, lines.iter().map(row))
+/// The least time of these libraries in a line.
+fn least(line: &Line<'_>, libraries: &[&str]) -> Option<f64> {
+    let times = line.peers.iter().filter(|(who, _)| libraries.contains(&library(who)));
+    times.map(|(_, time)| *time).min_by(f64::total_cmp)
 }
 
 /// All measurements, each case once.
@@ -94,25 +101,25 @@ impl<'a> Figures<'a> {
         Ok(Self { runs, lines })
     }
 
-    /// The table `headline`, `runs`, `means`, `losses`, `options`, `slowdowns` or `first-calls`, or the times of `attention`, `routing`,
-    /// `sampling`, `others`, `distributions`, `lengths`, `indexer` or `indices`.
+    /// The table `headline`, `headline-paged`, `standing`, `runs`, `losses`, `options`, `slowdowns` or `first-calls`, or the times of
+    /// `attention`, `routing`, `sampling`, `others`, `distributions`, `lengths` or `indexer`.
     ///
     /// # Errors
     ///
     /// If there is no such table, or a shape of the headline was not measured.
     pub fn table(&self, name: &str) -> Result<String, String> {
         match name {
-            "headline" => self.headline(),
+            "headline" => self.headline(USUAL, &HEADLINE, &["full"]),
+            "headline-paged" => self.headline(PAGED, &HEADLINE_PAGED, &["full-on-device", "mixed"]),
+            "standing" => Ok(self.standing()),
             "runs" => Ok(self.runs()),
-            "means" => Ok(self.means()),
             "losses" => Ok(self.losses()),
             "options" => Ok(self.slowdowns("options", Slowdown::of_options)),
             "slowdowns" => Ok(self.slowdowns("distribution", Slowdown::of_distributions)),
             "first-calls" => Ok(self.first_calls()),
-            "indexer" => {
-                Ok(times(&self.of_group(name).filter(|line| line.ours.name == INDEXER).collect::<Vec<_>>()))
+            _ if GROUPS.contains(&name) => {
+                Ok(self.times(&self.all().filter(|line| group(line.ours) == Some(name)).collect::<Vec<_>>()))
             }
-            _ if GROUPS.contains(&name) => Ok(times(&self.of_group(name).collect::<Vec<_>>())),
             _ => Err(format!("there is no table `{name}`")),
         }
     }
@@ -121,44 +128,127 @@ impl<'a> Figures<'a> {
         self.lines.iter().map(|(line, _)| line)
     }
 
-    fn of_group(&self, name: &str) -> impl Iterator<Item = &Line<'a>> {
-        self.all().filter(move |line| group(line.ours) == name)
-    }
-
-    /// The lines in which a peer is faster, the worst first: our row, that peer's library, and our time over its time.
-    fn lost(&self) -> Vec<(&Row, &str, f64)> {
-        let lost = self.all().filter_map(|line| {
-            let (who, ratio) = line.fastest()?;
-            (ratio < 1.0).then(|| (line.ours, library(who), ratio.recip()))
-        });
-        let mut lost: Vec<_> = lost.collect();
-        lost.sort_by(|a, b| b.2.total_cmp(&a.2));
-        lost
-    }
-
-    fn headline(&self) -> Result<String, String> {
-        let (mut shown, mut origins) = (Vec::new(), BTreeSet::new());
-        for (segments, length, k) in HEADLINE {
-            let case = ("f32", segments, length, k, "normal", "full");
-            let found =
-                self.lines.iter().find(|(line, _)| line.ours.name == USUAL && line.ours.case() == case);
-            let (line, run) = found.ok_or(format!("no run has f32,{segments},{length},{k}"))?;
-            shown.push(line);
-            origins.insert(run.origin());
+    /// Our time and that of each library that serves one of the lines. Then, where it was measured, the like call that only the servers have.
+    fn times(&self, lines: &[&Line<'_>]) -> String {
+        let peers: BTreeSet<&str> =
+            lines.iter().flat_map(|line| line.peers.keys().map(|who| library(who))).collect();
+        let (plain, variant, further) = if lines.iter().all(|line| line.ours.name == INDEXER) {
+            (INDEXER, PAGED, ["cluster-topk, page table", "SGLang, page table"])
+        } else {
+            (USUAL, INDICES, ["cluster-topk, indices only", "SGLang or vLLM, indices only"])
+        };
+        let variant_of = |line: &Line<'_>| {
+            let is_it =
+                |other: &&Line<'_>| other.ours.name == variant && other.ours.case() == line.ours.case();
+            self.all().find(is_it).filter(|_| line.ours.name == plain)
+        };
+        let mut head: Vec<&str> =
+            ["segments × keys, k", library("ours")].into_iter().chain(peers.clone()).collect();
+        if lines.iter().any(|line| variant_of(line).is_some()) {
+            head.extend(further);
         }
-        let origins = Vec::from_iter(origins).join("; ");
-        let ratios: Vec<f64> = self.all().filter_map(Line::ratio).collect();
-        let (count, mean, lost) = (ratios.len(), geometric_mean(&ratios), self.lost());
-        let losses = lost.first().map_or("No peer is faster in any of them.".into(), |(row, who, factor)| {
-            format!(
-                "A peer is faster in {} of them, by a factor of at most {factor:.2} ({who}: {}).",
-                lost.len(),
-                row.label()
-            )
-        });
-        Ok(format!(
-            "{}\n({origins}.) Over all {count} measured cases, the fastest peer takes {mean:.2} times as long, in the geometric mean.\n{losses}\n",
-            times(&shown)
+        let row = |line: &&Line<'_>| {
+            let (ours, variant) = (line.ours, variant_of(line));
+            let times = [Some(ours.microseconds)]
+                .into_iter()
+                .chain(peers.iter().map(|peer| least(line, &[peer])))
+                .chain([
+                    variant.map(|line| line.ours.microseconds),
+                    variant.and_then(|line| least(line, SERVERS)),
+                ]);
+            // The page says which call these tables show.
+            let name = if [INDEXER, PAGED].contains(&&*ours.name) { USUAL } else { &ours.name };
+            let label = Row { name: name.into(), ..ours.clone() }.label();
+            [label]
+                .into_iter()
+                .chain(times.map(|time| time.map(rounded).unwrap_or_default()))
+                .take(head.len())
+                .collect()
+        };
+        markdown(&head, lines.iter().map(row))
+    }
+
+    fn headline(
+        &self,
+        name: &str,
+        shapes: &[(usize, usize, usize)],
+        lengths: &[&str],
+    ) -> Result<String, String> {
+        let (mut shown, mut origins) = (Vec::new(), BTreeSet::new());
+        for &(segments, length, k) in shapes {
+            for &lengths in lengths {
+                let case = ("f32", segments, length, k, "normal", lengths);
+                let found =
+                    self.lines.iter().find(|(line, _)| line.ours.name == name && line.ours.case() == case);
+                let (line, run) = found.ok_or(format!("no run has f32,{segments},{length},{k}"))?;
+                shown.push(line);
+                origins.insert(run.origin());
+            }
+        }
+        Ok(format!("{}\n({}.)\n", self.times(&shown), Vec::from_iter(origins).join("; ")))
+    }
+
+    /// Who is faster in each kind of call, in the geometric mean, and what options cost.
+    fn standing(&self) -> String {
+        let item = |calls: &str, rivals: &[&str], counts: &dyn Fn(&Row) -> bool| {
+            let ratio = |line: &Line<'_>| Some(least(line, rivals)? / line.ours.microseconds);
+            let ratios: Vec<f64> = self.all().filter(|line| counts(line.ours)).filter_map(ratio).collect();
+            let (mean, lost) = (geometric_mean(&ratios), ratios.iter().filter(|ratio| **ratio < 1.0).count());
+            let verdict = match mean {
+                ..0.95 => "behind",
+                1.05.. => "ahead",
+                _ => "level",
+            };
+            let (rivals, cases) = (rivals.join(", "), ratios.len());
+            (cases > 0).then(|| {
+                vec![calls.into(), rivals, format!("**{verdict}**: {mean:.2}"), format!("{lost} of {cases}")]
+            })
+        };
+        let is_served = |row: &Row| [INDICES, INDEXER].contains(&&*row.name) && row.length >= SHORTEST;
+        let is_full = |row: &Row| is_served(row) && row.lengths == "full";
+        let is_short = |row: &Row| is_full(row) && row.length < LONG;
+        let (long, few) = (grouped(LONG), grouped(FEW));
+        let rows = [
+            item("keys and indices", LIBRARIES, &|row| row.name == USUAL),
+            item(&format!("indices of long rows, from {long} keys on"), SERVERS, &|row| {
+                is_full(row) && !is_short(row)
+            }),
+            item("indices of many shorter rows", SERVERS, &|row| {
+                is_short(row) && row.segments * row.length > FEW
+            }),
+            item(&format!("indices of few shorter rows, up to {few} keys in all"), SERVERS, &|row| {
+                is_short(row) && row.segments * row.length <= FEW
+            }),
+            item("indices, full lengths on the device", SERVERS, &|row| {
+                is_served(row) && row.lengths == "full-on-device"
+            }),
+            item("indices, mixed lengths on the device", SERVERS, &|row| {
+                is_served(row) && row.lengths == "mixed"
+            }),
+            item("indices, short lengths on the device", SERVERS, &|row| {
+                is_served(row) && row.lengths == "short"
+            }),
+            item("indices, lengths on the device and a page table", &["SGLang"], &|row| row.name == PAGED),
+        ];
+        let head = [
+            "call",
+            "beside the fastest of",
+            "its time over ours, geometric mean",
+            "cases in which it is faster",
+        ];
+        markdown(&head, rows.into_iter().flatten()) + &self.cost_of_options().unwrap_or_default()
+    }
+
+    fn cost_of_options(&self) -> Option<String> {
+        let slowdowns = self.alone().flat_map(|run| Slowdown::of_options(&run.rows));
+        let (all, single): (Vec<_>, Vec<_>) = slowdowns.partition(|one| one.name.parse() == Ok(Options::ALL));
+        let means = || single.iter().map(|one| one.mean);
+        Some(format!(
+            "\nWith one option a call takes {:.1} to {:.1} times as long as the plain call in the geometric mean, and at most {:.1} times. With all it takes {:.1} times as long.\n",
+            means().min_by(f64::total_cmp)?,
+            means().max_by(f64::total_cmp)?,
+            single.iter().map(|one| one.greatest).max_by(f64::total_cmp)?,
+            all.first()?.mean
         ))
     }
 
@@ -173,21 +263,14 @@ impl<'a> Figures<'a> {
         self.runs.iter().map(item).collect()
     }
 
-    fn means(&self) -> String {
-        let row = |name: &str, lines: Vec<&Line<'_>>| {
-            let ratios: Vec<f64> = lines.into_iter().filter_map(Line::ratio).collect();
-            let greatest = ratios.iter().copied().max_by(f64::total_cmp)?;
-            let mean = geometric_mean(&ratios);
-            Some(vec![name.into(), ratios.len().to_string(), format!("{mean:.2}"), format!("{greatest:.2}")])
-        };
-        let groups =
-            GROUPS.iter().map(|name| row(&format!("[{name}](#{name})"), self.of_group(name).collect()));
-        let rows = groups.chain([row("all", self.all().collect())]).flatten();
-        markdown(&["table", "cases", "geometric mean", "greatest"], rows)
-    }
-
+    /// The lines in which a peer is faster, the worst first.
     fn losses(&self) -> String {
-        let lost = self.lost();
+        let lost = self.all().filter_map(|line| {
+            let (who, ratio) = line.fastest()?;
+            (ratio < 1.0).then(|| (line.ours, library(who), ratio.recip()))
+        });
+        let mut lost: Vec<_> = lost.collect();
+        lost.sort_by(|a, b| b.2.total_cmp(&a.2));
         let rows = lost
             .iter()
             .take(MOST_LOSSES)
