@@ -9,6 +9,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+fn write_script(path: &Path, text: &str) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, text).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
 /// A folder as `cargo xtask gather` makes it, with these scripts.
 fn gathered(name: &str, scripts: &[(&str, &str)]) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
@@ -22,10 +28,7 @@ fn gathered(name: &str, scripts: &[(&str, &str)]) -> PathBuf {
     ];
     for (name, text) in scripts.iter().map(|(name, text)| (*name, format!("#!/bin/sh\n{text}\n"))).chain(own)
     {
-        let path = folder.join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, text).unwrap();
-        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+        write_script(&folder.join(name), &text);
     }
     folder
 }
@@ -45,8 +48,12 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
     let sglang = "echo '# version: SGLang 0'; echo '# lengths mixed'; echo sglang-index-nondet+fill,f32,1,4096,512,normal,0.01";
     let tests =
         "case $* in *--list*) echo 'slow::a: test';; *) echo 'test slow::a ...'; exec sleep 1000;; esac";
-    let folder =
-        gathered("release", &[("gpu-tests", tests), ("peers/broken", "exit 3"), ("peers/sglang", sglang)]);
+    // As `peers/rows.hpp` reports it. Many such lines must not hide why a program has ended.
+    let hangs = "for i in $(seq 20); do echo \"# skipped row $i: wrong: segment 0\"; done; echo '# skipped: 3 further rows'";
+    let folder = gathered(
+        "release",
+        &[("gpu-tests", tests), ("peers/broken", "exit 3"), ("peers/hangs", hangs), ("peers/sglang", sglang)],
+    );
     let parts = "--only tests,indexer,options,fit --seconds warm=0,tests=3,indexer=300,options=300";
     let (has_passed, summary) =
         release(&folder, "release", &format!("--results out {parts} -- --host-clock f32,1,4096,512"));
@@ -54,8 +61,10 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
     for line in [
         "tests: OUT OF TIME",
         "unfinished: slow.log: test slow::a",
-        "indexer: FAILED",
-        "broken: exit status: 3",
+        "indexer: passed",
+        "# cut short: broken: exit status: 3",
+        "# cut short: hangs: 3 further rows",
+        "wrong: segment 0",
         "options: passed",
         "fit: passed",
     ] {
@@ -89,6 +98,74 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
     assert_eq!(["indexer", "options"].map(|name| table(name).lines().count()), [2 + 2, 2 + 11]);
     let goals = goals(&runs.map(|(_, run)| run));
     assert_eq!([0, 1, 2].map(|i| goals[i].verdict()), ["missed", "missed", "not measured"], "{goals:#?}");
+}
+
+#[test]
+fn a_call_of_ours_that_is_left_out_fails_its_part() {
+    let folder = gathered("release-refused", &[]);
+    let arguments =
+        "--results out --only options --seconds warm=0,options=300 -- --backend baseline f32,1,100000,5";
+    let (has_passed, summary) = release(&folder, "release", arguments);
+    assert!(!has_passed && summary.contains("options: FAILED"), "{summary}");
+    assert!(summary.contains("# cut short: ours: "), "{summary}");
+}
+
+#[test]
+fn processes_share_the_warming_of_the_chosen_parts() {
+    let folder = gathered("release-warm", &[("bin/python3", "")]);
+    fs::remove_file(folder.join("gpu-bench")).unwrap();
+    write_script(&folder.join("gpu-bench"), "#!/bin/sh\necho \"$*\" >>calls\n");
+    let (_, summary) = release(&folder, "release", "--results out --only options,fit -- f32,1,9,1");
+    assert!(summary.contains("warm: passed"), "{summary}");
+    let calls = fs::read_to_string(folder.join("calls")).unwrap();
+    let mut warming: Vec<_> = calls.lines().filter(|call| call.contains("--warm")).collect();
+    warming.sort_unstable();
+    let shares = |options| [1, 2, 3, 4].map(|i| format!("{options} f32,1,9,1 --warm {i}/4"));
+    assert_eq!(warming, ["--fit /dev/null", "--set variants --options each"].map(shares).concat());
+}
+
+#[test]
+fn a_share_loads_the_kernels_of_its_shapes_and_no_others() {
+    let folder = gathered("release-share", &[]);
+    let warm = |share: &str, broken_kernels: &str| {
+        let mut command = Command::new(folder.join("gpu-bench"));
+        command.current_dir(&folder).args([
+            "--peers",
+            "peers",
+            "--warm",
+            share,
+            "f32,1,4096,512",
+            "f32,1,64,4",
+        ]);
+        command.env("LD_LIBRARY_PATH", folder.join("driver")).env("EMULATED_JIT_FAILS", broken_kernels);
+        let output = command.output().unwrap();
+        (output.status.success(), String::from_utf8(output.stdout).unwrap())
+    };
+    let loaded =
+        |shape| (true, format!("# lengths full\n# dist normal\n# loaded ours-pairs-nondet {shape}\n"));
+    assert_eq!(warm("1/2", ".entry block_"), loaded("f32,1,64,4"));
+    assert_eq!(warm("2/2", ".entry warp_"), loaded("f32,1,4096,512"));
+    assert!(warm("2/2", ".entry block_").1.contains("# skipped ours-pairs-nondet,f32,1,4096,512"));
+    for share in ["0/2", "3/2", "2"] {
+        assert_eq!(warm(share, ""), (false, String::new()));
+    }
+}
+
+#[test]
+fn the_test_that_compiles_all_kernels_runs_last_and_once() {
+    let tests =
+        "case $* in *--list*) echo 'graphs::a: test'; echo 'ties::a: test';; *) echo \"$*\" >>calls;; esac";
+    for jobs in ["1", "2"] {
+        let folder =
+            gathered("release-order", &[("gpu-tests", tests), ("examples/a", "echo example >>calls")]);
+        let arguments = ["run-gpu.sh", "--no-sanitizers", "--jobs", jobs];
+        let output = Command::new("bash").current_dir(&folder).args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let calls = fs::read_to_string(folder.join("calls")).unwrap();
+        let others = calls.strip_suffix("example\n--require-gpu graphs::prepare_all_\n").expect(&calls);
+        assert_eq!(others.lines().count().to_string(), jobs);
+        assert!(others.lines().all(|call| call.contains("--skip graphs::prepare_all_")), "{calls}");
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ set -uo pipefail
 # The parts, and their seconds. A part also gets what those before it have left over, so a hang never costs a later one its time.
 name=${1#--}
 if [[ $name == release ]]; then
-    plan=(warm=30 tests=130 peers=80 indexer=50 dependent=15 lengths=25 options=20 distributions=20 slowdowns=20 fit=120 first-calls=15)
+    plan=(warm=45 tests=170 peers=100 indexer=25 dependent=20 lengths=20 options=10 distributions=15 slowdowns=25 fit=85 first-calls=15)
 else
     plan=(warm=30 sanitizers=330 candle=40 python=120)
 fi
@@ -38,6 +38,8 @@ work=work/$name
 mkdir -p "$work/logs" || exit 2
 # All processes share what the driver has compiled.
 export CUDA_CACHE_PATH=${CUDA_CACHE_PATH:-$PWD/work/cache} CUDA_CACHE_MAXSIZE=$((4 << 30)) PYTHONUNBUFFERED=1
+
+is_chosen() { [[ ${seconds[$1]-0} != 0 && (-z $only || $1 == warm || ,$only, == *,$1,*) ]]; }
 
 say() { tee -a "$work/summary.txt"; }
 
@@ -72,12 +74,36 @@ limited() {
     return "$status"
 }
 
-# Fills the driver's cache, and the file cache for torch. Separate processes compile side by side even if a driver's threads do not.
+# The parts that `bench` runs, and their options. SGLang and vLLM write no keys, so we are timed without, too. The long segments come last: a peer
+# that fails them may give up.
+both="--peers peers --outputs pairs --outputs index"
+indexer="--peers peers --set indexer --outputs index --lengths full-on-device --lengths mixed --options fill --options pages+fill"
+declare -A timed=(
+    [peers]="$both $(echo --set={peers,attention,routing,sampling,k,quick,long,streaming})"
+    [indexer]=$indexer
+    [dependent]="$indexer --dependent-launches"
+    [lengths]="$both --set ragged --lengths uniform --lengths short --lengths mixed"
+    [options]="--set variants --options each"
+    [distributions]="$both --set distributions --distribution all"
+    [slowdowns]="--set variants --distribution all"
+)
+
+# Fills the driver's cache with the kernels of the parts that will be timed, and the file cache for torch. It takes processes, since threads do not
+# seem to compile side by side. The tests are processes of their own.
 part_warm() {
+    local one options jobs=()
+    for one in "${plan[@]%=*}"; do
+        options=${timed[$one]-}
+        [[ $one != fit ]] || options="--fit /dev/null"
+        if [[ -n $options ]] && is_chosen "$one"; then jobs+=("$options ${extra[*]} --warm "{1..4}/4); fi
+    done
     # shellcheck disable=SC2016 # the inner shell expands it
     limited bash -c '
         python3 -c "import torch" &
-        printf "%s\n" f32 "f32 --dependent-launches" bf16 u8 u64 | xargs -P 5 -L 1 ./gpu-bench --prepare --dtype'
+        printf "%s\n" "$@" | xargs -r -P "$(nproc)" -L 1 ./gpu-bench
+        status=$?
+        wait
+        exit "$status"' warm "${jobs[@]}"
 }
 
 part_tests() {
@@ -95,19 +121,11 @@ bench() { # bench OPTION...: the rows go to PART.csv
     [[ -e $csv ]] || return 1
     ((status == 0)) || echo "# cut short: gpu-bench ended with status $status" >>"$csv"
     sed -i "s|^# command: .*|# command: \`./run-gpu.sh --release --only $part${extra:+ -- ${extra[*]//|/}}\`|" "$csv"
-    ! grep '^# cut short' "$csv" >>"$log"
+    # What a peer has left out is reported, and is not our failure.
+    grep '^# cut short' "$csv" >>"$log"
+    ! grep -qE '^# cut short: (ours:|gpu-bench ended)' "$csv"
 }
 
-# SGLang and vLLM write no keys, so we are timed without, too. The long segments come last: a peer that fails them may give up.
-both=(--peers peers --outputs pairs --outputs index)
-indexer=(--peers peers --set indexer --outputs index --lengths full-on-device --lengths mixed --options fill --options pages+fill)
-part_peers() { bench "${both[@]}" --set={peers,attention,routing,sampling,k,quick,long,streaming}; }
-part_indexer() { bench "${indexer[@]}"; }
-part_dependent() { bench "${indexer[@]}" --dependent-launches; }
-part_lengths() { bench "${both[@]}" --set ragged --lengths={uniform,short,mixed}; }
-part_options() { bench --set variants --options each; }
-part_distributions() { bench "${both[@]}" --set distributions --distribution all; }
-part_slowdowns() { bench --set variants --distribution all; }
 part_first-calls() { CUDA_CACHE_DISABLE=1 bench --first-calls --dtype f32 f32,1,256,4; }
 
 # The cost model must not be fitted to a part of the shapes.
@@ -129,7 +147,8 @@ part_python() { limited python-tests/run.sh; }
 # The lines of a part's log that are worth a look.
 digest() {
     grep -E '^ *[0-9]+ s  .* rows$' "$log" | sed 's/^ *//; s/  */ /g' | paste -s -d ';' | grep .
-    grep -E -e 'ratios:|^# (cut short|skipped)|wrong:|no result within|: signal|built for|^Error|panicked|run again alone' \
+    grep '^# cut short' "$log" | head -n 10 | cut -c 1-200
+    grep -E -e 'ratios:|^# skipped|wrong:|no result within|: signal|built for|^Error|panicked|run again alone' \
         -e '^test .*FAILED|^(FAILED|SKIPPED):|^passed: .*check|[0-9]+ (passed|failed).* in [0-9.]+s( |$)' "$log" |
         grep -v '^test result: ok' | uniq | head -n 10 | cut -c 1-200
 }
@@ -144,7 +163,7 @@ clocks=$!
 
 failed=0 deadline=$SECONDS
 for part in "${plan[@]%=*}"; do
-    [[ ${seconds[$part]} != 0 && (-z $only || $part == warm || ,$only, == *,$part,*) ]] || continue
+    is_chosen "$part" || continue
     deadline=$((deadline + seconds[$part]))
     if [[ ($part == candle || $part == python) && ! -e $part-tests/run.sh ]]; then
         echo "$part: SKIPPED, since this folder has no $part-tests/run.sh" | say
@@ -152,7 +171,8 @@ for part in "${plan[@]%=*}"; do
     fi
     begin=$SECONDS left=$((deadline - SECONDS > 3 ? deadline - SECONDS : 3)) log=$work/logs/$part.log
     rm -rf "$log" "$work/logs/$part"
-    "part_$part"
+    # shellcheck disable=SC2086 # these are several words
+    if [[ -v timed[$part] ]]; then bench ${timed[$part]}; else "part_$part"; fi
     status=$? verdict=passed
     ((status == 0)) || verdict=FAILED failed=1
     ((status == 0 || SECONDS - begin < left)) || verdict="OUT OF TIME"
@@ -161,7 +181,7 @@ for part in "${plan[@]%=*}"; do
         {
             digest
             # Where each of the processes stood.
-            [[ $verdict != "OUT OF TIME" || ! -d $work/logs/$part ]] || grep -rLE --exclude=tests.log '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
+            [[ $verdict != "OUT OF TIME" || ! -d $work/logs/$part ]] || grep -rLE --exclude={tests,example-*}.log '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
                 while read -r file; do echo "unfinished: ${file##*/}: $(tail -n 1 "$file" | cut -c 1-150)"; done
         } | sed 's/^/    /'
     } | say

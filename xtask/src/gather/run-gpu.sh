@@ -78,6 +78,9 @@ sanitize() { # sanitize TOOL CANARY
     result "$tool" "$?" "$((SECONDS - begin))"
 }
 
+# This test compiles all kernels in one process. It comes last, so that it finds most of them in the driver's cache, and delays no other.
+last=graphs::prepare_all_
+
 # What a module prints is kept together. Some take tens of GB of the GPU's memory: a module that fails beside others is run again alone.
 side_by_side() {
     local module modules status=0
@@ -85,22 +88,23 @@ side_by_side() {
     modules=$(./gpu-tests --require-gpu --list | sed -n 's/::.*: test$//p' | sort -u)
     [[ -n $modules ]] || { echo "gpu-tests lists no tests"; return 1; }
     xargs <<<"$modules" -P "$jobs" -I{} bash -c \
-        './gpu-tests --require-gpu {}:: >"$0/{}.log" 2>&1 || mv "$0/{}.log" "$0/{}.again"; cat "$0/{}".{log,again} 2>/dev/null; true' "$logs"
+        './gpu-tests --require-gpu --skip "$1" {}:: >"$0/{}.log" 2>&1 || mv "$0/{}.log" "$0/{}.again"; cat "$0/{}".{log,again} 2>/dev/null; true' "$logs" "$last"
     for module in "$logs"/*.again; do
         [[ -e $module ]] || continue
         module=$(basename "$module" .again)
         printf '\n%s failed, and is run again alone\n' "$module"
-        ./gpu-tests --require-gpu "$module::" 2>&1 | tee "$logs/$module.log"
+        ./gpu-tests --require-gpu --skip "$last" "$module::" 2>&1 | tee "$logs/$module.log"
         [[ ${PIPESTATUS[0]} == 0 ]] || status=1
     done
     return "$status"
 }
 
 if [[ -n $tests ]]; then
-    if [[ $jobs == 1 || -n $filter ]]; then step tests ./gpu-tests --require-gpu $filter; else step tests side_by_side; fi
+    if [[ $jobs == 1 || -n $filter ]]; then step tests ./gpu-tests --require-gpu --skip "$last" $filter; else step tests side_by_side; fi
     for example in examples/*; do
-        [[ ! -f $example || ! -x $example ]] || step "$(basename "$example")" "./$example"
+        [[ ! -f $example || ! -x $example ]] || step "example-${example##*/}" "./$example"
     done
+    [[ -n $filter ]] || step prepare-all ./gpu-tests --require-gpu "$last"
 fi
 
 sanitizer=$(command -v compute-sanitizer || ls /usr/local/cuda*/bin/compute-sanitizer 2>/dev/null | head -n 1)
@@ -124,6 +128,7 @@ printf '\n=== summary, %s s\n' "$SECONDS"
 if [[ -n $tests ]]; then
     grep -h '^# ' "$logs/tests.log" | sort -u
     grep -h '^test result' "$logs/tests.log"
+    [[ -n $filter ]] || grep '^test result' "$logs/prepare-all.log"
 fi
 ((${#passed[@]} == 0)) || printf 'passed:  %s\n' "${passed[@]}"
 ((${#skipped[@]} == 0)) || printf 'SKIPPED: %s\n' "${skipped[@]}"

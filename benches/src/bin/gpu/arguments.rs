@@ -75,9 +75,13 @@ pub(crate) struct Arguments {
     /// The device.
     #[arg(long, default_value_t = 0)]
     pub(crate) device: usize,
-    /// Only load all kernels for the keys of `--dtype`, side by side, which fills the driver's cache.
+    /// Only load all kernels for the keys of `--dtype`, which fills the driver's cache.
     #[arg(long, requires = "dtype")]
     pub(crate) prepare: bool,
+    /// Only load the kernels that the other arguments need, for the I-th of N shares of the shapes. N such processes fill the driver's cache
+    /// side by side.
+    #[arg(long, value_name = "I/N", value_parser = share, conflicts_with_all = ["job", "prepare", "first_calls"])]
+    pub(crate) warm: Option<(usize, usize)>,
     /// Time one launch by the host's clock. For the emulated driver, whose events have no times.
     #[arg(long, hide = true)]
     host_clock: bool,
@@ -119,6 +123,12 @@ fn option_sets(text: &str) -> Result<Box<[Options]>, String> {
     if text == "each" { Ok(Options::each().collect()) } else { Ok([text.parse()?].into()) }
 }
 
+fn share(text: &str) -> Result<(usize, usize), &'static str> {
+    let numbers = text.split_once('/').and_then(|(i, n)| i.parse::<u16>().ok().zip(n.parse::<u16>().ok()));
+    let share = numbers.filter(|&(i, n)| (1..=n).contains(&i));
+    share.map(|(i, n)| (i.into(), n.into())).ok_or("a share is I/N, with I from 1 to N, such as 2/4")
+}
+
 impl Arguments {
     pub(crate) fn options(&self) -> Vec<Options> {
         self.options.concat()
@@ -150,6 +160,7 @@ impl Arguments {
                     dependent_launches: self.dependent_launches,
                     is_clocked: self.stage_clock,
                     checks_only: self.check,
+                    loads_only: self.warm.is_some(),
                     by_host_clock: self.host_clock,
                 }));
             }
@@ -174,6 +185,11 @@ impl Arguments {
         }
         for shape in &mut shapes {
             shape.dtype = self.dtype.unwrap_or(shape.dtype);
+        }
+        if let Some((i, n)) = self.warm {
+            // Like shapes have the same kernels, which only one process should compile.
+            shapes.sort_by_key(|shape| (shape.dtype.name(), shape.length, shape.segments));
+            shapes = shapes[(i - 1) * shapes.len() / n..i * shapes.len() / n].to_vec();
         }
         shapes
     }

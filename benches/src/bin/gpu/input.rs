@@ -92,7 +92,7 @@ macro_rules! with_request {
 }
 
 impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
-    /// Draws the keys, and copies them to the GPU.
+    /// Makes the buffers. A setting that only loads kernels gets no keys.
     pub(crate) fn new(
         gpu: &Gpu,
         distribution: Distribution,
@@ -100,24 +100,13 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         (setting, options): (Setting, &[Options]),
     ) -> Result<Self, DriverError> {
         let stream = gpu.stream();
-        let mut host = vec![K::zeroed(); shape.segments * shape.length];
-        let segments = host.par_chunks_mut(shape.length.max(1)).enumerate();
-        segments.for_each(|(i, keys)| keys.copy_from_slice(&distribution.segment(i as u64, shape.length)));
-        let laid_out = apart(&host, setting.element_stride);
-        let keys_read: usize = lengths_of(0, shape, setting).iter().map(|&length| length as usize).sum();
-        let read = keys_read * setting.element_stride * size_of::<K>();
-        // A check does not depend on what the cache holds.
-        let rotations = if setting.checks_only || setting.by_host_clock {
-            2
+        let (host, copies) = if setting.loads_only {
+            (Vec::new(), vec![stream.alloc_zeros(shape.segments * shape.length * setting.element_stride)?])
         } else {
-            rotations(read, size_of_val(&laid_out[..]))
+            Self::drawn(gpu, distribution, shape, setting)?
         };
-        let with_lengths = if setting.lengths == Lengths::Full { 0 } else { rotations };
+        let with_lengths = if setting.lengths == Lengths::Full { 0 } else { copies.len() };
         let lengths = (0..with_lengths).map(|i| stream.clone_htod(&lengths_of(i, shape, setting)));
-        let mut copies = vec![stream.clone_htod(&laid_out[..])?];
-        while copies.len() < rotations {
-            copies.push(stream.clone_dtod(&copies[0])?);
-        }
         Ok(Self {
             shape,
             distribution,
@@ -132,6 +121,33 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         })
     }
 
+    /// Draws the keys, and copies them to the GPU.
+    fn drawn(
+        gpu: &Gpu,
+        distribution: Distribution,
+        shape: Shape,
+        setting: Setting,
+    ) -> Result<(Vec<K>, Vec<CudaSlice<K>>), DriverError> {
+        let stream = gpu.stream();
+        let mut host = vec![K::zeroed(); shape.segments * shape.length];
+        let segments = host.par_chunks_mut(shape.length.max(1)).enumerate();
+        segments.for_each(|(i, keys)| keys.copy_from_slice(&distribution.segment(i as u64, shape.length)));
+        let laid_out = apart(&host, setting.element_stride);
+        let keys_read: usize = lengths_of(0, shape, setting).iter().map(|&length| length as usize).sum();
+        let read = keys_read * setting.element_stride * size_of::<K>();
+        // A check does not depend on what the cache holds.
+        let rotations = if setting.checks_only || setting.by_host_clock {
+            2
+        } else {
+            rotations(read, size_of_val(&laid_out[..]))
+        };
+        let mut copies = vec![stream.clone_htod(&laid_out[..])?];
+        while copies.len() < rotations {
+            copies.push(stream.clone_dtod(&copies[0])?);
+        }
+        Ok((host, copies))
+    }
+
     /// The number of calls in a [graph](Self::checked_graph).
     pub(crate) fn calls(&self) -> usize {
         self.copies.len()
@@ -144,6 +160,12 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         let bytes = with_request!(self, setting, 0, |request| request.workspace_bytes(env)?);
         self.workspace = (bytes > 0).then(|| gpu.stream().alloc_zeros::<u8>(bytes)).transpose()?;
         Ok(with_request!(self, setting, 0, |request| request.plan(env)?))
+    }
+
+    /// Loads the kernels of the call that was [planned](Self::plan) last.
+    pub(crate) fn prepare(&mut self, gpu: &Gpu, setting: Setting) -> Result<(), cluster_topk::Error> {
+        let env = &setting.env(gpu)?;
+        with_request!(self, setting, 0, |request| request.prepare(env))
     }
 
     /// Runs the call that was [planned](Self::plan) last, checks its result, and captures a call for each copy.

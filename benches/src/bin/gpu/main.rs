@@ -65,7 +65,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Err("the options `offsets` and `pages` need indices among the outputs".into());
     }
     let writes_a_file = arguments.peers.is_some() || arguments.csv.is_some();
-    if writes_a_file && !arguments.alone { compare::run(&arguments) } else { measure_all(&arguments) }
+    if writes_a_file && !arguments.alone && arguments.warm.is_none() {
+        compare::run(&arguments)
+    } else {
+        measure_all(&arguments)
+    }
 }
 
 fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {

@@ -62,7 +62,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 /// Checks and times the call that was [planned](Input::plan) last, and prints its plan and its row. Returns the microseconds, unless the setting only
-/// checks.
+/// checks or loads.
 pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
@@ -70,6 +70,11 @@ pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     clock: Option<&mut StageClock>,
 ) -> Result<Option<f64>, Box<dyn Error>> {
     let (stream, shape) = (gpu.stream(), input.shape);
+    if setting.loads_only {
+        input.prepare(gpu, setting)?;
+        println!("# loaded {setting} {shape}");
+        return Ok(None);
+    }
     plan.to_string().lines().for_each(|line| println!("# {line}"));
     // SAFETY: the graph is dropped before this function returns.
     let graph = unsafe { input.checked_graph(gpu, setting) }?;

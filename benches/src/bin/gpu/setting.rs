@@ -71,6 +71,8 @@ pub(crate) struct Setting {
     pub(crate) is_clocked: bool,
     /// Whether the results are checked and not timed.
     pub(crate) checks_only: bool,
+    /// Whether the kernels are loaded and not launched.
+    pub(crate) loads_only: bool,
     pub(crate) by_host_clock: bool,
 }
 
