@@ -1,6 +1,6 @@
 //! `api`: what a program could use in a release is still there.
 //!
-//! The crate public-api lists every item with its signature. `ci/released-api.txt` holds these lists of the release, and each line must still be listed.
+//! The crate public-api lists every item with its signature. `ci/released-api.txt` holds these lists of all releases, and each line must still be listed.
 
 use crate::{process, workspace};
 use anyhow::{Context, Result, bail};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(clap::Args)]
 pub(crate) struct Api {
-    /// Do not check, but write the list of the release that is checked out in this folder.
+    /// Do not check, but add to the list the items of the release that is checked out in this folder.
     #[arg(long, value_name = "CHECKOUT")]
     record: Option<PathBuf>,
 }
@@ -33,11 +33,12 @@ const CRATES: [Crate; 4] = [
 
 pub(crate) fn run(arguments: &Api) -> Result<()> {
     let file = workspace::root().join("ci/released-api.txt");
-    if let Some(checkout) = &arguments.record {
-        let lines: String = covered(checkout)?.into_iter().map(|line| line + "\n").collect();
-        return Ok(fs::write(file, lines)?);
-    }
     let released = fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
+    if let Some(checkout) = &arguments.record {
+        let mut lines = covered(checkout)?;
+        lines.extend(released.lines().map(String::from));
+        return Ok(fs::write(file, lines.into_iter().map(|line| line + "\n").collect::<String>())?);
+    }
     compare(&released, &covered(workspace::root())?)?;
     println!("all {} released items are there", released.lines().count());
     Ok(())
