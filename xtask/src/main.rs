@@ -3,6 +3,7 @@
 
 mod api;
 mod device;
+mod fuzz;
 mod gather;
 mod mutants;
 mod package;
@@ -34,6 +35,8 @@ enum Command {
     /// The device code: build it to PTX, check it with ptxas.
     #[command(subcommand)]
     Device(device::Command),
+    /// Check random calls against the oracle, on the emulated driver. A failure is shrunk, and names its seed.
+    Fuzz(fuzz::Fuzz),
     /// Build the GPU tests, the GPU benchmark and an example, and gather them in a folder that runs on a machine without Rust.
     Gather(gather::Gather),
     /// Run mutation tests on validation and planning. Takes an hour.
@@ -59,6 +62,7 @@ fn main() -> Result<()> {
     match Cli::parse().command {
         Command::Api(arguments) => api::run(&arguments),
         Command::Device(command) => device::run(command),
+        Command::Fuzz(arguments) => fuzz::run(&arguments),
         Command::Gather(arguments) => gather::run(&arguments),
         Command::Mutants(arguments) => mutants::run(&arguments),
         Command::Package(arguments) => package::run(&arguments),

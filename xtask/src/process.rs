@@ -25,14 +25,14 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs `command` and gives what it wrote. A failure quotes its standard error.
+/// Runs `command` and gives what it wrote. A failure quotes it.
 pub(crate) fn output(command: &mut Command) -> Result<Output> {
     let output = command
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot start `{}`", shown(command)))?;
     if !output.status.success() {
-        let errors = String::from_utf8_lossy(&output.stderr);
+        let errors = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
         bail!("`{}` failed: {}\n{}", shown(command), output.status, errors.trim_end());
     }
     Ok(output)

@@ -87,8 +87,7 @@ unsafe fn write<K: Key, const THREADS: u32, const IS_WARP: bool>(
             items.write_kth(worst);
         }
     }
-    // A list of all keys is in order.
-    if params.flags.contains(Flags::BY_INDEX) && items.count < window.len() {
+    if params.flags.contains(Flags::BY_INDEX) {
         let free = front + Team::<THREADS, IS_WARP>::SCRATCH;
         // SAFETY: as above.
         items.sort_by_index(unsafe { Shared::carve(free, (list - free) / 4) });

@@ -84,7 +84,7 @@ macro_rules! eligible_request {
         }
         match case.form {
             $crate::eligible::Form::Rows => {
-                let size = if lengths.iter().all(|&length| length == lengths[0]) {
+                let size = if !case.states_bound && lengths.iter().all(|&length| length == lengths[0]) {
                     lengths[0].lower()
                 } else {
                     DeferredSequence::new(&sizes).bounds(0..=case.row).lower()
@@ -96,8 +96,13 @@ macro_rules! eligible_request {
                 let shape = [case.begins.len() / case.inner, case.ends[0] as usize, case.inner];
                 request!(Segments::axis($keys, shape))
             }
-            $crate::eligible::Form::Ragged => request!(Segments::ragged($keys, $begins)),
-            $crate::eligible::Form::Windows => request!(Segments::windows($keys, $begins, $ends)),
+            form => {
+                let segments = match form {
+                    $crate::eligible::Form::Ragged => Segments::ragged($keys, $begins),
+                    _ => Segments::windows($keys, $begins, $ends),
+                };
+                request!(if case.states_bound { segments.max_length(case.row) } else { segments })
+            }
         }
         case.check_beside(&$keys.read($indices_out), &$keys.read(&raw), &$keys.read(&counts));
     }};

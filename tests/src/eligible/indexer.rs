@@ -48,7 +48,7 @@ impl<K: TestKey> Case<K> {
         if rng.random_bool(0.05) {
             self.k = 0;
             self.ks.fill(0);
-            self.pitch = pick(rng, &[0, 1, 3]);
+            [self.pitch, self.keys_pitch] = [(); 2].map(|()| pick(rng, &[0, 1, 3]));
         }
         if rng.random_bool(0.3) {
             (self.fills_to_pitch, self.fill) = (true, Some((K::from_bits64(77), 7777)));

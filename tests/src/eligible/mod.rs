@@ -3,6 +3,7 @@
 mod buffers;
 mod calls;
 mod indexer;
+mod limits;
 
 use crate::generators::{Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
@@ -14,6 +15,7 @@ use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak}
 use core::cmp::Ordering;
 use core::ops::RangeInclusive;
 pub use indexer::Pages;
+pub use limits::{Part, Shape};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -34,6 +36,7 @@ pub enum Form {
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the names are those of the request")]
 pub struct Case<K> {
+    pub seed: u64,
     pub keys: Vec<K>,
     pub form: Form,
     pub begins: Vec<u32>,
@@ -64,6 +67,9 @@ pub struct Case<K> {
     pub tells_ties: bool,
     /// The keys of a pitch, if the segments are rows.
     pub row: usize,
+    /// Whether the call states `row` as the greatest length even if the host could do without: lengths of rows are then deferred, and other
+    /// segments have a `max_length`.
+    pub states_bound: bool,
     pub starts: Option<Vec<i64>>,
     /// The row map of the mask.
     pub mask_rows: Option<Vec<i32>>,
@@ -108,8 +114,15 @@ impl<K: TestKey> Case<K> {
         let inner = if form == Form::Axis { rng.random_range(1..width + 1) } else { 1 };
         let segments = inner * rng.random_range(1..if form == Form::Axis { 3 } else { width + 2 });
         let row = lengths.start() + log_uniform(rng, lengths.end() - lengths.start());
+        let k = log_uniform(rng, row + 2).max(1);
+        Self::generate(seed, rng, (form, inner), Shape { segments, row, k })
+    }
+
+    fn generate(seed: u64, rng: &mut StdRng, (form, inner): (Form, usize), shape: Shape) -> Self {
+        let Shape { segments, row, k } = shape;
         let same = matches!(form, Form::Rows | Form::Axis);
-        let length = |rng: &mut StdRng| if same { row } else { rng.random_range(0..=row) };
+        let length =
+            |rng: &mut StdRng| if same || rng.random_bool(0.3) { row } else { rng.random_range(0..=row) };
         let (mut begins, mut ends, mut end) = (Vec::new(), Vec::new(), 0);
         for _ in 0..segments {
             let begin = if form == Form::Windows { rng.random_range(0..=row) } else { end };
@@ -144,13 +157,14 @@ impl<K: TestKey> Case<K> {
         };
         let ends_of_rows = [0, 0, 1, 3, 40];
         let case = Self {
+            seed,
             keys: keys(rng, distribution, count * stride),
             form,
             begins,
             ends,
             inner,
             stride,
-            k: log_uniform(rng, row + 2).max(1),
+            k,
             ks: Vec::new(),
             pitch: 0,
             keys_pitch: 0,
@@ -167,6 +181,7 @@ impl<K: TestKey> Case<K> {
             tells_kth: rng.random_bool(0.4),
             tells_ties: true,
             row,
+            states_bound: false,
             starts: None,
             mask_rows: None,
             pages: None,
@@ -186,24 +201,6 @@ impl<K: TestKey> Case<K> {
             case.add_indexer_options(rng);
         }
         case
-    }
-
-    /// The same segments in a plain call.
-    #[must_use]
-    pub fn without_options(mut self) -> Self {
-        (self.mask, self.mask_rows, self.pages, self.offset) = (None, None, None, None);
-        (self.first, self.last, self.nans) = (0, 0, NanOrder::BySignAndPayload);
-        [
-            self.tells_kth,
-            self.tells_raw_indices,
-            self.tells_item_counts,
-            self.skips_negative_infinity,
-            self.fills_to_pitch,
-        ] = [false; 5];
-        if self.contract.is_by_index() {
-            self.contract.ordering = OutputOrdering::Unsorted;
-        }
-        self
     }
 
     /// The begins, and behind them the last end: the offsets where segments are ragged.
@@ -274,7 +271,7 @@ impl<K: TestKey> Case<K> {
         let row = self.mask_rows.as_ref().map_or(Ok(segment), |rows| usize::try_from(rows[segment]));
         let (Some(words), Ok(row)) = (&self.mask, row) else { return true };
         let pitch = if self.each { self.mask_pitch } else { 0 };
-        words[row * pitch + index / 32] >> (index % 32) & 1 == 1
+        index / 32 < self.mask_pitch && words[row * pitch + index / 32] >> (index % 32) & 1 == 1
     }
 
     /// The number of items of a segment.

@@ -5,6 +5,7 @@ use super::harness::Tests;
 use cluster_topk::env::BestAvailable;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable, cudarc};
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::eligible::{Case, UNTOUCHED, outputs_agree};
 use cluster_topk_tests::eligible_request;
 use cluster_topk_tests::key::TestKey;
@@ -13,18 +14,18 @@ use core::ops::RangeInclusive;
 use cudarc::driver::{CudaContext, DeviceRepr, ValidAsZeroBits};
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("eligible::cases", |device| all(device, 300, 0..=40_000));
     tests.add("few::outputs_under_a_mask", |device| {
         outputs_agree(&Env::new(BestAvailable::with(Ok(device.runner.gpu().clone()))));
     });
     tests.add("few::as_many_buffers_as_there_can_be", |_| as_many_buffers_as_there_can_be());
     tests.add("few::a_long_masked_segment", a_long_masked_segment);
     tests.add("few::the_largest_k", the_largest_k);
+    tests.add("few::all_keys_by_index", all_keys_by_index);
+    tests.add("few::keys_are_filled_without_indices", keys_are_filled_without_indices);
     tests.add("few::a_pitch_for_keys", |device| {
         a_pitch_for_keys(device, 1);
         a_pitch_for_keys(device, 3);
     });
-    tests.add("quick::eligible", |device| all(device, 40, 0..=20_000));
     // As many as the emulated driver runs in seconds.
     tests.add("few::eligible", |device| {
         all(device, 12, 0..=300);
@@ -88,6 +89,34 @@ pub(crate) fn run_case<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, cas
     stream.synchronize().expect("the GPU failed");
     case.check(&keys, &indices, (&kth, &better, &ties));
     kernel
+}
+
+/// No kernel may take a list of all keys for a sorted one. A mask of one word leaves 32 keys of any row.
+fn all_keys_by_index(device: &'static Device) {
+    let stream = device.stream();
+    let mask = stream.clone_htod(&[u32::MAX]).expect("the GPU has room");
+    for (&family, len) in Family::ALL.iter().flat_map(|family| [(family, 2u32), (family, 16_385)]) {
+        let gpu = device.runner.gpu().clone().with_forced_family(family);
+        let env = Env::gpu(gpu).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
+        let (keys, length) =
+            (stream.clone_htod(&Vec::from_iter(0..len)).unwrap(), stream.clone_htod(&[len]).unwrap());
+        let mut out = stream.alloc_zeros::<u32>(len.min(32) as usize).expect("the GPU has room");
+        let mut workspace = stream.alloc_zeros::<u8>(4 << 20).expect("the GPU has room");
+        let rows = Segments::rows(&keys, 1, DeferredSequence::new(&length).bounds(0..=len));
+        let request = max_indices(rows, len.min(32), &mut out).mask(Mask::shared(&mask));
+        request.workspace(&mut workspace).run(&env).expect("it is in order");
+        assert_eq!(stream.clone_dtoh(&out).unwrap(), Vec::from_iter(0..len.min(32)), "{family:?}");
+    }
+}
+
+/// The row of indices has no element, and that of keys has two.
+fn keys_are_filled_without_indices(device: &'static Device) {
+    let [keys, mut best, mut indices] = [(); 3].map(|()| device.stream().clone_htod(&[5u32; 3]).unwrap());
+    let request = max_keys_and_indices(Segments::single(&keys), 0, &mut best, &mut indices);
+    let request = request.output_pitch(0).keys_pitch(2).fill_with(7, 9).fill_to_pitch();
+    let mut workspace = device.stream().alloc_zeros::<u8>(1 << 10).expect("the GPU has room");
+    request.workspace(&mut workspace).run(&Env::gpu(device.runner.gpu().clone())).expect("it is in order");
+    assert_eq!([best, indices].map(|out| device.stream().clone_dtoh(&out).unwrap()), [[7, 7, 5], [5; 3]]);
 }
 
 /// The work depends on the number of items and not on `k`. On the emulated driver, a loop up to this `k` would take hours.

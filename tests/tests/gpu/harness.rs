@@ -3,6 +3,9 @@
 use super::device::Device;
 use super::emulated;
 use libtest_mimic::{Completion, Failed, Trial};
+use std::cell::RefCell;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
 
 /// What a test may answer.
 pub(crate) type Outcome = Result<(), Skip>;
@@ -46,7 +49,7 @@ impl Tests {
             _ if !runs => Ok(Completion::ignored_with("it needs a GPU")),
             Err(reason) if require_gpu => Err(Failed::from(reason)),
             Err(reason) => Ok(Completion::ignored_with(reason)),
-            Ok(device) => match test(device) {
+            Ok(device) => match quietly(|| test(device))? {
                 Ok(()) => Ok(Completion::Completed),
                 Err(Skip(reason)) => Ok(Completion::ignored_with(reason)),
             },
@@ -58,14 +61,14 @@ impl Tests {
         &mut self,
         name: &str,
         settings: &[(&'static str, &'static str)],
-        test: fn(),
+        test: impl Fn() + Send + 'static,
     ) {
         /// Marks that process.
         const MARK: &str = "CLUSTER_TOPK_SETTINGS_ARE_MADE";
         let (own, settings) = (name.to_owned(), settings.to_vec());
         self.trials.push(Trial::ignorable_test(name, move || {
             if std::env::var_os(MARK).is_some() {
-                test();
+                quietly(test)?;
             } else if emulated_driver::library().is_none() {
                 return Ok(Completion::ignored_with("it needs the emulated driver"));
             } else {
@@ -82,4 +85,51 @@ impl Tests {
     pub(crate) fn into_trials(self) -> Vec<Trial> {
         self.trials
     }
+}
+
+/// Runs `test`. If it panics, that prints nothing, and the error is its place and its [abridged] message.
+pub(crate) fn quietly<R>(test: impl FnOnce() -> R) -> Result<R, String> {
+    thread_local! {
+        /// The last panic, while this function runs on the thread.
+        static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+    }
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let usual = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            PANIC.with_borrow_mut(|last| match last {
+                Some(last) => *last = abridged(&info.to_string()),
+                None => usual(info),
+            });
+        }));
+    });
+    let outer = PANIC.replace(Some(String::new()));
+    let result = panic::catch_unwind(AssertUnwindSafe(test));
+    let message = PANIC.replace(outer).unwrap_or_default();
+    result.map_err(|_| message)
+}
+
+/// `text` with only the first elements of each list in brackets. Cases hold megabytes of keys.
+fn abridged(text: &str) -> String {
+    const SHOWN: usize = 16;
+    if text.contains('…') {
+        return text.into();
+    }
+    // The elements so far of each list that is open.
+    let (mut short, mut open) = (String::new(), Vec::<usize>::new());
+    for character in text.chars() {
+        match (character, open.last_mut()) {
+            (',', Some(elements)) => *elements += 1,
+            (']', _) => {
+                let elements = open.pop().unwrap_or(0);
+                if elements > SHOWN && open.iter().all(|&outer| outer <= SHOWN) {
+                    short += &format!(", … {elements} in all");
+                }
+            }
+            _ => {}
+        }
+        short.extend(open.iter().all(|&elements| elements <= SHOWN).then_some(character));
+        open.extend((character == '[').then_some(1));
+    }
+    short
 }

@@ -21,6 +21,7 @@ mod emulated;
 mod errors;
 mod every_kernel;
 mod faults;
+mod fuzz;
 mod graphs;
 mod harness;
 mod host_memory;
@@ -77,6 +78,7 @@ fn main() -> ExitCode {
     order::add(&mut tests);
     eligible::add(&mut tests);
     options::add(&mut tests);
+    fuzz::add(&mut tests);
     work::add(&mut tests);
     sets::add(&mut tests);
     large_k::add(&mut tests);

@@ -79,7 +79,13 @@ fn by_row(device: &'static Device, cases: u64) {
     let mut run = |nth: usize, case: Case<f32>| {
         kernels.insert(run_case(
             device.runner.gpu(),
-            &if nth.is_multiple_of(2) { case } else { case.without_options() },
+            &if nth.is_multiple_of(2) {
+                case
+            } else {
+                let mut case = case;
+                cluster_topk_tests::eligible::Part::ALL.into_iter().for_each(|part| case.remove(part));
+                case
+            },
         ));
     };
     for (number, (lengths, width)) in (0..).zip([(1100..=4000, 8), (8200..=16_000, 4), (17_000..=40_000, 3)])

@@ -21,6 +21,8 @@ pub struct Communicator {
     /// How often `ncclCommGetAsyncError` has yet to answer that the last call is in progress.
     pending: u32,
     is_captured: bool,
+    /// The context that was current when it was made.
+    context: usize,
 }
 
 #[derive(Debug)]
@@ -49,6 +51,11 @@ impl Communicator {
 
     /// Frees a communicator once no graph holds a call of it.
     fn free(self) -> c_int {
+        if Driver::current_context() != Ok(self.context) {
+            // NCCL ends by making the thread's earlier device current again, which is device 0 if it had none.
+            eprintln!("emulated driver: NCCL would make a context on another device");
+            std::process::abort();
+        }
         while self.is_captured && !Driver::lock().graphs.is_empty() {
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -81,7 +88,8 @@ pub unsafe extern "C" fn ncclCommInitRankConfig(
     if blocks && peers_are("absent") {
         hang("it waits for a rank that never connects");
     }
-    let mut new = Box::new(Communicator { blocks, pending: 0, is_captured: false });
+    let Ok(context) = Driver::current_context() else { return INVALID_USAGE };
+    let mut new = Box::new(Communicator { blocks, pending: 0, is_captured: false, context });
     let answer = new.accept();
     // SAFETY: NCCL's own rule.
     unsafe { give(to, new) };

@@ -28,7 +28,7 @@ pub struct DeviceShape {
     pub(crate) axis: Axis,
     /// Words of the mask for each segment, or for all that share them; 0 without one.
     pub(in crate::gpu) mask_words: u64,
-    /// Elements that each output must hold; 0 where nothing is selected.
+    /// Elements that the longest output must hold; 0 where nothing is written.
     pub output_elements: u128,
     /// Elements between the first keys of neighbouring rows; 0 for segments of other forms.
     pub(in crate::gpu) row_pitch: u64,
@@ -134,7 +134,7 @@ impl DeviceShape {
             keys_pitch: keys_out.pitch,
             axis,
             mask_words,
-            output_elements: elements,
+            output_elements: elements.max(keys_out.elements),
             row_pitch,
             readable_elements: keys.min(values) as u64,
         })

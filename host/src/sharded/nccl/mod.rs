@@ -111,6 +111,8 @@ impl Nccl {
 
     /// As [`new`](Self::new), but each wait for other ranks, here and later, takes at most `limit`. Needs NCCL 2.14.
     ///
+    /// The limit costs a thread of NCCL for each collective. `NCCL_COMM_BLOCKING=1` in the environment lifts the limit for connecting.
+    ///
     /// # Errors
     ///
     /// Those of [`new`](Self::new), and [`ShardError::TimedOut`].
@@ -210,8 +212,13 @@ impl Nccl {
         let Ok(handle) = self.handle().map(AtomicPtr::new) else { return };
         self.communicator.store(core::ptr::null_mut(), Relaxed);
         let (done, has_ended) = mpsc::channel();
-        // SAFETY: nobody else has the communicator any more.
-        let _detached = thread::Builder::new().spawn(move || done.send(unsafe { end(handle.into_inner()) }));
+        let gpu = self.gpu.clone();
+        let _detached = thread::Builder::new().spawn(move || {
+            // NCCL ends by restoring the thread's device. Without one it would make a context on device 0.
+            let _ = gpu.make_current();
+            // SAFETY: nobody else has the communicator any more.
+            done.send(unsafe { end(handle.into_inner()) })
+        });
         if !self.is_captured.load(Relaxed) {
             // Errors have nowhere to go.
             let _ = has_ended.recv_timeout(self.time_limit.unwrap_or(PATIENCE));

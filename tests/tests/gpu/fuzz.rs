@@ -1,0 +1,181 @@
+//! The fuzzer: random calls of every kind against their oracles, as several GPUs would plan them. A failure is shrunk, and names its seed.
+//!
+//! `cargo xtask fuzz` runs any seeds, through `CLUSTER_TOPK_SEEDS=FIRST..END`.
+
+use super::device::Device;
+use super::eligible::run_case;
+use super::harness::{Tests, quietly};
+use super::jobs;
+use cluster_topk::Gpu;
+use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
+use cluster_topk_abi::plan::Family;
+use cluster_topk_tests::eligible::{Case, Part, Shape};
+use cluster_topk_tests::generators::{case, log_uniform, pick, rng, with_mapped_indices};
+use cluster_topk_tests::harness::run;
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::runner::gpu::GpuRunner;
+use half::{bf16, f16};
+use rand::RngExt;
+use rand::rngs::StdRng;
+use std::ops::Range;
+
+pub(crate) fn add(tests: &mut Tests) {
+    tests.add("fuzz::cases", |device| fuzz(device, 0..3000));
+    tests.add("few::a_failure_is_short", |_| {
+        let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
+        let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
+        assert!(failure.ends_with(&format!("seed 7: [{list}, {list}], k 3")), "{failure}");
+    });
+    tests.add("quick::fuzz", |device| fuzz(device, 0..150));
+    // Blocks of sm_86 have less than half the shared memory.
+    for (capability, seeds) in [("90", 0..240), ("86", 1000..1060)] {
+        let settings = [("EMULATED_CAPABILITY", capability), ("EMULATED_MULTIPROCESSORS", "132")];
+        let test = move || fuzz(Device::get().unwrap(), seeds.clone());
+        tests.add_on_emulated(&format!("fuzz::on_emulated_sm_{capability}"), &settings, test);
+    }
+}
+
+fn fuzz(device: &Device, usual: Range<u64>) {
+    let given = std::env::var("CLUSTER_TOPK_SEEDS").ok().map(|seeds| {
+        let (first, end) = seeds.split_once("..").expect("FIRST..END");
+        first.parse().expect("a seed")..end.parse().expect("a seed")
+    });
+    for seed in given.unwrap_or(usual) {
+        let mut recipe = Recipe::of(seed);
+        let Err(mut failure) = quietly(|| recipe.run(device)) else { continue };
+        // After a fault of a kernel every call fails.
+        while device.stream().synchronize().is_ok() {
+            let fails = |simpler: Recipe| Some((quietly(|| simpler.run(device)).err()?, simpler));
+            let Some(simpler) = recipe.simpler().find_map(fails) else { break };
+            (failure, recipe) = simpler;
+        }
+        panic!("seed {seed} fails; shrunk to {recipe:?}\n{failure}");
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Job {
+    /// Keys and indices, with options.
+    Options,
+    /// Any outputs and any form of the arguments.
+    Arguments,
+    Draw,
+    Route,
+    Merge,
+}
+
+/// All that decides a case.
+#[derive(Clone, Debug)]
+struct Recipe {
+    seed: u64,
+    job: Job,
+    key: &'static str,
+    shape: Shape,
+    without: Vec<Part>,
+    multiprocessors: u32,
+    has_clusters: bool,
+    forced: Option<Family>,
+}
+
+/// A power of two of at most `most`, or its neighbour: kernels and methods change there. Now and then any number.
+fn threshold(rng: &mut StdRng, most: usize) -> usize {
+    let power = 1 << rng.random_range(0..=most.ilog2());
+    let any = log_uniform(rng, most);
+    pick(rng, &[power - 1, power, power + 1, any])
+}
+
+impl Recipe {
+    fn of(seed: u64) -> Self {
+        let rng = &mut rng(seed << 1 | 1 << 63);
+        let multiprocessors = pick(rng, &[1, 2, 8, 20, 132, 132]);
+        // Large cases are rare, since the emulated driver takes seconds for them.
+        let budget = match rng.random_range(0..100) {
+            0 => 1 << 18,
+            1..10 => 1 << 16,
+            _ => 1 << 14,
+        };
+        let row = if rng.random_bool(0.3) {
+            budget / pick(rng, &[1, 2]) + rng.random_range(0..2)
+        } else {
+            threshold(rng, budget)
+        };
+        let of_device = multiprocessors as usize * pick(rng, &[1, 2, 4, 8, 32]) + rng.random_range(0..2);
+        let segments = pick(rng, &[1, 1, 2, 3, 5, 9, of_device]).min(2 * budget / row.max(64)).max(1);
+        let (small, any) = (threshold(rng, row.clamp(1, 4096)), threshold(rng, 8192));
+        let k = pick(rng, &[small, small, small, small, any, row.saturating_sub(1), row, row + 1]);
+        // A plain call, a single option, or most of them.
+        let (share, unserved) = (pick(rng, &[1.0, 0.9, 0.5, 0.0, 0.0]), rng.random_bool(0.8));
+        let is_left_out = |&(nth, _): &(usize, Part)| rng.random_bool(share) || unserved && nth < 2;
+        let without = Part::ALL.into_iter().enumerate().filter(is_left_out).map(|(_, part)| part).collect();
+        Self {
+            seed,
+            job: match rng.random_range(0..25) {
+                0 => Job::Draw,
+                1 => Job::Route,
+                2 => Job::Merge,
+                3..7 => Job::Arguments,
+                _ => Job::Options,
+            },
+            key: pick(rng, &["f32", "f32", "f32", "u32", "i32", "bf16", "f16", "u16", "i8", "f64"]),
+            shape: Shape { segments, row, k },
+            without,
+            multiprocessors,
+            has_clusters: rng.random_bool(0.8),
+            forced: rng.random_bool(0.3).then(|| pick(rng, Family::ALL)),
+        }
+    }
+
+    /// Those with one thing less, the largest steps first.
+    fn simpler(&self) -> impl Iterator<Item = Self> + use<> {
+        let Shape { segments, row, k } = self.shape;
+        let less = |number: usize| {
+            (1..usize::BITS)
+                .map(move |shift| number >> shift)
+                .take_while(|&step| step > 0)
+                .take(5)
+                .map(move |step| number - step)
+        };
+        let shapes = less(segments).map(|segments| Shape { segments, row, k });
+        let shapes = shapes.chain(less(row).map(|row| Shape { segments, row, k: k.min(row + 1) }));
+        let shapes = shapes.chain(less(k).map(|k| Shape { segments, row, k }));
+        let parts = Part::ALL.into_iter().filter(|part| !self.without.contains(part));
+        let all = shapes
+            .map(|shape| Self { shape, ..self.clone() })
+            .chain(parts.map(|part| Self { without: [&self.without[..], &[part]].concat(), ..self.clone() }))
+            .chain(self.forced.map(|_| Self { forced: None, ..self.clone() }));
+        Vec::from_iter(all).into_iter()
+    }
+
+    fn run(&self, device: &Device) {
+        let gpu = device.runner.gpu().clone().with_max_multiprocessors(self.multiprocessors).unwrap();
+        let gpu = if self.has_clusters { gpu } else { gpu.treated_as(8, 0) };
+        let gpu = self.forced.into_iter().fold(gpu, Gpu::with_forced_family);
+        let Shape { segments, row, k } = self.shape;
+        match (self.job, self.key) {
+            (Job::Draw, _) => {
+                jobs::draw(&gpu, self.seed, (segments.min(9), row.clamp(1, 1 << 15), k.min(row).min(4096)))
+            }
+            (Job::Route, _) => jobs::route(&gpu, self.seed),
+            (Job::Merge, _) => jobs::merge_parts(&gpu, self.seed, row.min(2000), k.clamp(1, 300)),
+            (_, "f32") => self.select::<f32>(gpu),
+            (_, "u32") => self.select::<u32>(gpu),
+            (_, "i32") => self.select::<i32>(gpu),
+            (_, "bf16") => self.select::<bf16>(gpu),
+            (_, "f16") => self.select::<f16>(gpu),
+            (_, "u16") => self.select::<u16>(gpu),
+            (_, "i8") => self.select::<i8>(gpu),
+            _ => self.select::<f64>(gpu),
+        }
+    }
+
+    fn select<K: TestKey + DeviceRepr + ValidAsZeroBits>(&self, gpu: Gpu) {
+        if let Job::Arguments = self.job {
+            let case = case::<K>(self.seed, self.shape.row);
+            run(&GpuRunner::on(gpu), &with_mapped_indices(case.request, case.keys.len()), &case.keys);
+        } else {
+            let mut case = Case::<K>::of_shape(self.seed, self.shape);
+            self.without.iter().for_each(|&part| case.remove(part));
+            run_case(&gpu, &case);
+        }
+    }
+}

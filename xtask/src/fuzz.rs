@@ -1,0 +1,40 @@
+//! `fuzz`: more seeds of the fuzzer in `tests/tests/gpu/fuzz.rs`.
+
+use crate::process;
+use anyhow::Result;
+use clap::Args;
+use rayon::prelude::*;
+
+#[derive(Args)]
+pub(crate) struct Fuzz {
+    /// The number of seeds.
+    #[arg(long, default_value_t = 2000)]
+    cases: u64,
+    /// The first seed. `--from SEED --cases 1` replays a failure.
+    #[arg(long, default_value_t = 0)]
+    from: u64,
+}
+
+/// Seeds of one process. The emulated driver never reuses an address, so a process does not run for ever.
+const BATCH: u64 = 250;
+
+pub(crate) fn run(&Fuzz { cases, from }: &Fuzz) -> Result<()> {
+    let tests = || {
+        let mut cargo = process::cargo();
+        cargo.args(["test", "--quiet", "--package", "cluster-topk-tests", "--test", "gpu"]);
+        cargo
+    };
+    process::run(tests().arg("--no-run"))?;
+    let end = from.saturating_add(cases);
+    (from / BATCH..end.div_ceil(BATCH)).par_bridge().try_for_each(|batch| {
+        // It follows from the seed, so that a failure is replayed on the same architecture.
+        let architecture = if batch % 5 == 4 { "sm_86" } else { "sm_90" };
+        let seeds = format!("{}..{}", from.max(batch * BATCH), end.min((batch + 1) * BATCH));
+        let test = format!("fuzz::on_emulated_{architecture}");
+        process::output(
+            tests().args(["--", "--emulated", "--exact", &test]).env("CLUSTER_TOPK_SEEDS", &seeds),
+        )?;
+        println!("seeds {seeds} pass on {architecture}");
+        Ok(())
+    })
+}
