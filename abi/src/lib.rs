@@ -35,7 +35,7 @@
 
 pub mod arch;
 mod arith;
-pub mod by_row;
+pub use arith::scrambled;
 mod deprecated;
 pub mod key_order;
 pub mod layout;

@@ -22,9 +22,15 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
     let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
     let Launch { kernel, shape, .. } = choice.launch;
     let sort = choice.sort.map_or(String::new(), |sort| format!("+{}", sort.kernel.entry));
+    let further = choice.further.iter().flatten();
+    let further: String = further
+        .map(|Launch { kernel, shape, .. }| {
+            format!("+{}:{}/{}", kernel.entry, shape.blocks, shape.cluster_width)
+        })
+        .collect();
     let (entry, workspace) = (kernel.entry, choice.workspace_bytes());
     format!(
-        "{entry}{sort} {}x{}/{} {} {workspace}",
+        "{entry}{further}{sort} {}x{}/{} {} {workspace}",
         shape.blocks, shape.threads, shape.cluster_width, shape.shared_bytes
     )
 }
@@ -33,7 +39,8 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
 fn map_of_plans() {
     let mut map = String::from(
         "# architecture, bits of a key, segments x length, k: kernels, blocks x threads / blocks of a cluster, shared memory, workspace\n\
-         # Further lines where it differs for sorted output, for lengths on the device, for options, or for ragged segments of this mean length.\n",
+         # Further lines where it differs for sorted output, for lengths on the device, for options, for both, or for ragged segments of this mean length.\n\
+         # A kernel for rows that the first leaves has its blocks / blocks of a cluster behind a colon.\n",
     );
     for (arch, multiprocessors, kib) in [(80, 108, 163), (86, 84, 99), (90, 132, 227), (120, 170, 99)] {
         let limits =
@@ -52,17 +59,14 @@ fn map_of_plans() {
             for (num_segments, max_segment_size, max_k) in
                 shapes.filter(|&(s, n, k)| k < n && s * n <= 1 << 32)
             {
-                let of = |sorts, is_known| {
+                let rows = Demand::rows(key_width, num_segments, max_segment_size, max_k);
+                let with = |sorts, is_known: bool, has_options| {
                     launch(
                         &planner,
-                        &Demand {
-                            sorts,
-                            is_known,
-                            lengths_vary: !is_known,
-                            ..Demand::rows(key_width, num_segments, max_segment_size, max_k)
-                        },
+                        &Demand { sorts, is_known, lengths_vary: !is_known, has_options, ..rows },
                     )
                 };
+                let of = |sorts, is_known| with(sorts, is_known, false);
                 let [plain, sorted] = [false, true].map(|sorts| of(sorts, true));
                 let shape =
                     format!("sm_{arch} {} {num_segments}x{max_segment_size} {max_k}", key_width.bits());
@@ -82,17 +86,8 @@ fn map_of_plans() {
                     ("sorted", sorted.clone(), &plain),
                     ("lengths", of(false, false), &plain),
                     ("sorted lengths", of(true, false), &sorted),
-                    (
-                        "options",
-                        launch(
-                            &planner,
-                            &Demand {
-                                has_options: true,
-                                ..Demand::rows(key_width, num_segments, max_segment_size, max_k)
-                            },
-                        ),
-                        &plain,
-                    ),
+                    ("options", with(false, true, true), &plain),
+                    ("options lengths", with(false, false, true), &of(false, false)),
                     ("ragged", launch(&planner, &ragged), &plain),
                 ];
                 for (name, launch, _) in others.iter().filter(|(_, launch, usual)| launch != *usual) {

@@ -22,6 +22,8 @@ enum class Distribution {
     RunningSum,
     Period64,
     Period1024,
+    Period4096,
+    Period520,
     Ramp,
     Window,
     PlateauZero,
@@ -29,8 +31,9 @@ enum class Distribution {
 };
 inline const std::string DISTRIBUTIONS[] = {"normal",      "uniform-bits", "sorted",       "reversed",
                                             "all-equal",   "clustered",    "few-distinct", "masked",
-                                            "running-sum", "period-64",    "period-1024",  "ramp",
-                                            "window",      "plateau-zero", "plateau-inf"};
+                                            "running-sum", "period-64",    "period-1024",  "period-4096",
+                                            "period-520",  "ramp",         "window",       "plateau-zero",
+                                            "plateau-inf"};
 
 // nondet: any set; det: a reproducible one; smaller: ties go to the smaller index. Unsorted where nothing is
 // said of the order.

@@ -115,6 +115,12 @@ __global__ void make_keys(T* keys, size_t count, size_t length, Distribution dis
             case Distribution::Period1024:
                 value += at % 1024 >= 1000 ? 6 : 0;
                 break;
+            case Distribution::Period4096:
+                value += at % 4096 < 32 ? 6 : 0;
+                break;
+            case Distribution::Period520:
+                value += at % 520 < 8 ? 10 : 0;
+                break;
             case Distribution::Ramp:
                 value += float(8.0 * at / length);
                 break;

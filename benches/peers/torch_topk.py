@@ -12,7 +12,8 @@ import sys
 
 DISTRIBUTIONS = [
     *("normal", "uniform-bits", "sorted", "reversed", "all-equal", "clustered", "few-distinct", "masked"),
-    *("running-sum", "period-64", "period-1024", "ramp", "window", "plateau-zero", "plateau-inf"),
+    *("running-sum", "period-64", "period-1024", "period-4096", "period-520"),
+    *("ramp", "window", "plateau-zero", "plateau-inf"),
 ]
 
 parser = argparse.ArgumentParser()
@@ -83,6 +84,10 @@ def fill(rows, distribution):
             rows.normal_().add_(10 * (at % 64 == 37))
         case "period-1024":
             rows.normal_().add_(6 * (at % 1024 >= 1000))
+        case "period-4096":
+            rows.normal_().add_(6 * (at % 4096 < 32))
+        case "period-520":
+            rows.normal_().add_(10 * (at % 520 < 8))
         case "ramp":
             rows.normal_().add_(8 * at / length)
         case "window":

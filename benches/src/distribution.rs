@@ -29,6 +29,10 @@ pub enum Distribution {
     Period64,
     /// [`Normal`](Self::Normal), and 6 deviations more in the last 24 of every 1,024 keys.
     Period1024,
+    /// [`Normal`](Self::Normal), and 6 deviations more in the first 32 of every 4,096 keys.
+    Period4096,
+    /// [`Normal`](Self::Normal), and 10 deviations more in the first 8 of every 520 keys.
+    Period520,
     /// [`Normal`](Self::Normal) around a mean that rises by 8 deviations along the segment.
     Ramp,
     /// [`Normal`](Self::Normal), and 6 deviations more in the ninth sixteenth of the segment.
@@ -41,7 +45,7 @@ pub enum Distribution {
 
 impl Distribution {
     /// All of them.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::Normal,
         Self::UniformBits,
         Self::Sorted,
@@ -53,6 +57,8 @@ impl Distribution {
         Self::RunningSum,
         Self::Period64,
         Self::Period1024,
+        Self::Period4096,
+        Self::Period520,
         Self::Ramp,
         Self::Window,
         Self::PlateauZero,
@@ -74,6 +80,8 @@ impl Distribution {
             Self::RunningSum => "running-sum",
             Self::Period64 => "period-64",
             Self::Period1024 => "period-1024",
+            Self::Period4096 => "period-4096",
+            Self::Period520 => "period-520",
             Self::Ramp => "ramp",
             Self::Window => "window",
             Self::PlateauZero => "plateau-zero",
@@ -111,6 +119,8 @@ impl Distribution {
                 }
                 Self::Period64 => raised(&mut rng, 10.0, i % 64 == 37),
                 Self::Period1024 => raised(&mut rng, 6.0, i % 1024 >= 1000),
+                Self::Period4096 => raised(&mut rng, 6.0, i % 4096 < 32),
+                Self::Period520 => raised(&mut rng, 10.0, i % 520 < 8),
                 Self::Ramp => raised(&mut rng, 8.0 * i as f64 / length as f64, true),
                 Self::Window => raised(&mut rng, 6.0, 16 * i / length == 8),
                 Self::PlateauZero => {
@@ -149,6 +159,8 @@ mod tests {
         };
         assert!(best(Distribution::Period64).0.iter().all(|i| i % 64 == 37));
         assert!(best(Distribution::Period1024).0.iter().all(|i| i % 1024 >= 1000));
+        assert!(best(Distribution::Period4096).0.iter().all(|i| i % 4096 < 32));
+        assert!(best(Distribution::Period520).0.iter().all(|i| i % 520 < 8));
         assert!(best(Distribution::Ramp).0.iter().all(|&i| i > LENGTH / 2));
         assert!(best(Distribution::Window).0.iter().all(|i| 16 * i / LENGTH == 8));
         let (places, _) = best(Distribution::RunningSum);

@@ -200,7 +200,9 @@ pub fn fit(cases: &[Case], start: CostModel) -> CostModel {
                 if case.measured.iter().any(|(choice, _)| is_of_kind(choice)) { 0.1 } else { 0.0 }
             };
             let regrets = [
-                case.regret_of_cluster(costs)
+                // Counted twice, so that it is not traded for a better estimate against other families.
+                2.0 * case
+                    .regret_of_cluster(costs)
                     .unwrap_or_else(|| unmeasured(|choice| choice.family == Family::ClusterRadix)),
                 case.regret(costs).unwrap_or_else(|| {
                     unmeasured(|choice| {

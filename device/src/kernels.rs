@@ -6,7 +6,7 @@ use crate::apps::compact::{collect, kth, write_items};
 use crate::apps::{draw, join_lists, map_indices, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
-use crate::select::{block, gather, subwarp, warp};
+use crate::select::{block, gather, serving, subwarp, warp};
 use crate::sort;
 use cluster_topk_abi::params::*;
 use cluster_topk_abi::policy::tunables::*;
@@ -24,8 +24,10 @@ pub struct Kernel {
     pub min_blocks: u32,
     /// Whether it needs sm_90. It is then compiled for sm_90, every other kernel for sm_80 alone.
     pub needs_cluster: bool,
-    /// Whether it serves options itself. It is then compiled with the feature `options`.
+    /// Whether it is the options form of a plain kernel. It is then compiled with the feature `options`.
     pub has_options: bool,
+    /// Whether it is a serving kernel. It is then compiled with the feature `serving`.
+    pub is_serving: bool,
 }
 
 /// Defines entry points, and [`KERNELS`]. A line reads
@@ -36,21 +38,21 @@ pub struct Kernel {
 ///
 /// The target is `any` GPU, or one with a `cluster`. In the function, `K` is the key. The last part adds the kernels of the family `family_options`.
 macro_rules! kernels {
-    ($($target:ident $family:literal $suffix:literal, $threads:tt: $run:path[$params:ty], $($bits:tt => $blocks:tt),+
+    ($($target:ident $family:literal $suffix:literal, $threads:tt: $run:path[$params:ident], $($bits:tt => $blocks:tt),+
         $(| options: $($option_bits:tt => $option_blocks:tt),+)?;)*) => {
         /// Every entry point.
         pub const KERNELS: &[Kernel] = &[$(
-            $(kernels!(@row $target concat!($family, "_", $bits), $suffix, $threads, $blocks, false),)+
-            $($(kernels!(@row $target concat!($family, "_options_", $option_bits), $suffix, $threads, $option_blocks, true),)+)?
+            $(kernels!(@row $target concat!($family, "_", $bits), $suffix, $threads, $blocks, false, $params),)+
+            $($(kernels!(@row $target concat!($family, "_options_", $option_bits), $suffix, $threads, $option_blocks, true, $params),)+)?
         )*];
         $(
-            $(#[cfg(not(feature = "options"))] kernels! { @entry $target concat!($family, "_", $bits, $suffix), $bits, $run, $params })+
+            $(#[cfg(not(feature = "options"))] kernels! { @entry $params $target concat!($family, "_", $bits, $suffix), $bits, $run, $params })+
             $($(#[cfg(feature = "options")] kernels! {
-                @entry $target concat!($family, "_options_", $option_bits, $suffix), $option_bits, $run, $params
+                @entry $params $target concat!($family, "_options_", $option_bits, $suffix), $option_bits, $run, $params
             })+)?
         )*
     };
-    (@row $target:ident $module:expr, $suffix:literal, $threads:tt, $blocks:tt, $has_options:literal) => {
+    (@row $target:ident $module:expr, $suffix:literal, $threads:tt, $blocks:tt, $has_options:literal, $params:ident) => {
         Kernel {
             entry: concat!($module, $suffix),
             module: $module,
@@ -58,17 +60,24 @@ macro_rules! kernels {
             min_blocks: $blocks,
             needs_cluster: kernels!(@is_cluster $target),
             has_options: $has_options,
+            is_serving: kernels!(@is_serving $params),
         }
     };
+    (@is_serving ServingParams) => { true };
+    (@is_serving $params:ident) => { false };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
+    (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = $params; crate::arch::parameter::of_kernel!($name) }};
+    (@argument $type:ident, $params:ident, $name:expr) => { &$params };
     (@key 8) => { u8 };
     (@key 16) => { u16 };
     (@key 32) => { u32 };
     (@key 64) => { u64 };
-    (@entry any $($rest:tt)*) => { #[cfg(not(feature = "cluster"))] kernels! { @define $($rest)* } };
-    (@entry cluster $($rest:tt)*) => { #[cfg(feature = "cluster")] kernels! { @define $($rest)* } };
-    (@define $name:expr, $bits:tt, $run:path, $params:ty) => {
+    (@entry ServingParams $($rest:tt)*) => { #[cfg(feature = "serving")] kernels! { @for $($rest)* } };
+    (@entry $params:ident $($rest:tt)*) => { #[cfg(not(feature = "serving"))] kernels! { @for $($rest)* } };
+    (@for any $($rest:tt)*) => { #[cfg(not(feature = "cluster"))] kernels! { @define $($rest)* } };
+    (@for cluster $($rest:tt)*) => { #[cfg(feature = "cluster")] kernels! { @define $($rest)* } };
+    (@define $name:expr, $bits:tt, $run:path, $params:ident) => {
         #[cfg(all(target_arch = "nvptx64", feature = "entry-points"))]
         const _: () = {
             #[allow(dead_code, reason = "some kernels are for one type")]
@@ -78,7 +87,7 @@ macro_rules! kernels {
             unsafe extern "ptx-kernel" fn entry(params: $params) {
                 // SAFETY: the host launches with the table's bounds, the shared memory that the function asks for, and parameters that describe
                 // live device memory.
-                unsafe { $run(&params) }
+                unsafe { $run(kernels!(@argument $params, params, $name)) }
             }
         };
     };
@@ -96,34 +105,34 @@ kernels! {
     any "warp" "x8", 128: warp::run::<K, 8, 4>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 6 | options: 16 => 7, 32 => 7;
     any "warp" "x16", 128: warp::run::<K, 16, 4>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 5;
     any "warp" "x32", 128: warp::run::<K, 32, 4>[KernelParams], 8 => 5, 16 => 6, 32 => 6, 64 => 3 | options: 16 => 6, 32 => 6;
+    any "warp" "_by_length", 128: warp::run_by_length::<K, 4>[KernelParams], 16 => 6, 32 => 6 | options: 16 => 6, 32 => 6;
 
     // The longest segment, and the threads of the form for few segments.
     any "block" "x1024", 128: block::run::<K, 8, 1, 128>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 5;
-    any "block" "x2048", 128: block::run::<K, 16, 2, 128>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 5 | options: 16 => 7, 32 => 7;
-    any "block" "x4096", 128: block::run::<K, 32, 4, 128>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 3 | options: 16 => 6, 32 => 6;
-    any "block" "x8192", 256: block::run::<K, 32, 4, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 2 | options: 16 => 4, 32 => 4;
-    any "block" "x16384", 512: block::run::<K, 32, 4, 512>[KernelParams], 8 => 2, 16 => 2, 32 => 2, 64 => 1 | options: 16 => 2, 32 => 2;
+    any "block" "x2048", 128: block::run::<K, 16, 2, 128>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 5;
+    any "block" "x4096", 128: block::run::<K, 32, 4, 128>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 3;
+    any "block" "x8192", 256: block::run::<K, 32, 4, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 2;
+    any "block" "x16384", 512: block::run::<K, 32, 4, 512>[KernelParams], 8 => 2, 16 => 2, 32 => 2, 64 => 1;
     any "block" "x1024_t256", 256: block::run::<K, 4, 1, 256>[KernelParams], 16 => 4, 32 => 4;
     any "block" "x2048_t256", 256: block::run::<K, 8, 1, 256>[KernelParams], 16 => 4, 32 => 4;
     any "block" "x4096_t256", 256: block::run::<K, 16, 2, 256>[KernelParams], 16 => 4, 32 => 4;
-    any "block" "x8192_t1024", 1024: block::run::<K, 8, 2, 1024>[KernelParams], 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
-    any "block" "x16384_t1024", 1024: block::run::<K, 16, 4, 1024>[KernelParams], 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
+    any "block" "x8192_t1024", 1024: block::run::<K, 8, 2, 1024>[KernelParams], 16 => 1, 32 => 1;
+    any "block" "x16384_t1024", 1024: block::run::<K, 16, 4, 1024>[KernelParams], 16 => 1, 32 => 1;
     cluster "block_pipelined" "x8192", 128: block::pipelined::run::<K, 64, 8, 128>[KernelParams], 16 => 4, 32 => 4;
     cluster "block_pipelined" "x16384", 256: block::pipelined::run::<K, 64, 8, 256>[KernelParams], 16 => 2, 32 => 2;
 
     // The keys of a thread.
-    cluster "held_cluster" "x8", 512: gather::held_cluster::run::<K, 8, 8, 512>[KernelParams], 16 => 1, 32 => 1;
-    cluster "held_cluster" "x32", 512: gather::held_cluster::run::<K, 32, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
-    cluster "held_cluster" "x64", 512: gather::held_cluster::run::<K, 64, 8, 512>[KernelParams], 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
+    cluster "held_cluster" "x32", 512: gather::held_cluster::run::<K, 32, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
+    cluster "held_cluster" "x64", 512: gather::held_cluster::run::<K, 64, 8, 512>[KernelParams], 16 => 1, 32 => 1;
     cluster "held_cluster" "x16", 512: gather::held_cluster::run::<K, 16, 8, 512>[KernelParams], 64 => 1;
-    any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1 | options: 16 => 1, 32 => 1;
+    any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[KernelParams], 64 => 1;
     any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
         | options: 16 => 1, 32 => 1;
     cluster "sampled_cluster" "", FILTER_THREADS: gather::sampled_cluster::run::<K, FILTER_THREADS>[KernelParams],
-        8 => FILTER_BLOCKS, 16 => FILTER_BLOCKS, 32 => FILTER_BLOCKS, 64 => FILTER_BLOCKS | options: 16 => FILTER_BLOCKS, 32 => FILTER_BLOCKS;
+        8 => FILTER_BLOCKS, 16 => FILTER_BLOCKS, 32 => FILTER_BLOCKS, 64 => FILTER_BLOCKS;
     any "sampled_block" "", BATCH_THREADS: gather::cooperative::run_single::<K, BATCH_THREADS, 1024>[KernelParams],
-        8 => BATCH_BLOCKS, 16 => BATCH_BLOCKS, 32 => BATCH_BLOCKS, 64 => BATCH_BLOCKS | options: 16 => BATCH_BLOCKS, 32 => BATCH_BLOCKS;
+        8 => BATCH_BLOCKS, 16 => BATCH_BLOCKS, 32 => BATCH_BLOCKS, 64 => BATCH_BLOCKS;
     any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
         | options: 16 => 1, 32 => 1;
 
@@ -134,9 +143,13 @@ kernels! {
     cluster "radix_large_k" "", STAGING_THREADS: cluster_radix::run::<K, LargeK<DefaultTuning>>[KernelParams],
         8 => STAGING_BLOCKS, 16 => STAGING_BLOCKS, 32 => STAGING_BLOCKS, 64 => STAGING_BLOCKS;
 
-    // They read no keys. The loader gives them the launch bounds of the kernel that it puts in.
-    any "by_row" "", 256: crate::select::by_row::run[KernelParams], 32 => 1;
-    any "by_row" "_by_warps", 256: crate::select::by_row::run_by_warps[KernelParams], 32 => 1;
+    // The threads of a block.
+    any "serving" "_t256", 256: serving::run::<K, 256, false>[ServingParams], 16 => 4, 32 => 4;
+    any "serving" "_t512", 512: serving::run::<K, 512, false>[ServingParams], 16 => 2, 32 => 2;
+    any "serving" "_t1024", 1024: serving::run::<K, 1024, false>[ServingParams], 16 => 1, 32 => 1;
+    cluster "serving_cluster" "_t256", 256: serving::run::<K, 256, true>[ServingParams], 16 => 4, 32 => 4;
+    cluster "serving_cluster" "_t512", 512: serving::run::<K, 512, true>[ServingParams], 16 => 2, 32 => 2;
+    cluster "serving_cluster" "_t1024", 1024: serving::run::<K, 1024, true>[ServingParams], 16 => 1, 32 => 1;
 
     any "sort_block" "", 1024: sort::block::run::<K, 1024, 4>[OrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, GRID_THREADS, 2048>[GroupOrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;

@@ -1,11 +1,11 @@
 //! The device code of cluster-topk.
 //!
-//! Start at [`select`], the five algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes the layers.
+//! Start at [`select`], the six algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes the layers.
 //!
 //! # How it is compiled
 //!
-//! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` twice: for sm_80 the kernels that every newer GPU runs, too, and,
-//! with the feature `cluster`, for sm_90 those that need clusters. Elsewhere the crate is an ordinary library without entry points: the
+//! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` five times: for sm_80 the kernels that every newer GPU runs, too, and,
+//! with the feature `cluster`, for sm_90 those that need clusters; the serving kernels and the options forms apart. Elsewhere the crate is an ordinary library without entry points: the
 //! build tool reads [`KERNELS`] from it, and tests run the kernels' functions in a launch of the `cluster-topk-emulate` crate.
 //!
 //! # Rules for code above `arch`
@@ -32,6 +32,11 @@
 )]
 // `core`'s intrinsics are the only way to dynamic shared memory; the crate is built with one known compiler.
 #![cfg_attr(target_arch = "nvptx64", allow(internal_features))]
+#![allow(
+    unsafe_op_in_unsafe_fn,
+    clippy::multiple_unsafe_ops_per_block,
+    reason = "a function whose operations rest on its own `# Safety` says that once"
+)]
 
 pub mod apps;
 pub mod arch;

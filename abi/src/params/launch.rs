@@ -21,8 +21,6 @@ pub struct LaunchParams {
     pub warp_bytes: u32,
     /// With options: where a block lists the indices of its items in shared memory, behind all else. A warp has them [elsewhere](crate::policy::WarpMemory::list).
     pub list: u32,
-    /// If the method is chosen for each row: the longest row that leaves the kernel's own.
-    pub short_len: u32,
     /// Cluster radix: the chunks that the shared memory of a block [holds](crate::layout).
     pub stages: u32,
     /// Cluster radix: one block takes segments of up to this many keys, if they fit it.
@@ -43,7 +41,6 @@ impl LaunchParams {
         selecting_bytes: 0,
         warp_bytes: 0,
         list: 0,
-        short_len: 0,
         stages: 0,
         single_block_max_seg_size: 0,
         min_chunks_per_block: 1,

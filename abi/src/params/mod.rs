@@ -32,6 +32,7 @@ mod order;
 mod route;
 mod samples;
 mod scalar;
+mod serving;
 mod value;
 
 pub use axis::Axis;
@@ -47,6 +48,7 @@ pub use order::{GroupOrderParams, OrderParams};
 pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
+pub use serving::{Assignment, ServingParams, ServingPlan, WordOrder};
 use static_assertions::{assert_impl_all, const_assert_eq};
 pub use value::ValueKind;
 

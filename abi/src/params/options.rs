@@ -68,7 +68,7 @@ pub struct Rewrite {
     masks: KeyMasks<u64>,
     direction: u64,
     /// What is added then, modulo the width; it is 0 if NaNs stay where they are.
-    shift: u64,
+    pub(super) shift: u64,
     /// The lower of the two zeros after that.
     zero: u64,
     /// The bits of the key that is absent, −∞; 0 if none is.

@@ -6,15 +6,14 @@ use crate::policy::{BlockMemory, StageMemory, baseline_tile_for, word_bytes};
 
 /// Few threads, so that many segments share a multiprocessor.
 pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
-    let tile = baseline_tile_for(demand.max_segment_size.max(if demand.has_options { 2048 } else { 0 }))?;
+    let tile = baseline_tile_for(demand.max_segment_size)?;
     let kernel = kernel_among!(demand, "block", tile.capacity, 1024, 2048, 4096, 8192, 16384);
     of(Family::Block, kernel, demand, tile.capacity, tile.threads)
 }
 
 /// More threads, which finish a segment sooner.
 pub(super) fn of_more_threads(_: &Planner, demand: &Demand) -> Option<Launch> {
-    let tile = baseline_tile_for(demand.max_segment_size)
-        .filter(|tile| demand.has_all_forms() && (!demand.has_options || tile.capacity >= 8192))?;
+    let tile = baseline_tile_for(demand.max_segment_size).filter(|_| demand.has_all_forms())?;
     let kernel = kernel_among!(demand, "block", tile.capacity, 1024 "_t256", 2048 "_t256", 4096 "_t256", 8192 "_t1024", 16384 "_t1024");
     of(Family::BlockOfMoreThreads, kernel, demand, tile.capacity, tile.threads_if_few)
 }
@@ -41,7 +40,7 @@ fn of(family: Family, kernel: KernelName, demand: &Demand, keys: u32, threads: u
 }
 
 /// The shared memory of a block of `threads` threads that holds `keys` keys.
-pub(super) fn bytes(demand: &Demand, keys: u32, threads: u32) -> u32 {
+fn bytes(demand: &Demand, keys: u32, threads: u32) -> u32 {
     let (memory, items) = (memory(demand, keys, threads), demand.items().min(keys));
     if demand.sorts { memory.sorted_bytes(items) } else { memory.bytes(items) }
 }

@@ -1,19 +1,32 @@
 //! Which family serves a call. "Faster" means measured on an H200.
 
-use super::{Demand, DeviceLimits, Family, Launch, NoPlan, SortLaunch, block, sort};
+use super::{
+    Demand, DeviceLimits, Family, Launch, NoPlan, ServingVariant, SortLaunch, block, serving, sort, warp,
+};
 use crate::arch::ComputeCapability;
-use crate::by_row::{WARP_LEN, WARP_MAX_K};
+use crate::params::ServingPlan;
 use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, SortedBy, SubwarpTile, baseline_tile_for};
 use crate::selector::{Backend, BackendOverride, select};
 use core::cell::LazyCell;
 
-/// The most items of a segment that a selecting kernel lists, to serve options itself.
-const MAX_LISTED: u32 = GridPolicy::MAX_LISTED;
-/// The largest k for which small blocks are faster than clusters, if segments are many. With 2,048 they were slower.
-const SMALL_BLOCKS_MAX_K: u64 = 512;
+/// The largest k that a warp selects fast. For more it searches for the k-th key bit by bit.
+const WARP_MAX_K: u32 = 128;
+/// The longest mean of segments for which each gets a warp first. With a longer one many are too long for that.
+const MEAN_OF_WARPS: u64 = ServingPlan::WARP_LEN as u64 / 2;
 
 /// The clusters that hold all keys, in the order in which they are tried.
-const HELD: [Family; 3] = [Family::HeldClusterShort, Family::HeldCluster, Family::HeldClusterLong];
+const HELD: [Family; 2] = [Family::HeldCluster, Family::HeldClusterLong];
+/// The families that serve options and lengths on the device, beside the warps.
+const SERVING: [Family; 8] = [
+    Family::ServingSmall,
+    Family::Serving,
+    Family::ServingLarge,
+    Family::ServingClusterSmall,
+    Family::ServingCluster,
+    Family::ServingClusterLarge,
+    Family::DelegatesWorkspace,
+    Family::SampledCooperative,
+];
 
 /// What the choice depends on, beside the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +39,8 @@ pub struct Planner {
     pub policy: ClusterPolicy,
     /// A family that serves every call that it can: for measurements and tests.
     pub forced: Option<Family>,
+    /// For measurements, too.
+    pub variant: ServingVariant,
 }
 
 /// The kernels that select.
@@ -35,6 +50,8 @@ pub struct Choice {
     pub demand: Demand,
     /// Its launch.
     pub launch: Launch,
+    /// Launches for rows that it leaves: those that are too long for a warp, and those that are too long for a block.
+    pub further: [Option<Launch>; 2],
     /// The launch that sorts its items.
     pub sort: Option<SortLaunch>,
     /// Why its backend was chosen.
@@ -71,6 +88,7 @@ impl Planner {
         limits: DeviceLimits::H200,
         policy: ClusterPolicy::DEFAULT,
         forced: None,
+        variant: ServingVariant::Usual,
     };
 
     /// Chooses the kernels of a call that has `workspace` bytes of workspace. If it needs more in any case, it is planned as if it had them.
@@ -86,65 +104,92 @@ impl Planner {
         backend: BackendOverride,
         workspace: u64,
     ) -> Result<Choice, NoPlan> {
+        let plain = self.plain(
+            &Demand { has_options: false, by_index: false, has_absent_keys: false, ..*demand },
+            backend,
+            workspace,
+        )?;
         let is_free = backend == BackendOverride::Automatic
             && self.forced.is_none()
             && self.policy.sizing != ClusterSizing::Portable;
-        // The families are compared in their plain form.
-        let plain = self.plain(
-            &Demand { has_options: false, lengths_vary: false, ..*demand },
-            backend,
-            (workspace, is_free && demand.lengths_vary),
-        )?;
-        let by_row = is_free && demand.lengths_vary && demand.has_all_forms() && demand.len() > WARP_LEN;
-        let lists = demand.has_options
-            && demand.has_all_forms()
-            && demand.items() <= MAX_LISTED
-            && plain.sort.is_none();
-        let in_form = |has_options: bool| {
-            let demand = Demand {
-                has_options,
-                lengths_vary: by_row && plain.launch.family != Family::Warp,
-                ..plain.demand
-            };
-            let of = |planner: &Self, family: Family| {
-                planner.in_form(&demand, |planner, demand| family.launch(planner, demand))
-            };
-            let family = plain.launch.family;
-            let planner = &if plain.launch.is_cooperative { *self } else { self.without_cooperation() };
-            let launch = demand.lengths_vary.then(|| self.by_warps(&demand)).flatten().or_else(|| {
-                if !has_options {
-                    return of(planner, family);
-                }
-                let may_leave_clusters = is_free
-                    && family.words().1 == Backend::Cluster
-                    && self.gathering_width(&demand).is_some();
-                let listing = family.with_options().into_iter().find_map(|family| of(planner, family));
-                listing.or_else(|| {
-                    of(&self.without_cooperation(), Family::SampledCooperative).filter(|_| may_leave_clusters)
-                })
-            })?;
-            // The list may take room from the candidates. One size for calls with and without options is simpler for the caller.
-            let workspace_bytes = launch.workspace_bytes.max(if launch.family == family {
-                plain.launch.workspace_bytes
-            } else {
-                0
-            });
-            Some(Choice { demand, launch: Launch { workspace_bytes, ..launch }, ..plain })
+        let can_list = demand.has_all_forms() && demand.items() <= GridPolicy::MAX_LISTED;
+        if !(can_list && (demand.has_options || demand.lengths_vary && is_free)) {
+            return Ok(plain);
+        }
+        let family = plain.launch.family;
+        if matches!(family, Family::Subwarp | Family::Warp) {
+            let listing = demand.has_options.then(|| self.serving(Family::Warp, demand)).flatten();
+            return Ok(listing.map_or(plain, |choice| Choice { why: plain.why, ..choice }));
+        }
+        let is_allowed = |other: &Family| match backend {
+            _ if self.forced == Some(family) && SERVING.contains(&family) => *other == family,
+            BackendOverride::Automatic => is_free || other.words().1 != Backend::Grid,
+            _ => other.words().1 == family.words().1,
         };
-        Ok(lists
-            .then(|| in_form(true))
-            .flatten()
-            .or_else(|| by_row.then(|| in_form(false)).flatten())
-            .unwrap_or(plain))
+        let all = SERVING.into_iter().filter(is_allowed).filter_map(|family| self.serving(family, demand));
+        let all = all.map(|choice| if is_free { choice } else { Choice { why: plain.why, ..choice } });
+        // Short rows are not to pay for a fill and a cooperative launch, or for a second launch unless that is much faster for full rows.
+        let all = all.filter(|choice| {
+            !(is_free && demand.lengths_vary && choice.workspace_bytes() > 0)
+                || !choice.launch.is_cooperative && choice.launch.params.members >= 8
+        });
+        let all = all.filter(|choice| {
+            !is_free || choice.launch.family != Family::SampledCooperative || choice.launch.is_cooperative
+        });
+        let time = |choice: &Choice| {
+            choice
+                .launch
+                .time
+                .map(|time| if demand.lengths_vary && choice.workspace_bytes() > 0 { 2 * time } else { time })
+        };
+        let fastest = |has_workspace| {
+            all.clone().filter(|choice| has_workspace || choice.workspace_bytes() == 0).min_by_key(time)
+        };
+        Ok(match (fastest(false), fastest(true)) {
+            (Some(without), Some(with)) if is_free => without.or_faster(with, workspace),
+            (_, with) => with.unwrap_or(plain),
+        })
     }
 
-    /// [`choose`](Self::choose) among the plain kernels. If rows `may_be_short`, they are not to pay for a fill and a cooperative launch.
-    fn plain(
-        &self,
-        demand: &Demand,
-        backend: BackendOverride,
-        (workspace, may_be_short): (u64, bool),
-    ) -> Result<Choice, NoPlan> {
+    /// How a family serves options and lengths on the device.
+    pub fn serving(&self, family: Family, demand: &Demand) -> Option<Choice> {
+        let why = "the least time by estimate, with options or with lengths on the device";
+        if family.words().1 == Backend::Grid {
+            // With options a block lists its items behind all else in its shared memory, and the sort cannot follow it.
+            let list = if demand.has_options { (4 * demand.items()).next_multiple_of(16) } else { 0 };
+            let smem_per_block_optin_bytes = self.limits.smem_per_block_optin_bytes.checked_sub(list)?;
+            let planner =
+                Self { limits: DeviceLimits { smem_per_block_optin_bytes, ..self.limits }, ..*self };
+            let mut choice = self
+                .by(Backend::Grid, demand, why, |demand| family.launch(&planner, demand).ok_or(()))
+                .ok()?;
+            choice.launch.params.list = choice.launch.shape.shared_bytes.next_multiple_of(16);
+            choice.launch.shape.shared_bytes = choice.launch.params.list + list;
+            return (!demand.has_options || choice.sort.is_none()).then_some(choice);
+        }
+        let mut launch = family.launch(self, demand)?;
+        let long = serving::of_long_rows(&mut launch, self, demand);
+        let are_many = demand.num_segments / 8 >= self.limits.multiprocessors.into();
+        let (launch, further) = match demand.mean_length {
+            Some(..=MEAN_OF_WARPS)
+                if are_many && launch.serving.is_some() && launch.shape.cluster_width == 1 =>
+            {
+                let warps =
+                    Launch { time: launch.time.map(|time| time / 2), ..warp::by_length(self, demand)? };
+                (warps, [serving::behind_warps(launch, &self.limits), long])
+            }
+            _ => (launch, [None, long]),
+        };
+        Some(Choice { demand: *demand, launch, further, sort: None, why, wanted_workspace: None })
+    }
+
+    /// [`choose`](Self::choose) among the plain kernels.
+    fn plain(&self, demand: &Demand, backend: BackendOverride, workspace: u64) -> Result<Choice, NoPlan> {
+        // Rows that may be short are not to pay for a fill and a cooperative launch.
+        let may_be_short = demand.lengths_vary
+            && backend == BackendOverride::Automatic
+            && self.forced.is_none()
+            && self.policy.sizing != ClusterSizing::Portable;
         let selected =
             select(self.capability, demand.max_segment_size, backend).map_err(NoPlan::Unsupported)?;
         let forced = |family: Family| {
@@ -219,7 +264,7 @@ impl Planner {
         };
         let sort = (by == SortedBy::OrderKernel).then(|| sort::launch(demand, &self.limits));
         let demand = Demand { sorts: by == SortedBy::SelectingKernel, ..*demand };
-        Ok(Choice { demand, launch: launch(&demand)?, sort, why, wanted_workspace: None })
+        Ok(Choice { demand, launch: launch(&demand)?, further: [None; 2], sort, why, wanted_workspace: None })
     }
 
     /// Among the families for segments that one block holds: the first that can serve, and is within its thresholds.
@@ -266,20 +311,17 @@ impl Planner {
     /// Among the families without clusters: blocks that hold all keys if they can, otherwise those that sample.
     fn of_grid(&self, demand: &Demand, may_be_short: bool) -> Result<Launch, NoPlan> {
         let of = |family: Family| family.launch(self, demand);
-        let are_many = demand.num_segments / 2 >= self.limits.multiprocessors.into();
-        let sampled = || {
-            are_many.then(|| of(Family::SampledBlock)).flatten().or_else(|| of(Family::SampledCooperative))
+        let sampled = match of(Family::SampledCooperative) {
+            Some(launch) if may_be_short && launch.is_cooperative => {
+                Family::SampledCooperative.launch(&self.without_cooperation(), demand)
+            }
+            launch => launch,
         };
-        let not_cooperative = |sampled: Launch| {
-            // It has no measurements of its own.
-            let delegates = || Some(Launch { time: sampled.time, ..of(Family::DelegatesWorkspace)? });
-            let alone = || Family::SampledCooperative.launch(&self.without_cooperation(), demand);
-            (may_be_short && sampled.is_cooperative)
-                .then(|| delegates().or_else(alone))
-                .flatten()
-                .unwrap_or(sampled)
-        };
-        of(Family::HeldWorkspace).or_else(|| sampled().map(not_cooperative)).ok_or(NoPlan::NothingLaunchable)
+        let reading = [sampled, of(Family::SampledBlock), of(Family::DelegatesWorkspace)]
+            .into_iter()
+            .flatten()
+            .min_by_key(|launch| launch.time);
+        of(Family::HeldWorkspace).or(reading).ok_or(NoPlan::NothingLaunchable)
     }
 
     /// Whether the grid's launch is faster than that of clusters. If both are about equal, clusters win, since they need no workspace. If rows
@@ -287,9 +329,6 @@ impl Planner {
     fn is_faster(&self, Choice { launch: grid, demand, .. }: &Choice, may_be_short: bool) -> bool {
         let time = |family: Family| family.launch(self, demand).and_then(|launch| launch.time);
         let sampled = time(Family::SampledCluster);
-        if grid.family == Family::SampledBlock && sampled.is_some() && demand.max_k <= SMALL_BLOCKS_MAX_K {
-            return true;
-        }
         let takes_two = may_be_short && grid.workspace_bytes > 0;
         let of_grid = grid.time.map(|time| if takes_two { time + time / 2 } else { time });
         sampled.is_none_or(|sampled| of_grid < Some(sampled))

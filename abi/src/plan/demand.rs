@@ -46,6 +46,10 @@ pub struct Demand {
     pub mean_length: Option<u64>,
     /// Whether the selecting kernel is to serve options itself.
     pub has_options: bool,
+    /// Whether one of these is `SortedByIndex`.
+    pub by_index: bool,
+    /// Whether one of these leaves keys out: a mask, or skipping −∞.
+    pub has_absent_keys: bool,
 }
 
 impl Demand {
@@ -62,6 +66,8 @@ impl Demand {
             lengths_vary: false,
             mean_length: None,
             has_options: false,
+            by_index: false,
+            has_absent_keys: false,
         }
     }
 

@@ -24,6 +24,11 @@ pub struct DeviceLimits {
 }
 
 impl DeviceLimits {
+    /// The multiprocessors that clusters of a width can use. A cluster lies within one part of the device, so wide ones leave some over.
+    pub(super) fn usable_by(&self, width: u32) -> u32 {
+        self.multiprocessors - self.multiprocessors / [u32::MAX, u32::MAX, 11, 11, 6][width.ilog2() as usize]
+    }
+
     /// Those of an H200.
     pub const H200: Self = Self {
         smem_per_block_optin_bytes: 227 << 10,

@@ -4,10 +4,6 @@ use super::{Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
 use crate::policy::{ClusterLists, RegisterTile, SegmentLines};
 
-pub(super) fn short(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    of(Family::HeldClusterShort, RegisterTile::of(demand.key_width).quartered(), planner, demand)
-}
-
 pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     of(Family::HeldCluster, RegisterTile::of(demand.key_width), planner, demand)
 }
@@ -89,12 +85,6 @@ mod tests {
         );
         assert_eq!([15, 16].map(|segments| width(&policy, segments, 131_072, 64)), [Some(8), None]);
         assert_eq!([131_072, 131_073].map(|size| width(&policy, 1, size, 64)), [Some(8), None]);
-        // Few keys for each thread, where clusters of eight blocks all run at once.
-        let short = |segments, size| of(&policy, tile.quartered(), segments, size, 64);
-        assert_eq!(
-            [(15, 32_768), (16, 32_768), (1, 32_769)].map(|(segments, size)| short(segments, size)),
-            [Some(8), None, None]
-        );
         let long = |segments, size, k| of(&policy, tile.doubled(), segments, size, k);
         assert_eq!([132, 133].map(|segments| long(segments, 32_000, 50)), [Some(1), None]);
         assert_eq!([66, 67].map(|segments| long(segments, 65_536, 2048)), [Some(2), None]);

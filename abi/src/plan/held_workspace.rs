@@ -42,7 +42,7 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
         time: Some(limits.costs.held_workspace),
         ..Launch::of(
             Family::HeldWorkspace,
-            kernel_of!(demand, "held_workspace"),
+            kernel_for!(demand.key_width, "held_workspace"),
             shape,
             params,
             tile.capacity(),

@@ -1,7 +1,7 @@
 //! A launch of a selecting kernel.
 
 use super::{ClusterPlan, Family};
-use crate::params::LaunchParams;
+use crate::params::{LaunchParams, ServingPlan};
 
 /// A kernel, by its module and its entry point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,14 +28,13 @@ macro_rules! kernel_for {
     }};
 }
 
-/// The kernel of a family that serves a demand: with options or plain, and [by row](crate::by_row) if the lengths vary.
+/// The kernel of a family that serves a demand: with options, or plain.
 macro_rules! kernel_of {
     ($demand:expr, $family:literal $(, $suffix:literal)*) => {
-        match ($demand.has_options, $demand.lengths_vary) {
-            (false, false) => kernel_for!($demand.key_width, $family $(, $suffix)*),
-            (false, true) => kernel_for!($demand.key_width, $family $(, $suffix)*, "_by_row"),
-            (true, false) => kernel_for!($demand.key_width, concat!($family, "_options") $(, $suffix)*),
-            (true, true) => kernel_for!($demand.key_width, concat!($family, "_options") $(, $suffix)*, "_by_row"),
+        if $demand.has_options {
+            kernel_for!($demand.key_width, concat!($family, "_options") $(, $suffix)*)
+        } else {
+            kernel_for!($demand.key_width, $family $(, $suffix)*)
         }
     };
 }
@@ -95,6 +94,8 @@ pub struct Launch {
     pub time: Option<u64>,
     /// What the search of [`Family::ClusterRadix`] has found.
     pub radix: Option<ClusterPlan>,
+    /// What the serving kernel is told.
+    pub serving: Option<ServingPlan>,
 }
 
 impl Launch {
@@ -118,6 +119,7 @@ impl Launch {
             zeroed_bytes: 0,
             time: None,
             radix: None,
+            serving: None,
         }
     }
 }

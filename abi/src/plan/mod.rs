@@ -13,24 +13,25 @@ mod cost;
 mod delegates_workspace;
 mod demand;
 mod device;
-mod forms;
 mod held_cluster;
 mod held_workspace;
 mod report;
 mod sampled_cluster;
 mod sampled_grid;
+mod serving;
 mod sort;
 mod subwarp;
 mod warp;
 
 pub use choose::{Choice, Planner};
 pub use cluster_radix::{CLUSTER_WIDTHS, ClusterPlan, plan_cluster};
-pub use cost::{CostModel, FilterCosts, Time};
+pub use cost::{CostModel, ReadCosts, ServingCosts, Time};
 pub use demand::{Demand, Loads};
 pub use device::DeviceLimits;
 use device::SMEM_RESERVED_PER_BLOCK;
 pub use launch::{KernelName, Launch, LaunchShape};
 pub use report::{GridMethod, NoPlan, Waves, WidthReason};
+pub use serving::ServingVariant;
 pub use sort::SortLaunch;
 
 use crate::selector::Backend;
@@ -70,7 +71,6 @@ families! {
     Block              "block"               Baseline "a thread block per segment"                   block::launch;
     BlockOfMoreThreads "block-more-threads"  Baseline "a thread block per segment"                   block::of_more_threads;
     BlockPipelined     "block-pipelined"     Baseline "a thread block for one segment after another" block::pipelined;
-    HeldClusterShort   "held-cluster-short"  Cluster  "a cluster per segment"                        held_cluster::short;
     HeldCluster        "held-cluster"        Cluster  "a cluster per segment"                        held_cluster::launch;
     HeldClusterLong    "held-cluster-long"   Cluster  "a cluster per segment"                        held_cluster::long;
     HeldWorkspace      "held-workspace"      Grid     "a group of thread blocks per segment"         held_workspace::launch;
@@ -79,4 +79,10 @@ families! {
     SampledBlock       "sampled-block"       Grid     "a group of thread blocks per segment"         sampled_grid::by_blocks;
     SampledCooperative "sampled-cooperative" Grid     "a group of thread blocks per segment"         sampled_grid::cooperative;
     ClusterRadix       "cluster-radix"       Cluster  "a cluster per segment"                        cluster_radix::launch;
+    ServingSmall       "serving-t256"        Baseline "a thread block per segment"                   serving::by_block::<256>;
+    Serving            "serving-t512"        Baseline "a thread block per segment"                   serving::by_block::<512>;
+    ServingLarge       "serving-t1024"       Baseline "a thread block per segment"                   serving::by_block::<1024>;
+    ServingClusterSmall "serving-cluster-t256" Cluster "a cluster per segment"                       serving::by_cluster::<256>;
+    ServingCluster     "serving-cluster-t512" Cluster "a cluster per segment"                        serving::by_cluster::<512>;
+    ServingClusterLarge "serving-cluster-t1024" Cluster "a cluster per segment"                      serving::by_cluster::<1024>;
 }

@@ -1,6 +1,6 @@
 //! A cluster for each segment, whose blocks read the keys once, and keep those within a bound from a sample.
 
-use super::{Demand, DeviceLimits, Family, FilterCosts, Launch, LaunchShape, Planner};
+use super::{Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
 use crate::policy::{ClusterFilter, ClusterLists};
 
@@ -20,41 +20,21 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
             LaunchParams { members: width, candidates, listed: k, selecting_bytes, ..LaunchParams::NONE };
         let launch = Launch::of(
             Family::SampledCluster,
-            kernel_of!(demand, "sampled_cluster"),
+            kernel_for!(demand.key_width, "sampled_cluster"),
             shape,
             params,
             len.div_ceil(width),
         );
-        (shared_bytes <= limits.smem_per_block_optin_bytes)
-            .then_some(Launch { time: Some(time(width, demand, limits)), ..launch })
+        let time = limits.costs.sampled_cluster.time(
+            demand,
+            limits,
+            ClusterFilter::row_len(demand.key_width, k, len, 1),
+            [width, 2, limits.usable_by(width)],
+        );
+        (shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch { time: Some(time), ..launch })
     };
     let widths = [1, 2, 4, 8].into_iter().filter(|&width| width <= widest && policy.tries_width(width));
     widths.filter_map(launch).min_by_key(|launch| launch.time)
-}
-
-/// What a launch takes by estimate, in nanoseconds.
-fn time(width: u32, demand: &Demand, limits: &DeviceLimits) -> u64 {
-    let FilterCosts { fixed, doubling, kilo_item, mebibyte } = limits.costs.filter;
-    let multiprocessors = u64::from(limits.multiprocessors).max(1);
-    // The time of the busiest multiprocessor, if `count` pieces of work, each of which takes `time / divisor`, are spread over all of them.
-    let busiest = |time: u64, divisor: u64, count: u64| {
-        let all = u128::from(time) * u128::from(count.max(multiprocessors));
-        u64::try_from(all / u128::from(divisor * multiprocessors)).unwrap_or(u64::MAX)
-    };
-    let (segments, bytes) =
-        (demand.num_segments, u64::from(demand.usual_len()) * u64::from(demand.key_width.bytes()));
-    let blocks = segments.saturating_mul(width.into());
-    let mebibyte = if blocks > multiprocessors { mebibyte.sharing } else { mebibyte.alone };
-    let reading = busiest(mebibyte.saturating_mul(bytes), u64::from(width) << 20, blocks);
-    let selecting = busiest(kilo_item * demand.max_k.min(demand.len().into()), 1024, segments);
-    let fixed = fixed + doubling * u64::from(width.ilog2());
-    let time = fixed.saturating_add(reading).saturating_add(selecting);
-    // A cluster lies within one part of the device. Wide ones that fill it are not evenly distributed over the multiprocessors.
-    if width > 2 && segments.saturating_mul(width.into()) * 10 > multiprocessors * 9 {
-        time / 5 * 6
-    } else {
-        time
-    }
 }
 
 #[cfg(test)]

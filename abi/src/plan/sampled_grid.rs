@@ -46,7 +46,7 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
     let expected = arith::min(expected, room(policy, word, listed, limits)) as u32;
     let candidates = if expected > least { expected } else { least };
     let (family, kernel) = if policy.is_batch() {
-        (Family::SampledBlock, kernel_of!(demand, "sampled_block"))
+        (Family::SampledBlock, kernel_for!(demand.key_width, "sampled_block"))
     } else {
         (Family::SampledCooperative, kernel_of!(demand, "sampled_cooperative"))
     };
@@ -57,12 +57,27 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
     );
     // Up to half of what a block keeps room for is a margin.
     let overflows = (kept / 2).max(k.into()) > u64::from(candidates) * u64::from(members);
+    let CostModel { sampled_block, sampled_cooperative, unlisted_kilo_item, overflow_kib, .. } = limits.costs;
+    let (costs, at_once) = if policy.is_batch() {
+        (sampled_block, (1..=4).rfind(|&blocks| limits.have_room(blocks, shape.shared_bytes)).unwrap_or(1))
+    } else {
+        (sampled_cooperative, 1)
+    };
+    let overflowing =
+        if overflows { overflow_kib * u64::from(len) * u64::from(demand.key_width.bytes()) } else { 0 };
+    let of_wave = (overflowing + unlisted_kilo_item * u64::from(k - if has_list { k } else { 0 }))
+        / 1024
+        / u64::from(members);
+    let waves = demand.num_segments.div_ceil(limits.multiprocessors.max(1).into());
+    let time = costs
+        .time(demand, limits, candidates / members, [members, at_once, limits.multiprocessors])
+        .saturating_add(waves.saturating_mul(of_wave));
     let workspace = GridWorkspace::of(policy, word, groups, members, candidates);
     Launch {
         is_cooperative: members > 1,
         workspace_bytes: workspace.bytes(),
         zeroed_bytes: workspace.zeroed_bytes(),
-        time: Some(time(demand, limits, overflows)),
+        time: Some(time),
         ..Launch::of(
             family,
             kernel,
@@ -77,20 +92,6 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
 const fn room(policy: GridPolicy, word_bytes: u32, listed: u32, limits: &DeviceLimits) -> u64 {
     let without = GridMemory::of(policy, word_bytes, 0, listed).bytes + 16;
     (limits.smem_per_block_optin_bytes.saturating_sub(without) / if word_bytes > 4 { 12 } else { 8 }) as u64
-}
-
-/// What a launch takes by estimate, in nanoseconds. It `overflows` if the blocks have no room for their candidates.
-fn time(demand: &Demand, limits: &DeviceLimits, overflows: bool) -> u64 {
-    let CostModel { grid_wave, grid_kib, grid_kilo_item, grid_overflow_kib, .. } = limits.costs;
-    let grid_kib = if overflows { grid_kib + grid_overflow_kib } else { grid_kib };
-    let kib = arith::div_ceil(u64::from(demand.usual_len()) * demand.key_width.bytes() as u64, 1024);
-    let kilo_items = arith::min(demand.max_k, demand.len() as u64) / 1024;
-    let multiprocessors = arith::max(limits.multiprocessors as u64, 1);
-    let segments = arith::max(demand.num_segments, 1);
-    let groups = arith::min(segments, multiprocessors);
-    let members = limits.cooperating_blocks(groups) as u64;
-    let wave = grid_wave + (grid_kib * kib + grid_kilo_item * kilo_items) / members;
-    arith::div_ceil(segments, groups).saturating_mul(wave)
 }
 
 #[cfg(test)]

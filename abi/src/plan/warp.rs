@@ -1,7 +1,7 @@
 //! A warp for each segment of up to 1,024 keys.
 
 use super::{Demand, Family, Launch, LaunchShape, Planner};
-use crate::params::LaunchParams;
+use crate::params::{LaunchParams, ServingPlan};
 use crate::policy::{WarpMemory, word_bytes};
 
 pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
@@ -25,8 +25,14 @@ pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
     ))
 }
 
+/// Warps that take the rows of up to 1,024 keys, each by the method for its length, and leave the others.
+pub(super) fn by_length(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let launch = launch(planner, &Demand { max_segment_size: ServingPlan::WARP_LEN.into(), ..*demand })?;
+    Some(Launch { kernel: kernel_of!(demand, "warp", "_by_length"), ..launch })
+}
+
 /// The shared memory of a warp.
-pub(super) fn bytes(demand: &Demand, keys_of_lane: u32) -> u32 {
+fn bytes(demand: &Demand, keys_of_lane: u32) -> u32 {
     let (memory, items) =
         (WarpMemory::of(word_bytes(demand.key_width), keys_of_lane), demand.items().min(32 * keys_of_lane));
     if demand.has_options {

@@ -93,6 +93,8 @@ fn the_default_policy_on_every_device() {
                                 mean_length: None,
                                 lengths_vary: false,
                                 has_options: false,
+                                by_index: false,
+                                has_absent_keys: false,
                                 is_known: true,
                             };
                             agrees(device, &ClusterPolicy::DEFAULT, &demand);
@@ -161,7 +163,7 @@ proptest! {
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
-        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, is_known: true });
+        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, is_known: true });
     }
 }
 
@@ -180,6 +182,8 @@ fn the_longest_segment_fits_but_a_shorter_one_does_not() {
         mean_length: None,
         lengths_vary: false,
         has_options: false,
+        by_index: false,
+        has_absent_keys: false,
         is_known: true,
     };
     agrees(&DEVICES[0], &policy, &demand);
@@ -197,6 +201,8 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
         mean_length: None,
         lengths_vary: false,
         has_options: false,
+        by_index: false,
+        has_absent_keys: false,
         is_known: true,
     };
     let plan = plan(&DEVICES[device], policy, &demand).unwrap();
@@ -246,6 +252,8 @@ fn what_was_measured() {
             mean_length: None,
             lengths_vary: false,
             has_options: false,
+            by_index: false,
+            has_absent_keys: false,
             is_known: true,
         };
         // What that device's driver answers, where a multiprocessor has room for one block and for two.
@@ -314,6 +322,8 @@ fn grids_have_an_end() {
         mean_length: None,
         lengths_vary: false,
         has_options: false,
+        by_index: false,
+        has_absent_keys: false,
         is_known: true,
     };
     // A device that launches one width only.
@@ -345,6 +355,8 @@ fn no_plan() {
         mean_length: None,
         lengths_vary: false,
         has_options: false,
+        by_index: false,
+        has_absent_keys: false,
         is_known: true,
     };
     let policy = ClusterPolicy::DEFAULT;

@@ -27,20 +27,17 @@ const NO_TOKEN: u32 = u32::MAX;
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let (row, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
-    // SAFETY: the caller's promise.
-    let logits = unsafe { Global::<K>::new(params.logits + row * pitch * u64::from(K::BYTES), pitch) };
-    // SAFETY: as above. Survivors are not written if their address is 0, and each place by one thread.
+    let logits = Global::<K>::new(params.logits + row * pitch * u64::from(K::BYTES), pitch);
+    // SAFETY: survivors are not written if their address is 0, and each place by one thread.
     let of_row = |address: u64| unsafe { Global::<u32>::new(address + row * pitch * 4, pitch) };
     let (candidates, survivors, probabilities) =
         (of_row(params.candidates), of_row(params.survivors), of_row(params.probabilities));
-    // SAFETY: as above. One thread writes it: the one with the drawn unit, or the first if there is none.
+    // SAFETY: one thread writes it: the one with the drawn unit, or the first if there is none.
     let token = unsafe { Global::<u32>::new(params.tokens + row * 4, 1) };
 
     let logit = |rank: u32| widened(logits.load(rank.into()).widen() as u32, K::BYTES, params.is_bf16 != 0);
-    // SAFETY: as above.
-    let float = |parameter| f32::from_bits(unsafe { bits::<u32>(parameter, row) } as u32);
-    // SAFETY: as above.
-    let integer = |parameter| unsafe { bits::<u64>(parameter, row) };
+    let float = |parameter| f32::from_bits(bits::<u32>(parameter, row) as u32);
+    let integer = |parameter| bits::<u64>(parameter, row);
     let k = (read(&params.k, row).max(0) as u64).min(pitch) as u32;
     let rule = DrawRule {
         best: if k > 0 { logit(0) } else { 0.0 },
@@ -61,16 +58,14 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     if unsafe { prefix_sum(0, u64::from(admitted < end)) }.0 > 0 {
         (admitted, units) = (first, 0);
     }
-    // SAFETY: as above.
-    let (before, total) = unsafe { prefix_sum(1, units) };
+    let (before, total) = prefix_sum(1, units);
 
     let (limit, mut surviving, mut units) = (rule.nucleus(total), first, 0);
     while surviving < admitted && before + units < limit {
         units += rule.units(logit(surviving));
         surviving += 1;
     }
-    // SAFETY: as above.
-    let (_, total) = unsafe { prefix_sum(2, units) };
+    let (_, total) = prefix_sum(2, units);
 
     // For the threads behind the drawn unit this wraps around, to more than any candidate has.
     let mut ahead =
@@ -109,8 +104,7 @@ unsafe fn bits<T: Scalar>(parameter: &RowParameter, row: u64) -> u64 {
     if parameter.address == 0 {
         return parameter.bits;
     }
-    // SAFETY: the caller's promise.
-    unsafe { Global::<T>::new(parameter.address + row * parameter.step, 1) }.load(0).widen()
+    Global::<T>::new(parameter.address + row * parameter.step, 1).load(0).widen()
 }
 
 /// The sum of the values of the threads below this one, and that of all. One block barrier.
@@ -132,8 +126,7 @@ unsafe fn prefix_sum(number: u32, value: u64) -> (u64, u64) {
     if thread::lane() == WARP - 1 {
         of_warps.store(thread::warp_index(), inclusive);
     }
-    // SAFETY: the caller's promise.
-    unsafe { block::sync() };
+    block::sync();
     let (mut before, mut total) = (inclusive - value, 0);
     for other in 0..WARPS {
         let sum = of_warps.load(other);

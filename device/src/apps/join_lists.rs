@@ -22,10 +22,9 @@ pub unsafe fn run<K: Scalar>(params: &JoinParams) {
     let query = u64::from(thread::block_index());
     let places = params.held + params.parts * params.length;
     let first = query * u64::from(places);
-    // SAFETY: the caller's promise. The prefix sum gives each item a place of its own, below `places`.
+    // SAFETY: the prefix sum gives each item a place of its own, below `places`.
     let keys = unsafe { Global::<K>::new(params.row_keys + first * u64::from(K::BYTES), places.into()) };
-    // SAFETY: as above.
-    let ids = unsafe { Global::<u64>::new(params.row_ids + first * 8, places.into()) };
+    let ids = Global::<u64>::new(params.row_ids + first * 8, places.into());
     // SAFETY: the launch provides the memory.
     let scratch = unsafe { Shared::<u32>::carve(0, block_scan_scratch(THREADS)) };
     let mut written = 0;
@@ -45,8 +44,7 @@ pub unsafe fn run<K: Scalar>(params: &JoinParams) {
         unsafe { block::sync() };
     }
     if thread::index() == 0 {
-        // SAFETY: the caller's promise.
-        unsafe { Global::<u32>::new(params.row_lengths + query * 4, 1) }.store(0, written);
+        Global::<u32>::new(params.row_lengths + query * 4, 1).store(0, written);
     }
 }
 

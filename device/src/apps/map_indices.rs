@@ -23,8 +23,7 @@ pub unsafe fn run<const THREADS: u32>(params: &MapParams) {
         return;
     }
     // Keys are not read, so their type does not matter.
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<u8>::of(call, number) };
+    let segment = Segment::<u8>::of(call, number);
     let threads = 1u32.wrapping_shl(params.threads_log2);
     let map = SegmentMap::of(&call.options.map, number);
     // An index of 64 bits has its low word first.

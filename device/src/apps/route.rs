@@ -34,10 +34,9 @@ pub unsafe fn run<K: Scalar, const THREADS: u32>(params: &RouteParams) {
     let write = |expert: u32, weight: f32| {
         let to = u64::from(token) * u64::from(shape.k) + u64::from(lane);
         let all = u64::from(params.tokens) * u64::from(shape.k);
-        // SAFETY: the caller's promise; only lanes below `k` write.
+        // SAFETY: only lanes below `k` write.
         unsafe { Global::new(params.experts, all) }.store(to, expert);
-        // SAFETY: as above.
-        unsafe { Global::new(params.weights, all) }.store(to, weight.to_bits());
+        Global::new(params.weights, all).store(to, weight.to_bits());
     };
     // SAFETY: the whole warp is here. By a vote it stays together even if the number changes while its lanes read it.
     if unsafe { warp::all(ALL, i64::from(token) >= read(&params.unpadded, 0)) } {
@@ -48,8 +47,7 @@ pub unsafe fn run<K: Scalar, const THREADS: u32>(params: &RouteParams) {
     }
     let order = KeyOrder::<u32>::by(KeyType::F32, Direction::Largest);
     let of_all = u64::from(params.tokens) * u64::from(shape.experts);
-    // SAFETY: the caller's promise.
-    let scores = unsafe { Global::<K>::new(params.scores, of_all) };
+    let scores = Global::<K>::new(params.scores, of_all);
     let scores = scores.slice(u64::from(token) * u64::from(shape.experts), shape.experts.into());
     let given = |expert: u32| widened(scores.load(expert.into()).widen() as u32, K::BYTES, rule.is_bf16);
     let (best, sum) = match rule.scoring {
@@ -58,7 +56,7 @@ pub unsafe fn run<K: Scalar, const THREADS: u32>(params: &RouteParams) {
         Scoring::Given | Scoring::Sigmoid => (0.0, 0.0),
     };
     let score = |expert| rule.score(given(expert), best, sum);
-    // SAFETY: the caller's promise; it is not read if the address is 0.
+    // SAFETY: it is not read if the address is 0.
     let bias = unsafe { Global::<u32>::new(params.bias, shape.experts.into()) };
     // SAFETY: the launch provides the memory.
     let biased = unsafe { Shared::<u32>::carve(4 * shape.experts * thread::warp_index(), shape.experts) };
@@ -90,12 +88,10 @@ pub unsafe fn run<K: Scalar, const THREADS: u32>(params: &RouteParams) {
         (order.ordered(sum.to_bits()), lane)
     });
     let mut groups = WarpTopK::new(shape.best_groups);
-    // SAFETY: as above.
-    unsafe { groups.insert(group) };
+    groups.insert(group);
     // A bit for each of the best groups.
     let own = groups.item().map_or(0, |(_, group)| 1u32.wrapping_shl(group));
-    // SAFETY: as above.
-    let best_groups = unsafe { warp::reduce_add(ALL, own) };
+    let best_groups = warp::reduce_add(ALL, own);
 
     let mut experts = WarpTopK::new(shape.k);
     let mut first = 0;
@@ -103,8 +99,7 @@ pub unsafe fn run<K: Scalar, const THREADS: u32>(params: &RouteParams) {
         let expert = first + lane;
         let is_eligible = expert < shape.experts && best_groups.wrapping_shr(expert / size) & 1 != 0;
         let item = is_eligible.then(|| (order.ordered(biased.load(expert)), expert));
-        // SAFETY: as above.
-        unsafe { experts.insert(item) };
+        experts.insert(item);
         first += WARP;
     }
 
@@ -114,8 +109,7 @@ pub unsafe fn run<K: Scalar, const THREADS: u32>(params: &RouteParams) {
     if rule.scaling == Scaling::Sum {
         // One after the other, as on the CPU: the order changes the last bits.
         for rank in 0..shape.k {
-            // SAFETY: as above.
-            sum += f32::from_bits(unsafe { warp::shuffle(ALL, own.to_bits(), rank) });
+            sum += f32::from_bits(warp::shuffle(ALL, own.to_bits(), rank));
         }
     }
     if let Some((_, expert)) = selected {
@@ -133,8 +127,7 @@ unsafe fn softmax(experts: u32, logit: impl Fn(u32) -> f32) -> (f32, f32) {
     let own = || strided(thread::lane(), experts, WARP).map(&logit);
     let of_warp = |value: f32, op: fn(f32, f32) -> f32| {
         let on_bits = |one, other| op(f32::from_bits(one), f32::from_bits(other)).to_bits();
-        // SAFETY: the caller's promise.
-        f32::from_bits(unsafe { warp_reduce(value.to_bits(), on_bits) })
+        f32::from_bits(warp_reduce(value.to_bits(), on_bits))
     };
     // A NaN is never the larger.
     let larger = |best, logit| if logit > best { logit } else { best };

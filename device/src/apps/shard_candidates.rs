@@ -24,8 +24,7 @@ use cluster_topk_abi::params::{CandidateParams, Samples};
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &CandidateParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let number = u64::from(thread::block_index() / blocks_per_segment);
-    // SAFETY: the caller's promise.
-    let list = unsafe { Segment::<K>::of(&params.call, number) };
+    let list = Segment::<K>::of(&params.call, number);
     let (first, items) = if params.keys == 0 {
         (0, list.selected().into())
     } else {
@@ -98,8 +97,7 @@ unsafe fn candidates<K: Key, const THREADS: u32>(params: &CandidateParams, numbe
             }
         }
     }
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
     let last = row.sample(last.load(0));
 
     let candidates = |list: u32| samples.candidates(row.items.load(list.into()), row.up_to(&last, list));
@@ -117,8 +115,7 @@ unsafe fn candidates<K: Key, const THREADS: u32>(params: &CandidateParams, numbe
     let first = unsafe { block_reduce_add::<THREADS>(scratch, before) };
     // SAFETY: as for `scratch`, behind it.
     let scratch = unsafe { Shared::carve(4 + 4 * words, words) };
-    // SAFETY: as above.
-    let all = unsafe { block_reduce_add::<THREADS>(scratch, all) };
+    let all = block_reduce_add::<THREADS>(scratch, all);
     Candidates { first, own: candidates(params.rank), all }
 }
 

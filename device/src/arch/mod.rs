@@ -35,10 +35,8 @@ use nvptx as machine;
 mod scalar;
 
 pub(crate) use machine::clock::begin_stage;
-#[cfg(target_arch = "nvptx64")]
-pub(crate) use machine::kernel::kernel;
 pub use machine::opaque::opaque;
-pub use machine::{block, fence, global, shared, thread, warp};
+pub use machine::{block, fence, global, parameter, shared, thread, warp};
 #[cfg(feature = "cluster")]
 pub use machine::{bulk, cluster, grid, mbarrier};
 pub use scalar::{Scalar, Vec16};

@@ -27,8 +27,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Block<THREADS, BUCKETS> {
     /// The launch provides `memory`.
     #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
-        // SAFETY: the caller's promise.
-        unsafe { Self::at(memory.scratch, memory.histogram) }
+        Self::at(memory.scratch, memory.histogram)
     }
 
     /// This block, with its scratch and its histogram from these bytes on.
@@ -39,12 +38,9 @@ impl<const THREADS: u32, const BUCKETS: u32> Block<THREADS, BUCKETS> {
     #[inline(always)]
     pub unsafe fn at(scratch_start: u32, histogram: u32) -> Self {
         const { assert!(THREADS.is_power_of_two() && BUCKETS.is_power_of_two()) };
-        // SAFETY: the caller's promise.
-        let words = unsafe { Shared::carve(0, GridMemory::WORDS) };
-        // SAFETY: as above.
-        let scratch = unsafe { Shared::carve(scratch_start, const { find_bucket_scratch(THREADS) }) };
-        // SAFETY: as above.
-        let histogram = unsafe { Shared::carve(histogram, BUCKETS) };
+        let words = Shared::carve(0, GridMemory::WORDS);
+        let scratch = Shared::carve(scratch_start, const { find_bucket_scratch(THREADS) });
+        let histogram = Shared::carve(histogram, BUCKETS);
         Self { words, scratch, histogram, scratch_start }
     }
 
@@ -87,8 +83,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Block<THREADS, BUCKETS> {
     #[inline(always)]
     unsafe fn clear(&self) {
         clear::<THREADS, BUCKETS>(self.histogram);
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
     }
 
     #[inline(always)]
@@ -96,16 +91,14 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Block<THREADS, BUCKETS> {
 
     #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> Bucket {
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
-        // SAFETY: as above. The histogram is complete, and nobody uses the scratch.
+        block::sync();
+        // SAFETY: the histogram is complete, and nobody uses the scratch.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
     }
 
     #[inline(always)]
     unsafe fn knows_all(&self, test: impl FnOnce() -> bool) -> bool {
-        // SAFETY: the caller's promise.
-        unsafe { block::sync_all(test()) }
+        block::sync_all(test())
     }
 
     #[inline(always)]

@@ -21,8 +21,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Cluster<THREADS, BUCKETS> {
     /// no block exits before another such barrier has followed the last operation of the group.
     #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
-        // SAFETY: the caller's promise.
-        let block = unsafe { Block::new(memory) };
+        let block = Block::new(memory);
         Self { block }
     }
 }
@@ -50,14 +49,12 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
 
     #[inline(always)]
     unsafe fn clear(&self) {
-        // SAFETY: the caller's promise.
-        unsafe { self.block.clear() };
+        self.block.clear();
     }
 
     #[inline(always)]
     unsafe fn sum(&mut self) {
-        // SAFETY: the caller's promise.
-        unsafe { cluster::sync() };
+        cluster::sync();
         // A bucket belongs to one thread of the cluster, which alone reads it everywhere, and then writes it everywhere.
         let (rank, size) = (self.rank(), self.size());
         for bucket in strided(rank * THREADS + thread::index(), BUCKETS, size * THREADS) {
@@ -67,24 +64,20 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
                 sum = sum.wrapping_add(unsafe { self.block.histogram.at(member) }.load(bucket));
             }
             for member in 0..size {
-                // SAFETY: as above.
-                unsafe { self.block.histogram.at(member) }.store(bucket, sum);
+                self.block.histogram.at(member).store(bucket, sum);
             }
         }
-        // SAFETY: as above.
-        unsafe { cluster::sync() };
+        cluster::sync();
     }
 
     #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> Bucket {
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         if thread::index() == 0 {
             clear_result::<THREADS>(self.block.scratch);
         }
-        // SAFETY: as above.
-        unsafe { self.sum() };
-        // SAFETY: as above. The histogram is complete, and nobody uses the scratch.
+        self.sum();
+        // SAFETY: the histogram is complete, and nobody uses the scratch.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.block.histogram, self.block.scratch, k) }
     }
 
@@ -93,16 +86,14 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
         if thread::index() == 0 {
             self.block.words.store(0, count);
         }
-        // SAFETY: the caller's promise.
-        unsafe { cluster::sync() };
+        cluster::sync();
         let mut first = 0u32;
         for member in 0..self.rank() {
             // SAFETY: the promise made with the group.
             first = first.wrapping_add(unsafe { self.block.words.at(member) }.load(0));
         }
         // Another claim may follow.
-        // SAFETY: as above.
-        unsafe { cluster::sync() };
+        cluster::sync();
         first
     }
 }

@@ -52,10 +52,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
     #[inline(always)]
     pub unsafe fn new(rank: u32, size: u32, address: u64, memory: &GridMemory) -> Self {
         let words = const { GridWorkspace::exchange_words(BUCKETS) };
-        // SAFETY: the caller's promise.
-        let exchange = unsafe { Global::new(address, words as u64) };
-        // SAFETY: as above.
-        let block = unsafe { Block::new(memory) };
+        let exchange = Global::new(address, words as u64);
+        let block = Block::new(memory);
         Self { rank, size, barriers: 0, exchange, block }
     }
 
@@ -144,8 +142,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
             let first = self.area(self.barriers).fetch_add_in_grid(counter as u64, count);
             self.block.words.store(CLAIMED, first);
         }
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         self.block.words.load(CLAIMED)
     }
 
@@ -169,8 +166,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
                 next.store(word.into(), 0);
             }
         }
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         self.barriers += 1;
         if thread::index() == 0 {
             let all = self.barriers.wrapping_mul(self.size);
@@ -183,8 +179,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
             }
             fence::device();
         }
-        // SAFETY: as above.
-        unsafe { block::sync() };
+        block::sync();
         self.block.words.load(IS_LAST) != 0
     }
 }
@@ -212,8 +207,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Grid<THREADS, BUCKETS> {
 
     #[inline(always)]
     unsafe fn clear(&self) {
-        // SAFETY: the caller's promise.
-        unsafe { self.block.clear() };
+        self.block.clear();
     }
 
     #[inline(always)]
@@ -226,26 +220,23 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Grid<THREADS, BUCKETS> {
                     sums.add_in_grid(bucket.into(), count);
                 }
             }
-            // SAFETY: the caller's promise; the size is the same in the whole group.
+            // SAFETY: the size is the same in the whole group.
             unsafe { self.sync() };
             for bucket in strided(thread::index(), BUCKETS, THREADS) {
                 self.block.histogram.store(bucket, sums.load(bucket.into()));
             }
-            // SAFETY: as above.
-            unsafe { block::sync() };
+            block::sync();
         }
     }
 
     #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> Bucket {
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         if self.size > 1 && thread::index() == 0 {
             clear_result::<THREADS>(self.block.scratch);
         }
-        // SAFETY: as above.
-        unsafe { self.sum() };
-        // SAFETY: as above. The histogram is complete, and nobody uses the scratch.
+        self.sum();
+        // SAFETY: the histogram is complete, and nobody uses the scratch.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.block.histogram, self.block.scratch, k) }
     }
 
@@ -254,7 +245,6 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Grid<THREADS, BUCKETS> {
         if self.size == 1 {
             return 0;
         }
-        // SAFETY: the caller's promise.
-        unsafe { self.claim_of(Counter::Claimed, count) }
+        self.claim_of(Counter::Claimed, count)
     }
 }

@@ -2,8 +2,10 @@
 
 use crate::arch::Scalar;
 use crate::arch::global::Global;
+use crate::arch::thread::WARP;
 use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
+use crate::primitives::strided;
 use cluster_topk_abi::params::{IndexMap, PageTable};
 
 /// The map of one segment.
@@ -43,14 +45,80 @@ impl<'p> SegmentMap<'p> {
         })
     }
 
+    /// The same map in arithmetic of 32 bits, if offset and table are as servers have them.
+    #[inline(always)]
+    pub fn narrow(&self) -> Option<NarrowMap<'p>> {
+        let PageTable { page_size, scalar, rows, address, .. } = self.table;
+        let is_narrow = *page_size == 0
+            || page_size.is_power_of_two()
+                && scalar.bytes() == 4
+                && (self.offset as u64 | rows.pitch) < 1 << 31;
+        is_narrow.then_some(NarrowMap {
+            table: self.table,
+            row: address.wrapping_add(4 * self.row),
+            offset: self.offset as u32,
+        })
+    }
+
+    /// Asks for the first entries of the `len` keys from index `first` on to be brought to the cache. All lanes of a warp.
+    #[inline(always)]
+    pub fn prefetch(&self, first: u32, len: u32, lane: u32) {
+        if self.table.page_size != 0 && self.table.scalar.bytes() == 4 {
+            let page = |index: u32| index.wrapping_shr(31 - self.table.page_size.leading_zeros());
+            let end = u64::from(page(first) + page(len).min(511) + 1).min(self.table.rows.pitch) as u32;
+            strided(page(first) + 8 * lane, end, 8 * WARP)
+                .for_each(|page| self.row::<u32>().prefetch(page.into()));
+        }
+    }
+
+    #[inline(always)]
+    fn row<T: Scalar>(&self) -> Global<T> {
+        // SAFETY: the host checked that the buffer holds all rows.
+        unsafe { Global::<T>::new(self.table.address, u64::MAX) }.slice(self.row, self.table.rows.pitch)
+    }
+
     #[inline(always)]
     fn entries<T: Scalar, const N: usize>(&self, pages: [u64; N]) -> [i64; N] {
-        // SAFETY: the host checked that the buffer holds all rows.
-        let row =
-            unsafe { Global::<T>::new(self.table.address, u64::MAX) }.slice(self.row, self.table.rows.pitch);
+        let row = self.row::<T>();
         let (unused, is_signed) = (64 - 8 * T::BYTES, self.table.scalar.is_signed());
         pages
             .map(|page| row.load(page).widen() as i64)
             .map(|bits| if is_signed { bits << unused >> unused } else { bits })
+    }
+}
+
+/// The map of a segment whose indices, offset and entries have 32 bits, and whose pages have a power of two of keys.
+#[derive(Clone, Copy, Debug)]
+pub struct NarrowMap<'p> {
+    table: &'p PageTable,
+    /// The address of its row.
+    row: u64,
+    offset: u32,
+}
+
+impl<'p> NarrowMap<'p> {
+    /// As words, for other threads. Zeros stand for no map.
+    #[inline(always)]
+    pub fn words(self) -> [u32; 4] {
+        [self.row as u32, (self.row >> 32) as u32, self.offset, 1]
+    }
+
+    /// # Safety
+    ///
+    /// These are the [`words`](Self::words) of a map with this table, or zeros.
+    #[inline(always)]
+    pub unsafe fn of_words(table: &'p PageTable, [low, high, offset, is_map]: [u32; 4]) -> Option<Self> {
+        (is_map != 0).then_some(Self { table, row: u64::from(high) << 32 | u64::from(low), offset })
+    }
+
+    /// Maps four indices, whose loads are in flight together. Any thread.
+    #[inline(always)]
+    pub fn of_four(&self, indices: [u32; 4]) -> [u32; 4] {
+        let (size, pitch) = (self.table.page_size, self.table.rows.pitch);
+        let (sums, shift) = (indices.map(|index| index.wrapping_add(self.offset)), size.trailing_zeros());
+        // SAFETY: the host checked that the buffer holds all rows.
+        let row = unsafe { Global::<u32>::new(self.row, pitch) };
+        let entry = |sum: u32| row.load(sum.wrapping_shr(shift).min((pitch as u32).wrapping_sub(1)).into());
+        if size == 0 { sums } else { sums.map(|sum| entry(sum).wrapping_shl(shift) | sum & (size - 1)) }
     }
 }

@@ -8,7 +8,7 @@
 //! write the row
 //! ```
 
-use super::row::Row;
+use super::row::{Part, Row};
 use super::team::Team;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
@@ -37,8 +37,7 @@ impl<K: Key> Segment<'_, K> {
 /// All `THREADS` threads of the block that has selected call it together. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn write_of_block<K: Key, const THREADS: u32>(params: &KernelParams, number: u32) {
-    // SAFETY: the caller's promise.
-    unsafe { write::<K, THREADS, false>(params, number, (0, params.launch.list)) };
+    write::<K, THREADS, false>(params, number, (0, params.launch.list));
 }
 
 /// [`write_of_block`] for a warp, whose memory starts at byte `front` and has the list at byte `list`.
@@ -48,8 +47,7 @@ pub unsafe fn write_of_block<K: Key, const THREADS: u32>(params: &KernelParams, 
 /// As for that, for the warp.
 #[inline(always)]
 pub unsafe fn write_of_warp<K: Key>(params: &KernelParams, number: u32, (front, list): (u32, u32)) {
-    // SAFETY: the caller's promise.
-    unsafe { write::<K, WARP, true>(params, number, (front, list)) };
+    write::<K, WARP, true>(params, number, (front, list));
 }
 
 /// # Safety
@@ -66,39 +64,32 @@ unsafe fn write<K: Key, const THREADS: u32, const IS_WARP: bool>(
     }
     begin_stage!("write list");
     // Computed again, since keeping it would take registers that the steps before need.
-    // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole team.
+    // SAFETY: what is branched on is the same in the whole team.
     let whole = unsafe { Segment::<K>::whole(params, opaque(number).into()) };
-    // SAFETY: as above.
-    let window = Segment { list, ..unsafe { whole.window() } };
-    // SAFETY: as above.
-    let team = unsafe { Team::<THREADS, IS_WARP>::new() };
+    let window = Segment { list, ..whole.window() };
+    let team = Team::<THREADS, IS_WARP>::new();
     let mut items = List { team, window, count: window.selected() };
     items.team.sync();
     let options = &params.options;
-    let (may_be_absent, tells_kth) =
-        (window.mask.is_there || options.rewrite.skipped != 0, options.kth_keys | options.better_counts != 0);
-    if (may_be_absent || tells_kth) && items.count > 0 {
-        let mut worst = items.worst();
-        if may_be_absent && worst == items.absent() {
-            items.drop_absent();
-            worst = items.worst();
-        }
-        if tells_kth && items.count > 0 {
-            items.write_kth(worst);
-        }
+    let may_be_absent = window.mask.is_there || options.rewrite.skipped != 0;
+    if may_be_absent && items.count > 0 && items.worst() == items.absent() {
+        items.drop_absent();
+    }
+    if options.kth_keys | options.better_counts != 0 && items.count > 0 {
+        items.team.write_kth(&window, items.count, |at| items.index(at), |index| items.ordered(index));
     }
     if params.flags.contains(Flags::BY_INDEX) {
         let free = front + Team::<THREADS, IS_WARP>::SCRATCH;
-        // SAFETY: as above.
-        items.sort_by_index(unsafe { Shared::carve(free, (list - free) / 4) });
+        items.sort_by_index(Shared::carve(free, (list - free) / 4));
     }
     let (row, own) = (Row { first: whole.row(), step: 1 }, (items.team.own(), THREADS));
     let index_of = |nth| window.list().load(nth).wrapping_add(options.eligible.first);
     if IS_WARP {
-        whole.write_row::<1>(row, own, items.count, index_of);
+        whole.write_row::<1>(row, own, Part::whole(items.count), index_of);
     } else {
-        whole.write_row::<2>(row, own, items.count, index_of);
+        whole.write_row::<2>(row, own, Part::whole(items.count), index_of);
     }
+    whole.finish_row(row, own, items.count);
 }
 
 /// The first `count` items of a window's list. A barrier has followed the last write to it.
@@ -198,21 +189,6 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
             });
         }
         self.count += added;
-    }
-
-    /// Writes the k-th key, whose ordered key is `worst`, and the number of better ones.
-    #[inline(always)]
-    fn write_kth(&self, worst: K::Ordered) {
-        // Zeros of both signs tie: the first one counts.
-        let (mut better, mut first) = (0, u32::MAX);
-        for index in self.own() {
-            if self.ordered(index) < worst { better += 1 } else { first = first.min(index) }
-        }
-        let (first, (_, better)) = (!self.team.max(!first), self.team.sums(better));
-        if self.team.own() == 0 {
-            self.window.set_kth_key(first);
-            self.window.set_count(self.window.params.options.better_counts, better);
-        }
     }
 
     /// Sorts the list: by a bit for each key if these fit the `free` words, otherwise by a network.

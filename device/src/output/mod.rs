@@ -4,5 +4,5 @@
 pub mod index_map;
 pub mod list;
 pub mod row;
-mod team;
+pub(crate) mod team;
 pub mod writer;

@@ -16,37 +16,60 @@ pub struct Row {
     pub step: u64,
 }
 
+/// The items that a team writes, among `all` that were selected by their keys: `len` from number `first` on. The team of the first item also writes
+/// the keys that are always selected.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "see above")]
+pub struct Part {
+    pub first: u32,
+    pub len: u32,
+    pub all: u32,
+}
+
+impl Part {
+    /// All of `count` items.
+    #[inline(always)]
+    pub const fn whole(count: u32) -> Self {
+        Self { first: 0, len: count, all: count }
+    }
+}
+
 impl<K: Key> Segment<'_, K> {
-    /// Writes the row of a whole segment: the part of thread `own` of `threads`, `N` items at a time. `count` items were selected by their keys, and
-    /// `index_of` gives their indices. The keys that are always selected come first, unless items are written by index.
+    /// Writes the row of a whole segment: a `part` by thread `own` of `threads`, `N` items at a time.
+    /// `index_of` gives the indices of the part's items. The keys that are always selected come first, unless items are written by index.
     #[inline(always)]
     pub fn write_row<const N: usize>(
         &self,
         row: Row,
         (own, threads): (u32, u32),
-        count: u32,
+        part: Part,
         index_of: impl Fn(u32) -> u32,
     ) {
         let (params, options) = (self.params, &self.params.options);
         let (first, last) = options.eligible.ends(self.len());
         let first = first.min(self.row_len);
         let last = last.min(self.row_len - first);
-        let (end, to) = (first + last + count, |at: u64| row.first.wrapping_add(at.wrapping_mul(row.step)));
+        let (end, to) =
+            (first + last + part.all, |at: u64| row.first.wrapping_add(at.wrapping_mul(row.step)));
         let before = if params.flags.contains(Flags::BY_INDEX) { first } else { first + last };
-        let index_at = |at: u32| match at.wrapping_sub(before) {
+        let from = if part.first == 0 { 0 } else { before + part.first };
+        let until = if part.len == part.all { end } else { before + part.first + part.len };
+        let index_at = |at: u32| match at.wrapping_sub(before + part.first) {
             // Whatever a list holds, no access leaves the segment.
-            nth if nth < count => index_of(nth).min(self.len().wrapping_sub(1)),
+            nth if nth < part.len => index_of(nth).min(self.len().wrapping_sub(1)),
             _ if at < first => at,
             _ => self.len() - (if at < before { before } else { end } - at),
         };
-        if own < end {
+        if from + own < until {
             let map = SegmentMap::of(&options.map, self.number);
-            for next in strided(own, end, threads.saturating_mul(N as u32)) {
+            for next in strided(from + own, until, threads.saturating_mul(N as u32)) {
                 // Beyond the end the last item is loaded again: without a branch all loads are in flight together.
                 let offsets: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads);
-                let indices = offsets.map(|at| index_at(at.min(end - 1)));
+                let indices = offsets.map(|at| index_at(at.min(until - 1)));
                 let each = |act: &dyn Fn(u64, usize)| {
-                    (0..N).filter(|&nth| offsets[nth] < end).for_each(|nth| act(to(offsets[nth].into()), nth))
+                    (0..N)
+                        .filter(|&nth| offsets[nth] < until)
+                        .for_each(|nth| act(to(offsets[nth].into()), nth))
                 };
                 let writes_keys = params.flags.contains(Flags::WRITE_KEYS);
                 let keys = if writes_keys {
@@ -66,10 +89,19 @@ impl<K: Key> Segment<'_, K> {
                 }
             }
             if params.value_kind == ValueKind::Payload {
-                strided(own, end, threads)
+                strided(from + own, until, threads)
                     .for_each(|at| self.copy_payload(to(at.into()), self.range.element(index_at(at))));
             }
         }
+    }
+
+    /// Fills the row behind its items, of which `selected` were selected by their keys, and writes their number.
+    #[inline(always)]
+    pub fn finish_row(&self, row: Row, (own, threads): (u32, u32), selected: u32) {
+        let (params, options) = (self.params, &self.params.options);
+        let (first, last) = options.eligible.ends(self.len());
+        let end = (first + last).min(self.row_len) + selected;
+        let to = |at: u64| row.first.wrapping_add(at.wrapping_mul(row.step));
         if params.flags.contains(Flags::FILL) {
             let mut at = u64::from(end) + u64::from(own);
             while at < options.filled_len.max(self.row_len.into()) {

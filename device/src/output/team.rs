@@ -4,33 +4,34 @@ use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{block, warp};
 use crate::primitives::extremes::{block_extremes, extremes_words};
-use crate::primitives::ordered_key::OrderedKey;
-use crate::primitives::{block_exclusive_sum, warp_exclusive_sum};
+use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::segment::Segment;
+use crate::primitives::{block_exclusive_sum, strided, warp_exclusive_sum};
 
 /// A block of `THREADS` threads, or with `IS_WARP` one of its warps. Every operation includes a barrier, and may follow any other.
-pub(super) struct Team<const THREADS: u32, const IS_WARP: bool>(());
+pub(crate) struct Team<const THREADS: u32, const IS_WARP: bool>(());
 
 impl<const THREADS: u32, const IS_WARP: bool> Team<THREADS, IS_WARP> {
     /// Bytes at the front of a block's shared memory that it takes.
-    pub(super) const SCRATCH: u32 = if IS_WARP { 0 } else { 8 * extremes_words(THREADS) };
+    pub(crate) const SCRATCH: u32 = if IS_WARP { 0 } else { 8 * extremes_words(THREADS) };
 
     /// # Safety
     ///
     /// All threads of the team call every operation together. Nobody else uses the scratch.
     #[inline(always)]
-    pub(super) unsafe fn new() -> Self {
+    pub(crate) unsafe fn new() -> Self {
         const { assert!(!IS_WARP || THREADS == WARP) };
         Self(())
     }
 
     /// This thread's number.
     #[inline(always)]
-    pub(super) fn own(&self) -> u32 {
+    pub(crate) fn own(&self) -> u32 {
         if IS_WARP { thread::lane() } else { thread::index() }
     }
 
     #[inline(always)]
-    pub(super) fn sync(&self) {
+    pub(crate) fn sync(&self) {
         if IS_WARP {
             // SAFETY: the promise made with the team, here and below.
             unsafe { warp::sync(warp::ALL) };
@@ -42,7 +43,7 @@ impl<const THREADS: u32, const IS_WARP: bool> Team<THREADS, IS_WARP> {
 
     /// The sum of the values of the threads before this one, and that of all.
     #[inline(always)]
-    pub(super) fn sums(&self, value: u32) -> (u32, u32) {
+    pub(crate) fn sums(&self, value: u32) -> (u32, u32) {
         self.sync();
         if IS_WARP {
             // SAFETY: the promise made with the team, here and below.
@@ -58,7 +59,7 @@ impl<const THREADS: u32, const IS_WARP: bool> Team<THREADS, IS_WARP> {
 
     /// The greatest value.
     #[inline(always)]
-    pub(super) fn max<W: OrderedKey>(&self, value: W) -> W {
+    pub(crate) fn max<W: OrderedKey>(&self, value: W) -> W {
         self.sync();
         if IS_WARP {
             // SAFETY: the promise made with the team, here and below.
@@ -68,5 +69,28 @@ impl<const THREADS: u32, const IS_WARP: bool> Team<THREADS, IS_WARP> {
         let scratch = unsafe { Shared::carve(0, extremes_words(THREADS)) };
         // SAFETY: as above.
         unsafe { block_extremes::<W, THREADS>(scratch, value, value) }.1
+    }
+
+    /// Writes the k-th key of a window, which is the worst of its `count` items, and the number of better ones.
+    #[inline(always)]
+    pub(crate) fn write_kth<K: Key, W: OrderedKey>(
+        &self,
+        window: &Segment<'_, K>,
+        count: u32,
+        index: impl Fn(u32) -> u32,
+        ordered: impl Fn(u32) -> W,
+    ) {
+        let own = || strided(self.own(), count, THREADS).map(&index);
+        let worst = self.max(own().map(&ordered).fold(W::BEST, Ord::max));
+        // Zeros of both signs tie: the first one counts.
+        let (mut better, mut first) = (0, u32::MAX);
+        for index in own() {
+            if ordered(index) < worst { better += 1 } else { first = first.min(index) }
+        }
+        let (first, (_, better)) = (!self.max(!first), self.sums(better));
+        if self.own() == 0 {
+            window.set_kth_key(first);
+            window.set_count(window.params.options.better_counts, better);
+        }
     }
 }

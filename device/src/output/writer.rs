@@ -170,13 +170,13 @@ impl<K: Key> Segment<'_, K> {
     }
 
     #[inline(always)]
-    pub(super) fn keys_out(&self) -> Global<K> {
+    pub(crate) fn keys_out(&self) -> Global<K> {
         // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the kernel runs.
         unsafe { Global::new(self.params.keys_out, u64::MAX) }
     }
 
     #[inline(always)]
-    fn values_out<T: Scalar>(&self) -> Global<T> {
+    pub(crate) fn values_out<T: Scalar>(&self) -> Global<T> {
         // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the kernel runs,
         // and that it is aligned to its elements.
         unsafe { Global::new(self.params.values_out, u64::MAX) }

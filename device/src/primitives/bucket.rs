@@ -64,8 +64,7 @@ pub unsafe fn find_bucket<const THREADS: u32, const BUCKETS: u32>(
     if thread::lane() == 0 {
         scratch.store(thread::warp_index(), of_warp);
     }
-    // SAFETY: the caller's promise.
-    let before_warp = unsafe { sum_of_warps_before(THREADS, scratch) };
+    let before_warp = sum_of_warps_before(THREADS, scratch);
 
     // The buckets of one warp hold the k-th item. Only this warp looks further, and of its lanes the one whose buckets hold it.
     let holds = |before: u32, count: u32| before < k && k.wrapping_sub(before) <= count;

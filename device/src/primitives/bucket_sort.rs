@@ -42,13 +42,11 @@ impl<W: OrderedKey> Scratch<W> {
     /// The launch provides the bytes, and nobody else uses them while a sort does.
     #[inline(always)]
     pub unsafe fn of(policy: OrderPolicy, memory: &OrderMemory, start: u32, count: u32) -> Self {
-        // SAFETY: the caller's promise; the parts lie apart.
+        // SAFETY: the parts lie apart.
         let extremes =
             unsafe { Shared::carve(start + OrderMemory::EXTREMES, extremes_words(policy.threads)) };
-        // SAFETY: as above.
-        let sums = unsafe { Shared::carve(start + memory.scratch, block_scan_scratch(policy.threads)) };
-        // SAFETY: as above.
-        let starts = unsafe { Shared::carve(start + memory.counters, policy.buckets(count) + 1) };
+        let sums = Shared::carve(start + memory.scratch, block_scan_scratch(policy.threads));
+        let starts = Shared::carve(start + memory.counters, policy.buckets(count) + 1);
         Self { extremes, sums, starts }
     }
 }
@@ -130,8 +128,7 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
     for bucket in strided(thread::index(), buckets, THREADS) {
         starts.store(bucket, 0);
     }
-    // SAFETY: the caller's promise.
-    let (least, greatest) = unsafe { block_extremes::<W, THREADS>(extremes, least, greatest) };
+    let (least, greatest) = block_extremes::<W, THREADS>(extremes, least, greatest);
 
     let mut distribution = Distribution::of(least, greatest, index_bits, buckets);
     // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the segment.
@@ -142,11 +139,9 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
                 (first, last) = (first.min(own.index), last.max(own.index));
             }
         }
-        // SAFETY: as above; the branch is the same in all threads. Others may still read the extremes of the keys.
+        // SAFETY: the branch is the same in all threads. Others may still read the extremes of the keys.
         unsafe { block::sync() };
-        // SAFETY: as above.
-        let (first, last) =
-            unsafe { block_extremes::<W, THREADS>(extremes, W::shifted(first, 0), W::shifted(last, 0)) };
+        let (first, last) = block_extremes::<W, THREADS>(extremes, W::shifted(first, 0), W::shifted(last, 0));
         distribution = Distribution::of_indices(least, greatest, (first.low(), last.low()), buckets);
     }
     for (item, own) in held.iter_mut().enumerate() {
@@ -154,7 +149,7 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
             own.within = starts.fetch_add(distribution.bucket(own.ordered, own.index), 1);
         }
     }
-    // SAFETY: the caller's promise; the branches above have ended.
+    // SAFETY: the branches above have ended.
     unsafe { block::sync() };
     let (first, behind) = (thread::index() * buckets / THREADS, (thread::index() + 1) * buckets / THREADS);
     // A thread has at most as many buckets as items.
@@ -174,8 +169,7 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
     }
     // One scan serves two sums in one word: of the items, and of the threads that have a large bucket.
     const { assert!(THREADS * ITEMS as u32 <= 0xffff) };
-    // SAFETY: as above.
-    let (before, total) = unsafe { block_exclusive_sum::<THREADS>(sums, sum + (has_large << 16)) };
+    let (before, total) = block_exclusive_sum::<THREADS>(sums, sum + (has_large << 16));
     let mut start = before & 0xffff;
     for (nth, &size) in sizes.iter().enumerate() {
         let bucket = first + nth as u32;
@@ -187,19 +181,17 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
     if thread::index() == 0 {
         starts.store(buckets, count);
     }
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
     for (item, own) in held.iter().enumerate() {
         if item as u32 * THREADS + thread::index() < count {
             let start = starts.load(distribution.bucket(own.ordered, own.index));
             items.set(start + own.within, own.ordered, own.index);
         }
     }
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
     let is_sorted = total > 0xffff;
     if is_sorted {
-        // SAFETY: as above; the sum, and so the branch, is the same in all threads.
+        // SAFETY: the sum, and so the branch, is the same in all threads.
         unsafe { sort::<THREADS>(count, |low, high| items.exchange(low, high)) };
     }
     Sorted { items, starts, distribution, is_sorted }

@@ -22,8 +22,7 @@ pub unsafe fn block_extremes<W: OrderedKey, const THREADS: u32>(
     least: W,
     greatest: W,
 ) -> (W, W) {
-    // SAFETY: the caller's promise.
-    unsafe { extremes_of_warps(of_warps, const { warps(THREADS) }, least, greatest) }
+    extremes_of_warps(of_warps, const { warps(THREADS) }, least, greatest)
 }
 
 /// [`block_extremes`] for a block of `count` warps, where the number of threads is no const parameter.
@@ -40,8 +39,7 @@ pub unsafe fn extremes_of_warps<W: OrderedKey>(
 ) -> (W, W) {
     // SAFETY: the whole block is here, so the whole warp is.
     let least = unsafe { least.warp_min() };
-    // SAFETY: as above.
-    let greatest = unsafe { greatest.warp_max() };
+    let greatest = greatest.warp_max();
     if thread::lane() == 0 {
         of_warps.store(thread::warp_index(), least);
         of_warps.store(count + thread::warp_index(), greatest);
@@ -53,7 +51,6 @@ pub unsafe fn extremes_of_warps<W: OrderedKey>(
         if lane < count { (of_warps.load(lane), of_warps.load(count + lane)) } else { (W::WORST, W::BEST) };
     // SAFETY: the whole block is here, so the whole warp is.
     let least = unsafe { least.warp_min() };
-    // SAFETY: as above.
-    let greatest = unsafe { greatest.warp_max() };
+    let greatest = greatest.warp_max();
     (least, greatest)
 }

@@ -25,10 +25,9 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
     /// each index. Nobody else uses them.
     #[inline(always)]
     pub unsafe fn carve(front: u32, indices: u32, capacity: u32) -> Self {
-        // SAFETY: the caller's promise.
-        let words = unsafe { Shared::carve(front, capacity) };
+        let words = Shared::carve(front, capacity);
         let apart = if W::BYTES == 4 { 0 } else { capacity };
-        // SAFETY: as above; where there is no memory for them the handle is empty.
+        // SAFETY: where there is no memory for them the handle is empty.
         let indices = unsafe { Shared::carve(indices, apart) };
         Self { words, indices, of: core::marker::PhantomData }
     }
@@ -66,14 +65,12 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub unsafe fn set_in(self, rank: u32, at: u32, ordered: W, index: u32) {
-        // SAFETY: the caller's promise.
-        let words = unsafe { self.words.at(rank) };
+        let words = self.words.at(rank);
         if W::BYTES == 4 {
             words.store(at, ordered.widen() << 32 | u64::from(index));
         } else {
             words.store(at, ordered.widen());
-            // SAFETY: as above.
-            unsafe { self.indices.at(rank) }.store(at, I::truncate(index.into()));
+            self.indices.at(rank).store(at, I::truncate(index.into()));
         }
     }
 

@@ -8,7 +8,7 @@ use super::segment::{Segment, read};
 use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, warp};
-use cluster_topk_abi::params::{Flags, KernelParams, ScalarForm, TableRows};
+use cluster_topk_abi::params::{Eligibility, Flags, KernelParams, ScalarForm, TableRows};
 
 /// Whether the selecting kernel serves the options. On a GPU that is a constant, so that plain kernels have none of this code.
 #[inline(always)]
@@ -58,10 +58,22 @@ impl Mask {
             return Self::none();
         }
         let (first, is_negative) = table_row(&eligible.rows, number);
+        Self { is_there: !is_negative, first: 0, ..Self::of_window(params, Some(first)) }
+    }
+
+    /// That of a window whose `row` of the mask begins with this word, if it has one.
+    #[inline(always)]
+    pub(crate) fn of_window(params: &KernelParams, row: Option<u64>) -> Self {
+        let Eligibility { mask, words, first, .. } = params.options.eligible;
         // SAFETY: the host checked that the buffer holds so many words in each row.
-        let words =
-            unsafe { Global::new(eligible.mask.wrapping_add(first.wrapping_mul(4)), eligible.words.into()) };
-        Self { is_there: !is_negative, words, first: 0 }
+        let words = unsafe { Global::new(mask.wrapping_add(row.unwrap_or(0).wrapping_mul(4)), words.into()) };
+        Self { is_there: row.is_some(), words, first }
+    }
+
+    /// Whether key `index` of the window may be selected.
+    #[inline(always)]
+    pub fn bit(&self, index: u32) -> bool {
+        self.bits(index, 1) & 1 != 0
     }
 
     /// The bits of the `count` keys from `index` on, 1 to 32 of the window, and any others above them.
@@ -82,8 +94,7 @@ impl<K: Key> Segment<'_, K> {
     #[inline(always)]
     pub(crate) unsafe fn window(mut self) -> Self {
         let (first, last) = self.params.options.eligible.ends(self.len());
-        // SAFETY: the caller's promise.
-        self.mask = Mask { first, ..unsafe { Mask::of(self.params, self.number) } };
+        self.mask = Mask { first, ..Mask::of(self.params, self.number) };
         let covered =
             if self.mask.is_there { self.params.options.eligible.words.saturating_mul(32) } else { u32::MAX };
         self.range.first = self.range.element(first);
@@ -121,7 +132,7 @@ impl<K: Key> Segment<'_, K> {
     pub fn seen(&self, key: K, index: u32) -> K {
         let mut keys = [key];
         if self.changes_keys() {
-            self.seen_each(&mut keys, |_| !self.mask.is_there || self.mask.bits(index, 1) & 1 != 0);
+            self.seen_each(&mut keys, |_| !self.mask.is_there || self.mask.bit(index));
         }
         keys[0]
     }
@@ -146,8 +157,8 @@ impl<K: Key> Segment<'_, K> {
         vectors
     }
 
-    /// Loads keys by `load`, and returns them as the kernel sees them. Item `i` of `line` lanes from lane `l` on are adjacent keys, the first of
-    /// which is `first(i, l)`. Those beyond the end are the worst key, before and after.
+    /// Loads keys by `load`, and returns them as the kernel sees them. Item `i` of the lanes are adjacent keys, the first of
+    /// which is `first(i)`. Those beyond the end are the worst key, before and after.
     ///
     /// # Safety
     ///
@@ -155,28 +166,20 @@ impl<K: Key> Segment<'_, K> {
     #[inline(always)]
     pub unsafe fn seen_lines<const ITEMS: usize>(
         &self,
-        (first, line): (impl Fn(u32, u32) -> u32, u32),
+        first: impl Fn(u32) -> u32,
         load: impl FnOnce() -> [K; ITEMS],
     ) -> [K; ITEMS] {
-        // A lane loads the bits of an item of all lanes, or of two, which takes fewer loads and registers than a word for each key.
-        let of_line = |item: u32| {
-            (0..WARP / line).map(|nth| nth * line).fold(0, |all, lane| {
-                let index = first(item, lane);
-                let count = if item < ITEMS as u32 { self.left(index).min(line) } else { 0 };
-                let bits =
-                    if self.mask.is_there && count > 0 { self.mask.bits(index, count) } else { u32::MAX };
-                all | (bits & u32::MAX.checked_shr(WARP - count).unwrap_or(0)) << lane
-            })
-        };
-        let mut lines = [0; 2];
-        if self.changes_keys() {
-            lines = [of_line(thread::lane()), if ITEMS > 32 { of_line(WARP + thread::lane()) } else { 0 }];
+        // A lane loads the bits of an item of all lanes, which takes fewer loads and registers than a word for each key.
+        let mut line = 0;
+        if self.changes_keys() && thread::lane() < ITEMS as u32 {
+            let (index, count) = (first(thread::lane()), self.left(first(thread::lane())).min(WARP));
+            let bits = if self.mask.is_there && count > 0 { self.mask.bits(index, count) } else { u32::MAX };
+            line = bits & u32::MAX.checked_shr(WARP - count).unwrap_or(0);
         }
         let mut keys = load();
         if self.changes_keys() {
-            // SAFETY: the caller's promise; the branch is the same for the whole segment.
-            let bits =
-                |item: usize| unsafe { warp::shuffle(warp::ALL, lines[item / 32], item as u32 % WARP) };
+            // SAFETY: the branch is the same for the whole segment.
+            let bits = |item: usize| unsafe { warp::shuffle(warp::ALL, line, item as u32) };
             self.seen_each(&mut keys, |item| bits(item) & 1u32.wrapping_shl(thread::lane()) != 0);
         }
         keys

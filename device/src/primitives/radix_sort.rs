@@ -48,10 +48,9 @@ impl<W: OrderedKey> Records<W> {
     pub unsafe fn half(address: u64, items: u32, half: u32) -> Self {
         let address =
             address.wrapping_add(u64::from(half).wrapping_mul(Workspace::half_bytes(W::BYTES, items)));
-        // SAFETY: the caller's promise.
-        let words = unsafe { Global::new(address, items.into()) };
+        let words = Global::new(address, items.into());
         let apart = address.wrapping_add(8 * u64::from(items));
-        // SAFETY: as above; unused if ordered keys have 32 bits.
+        // SAFETY: unused if ordered keys have 32 bits.
         let indices = unsafe { Global::new(apart, items.into()) };
         Self { words, indices, of: core::marker::PhantomData }
     }
@@ -141,12 +140,10 @@ impl Scratch {
     /// The launch provides the bytes, and nobody else uses them while a sort does.
     #[inline(always)]
     pub unsafe fn of(threads: u32, memory: &OrderMemory, start: u32) -> Self {
-        // SAFETY: the caller's promise; the parts lie apart.
+        // SAFETY: the parts lie apart.
         let sums = unsafe { Shared::carve(start + memory.scratch, warps(threads)) };
-        // SAFETY: as above.
-        let skipped = unsafe { Shared::carve(start + memory.skipped, 1) };
-        // SAFETY: as above.
-        let counters = unsafe { Shared::carve(start + memory.counters, warps(threads) * DIGITS) };
+        let skipped = Shared::carve(start + memory.skipped, 1);
+        let counters = Shared::carve(start + memory.counters, warps(threads) * DIGITS);
         Self { sums, skipped, counters }
     }
 }
@@ -208,17 +205,15 @@ pub unsafe fn radix_sort<W: OrderedKey, const THREADS: u32>(
         for own in strided(thread::lane(), DIGITS, WARP) {
             counters.store(own, 0);
         }
-        // SAFETY: the caller's promise.
-        unsafe { warp::sync(warp::ALL) };
+        warp::sync(warp::ALL);
         let digit = |record: Record| range.digit(record, pass, of_indices);
         run.each_batch(from, |record, is_valid| {
             if is_valid {
                 counters.add(digit(record), 1);
             }
         });
-        // SAFETY: as above.
-        unsafe { block::sync() };
-        // SAFETY: as above; the counts are complete.
+        block::sync();
+        // SAFETY: the counts are complete.
         let is_idle = unsafe { places::<THREADS>(scratch, count, pass) };
         if !is_idle {
             run.each_batch(from, |record, is_valid| {
@@ -231,17 +226,16 @@ pub unsafe fn radix_sort<W: OrderedKey, const THREADS: u32>(
                     place = counters.load(own);
                     counters.store(own, place + peers.count_ones());
                 }
-                // SAFETY: as above; a lane without a record reads its own value.
+                // SAFETY: a lane without a record reads its own value.
                 let place =
                     unsafe { warp::shuffle(warp::ALL, place, if is_valid { first } else { thread::lane() }) };
                 if is_valid {
                     to.store(place + (peers & warp::lanes_below()).count_ones(), record);
                 }
                 // Another lane may be the next to move this counter.
-                // SAFETY: as above.
-                unsafe { warp::sync(warp::ALL) };
+                warp::sync(warp::ALL);
             });
-            // SAFETY: as above; all threads have read the same word.
+            // SAFETY: all threads have read the same word.
             unsafe { block::sync() };
             (from, to) = (to, from);
         }
@@ -285,8 +279,7 @@ unsafe fn places<const THREADS: u32>(scratch: Scratch, count: u32, pass: u32) ->
             }
         }
     }
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
     scratch.skipped.load(0) == pass
 }
 
@@ -297,11 +290,10 @@ unsafe fn places<const THREADS: u32>(scratch: Scratch, count: u32, pass: u32) ->
 /// All 32 lanes call it together.
 #[inline(always)]
 unsafe fn lanes_with(digit: u32, is_valid: bool) -> u32 {
-    // SAFETY: the caller's promise.
-    let mut lanes = unsafe { warp::ballot(warp::ALL, is_valid) };
+    let mut lanes = warp::ballot(warp::ALL, is_valid);
     for bit in 0..BITS {
         let is_set = digit.wrapping_shr(bit) & 1 != 0;
-        // SAFETY: as above; the trip count is a constant.
+        // SAFETY: the trip count is a constant.
         let set = unsafe { warp::ballot(warp::ALL, is_valid && is_set) };
         lanes &= if is_set { set } else { !set };
     }

@@ -19,8 +19,7 @@ pub const fn warps(threads: u32) -> u32 {
 /// All 32 lanes call it together.
 #[inline(always)]
 pub unsafe fn warp_reduce<T: Shuffle>(value: T, op: impl Fn(T, T) -> T) -> T {
-    // SAFETY: the caller's promise.
-    unsafe { subwarp_reduce::<T, WARP>(value, op) }
+    subwarp_reduce::<T, WARP>(value, op)
 }
 
 /// [`warp_reduce`] within each [subwarp](super::subwarp) of `LANES` lanes.

@@ -33,8 +33,7 @@ pub unsafe fn warp_inclusive_sum(mut value: u32) -> u32 {
 /// All 32 lanes call it together.
 #[inline(always)]
 pub unsafe fn warp_exclusive_sum(value: u32) -> u32 {
-    // SAFETY: the caller's promise.
-    unsafe { warp_inclusive_sum(value) }.wrapping_sub(value)
+    warp_inclusive_sum(value).wrapping_sub(value)
 }
 
 /// The words of scratch that [`block_sum_before`] and [`block_exclusive_sum`] need.
@@ -55,8 +54,7 @@ pub unsafe fn block_sum_before(threads: u32, scratch: Shared<u32>, value: u32) -
     if thread::lane() == WARP - 1 {
         scratch.store(thread::warp_index(), inclusive);
     }
-    // SAFETY: the caller's promise.
-    let of_warps = unsafe { sum_of_warps_before(threads, scratch) };
+    let of_warps = sum_of_warps_before(threads, scratch);
     of_warps.wrapping_add(inclusive.wrapping_sub(value))
 }
 
@@ -67,8 +65,7 @@ pub unsafe fn block_sum_before(threads: u32, scratch: Shared<u32>, value: u32) -
 /// As [`block_sum_before`].
 #[inline(always)]
 pub unsafe fn block_exclusive_sum<const THREADS: u32>(scratch: Shared<u32>, value: u32) -> (u32, u32) {
-    // SAFETY: the caller's promise.
-    let before = unsafe { block_sum_before(THREADS, scratch, value) };
+    let before = block_sum_before(THREADS, scratch, value);
     let of_warp = if thread::lane() < const { warps(THREADS) } { scratch.load(thread::lane()) } else { 0 };
     // SAFETY: the whole block is here, so the whole warp is.
     (before, unsafe { warp::reduce_add(warp::ALL, of_warp) })
@@ -81,8 +78,7 @@ pub unsafe fn block_exclusive_sum<const THREADS: u32>(scratch: Shared<u32>, valu
 /// As [`block_sum_before`].
 #[inline(always)]
 pub(super) unsafe fn sum_of_warps_before(threads: u32, scratch: Shared<u32>) -> u32 {
-    // SAFETY: the caller's promise.
-    unsafe { block::sync() };
+    block::sync();
     // Every warp adds up for itself, which spares a second barrier.
     let (lane, own_warp) = (thread::lane(), thread::warp_index());
     let of_warp = if threads > WARP && lane < own_warp { scratch.load(lane) } else { 0 };

@@ -63,10 +63,8 @@ impl<'p, K: Key> Segment<'p, K> {
     /// The parameters describe live device memory: the promise that the host gave at the launch.
     #[inline(always)]
     pub unsafe fn of(params: &'p KernelParams, segment: u64) -> Self {
-        // SAFETY: the caller's promise.
-        let whole = unsafe { Self::whole(params, segment) };
-        // SAFETY: as above.
-        if has_options(params) { unsafe { whole.window() } } else { whole }
+        let whole = Self::whole(params, segment);
+        if has_options(params) { whole.window() } else { whole }
     }
 
     /// [`of`](Self::of), whatever the options.
@@ -78,19 +76,17 @@ impl<'p, K: Key> Segment<'p, K> {
     pub unsafe fn whole(params: &'p KernelParams, segment: u64) -> Self {
         if params.flags.contains(Flags::CHECKED) {
             // The common case, in which sanitizing would take as long as selecting from a short segment.
-            // SAFETY: as above.
-            return unsafe { Self::checked(params, segment) };
+            return Self::checked(params, segment);
         }
         if params.flags.contains(Flags::PADDED) {
-            // SAFETY: as above; the host checked that there is a size for each segment.
+            // SAFETY: the host checked that there is a size for each segment.
             let size = unsafe { Global::<u32>::new(params.size.address, params.size.len) }.load(segment);
             let is_negative = (size as i32) < 0 && params.size.scalar == ScalarType::I32;
-            // SAFETY: as above.
-            let mut padded = unsafe { Self::checked(params, segment) };
+            let mut padded = Self::checked(params, segment);
             padded.range.len = if is_negative { 0 } else { size.min(params.size.max as u32) };
             return padded;
         }
-        // SAFETY: the caller's promise; the range is cut to the buffer.
+        // SAFETY: the range is cut to the buffer.
         let keys = unsafe { Global::new(params.keys_in, params.keys_len) };
         let size = read(&params.size, segment);
         let begin = read(&params.offsets, segment);
@@ -112,8 +108,7 @@ impl<'p, K: Key> Segment<'p, K> {
     /// As above, and the call is.
     #[inline(always)]
     pub unsafe fn checked(params: &'p KernelParams, segment: u64) -> Self {
-        // SAFETY: the caller's promise.
-        let keys = unsafe { Global::new(params.keys_in, params.keys_len) };
+        let keys = Global::new(params.keys_in, params.keys_len);
         let first = segment.wrapping_mul(params.segment_stride);
         let range =
             SegmentRange { first, stride: params.key_element_stride, len: params.size.immediate as u32 };

@@ -34,11 +34,10 @@ pub unsafe fn sort<const THREADS: u32>(count: u32, exchange: impl Fn(u32, u32)) 
             let next = if half > 1 { half / 2 } else { 2 * run };
             let last = half == 1 && next >= count;
             if const { THREADS == WARP } || (half <= WARP && next <= WARP && !last) {
-                // SAFETY: the caller's promise; what was branched on is the same in all threads.
+                // SAFETY: what was branched on is the same in all threads.
                 unsafe { warp::sync(warp::ALL) };
             } else {
-                // SAFETY: as above.
-                unsafe { block::sync() };
+                block::sync();
             }
             half /= 2;
         }

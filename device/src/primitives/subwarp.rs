@@ -41,7 +41,7 @@ pub fn lane<const LANES: u32>() -> u32 {
 pub unsafe fn exclusive_sum<const LANES: u32>(value: u32) -> (u32, u32) {
     let (mut before, mut total) = (0, value);
     for step in 0..LANES.ilog2() {
-        // SAFETY: the caller's promise; the trip count is a constant.
+        // SAFETY: the trip count is a constant.
         let other = unsafe { warp::shuffle_xor(warp::ALL, total, 1 << step) };
         if lane::<LANES>() & 1 << step != 0 {
             before += other;
@@ -73,7 +73,7 @@ pub unsafe fn kth_least<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
     for step in 0..LANES.ilog2() {
         let mut other = least;
         for value in &mut other {
-            // SAFETY: the caller's promise; the trip counts are constants.
+            // SAFETY: the trip counts are constants.
             *value = unsafe { warp::shuffle_xor(warp::ALL, *value, 1 << step) };
         }
         least = lesser_half(least, other);

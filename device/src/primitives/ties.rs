@@ -55,6 +55,13 @@ impl Preference {
         if self.is_reversed { self.last.wrapping_sub(index) } else { index }
     }
 
+    /// The preferences of the four keys from `index` on.
+    #[inline(always)]
+    pub fn of_four(self, index: u32) -> [u32; 4] {
+        let (first, step) = (self.of_index(index), if self.is_reversed { u32::MAX } else { 1 });
+        [0u32, 1, 2, 3].map(|nth| first.wrapping_add(nth.wrapping_mul(step)))
+    }
+
     /// The index of the item of this preference.
     #[inline(always)]
     pub fn index_of(self, preference: u32) -> u32 {

@@ -18,8 +18,7 @@ pub trait Item: Copy + Ord {
 impl Item for u64 {
     #[inline(always)]
     unsafe fn of_lane(self, lanes: u32) -> Self {
-        // SAFETY: the caller's promise.
-        unsafe { warp::shuffle_xor(ALL, self, lanes) }
+        warp::shuffle_xor(ALL, self, lanes)
     }
 }
 
@@ -44,23 +43,19 @@ pub unsafe fn sort<T: Item, const N: usize>(items: &mut [T; N], count: u32) {
     // as long.
     let mut run = opaque(1);
     while run < WARP && run < count {
-        // SAFETY: the caller's promise, here and below; the trip counts are the same in all lanes.
+        // SAFETY: the trip counts are the same in all lanes.
         unsafe { exchange(items, 2 * run - 1, run) };
-        // SAFETY: as above.
-        unsafe { merge(items, run / 2) };
+        merge(items, run / 2);
         run *= 2;
     }
     if N > 1 {
-        // SAFETY: as above.
-        unsafe { merge_registers::<T, N, 1>(items) };
+        merge_registers::<T, N, 1>(items);
     }
     if N > 2 {
-        // SAFETY: as above.
-        unsafe { merge_registers::<T, N, 2>(items) };
+        merge_registers::<T, N, 2>(items);
     }
     if N > 4 {
-        // SAFETY: as above.
-        unsafe { merge_registers::<T, N, 4>(items) };
+        merge_registers::<T, N, 4>(items);
     }
 }
 
@@ -75,10 +70,8 @@ unsafe fn merge_registers<T: Item, const N: usize, const RUN: usize>(items: &mut
         if low & RUN == 0 {
             let high = low ^ (2 * RUN - 1);
             let (own_low, own_high) = (items[low], items[high]);
-            // SAFETY: the caller's promise, here and below.
-            items[low] = own_low.min(unsafe { own_high.of_lane(WARP - 1) });
-            // SAFETY: as above.
-            items[high] = own_high.max(unsafe { own_low.of_lane(WARP - 1) });
+            items[low] = own_low.min(own_high.of_lane(WARP - 1));
+            items[high] = own_high.max(own_low.of_lane(WARP - 1));
         }
     }
     if RUN > 2 {
@@ -87,8 +80,7 @@ unsafe fn merge_registers<T: Item, const N: usize, const RUN: usize>(items: &mut
     if RUN > 1 {
         halve::<T, N, 1>(items);
     }
-    // SAFETY: as above.
-    unsafe { merge(items, opaque(WARP / 2)) };
+    merge(items, opaque(WARP / 2));
 }
 
 /// Puts each item and the one `HALF` registers behind it in order.
@@ -110,7 +102,7 @@ fn halve<T: Item, const N: usize, const HALF: usize>(items: &mut [T; N]) {
 #[inline(always)]
 pub unsafe fn merge<T: Item, const N: usize>(items: &mut [T; N], mut half: u32) {
     while half > 0 {
-        // SAFETY: the caller's promise; the trip count is the same in all lanes.
+        // SAFETY: the trip count is the same in all lanes.
         unsafe { exchange(items, half, half) };
         half /= 2;
     }
@@ -126,8 +118,7 @@ pub unsafe fn merge<T: Item, const N: usize>(items: &mut [T; N], mut half: u32) 
 unsafe fn exchange<T: Item, const N: usize>(items: &mut [T; N], lanes: u32, high: u32) {
     let is_low = thread::lane() & high == 0;
     for own in items {
-        // SAFETY: the caller's promise.
-        let other = unsafe { own.of_lane(lanes) };
+        let other = own.of_lane(lanes);
         if (other < *own) == is_low {
             *own = other;
         }

@@ -1,4 +1,4 @@
-//! The five algorithms that select the k best keys of each segment. Each opens with a page that explains it.
+//! The six algorithms that select the k best keys of each segment. Each opens with a page that explains it.
 //!
 //! | algorithm | threads on a segment | serves |
 //! | --- | --- | --- |
@@ -7,18 +7,16 @@
 //! | [`block`] | a thread block | up to 16,384 keys |
 //! | [`gather`] | any number of blocks | longer segments, mostly with k up to 4,096 |
 //! | `cluster_radix` | a thread-block cluster (sm_90) | longer segments, mostly with larger k |
-//!
-//! If only the device knows the lengths, `by_row` chooses among them for each segment.
+//! | [`serving`] | a thread block or a cluster | lengths on the device and options, with k up to 4,096 |
 //!
 //! A *segment* is one of the arrays of keys in a call. Its *best* keys, the smallest or the largest, go to its *output row*. An *item* is a key with
 //! its index. An *ordered key* is a key mapped to an unsigned integer, so that the best key is the least. *Ties* are keys that equal the k-th best.
 //! The *workspace* is device memory for what one launch leaves for the next.
 
 pub mod block;
-#[cfg(target_arch = "nvptx64")]
-pub mod by_row;
 #[cfg(feature = "cluster")]
 pub mod cluster_radix;
 pub mod gather;
+pub mod serving;
 pub mod subwarp;
 pub mod warp;

@@ -36,8 +36,7 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
     let number = thread::block_index() * (SubwarpTile::THREADS / LANES) + in_block;
     // Subwarps beyond the last segment must take part in the shuffles. They read the last segment, and select nothing.
     let exists = number < params.num_segments;
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(params, number.min(params.num_segments - 1).into()) };
+    let segment = Segment::<K>::of(params, number.min(params.num_segments - 1).into());
     let k = if exists { segment.selected() } else { 0 };
     if exists {
         segment.fill(subwarp::lane::<LANES>(), LANES);
@@ -51,7 +50,7 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
     let key_order = KeyOrder::of(params);
     // SAFETY: no lane has left, and the branches have ended.
     let tile = unsafe { Tile::<K, ITEMS, LANES>::load(segment.keys(), key_order) };
-    // SAFETY: as above; `k` is at most the length, and at most `MAX_K` by the caller's promise.
+    // SAFETY: `k` is at most the length, and at most `MAX_K` by the caller's promise.
     unsafe { tile.list_best(k, Preference::of(params.flags, segment.len()), selected) };
     // SAFETY: all lanes are here.
     unsafe { warp::sync(warp::ALL) };
@@ -96,8 +95,7 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
         let worst = key_order.worst();
         let mut keys = [worst; ITEMS];
         let has_whole_vectors = own.elements_to_align16() == 0 && count.is_multiple_of(Self::VECTOR);
-        // SAFETY: the caller's promise.
-        if unsafe { warp::all(warp::ALL, has_whole_vectors) } {
+        if warp::all(warp::ALL, has_whole_vectors) {
             let padding = Vec16::gather(|_| worst);
             // All loads are issued before the first vector is unpacked, so that they are in flight together.
             let mut vectors = [padding; ITEMS];
@@ -127,21 +125,18 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
     /// All 32 lanes call it together. Those of a subwarp have the same `k`: at most [`MAX_K`], and at most the number of their keys.
     #[inline(always)]
     unsafe fn list_best(&self, k: u32, preference: Preference, list: Shared<u32>) {
-        // SAFETY: the caller's promise.
-        let kth = unsafe { subwarp::kth_least::<_, ITEMS, LANES>(&self.held, k) };
+        let kth = subwarp::kth_least::<_, ITEMS, LANES>(&self.held, k);
         // The padding ties with the k-th key if that is the worst there can be.
         let are_keys = !u32::MAX.unbounded_shl(if k == 0 { 0 } else { self.count });
         let mut items = Set::matching(&self.held, |ordered| ordered <= kth).low_word() & are_keys;
-        // SAFETY: as above.
-        let (mut offset, mut total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
-        // SAFETY: as above.
-        if !unsafe { warp::all(warp::ALL, total == k) } {
+        let (mut offset, mut total) = subwarp::exclusive_sum::<LANES>(items.count_ones());
+        if !warp::all(warp::ALL, total == k) {
             // A segment of this warp has more ties than it selects.
             let tied = Set::matching(&self.held, |ordered| ordered == kth).low_word() & are_keys;
             items ^= tied;
-            // SAFETY: as above; the branch is the same in all lanes.
+            // SAFETY: the branch is the same in all lanes.
             (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
-            // SAFETY: as above. At most k keys are better than the k-th, and with the ties there are at least k.
+            // SAFETY: at most k keys are better than the k-th, and with the ties there are at least k.
             unsafe { Self::list_ties(tied, preference, list.slice(total, k - total)) };
         }
         while items != 0 {
@@ -166,11 +161,10 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
             (tied, 0)
         };
         let lane = subwarp::lane::<LANES>() ^ (mirror % LANES);
-        // SAFETY: the caller's promise.
-        for offset in 0..unsafe { warp::reduce_max(warp::ALL, list.len()) } {
+        for offset in 0..warp::reduce_max(warp::ALL, list.len()) {
             // A lane without ties has item 32, whose index is beyond the tile.
             let own = Self::index(lane, tied.trailing_zeros());
-            // SAFETY: as above; the trip count is the same in all lanes.
+            // SAFETY: the trip count is the same in all lanes.
             let least = unsafe { subwarp_reduce::<_, LANES>(own, u32::min) };
             if own == least && offset < list.len() {
                 list.store(offset, own ^ mirror);
@@ -208,7 +202,7 @@ unsafe fn write<K: Key, const LANES: u32>(
         for (nth, &(index, key)) in items.iter().enumerate() {
             sorted.set(offset(nth), key_order.ordered(key), index);
         }
-        // SAFETY: the caller's promise; the flags are the same in all lanes.
+        // SAFETY: the flags are the same in all lanes.
         unsafe { warp::sync(warp::ALL) };
     }
     let row = segment.pairs_row();

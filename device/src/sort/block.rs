@@ -30,8 +30,7 @@ pub unsafe fn run<K: Key, const THREADS: u32, const ITEMS: usize>(params: &Order
     if number >= params.call.num_segments {
         return;
     }
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(&params.call, number.into()) };
+    let segment = Segment::<K>::of(&params.call, number.into());
     segment.fill(thread::index(), THREADS);
     // Never more than a row of the workspace holds, whatever the numbers in device memory are.
     let k = segment.selected().min(params.items);
@@ -42,7 +41,7 @@ pub unsafe fn run<K: Key, const THREADS: u32, const ITEMS: usize>(params: &Order
     let memory = OrderMemory::of(policy, <K::Ordered as Scalar>::BYTES, k);
     let key_order = KeyOrder::of(&params.call);
     let row = params.workspace.wrapping_add(u64::from(number).wrapping_mul(params.row_bytes));
-    // SAFETY: the caller's promise; `k` items fit the row.
+    // SAFETY: `k` items fit the row.
     let selected = unsafe { Global::<u32>::new(row, k.into()) };
     // An index beyond the last key's, which somebody else must have written to the workspace, is cut to that: no access
     // leaves the keys.

@@ -13,6 +13,7 @@ use crate::arch::global::Global;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
+use cluster_topk_abi::scrambled;
 
 /// A vector in registers.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +38,7 @@ pub struct Keys<'p, K: Key, const THREADS: u32> {
     vectors: u32,
     rank: u32,
     members: u32,
+    is_shuffled: bool,
 }
 
 impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
@@ -49,7 +51,14 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         let head = aligned.min(segment.len());
         let vectors = (segment.len() - head) / Self::PER_VECTOR;
         let aligned = segment.keys().slice(head.into(), (segment.len() - head).into());
-        Self { segment: *segment, aligned, key_order, head, vectors, rank, members }
+        Self { segment: *segment, aligned, key_order, head, vectors, rank, members, is_shuffled: false }
+    }
+
+    /// The part of the same member if the order of the turns changes, so that no period of the keys puts the best ones into one block. The number of
+    /// members is a power of two.
+    #[inline(always)]
+    pub fn shuffled(self) -> Self {
+        Self { is_shuffled: true, ..self }
     }
 
     /// The number of this block among those that divide the keys.
@@ -95,8 +104,16 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
     pub fn each_batch(&self, mut each: impl FnMut(&[Loaded; BATCH])) {
         let (step, last) = (self.members * THREADS, self.vectors.wrapping_sub(1));
         let mut next = (thread::index() & !(WARP - 1)) * self.members + self.rank * WARP + thread::lane();
-        while next < self.vectors {
-            let numbers: [u32; BATCH] = core::array::from_fn(|nth| next + nth as u32 * step);
+        // The lanes of a warp have the same turn.
+        let turn = |next: u32| {
+            if self.is_shuffled {
+                next ^ (scrambled(next & !(self.members * WARP - 1)) >> 28 & (self.members - 1)) * WARP
+            } else {
+                next
+            }
+        };
+        while turn(next) < self.vectors {
+            let numbers: [u32; BATCH] = core::array::from_fn(|nth| turn(next) + nth as u32 * step);
             // Beyond the end the last vector is loaded again: without a branch all loads are in flight together.
             let vectors = self.load(numbers.map(|number| number.min(last)));
             let batch = core::array::from_fn(|nth| Loaded { vector: vectors[nth], number: numbers[nth] });

@@ -5,7 +5,7 @@ use crate::arch::global::Global;
 use crate::arch::opaque;
 use crate::arch::thread::{self, WARP};
 use crate::primitives::options::has_options;
-use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
+use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::strided;
@@ -25,10 +25,8 @@ impl<K: Key> Segment<'_, K> {
     ) -> [K::Ordered; ITEMS] {
         if has_options(self.params) {
             let load = || self.load_tile::<ITEMS, STEP, _>(first, key_order, |keys| *keys);
-            // SAFETY: the caller's promise.
-            return key_order.ordered_each(&unsafe {
-                self.seen_lines((|item, _| first - thread::lane() + item * STEP, WARP), load)
-            });
+            return key_order
+                .ordered_each(&self.seen_lines(|item| first - thread::lane() + item * STEP, load));
         }
         self.load_tile::<ITEMS, STEP, _>(first, key_order, |keys| key_order.ordered_each(keys))
     }
@@ -71,21 +69,13 @@ impl<K: Key> Segment<'_, K> {
 
     /// The ordered keys of a block's lines: item `i` of thread `t` is key `THREADS × i + t` of these. Beyond the last key that of the worst key
     /// there can be.
-    ///
-    /// # Safety
-    ///
-    /// All 32 lanes call it together.
     #[inline(always)]
-    pub unsafe fn ordered_keys_of_lines<const ITEMS: usize, const THREADS: u32>(
+    pub fn ordered_keys_of_lines<const ITEMS: usize, const THREADS: u32>(
         &self,
         lines: SegmentLines,
         key_order: KeyOrder<K>,
     ) -> [K::Ordered; ITEMS] {
-        let first = |item: u32, lane| lines.index(item * THREADS + thread::index() - thread::lane() + lane);
-        // SAFETY: the caller's promise.
-        key_order.ordered_each(&unsafe {
-            self.seen_lines((first, lines.line), || self.load_lines::<ITEMS, THREADS>(lines, key_order))
-        })
+        key_order.ordered_each(&self.load_lines::<ITEMS, THREADS>(lines, key_order))
     }
 
     #[inline(always)]
@@ -107,25 +97,32 @@ impl<K: Key> Segment<'_, K> {
         let address = |item| {
             self.keys.slice(self.range.element(lines.index(first_of(item) + thread::index())), u64::MAX)
         };
-        if lines.round > 0 {
+        if lines.round > 0 || THREADS != SegmentLines::STRETCH {
             return core::array::from_fn(|item| {
                 address(item).load_once_below(0, first_of(item), left, worst)
             });
         }
         let mut keys = [K::ZERO; ITEMS];
-        // One addition for each address.
-        let (mut at, step) = (address(0), self.range.stride.wrapping_mul((lines.blocks * THREADS).into()));
+        // From one item to the next the turn grows by one, and wraps around.
+        let (mut turn, round) = (lines.rotated(thread::index()) * lines.line, lines.blocks * lines.line);
+        let mut of_round = lines.index(thread::index()) - turn;
+        let mut next = || {
+            let index = of_round + turn;
+            (turn, of_round) = (
+                (turn + lines.line).min((turn + lines.line).wrapping_sub(round)),
+                of_round + lines.blocks * THREADS,
+            );
+            self.keys.slice(self.range.element(index), u64::MAX)
+        };
         // Of each thread at most the last key is missing.
-        if lines.keys >= first_of(ITEMS - 1) {
+        if lines.keys >= first_of(ITEMS - 1) && self.range.stride == 1 {
             for key in &mut keys[..ITEMS - 1] {
-                *key = at.load_once(0);
-                at = at.slice(step, u64::MAX);
+                *key = next().load_once(0);
             }
-            keys[ITEMS - 1] = at.load_once_below(0, first_of(ITEMS - 1), left, worst);
+            keys[ITEMS - 1] = next().load_once_below(0, first_of(ITEMS - 1), left, worst);
         } else {
             for (item, key) in keys.iter_mut().enumerate() {
-                *key = at.load_once_below(0, first_of(item), left, worst);
-                at = at.slice(step, u64::MAX);
+                *key = next().load_once_below(0, first_of(item), left, worst);
             }
         }
         keys
@@ -192,7 +189,7 @@ impl<K: Key> Segment<'_, K> {
 pub struct Lines<'s, 'p, K: Key, const THREADS: u32> {
     /// The segment.
     pub segment: &'s Segment<'p, K>,
-    /// The lines, which are not shuffled.
+    /// The lines.
     pub lines: SegmentLines,
     /// Worse keys may be left out.
     pub greatest: K::Ordered,
@@ -202,22 +199,23 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for Lines<'_, '_, K, THREADS
     #[inline(always)]
     fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
         const BATCH: usize = 8;
-        let (segment, step) = (self.segment, self.lines.blocks * THREADS);
-        let (key_order, elements) =
-            (KeyOrder::of(segment.params), segment.range.stride.wrapping_mul(step.into()));
-        for next in strided(self.lines.index(thread::index()), segment.len(), BATCH as u32 * step) {
-            let (from, left) =
-                (segment.keys.slice(segment.range.element(next), u64::MAX), segment.left(next));
+        let (segment, key_order) = (self.segment, KeyOrder::of(self.segment.params));
+        for next in strided(thread::index(), self.lines.keys, BATCH as u32 * THREADS) {
+            let (index, left) = (|nth| self.lines.index(next + nth * THREADS), self.lines.keys - next);
             // Without a branch all loads are in flight together.
             let keys: [K; BATCH] = core::array::from_fn(|nth| {
-                from.load_once_below(nth as u64 * elements, nth as u32 * step, left, key_order.worst())
+                segment.keys.load_once_below(
+                    segment.range.element(index(nth as u32)),
+                    nth as u32 * THREADS,
+                    left,
+                    key_order.worst(),
+                )
             });
             let keys = key_order.ordered_each(&keys);
-            // Keys that options change are looked at one by one.
-            let greatest = if segment.changes_keys() { K::Ordered::WORST } else { self.greatest };
-            Set::matching(&keys, |ordered| ordered <= greatest).each_while(|nth| {
-                let index = next + nth * step;
-                (nth * step < left).then(|| each(segment.ordered(index, key_order), index)).is_some()
+            Set::matching(&keys, |ordered| ordered <= self.greatest).each_while(|nth| {
+                (nth * THREADS < left)
+                    .then(|| each(segment.ordered(index(nth), key_order), index(nth)))
+                    .is_some()
             });
         }
     }

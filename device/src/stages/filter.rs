@@ -30,8 +30,7 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
     if thread::index() == 0 {
         count.store(0, 0);
     }
-    // SAFETY: the caller's promise.
-    unsafe { block::sync() };
+    block::sync();
     // First only the indices, so that no thread waits for keys that it loads one after another.
     let keep = |at: u32, index: u32| {
         if at < capacity {
@@ -70,8 +69,7 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
             keep(count.fetch_add(0, 1), index);
         }
     });
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
     let count = count.load(0);
     add_keys(keys, candidates, count.min(capacity));
     count

@@ -66,7 +66,7 @@ where
             let greatest = W::shifted(preference.greatest(), 0);
             interval = KeyInterval { least: W::BEST, greatest, ..interval };
         }
-        // SAFETY: the caller's promise; what the loop depends on is the same in the whole group.
+        // SAFETY: what the loop depends on is the same in the whole group.
         unsafe { group.clear() };
         let span = interval.greatest.minus(interval.least);
         let mut shift = interval.shift(group.buckets());
@@ -89,8 +89,7 @@ where
                 }
             }),
         }
-        // SAFETY: as above.
-        let bucket = unsafe { group.find_bucket(interval.k) };
+        let bucket = group.find_bucket(interval.k);
         let left = interval.k.wrapping_sub(bucket.before);
         interval = if is_open && bucket.index == 0 {
             KeyInterval { least: W::BEST, greatest: interval.least.minus(W::shifted(1, 0)), k: left }
@@ -111,8 +110,7 @@ where
             source.each(|ordered, _| is_plateau &= !(interval.least..greatest).contains(&ordered));
             is_plateau
         };
-        // SAFETY: as above.
-        if tied.is_none() && interval.greatest == greatest && unsafe { group.knows_all(is_plateau) } {
+        if tied.is_none() && interval.greatest == greatest && group.knows_all(is_plateau) {
             interval.least = greatest;
         }
     }

@@ -33,10 +33,8 @@ where
     begin_stage!("scatter");
     let mut own = 0;
     source.each(|ordered, index| own += u32::from(cutoff.admits(ordered, preference.of_index(index))));
-    // SAFETY: the caller's promise.
-    let (before, total) = unsafe { block_exclusive_sum::<THREADS>(scratch, own) };
-    // SAFETY: as above.
-    let first = unsafe { group.claim(total) };
+    let (before, total) = block_exclusive_sum::<THREADS>(scratch, own);
+    let first = group.claim(total);
     let mut place = first.wrapping_add(before);
     source.each_that(
         |ordered, index| cutoff.admits(ordered, preference.of_index(index)),

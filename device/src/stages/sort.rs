@@ -35,8 +35,7 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
     pub unsafe fn carve(start: u32, capacity: u32) -> Self {
         let capacity = capacity.min(const { Self::POLICY.capacity() });
         let memory = OrderMemory::of(Self::POLICY, W::BYTES, capacity);
-        // SAFETY: the caller's promise.
-        let items = unsafe { Items::carve(start + memory.items, start + memory.indices, capacity) };
+        let items = Items::carve(start + memory.items, start + memory.indices, capacity);
         Self { start, items, capacity }
     }
 
@@ -69,15 +68,12 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         key_order: KeyOrder<K>,
         count: u32,
     ) {
-        // SAFETY: the caller's promise.
-        unsafe {
-            self.write_sorted_of(
-                (segment, key_order),
-                count,
-                |at| self.items.index(at),
-                |at, _| self.items.ordered(at),
-            );
-        }
+        self.write_sorted_of(
+            (segment, key_order),
+            count,
+            |at| self.items.index(at),
+            |at, _| self.items.ordered(at),
+        );
     }
 
     /// [`write_sorted`](Self::write_sorted) of items that are not in the buffer: item `at` has the index `index(at)` and the ordered key
@@ -94,27 +90,41 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         index: impl Fn(u32) -> u32,
         ordered: impl Fn(u32, u32) -> W,
     ) {
+        let write = |offset, ordered, index| segment.write_ordered(offset, index, ordered, key_order);
+        self.sort(count, segment.len().wrapping_sub(1), index, ordered, write);
+    }
+
+    /// Sorts `count` items, which `index` and `ordered` give as above, and calls `each` with the place, the ordered key and the index of this thread's.
+    ///
+    /// If keys have changed while the kernel ran, an index is whatever the memory held. So it is cut to `last`, that of the segment's last key.
+    ///
+    /// # Safety
+    ///
+    /// As for [`write_sorted_of`](Self::write_sorted_of).
+    #[inline(always)]
+    pub unsafe fn sort(
+        &self,
+        count: u32,
+        last: u32,
+        index: impl Fn(u32) -> u32,
+        ordered: impl Fn(u32, u32) -> W,
+        each: impl Fn(u32, W, u32),
+    ) {
         begin_stage!("order");
         let memory = OrderMemory::of(Self::POLICY, W::BYTES, self.capacity);
-        // SAFETY: the promise made with the buffer.
-        let scratch = unsafe { Scratch::of(Self::POLICY, &memory, self.start, count) };
-        // If keys have changed while the kernel ran, fewer items may have come than selected, and an index is whatever the memory held. It
-        // is cut to the last key's, so that it leads to a key of the segment.
-        let last = segment.len().wrapping_sub(1);
-        // SAFETY: the caller's promise.
-        let sorted = unsafe {
-            bucket_sort::<W, u32, THREADS, ITEMS>(
-                self.items,
-                scratch,
-                count,
-                last.bit_length(),
-                |at| index(at).min(last),
-                ordered,
-            )
-        };
+        let scratch = Scratch::of(Self::POLICY, &memory, self.start, count);
+        let index = |at| index(at).min(last);
+        let sorted = bucket_sort::<W, u32, THREADS, ITEMS>(
+            self.items,
+            scratch,
+            count,
+            last.bit_length(),
+            index,
+            ordered,
+        );
         for own in strided(thread::index(), count, THREADS) {
             let (offset, ordered, index) = sorted.item(own);
-            segment.write_ordered(offset, index, ordered, key_order);
+            each(offset, ordered, index);
         }
     }
 }

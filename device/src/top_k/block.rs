@@ -66,14 +66,11 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         let memory = const { Self::MEMORY };
         let sums = const { Self::MEMORY.bytes.next_multiple_of(16) };
         let words = const { block_scan_scratch(THREADS) };
-        // SAFETY: the caller's promise.
-        let items = unsafe { Items::carve(memory.candidates, memory.indices, const { Self::CAPACITY }) };
-        // SAFETY: as above; a group of one block does not use the exchange.
+        let items = Items::carve(memory.candidates, memory.indices, const { Self::CAPACITY });
+        // SAFETY: a group of one block does not use the exchange.
         let group = unsafe { Block::new(&memory) };
-        // SAFETY: as above.
-        let one = unsafe { Shared::carve(sums, words) };
-        // SAFETY: as above.
-        let other = unsafe { Shared::carve(sums + 4 * words, words) };
+        let one = Shared::carve(sums, words);
+        let other = Shared::carve(sums + 4 * words, words);
         Self {
             k: k.min(const { Self::MAX_K }),
             len: 0,
@@ -99,14 +96,13 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         // The greatest number would not be counted.
         let item = item.map(|(ordered, index)| (ordered, index.min(u32::MAX - 1)));
         let kept = item.filter(|&(ordered, index)| self.cutoff.admits(ordered, index));
-        // SAFETY: the caller's promise.
-        let (before, total) = unsafe { self.prefix_sum(u32::from(kept.is_some())) };
+        let (before, total) = self.prefix_sum(u32::from(kept.is_some()));
         if let Some((ordered, index)) = kept {
             self.items.set(self.len + before, ordered, index);
         }
         self.len += total;
         if self.len > const { Self::MAX_K } {
-            // SAFETY: as above; the number is the same in all threads.
+            // SAFETY: the number is the same in all threads.
             unsafe { self.prune() };
         }
     }
@@ -123,11 +119,10 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     #[inline(always)]
     pub unsafe fn finish(mut self, mut write: impl FnMut(u32, W, u32)) -> u32 {
         if self.len > self.k {
-            // SAFETY: the caller's promise; the number is the same in all threads.
+            // SAFETY: the number is the same in all threads.
             unsafe { self.prune() };
         }
-        // SAFETY: as above.
-        unsafe { block::sync() };
+        block::sync();
         for own in strided(thread::index(), self.len, THREADS) {
             let (ordered, index) = (self.items.ordered(own), self.items.index(own));
             let mut offset = 0;
@@ -151,31 +146,28 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     #[inline(always)]
     pub unsafe fn finish_in_cluster(mut self, mut write: impl FnMut(u32, W, u32)) -> u32 {
         if self.len > self.k {
-            // SAFETY: the caller's promise; the number is the same in all threads of the block.
+            // SAFETY: the number is the same in all threads of the block.
             unsafe { self.prune() };
         }
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole cluster.
+        // SAFETY: what is branched on is the same in the whole cluster.
         unsafe { cluster::sync() };
         // SAFETY: all blocks have started, and another barrier follows at the end.
         let mut group = unsafe { Cluster::<THREADS, BUCKETS>::new(&const { Self::MEMORY }) };
         let source = Candidates::<W, THREADS> { items: self.items, count: self.len };
         // The number of all items: each counts in bucket 0, whose size `find_bucket` returns. One more is counted, since an empty histogram
         // has no first item to find.
-        // SAFETY: as above.
-        unsafe { group.clear() };
+        group.clear();
         source.each(|_, _| group.count(0));
         if group.rank() == 0 && thread::index() == 0 {
             group.count(0);
         }
-        // SAFETY: as above.
-        let total = unsafe { group.find_bucket(1) }.count.wrapping_sub(1);
+        let total = group.find_bucket(1).count.wrapping_sub(1);
         let preference = Preference::SMALLER_INDEX;
         let mut cutoff = Cutoff::ALL;
         if total > self.k {
             let search =
                 Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0, has_better: false };
-            // SAFETY: as above.
-            cutoff = unsafe { refine(&mut group, &source, preference, search) };
+            cutoff = refine(&mut group, &source, preference, search);
         }
         let selected = total.min(self.k);
         // The cutoff admits more items if several are equal.
@@ -185,13 +177,12 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
             }
         };
         if selected > 0 {
-            // SAFETY: as above; nobody uses these sums now.
+            // SAFETY: nobody uses these sums now.
             unsafe {
                 scatter::<_, _, _, THREADS>(&mut group, &source, self.sums[0], (cutoff, preference), write)
             };
         }
-        // SAFETY: as above.
-        unsafe { cluster::sync() };
+        cluster::sync();
         selected
     }
 
@@ -205,10 +196,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         let source = Candidates::<W, THREADS> { items: self.items, count: self.len };
         let preference = Preference::SMALLER_INDEX;
         let search = Search { k: self.k, least: W::BEST, greatest: W::WORST, slack: 0, has_better: false };
-        // SAFETY: the caller's promise, here and below.
-        unsafe { block::sync() };
-        // SAFETY: as above.
-        self.cutoff = unsafe { refine(&mut self.group, &source, preference, search) };
+        block::sync();
+        self.cutoff = refine(&mut self.group, &source, preference, search);
         // The items of this thread, and a bit for each that is kept.
         let mut items = [(W::WORST, 0); ITEMS];
         let mut kept = 0u32;
@@ -220,8 +209,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
             }
         }
         // Its barrier also ends the reads above, before others write there.
-        // SAFETY: as above.
-        let (mut place, total) = unsafe { self.prefix_sum(kept.count_ones()) };
+        let (mut place, total) = self.prefix_sum(kept.count_ones());
         for (nth, (ordered, index)) in items.iter().enumerate() {
             // The cutoff admits more than `k` items if several are equal.
             if kept >> nth & 1 != 0 && place < self.k {
@@ -242,7 +230,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         // Some threads may still be reading the area that was used before.
         self.last_sum ^= 1;
         let scratch = if self.last_sum == 0 { self.sums[0] } else { self.sums[1] };
-        // SAFETY: the caller's promise.
-        unsafe { block_exclusive_sum::<THREADS>(scratch, value) }
+        block_exclusive_sum::<THREADS>(scratch, value)
     }
 }

@@ -39,22 +39,16 @@ impl<W: OrderedKey> WarpTopK<W> {
     pub unsafe fn insert(&mut self, item: Option<(W, u32)>) {
         let item = item.unwrap_or(Self::NONE);
         let last = self.k.wrapping_sub(1) & (WARP - 1);
-        // SAFETY: the caller's promise, here and below.
-        let (key, index) = (unsafe { warp::shuffle(ALL, self.own.0, last) }, unsafe {
-            warp::shuffle(ALL, self.own.1, last)
-        });
-        // SAFETY: as above.
-        if self.k == 0 || unsafe { warp::all(ALL, item >= (key, index)) } {
+        let (key, index) =
+            (warp::shuffle(ALL, self.own.0, last), unsafe { warp::shuffle(ALL, self.own.1, last) });
+        if self.k == 0 || warp::all(ALL, item >= (key, index)) {
             return;
         }
         let mut sorted = [item];
-        // SAFETY: as above.
-        unsafe { sort(&mut sorted, WARP) };
+        sort(&mut sorted, WARP);
         // The better item of each rank and the opposite rank of the new items: the 32 best of all, as a bitonic sequence.
-        // SAFETY: as above.
-        let mut best = [self.own.min(unsafe { sorted[0].of_lane(WARP - 1) })];
-        // SAFETY: as above.
-        unsafe { merge(&mut best, WARP / 2) };
+        let mut best = [self.own.min(sorted[0].of_lane(WARP - 1))];
+        merge(&mut best, WARP / 2);
         [self.own] = best;
     }
 

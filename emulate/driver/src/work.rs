@@ -1,7 +1,8 @@
 //! The work of a program, in files of the directory that `EMULATED_PROFILE` names.
 //!
 //! `KERNEL.csv` says how often the last launch of a kernel executed each line. `work.csv` gets a row for each fill, `memset,BYTES`, and for each
-//! launch: `KERNEL,COOPERATIVE,INSTRUCTIONS,THOSE OF THE BUSIEST BLOCK`, then `ADDRESS:BYTES` for each buffer that it has read.
+//! launch: `KERNEL,COOPERATIVE,INSTRUCTIONS,THOSE OF THE BUSIEST BLOCK,MOST BYTES READ BY A BLOCK`, then the `BLOCK BARRIERS,CLUSTER BARRIERS,DEPENDENT LOADS` of
+//! the longest path, then `ADDRESS:BYTES` for each buffer that it has read.
 
 use cluster_topk_emulated_ptx::Profile;
 use std::fs::OpenOptions;
@@ -18,7 +19,11 @@ pub(crate) fn is_counted() -> bool {
 
 pub(crate) fn launched(kernel: &str, cooperative: bool, profile: &Profile) {
     let (all, busiest) = (profile.instructions(), profile.busiest_block);
-    eprintln!("{kernel}: {all} instructions in {} warps, {busiest} in the busiest block", profile.warps);
+    let (most_read, [barriers, cluster_barriers, loads]) = (profile.most_read, profile.longest_path);
+    eprintln!(
+        "{kernel}: {all} instructions in {} warps, {busiest} in the busiest block; on the longest path {barriers} block barriers, {cluster_barriers} cluster barriers, {loads} dependent loads",
+        profile.warps
+    );
     let lines: String = profile.lines.iter().map(|(line, count)| format!("{line},{count}\n")).collect();
     write(&format!("{kernel}.csv"), OpenOptions::new().truncate(true), &lines);
     let read = profile.read.iter().filter(|(_, bytes)| **bytes > 0);
@@ -26,7 +31,9 @@ pub(crate) fn launched(kernel: &str, cooperative: bool, profile: &Profile) {
     write(
         "work.csv",
         OpenOptions::new().append(true),
-        &format!("{kernel},{cooperative},{all},{busiest}{read}\n"),
+        &format!(
+            "{kernel},{cooperative},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads}{read}\n"
+        ),
     );
 }
 

@@ -201,6 +201,7 @@ pub(crate) enum Operation {
     /// To, from, bytes, barrier.
     BulkCopy(Address, Address, Source, Address),
     BulkPrefetch(Address, Source),
+    Prefetch(Address),
 }
 
 /// An instruction of a kernel.

@@ -33,7 +33,9 @@
 mod arithmetic;
 mod instruction;
 mod parse;
+mod path;
 mod profile;
+mod registers;
 mod run;
 mod text;
 

@@ -4,13 +4,14 @@ use crate::instruction::{
     Address, Binary, Comparison, Instruction, Memory, Operation, Shuffle, Source, Special, Target, Type,
     Unary,
 };
+use crate::registers::places;
 use crate::text::{Entry, Statement, What, statements};
 use crate::{Kernel, ParseError};
 use cluster_topk_emulate::Scope;
 use cluster_topk_emulate::device::Vote;
 use std::collections::HashMap;
 
-/// The symbol of dynamic shared memory. Its addresses count from the front.
+/// The symbol of dynamic shared memory. Its addresses count from the front, as those of the parameter do.
 const SHARED_MEMORY: &str = "gpu_launch_sized_workgroup_mem";
 
 /// The kernel of an entry.
@@ -34,7 +35,7 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
     Ok(Kernel {
         name: entry.name.into(),
         code: code.into(),
-        registers: names.registers as usize,
+        registers: names.places.values().max().map_or(0, |&last| last as usize + 1),
         parameter_bytes: number("[").unwrap_or(0) as usize,
         max_threads: number(".maxntid").unwrap_or(1024),
         min_blocks: number(".minnctapersm").unwrap_or(1),
@@ -44,9 +45,9 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
 
 /// What the names in a body stand for.
 struct Names<'t> {
-    /// By what comes before the number: the first register, and the mask of the width.
-    files: HashMap<&'t str, Target>,
-    registers: u32,
+    /// By what comes before the number of a register, the mask of its width.
+    masks: HashMap<&'t str, u64>,
+    places: HashMap<&'t str, u32>,
     /// The number of the instruction that follows.
     labels: HashMap<&'t str, usize>,
     tables: HashMap<&'t str, Box<[usize]>>,
@@ -54,10 +55,13 @@ struct Names<'t> {
 
 impl<'t> Names<'t> {
     fn of(statements: &[Statement<'t>]) -> Result<Self, ParseError> {
-        let mut names =
-            Self { files: HashMap::new(), registers: 0, labels: HashMap::new(), tables: HashMap::new() };
+        let mut names = Self {
+            masks: HashMap::new(),
+            places: HashMap::new(),
+            labels: HashMap::new(),
+            tables: HashMap::new(),
+        };
         let (mut next, mut last_label) = (0, "");
-        let mut files = std::collections::BTreeMap::<&str, (u32, u64)>::new();
         let mut targets: HashMap<&str, Vec<&str>> = HashMap::new();
         for Statement { line, what } in statements {
             match what {
@@ -77,25 +81,14 @@ impl<'t> Names<'t> {
                         .and_then(|word| word.split_once(char::is_whitespace))
                         .ok_or_else(error)?;
                     let of = Type::named(&of[1..]).ok_or_else(error)?;
-                    let name = name.trim();
-                    let (name, count) = match name.split_once('<') {
-                        Some((name, count)) => {
-                            (name, count.trim_end_matches('>').parse().map_err(|_| error())?)
-                        }
-                        None => (name, 1),
-                    };
-                    // Scopes that follow one another declare their names again.
-                    let (most, _) = files.entry(name).or_insert((0, of.mask()));
-                    *most = count.max(*most);
+                    let name = name.trim().split('<').next().unwrap_or_default();
+                    names.masks.insert(name, of.mask());
                 }
                 What::Words(name, _) if name.starts_with('.') => {}
                 What::Words(..) => next += 1,
             }
         }
-        for (name, (count, mask)) in files {
-            names.files.insert(name, Target { register: names.registers, mask });
-            names.registers += count;
-        }
+        names.places = places(statements, |word| names.masks.contains_key(file(word)));
         for (table, targets) in targets {
             let found: Option<Box<[usize]>> =
                 targets.iter().map(|label| names.labels.get(label).copied()).collect();
@@ -107,17 +100,14 @@ impl<'t> Names<'t> {
     }
 
     fn register(&self, name: &str) -> Option<Target> {
-        let prefix = name.trim_end_matches(|digit: char| digit.is_ascii_digit());
-        let Target { register, mask } = *self.files.get(prefix)?;
-        let number: u32 = if prefix == name { 0 } else { name[prefix.len()..].parse().ok()? };
-        Some(Target { register: register + number, mask })
+        Some(Target { mask: *self.masks.get(file(name))?, register: *self.places.get(name)? })
     }
 
     fn source(&self, word: &str) -> Option<Source> {
         if let Some(Target { register, .. }) = self.register(word) {
             return Some(Source::Register(register));
         }
-        if word == SHARED_MEMORY {
+        if word == SHARED_MEMORY || word.ends_with("_param_0") {
             return Some(Source::Immediate(0));
         }
         if let Some(bits) = word.strip_prefix("0f") {
@@ -200,6 +190,7 @@ impl<'t> Names<'t> {
             "cp.async.bulk.shared::cluster.global.mbarrier::complete_tx::bytes" => {
                 Operation::BulkCopy(address(0)?, address(1)?, source(2)?, address(3)?)
             }
+            "prefetch.global.L1" => Operation::Prefetch(address(0)?),
             "cp.async.bulk.prefetch.L2.global" => Operation::BulkPrefetch(address(0)?, source(1)?),
             "ld.relaxed.gpu.global.u32" => Operation::LoadRelaxed(of?, target(0)?, address(1)?),
             _ => match first {
@@ -288,6 +279,11 @@ impl<'t> Names<'t> {
         };
         Some(Operation::Special(self.register(to)?, special))
     }
+}
+
+/// What comes before the number in a register's name.
+fn file(name: &str) -> &str {
+    name.trim_end_matches(|digit: char| digit.is_ascii_digit())
 }
 
 /// The scope of an atomic addition, and its memory.

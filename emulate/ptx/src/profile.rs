@@ -1,9 +1,10 @@
 //! How many instructions the warps of a launch execute: a measure of the work that does not need a GPU.
 //!
 //! The lanes of a warp execute an instruction together if they come to it equally often. So a warp counts it as often as the lane that executes it most
-//! often. The assembler merges and moves instructions, so the number on a GPU differs, and it says nothing about waiting for memory or for each other.
+//! often. The assembler merges and moves instructions, so the number on a GPU differs. What threads wait for is counted apart: see [`Path`].
 
 use crate::Kernel;
+use crate::path::Path;
 use cluster_topk_emulate::device;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -14,7 +15,14 @@ struct Counts {
     /// For a warp, by block and number, how often it has executed each instruction.
     warps: HashMap<(u32, u32), Vec<u32>>,
     read: BTreeMap<u64, u64>,
+    read_by_blocks: HashMap<u32, u64>,
+    /// The depth of loads at each barrier.
+    barriers: HashMap<Barrier, u32>,
+    longest_path: [u32; 3],
 }
+
+/// Whether a barrier is a cluster's, the number of that or of the block, and how many have come before.
+type Barrier = (bool, u32, u32);
 
 thread_local! {
     static COUNTS: RefCell<Option<Counts>> = const { RefCell::new(None) };
@@ -31,6 +39,10 @@ pub struct Profile {
     pub busiest_block: u64,
     /// The bytes that were loaded from each buffer in global memory, by its address.
     pub read: BTreeMap<u64, u64>,
+    /// The most bytes that one block has loaded from global memory.
+    pub most_read: u64,
+    /// The most barriers of a block, barriers of a cluster, and loads from global memory one after the other, that any thread has waited for.
+    pub longest_path: [u32; 3],
 }
 
 impl Profile {
@@ -46,7 +58,7 @@ pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) 
     COUNTS
         .set(Some(Counts { read: buffers.iter().map(|&buffer| (buffer, 0)).collect(), ..Counts::default() }));
     let result = launch();
-    let Counts { warps, read } = COUNTS.take().unwrap_or_default();
+    let Counts { warps, read, read_by_blocks, longest_path, .. } = COUNTS.take().unwrap_or_default();
     let total = |at: usize| warps.values().map(|counts| u64::from(counts[at])).sum();
     let lines =
         kernel.code.iter().enumerate().map(|(at, instruction)| (instruction.line, total(at))).collect();
@@ -55,32 +67,43 @@ pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) 
         *blocks.entry(*block).or_default() += counts.iter().copied().map(u64::from).sum::<u64>();
     }
     let busiest_block = blocks.into_values().max().unwrap_or(0);
-    (result, Profile { warps: warps.len(), lines, busiest_block, read })
+    let most_read = read_by_blocks.into_values().max().unwrap_or(0);
+    (result, Profile { warps: warps.len(), lines, busiest_block, read, most_read, longest_path })
 }
 
-/// A count for each instruction of a kernel, if this thread profiles.
-pub(crate) fn counts(kernel: &Kernel) -> Option<Vec<u32>> {
-    COUNTS.with_borrow(Option::is_some).then(|| vec![0; kernel.code.len()])
+/// Whether this thread profiles.
+pub(crate) fn is_on() -> bool {
+    COUNTS.with_borrow(Option::is_some)
+}
+
+fn with<R: Default>(action: impl FnOnce(&mut Counts) -> R) -> R {
+    COUNTS.with_borrow_mut(|counts| counts.as_mut().map(action).unwrap_or_default())
 }
 
 /// Adds the counts of one lane to those of its warp.
-pub(crate) fn add(lane: &[u32]) {
+pub(crate) fn add(lane: &[u32], path: &Path) {
     let warp = (device::block_index(), device::thread_index() / 32);
-    COUNTS.with_borrow_mut(|counts| {
-        let all =
-            counts.as_mut().map(|counts| counts.warps.entry(warp).or_insert_with(|| vec![0; lane.len()]));
-        for (most, count) in all.into_iter().flatten().zip(lane) {
-            *most = (*most).max(*count);
-        }
+    let raise = |all: &mut [u32], own: &[u32]| {
+        all.iter_mut().zip(own).for_each(|(most, count)| *most = (*most).max(*count))
+    };
+    with(|counts| {
+        raise(counts.warps.entry(warp).or_insert_with(|| vec![0; lane.len()]), lane);
+        raise(&mut counts.longest_path, &[path.block_barriers, path.cluster_barriers, path.loads]);
     });
+}
+
+/// The greatest depth of loads with which a thread has come to a barrier, this one's `depth` among them.
+pub(crate) fn deepest(barrier: Barrier, depth: u32) -> u32 {
+    with(|counts| {
+        *counts.barriers.entry(barrier).and_modify(|most| *most = depth.max(*most)).or_insert(depth)
+    })
 }
 
 /// Counts a load from global memory.
 pub(crate) fn read(address: u64, bytes: u32) {
-    COUNTS.with_borrow_mut(|counts| {
-        if let Some((_, read)) =
-            counts.as_mut().and_then(|counts| counts.read.range_mut(..=address).next_back())
-        {
+    with(|counts| {
+        *counts.read_by_blocks.entry(device::block_index()).or_default() += u64::from(bytes);
+        if let Some((_, read)) = counts.read.range_mut(..=address).next_back() {
             *read += u64::from(bytes);
         }
     });

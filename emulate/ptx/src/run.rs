@@ -2,6 +2,7 @@
 
 use crate::arithmetic::{binary, compare, convert, extract_bits, unary};
 use crate::instruction::{Address, Instruction, Memory, Operation, Shuffle, Source, Special, Target};
+use crate::path::Path;
 use crate::{Kernel, profile};
 use cluster_topk_emulate::device::{self, Atomic, From, LoadOrder, Space, mbarrier};
 use cluster_topk_emulate::{Scope, set_line};
@@ -10,8 +11,9 @@ use cluster_topk_emulate::{Scope, set_line};
 const SHARED_BITS: u32 = 24;
 
 /// A thread's registers.
-struct Thread<'k> {
+struct Thread<'k, const PROFILES: bool> {
     registers: Vec<u64>,
+    path: Path,
     parameter: &'k [u8],
     /// Instructions so far.
     executed: u64,
@@ -19,12 +21,19 @@ struct Thread<'k> {
 
 /// Executes `kernel` as the thread that calls it.
 pub(crate) fn run(kernel: &Kernel, parameter: &[u8]) {
-    let mut thread = Thread { registers: vec![0; kernel.registers], parameter, executed: 0 };
-    let mut counts = profile::counts(kernel);
+    if profile::is_on() { run_as::<true>(kernel, parameter) } else { run_as::<false>(kernel, parameter) }
+}
+
+fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
+    let path = Path::new(if PROFILES { kernel.registers } else { 0 });
+    let mut thread =
+        Thread::<PROFILES> { registers: vec![0; kernel.registers], path, parameter, executed: 0 };
+    let mut counts = vec![0; if PROFILES { kernel.code.len() } else { 0 }];
     let mut at = 0;
     while let Some(Instruction { guard, operation, line }) = kernel.code.get(at) {
-        if let Some(counts) = &mut counts {
+        if PROFILES {
             counts[at] += 1;
+            thread.path.begin(operation, guard.map(|(register, _)| register));
         }
         at += 1;
         thread.executed += 1;
@@ -40,9 +49,12 @@ pub(crate) fn run(kernel: &Kernel, parameter: &[u8]) {
                 thread.execute(other);
             }
         }
+        if PROFILES {
+            thread.path.end(operation);
+        }
     }
-    if let Some(counts) = counts {
-        profile::add(&counts);
+    if PROFILES {
+        profile::add(&counts, &thread.path);
     }
 }
 
@@ -58,10 +70,15 @@ fn place(memory: Memory, address: u64) -> (Space, u64) {
     }
 }
 
-impl Thread<'_> {
+impl<const PROFILES: bool> Thread<'_, PROFILES> {
     fn get(&self, source: Source) -> u64 {
         match source {
-            Source::Register(register) => self.registers[register as usize],
+            Source::Register(register) => {
+                if PROFILES {
+                    self.path.read(register);
+                }
+                self.registers[register as usize]
+            }
             Source::Immediate(value) => value,
         }
     }
@@ -71,6 +88,9 @@ impl Thread<'_> {
     }
 
     fn set(&mut self, to: Target, value: u64) {
+        if PROFILES {
+            self.path.write(to.register);
+        }
         self.registers[to.register as usize] = value & to.mask;
     }
 
@@ -142,7 +162,7 @@ impl Thread<'_> {
             Operation::Load(memory, of, ref targets, address) => {
                 let (space, address) = place(memory, self.address(address));
                 let bytes = of.bytes() * targets.len() as u32;
-                if matches!(memory, Memory::Global) {
+                if PROFILES && matches!(memory, Memory::Global) {
                     profile::read(address, bytes);
                 }
                 let wide = device::load(space, address, bytes);
@@ -216,6 +236,8 @@ impl Thread<'_> {
                 profile::read(self.address(from), bytes);
                 mbarrier::bulk_copy(self.shared(to), bytes, self.address(from), bytes, self.shared(barrier));
             }
+            // Nothing but the address is checked.
+            Operation::Prefetch(from) => _ = device::load(device::global(), self.address(from), 1),
             Operation::BulkPrefetch(from, bytes) => {
                 mbarrier::bulk_prefetch(self.address(from), self.get(bytes) as u32);
             }

@@ -31,7 +31,6 @@ use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::plan::{Family, Planner};
-use cluster_topk_abi::policy::ClusterPolicy;
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::modules::{self, Edit, Modules};
@@ -111,7 +110,7 @@ impl Gpu {
         default_stream::guard(&stream)?;
         Ok(Self {
             stream,
-            planner: Planner { capability, limits, policy: ClusterPolicy::DEFAULT, forced: None },
+            planner: Planner { capability, limits, ..Planner::H200 },
             modules,
             dependent_launches: false,
         })
@@ -179,6 +178,14 @@ impl Gpu {
         self
     }
 
+    /// The same engine with a variant of the serving kernel. For measurements.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_serving_variant(mut self, variant: cluster_topk_abi::plan::ServingVariant) -> Self {
+        self.planner.variant = variant;
+        self
+    }
+
     /// The same engine, on which a family of kernels serves every call that it can. For the same measurements, and for tests.
     #[doc(hidden)]
     #[must_use]
@@ -208,7 +215,7 @@ impl Gpu {
         Self { modules: Modules::new(self.stream.context(), Some(Edit(Box::new(edit)))), ..self }
     }
 
-    /// Loads all kernels for keys of the size of `K`, side by side on all processors. For a server that warms up before it knows its calls;
+    /// Loads all kernels for keys of the size of `K`. For a server that warms up before it knows its calls;
     /// [`Request::prepare`](crate::Request::prepare) loads only those of one call.
     ///
     /// [`SortedByIndex`](crate::requirement::SortedByIndex) may also use the kernels for `u32`.

@@ -215,6 +215,8 @@ fn as_planned<K: TestKey>(
             sorts: order != Order::Unsorted,
             lengths_vary: false,
             has_options: false,
+            by_index: false,
+            has_absent_keys: false,
             is_known: true,
             mean_length: None,
         };

@@ -54,6 +54,8 @@ impl Planned {
             mean_length: None,
             lengths_vary: false,
             has_options: false,
+            by_index: false,
+            has_absent_keys: false,
             is_known: true,
         };
         let device = ComputeCapability::new(9, 0).limits().expect("the table has it");

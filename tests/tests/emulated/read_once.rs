@@ -53,6 +53,8 @@ fn by_small_blocks<K: TestKey>(len: usize, k: usize) {
         mean_length: None,
         lengths_vary: false,
         has_options: false,
+        by_index: false,
+        has_absent_keys: false,
         is_known: true,
     };
     let plan = Family::SampledBlock.launch(&Planner::H200, &demand).unwrap();

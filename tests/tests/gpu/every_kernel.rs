@@ -6,24 +6,31 @@ use super::harness::{Outcome, Tests};
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
-use cluster_topk_abi::by_row;
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{Demand, Family, Planner};
 use cluster_topk_abi::policy::SubwarpTile;
 use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Form, IndexType, Int, Number, Request, Requirement, Written};
+use cluster_topk_tests::request::{Direction, Form, IndexType, Number, Request, Requirement, Written};
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::f16;
 use std::collections::BTreeSet;
 
 /// How the names of the kernels that select or sort begin.
-const FAMILIES: [&str; 8] = ["subwarp", "warp", "block", "held", "delegates", "sampled", "radix", "sort"];
+const FAMILIES: [&str; 9] =
+    ["subwarp", "warp", "block", "held", "delegates", "sampled", "radix", "serving", "sort"];
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("few::every_kernel", every_kernel);
     // The sanitizers run the tests of the module `quick` only.
-    tests.add_skippable("quick::every_family_of_kernels", every_kernel);
+    tests.add_skippable("quick::every_kernel", every_kernel);
+    tests.add_on_emulated(
+        "every_kernel::on_132_multiprocessors",
+        &[("EMULATED_MULTIPROCESSORS", "132")],
+        || every_kernel(Device::get().unwrap()).unwrap(),
+    );
     tests.add("few::many_short_segments", |device| {
         many_short_segments::<i8>(device);
         many_short_segments::<f16>(device);
@@ -53,17 +60,12 @@ fn every_kernel(device: &'static Device) -> Outcome {
     of::<f32>(device);
     of::<u64>(device);
     kth_of_a_long_segment(device);
-    // The first segment of each call is so long that it takes the planned kernel.
-    let launched: BTreeSet<&str> = device
-        .runner
-        .launched()
-        .into_iter()
-        .map(|(kernel, _)| kernel.trim_end_matches(by_row::SUFFIX))
-        .collect();
+    let launched: BTreeSet<&str> = device.runner.launched().into_iter().map(|(kernel, _)| kernel).collect();
     let is_one = |entry: &str| FAMILIES.iter().any(|family| entry.starts_with(&format!("{family}_")));
     let missing: Vec<&str> = KERNELS
         .iter()
-        .filter(|kernel| !kernel.has_options)
+        // The tests of options run these.
+        .filter(|kernel| !kernel.has_options && !kernel.entry.ends_with("_by_length"))
         .map(|kernel| kernel.entry)
         .filter(|entry| is_one(entry) && !launched.contains(entry))
         .collect();
@@ -73,51 +75,34 @@ fn every_kernel(device: &'static Device) -> Outcome {
 
 fn of<K: TestKey>(device: &Device) {
     let runner = &device.runner;
-    let multiprocessors = device.multiprocessors();
-    // The baseline, by the longest segment that there could be. Few segments get more threads each: as long as all blocks run at once, which is
-    // at most four on a multiprocessor.
-    for tile in [64, 128, 256, 512, 1024, 2048, 4096, 8192, 16_384] {
-        select::<K>(runner, (4 * multiprocessors + 1, tile), tile / 9, SERVED);
-        if tile >= 2048 {
-            select::<K>(runner, (1, tile), 40, Requirement::DEFAULT);
+    let width = KeyWidth::ALL.into_iter().find(|width| width.bits() == K::BITS).expect("a key has one");
+    let mut planned = BTreeSet::new();
+    for &family in Family::ALL {
+        // With two multiprocessors nine segments are more than run at once.
+        let (count, multiprocessors) = if family == Family::BlockPipelined { (9, 2) } else { (1, u32::MAX) };
+        let gpu = runner.gpu().clone().with_max_multiprocessors(multiprocessors).expect("there are some");
+        let forced = runner.with(gpu.with_forced_family(family));
+        for len in (6..15).map(|log| (1 << log) - 1).chain([20_000]) {
+            let k = if family == Family::Subwarp { 8 } else { (len / 9).min(200) };
+            let launch =
+                family.launch(&Planner::H200, &Demand::rows(width, count as u64, len as u64, k as u64));
+            if launch.is_some_and(|launch| planned.insert(launch.kernel.entry)) {
+                select::<K>(&forced, (count, len), k, SERVED);
+                select::<K>(&forced, (count, len), k, Requirement::DEFAULT);
+            }
         }
     }
-    for tile in SubwarpTile::ALL {
-        select::<K>(runner, (enough_for_subwarps(device), tile.capacity as usize), 8, Requirement::DEFAULT);
-    }
-    // More items of a short segment than a warp selects fast.
-    for count in [1, 4 * multiprocessors + 1] {
-        select::<K>(runner, (count, 1024), 200, SERVED);
-    }
-    // More segments of one length than blocks run at once, so that each block selects from one after another.
-    for (tile, blocks) in [(8192, 4), (16_384, 2)] {
-        let (count, size) = (blocks * multiprocessors + 1, Number::plain(tile - 1));
-        let request = Request { form: Form::Rows { count, size, pitch: None }, ..Request::single(20) };
-        run(runner, &request, &keys::<K>(&mut rng(9), Distribution::Boundary, count * (tile - 1)));
-    }
     let capped = |caps| runner.on_clusters(ClusterCaps { max_cluster_width: Some(2), ..caps });
-    // A block whose threads hold more keys than those of the narrowest clusters usually do.
-    let one_block = runner.on_clusters(ClusterCaps { max_cluster_width: Some(1), ..ClusterCaps::NONE });
-    select::<K>(&one_block, (1, if size_of::<K>() == 8 { 10_000 } else { 20_000 }), 50, SERVED);
-    // The opposite, in wide clusters.
-    select::<K>(&runner.on_clusters(ClusterCaps::NONE), (1, 12_000), 50, SERVED);
     let through_ring =
         ClusterCaps { streaming: Streaming::Always, max_resident_chunks: Some(2), ..ClusterCaps::NONE };
     for (runner, count, k, requirement) in [
-        (&runner.on_clusters(ClusterCaps::NONE), 1, 50, SERVED),
-        (&capped(ClusterCaps::NONE), 1, 50, SERVED),
-        (&capped(ClusterCaps::NONE), multiprocessors + 1, 50, SERVED),
         (&capped(ClusterCaps { read_once_max_k: 0, ..ClusterCaps::NONE }), 1, 50, SERVED),
         (&capped(through_ring), 1, 50, SERVED),
         (&capped(ClusterCaps::NONE), 1, 15_000, SERVED),
         (&runner.on_clusters(ClusterCaps::PORTABLE), 1, 50, SERVED),
-        (&runner.on_grid(true), 1, 50, SERVED),
-        (&runner.on_grid(false), 1, 50, SERVED),
-        (&runner.prefiltering(), 1, 50, SERVED),
-        (&runner.on_grid(true), 2 * multiprocessors, 50, SERVED),
         // More items than the selecting kernel sorts, whichever it is, and more than one block does.
         (&runner.on_clusters(ClusterCaps::NONE), 1, 3000, Requirement::DEFAULT),
-        (&runner.on_clusters(ClusterCaps::NONE), multiprocessors + 1, 3000, Requirement::DEFAULT),
+        (&runner.on_clusters(ClusterCaps::NONE), 3, 3000, Requirement::DEFAULT),
         (&capped(ClusterCaps::NONE), 1, 2100, Requirement::DEFAULT),
         (&capped(ClusterCaps::NONE), 1, 5000, Requirement::DEFAULT),
     ] {
@@ -147,24 +132,16 @@ fn kth_of_a_long_segment(device: &Device) {
     assert_eq!([read(&kth_out), read(&better_out), read(&ties_out)], [kth, better, ties].map(Vec::from));
 }
 
-/// Selects from `count` segments. The first is as long as is allowed, the others are short.
-fn select<K: TestKey>(
-    runner: &GpuRunner,
-    (count, longest): (usize, usize),
-    k: usize,
-    requirement: Requirement,
-) {
-    let offsets = (0..=count).map(|end| if end == 0 { 0 } else { longest as i128 + 20 * (end as i128 - 1) });
-    let offsets: Vec<i128> = offsets.collect();
-    let total = offsets[count] as usize;
+/// Selects from `count` rows of `len` keys.
+fn select<K: TestKey>(runner: &GpuRunner, (count, len): (usize, usize), k: usize, requirement: Requirement) {
     let request = Request {
-        seed: longest as u64,
+        seed: len as u64,
         requirement,
-        direction: if count == 1 { Direction::Largest } else { Direction::Smallest },
+        direction: if requirement == SERVED { Direction::Largest } else { Direction::Smallest },
         written: Written::KeysAndIndices(IndexType::U32),
-        form: Form::Ragged { offsets, int: Int::I32, max_length: Some(longest as i64) },
+        form: Form::Rows { count, size: Number::plain(len), pitch: None },
         k: Number::plain(k),
         ..Request::single(0)
     };
-    run(runner, &request, &keys::<K>(&mut rng(k as u64), Distribution::Boundary, total));
+    run(runner, &request, &keys::<K>(&mut rng(k as u64), Distribution::Boundary, count * len));
 }

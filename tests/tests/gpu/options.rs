@@ -1,4 +1,4 @@
-//! The kernels that serve options themselves, and those that choose the method for each row: random combinations against the oracle.
+//! The kernels that serve options themselves, and the launches that share rows by their lengths: random combinations against the oracle.
 
 use super::device::Device;
 use super::eligible::run_case;
@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("few::options_in_every_kernel", |device| every_kernel(device, 5));
     tests.add_skippable("options::in_every_kernel", |device| every_kernel(device, 150));
-    tests.add("few::methods_by_row", |device| by_row(device, 6));
-    tests.add("options::methods_by_row", |device| by_row(device, 200));
+    tests.add("few::rows_by_length", |device| by_length(device, 6));
+    tests.add("options::rows_by_length", |device| by_length(device, 200));
 }
 
 /// A case that a selecting kernel serves.
@@ -30,7 +30,10 @@ fn every_kernel(device: &'static Device, cases: u64) -> Outcome {
     device.has_clusters()?;
     let mut launched = of::<f32>(device, cases);
     launched.extend(of::<half::bf16>(device, cases.div_ceil(2)));
-    let with_options = KERNELS.iter().filter(|kernel| kernel.has_options).map(|kernel| kernel.entry);
+    let with_options = KERNELS
+        .iter()
+        .filter(|kernel| kernel.is_serving || kernel.has_options && !kernel.entry.ends_with("_by_length"))
+        .map(|kernel| kernel.entry);
     let missing: Vec<_> = with_options.filter(|entry| !launched.contains(entry)).collect();
     assert!(missing.is_empty(), "{missing:?} were not launched");
     Ok(())
@@ -44,18 +47,13 @@ fn of<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     for (number, (family, lengths)) in (0..).zip([
         (Family::Warp, 40..=256),
         (Family::Warp, 600..=1024),
-        (Family::Block, 1100..=2048),
-        (Family::Block, 2100..=4096),
-        (Family::Block, 4100..=8192),
-        (Family::Block, 8200..=9000),
-        (Family::BlockOfMoreThreads, 4100..=8192),
-        (Family::BlockOfMoreThreads, 8200..=9000),
-        (Family::HeldCluster, 16_500..=20_000),
-        (Family::HeldClusterLong, 16_500..=20_000),
-        (Family::HeldWorkspace, 16_500..=20_000),
+        (Family::ServingSmall, 1100..=9000),
+        (Family::Serving, 1100..=20_000),
+        (Family::ServingLarge, 1100..=20_000),
+        (Family::ServingClusterSmall, 9000..=20_000),
+        (Family::ServingCluster, 9000..=20_000),
+        (Family::ServingClusterLarge, 16_500..=20_000),
         (Family::DelegatesWorkspace, 16_500..=20_000),
-        (Family::SampledCluster, 16_500..=20_000),
-        (Family::SampledBlock, 16_500..=20_000),
         (Family::SampledCooperative, 16_500..=20_000),
     ]) {
         let gpu = device.runner.gpu().clone().with_forced_family(family);
@@ -73,8 +71,8 @@ fn of<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     launched
 }
 
-/// Rows of every length in one call, so that warps, blocks and the planned kernel each take some.
-fn by_row(device: &'static Device, cases: u64) {
+/// Rows of every length in one call, so that warps, blocks and clusters each take some.
+fn by_length(device: &'static Device, cases: u64) {
     let mut kernels = BTreeSet::new();
     let mut run = |nth: usize, case: Case<f32>| {
         kernels.insert(run_case(
@@ -88,7 +86,7 @@ fn by_row(device: &'static Device, cases: u64) {
             },
         ));
     };
-    for (number, (lengths, width)) in (0..).zip([(1100..=4000, 8), (8200..=16_000, 4), (17_000..=40_000, 3)])
+    for (number, (lengths, width)) in (0..).zip([(1100..=4000, 8), (8200..=16_000, 4), (17_000..=80_000, 3)])
     {
         let all = (number * 10_000..).map(|seed| case(seed, lengths.clone(), width));
         let vary = all.filter(|case| case.form != Form::Rows || case.starts.is_some());
@@ -98,7 +96,7 @@ fn by_row(device: &'static Device, cases: u64) {
     let many = 8 * device.multiprocessors();
     let all = (0..).map(|seed| case::<f32>(seed, 9000..=12_000, 2 * many));
     let ragged = all.filter(|case| case.form == Form::Ragged && case.begins.len() >= many);
-    for (nth, mut case) in ragged.take(cases as usize / 20 + 2).enumerate() {
+    for (nth, mut case) in ragged.take(cases as usize / 20 + 4).enumerate() {
         let mut next = 0;
         for (segment, (begin, end)) in case.begins.iter_mut().zip(&mut case.ends).enumerate() {
             let len = (*end - *begin) / if segment % 32 == 5 { 1 } else { 24 };
@@ -107,9 +105,7 @@ fn by_row(device: &'static Device, cases: u64) {
         case.keys.truncate(next as usize * case.stride);
         run(nth, case);
     }
-    for name in
-        ["block_options_32x2048_by_row", "sampled_block_32_by_warps", "sampled_block_options_32_by_warps"]
-    {
+    for name in ["warp_32_by_length", "warp_options_32_by_length"] {
         assert!(kernels.contains(name), "{name} is not among {kernels:?}");
     }
 }

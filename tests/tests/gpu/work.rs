@@ -6,6 +6,7 @@ use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, CudaStream, DevicePtr
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable};
+use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::policy::SegmentLines;
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
@@ -27,6 +28,8 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(ragged_segments_by_their_mean, "2");
     add!(no_keys_are_slow, "132");
     add!(second_attempts, "132");
+    add!(the_longest_path, "132");
+    add!(long_rows_get_clusters, "132");
 }
 
 /// A call for the `k` largest keys of each row, and their indices.
@@ -38,6 +41,8 @@ struct Call<'a> {
     /// The length of all rows, if only the device knows it.
     length: Option<usize>,
     options: &'a [&'a str],
+    /// The family that is forced, and the number of multiprocessors that the planner counts on.
+    forced: Option<(Family, u32)>,
 }
 
 #[derive(Debug, Default)]
@@ -48,8 +53,12 @@ struct Work {
     workspace: usize,
     /// Bytes of keys.
     read: usize,
-    /// The instructions of the busiest block.
+    /// The instructions of the busiest block of each launch, added up.
     busiest: f64,
+    /// The most bytes that one block has read.
+    most_read: usize,
+    /// Block barriers, cluster barriers and dependent loads on the longest path of the last launch.
+    path: [u32; 3],
 }
 
 const OPTIONS: [&str; 13] = [
@@ -58,6 +67,7 @@ const OPTIONS: [&str; 13] = [
 ];
 
 fn stream() -> Arc<CudaStream> {
+    fs::create_dir_all(env::var_os("EMULATED_PROFILE").unwrap()).unwrap();
     CudaContext::new(0).unwrap().new_stream().unwrap()
 }
 
@@ -65,7 +75,6 @@ fn stream() -> Arc<CudaStream> {
 fn counted(stream: &Arc<CudaStream>, keys: &CudaSlice<f32>, run: impl FnOnce()) -> Work {
     let folder = PathBuf::from(env::var_os("EMULATED_PROFILE").unwrap());
     stream.synchronize().unwrap();
-    fs::create_dir_all(&folder).unwrap();
     fs::write(folder.join("work.csv"), "").unwrap();
     run();
     stream.synchronize().unwrap();
@@ -73,9 +82,13 @@ fn counted(stream: &Arc<CudaStream>, keys: &CudaSlice<f32>, run: impl FnOnce()) 
     for line in fs::read_to_string(folder.join("work.csv")).unwrap().lines() {
         let fields: Vec<&str> = line.split(',').collect();
         work.steps.push(fields[0].into());
-        if let [_, cooperative, _, busiest, read @ ..] = &fields[..] {
+        if let [_, cooperative, _, busiest, most_read, barriers, cluster_barriers, loads, read @ ..] =
+            &fields[..]
+        {
+            work.most_read = work.most_read.max(most_read.parse().unwrap());
+            work.path = [barriers, cluster_barriers, loads].map(|count| count.parse().unwrap());
             work.is_cooperative |= *cooperative == "true";
-            work.busiest = std::cmp::max_by(work.busiest, busiest.parse().unwrap(), f64::total_cmp);
+            work.busiest += busiest.parse::<f64>().unwrap();
             work.read += read
                 .iter()
                 .filter_map(|read| read.strip_prefix(&of_keys)?.parse::<usize>().ok())
@@ -87,12 +100,12 @@ fn counted(stream: &Arc<CudaStream>, keys: &CudaSlice<f32>, run: impl FnOnce()) 
 
 impl Call<'_> {
     const fn plain(rows: usize, pitch: usize, k: usize) -> Self {
-        Self { rows, pitch, k, length: None, options: &[] }
+        Self { rows, pitch, k, length: None, options: &[], forced: None }
     }
 
     /// Runs it on the keys that `key` gives for each index and a standard normal number. Without options it checks the result.
     fn work(self, stream: &Arc<CudaStream>, mut key: impl FnMut(usize, f32) -> f32) -> Work {
-        let Self { rows, pitch, k, length, options } = self;
+        let Self { rows, pitch, k, length, options, forced } = self;
         let (rng, len) = (&mut rng(3), length.unwrap_or(pitch));
         let mut normal = || (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0;
         let mut host = vec![0.0; rows * pitch];
@@ -132,7 +145,11 @@ impl Call<'_> {
         if has("by index") {
             contract.ordering = OutputOrdering::SortedByIndex;
         }
-        let env = Env::gpu(Gpu::on(stream.clone()).unwrap()).require_contract(contract).unwrap();
+        let force =
+            |gpu: Gpu, (family, most)| gpu.with_forced_family(family).with_max_multiprocessors(most).unwrap();
+        let env = Env::gpu(forced.into_iter().fold(Gpu::on(stream.clone()).unwrap(), force))
+            .require_contract(contract)
+            .unwrap();
         let bytes = request.workspace_bytes(&env).unwrap();
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
 
@@ -157,22 +174,20 @@ impl Call<'_> {
         self.work(stream, |_, normal| normal)
     }
 
-    /// Each of the `alone` options, and all together, take what the plain call takes. Selected keys may be loaded again, a few times.
+    /// Each of the `alone` options, and all together, take one launch and no workspace. Keys are read once, a sample and the selected ones again.
     fn options_cost_nothing(self, family: &str, alone: &[&str]) {
         let stream = &stream();
-        let plain = self.of_normal_keys(stream);
-        assert!(plain.steps.last().unwrap().starts_with(family), "{plain:?}");
         for options in alone.chunks(1).chain([&OPTIONS[..]]) {
-            let work = Call { options, rows: self.rows, pitch: self.pitch, k: self.k, length: None }
-                .of_normal_keys(stream);
-            assert_eq!(
-                (work.steps.len(), work.workspace),
-                (plain.steps.len(), plain.workspace),
+            let work = Call { options, ..self }.of_normal_keys(stream);
+            // Every kernel can fill.
+            let family = if options == ["fill"] { "" } else { family };
+            assert!(
+                matches!(&work.steps[..], [kernel] if kernel.starts_with(family)),
                 "{options:?}: {work:?}"
             );
             assert!(
-                work.read <= plain.read + plain.read / 50 + 16 * self.k * self.rows,
-                "{options:?}: {work:?}, {plain:?}"
+                work.workspace == 0 && work.read <= self.rows * (self.pitch * 9 / 2 + 16 * self.k),
+                "{options:?}: {work:?}"
             );
         }
     }
@@ -180,19 +195,63 @@ impl Call<'_> {
 
 fn options_cost_no_launch() {
     Call::plain(5, 1000, 50).options_cost_nothing("warp", &OPTIONS);
-    Call::plain(2, 8000, 2048).options_cost_nothing("block", &OPTIONS);
-    Call::plain(2, 70_000, 4096).options_cost_nothing("sampled", &["mask", "by index"]);
-    Call::plain(4, 40_000, 50).options_cost_nothing("sampled_block", &OPTIONS);
+    Call::plain(2, 8000, 2048).options_cost_nothing("serving", &OPTIONS);
+    Call::plain(2, 70_000, 4096).options_cost_nothing("serving", &["mask", "by index"]);
+    Call::plain(4, 40_000, 50).options_cost_nothing("serving", &OPTIONS);
 }
 
 fn options_cost_no_launch_of_a_group() {
-    Call::plain(1, 40_000, 50).options_cost_nothing("held_cluster", &OPTIONS);
-    Call::plain(1, 300_000, 512).options_cost_nothing("held_workspace", &[]);
+    Call::plain(1, 40_000, 50).options_cost_nothing("serving_cluster", &OPTIONS);
+    Call::plain(1, 300_000, 512).options_cost_nothing("serving_cluster", &[]);
+}
+
+/// The loads are those of the length, of the keys, and of the page table.
+fn the_longest_path() {
+    let stream = &stream();
+    for (pitch, k, family, path) in [
+        (4096, 512, Family::ServingLarge, [5, 0, 3]),
+        (4096, 512, Family::ServingSmall, [5, 0, 3]),
+        (8192, 2048, Family::Serving, [5, 0, 3]),
+        (16_384, 2048, Family::ServingLarge, [5, 0, 3]),
+        (131_072, 2048, Family::ServingClusterLarge, [5, 3, 3]),
+    ] {
+        let call = Call {
+            length: Some(pitch - 1),
+            options: &["pages", "fill"],
+            forced: Some((family, 132)),
+            ..Call::plain(1, pitch, k)
+        };
+        let work = call.of_normal_keys(stream);
+        assert_eq!((work.steps.len(), work.path), (1, path), "{call:?}: {work:?}");
+    }
+}
+
+/// One row in ten is full, and the others have 3,000 keys.
+fn long_rows_get_clusters() {
+    let stream = &stream();
+    for (rows, pitch) in [(12, 1 << 19), (150, 1 << 17)] {
+        let lengths: Vec<i32> =
+            (0..rows).map(|row| if row % 10 == 3 { pitch as i32 } else { 3000 }).collect();
+        let keys: Vec<f32> = (0..rows * pitch).map(|index| (index * 7919 % 1_000_003) as f32).collect();
+        let (keys, on_device) = (stream.clone_htod(&keys).unwrap(), stream.clone_htod(&lengths).unwrap());
+        let mut out = stream.alloc_zeros::<u32>(rows * 512).unwrap();
+        let segments =
+            Segments::rows(&keys, rows, DeferredSequence::new(&on_device).bounds(0..=pitch)).pitch(pitch);
+        let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
+        let work = counted(stream, &keys, || max_indices(segments, 512, &mut out).run(&env).unwrap());
+        let most = (2 * lengths.iter().sum::<i32>() as usize / 132).max(pitch / 8).max(32_768);
+        // A sample, and the lengths, come on top.
+        assert!(work.most_read <= 4 * most * 11 / 10, "{rows} x {pitch}: {work:?}");
+        assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{work:?}");
+    }
 }
 
 fn short_rows_in_wide_buffers() {
     let stream = &stream();
-    for pitch in [16_384, 131_072, 1 << 20, 1 << 22] {
+    // With a workspace a second launch pays for such a width.
+    let work = Call { length: Some(3000), ..Call::plain(1, 1 << 22, 64) }.of_normal_keys(stream);
+    assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{work:?}");
+    for pitch in [16_384, 131_072, 1 << 20] {
         for length in [60, 3000, 8000, 16_000] {
             let call = Call { length: Some(length), ..Call::plain(1, pitch, 64) };
             let work = call.of_normal_keys(stream);
@@ -201,8 +260,12 @@ fn short_rows_in_wide_buffers() {
                 assert_eq!(work.read, 0, "{call:?}");
                 continue;
             }
-            let own = Call::plain(1, length, 64).of_normal_keys(stream);
-            assert!(work.busiest <= 1.2 * own.busiest, "{call:?}: {work:?}, {own:?}");
+            // The width of the buffer decides the size of a block, and each of its warps takes some hundred instructions for any row.
+            let own = Call { length: Some(length), ..Call::plain(1, length, 64) }.of_normal_keys(stream);
+            assert!(
+                work.steps.len() == 1 && work.busiest <= 2.1 * own.busiest,
+                "{call:?}: {work:?}, {own:?}"
+            );
         }
     }
 }
@@ -221,26 +284,41 @@ fn ragged_segments_by_their_mean() {
     let unknown = counted(stream, &keys, || {
         max_indices(Segments::ragged(&keys, &offsets), 8, &mut out).run(&env).unwrap()
     });
-    // A block has eight segments there, and four otherwise.
+    // The other two launches find nothing to do. A block has eight segments there, and four otherwise.
+    assert_eq!(unknown.steps, ["warp_32_by_length", "serving_32_t256", "serving_cluster_32_t512"]);
     assert!(
-        unknown.steps.len() == 1 && unknown.busiest <= 2.0 * 1.3 * stated.busiest,
+        unknown.read <= stated.read && unknown.busiest <= 3.0 * stated.busiest,
         "{unknown:?}, {stated:?}"
     );
 }
 
+/// One row sets the time of a call, so a few rows stand for a batch, on as many multiprocessors as they would have there.
 fn no_keys_are_slow() {
     let stream = &stream();
-    for (call, some) in [(Call::plain(1, 131_072, 2048), 9), (Call::plain(1, 1 << 20, 1024), 3)] {
+    let of_batch = |family, rows, multiprocessors| Call {
+        forced: Some((family, multiprocessors)),
+        ..Call::plain(rows, 131_072, 2048)
+    };
+    for (call, some, most) in [
+        (Call::plain(1, 131_072, 2048), 11, 1.5),
+        (Call::plain(1, 1 << 20, 1024), 3, 1.5),
+        (of_batch(Family::ServingCluster, 1, 132), 9, 1.5),
+        (of_batch(Family::ServingCluster, 1, 2), 11, 1.6),
+        // It takes a second attempt.
+        (of_batch(Family::SampledCluster, 3, 7), 5, 1.7),
+    ] {
         let (len, mut sum) = (call.pitch, 0.0);
         type Keys<'k> = &'k mut dyn FnMut(usize, f32) -> f32;
-        let all: [(&str, Keys<'_>); 9] = [
+        let all: [(&str, Keys<'_>); 11] = [
             ("a running sum", &mut |_, z| {
                 sum += z;
                 sum
             }),
             ("a period of 64", &mut |i, z| if i % 64 == 37 { z + 10.0 } else { z }),
+            ("a period of 520", &mut |i, z| if i % 520 < 8 { z + 10.0 } else { z }),
             ("a period of 1,024", &mut |i, z| if i % 1024 >= 1000 { z + 6.0 } else { z }),
-            ("a period of 4,096", &mut |i, z| if i % 4096 >= 4000 { z + 6.0 } else { z }),
+            ("the front of 4,096", &mut |i, z| if i % 4096 < 32 { z + 6.0 } else { z }),
+            ("the end of 4,096", &mut |i, z| if i % 4096 >= 4000 { z + 6.0 } else { z }),
             ("a period of 100", &mut |i, z| if i % 100 == 37 { z + 10.0 } else { z }),
             ("a ramp", &mut |i, z| z + 20.0 * i as f32 / len as f32),
             ("a window", &mut |i, z| if (40_000..43_000).contains(&i) { z + 8.0 } else { z }),
@@ -250,7 +328,7 @@ fn no_keys_are_slow() {
         let normal = call.of_normal_keys(stream);
         for (name, key) in all.into_iter().take(some) {
             let work = call.work(stream, key);
-            assert!(work.busiest <= 1.5 * normal.busiest, "{name}: {work:?}, {normal:?}");
+            assert!(work.busiest <= most * normal.busiest, "{name}: {work:?}, {normal:?}");
         }
     }
 }

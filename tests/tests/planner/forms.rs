@@ -1,9 +1,8 @@
-//! Calls with options, and with lengths on the device, cost no launch and no workspace.
+//! Calls with options, and with lengths on the device.
 
 use super::{AMPERE, built, choice};
-use cluster_topk_abi::by_row::{SUFFIX, SUFFIX_OF_WARPS, WARP_LEN};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Choice, Demand, DeviceLimits, KernelName, Planner};
+use cluster_topk_abi::plan::{Choice, Demand, DeviceLimits, Planner};
 use cluster_topk_abi::selector::BackendOverride;
 
 /// Calls of servers, on GPUs with and without clusters, and with the most and the least shared memory.
@@ -46,8 +45,10 @@ fn the_selecting_kernel_serves_options() {
                 let demand = Demand { has_options, lengths_vary, is_known: !lengths_vary, ..demand };
                 planner.choose(&demand, BackendOverride::Automatic, workspace).unwrap()
             });
-            let costs = |choice: &Choice| (steps(choice), choice.workspace_bytes());
-            assert!(with.demand.has_options && costs(&with) == costs(&plain), "{with:?}\n{plain:?}");
+            // A workspace is taken only where it is faster, and a launch that needs none is one.
+            let most = if with.workspace_bytes() == 0 { 1 } else { 2 };
+            assert!(with.demand.has_options && steps(&with) <= most, "{with:?}\n{plain:?}");
+            assert!(with.workspace_bytes() <= workspace && with.sort.is_none(), "{with:?}");
             assert!(with.launch.shape.shared_bytes <= planner.limits.smem_per_block_optin_bytes, "{with:?}");
         }
     }
@@ -60,21 +61,14 @@ fn short_rows_pay_for_no_fill_and_no_cooperative_launch() {
             let ragged =
                 Demand { max_segment_size: 1 << 30, mean_length: Some(demand.max_segment_size), ..demand };
             for demand in [demand, ragged] {
-                let Choice { launch, .. } =
+                let Choice { launch, further, .. } =
                     choice(&planner, &Demand { has_options, lengths_vary: true, is_known: false, ..demand });
-                assert!(!launch.is_cooperative && launch.zeroed_bytes == 0, "{demand:?} {launch:?}");
-                let entry = launch.kernel.entry.trim_end_matches(SUFFIX).trim_end_matches(SUFFIX_OF_WARPS);
-                assert_eq!(
-                    entry != launch.kernel.entry,
-                    demand.max_segment_size > WARP_LEN.into(),
-                    "{demand:?} {launch:?}"
-                );
-                let kernel = built(KernelName { entry, ..launch.kernel });
-                assert_eq!(
-                    (kernel.max_threads, kernel.has_options),
-                    (launch.shape.threads, has_options),
-                    "{demand:?} {launch:?}"
-                );
+                for launch in further.into_iter().flatten().chain([launch]) {
+                    assert!(!launch.is_cooperative && launch.zeroed_bytes == 0, "{demand:?} {launch:?}");
+                    let kernel = built(launch.kernel);
+                    assert_eq!(kernel.max_threads, launch.shape.threads, "{demand:?} {launch:?}");
+                    assert!(kernel.is_serving || kernel.has_options == has_options, "{demand:?} {launch:?}");
+                }
             }
         }
     }

@@ -64,11 +64,10 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
             }
         }
     }
-    let others = ["compact", "shard_candidates", "route", "map_indices", "by_row", "draw", "join_lists"];
-    let selecting = KERNELS
-        .iter()
-        .map(|kernel| kernel.entry)
-        .filter(|entry| !others.iter().any(|other| entry.starts_with(other)));
+    let others = ["compact", "shard_candidates", "route", "map_indices", "draw", "join_lists"];
+    let selecting = KERNELS.iter().map(|kernel| kernel.entry).filter(|entry| {
+        !others.iter().any(|other| entry.starts_with(other)) && !entry.ends_with("_by_length")
+    });
     assert_eq!(selecting.filter(|entry| !used.contains(entry)).collect::<Vec<_>>(), [""; 0]);
 }
 
@@ -101,7 +100,7 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
             );
             holds(params.selecting_bytes % 16 == 0 && params.selecting_bytes + next == shape.shared_bytes);
         }
-        Family::HeldClusterShort | Family::HeldCluster | Family::HeldClusterLong | Family::SampledCluster => {
+        Family::HeldCluster | Family::HeldClusterLong | Family::SampledCluster => {
             holds(covers && has_groups && shape.cluster_width == params.members);
             holds(params.candidates > 0 && params.listed == demand.items());
         }
@@ -118,6 +117,20 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
             holds(
                 params.candidates >= demand.sorted().max(shape.threads) && params.listed >= demand.sorted(),
             );
+        }
+        Family::ServingSmall
+        | Family::Serving
+        | Family::ServingLarge
+        | Family::ServingClusterSmall
+        | Family::ServingCluster
+        | Family::ServingClusterLarge => {
+            let plan = launch.serving.unwrap();
+            holds(
+                has_groups
+                    && shape.cluster_width == params.members
+                    && plan.memory.bytes == shape.shared_bytes,
+            );
+            holds(plan.capacity % 4 == 0 && plan.memory.slots - plan.memory.list >= 4 * demand.items());
         }
         Family::ClusterRadix => holds(has_groups && kernel.min_blocks == planner.policy.min_blocks_per_sm),
     }

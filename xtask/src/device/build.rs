@@ -109,7 +109,10 @@ fn target_dir(target: &Target) -> PathBuf {
 
 /// The compiler's flags. They go by the environment, so that they reach `core`, too.
 fn flags(target: &Target) -> Vec<String> {
-    vec![
+    // The serving kernel is one loop around many steps. What LLVM computes ahead of that loop takes registers from all of them.
+    let keeps_in_loops =
+        target.serving.then(|| "-Cllvm-args=-opt-disable=licm -disable-machine-licm".to_owned());
+    let all = [
         format!("-Ctarget-cpu={}", target.arch),
         format!("-Ctarget-feature=+{}", target.ptx),
         // rustc has no unroll pragma, and LLVM's default threshold leaves loops over a thread's keys rolled, which puts the keys in
@@ -122,7 +125,8 @@ fn flags(target: &Target) -> Vec<String> {
         "-Clinker=true".to_owned(),
         // Jump threading has moved a barrier into both branches before it: rust-lang/rust#137086.
         "-Zmir-enable-passes=-JumpThreading".to_owned(),
-    ]
+    ];
+    all.into_iter().chain(keeps_in_loops).collect()
 }
 
 /// The command line, up to what is particular to `verb`, of a cargo that works on the device crate for `target`.
@@ -152,10 +156,10 @@ fn split(target: &Target, text: &str) -> Result<Vec<Module>> {
 
     let ptx = Ptx::parse(text)?;
     let mut by_module: BTreeMap<&str, Vec<&Kernel>> = BTreeMap::new();
-    for kernel in KERNELS
-        .iter()
-        .filter(|kernel| (target.cluster, target.options) == (kernel.needs_cluster, kernel.has_options))
-    {
+    for kernel in KERNELS.iter().filter(|kernel| {
+        (target.cluster, target.options, target.serving)
+            == (kernel.needs_cluster, kernel.has_options, kernel.is_serving)
+    }) {
         by_module.entry(kernel.module).or_default().push(kernel);
     }
     let listed: usize = by_module.values().map(Vec::len).sum();

@@ -2,12 +2,11 @@
 
 use super::build;
 use super::cuda_tools::CudaTools;
-use super::manifest::{Manifest, Module};
+use super::manifest::Module;
 use super::prebuilt;
 use super::ptx::Ptx;
 use super::ptxas::{Usage, assemble};
 use super::sites::{self, Sites};
-use super::splice;
 use super::target::TARGETS;
 use crate::process;
 use crate::workspace;
@@ -90,7 +89,6 @@ pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
             );
         }
     }
-    faults.extend(spliced_faults(&manifest, &tools, all)?);
     if bless {
         fs::write(expected_path(), HEADER.to_owned() + &toml::to_string(&found)?)?;
         println!("wrote {}", expected_path().display());
@@ -102,49 +100,6 @@ pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
     }
     Ok(())
 }
-
-/// Assembles kernels that choose the method for each row as the library makes them: one of each kind, or `all`.
-fn spliced_faults(manifest: &Manifest, tools: &CudaTools, all: bool) -> Result<Vec<String>> {
-    const SOME: [&str; 3] =
-        ["held_cluster_32x32_by_row", "sampled_cluster_options_32_by_row", "sampled_block_32_by_warps"];
-    let ptx = |name: &str| {
-        fs::read_to_string(manifest.modules.iter().find(|module| module.name == name)?.path()).ok()
-    };
-    let mut made = Vec::new();
-    for Module { name, entries, .. } in &manifest.modules {
-        let asked = splice::entries(name, &ptx(name).unwrap_or_default()).into_iter();
-        made.extend(
-            asked
-                .filter(|entry| !entries.contains(entry) && (all || SOME.contains(&entry.as_str())))
-                .map(|entry| (name, entry)),
-        );
-    }
-    let faults = made.par_iter().map(|(module, entry)| {
-        let path = workspace::device_dir().join(format!("cubin/{entry}.ptx"));
-        fs::write(
-            &path,
-            splice::kernel(module, entry, ptx).with_context(|| format!("{entry} cannot be made"))?,
-        )?;
-        let (name, usage) = assemble(tools, &path, "sm_90", &path.with_extension("cubin"))?
-            .into_iter()
-            .next()
-            .context("no kernel")?;
-        println!(
-            "{name:<28} {:>7} {:>5} {:>6} {:>6} {:>6}",
-            "sm_90",
-            usage.registers,
-            usage.shared,
-            usage.stack,
-            usage.spill_stores + usage.spill_loads
-        );
-        Ok((usage.spill_stores + usage.spill_loads > SPLICED_SPILLS)
-            .then(|| format!("{name}: spills more than {SPLICED_SPILLS} bytes")))
-    });
-    Ok(faults.collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())
-}
-
-/// The most bytes of spills of such a kernel: those of all its parts, of which a row runs one.
-const SPLICED_SPILLS: u32 = 8000;
 
 const HEADER: &str = "# Synchronisation sites in each kernel's PTX, by target. Written by `cargo xtask device check --bless`;\n\
                       # a change here is to be explained by one in the kernel's source.\n\n";
@@ -220,11 +175,7 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("warp_32x32", "sm_", 16),
     ("sampled_cluster_64", "sm_", 560),
     ("warp_options_", "sm_", 200),
-    ("block_options_", "sm_", 1100),
-    ("held_cluster_options_", "sm_", 700),
     ("delegates_workspace_options_", "sm_", 1100),
-    ("sampled_block_options_", "sm_", 2400),
-    ("sampled_cluster_options_", "sm_", 2900),
     ("sampled_cooperative_options_", "sm_", 2800),
 ];
 

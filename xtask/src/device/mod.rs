@@ -18,8 +18,6 @@ mod ptxas;
 mod rust_src;
 mod sass;
 mod sites;
-#[path = "../../../host/src/gpu/driver/splice.rs"]
-mod splice;
 mod target;
 mod toolchain;
 

@@ -1,6 +1,6 @@
 //! What is compiled for.
 
-/// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain, or with options.
+/// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain ones, their options forms, or the serving kernels.
 #[derive(Debug)]
 pub(crate) struct Target {
     /// The name of its folder.
@@ -13,6 +13,8 @@ pub(crate) struct Target {
     pub(crate) cluster: bool,
     /// Whether they are those that serve options.
     pub(crate) options: bool,
+    /// Whether they are the serving kernels.
+    pub(crate) serving: bool,
     /// The architectures that the check assembles the modules for.
     pub(crate) assembled_for: &'static [&'static str],
 }
@@ -20,7 +22,11 @@ pub(crate) struct Target {
 impl Target {
     /// The features that the device crate is compiled with, `more` among them.
     pub(crate) fn features(&self, more: &[&str]) -> Vec<String> {
-        let own = [self.cluster.then_some("cluster"), self.options.then_some("options")];
+        let own = [
+            self.cluster.then_some("cluster"),
+            self.options.then_some("options"),
+            self.serving.then_some("serving"),
+        ];
         own.iter().flatten().chain(more).map(|feature| (*feature).to_owned()).collect()
     }
 }
@@ -32,6 +38,7 @@ const ANY: Target = Target {
     ptx: "ptx74",
     cluster: false,
     options: false,
+    serving: false,
     assembled_for: &["sm_80", "sm_90", "sm_100", "sm_120"],
 };
 /// PTX 8.0 has bulk copies, and acquire and release on cluster barriers.
@@ -41,6 +48,7 @@ const CLUSTER: Target = Target {
     ptx: "ptx80",
     cluster: true,
     options: false,
+    serving: false,
     assembled_for: &["sm_90", "sm_100", "sm_120"],
 };
 
@@ -48,5 +56,6 @@ pub(crate) const TARGETS: &[Target] = &[
     ANY,
     CLUSTER,
     Target { name: "sm_80-options", options: true, ..ANY },
-    Target { name: "sm_90-options", options: true, ..CLUSTER },
+    Target { name: "sm_80-serving", serving: true, ..ANY },
+    Target { name: "sm_90-serving", serving: true, ..CLUSTER },
 ];

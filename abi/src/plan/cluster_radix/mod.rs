@@ -150,9 +150,9 @@ impl Planner {
         let (width, is_portable) = (plan.shape.cluster_width, policy.sizing == ClusterSizing::Portable);
         let kernel = match plan {
             _ if is_portable => kernel_for!(demand.key_width, "radix_resident", "_portable"),
-            ClusterPlan { large_k: true, .. } => kernel_of!(demand, "radix_large_k"),
-            ClusterPlan { streams: true, .. } => kernel_of!(demand, "radix_ring"),
-            _ => kernel_of!(demand, "radix_resident"),
+            ClusterPlan { large_k: true, .. } => kernel_for!(demand.key_width, "radix_large_k"),
+            ClusterPlan { streams: true, .. } => kernel_for!(demand.key_width, "radix_ring"),
+            _ => kernel_for!(demand.key_width, "radix_resident"),
         };
         // The search has checked that the blocks fit 32 bits. A portable kernel has its width compiled in.
         let shape = LaunchShape::of(
@@ -170,11 +170,10 @@ impl Planner {
             ..LaunchParams::NONE
         };
         let block_keys = u64::from(plan.stages) * TileGeometry::of(policy, demand.key_width, 0).chunk_keys();
-        let launch = Launch {
+        Ok(Launch {
             time,
             radix: Some(plan),
             ..Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32)
-        };
-        self.in_form(demand, |_, _| Some(launch)).ok_or(NoPlan::NothingLaunchable)
+        })
     }
 }

@@ -2,6 +2,9 @@
 
 mod h200;
 
+use super::{Demand, DeviceLimits};
+use crate::policy::GridPolicy;
+
 /// How long parts of a launch take on a class of devices.
 ///
 /// The estimates only have to tell which of several launches is the fastest. Those for clusters count in a [`unit`](Self::unit) of their own: about a
@@ -23,31 +26,94 @@ pub struct CostModel {
     pub large_k_chunk: [Time; 3],
     /// How many nanoseconds the unit of the above takes.
     pub unit: u64,
-    /// A wave of the grid backend, in nanoseconds.
-    pub grid_wave: u64,
-    /// What each KiB of a segment adds to it, for each block that works on the segment.
-    pub grid_kib: u64,
-    /// What each 1,024 selected items of a segment add.
-    pub grid_kilo_item: u64,
-    /// What each KiB of a block adds if its candidates overflow, so that every pass reads all keys.
-    pub grid_overflow_kib: u64,
     /// A call of the grid backend whose blocks hold all keys in registers, in nanoseconds.
     pub held_workspace: u64,
-    /// The clusters that read the keys once.
-    pub filter: FilterCosts,
+    /// The clusters that sample.
+    pub sampled_cluster: ReadCosts,
+    /// The small blocks that sample.
+    pub sampled_block: ReadCosts,
+    /// The large ones, which cooperate.
+    pub sampled_cooperative: ReadCosts,
+    /// The blocks that keep delegates.
+    pub delegates: ReadCosts,
+    /// What each 1,024 items beyond those that can be listed add to a wave of blocks that sample, if one block writes them, in nanoseconds.
+    pub unlisted_kilo_item: u64,
+    /// What each KiB of such a block adds if its candidates overflow, so that every pass reads all keys.
+    pub overflow_kib: u64,
+    /// The serving kernel.
+    pub serving: ServingCosts,
 }
 
-/// How long parts of a launch of the clusters that read the keys once take, in nanoseconds.
+/// How long parts of a launch of the serving kernel take, in nanoseconds. Those for 1,024 of something are a multiprocessor's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct FilterCosts {
-    /// The launch, besides the following.
-    pub fixed: u64,
-    /// What each doubling of a cluster's width adds.
-    pub doubling: u64,
-    /// What each 1,024 selected items of a segment add.
+pub struct ServingCosts {
+    /// A launch that does nothing.
+    pub launch: u64,
+    /// What a block waits for memory and barriers in each search.
+    pub search: u64,
+    /// What a cluster waits in each search: twice this, and once more for each doubling of its width.
+    pub exchange: u64,
+    /// What a block waits for 64 bytes of each thread.
+    pub batch: u64,
+    /// The instructions of 1,024 threads in a search, without those for keys.
+    pub kilo_thread: u64,
+    /// 1,024 keys in shared memory.
+    pub kilo_slot: u64,
+    /// 1,024 keys that pass a filter.
+    pub kilo_key: u64,
+    /// 1,024 selected items.
     pub kilo_item: u64,
-    /// A MiB of keys that the blocks of one multiprocessor read.
-    pub mebibyte: Time,
+    /// A MiB that the whole device reads.
+    pub mebibyte: u64,
+}
+
+/// How long parts of a launch take whose blocks read their keys once, in nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ReadCosts {
+    /// Any launch.
+    pub fixed: u64,
+    /// 1,024 candidates that a sample leaves a multiprocessor.
+    pub kilo_kept: u64,
+    /// Each further block of the busiest multiprocessor.
+    pub neighbour: u64,
+    /// 1,024 items that a multiprocessor selects.
+    pub kilo_item: u64,
+    /// A MiB of one block in each wave: it waits for its loads.
+    pub of_block: u64,
+    /// A MiB of the busiest multiprocessor: it executes instructions.
+    pub of_busiest: u64,
+    /// A MiB of the mean multiprocessor: all share the memory.
+    pub of_mean: u64,
+}
+
+impl ReadCosts {
+    /// The time if each segment leaves `kept` candidates and has `members` blocks, of which a multiprocessor runs so many `at_once`, and the launch can use `usable` of these.
+    pub(super) fn time(
+        self,
+        demand: &Demand,
+        limits: &DeviceLimits,
+        kept: u32,
+        [members, at_once, usable]: [u32; 3],
+    ) -> u64 {
+        let [segments, all] = [demand.num_segments.max(1).into(), u128::from(limits.multiprocessors.max(1))];
+        let (blocks, bytes) = (
+            segments * u128::from(members),
+            u128::from(demand.usual_len() / members) * u128::from(demand.key_width.bytes()),
+        );
+        let (busiest, items) =
+            (blocks.div_ceil(usable.max(1).into()), u128::from(demand.items().min(GridPolicy::MAX_LISTED)));
+        let parts = [
+            (self.fixed, 1 << 20),
+            (self.kilo_kept, (u128::from(kept) << 10) * segments.max(all) / all),
+            (self.neighbour, (busiest - 1) << 20),
+            (self.kilo_item, (items << 10) * segments.max(all) / all),
+            (self.of_block, bytes * busiest.div_ceil(at_once.into())),
+            (self.of_busiest, bytes * busiest),
+            (self.of_mean, bytes * blocks / all),
+        ];
+        u64::try_from(parts.map(|(cost, count)| u128::from(cost) * count).iter().sum::<u128>() >> 20)
+            .unwrap_or(u64::MAX)
+    }
 }
 
 /// A time where each block has a multiprocessor to itself, and one where blocks share.
@@ -73,25 +139,38 @@ impl CostModel {
             large_k_wave,
             large_k_chunk,
             unit,
-            grid_wave,
-            grid_kib,
-            grid_kilo_item,
-            grid_overflow_kib,
             held_workspace,
-            filter: FilterCosts { fixed, doubling, kilo_item, mebibyte },
+            sampled_cluster,
+            sampled_block,
+            sampled_cooperative,
+            delegates,
+            unlisted_kilo_item,
+            overflow_kib,
+            serving:
+                ServingCosts {
+                    launch,
+                    search,
+                    exchange,
+                    batch,
+                    kilo_thread,
+                    kilo_slot,
+                    kilo_key,
+                    kilo_item,
+                    mebibyte,
+                },
         } = self;
-        let of_clusters = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave, mebibyte];
-        let times = of_clusters.into_iter().chain(large_k_chunk);
-        times.flat_map(|Time { alone, sharing }| [alone, sharing]).chain([
-            unit,
-            grid_wave,
-            grid_kib,
-            grid_kilo_item,
-            grid_overflow_kib,
-            held_workspace,
-            fixed,
-            doubling,
-            kilo_item,
-        ])
+        let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave]
+            .into_iter()
+            .chain(large_k_chunk);
+        let reads = [sampled_cluster, sampled_block, sampled_cooperative, delegates].into_iter().flat_map(
+            |ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean }| {
+                [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
+            },
+        );
+        times
+            .flat_map(|Time { alone, sharing }| [alone, sharing])
+            .chain(reads)
+            .chain([unit, held_workspace, unlisted_kilo_item, overflow_kib])
+            .chain([launch, search, exchange, batch, kilo_thread, kilo_slot, kilo_key, kilo_item, mebibyte])
     }
 }

@@ -47,12 +47,6 @@ impl RegisterTile {
         Self { keys_per_thread: 2 * self.keys_per_thread, ..self }
     }
 
-    /// That of the kernels whose threads hold a quarter of the keys: for segments that leave most of a block's registers empty.
-    #[must_use]
-    pub const fn quartered(self) -> Self {
-        Self { keys_per_thread: self.keys_per_thread / 4, ..self }
-    }
-
     /// How a block selects from the candidates of all.
     #[must_use]
     pub const fn selection(self) -> GridPolicy {

@@ -1,5 +1,6 @@
 //! The grid kernel whose blocks hold all keys in registers: how they divide a segment, how many candidates each has, and where these lie.
 
+use crate::arith::scrambled;
 use crate::policy::{ClusterLists, Workspace, sample_rank};
 use crate::policy::{GridMemory, RegisterTile};
 
@@ -17,26 +18,41 @@ pub struct SegmentLines {
     pub round: u32,
     /// Keys of a line: a power of two, at most [`LEN`](Self::LEN).
     pub line: u32,
+    /// Whether the turns are [rotated](Self::short).
+    pub is_rotated: bool,
 }
 
 impl SegmentLines {
     /// Keys of a whole line: one for each lane of a warp.
     pub const LEN: u32 = 32;
 
+    /// The keys of a block after which rotated turns repeat: one for each of its threads.
+    pub const STRETCH: u32 = 512;
+
     /// The lines that block `rank` of `blocks` takes of a segment of `len` keys.
     #[must_use]
     #[inline(always)]
     pub const fn of(len: u32, rank: u32, blocks: u32) -> Self {
-        Self { rank, blocks, keys: 0, round: 0, line: Self::LEN }.counted(len)
+        Self { rank, blocks, keys: 0, round: 0, line: Self::LEN, is_rotated: false }.counted(len)
     }
 
     /// The same for many blocks, each of which has room for few candidates. A line of keys of `key_bytes` is a sector of the cache then, or 8 keys: with
     /// whole lines, every second running sum gives some block more of the best than it has room for.
+    ///
+    /// So would a period of the keys that is a multiple of the lines of one round. Against that the turns are rotated: pseudorandomly from one line of
+    /// a block to the next, and by one more after every [`STRETCH`](Self::STRETCH) keys.
     #[must_use]
     #[inline(always)]
     pub const fn short(len: u32, rank: u32, blocks: u32, key_bytes: u32) -> Self {
-        Self { rank, blocks, keys: 0, round: 0, line: if key_bytes < 4 { 32 / key_bytes } else { 8 } }
-            .counted(len)
+        Self {
+            rank,
+            blocks,
+            keys: 0,
+            round: 0,
+            line: if key_bytes < 4 { 32 / key_bytes } else { 8 },
+            is_rotated: true,
+        }
+        .counted(len)
     }
 
     /// Whole lines if the order of the turns changes after each `round` lines of a block, for a number of blocks that is a power of two. Otherwise
@@ -44,7 +60,7 @@ impl SegmentLines {
     #[must_use]
     #[inline(always)]
     pub const fn shuffled(len: u32, rank: u32, blocks: u32, round: u32) -> Self {
-        Self { rank, blocks, keys: 0, round, line: Self::LEN }.counted(len)
+        Self { rank, blocks, keys: 0, round, line: Self::LEN, is_rotated: false }.counted(len)
     }
 
     #[inline(always)]
@@ -64,15 +80,27 @@ impl SegmentLines {
         if self.round == 0 { self.rank } else { self.rank ^ ((round ^ round >> 3) & 7 & (self.blocks - 1)) }
     }
 
+    /// The rotated turn of the line with the block's key `key`. The first line has that of its rank.
+    #[must_use]
+    #[inline(always)]
+    pub const fn rotated(self, key: u32) -> u32 {
+        let random = (scrambled(key % Self::STRETCH / self.line) as u64 * self.blocks as u64 >> 32) as u32;
+        match (self.rank + random + key / Self::STRETCH).checked_rem(self.blocks) {
+            Some(turn) => turn,
+            None => 0,
+        }
+    }
+
     /// The index in the segment of the block's key `key`.
     #[must_use]
     #[inline(always)]
     pub const fn index(self, key: u32) -> u32 {
         let own = key / self.line;
-        let turn = self.turn(match own.checked_div(self.round) {
-            Some(round) => round,
-            None => 0,
-        });
+        let turn = match own.checked_div(self.round) {
+            Some(round) => self.turn(round),
+            None if self.is_rotated => self.rotated(key),
+            None => self.rank,
+        };
         own.wrapping_mul(self.blocks).wrapping_add(turn).wrapping_mul(self.line).wrapping_add(key % self.line)
     }
 

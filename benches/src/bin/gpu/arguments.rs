@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     pub(crate) dtype: Option<Dtype>,
     /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered, few-distinct, masked, running-sum, period-64,
-    /// period-1024, ramp, window, plateau-zero, plateau-inf or all.
+    /// period-1024, period-4096, period-520, ramp, window, plateau-zero, plateau-inf or all.
     #[arg(long, default_values = ["normal"])]
     distribution: Vec<String>,
     /// How long the segments are; but for full ones, the GPU reads their lengths.
@@ -102,6 +102,10 @@ pub(crate) struct Arguments {
     ])]
     pub(crate) fit: Option<PathBuf>,
 
+    /// Also time every block size and cluster width of the serving kernel, and the variants of the fastest; appended to a row's name.
+    #[arg(long, conflicts_with_all = ["fit", "job", "backend"])]
+    pub(crate) serving_variants: bool,
+
     /// Also run the programs in this folder, on the same shapes, and print a table of ratios.
     #[arg(long, value_name = "FOLDER")]
     pub(crate) peers: Option<PathBuf>,
@@ -162,6 +166,7 @@ impl Arguments {
                     checks_only: self.check,
                     loads_only: self.warm.is_some(),
                     by_host_clock: self.host_clock,
+                    variant: None,
                 }));
             }
         }

@@ -8,7 +8,7 @@ use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{EnginePlan, Plan};
-use cluster_topk_abi::plan::{CLUSTER_WIDTHS, Family};
+use cluster_topk_abi::plan::{CLUSTER_WIDTHS, Family, ServingVariant};
 use cluster_topk_abi::selector::Backend;
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::fit::Choice;
@@ -82,6 +82,36 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
         }
     }
     Ok(rows)
+}
+
+/// Checks and times each launch of the serving kernel, and then the variants of the fastest.
+pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
+    gpu: &Gpu,
+    input: &mut Input<K>,
+    unforced: Setting,
+) -> Result<(), Box<dyn Error>> {
+    let mut time = |family: Family, width: Option<u32>, variant| -> Result<Option<f64>, Box<dyn Error>> {
+        let gpu = gpu.clone().with_forced_family(family).with_serving_variant(variant);
+        let gpu = width.into_iter().fold(gpu, Gpu::with_forced_width);
+        let plan = input.plan(&gpu, unforced).ok();
+        let Some((choice, plan)) = plan.and_then(|plan| Some((choice_of(family, &plan)?, plan))) else {
+            return Ok(None);
+        };
+        measure::planned(&gpu, input, (Setting { variant: Some((choice, variant)), ..unforced }, &plan), None)
+    };
+    let blocks = [Family::ServingSmall, Family::Serving, Family::ServingLarge].map(|family| (family, None));
+    let clusters = [Family::ServingClusterSmall, Family::ServingCluster, Family::ServingClusterLarge]
+        .map(|family| [2, 4, 8, 16].map(|width| (family, Some(width))));
+    let mut times = Vec::new();
+    for (family, width) in blocks.into_iter().chain(clusters.concat()) {
+        times.extend(time(family, width, ServingVariant::Usual)?.map(|time| (time, family, width)));
+    }
+    if let Some((_, family, width)) = times.into_iter().min_by(|one, other| one.0.total_cmp(&other.0)) {
+        for variant in [ServingVariant::FewerBuckets, ServingVariant::WholeRange, ServingVariant::Filters] {
+            time(family, width, variant)?;
+        }
+    }
+    Ok(())
 }
 
 /// The file of `--fit`, and the rows so far.

@@ -91,7 +91,14 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         gpu = unsafe { clock.engine(gpu) };
     }
     let fit = arguments.fit.clone().map(FitFile::new);
-    let mut run = Run { gpu, clock, options: arguments.options(), fit, wrong: 0 };
+    let mut run = Run {
+        gpu,
+        clock,
+        options: arguments.options(),
+        fit,
+        has_variants: arguments.serving_variants,
+        wrong: 0,
+    };
     for &lengths in &arguments.lengths {
         println!("# lengths {}", lengths.name());
         let settings = arguments.settings(lengths);
@@ -120,6 +127,8 @@ struct Run {
     options: Vec<Options>,
     /// Where the rows go, if every kernel is measured.
     fit: Option<FitFile>,
+    /// Whether the variants of the serving kernel are measured, too.
+    has_variants: bool,
     /// The number of wrong results so far.
     wrong: usize,
 }
@@ -142,6 +151,9 @@ impl Run {
                 .and_then(|plan| measure::planned(gpu, &mut input, (setting, &plan), self.clock.as_mut()));
             let (distribution, lengths) = (distribution.name(), setting.lengths.name());
             self.skip_failed(format_args!("{setting},{shape},{distribution},{lengths}"), time.map(|_| ()))?;
+            if self.has_variants {
+                every_kernel::serving_variants(gpu, &mut input, setting)?;
+            }
         }
         Ok(())
     }

@@ -5,7 +5,9 @@ use cluster_topk::env::{BackendOverride, Env};
 use cluster_topk::gpu::{ClusterCaps, ClusterSizing, Streaming};
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Error, Gpu};
+use cluster_topk_abi::plan::ServingVariant;
 use cluster_topk_benches::contract::{Contract, Outputs};
+use cluster_topk_benches::fit::Choice;
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
 use std::fmt;
@@ -74,6 +76,8 @@ pub(crate) struct Setting {
     /// Whether the kernels are loaded and not launched.
     pub(crate) loads_only: bool,
     pub(crate) by_host_clock: bool,
+    /// The launch of the serving kernel that is forced, and its variant.
+    pub(crate) variant: Option<(Choice, ServingVariant)>,
 }
 
 impl Setting {
@@ -111,6 +115,9 @@ impl fmt::Display for Setting {
             if let Some(cap) = cap {
                 write!(f, "-{letter}{cap}")?;
             }
+        }
+        if let Some((choice, variant)) = self.variant {
+            write!(f, "-{choice}-{}", format!("{variant:?}").to_lowercase())?;
         }
         if self.element_stride > 1 {
             write!(f, "-e{}", self.element_stride)?;

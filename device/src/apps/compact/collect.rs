@@ -29,10 +29,8 @@ const BATCH: usize = 4;
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let number = u64::from(thread::block_index() / blocks_per_segment);
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(&params.call, number) }.along(params.axis);
-    // SAFETY: as above.
-    let mask = unsafe { Eligible::of(segment) };
+    let segment = Segment::<K>::of(&params.call, number).along(params.axis);
+    let mask = Eligible::of(segment);
 
     // A tile has a word of the mask for each thread. An empty segment has one, too: its block writes that there are no keys.
     let tiles = segment.len().div_ceil(const { CollectMemory::keys(THREADS) }).max(1);
@@ -70,14 +68,11 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     } else {
         before = mask.count(thread::index(), first * THREADS, THREADS);
     }
-    // SAFETY: as above.
-    let mut before = unsafe { block_reduce_add::<THREADS>(sums, before) };
+    let mut before = block_reduce_add::<THREADS>(sums, before);
     for tile in first..end {
         // Some threads may still be reading what the last tile, or the sum, has left in shared memory.
-        // SAFETY: as above.
-        unsafe { block::sync() };
-        // SAFETY: as above.
-        before += unsafe { collect::<K, THREADS>(params, &segment, &mask, number, (tile, before)) };
+        block::sync();
+        before += collect::<K, THREADS>(params, &segment, &mask, number, (tile, before));
     }
 }
 
@@ -101,16 +96,13 @@ unsafe fn collect<K: Key, const THREADS: u32>(
     let memory = const { CollectMemory::of(THREADS) };
     // SAFETY: the launch provides the memory.
     let words = unsafe { Shared::carve(CollectMemory::WORDS, THREADS) };
-    // SAFETY: as above.
-    let places = unsafe { Shared::carve(memory.places, THREADS) };
-    // SAFETY: as above.
-    let sums = unsafe { Shared::carve(memory.sums, const { warps(THREADS) }) };
-    // SAFETY: the caller's promise; what was branched on is the same in the whole block.
+    let places = Shared::carve(memory.places, THREADS);
+    let sums = Shared::carve(memory.sums, const { warps(THREADS) });
+    // SAFETY: what was branched on is the same in the whole block.
     let (own_before, total) = unsafe { block_exclusive_sum::<THREADS>(sums, own.count_ones()) };
     words.store(thread::index(), own);
     places.store(thread::index(), before + own_before);
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
 
     let start = if to.pitch == 0 { segment.begin() } else { number.wrapping_mul(to.pitch) };
     if thread::index() == 0 && (first_word + THREADS) * WARP >= segment.len() {
@@ -128,8 +120,7 @@ unsafe fn collect<K: Key, const THREADS: u32>(
     let rewrite = &call.options.rewrite;
     // SAFETY: there is a place for every key of every segment.
     let keys = unsafe { Global::<K>::new(to.keys, u64::MAX) };
-    // SAFETY: as above.
-    let indices = unsafe { Global::<u32>::new(to.indices, u64::MAX) };
+    let indices = Global::<u32>::new(to.indices, u64::MAX);
     let mut word = thread::warp_index() * BATCH as u32;
     while word < THREADS {
         let bits: [u32; BATCH] = core::array::from_fn(|nth| words.load(word + nth as u32));
@@ -173,8 +164,7 @@ impl<'p, K: Key> Eligible<'p, K> {
     #[inline(always)]
     unsafe fn of(segment: Segment<'p, K>) -> Self {
         let (first, last) = segment.params.options.eligible.ends(segment.len());
-        // SAFETY: the caller's promise.
-        let mask = unsafe { Mask::of(segment.params, segment.number) };
+        let mask = Mask::of(segment.params, segment.number);
         Self { segment, mask, first, end: segment.len() - last }
     }
 

@@ -18,12 +18,10 @@ unsafe fn row<'p, K: Key>(
     params: &'p KthParams,
     number: u64,
 ) -> (Segment<'p, K>, SelectedRow, impl Fn(u32) -> K::Ordered) {
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(&params.call, number) }.along(params.axis);
+    let segment = Segment::<K>::of(&params.call, number).along(params.axis);
     let rows = (params.selected, params.selected_pitch);
-    // SAFETY: as above.
-    let row = unsafe { SelectedRow::of(&segment, number, &params.from, rows) };
-    // SAFETY: as above; there are so many keys.
+    let row = SelectedRow::of(&segment, number, &params.from, rows);
+    // SAFETY: there are so many keys.
     let keys = unsafe { Global::<K>::new(params.from.keys, row.start.saturating_add(row.collected.into())) };
     // Rewritten keys are ordered ones.
     let (start, key_order, is_rewritten) =
@@ -45,8 +43,7 @@ const BATCH: usize = 4;
 pub unsafe fn find<K: Key, const THREADS: u32>(params: &KthParams) {
     let find_blocks = params.find_blocks.max(1);
     let number = u64::from(thread::block_index() / find_blocks);
-    // SAFETY: the caller's promise.
-    let (segment, row, ordered) = unsafe { row::<K>(params, number) };
+    let (segment, row, ordered) = row::<K>(params, number);
     // The row of a second launch holds an item of each block of the first.
     let items = (row.by_key.len() as u32).min(params.selected_pitch as u32);
     if items == 0 {
@@ -86,8 +83,7 @@ pub unsafe fn find<K: Key, const THREADS: u32>(params: &KthParams) {
     };
     // The first place of the k-th key: zeros of both signs tie.
     let place = if worst == kth { place } else { u32::MAX };
-    // SAFETY: as above.
-    let (place, _) = unsafe { block_extremes::<u32, THREADS>(extremes, place, 0) };
+    let (place, _) = block_extremes::<u32, THREADS>(extremes, place, 0);
     if params.worst_of_blocks != 0 {
         if thread::index() == 0 {
             // SAFETY: the workspace holds a number for each block.
@@ -116,8 +112,7 @@ pub unsafe fn find<K: Key, const THREADS: u32>(params: &KthParams) {
 pub unsafe fn count<K: Key, const THREADS: u32>(params: &KthParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let number = u64::from(thread::block_index() / blocks_per_segment);
-    // SAFETY: the caller's promise.
-    let (_, row, ordered) = unsafe { row::<K>(params, number) };
+    let (_, row, ordered) = row::<K>(params, number);
     if row.by_key.is_empty() {
         return;
     }

@@ -3,7 +3,7 @@
 
 use super::selected::SelectedRow;
 use crate::arch::thread;
-use crate::output::row::Row;
+use crate::output::row::{Part, Row};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::WriteParams;
@@ -22,21 +22,15 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteParams) {
     if number >= call.num_segments.into() {
         return;
     }
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(call, number) }.along(params.axis);
-    // SAFETY: the caller's promise.
-    let items =
-        unsafe { SelectedRow::of(&segment, number, &params.from, (params.selected, params.selected_pitch)) };
+    let segment = Segment::<K>::of(call, number).along(params.axis);
+    let items = SelectedRow::of(&segment, number, &params.from, (params.selected, params.selected_pitch));
     let row =
         Row { first: params.axis.first_item(number, segment.output_pitch()), step: params.axis.inner.into() };
     let threads = 1u32.wrapping_shl(params.threads_log2);
     // Whatever the workspace holds, no access leaves it.
     let index_of =
         |nth: u32| items.index_of(items.by_key.load(nth.into()).min(items.collected.wrapping_sub(1)));
-    segment.write_row::<1>(
-        row,
-        (own as u32 & threads.wrapping_sub(1), threads),
-        items.by_key.len() as u32,
-        index_of,
-    );
+    let (own, count) = ((own as u32 & threads.wrapping_sub(1), threads), items.by_key.len() as u32);
+    segment.write_row::<1>(row, own, Part::whole(count), index_of);
+    segment.finish_row(row, own, count);
 }

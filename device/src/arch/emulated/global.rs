@@ -96,6 +96,12 @@ impl<T: Scalar> Global<T> {
         if position < end { self.load(index) } else { otherwise }
     }
 
+    /// Asks for element `index` to be brought to the caches: PTX `prefetch.global.L1`. Any thread.
+    #[track_caller]
+    pub fn prefetch(self, index: u64) {
+        self.place(index, Op::Load);
+    }
+
     /// Sets element `index`: PTX `st.global`. Any thread.
     #[track_caller]
     pub fn store(self, index: u64, value: T) {
@@ -109,6 +115,12 @@ impl<T: Scalar> Global<T> {
     pub fn load16_once(self, index: u64) -> Vec16 {
         check16::<T>(Op::Load16, index, self.len);
         load16(device::global(), self.address(index))
+    }
+
+    /// [`load16_once`](Self::load16_once) where `position` < `end`, else zeros. Any thread.
+    #[track_caller]
+    pub fn load16_once_below(self, index: u64, position: u32, end: u32) -> Vec16 {
+        if position < end { self.load16_once(index) } else { Vec16([0; 4]) }
     }
 }
 

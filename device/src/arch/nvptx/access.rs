@@ -109,9 +109,7 @@ macro_rules! append {
                 step: u32,
                 (flags, flag): (&mut u32, u32),
             ) {
-                // SAFETY: the caller's promise.
-                unsafe {
-                    asm!("{{", ".reg .pred within;",
+                asm!("{{", ".reg .pred within;",
                          concat!("setp.le.", $compare, " within, {value}, {greatest};"),
                          concat!("@within st.shared.", $suffix, " [{address}], {value};"),
                          "@within add.u32 {address}, {address}, {step};",
@@ -119,7 +117,6 @@ macro_rules! append {
                          value = in($class) value, greatest = in($class) greatest, address = inout(reg32) *address,
                          step = in(reg32) step, flags = inout(reg32) *flags, flag = in(reg32) flag,
                          options(nostack, preserves_flags));
-                }
             }
         }
     )*};
@@ -132,20 +129,14 @@ macro_rules! access_in {
             #[inline(always)]
             unsafe fn load(address: <$space as Space>::Address) -> Self {
                 let value: Self;
-                // SAFETY: the caller's promise.
-                unsafe {
-                    asm!(concat!("ld.", $name, ".", $suffix, " {}, [{}];"), out($class) value, in($address) address,
+                asm!(concat!("ld.", $name, ".", $suffix, " {}, [{}];"), out($class) value, in($address) address,
                          options(pure, readonly, nostack, preserves_flags));
-                }
                 value
             }
             #[inline(always)]
             unsafe fn store(address: <$space as Space>::Address, value: Self) {
-                // SAFETY: the caller's promise.
-                unsafe {
-                    asm!(concat!("st.", $name, ".", $suffix, " [{}], {};"), in($address) address, in($class) value,
+                asm!(concat!("st.", $name, ".", $suffix, " [{}], {};"), in($address) address, in($class) value,
                          options(nostack, preserves_flags));
-                }
             }
         }
     )*};
@@ -162,11 +153,8 @@ macro_rules! load_once {
             #[inline(always)]
             unsafe fn load_once<const A: u32, const B: u32, const C: u32>(address: u64) -> Self {
                 let value: Self;
-                // SAFETY: the caller's promise.
-                unsafe {
-                    asm!(concat!("ld.global.L1::no_allocate.", $suffix, " {}, [{}+{}];"), out($class) value, in(reg64) address,
+                asm!(concat!("ld.global.L1::no_allocate.", $suffix, " {}, [{}+{}];"), out($class) value, in(reg64) address,
                          const A * B * C * size_of::<$t>() as u32, options(pure, readonly, nostack, preserves_flags));
-                }
                 value
             }
         }
@@ -185,13 +173,10 @@ macro_rules! load_below {
                 otherwise: Self,
             ) -> Self {
                 let mut value = otherwise;
-                // SAFETY: the caller's promise.
-                unsafe {
-                    asm!("{{", ".reg .pred below;", "setp.lt.u32 below, {}, {};",
+                asm!("{{", ".reg .pred below;", "setp.lt.u32 below, {}, {};",
                          concat!("@below ", $load, ".", $suffix, " {}, [{}];"), "}}",
                          in(reg32) position, in(reg32) end, inout($class) value, in($address) address,
                          options(pure, readonly, nostack, preserves_flags));
-                }
                 value
             }
         }

@@ -12,7 +12,7 @@ use super::intrinsics;
 /// All threads of the block that have not exited reach this call, together with the rest of their warp.
 #[inline(always)]
 pub unsafe fn sync() {
-    // SAFETY: the caller's promise; barrier 0 exists in every block.
+    // SAFETY: barrier 0 exists in every block.
     unsafe { intrinsics::barrier_sync_all(0) }
 }
 
@@ -23,7 +23,7 @@ pub unsafe fn sync() {
 /// As for [`sync`].
 #[inline(always)]
 pub unsafe fn sync_any(predicate: bool) -> bool {
-    // SAFETY: the caller's promise; barrier 0 exists in every block.
+    // SAFETY: barrier 0 exists in every block.
     unsafe { intrinsics::barrier_red_or(0, predicate) }
 }
 
@@ -34,6 +34,6 @@ pub unsafe fn sync_any(predicate: bool) -> bool {
 /// As for [`sync`].
 #[inline(always)]
 pub unsafe fn sync_all(predicate: bool) -> bool {
-    // SAFETY: the caller's promise; barrier 0 exists in every block.
+    // SAFETY: barrier 0 exists in every block.
     unsafe { intrinsics::barrier_red_and(0, predicate) }
 }

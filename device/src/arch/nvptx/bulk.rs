@@ -24,7 +24,7 @@ pub const ALIGN: u32 = 16;
 /// That reads need no fence is more than the PTX ISA says in so many words; it is what the pipelines of NVIDIA's CUTLASS rely on.
 #[inline(always)]
 pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier) {
-    // SAFETY: the caller's promise. This block's shared addresses are valid in the cluster window and name this block.
+    // SAFETY: this block's shared addresses are valid in the cluster window and name this block.
     unsafe {
         asm!("cp.async.bulk.shared::cluster.global.mbarrier::complete_tx::bytes [{}], [{}], {}, [{}];",
              in(reg32) to.address(0), in(reg64) from.address(0), in(reg32) (from.len() as u32).wrapping_mul(T::BYTES),
@@ -40,9 +40,6 @@ pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier)
 /// The address and the byte count of `from` are multiples of [`ALIGN`], and the count is not 0.
 #[inline(always)]
 pub unsafe fn prefetch<T: Scalar>(from: Global<T>) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        asm!("cp.async.bulk.prefetch.L2.global [{}], {};", in(reg64) from.address(0),
+    asm!("cp.async.bulk.prefetch.L2.global [{}], {};", in(reg64) from.address(0),
              in(reg32) (from.len() as u32).wrapping_mul(T::BYTES), options(nostack, preserves_flags));
-    }
 }

@@ -36,8 +36,7 @@ pub fn index() -> u32 {
 /// before it arrives again.
 #[inline(always)]
 pub unsafe fn arrive() {
-    // SAFETY: the caller's promise.
-    unsafe { intrinsics::cluster_arrive() }
+    intrinsics::cluster_arrive()
 }
 
 /// [`arrive`] that releases nothing: PTX `barrier.cluster.arrive.relaxed.aligned` (sm_90, PTX ISA 8.0).
@@ -47,8 +46,7 @@ pub unsafe fn arrive() {
 /// As for [`arrive`].
 #[inline(always)]
 pub unsafe fn arrive_relaxed() {
-    // SAFETY: the caller's promise.
-    unsafe { intrinsics::cluster_arrive_relaxed() }
+    intrinsics::cluster_arrive_relaxed()
 }
 
 /// Waits until all threads of the cluster have arrived, and sees what they released: PTX
@@ -59,8 +57,7 @@ pub unsafe fn arrive_relaxed() {
 /// Each thread calls it once after each [`arrive`] or [`arrive_relaxed`], whole warps at one call site.
 #[inline(always)]
 pub unsafe fn wait() {
-    // SAFETY: the caller's promise.
-    unsafe { intrinsics::cluster_wait() }
+    intrinsics::cluster_wait()
 }
 
 /// [`arrive`], then [`wait`].
@@ -71,8 +68,7 @@ pub unsafe fn wait() {
 /// waiting.
 #[inline(always)]
 pub unsafe fn sync() {
-    // SAFETY: the caller's promise.
-    unsafe { arrive() };
+    arrive();
     // SAFETY: the caller's promise, and each thread has just arrived.
     unsafe { wait() }
 }

@@ -99,6 +99,15 @@ impl<T: Scalar> Global<T> {
         unsafe { <T as LoadBelow<Device>>::load_below(self.address(index), position, end, otherwise) }
     }
 
+    /// Asks for element `index` to be brought to the caches: PTX `prefetch.global.L1`. Any thread.
+    #[inline(always)]
+    pub fn prefetch(self, index: u64) {
+        // SAFETY: a hint, for an address that the handle covers.
+        unsafe {
+            asm!("prefetch.global.L1 [{}];", in(reg64) self.address(index), options(nostack, preserves_flags))
+        }
+    }
+
     /// Sets element `index`: PTX `st.global`. Any thread.
     #[inline(always)]
     pub fn store(self, index: u64, value: T) {
@@ -116,6 +125,20 @@ impl<T: Scalar> Global<T> {
             asm!("ld.global.L1::no_allocate.v4.u32 {{{}, {}, {}, {}}}, [{}];", out(reg32) a, out(reg32) b,
                  out(reg32) c, out(reg32) d, in(reg64) self.address(index),
                  options(pure, readonly, nostack, preserves_flags));
+        }
+        Vec16([a, b, c, d])
+    }
+
+    /// [`load16_once`](Self::load16_once) where `position` < `end`, else zeros, without a branch. The compiler does not move it to where it is used,
+    /// behind the wait for an earlier load. Any thread.
+    #[inline(always)]
+    pub fn load16_once_below(self, index: u64, position: u32, end: u32) -> Vec16 {
+        let [mut a, mut b, mut c, mut d] = [0; 4];
+        // SAFETY: the promise made with the handle.
+        unsafe {
+            asm!("{{", ".reg .pred below;", "setp.lt.u32 below, {}, {};", "@below ld.global.L1::no_allocate.v4.u32 {{{}, {}, {}, {}}}, [{}];", "}}",
+                 in(reg32) position, in(reg32) end, inout(reg32) a, inout(reg32) b, inout(reg32) c, inout(reg32) d, in(reg64) self.address(index),
+                 options(readonly, nostack, preserves_flags));
         }
         Vec16([a, b, c, d])
     }

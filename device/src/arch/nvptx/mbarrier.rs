@@ -39,11 +39,8 @@ impl Mbarrier {
     /// One thread calls it; no barrier is in use at that address; `1 <= arrivals < 2^20`.
     #[inline(always)]
     pub unsafe fn init(self, arrivals: u32) {
-        // SAFETY: the caller's promise.
-        unsafe {
-            asm!("mbarrier.init.shared.b64 [{}], {};", in(reg32) self.address, in(reg32) arrivals,
+        asm!("mbarrier.init.shared.b64 [{}], {};", in(reg32) self.address, in(reg32) arrivals,
                  options(nostack, preserves_flags));
-        }
     }
 
     /// Arrives, and makes the phase wait for `bytes` more to be copied: PTX
@@ -55,7 +52,7 @@ impl Mbarrier {
     /// exactly `bytes` in this phase, and the phase's sum is at most [`MAX_EXPECTED_BYTES`].
     #[inline(always)]
     pub unsafe fn arrive_expect(self, bytes: u32) {
-        // SAFETY: the caller's promise. `_` discards the state.
+        // SAFETY: `_` discards the state.
         unsafe {
             asm!("mbarrier.arrive.expect_tx.shared.b64 _, [{}], {};", in(reg32) self.address, in(reg32) bytes,
                  options(nostack, preserves_flags));
@@ -69,7 +66,7 @@ impl Mbarrier {
     /// The barrier is in use and this thread is one of the phase's arrivals.
     #[inline(always)]
     pub unsafe fn arrive(self) {
-        // SAFETY: the caller's promise. `_` discards the state.
+        // SAFETY: `_` discards the state.
         unsafe {
             asm!("mbarrier.arrive.shared.b64 _, [{}];", in(reg32) self.address, options(nostack, preserves_flags));
         }
@@ -86,15 +83,12 @@ impl Mbarrier {
     #[inline(always)]
     pub unsafe fn try_wait(self, parity: u32) -> bool {
         let done: u32;
-        // SAFETY: the caller's promise.
-        unsafe {
-            asm!("{{",
+        asm!("{{",
                  ".reg .pred done;",
                  "mbarrier.try_wait.parity.shared.b64 done, [{}], {};",
                  "selp.u32 {}, 1, 0, done;",
                  "}}",
                  in(reg32) self.address, in(reg32) parity, out(reg32) done, options(nostack, preserves_flags));
-        }
         done != 0
     }
 
@@ -109,8 +103,7 @@ impl Mbarrier {
     pub unsafe fn wait(self, parity: u32) {
         #[cfg(feature = "bounded-waits")]
         let timeout = Timeout::new();
-        // SAFETY: the caller's promise.
-        while !unsafe { self.try_wait(parity) } {
+        while !self.try_wait(parity) {
             #[cfg(feature = "bounded-waits")]
             timeout.check();
         }

@@ -16,10 +16,10 @@ pub mod fence;
 pub mod global;
 #[cfg(feature = "cluster")]
 pub mod grid;
-pub(super) mod kernel;
 #[cfg(feature = "cluster")]
 pub mod mbarrier;
 pub(super) mod opaque;
+pub mod parameter;
 pub mod shared;
 pub mod thread;
 #[cfg(feature = "bounded-waits")]

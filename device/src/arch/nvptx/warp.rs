@@ -17,8 +17,7 @@ const LAST_LANE: u32 = 31;
 /// The lanes in `mask` execute this call together; the calling lane is in it.
 #[inline(always)]
 pub unsafe fn sync(mask: u32) {
-    // SAFETY: the caller's promise.
-    unsafe { intrinsics::warp_sync(mask) }
+    intrinsics::warp_sync(mask)
 }
 
 /// A value that shuffles move.
@@ -49,8 +48,7 @@ impl Shuffle for u64 {
 /// The lanes in `mask` execute this call together; the calling lane and `lane` are in it.
 #[inline(always)]
 pub unsafe fn shuffle<T: Shuffle>(mask: u32, value: T, lane: u32) -> T {
-    // SAFETY: the caller's promise.
-    value.by_words(|w| unsafe { intrinsics::shfl_idx(mask, w, lane, LAST_LANE) })
+    value.by_words(|w| intrinsics::shfl_idx(mask, w, lane, LAST_LANE))
 }
 
 /// The value of the lane `delta` below, or this lane's own where there is none: PTX `shfl.sync.up.b32`.
@@ -60,8 +58,7 @@ pub unsafe fn shuffle<T: Shuffle>(mask: u32, value: T, lane: u32) -> T {
 /// The lanes in `mask` execute this call together; the calling lane and the one read are in it.
 #[inline(always)]
 pub unsafe fn shuffle_up<T: Shuffle>(mask: u32, value: T, delta: u32) -> T {
-    // SAFETY: the caller's promise.
-    value.by_words(|w| unsafe { intrinsics::shfl_up(mask, w, delta, 0) })
+    value.by_words(|w| intrinsics::shfl_up(mask, w, delta, 0))
 }
 
 /// The value of the lane whose index differs in the bits `lanes`: PTX `shfl.sync.bfly.b32`.
@@ -71,8 +68,7 @@ pub unsafe fn shuffle_up<T: Shuffle>(mask: u32, value: T, delta: u32) -> T {
 /// The lanes in `mask` execute this call together; the calling lane and the one read are in it; `lanes < 32`.
 #[inline(always)]
 pub unsafe fn shuffle_xor<T: Shuffle>(mask: u32, value: T, lanes: u32) -> T {
-    // SAFETY: the caller's promise.
-    value.by_words(|w| unsafe { intrinsics::shfl_xor(mask, w, lanes, LAST_LANE) })
+    value.by_words(|w| intrinsics::shfl_xor(mask, w, lanes, LAST_LANE))
 }
 
 macro_rules! collective {
@@ -113,8 +109,7 @@ collective! {
 #[cfg(feature = "cluster")]
 #[inline(always)]
 pub unsafe fn elect(mask: u32) -> bool {
-    // SAFETY: the caller's promise.
-    let elected = unsafe { intrinsics::elect(mask) };
+    let elected = intrinsics::elect(mask);
     elected.this
 }
 

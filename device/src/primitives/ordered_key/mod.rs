@@ -102,13 +102,11 @@ macro_rules! ordered_keys {
             }
             #[inline(always)]
             unsafe fn warp_min(self) -> Self {
-                // SAFETY: the caller's promise.
-                unsafe { $min(self) }
+                $min(self)
             }
             #[inline(always)]
             unsafe fn warp_max(self) -> Self {
-                // SAFETY: the caller's promise.
-                unsafe { $max(self) }
+                $max(self)
             }
         }
     )*};

@@ -29,7 +29,6 @@ mod write_sorted;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::arch::{Scalar, begin_stage, block};
-use crate::output::list::write_of_block;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
@@ -58,15 +57,11 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     if number >= params.num_segments {
         return;
     }
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(params, number.into()) };
+    let segment = Segment::<K>::of(params, number.into());
     begin_stage!("load");
-    // SAFETY: as above, here and below: the whole block is here.
+    // SAFETY: the whole block is here.
     let load = |key_order| unsafe { segment.ordered_keys::<ITEMS, THREADS>(thread::index(), key_order) };
-    // SAFETY: as above.
-    unsafe { select::<K, ITEMS, GROUPS, THREADS>(params, segment, load) };
-    // SAFETY: as above.
-    unsafe { write_of_block::<K, THREADS>(params, number) };
+    select::<K, ITEMS, GROUPS, THREADS>(params, segment, load);
 }
 
 /// Selects from a segment, whose keys `load` gives: item `i` of thread `t` is key `THREADS × i + t`, or, beyond the last, the worst key there can be.
@@ -125,8 +120,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                 && bound.delegates <= candidates.capacity * DELEGATES / 16
             {
                 candidates.add(staged, thread::index());
-                // SAFETY: as above.
-                unsafe { block::sync() };
+                block::sync();
                 begin_stage!("select");
                 let mut count = candidates.count();
                 // With fewer keys in a thread this saves nothing, and costs registers.
@@ -136,8 +130,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                     let KeyInterval { least, greatest, .. } = bound.interval;
                     let ordered =
                         |index| segment.ordered(index, KeyOrder::load(stored_order)).max(least).min(greatest);
-                    // SAFETY: as above.
-                    count = unsafe { candidates.complete::<THREADS>(count, ordered) };
+                    count = candidates.complete::<THREADS>(count, ordered);
                 }
                 if count <= candidates.capacity {
                     if by_warp && thread::warp_index() > 0 {
@@ -153,21 +146,18 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                     } else {
                         let memory = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::among_candidates();
                         let of = (count, bound.interval);
-                        // SAFETY: as above. Nobody needs the staged keys any more.
+                        // SAFETY: nobody needs the staged keys any more.
                         unsafe { candidates.write_best_by_block(&segment, key_order, of, memory) };
                     }
                     return;
                 }
             }
-            // SAFETY: as above.
-            unsafe { tile.best(&bound, staged, (k, params.flags)) }.items
+            tile.best(&bound, staged, (k, params.flags)).items
         } else {
             Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
         };
-        // SAFETY: as above.
-        unsafe { tile.scatter(items, selected) };
-        // SAFETY: as above.
-        unsafe { block::sync() };
+        tile.scatter(items, selected);
+        block::sync();
         let flags;
         (segment, flags) = segment.load(stored_segment);
         sorted = flags.contains(Flags::SORTED);
@@ -175,7 +165,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
     }
     let key_order = || KeyOrder::load(stored_order);
     if sorted && k <= memory.sorted_capacity() {
-        // SAFETY: as above; the indices have been written, and the launch provides the memory behind them.
+        // SAFETY: the indices have been written, and the launch provides the memory behind them.
         unsafe { write_selected::<K, THREADS>(&segment, key_order(), selected, memory) };
         return;
     }
@@ -189,7 +179,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                 selected.store(high, at_low);
             }
         };
-        // SAFETY: as above; the indices have been written.
+        // SAFETY: the indices have been written.
         unsafe { sort::<THREADS>(k, exchange) };
     }
     let index = |own| if has_list { selected.load(own).into() } else { own };

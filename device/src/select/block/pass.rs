@@ -49,9 +49,8 @@ impl<const THREADS: u32> Pass<THREADS> {
     /// All threads of the block call it together with the same `k`; at least `k` keys have been counted.
     #[inline(always)]
     pub(super) unsafe fn find(&self, k: u32) -> Bucket {
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
-        // SAFETY: as above; the histogram is complete, and the scratch was last used before the barriers.
+        block::sync();
+        // SAFETY: the histogram is complete, and the scratch was last used before the barriers.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
     }
 }

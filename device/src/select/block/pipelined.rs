@@ -27,10 +27,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     if number >= params.num_segments {
         return;
     }
-    // SAFETY: the caller's promise, here and below.
-    let segment = |number: u32| unsafe { Segment::<K>::checked(params, number.into()) };
-    // SAFETY: as above.
-    let stage = unsafe { Stage::<K>::carve(params.launch.selecting_bytes, const { ITEMS as u32 * THREADS }) };
+    let segment = |number: u32| Segment::<K>::checked(params, number.into());
+    let stage = Stage::<K>::carve(params.launch.selecting_bytes, const { ITEMS as u32 * THREADS });
     if thread::index() == 0 {
         // SAFETY: one thread, before any use.
         unsafe { stage.barrier.init(1) };
@@ -96,10 +94,8 @@ impl<K: Key> Stage<K> {
     #[inline(always)]
     unsafe fn carve(start: u32, capacity: u32) -> Self {
         let memory = StageMemory::of(K::BYTES, capacity);
-        // SAFETY: the caller's promise.
-        let barriers = unsafe { Shared::carve(start, 1) };
-        // SAFETY: as above.
-        let keys = unsafe { Shared::carve(start + memory.keys, memory.len) };
+        let barriers = Shared::carve(start, 1);
+        let keys = Shared::carve(start + memory.keys, memory.len);
         Self { barrier: Mbarrier::at(barriers, 0), keys }
     }
 

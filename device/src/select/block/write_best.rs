@@ -39,10 +39,8 @@ impl<W: OrderedKey> Boundary<W> {
     /// The launch provides the bytes from `start` on, a multiple of 16. Nobody else uses them.
     #[inline(always)]
     pub(super) unsafe fn carve(start: u32) -> Self {
-        // SAFETY: the caller's promise.
-        let counters = unsafe { Shared::carve(start, 2) };
-        // SAFETY: as above.
-        let items = unsafe { Items::carve(start + 16, start + 16 + WARP * 8, WARP) };
+        let counters = Shared::carve(start, 2);
+        let items = Items::carve(start + 16, start + 16 + WARP * 8, WARP);
         Self { items, counters }
     }
 }
@@ -65,13 +63,12 @@ impl<W: OrderedKey> Candidates<W> {
     ) {
         if segment.flags().contains(Flags::SORTED) {
             let candidates = Listed::<_, THREADS> { items: self.items, count };
-            // SAFETY: the caller's promise; the branch is the same in the whole block.
+            // SAFETY: the branch is the same in the whole block.
             unsafe {
                 write_candidates(segment, key_order, candidates, (interval.least, interval.greatest), memory)
             };
         } else {
-            // SAFETY: as above.
-            unsafe { self.write_unsorted(segment, key_order, (count, interval), (pass, memory.list)) };
+            self.write_unsorted(segment, key_order, (count, interval), (pass, memory.list));
         }
     }
 
@@ -88,8 +85,7 @@ impl<W: OrderedKey> Candidates<W> {
         (count, interval): (u32, KeyInterval<W>),
         (pass, behind): (Pass<THREADS>, u32),
     ) {
-        // SAFETY: the caller's promise.
-        let boundary = unsafe { Boundary::carve(behind) };
+        let boundary = Boundary::carve(behind);
         let flags = segment.flags();
         let preference = Preference::of(flags, segment.len());
         let row = segment.pairs_row();
@@ -97,7 +93,7 @@ impl<W: OrderedKey> Candidates<W> {
         if own < 2 {
             boundary.counters.store(own, 0);
         }
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+        // SAFETY: what is branched on is the same in the whole block.
         let (kth, mut within) =
             unsafe { self.search(count, interval, &pass, |at| Some(self.items.ordered(at))) };
         let mut of_ties = None;
@@ -109,8 +105,7 @@ impl<W: OrderedKey> Candidates<W> {
                 is_tie.then(|| preference.of_index(self.items.index(at)))
             };
             let all = KeyInterval { least: 0, greatest: preference.greatest(), k: kth.k };
-            // SAFETY: as above.
-            let (interval, count) = unsafe { self.search(count, all, &pass, tie) };
+            let (interval, count) = self.search(count, all, &pass, tie);
             (of_ties, k_within, within) = (Some(interval), interval.k, count);
         }
         let are_all = within == k_within;
@@ -140,8 +135,7 @@ impl<W: OrderedKey> Candidates<W> {
         if are_all {
             return;
         }
-        // SAFETY: as above.
-        unsafe { block::sync() };
+        block::sync();
         let within = within.min(WARP);
         if own < within {
             let place = boundary.items.place_among_best(own, within, k_within, preference);
@@ -170,15 +164,13 @@ impl<W: OrderedKey> Candidates<W> {
         loop {
             let shift = interval.shift(BlockMemory::BUCKETS);
             pass.clear();
-            // SAFETY: the caller's promise, here and below.
-            unsafe { block::sync() };
+            block::sync();
             for own in strided(thread::index(), count, THREADS) {
                 if let Some(value) = value(own) {
                     pass.count(value, interval, shift);
                 }
             }
-            // SAFETY: as above.
-            let bucket = unsafe { pass.find(interval.k) };
+            let bucket = pass.find(interval.k);
             interval = interval.narrowed(bucket.index, shift, interval.k.wrapping_sub(bucket.before));
             if bucket.count <= WARP || bucket.count == interval.k || interval.least >= interval.greatest {
                 return (interval, bucket.count);

@@ -37,7 +37,7 @@ pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
 ) {
     begin_stage!("order");
     let k = segment.selected();
-    // SAFETY: the caller's promise, here and below. 64-bit ordered keys leave the indices where they are.
+    // SAFETY: 64-bit ordered keys leave the indices where they are.
     let items = unsafe { Items::<K::Ordered>::carve(memory.sort_start(k), memory.selected, k) };
     let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
     // Opaque, so that no addresses are computed before the keys are selected, when registers are scarce.
@@ -48,36 +48,30 @@ pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
         (least, greatest) = (least.min(ordered), greatest.max(ordered));
     }
     let (items, select) = (Listed::<_, THREADS> { items, count: k }, memory.among_selected(k));
-    // SAFETY: as above.
-    let stage = unsafe { Stage::<_, THREADS>::carve(select, k) };
+    let stage = Stage::<_, THREADS>::carve(select, k);
     stage.clear();
-    // SAFETY: as above.
-    let of_warps = unsafe { Shared::carve(memory.extremes, const { extremes_words(THREADS) }) };
-    // SAFETY: as above.
-    let (least, greatest) = unsafe { block_extremes::<K::Ordered, THREADS>(of_warps, least, greatest) };
+    let of_warps = Shared::carve(memory.extremes, const { extremes_words(THREADS) });
+    let (least, greatest) = block_extremes::<K::Ordered, THREADS>(of_warps, least, greatest);
     let index_bits = segment.len().wrapping_sub(1).bit_length();
     let mut distribution = Distribution::of_keys(least, greatest, key_order, index_bits, BUCKETS);
     // Unless the extremes agree in some low bits, the pass over all items is not worth it.
     if least < greatest && greatest.minus(least).low().trailing_zeros() >= 5 {
-        // SAFETY: as above. The list is free until the items move there, and barriers lie in between.
+        // SAFETY: the list is free until the items move there, and barriers lie in between.
         let scratch = unsafe { Shared::carve(select.list, of_warps.len()) };
-        // SAFETY: as above.
-        let equal_bits = unsafe { equal_low_bits(&items, least, scratch) };
+        let equal_bits = equal_low_bits(&items, least, scratch);
         distribution = Distribution::of_multiples((least, greatest), equal_bits, index_bits, BUCKETS)
             .unwrap_or(distribution);
     }
-    // SAFETY: as above.
-    if unsafe { stage.write_sorted(segment, key_order, &items, distribution) } {
+    if stage.write_sorted(segment, key_order, &items, distribution) {
         return;
     }
     // All items are selected, so the tie-break does not matter.
     let call = (segment, Flags::SORTED);
-    // SAFETY: as above; the branches are the same in all threads.
+    // SAFETY: the branches are the same in all threads.
     let outcome =
         unsafe { stage.write_ties_apart(call, key_order, &items, Coverage::Best, (least, greatest)) };
     if !matches!(outcome, Outcome::Written) {
-        // SAFETY: as above.
-        unsafe { write_by_network(segment, key_order, items) };
+        write_by_network(segment, key_order, items);
     }
 }
 
@@ -100,8 +94,7 @@ unsafe fn equal_low_bits<W: OrderedKey, const THREADS: u32>(
         let distance = ordered.minus(least);
         fewest = fewest.min(distance ^ distance.minus(W::shifted(1, 0)));
     });
-    // SAFETY: the caller's promise.
-    let (fewest, _) = unsafe { block_extremes::<W, THREADS>(of_warps, fewest, W::BEST) };
+    let (fewest, _) = block_extremes::<W, THREADS>(of_warps, fewest, W::BEST);
     fewest.bit_length().wrapping_sub(1)
 }
 
@@ -120,15 +113,12 @@ pub(super) unsafe fn write_candidates<K: Key, const THREADS: u32>(
     (least, greatest): (K::Ordered, K::Ordered),
     memory: SelectMemory,
 ) {
-    // SAFETY: the caller's promise, here and below.
-    let stage = unsafe { Stage::<_, THREADS>::carve(memory, segment.selected()) };
+    let stage = Stage::<_, THREADS>::carve(memory, segment.selected());
     stage.clear();
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
     let distribution = Distribution::of(least, greatest, segment.len().wrapping_sub(1).bit_length(), BUCKETS);
-    // SAFETY: as above.
-    if !unsafe { stage.write_sorted(segment, key_order, &candidates, distribution) } {
-        // SAFETY: as above; the branch is the same in all threads.
+    if !stage.write_sorted(segment, key_order, &candidates, distribution) {
+        // SAFETY: the branch is the same in all threads.
         unsafe { write_by_network(segment, key_order, candidates) };
     }
 }
@@ -145,8 +135,7 @@ unsafe fn write_by_network<K: Key, const THREADS: u32>(
     candidates: Listed<K::Ordered, THREADS>,
 ) {
     let Listed { items, count } = candidates;
-    // SAFETY: the caller's promise.
-    unsafe { sort::<THREADS>(count, |low, high| items.exchange(low, high)) };
+    sort::<THREADS>(count, |low, high| items.exchange(low, high));
     for at in strided(opaque(thread::index()), segment.selected(), THREADS) {
         segment.write_ordered(at, items.index(at), items.ordered(at), key_order);
     }

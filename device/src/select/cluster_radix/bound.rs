@@ -114,7 +114,7 @@ where
         least = least.min(range.key_order.total_order(key));
     }
     let rankable = max_rankable::<K, T>(key_groups, bound);
-    // SAFETY: the caller's promise; the branch is the same in the whole group, and there are at least k delegates.
+    // SAFETY: the branch is the same in the whole group, and there are at least k delegates.
     let result = unsafe { group.resolve(k, Counted::Delegates { rankable, least }, Merge::PushAfterStart) };
     let (least, greatest) =
         range.key_order.from_total_order(group.least(), all.narrowed(result.bucket, shift, k).greatest);

@@ -59,8 +59,7 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
             }
         };
         if const { T::STREAMS } {
-            // SAFETY: the caller's promise.
-            unsafe { range.each_streamed_unrolled(Visit::All, &mut add_staged) };
+            range.each_streamed_unrolled(Visit::All, &mut add_staged);
         } else {
             range.each_resident(0, range.resident, &mut add_staged);
         }
@@ -81,8 +80,7 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
         {
             range.store_candidate(claim(range, 1), index, key);
         }
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         Self::stored(range)
     }
 
@@ -141,8 +139,7 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
                 passed &= passed - 1;
             }
         };
-        // SAFETY: the caller's promise.
-        unsafe { range.each_tile(&mut act_on_tile) };
+        range.each_tile(&mut act_on_tile);
         if let Some((key, index)) = range.edge()
             && test(key)
         {
@@ -182,8 +179,7 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
                 group.count(bucket);
             }
         };
-        // SAFETY: the caller's promise.
-        unsafe { self.range.each_tile(&mut count_tile) };
+        self.range.each_tile(&mut count_tile);
         if let Some((key, index)) = self.range.edge() {
             group.count(bucket(key, index));
         }

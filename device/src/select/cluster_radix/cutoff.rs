@@ -114,10 +114,10 @@ impl TieCutoff {
                 let is_within = range.key_order.ordered(key) == tie && offset <= span;
                 if is_within { offset >> shift } else { const { Group::<K, T>::DISCARD } }
             };
-            // SAFETY: the caller's promise; the interval is the same in the whole block, which resolving a pass
+            // SAFETY: the interval is the same in the whole block, which resolving a pass
             // synchronises.
             unsafe { candidates.count(group, bucket) };
-            // SAFETY: the caller's promise; the interval is the same in the whole block and holds at least as many ties.
+            // SAFETY: the interval is the same in the whole block and holds at least as many ties.
             let bucket = unsafe { group.resolve_own(interval.k) };
             interval = interval.narrowed(bucket.index, shift, interval.k.wrapping_sub(bucket.before));
             // A single preference has one tie, which is then selected; unless keys have changed since they were counted.

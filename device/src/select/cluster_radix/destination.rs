@@ -102,7 +102,7 @@ impl<K: Key, T: Tuning> Destination<K, T> {
         // SAFETY: the launch provides the memory of so many items, and nobody else uses it any more.
         let items =
             unsafe { Items::<K::Ordered, u32>::carve(start + memory.items, start + memory.indices, count) };
-        // SAFETY: as above; the parts lie apart.
+        // SAFETY: the parts lie apart.
         let scratch = unsafe { Scratch::of(policy, &memory, start, count) };
         // If keys have changed while the kernel ran, fewer items may have come than selected, and an index is whatever the
         // memory held. The sort cuts it to the last key's, so that it leads to a key of the segment.

@@ -80,14 +80,12 @@ impl<K: Key, T: Tuning> Group<K, T> {
     #[inline(always)]
     pub(super) unsafe fn sync(&self, needs_fence: bool) {
         if self.is_single() {
-            // SAFETY: the caller's promise.
-            unsafe { block::sync() };
+            block::sync();
         } else {
             if needs_fence {
                 fence::cluster();
             }
-            // SAFETY: as above.
-            unsafe { cluster::arrive_relaxed() };
+            cluster::arrive_relaxed();
             // SAFETY: as above, and each thread has just arrived.
             unsafe { cluster::wait() };
         }

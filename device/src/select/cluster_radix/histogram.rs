@@ -61,19 +61,19 @@ impl<K: Key, T: Tuning> Group<K, T> {
         // Thread 0 fences for its block, whose threads have all read the last result: they did so before the block barrier below.
         let mut needs_fence = thread::index() == 0;
         if let Some(least) = least {
-            // SAFETY: the caller's promise: the whole warp is here.
+            // SAFETY: the whole warp is here.
             let least = unsafe { least.warp_min() };
             if thread::lane() == 0 {
                 memory.least_of_warps().store(thread::warp_index(), least);
             }
         }
         if !self.is_single() || least.is_some() {
-            // SAFETY: the caller's promise; both are the same for the whole block.
+            // SAFETY: both are the same for the whole block.
             unsafe { block::sync() };
         }
         if !self.is_single() {
             if merge == Merge::PushAfterStart {
-                // SAFETY: as above; this thread has arrived in `load::start`.
+                // SAFETY: this thread has arrived in `load::start`.
                 unsafe { cluster::wait() };
             }
             if !is_leader && has_buckets {
@@ -88,8 +88,7 @@ impl<K: Key, T: Tuning> Group<K, T> {
             // SAFETY: the whole first warp is here, after a barrier of the block.
             unsafe { self.send_least() };
         }
-        // SAFETY: the caller's promise.
-        unsafe { self.sync(needs_fence) };
+        self.sync(needs_fence);
         if is_leader && has_buckets {
             counts = if pulls { self.pull(own_first) } else { memory.histogram.load16(own_first) };
             memory.histogram.store16(own_first, Vec16([0; 4]));
@@ -101,22 +100,21 @@ impl<K: Key, T: Tuning> Group<K, T> {
                 memory.least().store(0, least);
             }
         }
-        // SAFETY: as above; the scratch was last used before the barrier.
+        // SAFETY: the scratch was last used before the barrier.
         let mut before = unsafe { scan_buckets::<K, T>(memory.scan, counts) };
         // Thread 0 fences for its block, which has cleared its histogram: other blocks may send keys there.
         needs_fence = thread::index() == 0;
         if is_leader {
             needs_fence |= self.store_result(k, counted, (own_first, before, counts));
         }
-        // SAFETY: the caller's promise.
-        unsafe { self.sync(needs_fence) };
+        self.sync(needs_fence);
         let result = PassResult::unpacked(self.load_from_leader(memory.result()));
         if pulls && result.outcome != Outcome::Rankable {
             if !is_leader && has_buckets {
                 memory.histogram.store16(own_first, Vec16([0; 4]));
             }
             // Whether another pass follows is not known here. A barrier that depended on it would cost registers.
-            // SAFETY: the caller's promise; the result is the same in the whole group.
+            // SAFETY: the result is the same in the whole group.
             unsafe { block::sync() };
         }
         if matches!(counted, Counted::Keys { .. }) && !is_leader && result.bucket / 4 == thread::index() {
@@ -156,11 +154,9 @@ impl<K: Key, T: Tuning> Group<K, T> {
     #[inline(always)]
     unsafe fn send_least(&self) {
         let memory = self.memory;
-        // SAFETY: the caller's promise.
-        let least = unsafe { least_of(memory.least_of_warps(), const { Memory::<K, T>::THREADS / 32 }) };
+        let least = least_of(memory.least_of_warps(), const { Memory::<K, T>::THREADS / 32 });
         // The fence of thread 0 also covers the warp's reads of these words, which a scan is about to overwrite.
-        // SAFETY: as above.
-        unsafe { warp::sync(warp::ALL) };
+        warp::sync(warp::ALL);
         if thread::lane() == 0 {
             // Each block stores its own minimum: a 64-bit atomic minimum in distributed shared memory gave wrong answers on an H200. The local one
             // is a loop of compare-and-swap, which the remote one does not seem to respect.
@@ -229,13 +225,12 @@ impl<K: Key, T: Tuning> Group<K, T> {
         let memory = self.memory;
         let own_first = thread::index() * 4;
         let mut counts = Vec16([0; 4]);
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         if own_first < const { Memory::<K, T>::BUCKETS } {
             counts = memory.histogram.load16(own_first);
             memory.histogram.store16(own_first, Vec16([0; 4]));
         }
-        // SAFETY: as above; the scratch was last used before the barrier.
+        // SAFETY: the scratch was last used before the barrier.
         let mut before = unsafe { scan_buckets::<K, T>(memory.scan, counts) };
         for (at, &count) in counts.0.iter().enumerate() {
             if selected_in_bucket(k, before, count).is_some() {
@@ -245,8 +240,7 @@ impl<K: Key, T: Tuning> Group<K, T> {
             }
             before = before.wrapping_add(count);
         }
-        // SAFETY: as above.
-        unsafe { block::sync() };
+        block::sync();
         let load = |at| memory.state.load(word::OWN_BUCKET + at);
         Bucket { index: load(0), before: load(1), count: load(2) }
     }
@@ -261,8 +255,7 @@ impl<K: Key, T: Tuning> Group<K, T> {
 unsafe fn least_of<W: OrderedKey>(words: Shared<W>, count: u32) -> W {
     let lane = thread::lane();
     let own = if lane < count { words.load(lane) } else { W::WORST };
-    // SAFETY: the caller's promise.
-    unsafe { own.warp_min() }
+    own.warp_min()
 }
 
 /// The number of items in the buckets before this thread's four. One block barrier.
@@ -276,8 +269,7 @@ pub(super) unsafe fn scan_buckets<K: Key, T: Tuning>(
     Vec16([a, b, c, d]): Vec16,
 ) -> u32 {
     let own = a.wrapping_add(b).wrapping_add(c.wrapping_add(d));
-    // SAFETY: the caller's promise.
-    unsafe { block_sum_before(const { Memory::<K, T>::THREADS }, scratch, own) }
+    block_sum_before(const { Memory::<K, T>::THREADS }, scratch, own)
 }
 
 /// How many of a bucket's `count` items are among the first `k`, if the bucket holds the `k`-th and `before` items precede

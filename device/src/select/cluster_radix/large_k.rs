@@ -41,9 +41,8 @@ pub(super) unsafe fn select<K: Key, T>(
     T: Tuning,
 {
     let sampled = sample::load::<K, T>(segment);
-    // SAFETY: the caller's promise.
-    unsafe { load::start(segment, range, group) };
-    // SAFETY: as above; the load has cleared the histogram, before a barrier of the block.
+    load::start(segment, range, group);
+    // SAFETY: the load has cleared the histogram, before a barrier of the block.
     let mut interval =
         unsafe { sample::estimate(group, range.memory, range.key_order, segment.len(), k, sampled) };
     let estimate = range.memory.estimate();
@@ -57,7 +56,7 @@ pub(super) unsafe fn select<K: Key, T>(
         let mut writes_better = false;
         if !is_decided {
             let merge = if is_buffered { Merge::Push } else { Merge::Pull };
-            // SAFETY: the caller's promise; the interval and so the loop are the same in the whole group.
+            // SAFETY: the interval and so the loop are the same in the whole group.
             (interval, outcome) = unsafe { pass(&candidates, group, interval, limits, merge) };
             limits = Limits::Exact;
             is_decided = outcome != Outcome::Undecided || interval.least == interval.greatest;
@@ -79,7 +78,7 @@ pub(super) unsafe fn select<K: Key, T>(
             } else {
                 Round::Only
             };
-            // SAFETY: as above; the passes have counted what this block holds.
+            // SAFETY: the passes have counted what this block holds.
             unsafe {
                 scatter::scatter(&candidates, group, destination, Selection { interval, outcome }, round);
             }
@@ -129,11 +128,10 @@ where
         }
         if offset <= span { offset.shr(shift).low() } else { const { Group::<K, T>::DISCARD } }
     };
-    // SAFETY: the caller's promise; resolving the last pass has synchronised the block.
+    // SAFETY: resolving the last pass has synchronised the block.
     unsafe { candidates.count(group, bucket) };
     let counted = Counted::Keys { rankable: const { ranking::max_after_pass::<K, T>() } };
-    // SAFETY: the caller's promise.
-    let result = unsafe { group.resolve(interval.k, counted, merge) };
+    let result = group.resolve(interval.k, counted, merge);
     if is_estimated {
         // All blocks have estimated the same interval, unless keys have changed meanwhile. All take the leader's, since the number of
         // barriers depends on it.

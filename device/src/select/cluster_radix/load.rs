@@ -73,8 +73,7 @@ pub(super) unsafe fn start<K: Key, T>(
                 // SAFETY: one thread, first of all; the block's barrier is below.
                 unsafe { ring::start(segment, range) };
             } else {
-                // SAFETY: as above.
-                unsafe { copy(segment, range) };
+                copy(segment, range);
             }
             range.prefetch_overflow(segment);
         }
@@ -104,8 +103,7 @@ pub(super) unsafe fn start<K: Key, T>(
             at += LOADS as u32 * threads;
         }
     }
-    // SAFETY: the caller's promise.
-    unsafe { block::sync() };
+    block::sync();
     // The search for large k needs no barrier here: no block uses another's memory before the barrier of its first pass.
     if const { !T::LARGE_K } && !group.is_single() {
         // Other blocks may use this block's memory once all have arrived, and wait for that as late as possible. One thread
@@ -113,8 +111,7 @@ pub(super) unsafe fn start<K: Key, T>(
         if thread::index() == 0 {
             fence::cluster();
         }
-        // SAFETY: the caller's promise.
-        unsafe { cluster::arrive_relaxed() };
+        cluster::arrive_relaxed();
     }
 }
 
@@ -131,8 +128,7 @@ where
     let memory = range.memory;
     let batches = Batches::of(range);
     for batch in 0..batches.count() {
-        // SAFETY: the caller's promise.
-        unsafe { Mbarrier::at(memory.barriers, batch).init(1) };
+        Mbarrier::at(memory.barriers, batch).init(1);
     }
     // This thread's copies complete on them.
     fence::proxy_async();

@@ -97,19 +97,15 @@ impl<K: Key, T: Tuning> Memory<K, T> {
     /// of its peers, use them as the documentation of each array says.
     #[inline(always)]
     pub(super) unsafe fn carve(stages: u32) -> Self {
-        // SAFETY: the caller's promise; `FixedRegion` keeps the parts apart.
+        // SAFETY: `FixedRegion` keeps the parts apart.
         let part = |offset, len| unsafe { Shared::<u32>::carve(offset, len) };
-        // SAFETY: as above.
-        let barriers =
-            unsafe { Shared::carve(const { Self::FIXED.barriers }, const { 2 * T::POLICY.pipeline_stages }) };
-        // SAFETY: as above; the two edges lie side by side.
+        let barriers = Shared::carve(const { Self::FIXED.barriers }, const { 2 * T::POLICY.pipeline_stages });
+        // SAFETY: the two edges lie side by side.
         let edges = unsafe {
             Shared::carve(const { Self::FIXED.head_edge }, const { 2 * Self::GEOMETRY.line_keys() as u32 })
         };
-        // SAFETY: as above.
-        let candidate_keys =
-            unsafe { Shared::carve(const { Self::FIXED.candidate_keys }, T::POLICY.list_capacity) };
-        // SAFETY: as above; the stages lie behind the fixed region.
+        let candidate_keys = Shared::carve(const { Self::FIXED.candidate_keys }, T::POLICY.list_capacity);
+        // SAFETY: the stages lie behind the fixed region.
         let staged = unsafe { Shared::carve(const { Self::STAGES }, stages.wrapping_mul(Self::CHUNK_KEYS)) };
         Self {
             state: part(const { Self::FIXED.state }, FixedRegion::STATE_BYTES / 4),

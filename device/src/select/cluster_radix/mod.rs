@@ -92,8 +92,7 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     if number >= params.num_segments {
         return;
     }
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(params, number.into()) };
+    let segment = Segment::<K>::of(params, number.into());
     let (len, k) = (segment.len(), segment.selected());
     let (thread_of_cluster, threads_of_cluster) = (rank * threads + thread::index(), width * threads);
     segment.fill(thread_of_cluster, threads_of_cluster);
@@ -154,21 +153,18 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
             Remaining::Sort
         } else {
             begin_stage!("load");
-            // SAFETY: as above.
-            unsafe {
-                load::start(&segment, &range, &group);
-            }
+            load::start(&segment, &range, &group);
             begin_stage!("bound");
-            // SAFETY: as above; the load has been started.
+            // SAFETY: the load has been started.
             let start = unsafe { bound::find(&range, &group, &destination, k, key_groups) };
             begin_stage!("refine");
-            // SAFETY: as above; all keys of the range are loaded.
+            // SAFETY: all keys of the range are loaded.
             unsafe { passes::select(&range, &group, &destination, start) }
         };
         if remaining == Remaining::Nothing || !destination.sorts() {
             return;
         }
-        // SAFETY: as above. Every thread may have stored items in the leader's memory.
+        // SAFETY: every thread may have stored items in the leader's memory.
         unsafe { group.sync(true) };
         if !group.is_leader() {
             return;

@@ -37,11 +37,10 @@ impl<K: Key> OutputRow<K> {
         count: u32,
     ) {
         if count > const { SPARSE * ThreadTile::keys::<K>() as u32 } {
-            // SAFETY: the caller's promise; the branch is the same for all of the warp.
+            // SAFETY: the branch is the same for all of the warp.
             unsafe { self.store_dense(range, tile, selected, first) };
         } else {
-            // SAFETY: as above.
-            unsafe { self.store_sparse(range, tile, selected, first) };
+            self.store_sparse(range, tile, selected, first);
         }
     }
 
@@ -65,8 +64,7 @@ impl<K: Key> OutputRow<K> {
             for lane in 0..per_vector {
                 let number = vector * per_vector + lane;
                 let is_selected = selected >> number & 1 != 0;
-                // SAFETY: the caller's promise.
-                let lanes = unsafe { warp::ballot(warp::ALL, is_selected) };
+                let lanes = warp::ballot(warp::ALL, is_selected);
                 let offset = first + (lanes & warp::lanes_below()).count_ones();
                 first += lanes.count_ones();
                 if is_selected {
@@ -89,8 +87,7 @@ impl<K: Key> OutputRow<K> {
         mut selected: u32,
         mut first: u32,
     ) {
-        // SAFETY: the caller's promise.
-        while let Some(offset) = unsafe { next_offset(selected, &mut first) } {
+        while let Some(offset) = next_offset(selected, &mut first) {
             if selected != 0 {
                 let number = selected.trailing_zeros();
                 selected &= selected - 1;
@@ -116,8 +113,7 @@ impl<K: Key> OutputRow<K> {
 /// All lanes of the warp call it together, with the same `first`.
 #[inline(always)]
 pub(super) unsafe fn next_offset(left: u32, first: &mut u32) -> Option<u32> {
-    // SAFETY: the caller's promise.
-    let lanes = unsafe { warp::ballot(warp::ALL, left != 0) };
+    let lanes = warp::ballot(warp::ALL, left != 0);
     let offset = *first + (lanes & warp::lanes_below()).count_ones();
     *first += lanes.count_ones();
     (lanes != 0).then_some(offset)

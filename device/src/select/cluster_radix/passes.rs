@@ -56,10 +56,10 @@ where
     let buckets = const { Memory::<K, T>::BUCKETS };
     loop {
         if !is_first && !is_buffered && !overflows {
-            // SAFETY: the caller's promise; what is branched on is the same in the whole group.
+            // SAFETY: what is branched on is the same in the whole group.
             candidates = unsafe { Candidates::within(range, interval.greatest) };
             is_buffered = true;
-            // SAFETY: as above; no pass has run if all keys within the bound are expected to be rankable.
+            // SAFETY: no pass has run if all keys within the bound are expected to be rankable.
             if expected == Expected::Rankable && unsafe { ranking::rank_all(&candidates, group) } {
                 return Remaining::Nothing;
             }
@@ -72,11 +72,11 @@ where
                 if is_open_below { ordered.max(interval.least) } else { ordered }.minus(interval.least);
             if offset <= span { offset.shr(shift).low() } else { const { Group::<K, T>::DISCARD } }
         };
-        // SAFETY: the caller's promise; resolving the last pass has synchronised the block.
+        // SAFETY: resolving the last pass has synchronised the block.
         unsafe { candidates.count(group, bucket) };
         let counted = Counted::Keys { rankable: const { ranking::max_after_pass::<K, T>() } };
         let merge = if is_first { Merge::PushAfterStart } else { Merge::Push };
-        // SAFETY: the caller's promise; the interval and so the loop are the same in the whole group.
+        // SAFETY: the interval and so the loop are the same in the whole group.
         let result = unsafe { group.resolve(interval.k, counted, merge) };
         is_first = false;
         interval = interval.narrowed(result.bucket, shift, result.k);
@@ -86,7 +86,7 @@ where
         is_open_below = false;
         if result.outcome != Outcome::Undecided || interval.least == interval.greatest {
             let selection = Selection { interval, outcome: result.outcome };
-            // SAFETY: as above; the passes have counted what this block holds.
+            // SAFETY: the passes have counted what this block holds.
             unsafe { scatter::scatter(&candidates, group, destination, selection, Round::Only) };
             return Remaining::Sort;
         }

@@ -154,8 +154,7 @@ where
             }
         }
     };
-    // SAFETY: the caller's promise.
-    unsafe { candidates.each_that(is_within, send) };
+    candidates.each_that(is_within, send);
     has_sent
 }
 
@@ -194,14 +193,12 @@ where
     let range = candidates.range;
     let has_sent = send_all(candidates, group);
     // Thread 0 fences for its block, whose threads have all read the bound in the leader's memory.
-    // SAFETY: the caller's promise.
-    unsafe { group.sync(has_sent || thread::index() == 0) };
-    // SAFETY: as above; all has been sent.
+    group.sync(has_sent || thread::index() == 0);
+    // SAFETY: all has been sent.
     if unsafe { all_fit(range.memory, group) } {
         let segment = range.segment();
         let store = |rank, index, key| segment.write_key(rank, index, key);
-        // SAFETY: as above.
-        unsafe { rank_sent(candidates, group, segment.selected(), store) };
+        rank_sent(candidates, group, segment.selected(), store);
         return true;
     }
     for bucket in
@@ -209,11 +206,10 @@ where
     {
         range.memory.histogram.store(bucket, 0);
     }
-    // SAFETY: as above; the counts are the same in the whole group.
+    // SAFETY: the counts are the same in the whole group.
     unsafe { block::sync() };
     // Thread 0 fences for its block, which has cleared its histogram.
-    // SAFETY: as above.
-    unsafe { group.sync(thread::index() == 0) };
+    group.sync(thread::index() == 0);
     false
 }
 
@@ -322,10 +318,9 @@ pub(super) unsafe fn rank_sent<K: Key, T>(
             // SAFETY: the whole warp is here: its first item is the same for all of it.
             before += unsafe { warp::shuffle_xor(warp::ALL, before, distance) };
             if reverses_ties {
-                // SAFETY: as above; so is whether ties are reversed.
+                // SAFETY: so is whether ties are reversed.
                 better += unsafe { warp::shuffle_xor(warp::ALL, better, distance) };
-                // SAFETY: as above.
-                equal += unsafe { warp::shuffle_xor(warp::ALL, equal, distance) };
+                equal += warp::shuffle_xor(warp::ALL, equal, distance);
             }
             distance *= 2;
         }

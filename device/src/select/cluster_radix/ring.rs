@@ -148,7 +148,7 @@ impl RingPass {
             let chunk = self.chunk.wrapping_add((stages - late).wrapping_mul(self.step));
             // SAFETY: the phase completes with the arrivals for the chunk in the stage; there is one for each copy into it.
             unsafe { emptied(range, stage).wait(self.phases >> stage & 1 ^ 1) };
-            // SAFETY: the caller's promise; the whole block has read the stage, and its last copy is complete.
+            // SAFETY: the whole block has read the stage, and its last copy is complete.
             unsafe { copy(&range.segment(), range, chunk, stage) };
         }
     }
@@ -201,20 +201,17 @@ where
 {
     let wave = chunks(range).min(stages(range));
     for stage in 0..wave {
-        // SAFETY: the caller's promise.
-        unsafe { filled(range, stage).init(1) };
+        filled(range, stage).init(1);
     }
     if chunks(range) > wave {
         for stage in 0..wave {
-            // SAFETY: as above.
-            unsafe { emptied(range, stage).init(const { Memory::<K, T>::THREADS }) };
+            emptied(range, stage).init(const { Memory::<K, T>::THREADS });
         }
     }
     // This thread's copies complete on them.
     fence::proxy_async();
     for stage in 0..wave {
-        // SAFETY: the caller's promise.
-        unsafe { copy(segment, range, stage, stage) };
+        copy(segment, range, stage, stage);
     }
 }
 
@@ -271,12 +268,12 @@ where
     let to = range.memory.staged.slice(stage * chunk_keys, len);
     let from = segment.keys().slice(u64::from(range.first + number), len.into());
     let barrier = filled(range, stage);
-    // SAFETY: the caller's promise: this thread is the phase's only arrival, and the copy brings these bytes, fewer than
+    // SAFETY: this thread is the phase's only arrival, and the copy brings these bytes, fewer than
     // 2^20.
     unsafe {
         barrier.arrive_expect(len * K::BYTES);
     }
-    // SAFETY: as above. Chunks begin on lines and are whole vectors, in global memory by the split and in shared memory by
+    // SAFETY: chunks begin on lines and are whole vectors, in global memory by the split and in shared memory by
     // the layout.
     unsafe {
         bulk::copy(to, from, barrier);

@@ -73,14 +73,12 @@ where
     let (low, high) = (expected.saturating_sub(margin), expected + margin);
     let own_first = thread::index() * 4;
     let mut counts = Vec16([0; 4]);
-    // SAFETY: the caller's promise.
-    unsafe { block::sync() };
+    block::sync();
     if own_first < buckets {
         counts = memory.histogram.load16(own_first);
         memory.histogram.store16(own_first, Vec16([0; 4]));
     }
-    // SAFETY: the caller's promise.
-    let mut before = unsafe { scan_buckets::<K, T>(memory.scan, counts) };
+    let mut before = scan_buckets::<K, T>(memory.scan, counts);
     for (at, &count) in counts.0.iter().enumerate() {
         let bucket = own_first + at as u32;
         if selected_in_bucket(low.max(1), before, count).is_some() {
@@ -91,12 +89,11 @@ where
         }
         before = before.wrapping_add(count);
     }
-    // SAFETY: the caller's promise.
-    unsafe { block::sync() };
+    block::sync();
     let (first, last) = (memory.state.load(word::OWN_BUCKET), memory.state.load(word::OWN_BUCKET + 1));
     if first == last {
         let own = (ordered.shr(shift).low() == first).then_some(ordered);
-        // SAFETY: the caller's promise; the branch is the same in all threads.
+        // SAFETY: the branch is the same in all threads.
         if let Some(tie) = unsafe { common_key(memory, own) } {
             // The neighbours get the first and the last bucket, which also count all keys beyond them.
             let one = K::Ordered::shifted(1, 0);
@@ -122,8 +119,6 @@ unsafe fn common_key<K: Key, T: Tuning>(memory: Memory<K, T>, own: Option<K::Ord
     // An ordered key takes up to two words.
     const { assert!(2 * extremes_words(Memory::<K, T>::THREADS) <= T::POLICY.list_capacity) };
     let (least, greatest) = own.map_or((K::Ordered::WORST, K::Ordered::BEST), |own| (own, own));
-    // SAFETY: the caller's promise.
-    let (least, greatest) =
-        unsafe { extremes_of_warps(memory.candidate_indices.cast(), warps, least, greatest) };
+    let (least, greatest) = extremes_of_warps(memory.candidate_indices.cast(), warps, least, greatest);
     (least == greatest).then_some(least)
 }

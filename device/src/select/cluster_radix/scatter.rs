@@ -55,23 +55,21 @@ pub(super) unsafe fn scatter<K: Key, T>(
     let mut cutoff = TieCutoff::ALL;
     let mut tie_offsets = TieOffsets::Claimed;
     if round == Round::Better {
-        // SAFETY: the caller's promise.
-        unsafe { share_better_counts(group, range.memory) };
+        share_better_counts(group, range.memory);
     } else {
         let exchange = if outcome == Outcome::Rankable {
-            // SAFETY: the caller's promise; the outcome is the same in the whole group.
+            // SAFETY: the outcome is the same in the whole group.
             Exchange::Keys { has_sent: unsafe { ranking::send(candidates, group, interval) } }
         } else {
             Exchange::CountsOnly
         };
-        // SAFETY: the caller's promise.
-        unsafe { share_counts(group, range.memory, better_total, round, exchange) };
+        share_counts(group, range.memory, better_total, round, exchange);
         if outcome == Outcome::Rankable {
             cutoff = TieCutoff::NONE;
             let store = |rank, index, key| {
                 destination.store(&segment, range.key_order, group, better_total + rank, index, key);
             };
-            // SAFETY: as above; the counts have been sent.
+            // SAFETY: the counts have been sent.
             unsafe { ranking::rank_sent(candidates, group, interval.k, store) };
         } else if range.flags().contains(Flags::DETERMINISTIC) && outcome != Outcome::Exact {
             let before = range.memory.state.load(word::NEXT_TIE).wrapping_sub(better_total);
@@ -84,12 +82,12 @@ pub(super) unsafe fn scatter<K: Key, T>(
             {
                 tie_offsets = TieOffsets::Compared;
             } else {
-                // SAFETY: the caller's promise; the branch is the same in the whole block. The counters move after it only.
+                // SAFETY: the branch is the same in the whole block. The counters move after it only.
                 unsafe { block::sync() };
                 if selected == 0 {
                     cutoff = TieCutoff::NONE;
                 } else if selected < own {
-                    // SAFETY: as above; the interval is a single value if not all of it is selected, and the passes left the
+                    // SAFETY: the interval is a single value if not all of it is selected, and the passes left the
                     // histogram empty.
                     cutoff = unsafe { TieCutoff::find(candidates, group, interval.greatest, selected) };
                 }
@@ -99,16 +97,13 @@ pub(super) unsafe fn scatter<K: Key, T>(
 
     let selected = Selected { candidates, group, destination, segment, interval, cutoff };
     match candidates.buffered() {
-        // SAFETY: the caller's promise; the counts and the cutoff are behind a barrier of the block.
+        // SAFETY: the counts and the cutoff are behind a barrier of the block.
         Some(count) => unsafe { selected.scatter_candidates(count, tie_offsets) },
-        // SAFETY: as above.
-        None if const { T::LARGE_K } => unsafe { scatter_by_warps::scatter_all(selected, round) },
-        // SAFETY: as above.
-        None => unsafe { selected.scatter_all() },
+        None if const { T::LARGE_K } => scatter_by_warps::scatter_all(selected, round),
+        None => selected.scatter_all(),
     }
     if round == Round::Better {
-        // SAFETY: as above.
-        unsafe { block::sync() };
+        block::sync();
         if thread::index() == 0 {
             let memory = range.memory;
             // All that were counted as better have been written.
@@ -128,8 +123,7 @@ pub(super) unsafe fn scatter<K: Key, T>(
 #[inline(always)]
 unsafe fn share_better_counts<K: Key, T: Tuning>(group: &Group<K, T>, memory: Memory<K, T>) {
     // Any thread may have stored the block's count.
-    // SAFETY: the caller's promise.
-    unsafe { block::sync() };
+    block::sync();
     if group.is_single() {
         return;
     }
@@ -142,8 +136,7 @@ unsafe fn share_better_counts<K: Key, T: Tuning>(group: &Group<K, T>, memory: Me
         // SAFETY: the barriers of a pass have gone before, and one that all wait for is below.
         unsafe { memory.state.at(rank) }.add(word::NEXT_EARLY, own);
     }
-    // SAFETY: as above.
-    unsafe { group.sync(needs_fence) };
+    group.sync(needs_fence);
 }
 
 /// What blocks send each other before they write.
@@ -181,20 +174,18 @@ unsafe fn share_counts<K: Key, T: Tuning>(
                 state.store(word::NEXT_BETTER, memory.written_early().load(0));
             }
         }
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         if sends_keys {
             if thread::index() == 0 {
                 ranking::send_count(memory, group, 0);
             }
-            // SAFETY: as above; the branch is the same in the whole block.
+            // SAFETY: the branch is the same in the whole block.
             unsafe { block::sync() };
         }
         return;
     }
     // Any thread may have stored the block's counts.
-    // SAFETY: the caller's promise.
-    unsafe { block::sync() };
+    block::sync();
     let sends_count = sends_keys && thread::index() < group.width();
     if sends_count {
         ranking::send_count(memory, group, thread::index());
@@ -219,6 +210,5 @@ unsafe fn share_counts<K: Key, T: Tuning>(
     }
     // After this barrier no block uses another's memory, so each may exit when it is done. Only the sort buffer is the
     // leader's, and has a barrier of its own.
-    // SAFETY: as above.
-    unsafe { group.sync(needs_fence) };
+    group.sync(needs_fence);
 }

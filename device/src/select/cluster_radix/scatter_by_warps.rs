@@ -62,17 +62,16 @@ where
         }
         let (counter, count) =
             if thread::lane() == 0 { (better_counter, all & 0xffff) } else { (within_counter, all >> 16) };
-        // SAFETY: as above.
-        let (first_better, first_within) = unsafe { claim_by_warp(state, counter, count) };
+        let (first_better, first_within) = claim_by_warp(state, counter, count);
         let (mut rest, mut next, mut is_better) = (better, first_better, true);
         if let Some(row) = row {
-            // SAFETY: as above; what a warp has claimed is the same for all of it.
+            // SAFETY: what a warp has claimed is the same for all of it.
             unsafe { row.store(range, &tile, better, first_better, all & 0xffff) };
             (rest, next, is_better) = (within, first_within, false);
         }
         loop {
             // One item of each lane at a time.
-            // SAFETY: as above; the answer is the same for all of the warp.
+            // SAFETY: the answer is the same for all of the warp.
             let Some(offset) = (unsafe { next_offset(rest, &mut next) }) else {
                 if !is_better {
                     break;
@@ -87,7 +86,7 @@ where
             }
         }
     };
-    // SAFETY: the caller's promise; the counts and the cutoff are behind a barrier of the block.
+    // SAFETY: the counts and the cutoff are behind a barrier of the block.
     unsafe { range.each_streamed_by_warps(&mut scatter_tile) };
     if let Some((key, index)) = range.edge()
         && !is_written(key)

@@ -85,13 +85,11 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
             }
             // SAFETY: the whole warp is here: the bounds of the loop are the same for the whole block.
             let better = unsafe { warp::ballot(warp::ALL, is_better) };
-            // SAFETY: as above.
-            let tied = unsafe { warp::ballot(warp::ALL, is_tied) };
+            let tied = warp::ballot(warp::ALL, is_tied);
             let lane = thread::lane();
             let tie_counter = if compares { word::SENT } else { word::NEXT_TIE };
             let (counter, lanes) = if lane == 0 { (word::NEXT_BETTER, better) } else { (tie_counter, tied) };
-            // SAFETY: as above.
-            let (first_better, first_tie) = unsafe { claim_by_warp(state, counter, lanes.count_ones()) };
+            let (first_better, first_tie) = claim_by_warp(state, counter, lanes.count_ones());
             if is_better || is_tied {
                 let (first, lanes) = if is_better { (first_better, better) } else { (first_tie, tied) };
                 let offset = first + (lanes & warp::lanes_below()).count_ones();
@@ -139,7 +137,7 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
             state.load(word::OWN_BETTER)
         };
         let own_ties = self.group.own_ties(before);
-        // SAFETY: the caller's promise. The counters move after it only.
+        // SAFETY: the counters move after it only.
         unsafe { block::sync() };
         let ties =
             if self.cutoff.is_none() { 0 } else { own_ties.min(self.interval.k.saturating_sub(before)) };
@@ -180,7 +178,7 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
                 }
             }
         };
-        // SAFETY: the caller's promise; the counts and the cutoff are behind a barrier of the block.
+        // SAFETY: the counts and the cutoff are behind a barrier of the block.
         unsafe { range.each_tile_until(|| is_done.get(), &mut scatter_tile) };
         if let Some((key, index)) = range.edge() {
             let ordered = range.key_order.ordered(key);
@@ -207,8 +205,6 @@ pub(super) unsafe fn claim_by_warp(state: Shared<u32>, counter: u32, count: u32)
     if thread::lane() < 2 && count != 0 {
         claimed = state.fetch_add(counter, count);
     }
-    // SAFETY: the caller's promise.
-    let first = unsafe { warp::shuffle(warp::ALL, claimed, 0) };
-    // SAFETY: as above.
-    (first, unsafe { warp::shuffle(warp::ALL, claimed, 1) })
+    let first = warp::shuffle(warp::ALL, claimed, 0);
+    (first, warp::shuffle(warp::ALL, claimed, 1))
 }

@@ -79,8 +79,7 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
     #[inline(always)]
     pub(super) unsafe fn each_tile(&self, each: &mut impl FnMut(ThreadTile)) {
         if const { T::STREAMS } {
-            // SAFETY: the caller's promise.
-            unsafe { self.each_streamed(Visit::All, each) };
+            self.each_streamed(Visit::All, each);
         } else {
             let (segment, end) = (self.segment(), self.keys());
             self.each_tile_between(0, end, each, |at| self.vector(&segment, at));
@@ -96,8 +95,7 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
     #[inline(always)]
     pub(super) unsafe fn each_tile_until(&self, done: impl Fn() -> bool, each: &mut impl FnMut(ThreadTile)) {
         if const { T::STREAMS } {
-            // SAFETY: the caller's promise.
-            unsafe { self.each_streamed(Visit::All, each) };
+            self.each_streamed(Visit::All, each);
         } else {
             let step = const { TILES_PER_CHECK * tile_vectors::<K>() * Self::ROW };
             let (segment, mut from) = (self.segment(), 0);
@@ -116,8 +114,7 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
     /// As for [`Self::each_tile`]; chunks are streamed.
     #[inline(always)]
     unsafe fn each_streamed(&self, visit: Visit, each: &mut impl FnMut(ThreadTile)) {
-        // SAFETY: the caller's promise.
-        unsafe { self.stream::<false>(visit, each) };
+        self.stream::<false>(visit, each);
     }
 
     /// [`Self::each_streamed`] with code of its own for full chunks, which has no conditions. This is faster, but has a second copy of `each`.
@@ -127,8 +124,7 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
     /// As for [`Self::each_streamed`].
     #[inline(always)]
     pub(super) unsafe fn each_streamed_unrolled(&self, visit: Visit, each: &mut impl FnMut(ThreadTile)) {
-        // SAFETY: the caller's promise.
-        unsafe { self.stream::<true>(visit, each) };
+        self.stream::<true>(visit, each);
     }
 
     /// [`Self::each_streamed_unrolled`] or [`Self::each_streamed`].
@@ -139,31 +135,28 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
     #[inline(always)]
     unsafe fn stream<const UNROLLED: bool>(&self, visit: Visit, each: &mut impl FnMut(ThreadTile)) {
         let own = thread::index() * const { K::PER_VEC16 as u32 };
-        // SAFETY: the caller's promise.
-        unsafe {
-            self.each_chunk(visit, |Chunk { len, first, place }| {
-                let load = |at: u32| self.memory.staged.load16(place + at);
-                let shift = first.wrapping_sub(place);
-                let tile = |at: u32, one, two, is_full| {
-                    let second = first + at + const { Self::ROW };
-                    ThreadTile { one, two, is_full, is_valid: true, first: first + at, second, shift }
-                };
-                if const { UNROLLED && Self::TILE_IS_CHUNK } && len == const { Memory::<K, T>::CHUNK_KEYS } {
-                    // No condition on the second vector, so that it is loaded beside the first.
-                    each(tile(own, load(own), load(own + const { Self::ROW }), true));
-                } else {
-                    let mut at = own;
-                    while at < len {
-                        let second = at + const { Self::ROW };
-                        let is_full = const { tile_vectors::<K>() > 1 } && second < len;
-                        let one = load(at);
-                        let two = if is_full { load(second) } else { Vec16([0; 4]) };
-                        each(tile(at, one, two, is_full));
-                        at += const { tile_vectors::<K>() * Self::ROW };
-                    }
+        self.each_chunk(visit, |Chunk { len, first, place }| {
+            let load = |at: u32| self.memory.staged.load16(place + at);
+            let shift = first.wrapping_sub(place);
+            let tile = |at: u32, one, two, is_full| {
+                let second = first + at + const { Self::ROW };
+                ThreadTile { one, two, is_full, is_valid: true, first: first + at, second, shift }
+            };
+            if const { UNROLLED && Self::TILE_IS_CHUNK } && len == const { Memory::<K, T>::CHUNK_KEYS } {
+                // No condition on the second vector, so that it is loaded beside the first.
+                each(tile(own, load(own), load(own + const { Self::ROW }), true));
+            } else {
+                let mut at = own;
+                while at < len {
+                    let second = at + const { Self::ROW };
+                    let is_full = const { tile_vectors::<K>() > 1 } && second < len;
+                    let one = load(at);
+                    let two = if is_full { load(second) } else { Vec16([0; 4]) };
+                    each(tile(at, one, two, is_full));
+                    at += const { tile_vectors::<K>() * Self::ROW };
                 }
-            });
-        }
+            }
+        });
     }
 
     /// Calls `each` with this thread's tiles of all streamed chunks, by whole warps: a lane without a tile gets one that is
@@ -175,37 +168,34 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
     #[inline(always)]
     pub(super) unsafe fn each_streamed_by_warps(&self, each: &mut impl FnMut(ThreadTile)) {
         let per_vector = const { K::PER_VEC16 as u32 };
-        // SAFETY: the caller's promise.
-        unsafe {
-            self.each_chunk(Visit::All, |Chunk { len, first, place }| {
-                // A lane without a tile loads the last vector, so that no condition stands before the loads.
-                let last = len - per_vector;
-                let load = |at: u32| self.memory.staged.load16(place + at);
-                let is_left = |at: u32| {
-                    if const { Self::CHUNK_IS_TILES } {
-                        // All threads stay for a whole chunk, which saves registers: few chunks are short.
-                        at < const { Memory::<K, T>::CHUNK_KEYS }
-                    } else {
-                        at - thread::lane() * per_vector < len
-                    }
-                };
-                let mut at = thread::index() * per_vector;
-                while is_left(at) {
-                    let second = at + const { Self::ROW };
-                    let is_full = const { tile_vectors::<K>() > 1 } && second < len;
-                    let (at_one, at_two) = (at.min(last), second.min(last));
-                    let two = if const { tile_vectors::<K>() > 1 } { load(at_two) } else { Vec16([0; 4]) };
-                    let (is_valid, one) = (at < len, load(at_one));
-                    let shift = first.wrapping_sub(place);
-                    let (first, second) = (first + at_one, first + at_two);
-                    each(ThreadTile { one, two, is_full, is_valid, first, second, shift });
-                    if const { Self::TILE_IS_CHUNK } {
-                        break;
-                    }
-                    at += const { tile_vectors::<K>() * Self::ROW };
+        self.each_chunk(Visit::All, |Chunk { len, first, place }| {
+            // A lane without a tile loads the last vector, so that no condition stands before the loads.
+            let last = len - per_vector;
+            let load = |at: u32| self.memory.staged.load16(place + at);
+            let is_left = |at: u32| {
+                if const { Self::CHUNK_IS_TILES } {
+                    // All threads stay for a whole chunk, which saves registers: few chunks are short.
+                    at < const { Memory::<K, T>::CHUNK_KEYS }
+                } else {
+                    at - thread::lane() * per_vector < len
                 }
-            });
-        }
+            };
+            let mut at = thread::index() * per_vector;
+            while is_left(at) {
+                let second = at + const { Self::ROW };
+                let is_full = const { tile_vectors::<K>() > 1 } && second < len;
+                let (at_one, at_two) = (at.min(last), second.min(last));
+                let two = if const { tile_vectors::<K>() > 1 } { load(at_two) } else { Vec16([0; 4]) };
+                let (is_valid, one) = (at < len, load(at_one));
+                let shift = first.wrapping_sub(place);
+                let (first, second) = (first + at_one, first + at_two);
+                each(ThreadTile { one, two, is_full, is_valid, first, second, shift });
+                if const { Self::TILE_IS_CHUNK } {
+                    break;
+                }
+                at += const { tile_vectors::<K>() * Self::ROW };
+            }
+        });
     }
 
     /// Calls `each` with the chunks that a pass over the ring visits, each in its stage.
@@ -218,16 +208,13 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
         let chunk_keys = const { Memory::<K, T>::CHUNK_KEYS };
         let mut pass = RingPass::begin(self, visit);
         while let Some(chunk) = pass.chunk() {
-            // SAFETY: the caller's promise.
-            let stage = unsafe { pass.wait(self) };
+            let stage = pass.wait(self);
             let number = chunk * chunk_keys;
             let len = chunk_keys.min(self.keys() - number);
             each(Chunk { len, first: self.first + number, place: stage * chunk_keys });
-            // SAFETY: as above.
-            unsafe { pass.advance(self) };
+            pass.advance(self);
         }
-        // SAFETY: as above.
-        unsafe { pass.end(self) };
+        pass.end(self);
     }
 
     /// Whether a chunk is a whole number of tiles for every thread.

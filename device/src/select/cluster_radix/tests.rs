@@ -217,7 +217,7 @@ fn every_pass_sees_every_key_streamed() {
 /// All threads of the group call it together, before any other barrier of the group.
 unsafe fn end<T: Tuning>(group: &Group<u32, T>) {
     if !group.is_single() {
-        // SAFETY: the caller's promise; each thread has arrived in `load::start`.
+        // SAFETY: each thread has arrived in `load::start`.
         unsafe { cluster::wait() };
     }
 }

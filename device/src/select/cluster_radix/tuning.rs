@@ -47,17 +47,14 @@ macro_rules! cluster_sort {
                 let order = Self::POLICY.order();
                 assert!(order.threads == $threads && order.items_per_thread == 4);
             }
-            // SAFETY: the caller's promise.
-            unsafe {
-                $crate::primitives::bucket_sort::bucket_sort::<W, u32, $threads, 4>(
-                    items,
-                    scratch,
-                    count,
-                    $crate::primitives::ordered_key::OrderedKey::bit_length(last_index),
-                    |at| items.index(at).min(last_index),
-                    |at, _| items.ordered(at),
-                )
-            }
+            $crate::primitives::bucket_sort::bucket_sort::<W, u32, $threads, 4>(
+                items,
+                scratch,
+                count,
+                $crate::primitives::ordered_key::OrderedKey::bit_length(last_index),
+                |at| items.index(at).min(last_index),
+                |at, _| items.ordered(at),
+            )
         }
     };
 }
@@ -85,8 +82,7 @@ impl<T: Tuning, const LARGE_K: bool> Tuning for Streamed<T, LARGE_K> {
         count: u32,
         last_index: u32,
     ) -> Sorted<W, u32> {
-        // SAFETY: the caller's promise.
-        unsafe { T::sort(items, scratch, count, last_index) }
+        T::sort(items, scratch, count, last_index)
     }
 }
 

@@ -35,17 +35,13 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let planned = Prefilter::of(K::BYTES, params.launch.listed, params.launch.members.max(1));
     if params.launch.step == Step::Find {
         let member = Member::of_grid(params.launch.members);
-        // SAFETY: the caller's promise, here and below.
-        let segment = unsafe { segment_or_return!(member, params, true) };
-        // SAFETY: as above.
-        let lists = unsafe { Lists::at(params.launch.workspace, member, planned.row_len) };
-        // SAFETY: as above; the whole block is here.
+        let segment = segment_or_return!(member, params, true);
+        let lists = Lists::at(params.launch.workspace, member, planned.row_len);
+        // SAFETY: the whole block is here.
         return lists.seal(unsafe { find::<K, THREADS>(&segment, member, &lists, planned) });
     }
-    // SAFETY: as above.
-    unsafe { select::<K, THREADS>(params, planned.row_len) };
-    // SAFETY: as above.
-    unsafe { Member::of_grid(1).end::<K, THREADS>(params) };
+    select::<K, THREADS>(params, planned.row_len);
+    Member::of_grid(1).end::<K, THREADS>(params);
 }
 
 /// Selects from all lists, which have `room` places each.
@@ -56,11 +52,9 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
 #[inline(always)]
 unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams, room: u32) {
     let (leader, blocks) = (Member::of_grid(1), params.launch.members.max(1));
-    // SAFETY: the caller's promise, here and below.
-    let segment = unsafe { segment_or_return!(leader, params, false) };
+    let segment = segment_or_return!(leader, params, false);
     begin_stage!("load candidates");
-    // SAFETY: as above.
-    let lists = unsafe { Lists::at(params.launch.workspace, Member { size: blocks, ..leader }, room) };
+    let lists = Lists::at(params.launch.workspace, Member { size: blocks, ..leader }, room);
     // As many threads for each list.
     let threads = (THREADS / blocks).max(1);
     let (rank, first) = (thread::index() / threads, thread::index() % threads);
@@ -71,19 +65,17 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams, room: u32) {
     // SAFETY: in place of the list of the selected items, which is written only after another barrier.
     let scratch = unsafe { Shared::carve(memory.order, const { block_scan_scratch(THREADS) }) };
     // Only keys that have changed can leave too few.
-    // SAFETY: the caller's promise; the whole block is here.
+    // SAFETY: the whole block is here.
     let (_, all) =
         unsafe { block_exclusive_sum::<THREADS>(scratch, if first == 0 { header.count } else { 0 }) };
     let candidates = (all >= segment.selected()).then_some(candidates);
-    // SAFETY: as above.
-    let missing = unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(header.last)) };
+    let missing = finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(header.last));
     if let Some(missing) = missing {
         let preference = Preference::of(params.flags, segment.len());
         let keys_of = |rank| {
             KeysOfBlock(Keys::<K, THREADS>::of(&segment, KeyOrder::of(params), rank, blocks), preference)
         };
-        // SAFETY: as above.
-        unsafe { reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of) };
+        reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of);
     }
 }
 

@@ -55,10 +55,9 @@ pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
     let mut search = Search::among_all::<K>(segment.selected());
     if let Some(source) = &candidates {
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+        // SAFETY: what is branched on is the same in the whole block.
         let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
-        // SAFETY: as above.
-        match unsafe { select.write_best(segment, key_order, source, coverage) } {
+        match select.write_best(segment, key_order, source, coverage) {
             Outcome::Written => return None,
             Outcome::Incomplete { least, bound } => return Some(Missing { least, bound }),
             Outcome::Declined { least, greatest } => search = Search { least, greatest, ..search },
@@ -72,16 +71,12 @@ pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
 
     let keys = Keys::<K, THREADS>::of(segment, key_order, 0, 1);
     let source = Remaining { candidates, keys: &keys };
-    // SAFETY: as above.
-    let mut group = unsafe { Block::<THREADS, BUCKETS>::new(&memory) };
-    // SAFETY: as above.
-    let bound = unsafe { refine(&mut group, &source, Preference::of(call.flags, segment.len()), search) };
-    // SAFETY: as above.
-    if !unsafe { coverage.has_best(|last| last.includes(bound)) } {
+    let mut group = Block::<THREADS, BUCKETS>::new(&memory);
+    let bound = refine(&mut group, &source, Preference::of(call.flags, segment.len()), search);
+    if !coverage.has_best(|last| last.includes(bound)) {
         return Some(Missing { least: search.least, bound });
     }
-    // SAFETY: as above.
-    unsafe { write_within::<K, THREADS>(segment, &source, bound, 0) };
+    write_within::<K, THREADS>(segment, &source, bound, 0);
     None
 }
 
@@ -105,18 +100,13 @@ pub(super) unsafe fn write_within<K: Key, const THREADS: u32>(
         listed,
     );
     let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
-    // SAFETY: the caller's promise, here and below.
-    let mut group = unsafe { Block::<THREADS, BUCKETS>::new(&memory) };
-    // SAFETY: as above.
-    let sort = unsafe { SortBuffer::<K::Ordered, THREADS, SORTED>::carve(memory.order, sorted) };
+    let mut group = Block::<THREADS, BUCKETS>::new(&memory);
+    let sort = SortBuffer::<K::Ordered, THREADS, SORTED>::carve(memory.order, sorted);
     let (scratch, within) = (group.late_scratch(), (cutoff, Preference::of(segment.flags(), segment.len())));
     let store = |place, ordered, index| sort.set_or_write(segment, key_order, (place, ordered, index));
-    // SAFETY: as above.
-    unsafe { scatter::<_, _, _, THREADS>(&mut group, source, scratch, within, store) };
+    scatter::<_, _, _, THREADS>(&mut group, source, scratch, within, store);
     if sorted > 0 {
-        // SAFETY: as above.
-        unsafe { block::sync() };
-        // SAFETY: as above.
-        unsafe { sort.write_sorted(segment, key_order, segment.selected().min(sort.capacity)) };
+        block::sync();
+        sort.write_sorted(segment, key_order, segment.selected().min(sort.capacity));
     }
 }

@@ -31,26 +31,14 @@ use cluster_topk_abi::policy::{ClusterLists, RegisterTile, SegmentLines};
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
 ) {
-    // SAFETY: the caller's promise, here and below.
-    unsafe { select::<K, ITEMS, GROUPS, THREADS>(params) };
-    // SAFETY: as above.
-    unsafe { Member::of_cluster().end::<K, THREADS>(params) };
-}
-
-/// # Safety
-///
-/// As for [`run`].
-#[inline(always)]
-unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(params: &KernelParams) {
     let member = Member::of_cluster();
-    // SAFETY: the caller's promise, here and below.
-    let segment = unsafe { segment_or_return!(member, params, true) };
+    let segment = segment_or_return!(member, params, true);
     let lines = SegmentLines::shuffled(segment.len(), member.rank, member.size, const { warps(THREADS) });
     if lines.keys == 0 {
         // The cluster barrier does not wait for threads that have exited, and no other block uses this one's memory.
         return;
     }
-    // SAFETY: as above; the leader has keys.
+    // SAFETY: the leader has keys.
     let lists = unsafe { Lists::of(&params.launch, member) };
     // SAFETY: all threads of the cluster that go on are here, and below.
     unsafe { lists.start() };
@@ -62,13 +50,11 @@ unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS:
         lists.expect_nothing();
     }
     let wanted = ClusterLists::candidates(lines, segment.selected(), segment.len());
-    // SAFETY: as above.
-    lists.seal(unsafe { find::<K, ITEMS, GROUPS, THREADS>(&segment, lines, &lists, wanted) });
-    // SAFETY: as above.
-    unsafe { lists.sync() };
+    lists.seal(find::<K, ITEMS, GROUPS, THREADS>(&segment, lines, &lists, wanted));
+    lists.sync();
     let mut missing = None;
     if member.rank > 0 {
-        // SAFETY: as above; the others wait here until the leader has judged the lists.
+        // SAFETY: the others wait here until the leader has judged the lists.
         missing = unsafe { lists.verdict() };
         if missing.is_none() {
             return;
@@ -87,11 +73,10 @@ unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS:
         missing = unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::OfCluster(last)) };
         // If blocks have left since they have no keys, nothing is missing unless keys have changed.
         let Some(missing) = missing.filter(|_| blocks == member.size) else { return };
-        // SAFETY: as above.
-        unsafe { lists.report(missing) };
+        lists.report(missing);
     }
     if let Some(missing) = missing {
-        // SAFETY: as above; the whole cluster is here.
+        // SAFETY: the whole cluster is here.
         unsafe { again::<K, THREADS>(&segment, lists, missing) };
     }
 }
@@ -108,34 +93,28 @@ unsafe fn again<K: Key, const THREADS: u32>(
     Missing { least, bound }: Missing<K::Ordered>,
 ) {
     let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
-    // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole cluster.
+    // SAFETY: what is branched on is the same in the whole cluster.
     let mut group = unsafe { Cluster::<THREADS, BUCKETS>::new(&memory) };
     let keys = Keys::<K, THREADS>::of(segment, KeyOrder::of(segment.params), group.rank(), group.size());
     let (preference, k, (items, room)) =
         (Preference::of(segment.flags(), segment.len()), segment.selected(), lists.all());
     let search = Search { k, least, greatest: bound.ordered, slack: 0, has_better: false };
-    // SAFETY: as above.
-    let cutoff =
-        unsafe { refine(&mut group, &keys, preference, Search { slack: room.saturating_sub(k), ..search }) };
+    let cutoff = refine(&mut group, &keys, preference, Search { slack: room.saturating_sub(k), ..search });
     let scratch = group.block.late_scratch();
     let send = |at, ordered, index| {
         if at < room {
-            // SAFETY: as above; the leader stays until the barrier below.
+            // SAFETY: the leader stays until the barrier below.
             unsafe { items.set_in(0, at, ordered, index) };
         }
     };
-    // SAFETY: as above.
-    let end = unsafe { scatter::<_, _, _, THREADS>(&mut group, &keys, scratch, (cutoff, preference), send) };
+    let end = scatter::<_, _, _, THREADS>(&mut group, &keys, scratch, (cutoff, preference), send);
     if group.rank() + 1 == group.size() && thread::index() == 0 {
         lists.set_header(0, Header { last: cutoff, count: end.min(room) });
     }
-    // SAFETY: as above.
-    unsafe { cluster::sync() };
+    cluster::sync();
     if group.rank() == 0 {
         let source = Candidates::<_, THREADS> { items, count: lists.header(0).count };
-        // SAFETY: as above.
-        let cutoff = unsafe { refine(&mut group.block, &source, preference, search) };
-        // SAFETY: as above.
-        unsafe { write_within::<K, THREADS>(segment, &source, cutoff, 0) };
+        let cutoff = refine(&mut group.block, &source, preference, search);
+        write_within::<K, THREADS>(segment, &source, cutoff, 0);
     }
 }

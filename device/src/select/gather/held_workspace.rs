@@ -38,13 +38,9 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     params: &KernelParams,
 ) {
     if params.launch.step == Step::Find {
-        // SAFETY: the caller's promise, here and below.
-        return unsafe { send::<K, ITEMS, GROUPS, THREADS>(params) };
+        return send::<K, ITEMS, GROUPS, THREADS>(params);
     }
-    // SAFETY: as above.
-    unsafe { select::<K, THREADS>(params) };
-    // SAFETY: as above.
-    unsafe { Member::of_grid(1).end::<K, THREADS>(params) };
+    select::<K, THREADS>(params);
 }
 
 /// Finds this block's candidates, and writes its list.
@@ -55,14 +51,12 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
 #[inline(always)]
 unsafe fn send<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(params: &KernelParams) {
     let member = Member::of_grid(params.launch.members);
-    // SAFETY: the caller's promise, here and below.
-    let segment = unsafe { segment_or_return!(member, params, false) };
+    let segment = segment_or_return!(member, params, false);
     let lines = SegmentLines::short(segment.len(), member.rank, member.size, K::BYTES);
     if lines.keys > 0 {
-        // SAFETY: as above.
-        let lists = unsafe { Lists::at(params.launch.workspace, member, ROOM) };
+        let lists = Lists::at(params.launch.workspace, member, ROOM);
         let wanted = lines.candidates(segment.selected(), segment.len());
-        // SAFETY: as above; the whole block is here.
+        // SAFETY: the whole block is here.
         let header = unsafe { find::<K, ITEMS, GROUPS, THREADS>(&segment, lines, &lists, wanted) };
         strided(header.count + thread::index(), ROOM, THREADS)
             .for_each(|at| lists.write(at, (K::Ordered::WORST, NONE)));
@@ -78,17 +72,15 @@ unsafe fn send<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u
 #[inline(always)]
 unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
     let (leader, members) = (Member::of_grid(1), params.launch.members);
-    // SAFETY: the caller's promise, here and below.
-    let segment = unsafe { segment_or_return!(leader, params, true) };
+    let segment = segment_or_return!(leader, params, true);
     begin_stage!("load candidates");
-    // SAFETY: as above.
-    let lists = unsafe { Lists::at(params.launch.workspace, Member { size: members, ..leader }, ROOM) };
+    let lists = Lists::at(params.launch.workspace, Member { size: members, ..leader }, ROOM);
     let lines_of = |rank| SegmentLines::short(segment.len(), rank, members, K::BYTES);
     let blocks = lines_of(0).blocks_with_keys(segment.len());
     let last = if thread::index() < blocks { lists.header(thread::index()).last } else { Cutoff::ALL };
     let candidates = Held::load::<THREADS>(&lists, blocks);
     let candidates = holds_candidates(&segment, members, ROOM).then_some(candidates);
-    // SAFETY: as above; the whole block is here, and the first launch has written the lists.
+    // SAFETY: the whole block is here, and the first launch has written the lists.
     let missing = unsafe { finish::<K, THREADS, false>(&segment, candidates, Coverage::Within(last)) };
     if let Some(missing) = missing {
         let keys_of = |rank| Lines::<K, THREADS> {
@@ -96,8 +88,7 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
             lines: lines_of(rank),
             greatest: missing.bound.ordered,
         };
-        // SAFETY: as above.
-        unsafe { reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of) };
+        reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of);
     }
 }
 

@@ -45,8 +45,7 @@ impl Member {
         params: &KernelParams,
         fills: bool,
     ) -> Segment<'_, K> {
-        // SAFETY: the caller's promise.
-        let segment = unsafe { Segment::of(params, self.number.into()) };
+        let segment = Segment::of(params, self.number.into());
         if fills {
             segment.fill(self.rank * THREADS + thread::index(), self.size * THREADS);
         }
@@ -61,8 +60,7 @@ impl Member {
     #[inline(always)]
     pub(super) unsafe fn end<K: Key, const THREADS: u32>(self, params: &KernelParams) {
         if self.rank == 0 {
-            // SAFETY: the caller's promise.
-            unsafe { write_of_block::<K, THREADS>(params, self.number) };
+            write_of_block::<K, THREADS>(params, self.number);
         }
     }
 }

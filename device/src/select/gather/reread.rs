@@ -41,15 +41,14 @@ pub(super) unsafe fn reread<K: Key, S: Source<K::Ordered>, const THREADS: u32>(
         room,
         0,
     );
-    // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+    // SAFETY: what is branched on is the same in the whole block.
     let mut group = unsafe { Block::<THREADS, BUCKETS>::new(&memory) };
-    // SAFETY: as above.
-    let items = unsafe { Items::carve(memory.candidates, memory.indices, room) };
+    let items = Items::carve(memory.candidates, memory.indices, room);
     let mut source = Rest::<_, _, THREADS> { lists, blocks, bound, keys_of, kept: None };
     if thread::index() == 0 {
         group.words.store(COUNT, 0);
     }
-    // SAFETY: as above. Some threads may still read the memory of the first attempt.
+    // SAFETY: some threads may still read the memory of the first attempt.
     unsafe { block::sync() };
     source.each(|ordered, index| {
         if bound.admits(ordered, preference.of_index(index)) {
@@ -59,14 +58,12 @@ pub(super) unsafe fn reread<K: Key, S: Source<K::Ordered>, const THREADS: u32>(
             }
         }
     });
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
     let count = group.words.load(COUNT);
     source.kept = (count <= room).then_some(Candidates { items, count });
     let search = Search { least, greatest: bound.ordered, ..Search::among_all::<K>(segment.selected()) };
-    // SAFETY: as above.
-    let cutoff = unsafe { refine(&mut group, &source, preference, search) };
-    // SAFETY: as above; the selected items are listed behind the kept ones.
+    let cutoff = refine(&mut group, &source, preference, search);
+    // SAFETY: the selected items are listed behind the kept ones.
     unsafe { write_within::<K, THREADS>(segment, &source, cutoff, room) };
 }
 

@@ -5,7 +5,7 @@ use super::deliver::cluster::Lists;
 use super::find::sampled::find;
 use super::finish::{BUCKETS, finish};
 use super::prologue::{Member, segment_or_return};
-use crate::arch::{Scalar, begin_stage, block, opaque, thread};
+use crate::arch::{Scalar, begin_stage, block, cluster, opaque, thread};
 use crate::group::Block;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
@@ -31,49 +31,47 @@ const PREFETCHED: u32 = 64 << 10;
 /// candidates in all and k selected items. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
-    // SAFETY: the caller's promise, here and below.
-    unsafe { select::<K, THREADS>(params) };
-    // SAFETY: as above.
-    unsafe { Member::of_cluster().end::<K, THREADS>(params) };
-}
-
-/// # Safety
-///
-/// As for [`run`].
-#[inline(always)]
-unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
     let member = Member::of_cluster();
-    // SAFETY: the caller's promise, here and below: what is branched on is the same in all blocks of the cluster.
+    // SAFETY: what is branched on is the same in all blocks of the cluster.
     let segment = unsafe { segment_or_return!(member, params, true) };
-    // SAFETY: as above.
-    let lists = unsafe { Lists::of(&params.launch, member) };
+    let lists = Lists::of(&params.launch, member);
     if segment.len() > lists.all().1.min(const { SHORT * THREADS }) {
-        // SAFETY: as above.
-        unsafe { gather::<K, THREADS>(&segment, member, lists) };
+        gather::<K, THREADS>(&segment, member, lists, false);
+        // Computed again, since keeping it would take registers that the steps before need.
+        let segment = Segment::<K>::of(params, opaque(member.number).into());
+        if !are_complete(&segment, member, lists) {
+            cluster::sync();
+            gather::<K, THREADS>(&segment, member, lists, true);
+        }
     } else if member.rank == 0 {
         take_all::<K, THREADS>(&segment, lists);
+        block::sync();
     }
     if member.rank > 0 {
         return;
     }
-    // Computed again, since keeping it would take registers that the steps before need.
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(params, opaque(member.number).into()) };
-    // SAFETY: the whole block is here.
-    unsafe { block::sync() };
+    let segment = Segment::<K>::of(params, opaque(member.number).into());
+    let candidates = are_complete(&segment, member, lists).then(|| lists.source::<THREADS>(member.size));
+    // The filter leaves no item out that is better than one that it keeps.
+    // SAFETY: as above, and all lists are complete.
+    unsafe { finish::<K, THREADS, true>(&segment, candidates, Coverage::Best) };
+}
+
+/// Whether the lists hold all items within the bound, and these are enough.
+#[inline(always)]
+fn are_complete<K: Key>(segment: &Segment<'_, K>, member: Member, lists: Lists<'_, K::Ordered>) -> bool {
     let (mut total, mut fits) = (0u32, true);
     for rank in 0..member.size {
         let count = lists.header(rank).count;
         total = total.wrapping_add(count);
         fits &= count <= lists.room();
     }
-    let candidates = (fits && total >= segment.selected()).then(|| lists.source::<THREADS>(member.size));
-    // The filter leaves no item out that is better than one that it keeps.
-    // SAFETY: as above, and all lists are complete.
-    unsafe { finish::<K, THREADS, true>(&segment, candidates, Coverage::Best) };
+    fits && total >= segment.selected()
 }
 
-/// Finds this block's candidates, delivers them, and waits for the others.
+/// Finds this block's candidates, delivers them, and waits for the others. Every block then has all headers.
+///
+/// The sample and the turns of a second attempt take longer, and are not misled by runs or periods of the best keys.
 ///
 /// # Safety
 ///
@@ -83,37 +81,40 @@ unsafe fn gather<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     member: Member,
     lists: Lists<'_, K::Ordered>,
+    is_second: bool,
 ) {
     let keys = Keys::<K, THREADS>::of(segment, KeyOrder::of(segment.params), member.rank, member.size);
+    let keys = if is_second { keys.shuffled() } else { keys };
     let preference = Preference::of(segment.flags(), segment.len());
-    // SAFETY: the caller's promise, here and below.
-    unsafe { lists.start() };
+    lists.start();
     let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
-    // SAFETY: as above.
-    let mut block = unsafe { Block::<THREADS, BUCKETS>::new(&memory) };
+    let mut block = Block::<THREADS, BUCKETS>::new(&memory);
     // The sample would leave the memory idle.
     let prefetch = || {
-        if thread::index() == 0 {
+        if thread::index() == 0 && !is_second {
             keys.prefetch(PREFETCHED);
         }
     };
-    // SAFETY: as above.
-    let sampled = unsafe {
-        sample(&mut block, &keys, (segment.selected(), segment.len()), preference, lists.all().1, prefetch)
-    };
+    let sampled = sample(
+        &mut block,
+        &keys,
+        (segment.selected(), segment.len()),
+        preference,
+        (lists.all().1, !is_second),
+        prefetch,
+    );
     let (own, room) = lists.own();
-    // SAFETY: as above.
-    let header = unsafe { find(&block, &keys, (sampled.cutoff, preference), (own, room)) };
+    let header = find(&block, &keys, (sampled.cutoff, preference), (own, room));
     begin_stage!("gather");
-    // SAFETY: as above.
-    unsafe { lists.wait() };
+    lists.wait();
     if member.rank > 0 {
         strided(thread::index(), header.count.min(room), THREADS)
             .for_each(|at| lists.write(at, (own.ordered(at), own.index(at))));
     }
-    lists.seal(header);
-    // SAFETY: as above.
-    unsafe { lists.sync() };
+    lists.seal_in_all(header);
+    lists.sync();
+    // This completes the leader's own list.
+    block::sync();
 }
 
 /// Writes all keys of a segment to the lists, one after another. All threads of the leader, if the lists have room and no other block uses them.

@@ -19,12 +19,11 @@ pub(crate) unsafe fn kth_distinct<W: OrderedKey>(value: W, k: u32) -> (W, bool) 
     // now greater than all that have been removed. What has been subtracted in all is the value removed last.
     let reversed = W::WORST.minus(value);
     let mut left = reversed;
-    // SAFETY: the caller's promise; the trip count is the same in every lane.
+    // SAFETY: the trip count is the same in every lane.
     let remove_best = || left = left.minus(unsafe { left.warp_max() });
     repeat(k, remove_best);
     let kth = W::WORST.minus(reversed.minus(left));
-    // SAFETY: as above.
-    let reached = unsafe { warp::ballot(warp::ALL, value <= kth) }.count_ones();
+    let reached = warp::ballot(warp::ALL, value <= kth).count_ones();
     if reached.wrapping_sub(k) <= SLACK && kth != W::WORST {
         return (kth, false);
     }
@@ -34,10 +33,9 @@ pub(crate) unsafe fn kth_distinct<W: OrderedKey>(value: W, k: u32) -> (W, bool) 
     left = value;
     let mut is_best = true;
     loop {
-        // SAFETY: as above; what the loop ends by is the same in every lane.
+        // SAFETY: what the loop ends by is the same in every lane.
         let best = unsafe { left.warp_min() };
-        // SAFETY: as above.
-        let reached = unsafe { warp::ballot(warp::ALL, value <= best) };
+        let reached = warp::ballot(warp::ALL, value <= best);
         if reached.count_ones() >= k {
             return (best, is_best);
         }
@@ -80,7 +78,7 @@ pub(crate) unsafe fn bisect_within<W: OrderedKey, const N: usize>(
         for &value in values {
             own += u32::from(value <= middle);
         }
-        // SAFETY: the caller's promise; limits and counts are the same in every lane, so the loop is uniform.
+        // SAFETY: limits and counts are the same in every lane, so the loop is uniform.
         let reached = unsafe { warp::reduce_add(warp::ALL, own) };
         if reached >= k {
             greatest = middle;

@@ -101,10 +101,8 @@ impl<W: OrderedKey> Candidates<W> {
     /// As for [`Items::carve`]; the word at `count` is there, too.
     #[inline(always)]
     pub(in crate::select) unsafe fn carve(front: u32, indices: u32, capacity: u32, count: u32) -> Self {
-        // SAFETY: the caller's promise.
-        let items = unsafe { Items::carve(front, indices, capacity) };
-        // SAFETY: as above.
-        let count = unsafe { Shared::carve(count, 1) };
+        let items = Items::carve(front, indices, capacity);
+        let count = Shared::carve(count, 1);
         Self { items, count, capacity }
     }
 
@@ -176,8 +174,7 @@ impl<W: OrderedKey> Candidates<W> {
             let index = self.items.index(at);
             self.items.set(at, ordered(index), index);
         }
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         own
     }
 

@@ -44,14 +44,27 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     if number >= u64::from(params.num_segments) {
         return;
     }
-    // SAFETY: the caller's promise.
-    let segment = unsafe { Segment::<K>::of(params, number) };
+    let segment = Segment::<K>::of(params, number);
     let front = thread::warp_index() * params.launch.warp_bytes;
     let list = front + const { WarpMemory::of(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list() };
-    // SAFETY: as above; all lanes are here.
+    // SAFETY: all lanes are here.
     unsafe { select::<K, ITEMS>(params, Segment { list, ..segment }, front) };
-    // SAFETY: as above.
-    unsafe { write_of_warp::<K>(params, number as u32, (front, list)) };
+    write_of_warp::<K>(params, number as u32, (front, list));
+}
+
+/// [`run`] by the method for the segment's length. Another launch takes segments of more than 1,024 keys.
+///
+/// # Safety
+///
+/// As for [`run`] with 32 `ITEMS`, for segments of any length.
+#[inline(always)]
+pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
+    let number = (thread::block_index() * WARPS + thread::warp_index()).min(params.num_segments - 1);
+    match Segment::<K>::whole(params, number.into()).len() {
+        ..=256 => run::<K, 8, WARPS>(params),
+        257..=1024 => run::<K, 32, WARPS>(params),
+        _ => {}
+    }
 }
 
 /// # Safety
@@ -80,8 +93,7 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
             let (words, indices) = (front + memory.candidates, front + memory.indices);
             Candidates::<K::Ordered>::carve(words, indices, memory.capacity(k), front)
         };
-        // SAFETY: as above.
-        let staging = unsafe { Shared::carve(front + memory.staged, ITEMS as u32 * WARP) };
+        let staging = Shared::carve(front + memory.staged, ITEMS as u32 * WARP);
         if thread::lane() == 0 {
             candidates.clear();
         }
@@ -93,37 +105,32 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
         let (mut bound, is_best) = unsafe { tile.bound(k, K::ONES.widened()) };
         // What is held beyond the last key must not be within the bound.
         let is_bounded = bound < KeyOrder::<K>::least_worst();
-        // SAFETY: as above.
-        unsafe { warp::sync(warp::ALL) };
+        warp::sync(warp::ALL);
         let mut count = if len <= FEW { len } else { u32::MAX };
         if is_bounded {
             let staged =
                 Staged::<_, ITEMS, WARP>::new(&tile.held, bound, staging, ITEMS as u32, thread::lane());
             if is_best {
-                // SAFETY: as above. The copies of the keys are not needed, and the indices go to the same place.
+                // SAFETY: the copies of the keys are not needed, and the indices go to the same place.
                 unsafe { warp::sync(warp::ALL) };
                 let store = |offset, index| selected.store(offset, index);
-                // SAFETY: as above; at least k keys are within the bound, and so equal it.
+                // SAFETY: at least k keys are within the bound, and so equal it.
                 unsafe { select_equal::<ITEMS>(staged.items, k, preference, store) };
-                // SAFETY: as above; the branch is the same in all lanes.
+                // SAFETY: the branch is the same in all lanes.
                 unsafe { warp::sync(warp::ALL) };
                 segment.write_listed(thread::lane(), WARP, k, |offset| selected.load(offset));
                 return;
             }
             candidates.add(&staged, thread::lane());
-            // SAFETY: as above, here and below.
-            unsafe { warp::sync(warp::ALL) };
+            warp::sync(warp::ALL);
             count = candidates.count();
             if count > candidates.capacity {
-                // SAFETY: as above.
-                (bound, count) = unsafe {
-                    tile.thin_out(staged, candidates, (bound, k, Preference::of(params.flags, opaque(len))))
-                };
+                (bound, count) =
+                    tile.thin_out(staged, candidates, (bound, k, Preference::of(params.flags, opaque(len))));
             }
         } else if len <= FEW {
             tile.each_of_few(|item, ordered| candidates.items.set(item, ordered, item));
-            // SAFETY: as above.
-            unsafe { warp::sync(warp::ALL) };
+            warp::sync(warp::ALL);
         }
         if count <= candidates.capacity {
             // SAFETY: as above, and at least k keys are within the bound.
@@ -139,10 +146,9 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
         };
         // SAFETY: all lanes are here; the candidates are not looked at again.
         unsafe { tile.select(bound, k, preference, store) };
-        // SAFETY: as above.
-        unsafe { warp::sync(warp::ALL) };
+        warp::sync(warp::ALL);
         if sorted {
-            // SAFETY: as above; the selected items have been written.
+            // SAFETY: the selected items have been written.
             unsafe { sort::<WARP>(k, |low, high| items.exchange(low, high)) };
         }
     }

@@ -71,18 +71,15 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         let (left, right) = (a.min(b).min(c.min(d)), e.min(f).min(g.min(h)));
         let one = left.min(right);
         if k <= K_OF_ONE && W::REDUCES {
-            // SAFETY: the caller's promise; the branches are the same in all lanes, since `k` is.
+            // SAFETY: the branches are the same in all lanes, since `k` is.
             return unsafe { kth_distinct(one, k) };
         }
-        // SAFETY: as above.
-        let best = unsafe { one.warp_min() };
+        let best = one.warp_min();
         // If many keys are equal, at least k may equal the best one.
-        // SAFETY: as above.
-        let holding = unsafe { warp::ballot(warp::ALL, one == best) };
+        let holding = warp::ballot(warp::ALL, one == best);
         if k > K_OF_FOUR && holding == warp::ALL {
             let equal = delegates.iter().map(|&delegate| u32::from(delegate == best)).sum();
-            // SAFETY: as above.
-            if unsafe { warp::reduce_add(warp::ALL, equal) } >= k {
+            if warp::reduce_add(warp::ALL, equal) >= k {
                 return (best, true);
             }
         } else if holding.count_ones() >= k {
@@ -96,28 +93,22 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         } else {
             a.min(b).max(c.min(d)).max(e.min(f).max(g.min(h)))
         };
-        // SAFETY: as above.
-        let greatest = unsafe { enough.warp_max() };
+        let greatest = enough.warp_max();
         // A search would take a step for each bit to arrive at a plateau.
-        // SAFETY: as above.
-        let ending = || unsafe { warp::ballot(warp::ALL, enough == greatest) };
+        let ending = || warp::ballot(warp::ALL, enough == greatest);
         if ITEMS > DELEGATES && ending().count_ones() >= WARP / 4 {
             let better = delegates.iter().map(|&delegate| u32::from(delegate < greatest)).sum();
-            // SAFETY: as above.
-            if unsafe { warp::reduce_add(warp::ALL, better) } < k {
+            if warp::reduce_add(warp::ALL, better) < k {
                 return (greatest, false);
             }
         }
         let slack = k / 8 + 2;
         let bound = if k > K_OF_FOUR {
-            // SAFETY: as above.
-            unsafe { bisect_within(&delegates, best, greatest, k, slack) }
+            bisect_within(&delegates, best, greatest, k, slack)
         } else if k > K_OF_ONE {
-            // SAFETY: as above.
-            unsafe { bisect_within(&[a.min(e), b.min(f), c.min(g), d.min(h)], best, greatest, k, slack) }
+            bisect_within(&[a.min(e), b.min(f), c.min(g), d.min(h)], best, greatest, k, slack)
         } else {
-            // SAFETY: as above.
-            unsafe { bisect_within(&[one], best, greatest, k, slack) }
+            bisect_within(&[one], best, greatest, k, slack)
         };
         (bound, false)
     }
@@ -138,33 +129,25 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         let mut within = staged.items;
         let count = loop {
             staged.items = Set::matching(&self.held, |ordered| ordered < bound);
-            // SAFETY: the caller's promise, here and below: what is branched on is the same in all lanes.
+            // SAFETY: what is branched on is the same in all lanes.
             let count = unsafe { warp::reduce_add(warp::ALL, staged.items.count()) };
             if count <= candidates.capacity {
                 break count;
             }
-            // SAFETY: as above.
-            let least =
-                unsafe { self.held.iter().fold(bound, |least, &ordered| least.min(ordered)).warp_min() };
-            // SAFETY: as above.
-            bound = unsafe { bisect_within(&self.held, least, bound, k, candidates.capacity - k) };
+            let least = self.held.iter().fold(bound, |least, &ordered| least.min(ordered)).warp_min();
+            bound = bisect_within(&self.held, least, bound, k, candidates.capacity - k);
             within = Set::matching(&self.held, |ordered| ordered <= bound);
         };
-        // SAFETY: as above. All lanes have read the count.
+        // SAFETY: all lanes have read the count.
         unsafe { warp::sync(warp::ALL) };
         if thread::lane() == 0 {
             candidates.clear();
         }
-        // SAFETY: as above.
-        unsafe { warp::sync(warp::ALL) };
+        warp::sync(warp::ALL);
         candidates.add(&staged, thread::lane());
         let store = |offset, index| candidates.items.set(count + offset, bound, index);
-        // SAFETY: as above.
-        unsafe {
-            select_equal::<ITEMS>(within.without(staged.items), k.saturating_sub(count), preference, store)
-        };
-        // SAFETY: as above.
-        unsafe { warp::sync(warp::ALL) };
+        select_equal::<ITEMS>(within.without(staged.items), k.saturating_sub(count), preference, store);
+        warp::sync(warp::ALL);
         (bound, count.max(k))
     }
 
@@ -186,8 +169,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
                 store(offset, self.index(item), ordered);
             }
         };
-        // SAFETY: the caller's promise.
-        unsafe { self.assign_offsets(bound, k, preference, assign) };
+        self.assign_offsets(bound, k, preference, assign);
     }
 
     /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better than the k-th
@@ -205,8 +187,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         preference: Preference,
         mut assign: impl FnMut(usize, u32),
     ) -> Option<W> {
-        // SAFETY: the caller's promise.
-        let mut better_count = unsafe { self.count_better(bound) };
+        let mut better_count = self.count_better(bound);
         let mut kth = bound;
         // If no more than k keys are better than the bound, it is the k-th key: the case of many equal keys.
         if better_count > k {
@@ -214,12 +195,10 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
             for &ordered in &self.held {
                 least = least.min(ordered);
             }
-            // SAFETY: as above; the branch is the same in all lanes.
+            // SAFETY: the branch is the same in all lanes.
             let least = unsafe { least.warp_min() };
-            // SAFETY: as above.
-            kth = unsafe { bisect_within(&self.held, least, bound, k, 0) };
-            // SAFETY: as above.
-            better_count = unsafe { self.count_better(kth) };
+            kth = bisect_within(&self.held, least, bound, k, 0);
+            better_count = self.count_better(kth);
         }
         let selected_ties = k.wrapping_sub(better_count);
         // The number of the next tie, counted from the first that is selected. Where larger indices are preferred that is
@@ -230,16 +209,14 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
             for (item, &ordered) in self.held.iter().enumerate() {
                 equal += u32::from(self.is_key(item) && ordered == kth);
             }
-            // SAFETY: as above.
-            next_tie = selected_ties.wrapping_sub(unsafe { warp::reduce_add(warp::ALL, equal) });
+            next_tie = selected_ties.wrapping_sub(warp::reduce_add(warp::ALL, equal));
         }
         let mut next_better = 0;
         for (item, &ordered) in self.held.iter().enumerate() {
             let valid = self.is_key(item);
-            // SAFETY: the caller's promise; the loop's trip count is a constant.
+            // SAFETY: the loop's trip count is a constant.
             let better = unsafe { warp::ballot(warp::ALL, valid && ordered < kth) };
-            // SAFETY: as above.
-            let equal = unsafe { warp::ballot(warp::ALL, valid && ordered == kth) };
+            let equal = warp::ballot(warp::ALL, valid && ordered == kth);
             let below = warp::lanes_below();
             if valid && ordered < kth {
                 assign(item, next_better + (better & below).count_ones());
@@ -265,8 +242,7 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         for &held in &self.held {
             better += u32::from(held < ordered);
         }
-        // SAFETY: the caller's promise.
-        unsafe { warp::reduce_add(warp::ALL, better) }
+        warp::reduce_add(warp::ALL, better)
     }
 }
 
@@ -287,7 +263,7 @@ pub(super) unsafe fn select_equal<const ITEMS: usize>(
     let (mut count, mut row) = (0, 0);
     while count < k && row < ITEMS as u32 {
         let item = if prefers_larger { ITEMS as u32 - 1 - row } else { row };
-        // SAFETY: the caller's promise; the loop's condition is the same in all lanes.
+        // SAFETY: the loop's condition is the same in all lanes.
         let lanes = unsafe { warp::ballot(warp::ALL, equal.holds(item)) };
         let place = count + (lanes & preference.preferred_lanes()).count_ones();
         if equal.holds(item) && place < k {

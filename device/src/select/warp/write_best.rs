@@ -50,20 +50,16 @@ impl<W: OrderedKey> Candidates<W> {
         // To rank a few candidates takes no longer than to drop some of them first.
         if !is_sorted || count > WARP {
             if self.capacity <= FEW || count <= FEW {
-                // SAFETY: the caller's promise, here and below; the branches are the same in the whole warp.
+                // SAFETY: the branches are the same in the whole warp.
                 let offsets = unsafe { few_offsets(self.items, (count, k, bound), flags) };
                 if is_sorted {
-                    // SAFETY: as above.
-                    unsafe { self.keep(offsets, k) };
+                    self.keep(offsets, k);
                 } else {
                     known = Some(offsets);
                 }
             } else {
-                // SAFETY: as above.
-                let offsets =
-                    unsafe { any_offsets::<W, MANY_PER_LANE>(self.items, (count, k, bound), flags) };
-                // SAFETY: as above.
-                unsafe { self.keep(offsets, k) };
+                let offsets = any_offsets::<W, MANY_PER_LANE>(self.items, (count, k, bound), flags);
+                self.keep(offsets, k);
             }
             left = k;
         }
@@ -86,11 +82,9 @@ impl<W: OrderedKey> Candidates<W> {
         }
         if is_sorted {
             if k <= 2 * WARP {
-                // SAFETY: as above.
-                unsafe { self.sort::<2>(k) };
+                self.sort::<2>(k);
             } else {
-                // SAFETY: as above.
-                unsafe { self.sort::<SORTED_PER_LANE>(k) };
+                self.sort::<SORTED_PER_LANE>(k);
             }
         }
         for own in strided(thread::lane(), k, WARP) {
@@ -112,8 +106,7 @@ impl<W: OrderedKey> Candidates<W> {
                 *item = self.items.ordered(place(nth)).with_index(self.items.index(place(nth)));
             }
         }
-        // SAFETY: the caller's promise.
-        unsafe { sort(&mut items, k) };
+        sort(&mut items, k);
         for (nth, &item) in items.iter().enumerate() {
             let (ordered, index) = W::of_item(item);
             if place(nth) < k {
@@ -136,15 +129,13 @@ impl<W: OrderedKey> Candidates<W> {
                 *own = (self.items.ordered(at), self.items.index(at));
             }
         }
-        // SAFETY: the caller's promise.
-        unsafe { warp::sync(warp::ALL) };
+        warp::sync(warp::ALL);
         for (&offset, &(ordered, index)) in offsets.iter().zip(&items) {
             if offset < k {
                 self.items.set(offset, ordered, index);
             }
         }
-        // SAFETY: as above.
-        unsafe { warp::sync(warp::ALL) };
+        warp::sync(warp::ALL);
     }
 }
 
@@ -160,16 +151,13 @@ unsafe fn few_offsets<W: OrderedKey>(
     flags: Flags,
 ) -> Offsets<FEW_PER_LANE> {
     let kept = if count <= WARP {
-        // SAFETY: the caller's promise, here and below.
-        unsafe { drop_worst(candidates, count, k) }.map(|[first]| [first, u32::MAX, u32::MAX])
+        drop_worst(candidates, count, k).map(|[first]| [first, u32::MAX, u32::MAX])
     } else {
-        // SAFETY: as above.
-        unsafe { drop_worst(candidates, count, k) }
+        drop_worst(candidates, count, k)
     };
     match kept {
         Some(offsets) => offsets,
-        // SAFETY: as above.
-        None => unsafe { any_offsets(candidates, (count, k, bound), flags) },
+        None => any_offsets(candidates, (count, k, bound), flags),
     }
 }
 
@@ -187,16 +175,13 @@ unsafe fn any_offsets<W: OrderedKey, const N: usize>(
     let mut offsets = [u32::MAX; N];
     let held: [W; N] = load(candidates, count, W::WORST);
     let tile = Tile { held, left: count.saturating_sub(thread::lane()) };
-    // SAFETY: the caller's promise.
-    let tied = unsafe {
-        tile.assign_offsets(bound, k, Preference::SMALLER_INDEX, |item, offset| {
-            if let Some(to) = offsets.get_mut(item) {
-                *to = offset;
-            }
-        })
-    };
+    let tied = tile.assign_offsets(bound, k, Preference::SMALLER_INDEX, |item, offset| {
+        if let Some(to) = offsets.get_mut(item) {
+            *to = offset;
+        }
+    });
     match tied {
-        // SAFETY: as above; the branch is the same in all lanes.
+        // SAFETY: the branch is the same in all lanes.
         Some(kth) if Preference::matters(flags) => unsafe {
             preferred_offsets(candidates, (count, k, kth), flags)
         },
@@ -231,14 +216,11 @@ unsafe fn preferred_offsets<W: OrderedKey, const N: usize>(
             }
         }
     }
-    // SAFETY: the caller's promise.
-    let least = unsafe { least.warp_min() };
-    // SAFETY: as above.
-    let greatest = unsafe { greatest.warp_max() };
-    // SAFETY: as above. It does no harm that better candidates lie below `least`: at most k reach that.
+    let least = least.warp_min();
+    let greatest = greatest.warp_max();
+    // SAFETY: it does no harm that better candidates lie below `least`: at most k reach that.
     let last = unsafe { bisect_within(&values, least, greatest, k, 0) };
-    // SAFETY: as above.
-    unsafe { offsets_where(&values, |_, value| value <= last) }.0
+    offsets_where(&values, |_, value| value <= last).0
 }
 
 /// The [`Offsets`] of this lane's candidates that are kept, by their number and value; and how many the warp keeps.
@@ -254,8 +236,7 @@ unsafe fn offsets_where<T: Copy, const N: usize>(
     let (mut offsets, mut kept) = ([u32::MAX; N], 0);
     for (item, (offset, &value)) in offsets.iter_mut().zip(values).enumerate() {
         let is_kept = is_kept(item as u32 * WARP + thread::lane(), value);
-        // SAFETY: the caller's promise.
-        let lanes = unsafe { warp::ballot(warp::ALL, is_kept) };
+        let lanes = warp::ballot(warp::ALL, is_kept);
         if is_kept {
             *offset = kept + (lanes & warp::lanes_below()).count_ones();
         }
@@ -299,14 +280,13 @@ unsafe fn drop_worst<W: OrderedKey, const N: usize>(
     let mut left = held;
     let drop_one = || {
         let own = left.iter().fold(W::BEST, |worst, &value| worst.max(value));
-        // SAFETY: the caller's promise; the trip count is the same in every lane.
+        // SAFETY: the trip count is the same in every lane.
         let worst = unsafe { own.warp_max() };
         left.iter_mut().for_each(|value| *value = value.minus(worst));
     };
     repeat(dropped, drop_one);
     let last_dropped = held[0].minus(left[0]);
     let is_kept = |own, ordered| own < count && (dropped == 0 || ordered < last_dropped);
-    // SAFETY: as above.
-    let (offsets, kept) = unsafe { offsets_where(&held, is_kept) };
+    let (offsets, kept) = offsets_where(&held, is_kept);
     (kept == k).then_some(offsets)
 }

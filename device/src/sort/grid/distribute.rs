@@ -49,10 +49,8 @@ impl<W: OrderedKey> Splitters<W> {
             let (ordered, index) = records.get(nth * (count >> len.trailing_zeros()));
             items.set(nth, ordered, index);
         }
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
-        // SAFETY: as above.
-        unsafe { sort::<THREADS>(len, |low, high| items.exchange(low, high)) };
+        block::sync();
+        sort::<THREADS>(len, |low, high| items.exchange(low, high));
         Self { items, len }
     }
 }
@@ -90,17 +88,13 @@ pub(super) unsafe fn distribute<W: OrderedKey, const THREADS: u32, const BUCKETS
     let starts = unsafe { Shared::<u32>::carve(memory.starts, BUCKETS + 1) };
     // SAFETY: behind the starts.
     let next = unsafe { Shared::<u32>::carve(memory.next, BUCKETS) };
-    // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
+    // SAFETY: what is branched on is the same in the whole group.
     if unsafe { count_items(grid, (starts, next, memory.order), (halves.0, count), distribution) } {
-        // SAFETY: as above.
-        unsafe { move_items(grid, (starts, next), halves, count, distribution) };
+        move_items(grid, (starts, next), halves, count, distribution);
     } else {
-        // SAFETY: as above.
-        let splitters = unsafe { Splitters::of::<THREADS, BUCKETS>(memory, halves.0, count) };
-        // SAFETY: as above.
-        unsafe { count_items(grid, (starts, next, memory.order), (halves.0, count), splitters) };
-        // SAFETY: as above.
-        unsafe { move_items(grid, (starts, next), halves, count, splitters) };
+        let splitters = Splitters::of::<THREADS, BUCKETS>(memory, halves.0, count);
+        count_items(grid, (starts, next, memory.order), (halves.0, count), splitters);
+        move_items(grid, (starts, next), halves, count, splitters);
     }
     starts
 }
@@ -118,23 +112,19 @@ unsafe fn count_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
     (records, count): (Records<W>, u32),
     map: impl BucketMap<W>,
 ) -> bool {
-    // SAFETY: the caller's promise, here and below.
-    unsafe { grid.clear() };
+    grid.clear();
     for at in own_items(grid, count) {
         let (ordered, index) = records.get(at);
         grid.count(map.bucket(ordered, index));
     }
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
     for bucket in strided(thread::index(), BUCKETS, THREADS) {
         own.store(bucket, grid.block.histogram.load(bucket));
     }
-    // SAFETY: as above.
-    unsafe { grid.sum() };
+    grid.sum();
     // A run with a larger bucket may not fit shared memory, and one block would sort it while the others wait.
     let limit = (const { THREADS * ITEMS as u32 / 2 }).max((count / BUCKETS).saturating_mul(SKEW));
-    // SAFETY: as above.
-    unsafe { find_starts::<THREADS, BUCKETS>(grid.block.histogram, starts, scratch, limit) }
+    find_starts::<THREADS, BUCKETS>(grid.block.histogram, starts, scratch, limit)
 }
 
 /// Moves the records to their buckets. One barrier of the group.
@@ -156,8 +146,7 @@ unsafe fn move_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
             next.store(bucket, starts.load(bucket).wrapping_add(grid.claim_in_bucket(bucket, own)));
         }
     }
-    // SAFETY: the caller's promise, here and below.
-    unsafe { block::sync() };
+    block::sync();
     for at in own_items(grid, count) {
         let (ordered, index) = from.get(at);
         let place = next.fetch_add(map.bucket(ordered, index), 1);
@@ -166,8 +155,7 @@ unsafe fn move_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
             to.set(place, ordered, index);
         }
     }
-    // SAFETY: as above.
-    unsafe { grid.sync() };
+    grid.sync();
 }
 
 /// The items of this thread among `count` items of the group.
@@ -200,10 +188,8 @@ unsafe fn find_starts<const THREADS: u32, const BUCKETS: u32>(
             (sum, largest) = (sum.wrapping_add(size), largest.max(size));
         }
     }
-    // SAFETY: the caller's promise.
-    let scratch = unsafe { Shared::carve(scratch, const { block_scan_scratch(THREADS) }) };
-    // SAFETY: as above.
-    let (mut start, all) = unsafe { block_exclusive_sum::<THREADS>(scratch, sum) };
+    let scratch = Shared::carve(scratch, const { block_scan_scratch(THREADS) });
+    let (mut start, all) = block_exclusive_sum::<THREADS>(scratch, sum);
     if first < BUCKETS {
         for bucket in first..first + per_thread {
             starts.store(bucket, start);
@@ -213,6 +199,5 @@ unsafe fn find_starts<const THREADS: u32, const BUCKETS: u32>(
     if thread::index() == 0 {
         starts.store(BUCKETS, all);
     }
-    // SAFETY: as above.
-    unsafe { block::sync_all(largest <= limit) }
+    block::sync_all(largest <= limit)
 }

@@ -46,11 +46,10 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &Group
     let memory = GroupOrderMemory::of(policy, <K::Ordered as Scalar>::BYTES);
     let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
     let exchange = params.exchange.wrapping_add(u64::from(group).wrapping_mul(bytes));
-    // SAFETY: the caller's promise.
-    let mut grid = unsafe { Grid::<THREADS, BUCKETS>::new(rank, members, exchange, &memory.group) };
+    let mut grid = Grid::<THREADS, BUCKETS>::new(rank, members, exchange, &memory.group);
     let mut number = group;
     while number < params.order.call.num_segments {
-        // SAFETY: the caller's promise; the group stays together.
+        // SAFETY: the group stays together.
         unsafe { sort::<K, THREADS, BUCKETS>(params, &memory, &mut grid, number) };
         number = number.saturating_add(params.groups.max(1));
     }
@@ -80,7 +79,7 @@ unsafe fn sort<K: Key, const THREADS: u32, const BUCKETS: u32>(
     }
     let key_order = KeyOrder::of(&order.call);
     let row = order.workspace.wrapping_add(u64::from(number).wrapping_mul(order.row_bytes));
-    // SAFETY: the caller's promise; `k` items fit the row.
+    // SAFETY: `k` items fit the row.
     let selected = unsafe { Global::<u32>::new(row, k.into()) };
     // SAFETY: the row has two halves, which only this group uses.
     let half = |half| unsafe { Records::<K::Ordered>::half(row, order.items, half) };
@@ -99,7 +98,7 @@ unsafe fn sort<K: Key, const THREADS: u32, const BUCKETS: u32>(
     // The extremes of the keys, and if all are equal, those of the indices: ties that are selected by index lie in a small part of the segment.
     let (mut own, mut tie) = ((least, greatest), None);
     let ((least, greatest), indices) = loop {
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
+        // SAFETY: what is branched on is the same in the whole group.
         let (least, greatest) = unsafe { group_extremes(grid, memory, own.0, own.1) };
         match tie {
             Some(tie) => break ((tie, tie), (least.low(), greatest.low())),
@@ -111,11 +110,11 @@ unsafe fn sort<K: Key, const THREADS: u32, const BUCKETS: u32>(
             let index = K::Ordered::shifted(second.get(at).1, 0);
             own = (own.0.min(index), own.1.max(index));
         }
-        // SAFETY: as above. Others may still read the extremes of the keys.
+        // SAFETY: others may still read the extremes of the keys.
         unsafe { grid.sync() };
     };
     let distribution = Distribution::of_indices(least, greatest, indices, BUCKETS);
-    // SAFETY: as above; finding the extremes took a barrier of the group.
+    // SAFETY: finding the extremes took a barrier of the group.
     let starts = unsafe { distribute(grid, memory, (second, first), k, distribution) };
 
     // Runs of about as many items as each block gets, and of whole buckets.
@@ -131,7 +130,7 @@ unsafe fn sort<K: Key, const THREADS: u32, const BUCKETS: u32>(
                 |place, ordered, index| segment.write_ordered(from + place, index, ordered, key_order);
             // SAFETY: as above, for this block.
             unsafe { sort_run::<K::Ordered, THREADS>(halves, memory.order, to - from, range, write) };
-            // SAFETY: as above. The next run, or segment, takes the same shared memory.
+            // SAFETY: the next run, or segment, takes the same shared memory.
             unsafe { block::sync() };
         }
     }
@@ -151,8 +150,7 @@ unsafe fn group_extremes<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
 ) -> (W, W) {
     // SAFETY: behind the group's own memory.
     let extremes = unsafe { Shared::carve(memory.order, const { extremes_words(THREADS) }) };
-    // SAFETY: the caller's promise.
-    let (least, greatest) = unsafe { block_extremes::<W, THREADS>(extremes, least, greatest) };
+    let (least, greatest) = block_extremes::<W, THREADS>(extremes, least, greatest);
     if thread::index() == 0 {
         let publish = |place, value: u64| {
             grid.publish(4 * grid.rank() + place, value as u32);
@@ -161,8 +159,7 @@ unsafe fn group_extremes<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
         publish(0, least.widen());
         publish(2, greatest.widen());
     }
-    // SAFETY: as above.
-    unsafe { grid.sync() };
+    grid.sync();
     let (mut least, mut greatest) = (W::WORST, W::BEST);
     for member in strided(thread::index(), grid.size(), THREADS) {
         let published = |place: u32| {
@@ -172,8 +169,7 @@ unsafe fn group_extremes<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
         least = least.min(published(0));
         greatest = greatest.max(published(2));
     }
-    // SAFETY: as above.
-    unsafe { block_extremes::<W, THREADS>(extremes, least, greatest) }
+    block_extremes::<W, THREADS>(extremes, least, greatest)
 }
 
 /// The least start of a bucket that is at least `place`; `k`, the end of the last one, if there is none. Any thread.
@@ -211,10 +207,9 @@ unsafe fn sort_run<W: OrderedKey, const THREADS: u32>(
     if count <= policy.capacity() {
         // SAFETY: the launch provides the memory for as many items as a block sorts.
         let items = unsafe { Items::<W, u32>::carve(start + memory.items, start + memory.indices, count) };
-        // SAFETY: as above.
-        let scratch = unsafe { bucket_sort::Scratch::of(policy, &memory, start, count) };
+        let scratch = bucket_sort::Scratch::of(policy, &memory, start, count);
         let records = halves.0;
-        // SAFETY: the caller's promise. Nothing is written that the closures read.
+        // SAFETY: nothing is written that the closures read.
         let sorted = unsafe {
             bucket_sort::<W, u32, THREADS, ITEMS>(
                 items,
@@ -231,10 +226,8 @@ unsafe fn sort_run<W: OrderedKey, const THREADS: u32>(
         }
         return;
     }
-    // SAFETY: as above.
-    let scratch = unsafe { radix_sort::Scratch::of(THREADS, &memory, start) };
-    // SAFETY: the caller's promise.
-    let sorted = unsafe { radix_sort::<W, THREADS>(halves, scratch, count, range) };
+    let scratch = radix_sort::Scratch::of(THREADS, &memory, start);
+    let sorted = radix_sort::<W, THREADS>(halves, scratch, count, range);
     for own in strided(thread::index(), count, THREADS) {
         let (ordered, index) = sorted.get(own);
         write(own, ordered, index);

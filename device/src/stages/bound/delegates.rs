@@ -56,14 +56,12 @@ pub unsafe fn keep_best<K: Key, const THREADS: u32, const BUCKETS: u32>(
     }
     let positions = preference.among(keys.vectors());
     let delegates = Delegates::read(keys, positions);
-    // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+    // SAFETY: what is branched on is the same in the whole block.
     unsafe { block::sync() };
-    // SAFETY: as above.
-    let Sampled { least, cutoff: last } = unsafe { delegates.bound(block, keys, policy.rank) };
+    let Sampled { least, cutoff: last } = delegates.bound(block, keys, policy.rank);
     begin_stage!("reload");
     delegates.list(last, list);
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    block::sync();
 
     let mut cutoff = last;
     if last.preference < positions.greatest() {
@@ -75,16 +73,14 @@ pub unsafe fn keep_best<K: Key, const THREADS: u32, const BUCKETS: u32>(
         cutoff.preference = u32::MAX;
     }
     let mut reloaded = Reloaded { keys, list, positions, preference, cutoff };
-    // SAFETY: as above.
-    let mut count = unsafe { reloaded.keep(KEPT[0], policy.row_len, &keep) };
+    let mut count = reloaded.keep(KEPT[0], policy.row_len, &keep);
     if count > policy.row_len {
         let (slack, greatest) = (policy.row_len / 4, cutoff.ordered.min(K::ONES.widened()));
         // Keys of the edges may be better than all delegates.
         let search = Search { k: policy.row_len - slack, least, greatest, slack, has_better: true };
-        // SAFETY: as above; more items are within the cutoff.
+        // SAFETY: more items are within the cutoff.
         reloaded.cutoff = unsafe { refine(block, &reloaded, preference, search) };
-        // SAFETY: as above.
-        count = unsafe { reloaded.keep(KEPT[1], policy.row_len, &keep) };
+        count = reloaded.keep(KEPT[1], policy.row_len, &keep);
     }
     (reloaded.cutoff, count)
 }
@@ -152,12 +148,11 @@ impl<W: OrderedKey> Delegates<W> {
         let (mut least, mut greatest) = (W::WORST, W::BEST);
         self.each(|ordered, _| (least, greatest) = (least.min(ordered), greatest.max(ordered)));
         if rank <= THREADS && in_whole_lines >= THREADS {
-            // SAFETY: the caller's promise; the branch is the same in the whole block.
+            // SAFETY: the branch is the same in the whole block.
             greatest = unsafe { reached_by::<W, THREADS>(least, rank) };
         }
         let by_position = Preference::SMALLER_INDEX.among(self.vectors);
-        // SAFETY: as above.
-        unsafe { bound(block, self, (least, greatest), (rank, by_position)) }
+        bound(block, self, (least, greatest), (rank, by_position))
     }
 
     /// Adds this thread's groups to `list` whose delegates are within `last`.
@@ -215,8 +210,7 @@ impl<K: Key, const THREADS: u32> Reloaded<'_, '_, K, THREADS> {
                 keep(at, ordered, index);
             }
         });
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
         self.list.load(counter)
     }
 }

@@ -68,10 +68,8 @@ impl GroupSample {
         let [vector] = keys.load([number]);
         let is_sampled = nth < self.parts.count();
         let own = if is_sampled { keys.key_order.best_of(vector) } else { K::Ordered::WORST };
-        // SAFETY: the caller's promise, here and below.
-        let best = unsafe { own.warp_min() };
-        // SAFETY: as above.
-        let lanes = unsafe { warp::ballot(warp::ALL, own == best && is_sampled) };
+        let best = own.warp_min();
+        let lanes = warp::ballot(warp::ALL, own == best && is_sampled);
         // The preferred one of equal keys, or a bound among ties would admit far too many. Lane 0 writes for a warp beyond the sample.
         let lane = if preference.is_reversed() { (lanes | 1).ilog2() } else { lanes.trailing_zeros() % WARP };
         if thread::lane() == lane {
@@ -99,7 +97,7 @@ impl GroupSample {
         begin_stage!("bound");
         let limits = from.copy_to(buffer, self.delegates, THREADS);
         let delegates = Candidates::<_, THREADS> { items: buffer, count: self.delegates };
-        // SAFETY: the caller's promise; each thread reads the delegates that it has copied.
+        // SAFETY: each thread reads the delegates that it has copied.
         unsafe { bound(block, &delegates, limits, (self.rank, preference)) }
     }
 }

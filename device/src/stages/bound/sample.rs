@@ -125,6 +125,7 @@ impl<K: Key> Source<K::Ordered> for Sample<K> {
 
 /// Bounds the item of rank `k` of a segment of `len` keys, for a filter that has `room` for so many candidates.
 ///
+/// A sample that is not `in_runs` has single vectors. It takes longer, and is not misled if the best keys lie side by side.
 /// `meanwhile` is called once the loads have been issued.
 ///
 /// If few of the sampled keys are wanted, only the best of each thread counts. A thread rarely holds two of them, unless the best keys lie side
@@ -139,7 +140,7 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     keys: &Keys<'_, K, THREADS>,
     (k, len): (u32, u32),
     preference: Preference,
-    room: u32,
+    (room, in_runs): (u32, bool),
     meanwhile: impl FnOnce(),
 ) -> Sampled<K::Ordered> {
     begin_stage!("sample");
@@ -148,8 +149,8 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     if keys.vectors() == 0 || len <= room.min(const { 4 * THREADS }) {
         return Sampled::NOTHING;
     }
-    let parts =
-        Parts::of(keys.vectors(), const { Sample::<K>::VECTORS as u32 * THREADS }, Sample::<K>::NEIGHBOURS);
+    let neighbours = if in_runs { Sample::<K>::NEIGHBOURS } else { 0 };
+    let parts = Parts::of(keys.vectors(), const { Sample::<K>::VECTORS as u32 * THREADS }, neighbours);
     // Vectors beyond the sample repeat its first ones: without a branch all loads are in flight together.
     let numbers: [u32; VECTORS] = core::array::from_fn(|nth| {
         parts.vector((nth as u32 * THREADS + thread::index()) & (parts.count() - 1))
@@ -164,7 +165,7 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     // Each sampled vector stands for `len >> parts.bits` keys. If keys are sorted, all of these pass, and so do those up to the next run.
     let loosest = u64::from(rank + rank / 4 + const { 1 << Sample::<K>::NEIGHBOURS })
         * u64::from(len.wrapping_shr(parts.bits));
-    let takes_best = rank <= THREADS / 4 && parts.count() >= THREADS && loosest <= room.into();
+    let takes_best = in_runs && rank <= THREADS / 4 && parts.count() >= THREADS && loosest <= room.into();
 
     let held = core::array::from_fn(|nth| vectors[nth / K::PER_VEC16 % VECTORS].get(nth % K::PER_VEC16));
     let mut sample = Sample::<K> {
@@ -175,10 +176,9 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     };
     let best = sample.best(preference);
     sample.delegate = takes_best.then_some(best);
-    // SAFETY: the caller's promise.
-    let reached = unsafe { reached_by::<_, THREADS>(best.0, rank) };
+    let reached = reached_by::<_, THREADS>(best.0, rank);
     let reached = if rank <= THREADS { reached.min(K::ONES.widened()) } else { K::ONES.widened() };
-    // SAFETY: the caller's promise; there are more keys than the rank says.
+    // SAFETY: there are more keys than the rank says.
     unsafe { bound(block, &sample, (best.0, reached), (rank, preference)) }
 }
 
@@ -193,7 +193,7 @@ pub(super) unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank
     let mut reached = best;
     for step in 0..2 {
         if rank <= THREADS >> (step + 1) {
-            // SAFETY: the caller's promise; the branch is the same in the whole block.
+            // SAFETY: the branch is the same in the whole block.
             reached = reached.min(unsafe { warp::shuffle_xor(warp::ALL, reached, 1 << step) });
         }
     }
@@ -217,9 +217,7 @@ where
     S: Source<W>,
     W: OrderedKey,
 {
-    // SAFETY: the caller's promise.
-    let (least, greatest) = unsafe { block_extremes::<W, THREADS>(block.extremes(), least, greatest) };
+    let (least, greatest) = block_extremes::<W, THREADS>(block.extremes(), least, greatest);
     let search = Search { k: rank, least, greatest, slack: rank / 4, has_better: false };
-    // SAFETY: as above.
-    Sampled { least, cutoff: unsafe { refine(block, sample, preference, search) } }
+    Sampled { least, cutoff: refine(block, sample, preference, search) }
 }

@@ -30,11 +30,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         let sums = const { block_scan_scratch(THREADS) };
         // SAFETY: the promise made with the memory.
         let scratch = unsafe { Shared::<u32>::carve(self.scratch, sums + 3) };
-        // SAFETY: the caller's promise, here and below.
-        unsafe { block::sync() };
+        block::sync();
         let sum = own().map(|at| self.histogram.load16(at).0.iter().sum::<u32>()).sum();
-        // SAFETY: as above.
-        let mut start = unsafe { block_sum_before(THREADS, scratch, sum) };
+        let mut start = block_sum_before(THREADS, scratch, sum);
         let mut are_small = true;
         for at in own() {
             // Later buckets are not used.
@@ -68,8 +66,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
                 scratch.store(sums + 2, boundary.end);
             }
         }
-        // SAFETY: as above.
-        unsafe { block::sync_all(are_small) }.then_some(Boundary {
+        block::sync_all(are_small).then_some(Boundary {
             bucket: scratch.load(sums),
             start: scratch.load(sums + 1),
             end: scratch.load(sums + 2),

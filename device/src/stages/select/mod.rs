@@ -52,16 +52,13 @@ impl<W: OrderedKey> Coverage<W> {
     pub unsafe fn has_best(self, has_k: impl FnOnce(Cutoff<W>) -> bool) -> bool {
         match self {
             Self::Best => true,
-            // SAFETY: the caller's promise.
-            Self::Within(cutoff) => unsafe { block::sync_all(has_k(cutoff)) },
+            Self::Within(cutoff) => block::sync_all(has_k(cutoff)),
             #[cfg(feature = "cluster")]
             Self::OfCluster(cutoff) => {
-                // SAFETY: the caller's promise.
-                let has_best = unsafe { block::sync_all(has_k(cutoff)) };
+                let has_best = block::sync_all(has_k(cutoff));
                 if has_best {
-                    // SAFETY: as above.
-                    unsafe { crate::arch::cluster::arrive_relaxed() };
-                    // SAFETY: as above; the others have arrived long since.
+                    crate::arch::cluster::arrive_relaxed();
+                    // SAFETY: the others have arrived long since.
                     unsafe { crate::arch::cluster::wait() };
                 }
                 has_best
@@ -123,10 +120,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     #[inline(always)]
     pub unsafe fn carve(memory: SelectMemory, listed: u32) -> Self {
         let capacity = listed + COUNTED;
-        // SAFETY: the caller's promise.
-        let histogram = unsafe { Shared::carve(memory.histogram, BUCKETS) };
-        // SAFETY: as above.
-        let list = unsafe { Items::carve(memory.list, memory.list + 8 * capacity, capacity) };
+        let histogram = Shared::carve(memory.histogram, BUCKETS);
+        let list = Items::carve(memory.list, memory.list + 8 * capacity, capacity);
         Self { scratch: memory.scratch, list_start: memory.list, histogram, list }
     }
 
@@ -151,27 +146,24 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         begin_stage!("select");
         let preference = Preference::of(segment.flags(), segment.len());
         self.clear();
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+        // SAFETY: what is branched on is the same in the whole block.
         let (least, greatest) = unsafe { Self::extremes(self.scratch, candidates, |ordered, _| ordered) };
         let mut last = preference.greatest();
         if least == greatest {
             // The filter keeps only the first ties, whose preferences are a small part of all.
             let preferences = |_, index| preference.of_index(index);
-            // SAFETY: as above. Other threads may still read the scratch, but the list is free.
+            // SAFETY: other threads may still read the scratch, but the list is free.
             (_, last) = unsafe { Self::extremes(self.list_start, candidates, preferences) };
         }
         let distribution = Distribution::of_keys(least, greatest, key_order, last.bit_length(), BUCKETS);
         let limits = Limits { least, greatest, last };
         let call = (segment, segment.flags());
-        // SAFETY: as above.
-        let outcome = unsafe {
-            self.write(call, || segment.pairs_row(), key_order, candidates, coverage, (limits, distribution))
-        };
+        let outcome =
+            self.write(call, || segment.pairs_row(), key_order, candidates, coverage, (limits, distribution));
         match outcome {
-            // SAFETY: as above.
-            Outcome::Declined { .. } => unsafe {
+            Outcome::Declined { .. } => {
                 self.write_ties_apart(call, key_order, candidates, coverage, (least, greatest))
-            },
+            }
             Outcome::Written | Outcome::Incomplete { .. } => outcome,
         }
     }
@@ -203,17 +195,14 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         // The widest limits. With these flags and this coverage they only go into the outcome.
         let limits = Limits { least: W::BEST, greatest: W::WORST, last: u32::MAX };
         // No `pairs_row`: its addresses would make the baseline's kernels spill more registers.
-        // SAFETY: the caller's promise.
-        let outcome = unsafe {
-            self.write(
-                (segment, Flags::SORTED),
-                || None,
-                key_order,
-                candidates,
-                Coverage::Best,
-                (limits, distribution),
-            )
-        };
+        let outcome = self.write(
+            (segment, Flags::SORTED),
+            || None,
+            key_order,
+            candidates,
+            Coverage::Best,
+            (limits, distribution),
+        );
         matches!(outcome, Outcome::Written)
     }
 
@@ -241,7 +230,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         candidates.each(|ordered, index| {
             self.histogram.add(distribution.bucket(ordered, preference.of_index(index)), 1);
         });
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+        // SAFETY: what is branched on is the same in the whole block.
         let Some(boundary) = (unsafe { self.scan(k, is_sorted) }) else {
             return Outcome::Declined { least, greatest };
         };
@@ -252,8 +241,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
                 self.list.set(self.histogram.fetch_add(bucket, 1), ordered, preferred);
             }
         });
-        // SAFETY: as above.
-        unsafe { block::sync() };
+        block::sync();
         // Whether k candidates are within a cutoff. Counting is needed only if it lies in the boundary.
         let has_k = |cutoff: Cutoff<W>| {
             if cutoff.ordered > greatest || cutoff.ordered < least {
@@ -262,8 +250,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             let bucket = distribution.bucket(cutoff.ordered, cutoff.preference.min(last));
             bucket > boundary.bucket || boundary.start + self.count_within(boundary, cutoff) >= k
         };
-        // SAFETY: as above.
-        if !unsafe { coverage.has_best(has_k) } {
+        if !coverage.has_best(has_k) {
             let of_boundary = strided(boundary.start, boundary.end, 1)
                 .map(|at| (self.list.ordered(at), self.list.index(at)));
             let (ordered, preference) = of_boundary.fold((least, 0), Ord::max);
@@ -313,9 +300,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             let value = value(ordered, index);
             (least, greatest) = (least.min(value), greatest.max(value));
         });
-        // SAFETY: the caller's promise, here and below.
-        let of_warps = unsafe { Shared::carve(scratch, const { extremes_words(THREADS) }) };
-        // SAFETY: as above.
-        unsafe { block_extremes::<V, THREADS>(of_warps, least, greatest) }
+        let of_warps = Shared::carve(scratch, const { extremes_words(THREADS) });
+        block_extremes::<V, THREADS>(of_warps, least, greatest)
     }
 }

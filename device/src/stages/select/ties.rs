@@ -47,12 +47,12 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         let of_warps = unsafe { Shared::carve(self.list_start, const { extremes_words(THREADS) }) };
         // One reduction finds both maxima, the first as the minimum of its inverse.
         let inverse = W::shifted(!last_tie, 0);
-        // SAFETY: the caller's promise; the branch above is the same in the whole block.
+        // SAFETY: the branch above is the same in the whole block.
         let (inverse, last_better) = unsafe { block_extremes::<W, THREADS>(of_warps, inverse, last_better) };
         let (last, ties) = (preference.greatest(), (greatest, !inverse.low()));
         let map = TiesApart::<W, BUCKETS>::of((least, last_better), key_order, last.bit_length(), ties);
         let limits = Limits { least, greatest, last };
-        // SAFETY: as above; the reduction's barrier has followed the clearing.
+        // SAFETY: the reduction's barrier has followed the clearing.
         unsafe { self.write((segment, flags), || None, key_order, candidates, coverage, (limits, map)) }
     }
 }

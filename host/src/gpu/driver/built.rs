@@ -1,7 +1,6 @@
 //! The kernels that the embedded modules hold, for tests that compare launches with them.
 
-use super::modules::{MODULES, ptx};
-use super::splice::ENTRY;
+use super::modules::{ENTRY, MODULES, ptx};
 use cluster_topk_abi::plan::KernelName;
 use std::sync::LazyLock;
 

@@ -8,7 +8,6 @@ pub(super) mod memory;
 pub(super) mod modules;
 mod numbering;
 pub(super) mod probe;
-mod splice;
 pub(super) mod stream_order;
 
 use crate::error::Error;

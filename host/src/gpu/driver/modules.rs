@@ -1,7 +1,8 @@
 //! The embedded device code, and the kernels that are loaded from it.
 
-use super::{Function, numbering, splice};
+use super::{Function, numbering};
 use crate::error::Error;
+use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::KernelName;
 use cudarc::driver::CudaContext;
@@ -41,6 +42,24 @@ pub(in crate::gpu) fn ptx(name: &str) -> Result<String, Error> {
     Ok(numbering::absolute(&ptx))
 }
 
+/// What a kernel's PTX begins with.
+pub(super) const ENTRY: &str = ".visible .entry ";
+/// What the name of a kernel ends in whose clusters have 8 blocks, whatever the launch says.
+const PORTABLE: &str = "_portable";
+
+/// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and share only the module's head.
+fn alone(module: &str, entry: &str) -> Option<String> {
+    let (mut parts, stored) = (module.split(ENTRY), entry.trim_end_matches(PORTABLE));
+    let head = parts.next()?;
+    let kernel =
+        parts.find(|kernel| kernel.strip_prefix(stored).is_some_and(|rest| rest.starts_with('(')))?;
+    let (text, fixed) = (
+        [head, ENTRY, kernel].concat(),
+        format!("\n.reqnctapercluster {MAX_PORTABLE_CLUSTER_WIDTH}, 1, 1\n{{\n"),
+    );
+    Some(if stored == entry { text } else { text.replace(stored, entry).replacen("\n{\n", &fixed, 1) })
+}
+
 /// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one before it in the stream still runs,
 /// and its first instruction waits for that one's end. It does not release the next kernel early: that made some shapes slower.
 fn dependent(ptx: &str) -> String {
@@ -67,7 +86,7 @@ struct Slot {
     loaded: OnceLock<Result<Arc<Function>, Error>>,
 }
 
-/// The kernels loaded into one context. Different ones are compiled side by side.
+/// The kernels loaded into one context. The library lets threads load different ones at once.
 #[derive(Debug)]
 pub(in crate::gpu) struct Modules {
     context: Arc<CudaContext>,
@@ -121,9 +140,7 @@ impl Modules {
 
     /// What the driver gets to compile for a kernel of `module`.
     fn text(&self, module: &str, entry: &str, is_dependent: bool) -> Result<String, Error> {
-        let mut unpacked = HashMap::new();
-        let once = |name: &str| unpacked.entry(name.to_owned()).or_insert_with(|| ptx(name).ok()).clone();
-        let mut text = splice::kernel(module, entry, once).ok_or(MISSING)?;
+        let mut text = alone(&ptx(module)?, entry).ok_or(MISSING)?;
         if let Some(Edit(edit)) = &self.edit {
             text = edit(&text);
         }
@@ -145,9 +162,8 @@ impl Modules {
         {
             let text = ptx(module.name)?;
             if has_clusters || text.contains(".target sm_80") {
-                kernels.extend(
-                    splice::entries(module.name, &text).into_iter().map(|entry| (module.name, entry)),
-                );
+                let entries = text.split(ENTRY).skip(1).filter_map(|kernel| kernel.split('(').next());
+                kernels.extend(entries.map(|entry| (module.name, entry.to_owned())));
             }
         }
         let kernels = Mutex::new(kernels.iter());
@@ -198,7 +214,7 @@ impl Modules {
 
 #[cfg(test)]
 mod tests {
-    use super::{MODULES, dependent, ptx, splice};
+    use super::{MODULES, alone, dependent, ptx};
     use crate::gpu::driver::built::KERNELS;
     use crate::gpu::driver::probe::empty_kernel;
     use cluster_topk_abi::arch::ComputeCapability;
@@ -210,8 +226,7 @@ mod tests {
             let kernels = || KERNELS.iter().filter(|kernel| kernel.module == module.name);
             assert!(kernels().count() > 0 && !text.contains(".func"), "{}", module.name);
             for kernel in kernels() {
-                let own =
-                    splice::kernel(module.name, &kernel.entry, |_| Some(text.clone())).expect(&kernel.entry);
+                let own = alone(&text, &kernel.entry).expect(&kernel.entry);
                 assert!(own.contains(&format!(".entry {}(", kernel.entry)), "{}", kernel.entry);
                 assert_eq!(own.matches(".entry").count(), 1, "{}", kernel.entry);
                 // A driver that compiles the empty kernel reads this version, too.

@@ -108,7 +108,7 @@ impl Gpu {
     fn describe_clusters(&self, &Choice { launch, demand, why, .. }: &Choice) -> ClusterPlan {
         let Launch { family, block_keys, .. } = launch;
         // Clusters that hold their keys all run at once.
-        let holds = family != Family::SampledCluster;
+        let holds = matches!(family, Family::HeldCluster | Family::HeldClusterLong);
         let gathering = ClusterPlan {
             why,
             width_reason: if holds { WidthReason::Registers } else { WidthReason::ReadsOnce },

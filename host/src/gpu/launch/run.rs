@@ -12,7 +12,9 @@ use crate::gpu::lower::lower;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use arrayvec::ArrayVec;
-use cluster_topk_abi::params::{GroupOrderParams, KernelParams, LaunchParams, OrderParams};
+use cluster_topk_abi::params::{
+    self, GroupOrderParams, KernelParams, LaunchParams, OrderParams, ServingParams,
+};
 
 impl Gpu {
     pub(crate) fn prepare<K: Key>(
@@ -139,11 +141,22 @@ impl Gpu {
                 };
             }
             match (job, compact) {
-                (Job::Select(part, step), _) => {
+                (Job::Select(part, _) | Job::SelectFurther(part, _), _) => {
                     let (Selection { choice, .. }, call) = selection(part);
                     let call = choice
                         .sort
                         .map_or(call, |sort| OrderParams::of(call, sort.rows, selections_start).selection());
+                    let (step, serving) = match job {
+                        Job::SelectFurther(_, nth) => {
+                            (params::Step::Find, choice.further[nth].and_then(|launch| launch.serving))
+                        }
+                        Job::Select(_, step) => (step, choice.launch.serving),
+                        _ => continue,
+                    };
+                    if let Some(plan) = serving {
+                        launch!(ServingParams::of(call, plan, choice.demand.has_options));
+                        continue;
+                    }
                     let call = if choice.demand.has_options { call.with_options() } else { call };
                     launch!(KernelParams {
                         launch: LaunchParams { workspace: address, step, ..choice.launch.params },

@@ -34,6 +34,8 @@ pub(super) enum Work {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Job {
     Select(Part, params::Step),
+    /// One of the [further](Choice::further) launches.
+    SelectFurther(Part, usize),
     /// Sorts what has been selected.
     Sort(Part),
     Compact(compact::Job),
@@ -97,6 +99,11 @@ impl Steps {
                 false,
                 own,
             );
+        }
+        for (nth, launch) in
+            choice.further.iter().enumerate().filter_map(|(nth, launch)| Some((nth, (*launch)?)))
+        {
+            self.launch(Job::SelectFurther(part, nth), (launch.kernel, launch.shape), false, 0..0);
         }
         if let Some(sort) = choice.sort {
             self.fill(span(sort.exchange, sort.workspace_bytes - sort.exchange), 0);

@@ -45,7 +45,7 @@ impl Tally {
             return;
         };
         let device = device_shape(call).unwrap_or_else(|error| panic!("{context}: {error}"));
-        assert_eq!(device.output_elements, host.output.elements, "{context}");
+        assert_eq!(device.output_elements, host.output.elements.max(host.keys_output.elements), "{context}");
         assert!(device.max_size >= host.max_size, "{context}");
         let staged = staged_shape(call, &host).unwrap_or_else(|error| panic!("{context}: {error}"));
         assert_eq!(

@@ -55,6 +55,12 @@ impl GpuRunner {
         Self { gpu, env, backend, caps, launched: Arc::default() }
     }
 
+    /// A runner on `gpu` that notes its kernels with those of this one.
+    #[must_use]
+    pub fn with(&self, gpu: Gpu) -> Self {
+        self.forcing(gpu, BackendOverride::Automatic)
+    }
+
     /// A runner on this one's stream that forces the baseline.
     #[must_use]
     pub fn on_baseline(&self) -> Self {
@@ -100,15 +106,13 @@ impl GpuRunner {
     /// A runner on this one's stream that treats the device as one of compute capability 8.0.
     #[must_use]
     pub fn as_of_sm_80(&self) -> Self {
-        let gpu = self.gpu.clone().treated_as(8, 0);
-        Self { launched: self.launched.clone(), ..Self::on(gpu) }
+        self.with(self.gpu.clone().treated_as(8, 0))
     }
 
     /// A runner on this one's stream whose kernels may start before the ones in front of them end.
     #[must_use]
     pub fn with_dependent_launches(&self) -> Self {
-        let gpu = self.gpu.clone().with_dependent_launches();
-        Self { launched: self.launched.clone(), ..Self::on(gpu) }
+        self.with(self.gpu.clone().with_dependent_launches())
     }
 
     /// The engine.

@@ -35,8 +35,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
                 *delegate = ordered.min(*delegate);
             }
         }
-        // SAFETY: the caller's promise.
-        let (least, greatest) = unsafe { self.range(&held_best, k) };
+        let (least, greatest) = self.range(&held_best, k);
         let interval = KeyInterval { least, greatest: worst, k };
         // Delegates bound the k-th key well if there are at least twice as many as k. A short segment has no more of them
         // than keys.
@@ -61,7 +60,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
                     pass.count(delegate, of_delegates, shift);
                 }
             }
-            // SAFETY: as above; at least as many delegates lie within the interval: those of the k best groups.
+            // SAFETY: at least as many delegates lie within the interval: those of the k best groups.
             let bucket = unsafe { pass.find(of_delegates.k) };
             let left = of_delegates.k.wrapping_sub(bucket.before);
             let (is_first, last) = (delegates == u32::MAX, of_delegates.greatest);
@@ -69,8 +68,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             delegates = k.wrapping_sub(left).wrapping_add(bucket.count);
             if is_first && of_delegates.greatest == last {
                 // Half of the delegates are in the last bucket. Often they equal the worst one, as under a mask.
-                // SAFETY: as above.
-                let better = unsafe { self.count_better(last) };
+                let better = self.count_better(last);
                 if better < k {
                     let interval = KeyInterval { least: last, greatest: last, k: k - better };
                     return Bound { interval, delegates: u32::MAX };
@@ -86,8 +84,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             if bucket.index == 0 {
                 // If many keys equal the best one, this saves the passes that would narrow the bucket to it.
                 let is_best_or_later = |&delegate: &W| delegate == least || delegate > of_delegates.greatest;
-                // SAFETY: as above.
-                if unsafe { block::sync_all(held_best.iter().all(is_best_or_later)) } {
+                if block::sync_all(held_best.iter().all(is_best_or_later)) {
                     (of_delegates.greatest, delegates) = (least, u32::MAX);
                 }
             }
@@ -106,8 +103,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         for &ordered in &self.held {
             own += u32::from(ordered < limit);
         }
-        // SAFETY: the caller's promise.
-        unsafe { block_exclusive_sum::<THREADS>(Self::pass().scratch, own) }.1
+        block_exclusive_sum::<THREADS>(Self::pass().scratch, own).1
     }
 
     /// The range of the delegates' histogram. It holds at least `k` delegates if there are `2 k` or more.
@@ -140,8 +136,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         } else {
             worst_of(delegates)
         };
-        // SAFETY: the caller's promise.
-        unsafe { block_extremes::<W, THREADS>(Self::extremes(), least, greatest) }
+        block_extremes::<W, THREADS>(Self::extremes(), least, greatest)
     }
 
     #[inline(always)]

@@ -49,12 +49,11 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         staged: Option<Staged<W, ITEMS, THREADS>>,
         (k, flags): (u32, Flags),
     ) -> Best<W> {
-        // SAFETY: the caller's promise.
-        let Search { interval, is_exact, staged } = unsafe { self.search(bound, staged) };
+        let Search { interval, is_exact, staged } = self.search(bound, staged);
         let mut items = self.partition(interval, k, staged);
         let mut last_tie = u32::MAX;
         if !is_exact {
-            // SAFETY: as above; the branch is the same in all threads.
+            // SAFETY: the branch is the same in all threads.
             (items.within, last_tie) = unsafe { Self::choose_ties(items.within, interval.k, flags) };
         }
         Best { items, last: interval.greatest, last_tie }
@@ -101,11 +100,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     #[inline(always)]
     unsafe fn choose_ties(tied: Set, k: u32, flags: Flags) -> (Set, u32) {
         if Preference::matters(flags) {
-            // SAFETY: the caller's promise.
-            unsafe { Self::preferred_ties(tied, k, Preference::of(flags, const { ITEMS as u32 * THREADS })) }
+            Self::preferred_ties(tied, k, Preference::of(flags, const { ITEMS as u32 * THREADS }))
         } else {
-            // SAFETY: as above.
-            (unsafe { Self::spread_ties(tied, k) }, u32::MAX)
+            (Self::spread_ties(tied, k), u32::MAX)
         }
     }
 
@@ -121,12 +118,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         let kept = (k + k / 4) / THREADS + 1;
         // SAFETY: the whole block is here, so the whole warp is.
         let of_warp = unsafe { warp::reduce_add(warp::ALL, tied.count().min(kept)) };
-        // SAFETY: the caller's promise.
-        if unsafe { block::sync_all(of_warp * const { warps(THREADS) } >= k) } {
-            tied.take(kept)
-        } else {
-            tied
-        }
+        if block::sync_all(of_warp * const { warps(THREADS) } >= k) { tied.take(kept) } else { tied }
     }
 
     /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first, and the index of the last of these `k`.
@@ -155,23 +147,20 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
                 histogram.store(in_preference(item * const { warps(THREADS) } + thread::warp_index()), count);
             }
         }
-        // SAFETY: as above.
-        unsafe { block::sync() };
-        // SAFETY: as above; the counts are complete.
+        block::sync();
+        // SAFETY: the counts are complete.
         let bucket = unsafe { find_bucket::<THREADS, BUCKETS>(histogram, scratch, k) };
         let row = in_preference(bucket.index);
         let (item, of_warp) = (row / const { warps(THREADS) }, row % const { warps(THREADS) });
         let is_tied = of_warp == thread::warp_index() && tied.holds(item);
-        // SAFETY: as above.
-        let row_ties = unsafe { warp::ballot(warp::ALL, is_tied) };
+        let row_ties = warp::ballot(warp::ALL, is_tied);
         if is_tied
             && (row_ties & preference.preferred_lanes()).count_ones() + 1 == k.wrapping_sub(bucket.before)
         {
             // The counts have been read.
             histogram.store(0, item * THREADS + thread::index());
         }
-        // SAFETY: as above.
-        unsafe { block::sync() };
+        block::sync();
         // The index of the last tie that is selected: item `i` of this thread has index `THREADS × i + thread`.
         let last = histogram.load(0);
         let items_before =
@@ -192,8 +181,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         begin_stage!("scatter");
         // Two counts of at most 65,535 in one word, so that one scan serves both.
         let counts = items.better.count() + (items.within.count() << 16);
-        // SAFETY: the caller's promise.
-        let before = unsafe { block_sum_before(THREADS, Self::pass().scratch, counts) };
+        let before = block_sum_before(THREADS, Self::pass().scratch, counts);
         list_items::<THREADS>(items.better, before & 0xffff, selected);
         list_items::<THREADS>(items.within, items.first_within.wrapping_add(before >> 16), selected);
     }

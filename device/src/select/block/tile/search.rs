@@ -42,7 +42,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         while !is_exact && interval.least < interval.greatest {
             // If all keys of the interval are equal, their extremes show that sooner than more passes. Blocks that are alone test for ties in `bound`.
             if may_be_equal && !ALONE {
-                // SAFETY: the caller's promise; the branches are the same in all threads. Barriers have followed the last use of the extremes.
+                // SAFETY: the branches are the same in all threads. Barriers have followed the last use of the extremes.
                 interval = unsafe { self.tightened(interval) };
                 if interval.least == interval.greatest {
                     break;
@@ -51,17 +51,16 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             let shift = interval.shift(BUCKETS);
             pass.clear();
             if let Some(staged) = &staged {
-                // SAFETY: the caller's promise; the loop's condition and the branch are the same in all threads.
+                // SAFETY: the loop's condition and the branch are the same in all threads.
                 fits = unsafe { !block::sync_any(!staged.fits()) };
             } else {
-                // SAFETY: as above.
-                unsafe { block::sync() };
+                block::sync();
             }
             match &staged {
                 Some(staged) if fits => staged.each(|_, ordered| pass.count(ordered, interval, shift)),
                 _ => self.held.iter().for_each(|&ordered| pass.count(ordered, interval, shift)),
             }
-            // SAFETY: as above; at least `interval.k` keys lie within the interval.
+            // SAFETY: at least `interval.k` keys lie within the interval.
             let bucket = unsafe { pass.find(interval.k) };
             interval = interval.narrowed(bucket.index, shift, interval.k.wrapping_sub(bucket.before));
             is_exact = bucket.count == interval.k;
@@ -85,9 +84,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             above = above.min(ordered.minus(interval.least));
             below = below.min(interval.greatest.minus(ordered));
         }
-        // SAFETY: the caller's promise.
-        let (above, inverted) =
-            unsafe { block_extremes::<W, THREADS>(Self::extremes(), above, below ^ W::WORST) };
+        let (above, inverted) = block_extremes::<W, THREADS>(Self::extremes(), above, below ^ W::WORST);
         KeyInterval {
             least: interval.least.plus(above),
             greatest: interval.greatest.minus(inverted ^ W::WORST),

@@ -42,9 +42,8 @@ const SHORT: u32 = 16;
 /// the workspace that [`GridWorkspace`] names is zero.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
-    // SAFETY: the caller's promise.
-    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members) };
-    // SAFETY: as above; the whole group is here.
+    let mut worker = Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members);
+    // SAFETY: the whole group is here.
     unsafe { worker.run() };
 }
 
@@ -55,9 +54,8 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &Kerne
 /// As for [`run`]; [`LaunchParams::members`](cluster_topk_abi::params::LaunchParams::members) is 1.
 #[inline(always)]
 pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
-    // SAFETY: the caller's promise.
-    let mut worker = unsafe { Worker::<K, THREADS, BUCKETS>::new(params, 1) };
-    // SAFETY: as above; the whole group is here.
+    let mut worker = Worker::<K, THREADS, BUCKETS>::new(params, 1);
+    // SAFETY: the whole group is here.
     unsafe { worker.run() };
 }
 
@@ -88,8 +86,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
         let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
         let exchange = params.launch.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
-        // SAFETY: the caller's promise.
-        let grid = unsafe { Grid::new(rank, members, exchange, &memory) };
+        let grid = Grid::new(rank, members, exchange, &memory);
         Self { params, grid, group, of: core::marker::PhantomData }
     }
 
@@ -116,9 +113,8 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     /// All threads of the group call it together, once.
     #[inline(always)]
     unsafe fn run(&mut self) {
-        // SAFETY: the caller's promise, here and below.
-        if unsafe { self.select() } {
-            // SAFETY: as above; the branch is the same in the whole block.
+        if self.select() {
+            // SAFETY: the branch is the same in the whole block.
             unsafe { write_of_block::<K, THREADS>(self.params, self.group) };
         }
     }
@@ -140,7 +136,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
             }
             self.grid = self.grid.alone();
         }
-        // SAFETY: the caller's promise; a block that is alone is a group.
+        // SAFETY: a block that is alone is a group.
         unsafe { self.select_together(&segment, segment.selected()) }
     }
 
@@ -154,13 +150,10 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         let call = self.params;
         let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, segment.len()));
         let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
+        // SAFETY: what is branched on is the same in the whole group.
         let sampled = unsafe { self.sample(&keys, (k, segment.len()), preference) };
-        // SAFETY: as above.
-        let own =
-            unsafe { find(&self.grid.block, &keys, (sampled.cutoff, preference), self.candidates()) }.count;
-        // SAFETY: as above.
-        let Some(gathered) = (unsafe { self.gather(own, k, sampled) }) else { return false };
+        let own = find(&self.grid.block, &keys, (sampled.cutoff, preference), self.candidates()).count;
+        let Some(gathered) = self.gather(own, k, sampled) else { return false };
         let Gathered { mut group, candidates, mut search } = gathered;
         let (memory, listed) = self.memory();
         if let Some(candidates) = &candidates
@@ -169,15 +162,13 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         {
             // SAFETY: the launch provides the memory.
             let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select(), listed) };
-            // SAFETY: the caller's promise; each thread reads the candidates that it has written.
+            // SAFETY: each thread reads the candidates that it has written.
             let outcome = unsafe { select.write_best(segment, key_order, candidates, Coverage::Best) };
             let Outcome::Declined { least, greatest } = outcome else { return true };
             search = Search { least, greatest, has_better: false, ..search };
         }
         let source = Remaining { candidates, keys: &keys };
-        // SAFETY: the caller's promise, here and below.
-        let cutoff = unsafe { refine(&mut group, &source, preference, search) };
-        // SAFETY: as above.
-        unsafe { self.write(segment, &mut group, &source, (cutoff, preference)) }
+        let cutoff = refine(&mut group, &source, preference, search);
+        self.write(segment, &mut group, &source, (cutoff, preference))
     }
 }

@@ -44,17 +44,14 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
     ) -> Sampled<K::Ordered> {
         let (buffer, room) = self.candidates();
         let Some(of_group) = GroupSample::of(keys, k_of_len, self.grid.size(), room) else {
-            // SAFETY: the caller's promise, here and below.
-            return unsafe { sample(&mut self.grid.block, keys, k_of_len, preference, room, || ()) };
+            return sample(&mut self.grid.block, keys, k_of_len, preference, (room, true), || ());
         };
         let delegates = self.buffer(&self.grid);
-        // SAFETY: as above; as many records as candidates have room.
+        // SAFETY: as many records as candidates have room.
         unsafe { of_group.delegate(keys, self.grid.rank(), preference, delegates) };
         begin_stage!("barrier");
-        // SAFETY: as above.
-        unsafe { self.grid.sync() };
-        // SAFETY: as above.
-        unsafe { of_group.bound(&mut self.grid.block, delegates, buffer, preference) }
+        self.grid.sync();
+        of_group.bound(&mut self.grid.block, delegates, buffer, preference)
     }
 
     /// The one of the group's two buffers that is in use between the last barrier and the next one.
@@ -100,8 +97,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
                 }
             }
             let buffer = self.buffer(&group);
-            // SAFETY: the caller's promise.
-            let first = unsafe { self.grid.claim_of(Counter::Candidates, own) };
+            let first = self.grid.claim_of(Counter::Candidates, own);
             for at in strided(thread::index(), own.min(capacity), THREADS) {
                 let to = first.saturating_add(at);
                 if to < capacity {
@@ -109,8 +105,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
                 }
             }
             begin_stage!("barrier");
-            // SAFETY: as above.
-            let is_last = unsafe { self.grid.sync() };
+            let is_last = self.grid.sync();
             group = self.grid;
             (total, overflows) = (group.get(Counter::Candidates), group.get(Counter::Overflows));
             // All members use the first one's limits, so that they take the same branches even if keys have changed meanwhile.
@@ -162,11 +157,10 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
             }
         };
         let scratch = group.block.late_scratch();
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole group.
+        // SAFETY: what is branched on is the same in the whole group.
         unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, store) };
         if is_buffered {
-            // SAFETY: as above.
-            if !unsafe { group.sync() } {
+            if !group.sync() {
                 return false;
             }
             for at in strided(thread::index(), selected.min(capacity), THREADS) {
@@ -175,10 +169,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
             }
         }
         if is_sorted {
-            // SAFETY: as above.
-            unsafe { block::sync() };
-            // SAFETY: as above.
-            unsafe { sort.write_sorted(segment, key_order, selected.min(sort.capacity)) };
+            block::sync();
+            sort.write_sorted(segment, key_order, selected.min(sort.capacity));
         }
         is_alone || is_buffered
     }

@@ -66,8 +66,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     /// All threads of the cluster that have not exited call it, once.
     #[inline(always)]
     pub(in super::super) unsafe fn start(&self) {
-        // SAFETY: the caller's promise.
-        unsafe { cluster::arrive_relaxed() };
+        cluster::arrive_relaxed();
     }
 
     /// Waits until all lists are sealed.
@@ -78,8 +77,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     #[inline(always)]
     pub(in super::super) unsafe fn sync(&self) {
         begin_stage!("barrier");
-        // SAFETY: the caller's promise.
-        unsafe { cluster::arrive_relaxed() };
+        cluster::arrive_relaxed();
         // SAFETY: as above, and each thread has just arrived.
         unsafe { cluster::wait() };
     }
@@ -87,8 +85,26 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     /// Writes the header of block `rank`. One thread, of the leader or after [`Deliver::wait`].
     #[inline(always)]
     pub(in super::super) fn set_header(&self, rank: u32, header: Header<W>) {
-        // SAFETY: the leader has started, and the promise made with the lists.
-        let headers = unsafe { self.headers().at(0) };
+        self.set_header_in(0, rank, header);
+    }
+
+    /// [`Deliver::seal`], but every block gets the header. None has exited.
+    #[inline(always)]
+    pub(in super::super) fn seal_in_all(&self, header: Header<W>) {
+        if thread::index() < self.member.size {
+            self.set_header_in(thread::index(), self.member.rank, header);
+        }
+        if self.member.size > 1
+            && thread::index() < if self.member.rank > 0 { header.count } else { 0 }.max(self.member.size)
+        {
+            fence::cluster();
+        }
+    }
+
+    #[inline(always)]
+    fn set_header_in(&self, block: u32, rank: u32, header: Header<W>) {
+        // SAFETY: the block has started, and the promise made with the lists.
+        let headers = unsafe { self.headers().at(block) };
         for (nth, word) in header.words().iter().enumerate() {
             headers.store(rank * HEADER_WORDS + nth as u32, *word);
         }
@@ -118,15 +134,13 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     #[inline(always)]
     pub(in super::super) unsafe fn report(&self, Missing { least, bound }: Missing<W>) {
         if (1..self.member.size).contains(&thread::index()) {
-            // SAFETY: the caller's promise, here and below.
-            let words = unsafe { self.headers().at(thread::index()) };
+            let words = self.headers().at(thread::index());
             let [ordered, rest] = Header { last: bound, count: 1 }.words();
             words.store(0, ordered);
             words.store(1, rest);
             words.store(2, least.widen());
         }
-        // SAFETY: as above.
-        unsafe { cluster::sync() };
+        cluster::sync();
     }
 
     /// Waits for what the leader may [`report`](Self::report).
@@ -136,8 +150,7 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
     /// All threads of the other blocks call it together, after [`sync`](Self::sync).
     #[inline(always)]
     pub(in super::super) unsafe fn verdict(&self) -> Option<Missing<W>> {
-        // SAFETY: the caller's promise.
-        unsafe { self.sync() };
+        self.sync();
         let words = self.headers();
         (words.load(1) != 0)
             .then(|| Missing { least: W::truncate(words.load(2)), bound: self.header(0).last })
@@ -170,7 +183,7 @@ impl<W: OrderedKey> Deliver<W> for Lists<'_, W> {
 
     #[inline(always)]
     unsafe fn wait(&self) {
-        // SAFETY: the caller's promise; each thread has arrived, by `start`.
+        // SAFETY: each thread has arrived, by `start`.
         unsafe { cluster::wait() };
     }
 
@@ -183,8 +196,7 @@ impl<W: OrderedKey> Deliver<W> for Lists<'_, W> {
     #[inline(always)]
     unsafe fn written_by_any(&self) {
         // The fences of the first threads then cover the writes of the others.
-        // SAFETY: the caller's promise.
-        unsafe { block::sync() };
+        block::sync();
     }
 
     #[inline(always)]

@@ -30,11 +30,9 @@ impl<W: OrderedKey> Lists<W> {
     ) -> Self {
         let address = address
             .wrapping_add(GridTileWorkspace::segment_bytes(W::BYTES, size, room).wrapping_mul(number.into()));
-        // SAFETY: the caller's promise.
-        let headers = unsafe { Global::new(address, u64::from(size * HEADER_WORDS)) };
+        let headers = Global::new(address, u64::from(size * HEADER_WORDS));
         let candidates = address.wrapping_add(GridTileWorkspace::header_bytes(size));
-        // SAFETY: as above.
-        let candidates = unsafe { Records::half(candidates, size * room, 0) };
+        let candidates = Records::half(candidates, size * room, 0);
         Self { headers, candidates, room, rank }
     }
 

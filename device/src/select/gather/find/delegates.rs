@@ -29,14 +29,11 @@ pub(in super::super) unsafe fn find<K: Key, const THREADS: u32>(
     let wanted = Prefilter::of(K::BYTES, segment.selected(), member.size).rank;
     let policy = Prefilter { rank: wanted.min(planned.rank).min(THREADS * Prefilter::DELEGATES), ..planned };
     let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
-    // SAFETY: the caller's promise, here and below.
-    let mut block = unsafe { Block::<THREADS, { RegisterTile::BUCKETS }>::new(&memory) };
-    // SAFETY: as above.
-    let list = unsafe { Shared::carve(memory.candidates, list_words(policy)) };
+    let mut block = Block::<THREADS, { RegisterTile::BUCKETS }>::new(&memory);
+    let list = Shared::carve(memory.candidates, list_words(policy));
     let (of, keep) = ((policy, Preference::of(segment.flags(), segment.len())), |at, ordered, index| {
         own.write(at, (ordered, index))
     });
-    // SAFETY: as above.
-    let (last, count) = unsafe { keep_best(&mut block, &keys, of, list, keep) };
+    let (last, count) = keep_best(&mut block, &keys, of, list, keep);
     Header { last, count: count.min(planned.row_len) }
 }

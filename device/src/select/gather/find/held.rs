@@ -41,8 +41,7 @@ pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: us
     begin_stage!("load");
     let key_order = KeyOrder::of(segment.params);
     let tile = &Tile::<_, ITEMS, GROUPS, THREADS, true> {
-        // SAFETY: the caller's promise.
-        held: unsafe { segment.ordered_keys_of_lines::<ITEMS, THREADS>(lines, key_order) },
+        held: segment.ordered_keys_of_lines::<ITEMS, THREADS>(lines, key_order),
         len: lines.keys,
         left: lines.keys.saturating_sub(thread::index()),
     };
@@ -59,22 +58,20 @@ pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: us
         if thread::index() == 0 {
             count.store(0, 0);
         }
-        // SAFETY: the caller's promise, here and below: what is branched on is the same in the whole block.
+        // SAFETY: what is branched on is the same in the whole block.
         let bound = unsafe { tile.bound(k, k / 16 + 16, K::ONES.widened()) };
         out.last.ordered = bound.interval.greatest;
         let staged = tile.stage(&bound, KeyOrder::<K>::least_worst());
-        // SAFETY: as above.
-        unsafe { own.wait() };
+        own.wait();
         if let Some(staged) = &staged {
             // SAFETY: in place of the histogram, whose last use a barrier has followed.
             let list = unsafe {
                 Shared::<u16>::carve(memory.histogram, LISTED.min(const { HELD as u32 * THREADS }))
             };
             list_staged(staged, count, list);
-            // SAFETY: as above.
-            unsafe { block::sync() };
+            block::sync();
             out.count = count.load(0);
-            // SAFETY: as above. Item `i` of thread `t` is key `THREADS × i + t`, and has this place.
+            // SAFETY: item `i` of thread `t` is key `THREADS × i + t`, and has this place.
             let columns = unsafe { Shared::<K::Ordered>::carve(memory.selected, memory.rows * THREADS) };
             let listed = |at| {
                 let key = u32::from(list.load(at));
@@ -88,14 +85,10 @@ pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: us
                 let dealt = Dealt::<_, THREADS>::of(out.count, listed);
                 let KeyInterval { least, greatest, .. } = bound.interval;
                 let search = Search { k, least, greatest, slack: own.room() - k, has_better: false };
-                // SAFETY: as above.
-                return unsafe {
-                    dealt.send(memory, (search, Preference::of(segment.flags(), segment.len())), own)
-                };
+                return dealt.send(memory, (search, Preference::of(segment.flags(), segment.len())), own);
             }
         }
-        // SAFETY: as above.
-        let best = unsafe { tile.best(&bound, staged, (k, segment.flags())) };
+        let best = tile.best(&bound, staged, (k, segment.flags()));
         out.last.ordered = best.last;
         if best.last_tie != u32::MAX {
             out.last.preference =
@@ -103,16 +96,12 @@ pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: us
         }
         best.items
     } else {
-        // SAFETY: as above.
-        unsafe { own.wait() };
+        own.wait();
         Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
     };
-    // SAFETY: as above.
-    let selected = unsafe { Shared::<u16>::carve(memory.selected, k) };
-    // SAFETY: as above.
-    unsafe { tile.scatter(items, selected) };
-    // SAFETY: as above.
-    unsafe { block::sync() };
+    let selected = Shared::<u16>::carve(memory.selected, k);
+    tile.scatter(items, selected);
+    block::sync();
     for at in strided(thread::index(), k, THREADS) {
         let index = lines.index(selected.load(at).into());
         own.write(at, (segment.ordered(index, key_order), index));
@@ -162,19 +151,14 @@ impl<W: OrderedKey, const THREADS: u32> Dealt<W, THREADS> {
         (search, preference): (Search<W>, Preference),
         own: &impl Deliver<W>,
     ) -> Header<W> {
-        // SAFETY: the caller's promise, here and below.
-        let mut block =
-            unsafe { Block::<THREADS, { BlockMemory::BUCKETS }>::at(memory.scratch, memory.histogram) };
-        // SAFETY: as above.
-        unsafe { block::sync() };
-        // SAFETY: as above.
-        let last = unsafe { refine(&mut block, self, preference, search) };
+        let mut block = Block::<THREADS, { BlockMemory::BUCKETS }>::at(memory.scratch, memory.histogram);
+        block::sync();
+        let last = refine(&mut block, self, preference, search);
         let (scratch, write) = (block.late_scratch(), |at, ordered, index| own.write(at, (ordered, index)));
-        // SAFETY: as above; the items are in registers, so no more are within the cutoff than were counted.
+        // SAFETY: the items are in registers, so no more are within the cutoff than were counted.
         let count =
             unsafe { scatter::<_, _, _, THREADS>(&mut block, self, scratch, (last, preference), write) };
-        // SAFETY: as above.
-        unsafe { own.written_by_any() };
+        own.written_by_any();
         Header { last, count }
     }
 }

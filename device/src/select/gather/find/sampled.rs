@@ -25,6 +25,5 @@ pub(in super::super) unsafe fn find<K: Key, const THREADS: u32, const BUCKETS: u
     (last, preference): (Cutoff<K::Ordered>, Preference),
     list: (Items<K::Ordered, u32>, u32),
 ) -> Header<K::Ordered> {
-    // SAFETY: the caller's promise.
-    Header { last, count: unsafe { filter(keys, (last, preference), list, block.words.slice(COUNT, 1)) } }
+    Header { last, count: filter(keys, (last, preference), list, block.words.slice(COUNT, 1)) }
 }

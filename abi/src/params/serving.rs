@@ -1,0 +1,165 @@
+//! What the serving kernel is told.
+
+use super::{Flags, KernelParams, Options};
+use crate::key_order::{Direction, KeyKind};
+use crate::policy::ServingMemory;
+
+/// Parameters of the serving kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct ServingParams {
+    /// The call.
+    pub call: KernelParams,
+    /// The order of its keys.
+    pub order: WordOrder,
+    /// What the planner has decided.
+    pub plan: ServingPlan,
+}
+
+impl ServingParams {
+    /// Those of a call. Unless the kernel `has_options`, other launches serve them.
+    #[must_use]
+    pub fn of(mut call: KernelParams, plan: ServingPlan, has_options: bool) -> Self {
+        if !has_options {
+            (call.options, call.flags) = (Options::NONE, call.flags.difference(Flags::BY_INDEX));
+        }
+        let order = WordOrder::of(&call);
+        Self {
+            call,
+            order: if plan.has_gap == 1 { order } else { WordOrder { kept_around_zero: u32::MAX, ..order } },
+            plan,
+        }
+    }
+}
+
+/// Which rows a block or a cluster selects from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum Assignment {
+    /// The row of its own number.
+    Own = 0,
+    /// It looks at lengths first. Clusters share the long rows. Blocks take those of their rows that are too long for a warp.
+    ByLength = 1,
+}
+
+/// What the planner has decided for a launch of the serving kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct ServingPlan {
+    /// Which rows it serves.
+    pub assignment: Assignment,
+    /// The adjacent rows that a block looks at, if they are assigned by length.
+    pub rows_of_block: u32,
+    /// [`NEVER_LONG`](Self::NEVER_LONG) if another launch serves the long rows, otherwise more than any length.
+    pub never_long: u32,
+    /// The multiprocessors, among which the mean length is taken.
+    pub multiprocessors: u32,
+    /// Lengths are shifted right by this before they are added, so that the sum stays below 2^31.
+    pub length_shift: u32,
+    /// The most keys that the leader of a cluster selects from alone.
+    pub alone_len: u32,
+    /// The keys that a block can keep with their indices, a multiple of 4. It holds twice as many adjacent ones.
+    pub capacity: u32,
+    /// The buckets of the histogram: a power of two from 128 to 4,096.
+    pub buckets: u32,
+    /// 1 if floats around zero share a bucket, otherwise 0.
+    pub has_gap: u32,
+    /// A sample takes one of so many keys.
+    pub sample_step: u32,
+    /// The rank of the sampled key that bounds the `k` best.
+    pub sample_rank: u32,
+    /// The shared memory of a block.
+    pub memory: ServingMemory,
+}
+
+impl ServingPlan {
+    /// The longest row of a warp.
+    pub const WARP_LEN: u32 = 1024;
+    /// A block reads so many keys in less time than another launch takes.
+    pub const NEVER_LONG: u32 = 32_768;
+}
+
+/// The order of keys of 16 or 32 bits that lie in the highest bits of a word, with the direction and the place of NaNs. The best key is the least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct WordOrder {
+    /// The bits that are flipped in a negative key: a float's magnitude.
+    magnitude: u32,
+    /// 1 or −1, for the direction.
+    factor: u32,
+    /// Minus `factor` for floats, which makes the flip a negation. Otherwise 0.
+    carry: u32,
+    /// The ordered key of zero.
+    pub zero: u32,
+    /// Added to an ordered key, it makes the worst infinity and all that is worse wrap around.
+    pub bias: u32,
+    /// How many ordered keys make the eight highest powers of two of a float's magnitude; all for an integer.
+    pub kept_around_zero: u32,
+    /// The bits of the key that is absent, −∞; 0 if none is.
+    pub skipped: u32,
+    /// Not 0 if the NaNs of one sign have moved to the other end.
+    shift: u32,
+}
+
+impl WordOrder {
+    /// That of a call.
+    #[must_use]
+    pub fn of(call: &KernelParams) -> Self {
+        let (key_type, unused) = (call.key_type, 32u32.saturating_sub(call.key_type.width().bits()));
+        let is_largest = call.flags.direction() == Direction::Largest;
+        let (is_float, factor) = (key_type.kind() == KeyKind::Float, if is_largest { u32::MAX } else { 1 });
+        let middle = if key_type.kind() == KeyKind::Unsigned { 0 } else { 1u32 << 31 };
+        let zero = (middle ^ if is_largest { u32::MAX << unused } else { 0 })
+            .wrapping_add((call.options.rewrite.shift as u32) << unused);
+        let power_of_two = (key_type.nans_of_a_sign() as u32).wrapping_add(1) << unused;
+        let worst = zero.wrapping_add(middle.wrapping_sub(power_of_two));
+        Self {
+            magnitude: if is_float { u32::MAX >> 1 } else { 0 },
+            factor,
+            carry: if is_float { factor.wrapping_neg() } else { 0 },
+            zero,
+            bias: if is_float { worst.wrapping_neg() } else { 1 },
+            kept_around_zero: if is_float { power_of_two.saturating_mul(8) - 1 } else { u32::MAX },
+            skipped: (call.options.rewrite.skipped as u32) << unused,
+            shift: call.options.rewrite.shift as u32,
+        }
+    }
+
+    /// The ordered key. Both zeros of a float have the same. Two of its four instructions are multiplications, which leave the integer unit free.
+    #[must_use]
+    #[inline(always)]
+    pub const fn ordered(&self, key: u32) -> u32 {
+        let sign = (key as i32 >> 31) as u32;
+        let flipped = key ^ sign & self.magnitude;
+        flipped.wrapping_mul(self.factor).wrapping_add(sign.wrapping_mul(self.carry).wrapping_add(self.zero))
+    }
+
+    /// A test for the keys up to the ordered key `greatest`: `key × [0] + [1]` is at most `[2]`, whatever its `unused` bits are. If there is no such
+    /// key, the best one may pass. None if NaNs have moved, or an absent key would pass.
+    #[must_use]
+    #[inline(always)]
+    pub fn within(&self, greatest: u32, unused: u32) -> Option<[u32; 3]> {
+        // The bits of the better half of the floats, from zero on, are followed by those of the worse half.
+        let (better, distance) =
+            (!self.factor & 1 << 31, (greatest & !unused).abs_diff(self.zero).min(self.magnitude & !unused));
+        let (first, span) = if greatest < self.zero {
+            (better + distance, self.magnitude - distance)
+        } else {
+            (better, (1 << 31) + distance)
+        };
+        let of_integers = [self.factor, self.zero | self.factor >> 1 & unused, greatest | unused];
+        let is_simple = self.shift == 0 && (self.skipped == 0 || self.ordered(self.skipped) > greatest);
+        is_simple.then_some(if self.magnitude == 0 {
+            of_integers
+        } else {
+            [1, first.wrapping_neg(), span | unused]
+        })
+    }
+
+    /// Whether the key is absent.
+    #[must_use]
+    #[inline(always)]
+    pub const fn skips(&self, key: u32) -> bool {
+        self.skipped != 0 && key == self.skipped
+    }
+}

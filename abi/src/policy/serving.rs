@@ -1,0 +1,73 @@
+//! The shared memory of a block of the serving kernel.
+
+use super::{OrderMemory, OrderPolicy};
+
+/// Where its parts start, in bytes. Those of a fixed size come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct ServingMemory {
+    /// The selected items.
+    pub list: u32,
+    /// The keys, and later the memory of a sort.
+    pub slots: u32,
+    /// All of it.
+    pub bytes: u32,
+}
+
+impl ServingMemory {
+    /// The most blocks of a cluster.
+    pub const MAX_MEMBERS: u32 = 16;
+    /// The most rows that are assigned to a block by their length.
+    pub const MAX_ROWS: u32 = 256;
+    /// The buckets that one count of [`COARSE`](Self::COARSE) adds up.
+    pub const FINE: u32 = 128;
+    /// The most slots that a block which holds its keys needs beyond its share of them.
+    pub const PADDING: u32 = 24;
+
+    /// For scans and reductions of the block.
+    pub const SCRATCH: u32 = 0;
+    /// The four words that the block tells its cluster about its keys.
+    pub const RECORD: u32 = 512;
+    /// Six words of 64 bits that say where the row lies.
+    pub const ROW: u32 = Self::RECORD + 16;
+    /// Four words that say what becomes of its indices.
+    pub const MAP: u32 = Self::ROW + 48;
+    /// Four arrays of `FINE` sums over the blocks of a cluster.
+    pub const SUMS: u32 = Self::MAP + 16;
+    /// The rows that are assigned by length.
+    pub const ROWS: u32 = Self::SUMS + 16 * Self::FINE;
+    /// The items of the splitter.
+    pub const UNDECIDED: u32 = Self::ROWS + 4 * Self::MAX_ROWS;
+    /// Four counters. They are cleared together with the next two parts.
+    pub const COUNTERS: u32 = Self::UNDECIDED + 8 * Self::ranked(1024);
+    /// A count for each lane of a warp.
+    pub const COARSE: u32 = Self::COUNTERS + 16;
+    /// The buckets.
+    pub const HISTOGRAM: u32 = Self::COARSE + 128;
+
+    /// The counter of the keys that the block has kept.
+    pub const KEPT: u32 = 0;
+    /// The counter of the items that it has listed.
+    pub const LISTED: u32 = 1;
+    /// The counter of the items that it has sent to the leader.
+    pub const SENT: u32 = 2;
+    /// The counter of the values that have no bucket.
+    pub const IGNORED: u32 = 3;
+
+    /// The most items of a splitter that a block of `threads` threads ranks. More take longer than another pass.
+    #[must_use]
+    pub const fn ranked(threads: u32) -> u32 {
+        if threads < 1024 { 128 } else { 256 }
+    }
+
+    /// The memory for so many `buckets`, selected `items` and kept keys. `sorting` is the number of threads if the items are sorted.
+    #[must_use]
+    pub fn of(buckets: u32, items: u32, capacity: u32, sorting: Option<u32>) -> Self {
+        let list = Self::HISTOGRAM + 4 * buckets;
+        let slots = list + 4 * items.next_multiple_of(4);
+        let sort = sorting.map_or(0, |threads| {
+            OrderMemory::of(OrderPolicy { threads, items_per_thread: 4 }, 4, items).bytes
+        });
+        Self { list, slots, bytes: slots + sort.max(8 * capacity) }
+    }
+}

@@ -1,0 +1,145 @@
+//! The blocks that select from a row: one, or a whole cluster. They read each other's counts, and send items to the leader, the block of rank 0.
+
+use super::fill::Extremes;
+use super::{Memory, lane, own, shared};
+#[cfg(feature = "cluster")]
+use crate::arch::cluster;
+use crate::arch::shared::Shared;
+use crate::arch::thread::WARP;
+use crate::arch::{Scalar, Vec16, block, warp};
+use crate::primitives::strided;
+
+/// A block as a member of its group. All threads of the group call the unsafe methods together.
+#[derive(Clone, Copy)]
+pub(super) struct Group<const THREADS: u32, const IN_CLUSTER: bool> {
+    pub(super) rank: u32,
+    /// A power of two.
+    pub(super) size: u32,
+}
+
+/// What all blocks of a group have put into their slots.
+pub(super) struct Filled {
+    pub(super) extremes: Extremes,
+    /// The keys of all blocks together, and the most of one block. Both include keys that found no slot.
+    pub(super) all: u32,
+    pub(super) most: u32,
+}
+
+impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
+    pub(super) const ALONE: Self = Self { rank: 0, size: 1 };
+
+    /// The block's cluster.
+    #[inline(always)]
+    pub(super) fn whole() -> Self {
+        #[cfg(feature = "cluster")]
+        if IN_CLUSTER {
+            return Self { rank: cluster::rank(), size: cluster::width() };
+        }
+        Self::ALONE
+    }
+
+    #[inline(always)]
+    pub(super) fn has_peers(self) -> bool {
+        IN_CLUSTER && self.size > 1
+    }
+
+    /// `count` divided by the number of blocks, rounded up.
+    #[inline(always)]
+    pub(super) fn share(self, count: u32) -> u32 {
+        (count + self.size - 1).wrapping_shr(self.size.trailing_zeros())
+    }
+
+    #[inline(always)]
+    pub(super) unsafe fn sync(self) {
+        #[cfg(feature = "cluster")]
+        if self.has_peers() {
+            return cluster::sync();
+        }
+        block::sync();
+    }
+
+    /// Sets an element of the leader's array. The leader has passed a barrier of the group, and waits at another one before it exits.
+    #[inline(always)]
+    pub(super) unsafe fn send<T: Scalar>(self, array: Shared<T>, at: u32, value: T) {
+        #[cfg(feature = "cluster")]
+        if self.has_peers() {
+            return array.at(0).store(at, value);
+        }
+        array.store(at, value);
+    }
+
+    /// Four words of the array of block `rank`, between two barriers of the group.
+    #[inline(always)]
+    unsafe fn load16(array: Shared<u32>, rank: u32, at: u32) -> Vec16 {
+        #[cfg(feature = "cluster")]
+        if IN_CLUSTER {
+            return array.at(rank).load16(at);
+        }
+        let _ = rank;
+        array.load16(at)
+    }
+
+    /// Combines the extremes of all threads and the counts of all blocks. `count` is read after a barrier.
+    #[inline(always)]
+    pub(super) unsafe fn exchange(self, extremes: Extremes, count: impl FnOnce() -> u32) -> Filled {
+        let (warps, lane) = (const { THREADS / WARP }, lane());
+        let of_warps = shared::<u64>(Memory::SCRATCH, warps);
+        let Extremes { least, biased } = extremes.of_warp();
+        if lane == 0 {
+            of_warps.store(own() / WARP, u64::from(biased) << 32 | u64::from(least));
+        }
+        block::sync();
+        let both = of_warps.load(lane % warps);
+        let (extremes, count) =
+            (Extremes { least: both as u32, biased: (both >> 32) as u32 }.of_warp(), count());
+        if !self.has_peers() {
+            return Filled { extremes, all: count, most: count };
+        }
+        let record = shared::<u32>(Memory::RECORD, 4);
+        if own() == 0 {
+            record.store16(0, Vec16([extremes.least, extremes.biased, count, 0]));
+        }
+        self.sync();
+        let Vec16([least, biased, count, _]) = Self::load16(record, lane & (self.size - 1), 0);
+        Filled {
+            extremes: Extremes { least, biased }.of_warp(),
+            all: warp::reduce_add(warp::ALL, if lane < self.size { count } else { 0 }),
+            most: warp::reduce_max(warp::ALL, count),
+        }
+    }
+
+    /// Array `nth` of sums, for as many as there are `counts`.
+    #[inline(always)]
+    pub(super) fn sums(counts: Shared<u32>, nth: u32) -> Shared<u32> {
+        shared(Memory::SUMS + 4 * Memory::FINE * nth, counts.len())
+    }
+
+    /// The sums of the `counts` of all blocks, after a barrier of the group. If it has peers, [`sums`](Self::sums) `2 × level + 1` are then those of the
+    /// blocks of a lower rank.
+    #[inline(always)]
+    pub(super) unsafe fn add_up(self, counts: Shared<u32>, level: u32) -> Shared<u32> {
+        if !self.has_peers() {
+            return counts;
+        }
+        let (all, ahead) = (Self::sums(counts, 2 * level), Self::sums(counts, 2 * level + 1));
+        // A lane for each block, so that all loads are in flight together.
+        let rank = lane() % Memory::MAX_MEMBERS;
+        for first in strided(own() / WARP * 8, counts.len(), const { THREADS / WARP * 8 }) {
+            let at = first + lane() / Memory::MAX_MEMBERS * 4;
+            let four = if rank < self.size { Self::load16(counts, rank, at) } else { Vec16([0; 4]) };
+            let mut through = four;
+            for distance in (0..4).map(|log| 1 << log) {
+                let below = Vec16(through.0.map(|sum| warp::shuffle_up(warp::ALL, sum, distance)));
+                through = if rank >= distance { through.plus(below) } else { through };
+            }
+            if rank == Memory::MAX_MEMBERS - 1 {
+                all.store16(at, through);
+            }
+            if rank == self.rank {
+                ahead.store16(at, Vec16(core::array::from_fn(|nth| through.0[nth] - four.0[nth])));
+            }
+        }
+        block::sync();
+        all
+    }
+}
