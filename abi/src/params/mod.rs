@@ -52,7 +52,7 @@ pub use serving::{Assignment, ServingParams, ServingPlan, WordOrder};
 use static_assertions::{assert_impl_all, const_assert_eq};
 pub use value::ValueKind;
 
-use crate::key_order::{Direction, KeyMasks, KeyType};
+use crate::key_order::{Direction, KeyMasks, KeyType, NanOrder};
 use crate::requirement::Contract;
 
 /// How segments are laid out in the key buffer.
@@ -103,6 +103,8 @@ pub struct KernelParams {
 
     /// The order-preserving map of the key type, in the low bits.
     pub key_masks: KeyMasks<u64>,
+    /// What is added after that map and the direction, modulo the width of a key: it moves the NaNs of one sign to the other end.
+    pub key_shift: u64,
 
     /// Number of keys per segment. For [`SegmentForm::Offsets`] only its bound is used. For [`SegmentForm::Windows`] a sequence of the
     /// segments' ends, in keys; its bound is still that of the number of keys.
@@ -149,6 +151,7 @@ impl KernelParams {
             fill_value_hi: 0,
             fill_index: 0,
             key_masks: key_type.masks(),
+            key_shift: 0,
             size: ScalarSource::immediate(0),
             k: ScalarSource::immediate(0),
             offsets: ScalarSource::immediate(0),
@@ -163,12 +166,22 @@ impl KernelParams {
         }
     }
 
+    /// Sets where NaNs stand, and which key is absent: 0 if none is.
+    pub const fn set_order(&mut self, nans: NanOrder, skipped: u64) {
+        let (key_type, direction) = (self.key_type, self.flags.direction());
+        let shift = nans.shift(key_type, direction);
+        self.key_shift = if matches!(direction, Direction::Largest) { shift.wrapping_neg() } else { shift }
+            & key_type.width().mask();
+        self.options.rewrite = Rewrite::of(key_type, direction, self.key_shift, skipped);
+    }
+
     /// These parameters for a kernel that serves the options itself. If it rewrites the keys, it selects the least of unsigned integers.
     #[must_use]
     pub const fn with_options(mut self) -> Self {
         self.flags = self.flags.union(Flags::OPTIONS);
         if !self.options.rewrite.is_none() {
-            (self.flags, self.key_masks) = (self.flags.difference(Flags::LARGEST), KeyType::U64.masks());
+            (self.flags, self.key_masks, self.key_shift) =
+                (self.flags.difference(Flags::LARGEST), KeyType::U64.masks(), 0);
         }
         self
     }
@@ -176,4 +189,4 @@ impl KernelParams {
 
 // Host and device are compiled apart, for targets that lay out `repr(C)` structures of integers alike.
 assert_impl_all!(KernelParams: Copy, Send, Sync);
-const_assert_eq!(size_of::<KernelParams>(), 608);
+const_assert_eq!(size_of::<KernelParams>(), 616);

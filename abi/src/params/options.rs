@@ -1,7 +1,7 @@
 //! What a call asks beyond plain selection.
 
 use super::{Eligibility, IndexMap, ScalarSource};
-use crate::key_order::{Direction, KeyMasks, KeyType, NanOrder};
+use crate::key_order::{Direction, KeyMasks, KeyType};
 
 /// The options of a call. Plain selecting kernels do not read them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl TableRows {
     pub const SHARED: Self = Self { map: ScalarSource::immediate(0), pitch: 0, count: 1 };
 }
 
-/// A map from floats to unsigned integers of their width, of which the least is the best. It moves NaNs to where the call wants them. Since the two zeros
+/// For calls that skip a key: a map from floats to unsigned integers of their width, of which the least is the best. It moves NaNs to where the call wants them. Since the two zeros
 /// share a value, the greatest is left over for keys that are absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
@@ -68,7 +68,7 @@ pub struct Rewrite {
     masks: KeyMasks<u64>,
     direction: u64,
     /// What is added then, modulo the width; it is 0 if NaNs stay where they are.
-    pub(super) shift: u64,
+    shift: u64,
     /// The lower of the two zeros after that.
     zero: u64,
     /// The bits of the key that is absent, −∞; 0 if none is.
@@ -79,11 +79,10 @@ impl Rewrite {
     /// Keys stay as they are.
     pub const NONE: Self = Self { masks: KeyType::U64.masks(), direction: 0, shift: 0, zero: 0, skipped: 0 };
 
-    /// The map of a call.
+    /// The map of a call with this [`key_shift`](super::KernelParams::key_shift).
     #[must_use]
-    pub const fn of(key_type: KeyType, direction: Direction, nans: NanOrder, skipped: u64) -> Self {
-        let (ones, shift) = (key_type.width().mask(), nans.shift(key_type, direction));
-        let shift = if matches!(direction, Direction::Largest) { shift.wrapping_neg() } else { shift } & ones;
+    pub(super) const fn of(key_type: KeyType, direction: Direction, shift: u64, skipped: u64) -> Self {
+        let ones = key_type.width().mask();
         Self {
             masks: key_type.masks(),
             direction: direction.mask(),
@@ -97,7 +96,7 @@ impl Rewrite {
     #[must_use]
     #[inline(always)]
     pub const fn is_none(&self) -> bool {
-        self.shift | self.skipped == 0
+        self.skipped == 0
     }
 
     /// The integer of a float.
@@ -112,8 +111,7 @@ impl Rewrite {
                 let sign = (bits >> (K::WIDTH.bits() - 1)).wrapping_neg();
                 let flipped = bits ^ (sign & cut(self.masks.m1) | cut(self.masks.m2)) ^ cut(self.direction);
                 let moved = flipped.wrapping_add(cut(self.shift)) & ones;
-                let absent = if self.skipped == 0 { 0 } else { ones };
-                let absent = if bits == cut(self.skipped) { absent } else { 0 };
+                let absent = if bits == cut(self.skipped) { ones } else { 0 };
                 K::from_u64((moved.wrapping_sub((moved > cut(self.zero)).into()) | absent) as u64)
             }};
         }

@@ -110,7 +110,7 @@ impl WordOrder {
         let (is_float, factor) = (key_type.kind() == KeyKind::Float, if is_largest { u32::MAX } else { 1 });
         let middle = if key_type.kind() == KeyKind::Unsigned { 0 } else { 1u32 << 31 };
         let zero = (middle ^ if is_largest { u32::MAX << unused } else { 0 })
-            .wrapping_add((call.options.rewrite.shift as u32) << unused);
+            .wrapping_add((call.key_shift as u32) << unused);
         let power_of_two = (key_type.nans_of_a_sign() as u32).wrapping_add(1) << unused;
         let worst = zero.wrapping_add(middle.wrapping_sub(power_of_two));
         Self {
@@ -121,7 +121,7 @@ impl WordOrder {
             bias: if is_float { worst.wrapping_neg() } else { 1 },
             kept_around_zero: if is_float { power_of_two.saturating_mul(8) - 1 } else { u32::MAX },
             skipped: (call.options.rewrite.skipped as u32) << unused,
-            shift: call.options.rewrite.shift as u32,
+            shift: call.key_shift as u32,
         }
     }
 

@@ -2,9 +2,9 @@
 
 use super::cutoff::Cutoff;
 use crate::arch::shared::Shared;
-use crate::arch::{begin_stage, block, thread};
+use crate::arch::{Vec16, begin_stage, block, thread};
 use crate::primitives::items::Items;
-use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::ordered_key::{Key, Limit, OrderedKey};
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Loaded, marks};
 
@@ -46,15 +46,28 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
     let (first, ties) =
         preference.vectors_within(cutoff.preference, keys.index_of(0), const { K::PER_VEC16 as u32 });
     keys.each_batch(|batch| {
-        let marked = if splits_ties {
+        let (keeps_ties, limit) = (
+            |number: u32| !splits_ties || number.wrapping_sub(first) < ties,
+            |keeps_ties| if keeps_ties { within } else { better },
+        );
+        let of_ties = |mark: &dyn Fn(Vec16, Limit<K>) -> u32| {
             keys.marked(batch, |Loaded { vector, number }| {
-                let keeps_ties = number.wrapping_sub(first) < ties;
-                let marks = marks::within(*vector, if keeps_ties { within } else { better });
-                if keeps_ties || are_there_better { marks } else { 0 }
+                let marks = mark(*vector, limit(keeps_ties(*number)));
+                if keeps_ties(*number) || are_there_better { marks } else { 0 }
             })
+        };
+        let mut marked = if splits_ties {
+            of_ties(&marks::within)
         } else {
             keys.marked(batch, |loaded| marks::within(loaded.vector, within))
         };
+        if order.is_shifted() {
+            let wrong = of_ties(&|vector, limit| {
+                let (moved, are_others) = order.moved(limit);
+                marks::within(vector, moved) ^ if are_others { const { marks::all::<K>() } } else { 0 }
+            });
+            marked = [marked[0] ^ wrong[0], marked[1] ^ wrong[1]];
+        }
         let marks = marks::count::<K>(marked);
         if marks > 0 {
             let mut at = count.fetch_add(0, marks);

@@ -19,6 +19,7 @@ const HOST_CODE: &[&str] = &[
     "host_memory::",
     "lifetimes::",
     "order::what_a_plan_says",
+    "quick::all_candidates_are_ties",
     "quick::dependent_launches",
     "quick::graph",
     "quick::the_worked_example",

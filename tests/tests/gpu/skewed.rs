@@ -1,22 +1,40 @@
 //! Keys that mislead a kernel's estimate of the k-th, on every backend.
 
 use super::device::Device;
+use super::emulated;
 use super::harness::Tests;
+use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::{log_uniform, rng, skewed};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Form, Number, Order, Pair, Request, Requirement};
+use cluster_topk_tests::runner::gpu::GpuRunner;
 use core::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// From one of the overlapping rows to the next.
+const PITCH: usize = 37;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("skewed::segments", |device| every_width(device, 0..50, 1 << 20));
     tests.add("quick::skewed_segments", |device| every_width(device, 0..2, 1 << 16));
     tests.add("skewed::a_run_of_ties_at_many_positions", |device| {
         for (rows, len) in [(40, 1 << 21), (64, 1 << 19), (300, 1 << 18)] {
-            moving_run(device, rows, len);
+            moving_run(&device.runner, rows, len, 2000 + rows * PITCH);
         }
     });
-    tests.add("few::a_run_of_ties_at_many_positions", |device| moving_run(device, 16, 1 << 18));
+    tests.add("few::a_run_of_ties_at_many_positions", |device| {
+        moving_run(&device.runner, 16, 1 << 18, 2000 + 16 * PITCH)
+    });
+    // In row 5 all candidates are ties, and the last warp has four of them. On an H200 that row has left slots of the output unwritten. If each
+    // round does so, the compiler is at fault. A race fails only some rounds, and racecheck, which runs this test, names its addresses.
+    tests.add("quick::all_candidates_are_ties", |device| {
+        let runner = device.runner.with(device.runner.gpu().clone().with_forced_family(Family::SampledBlock));
+        let round = || moving_run(&runner, 8, 1 << 18, 2000 + 300 * PITCH);
+        let rounds = if emulated::is_used() { 1 } else { 20 };
+        let failed = (0..rounds).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
+        assert_eq!(failed, 0, "of {rounds} rounds");
+    });
 }
 
 fn every_width(device: &Device, seeds: Range<u64>, max_len: usize) {
@@ -36,16 +54,15 @@ fn segment<K: TestKey>(device: &Device, seed: u64, max_len: usize) {
 }
 
 /// Overlapping rows that all hold one run of the best keys, each at another position. In some of them the sample has the end of the run.
-fn moving_run(device: &Device, rows: usize, len: usize) {
-    const PITCH: usize = 37;
+fn moving_run(runner: &GpuRunner, rows: usize, len: usize, start: usize) {
     let mut keys = vec![0f32; len + rows * PITCH];
-    keys[2000 + rows * PITCH..][..200].fill(1.0);
+    keys[start..][..200].fill(1.0);
     for pair in [Pair::Smaller, Pair::Larger] {
         let request = Request {
             requirement: Requirement::of(pair, Order::Unsorted),
             form: Form::Rows { count: rows, size: Number::plain(len), pitch: Some(PITCH) },
             ..Request::single(64)
         };
-        run(&device.runner, &request, &keys);
+        run(runner, &request, &keys);
     }
 }

@@ -30,6 +30,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(second_attempts, "132");
     add!(the_longest_path, "132");
     add!(long_rows_get_clusters, "132");
+    add!(the_order_of_nans_is_free, "132");
 }
 
 /// A call for the `k` largest keys of each row, and their indices.
@@ -179,8 +180,8 @@ impl Call<'_> {
         let stream = &stream();
         for options in alone.chunks(1).chain([&OPTIONS[..]]) {
             let work = Call { options, ..self }.of_normal_keys(stream);
-            // Every kernel can fill.
-            let family = if options == ["fill"] { "" } else { family };
+            // Every kernel can fill, and order NaNs.
+            let family = if options == ["fill"] || options == ["nans"] { "" } else { family };
             assert!(
                 matches!(&work.steps[..], [kernel] if kernel.starts_with(family)),
                 "{options:?}: {work:?}"
@@ -203,6 +204,21 @@ fn options_cost_no_launch() {
 fn options_cost_no_launch_of_a_group() {
     Call::plain(1, 40_000, 50).options_cost_nothing("serving_cluster", &OPTIONS);
     Call::plain(1, 300_000, 512).options_cost_nothing("serving_cluster", &[]);
+}
+
+fn the_order_of_nans_is_free() {
+    let stream = &stream();
+    for (rows, pitch, k) in
+        [(4096, 16, 4), (5, 1000, 50), (2, 8000, 2048), (1, 131_072, 64), (1, 300_000, 5000)]
+    {
+        let plain = Call::plain(rows, pitch, k);
+        let [plain, nans] =
+            [plain, Call { options: &["nans"], ..plain }].map(|call| call.of_normal_keys(stream));
+        assert!(
+            (&nans.steps, nans.workspace, nans.path) == (&plain.steps, plain.workspace, plain.path),
+            "{nans:?}, {plain:?}"
+        );
+    }
 }
 
 /// The loads are those of the length, of the keys, and of the page table.

@@ -116,7 +116,8 @@ fn item_length(text: &str) -> Result<usize> {
             b'{' => depth += 1,
             b'}' if depth == 1 && has_body => return Ok(at + 1),
             b'}' => depth = depth.checked_sub(1).context("unbalanced braces in PTX")?,
-            b';' if depth == 0 => return Ok(at + 1),
+            // A directive between the head and the body of a kernel ends like that, too.
+            b';' if depth == 0 && kind(text) != Kind::Entry => return Ok(at + 1),
             _ => {}
         }
     }

@@ -4,6 +4,8 @@
 //! exclusive or with the direction's mask reverses that where the largest keys are wanted. In this *total order* −0.0 and +0.0 are
 //! neighbours. To make them equal, an ordered key is the value in the total order, less one if it is above the lower of the two zeros. It leads
 //! back to its key, except that it does not tell the sign of a zero.
+//!
+//! A call may put all NaNs at one end. Its total order is then *shifted*: a number is added, so that the NaNs of one sign wrap around.
 
 use super::warp_sort::Item;
 use crate::arch::shared::Shared;
@@ -174,6 +176,7 @@ fn opaque_key<K: Scalar>(key: K) -> K {
 pub struct KeyOrder<K: Key> {
     masks: KeyMasks<K>,
     direction: K,
+    shift: K,
 }
 
 impl<K: Key> KeyOrder<K> {
@@ -181,14 +184,18 @@ impl<K: Key> KeyOrder<K> {
     #[inline(always)]
     pub fn of(params: &KernelParams) -> Self {
         let direction = <K as KeyBits>::from_u64(params.flags.direction().mask());
-        Self { masks: K::narrow_masks(params.key_masks), direction }
+        Self {
+            masks: K::narrow_masks(params.key_masks),
+            direction,
+            shift: <K as Scalar>::truncate(params.key_shift),
+        }
     }
 
     /// The map for keys of type `key_type`, whose width is that of `K`.
     #[inline(always)]
     pub fn by(key_type: KeyType, direction: Direction) -> Self {
         let direction = <K as KeyBits>::from_u64(direction.mask());
-        Self { masks: K::narrow_masks(key_type.masks()), direction }
+        Self { masks: K::narrow_masks(key_type.masks()), direction, shift: K::ZERO }
     }
 
     /// The number of elements that [`store`](Self::store) takes.
@@ -198,7 +205,7 @@ impl<K: Key> KeyOrder<K> {
     /// One thread.
     #[inline(always)]
     pub fn store(self, words: Shared<K>) {
-        words.store(0, self.masks.m1);
+        words.store(0, self.shift);
         words.store(1, self.masks.m2);
         words.store(2, self.masks.negative_zero);
         words.store(3, self.direction);
@@ -207,8 +214,25 @@ impl<K: Key> KeyOrder<K> {
     /// Loads the map that [`store`](Self::store) has stored. Any thread, after a barrier.
     #[inline(always)]
     pub fn load(words: Shared<K>) -> Self {
-        let masks = KeyMasks { m1: words.load(0), m2: words.load(1), negative_zero: words.load(2) };
-        Self { masks, direction: words.load(3) }
+        let negative_zero = words.load(2);
+        let masks = KeyMasks {
+            m1: if negative_zero == K::ZERO { K::ZERO } else { K::ONES },
+            m2: words.load(1),
+            negative_zero,
+        };
+        Self { masks, direction: words.load(3), shift: words.load(0) }
+    }
+
+    /// Whether NaNs have moved. Keys of 8 bits are integers.
+    #[inline(always)]
+    pub fn is_shifted(self) -> bool {
+        K::BYTES > 1 && self.shift != K::ZERO
+    }
+
+    /// A value of the total order as it is before the shift.
+    #[inline(always)]
+    fn unshifted(self, total: K::Ordered) -> K {
+        K::truncate(total.widen().wrapping_sub(if K::BYTES > 1 { self.shift.widen() } else { 0 }))
     }
 
     /// The ordered key of a key.
@@ -237,6 +261,8 @@ impl<K: Key> KeyOrder<K> {
         if self.masks.negative_zero == K::ZERO {
             let flip = self.masks.m2.widened() ^ self.direction.widened();
             each(keys, |key| key.widened() ^ flip)
+        } else if self.is_shifted() {
+            each(keys, |key| self.ordered(opaque_key(key)))
         } else if self.direction == K::ZERO {
             each(keys, |key| {
                 // Otherwise the compiler moves what both directions compute ahead of the branch, where it takes twice the registers.
@@ -253,7 +279,21 @@ impl<K: Key> KeyOrder<K> {
     #[inline(always)]
     pub fn total_order(self, key: K) -> K::Ordered {
         let (m1, m2) = (self.masks.m1.widened(), self.masks.m2.widened());
-        key.widened().mapped(K::WIDTH.bits() - 1, m1, m2, self.direction.widened())
+        if K::BYTES == 1 || K::BYTES == 8 {
+            let total = key.widened().mapped(K::WIDTH.bits() - 1, m1, m2, self.direction.widened());
+            return K::Ordered::truncate(total.widen().wrapping_add(if K::BYTES > 1 {
+                self.shift.widen()
+            } else {
+                0
+            }));
+        }
+        // In the highest bits of a word, one multiplication flips the sign bit, reverses the direction and shifts.
+        let high = |bits: K::Ordered| bits.low() << const { 32u32.saturating_sub(8 * K::BYTES) };
+        let (key, direction) = (high(key.widened()), high(self.direction.widened()));
+        let flipped = key ^ (key as i32 >> 31) as u32 & high(m1) & !high(m2);
+        let addend = (high(m2) ^ direction).wrapping_add(high(self.shift.widened()));
+        let total = flipped.wrapping_mul((direction as i32 >> 31 | 1) as u32).wrapping_add(addend);
+        K::Ordered::shifted(total >> const { 32u32.saturating_sub(8 * K::BYTES) }, 0)
     }
 
     /// The best ordered key of a vector, in two instructions for each key.
@@ -262,7 +302,11 @@ impl<K: Key> KeyOrder<K> {
     /// reverse order. So if there are no others, the greatest is the best.
     #[inline(always)]
     pub fn best_of(self, vector: Vec16) -> K::Ordered {
-        let flip = self.limit(K::Ordered::BEST).flip;
+        if self.is_shifted() {
+            let totals = (0..K::PER_VEC16).map(|lane| self.total_order(opaque_key(vector.get(lane))));
+            return self.merge_zeros(totals.fold(K::Ordered::WORST, Ord::min));
+        }
+        let flip = self.limit_unshifted(K::ZERO).flip;
         let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
         let mut add = |flipped: K::Ordered| (least, greatest) = (least.min(flipped), greatest.max(flipped));
         for nth in 0..K::PER_VEC16 {
@@ -288,7 +332,9 @@ impl<K: Key> KeyOrder<K> {
             // No floats are that short.
             return K::Ordered::WORST;
         }
-        self.masks.negative_zero.widened().minus(K::Ordered::shifted(1, 0))
+        K::truncate(self.masks.negative_zero.widen().wrapping_add(self.shift.widen()))
+            .widened()
+            .minus(K::Ordered::shifted(1, 0))
     }
 
     /// The ordered key of a value in the total order.
@@ -315,11 +361,22 @@ impl<K: Key> KeyOrder<K> {
         self.total_order_limit(ordered.minus(K::Ordered::shifted(1, 0)))
     }
 
-    /// The test for keys up to `limit`, a value in the total order.
+    /// The test for keys up to `limit`, a value in the total order. If that [is shifted](Self::is_shifted), it errs as [`moved`](Self::moved) says.
     #[inline(always)]
     pub fn limit(self, limit: K::Ordered) -> Limit<K> {
-        let greatest = limit.min(K::ONES.widened());
-        let key = K::from_ordered(<K as Scalar>::truncate(greatest.widen()) ^ self.direction, self.masks);
+        self.limit_unshifted(self.unshifted(limit.min(K::ONES.widened())))
+    }
+
+    /// Which keys `limit` judges wrongly if the order is shifted: those within the result, or if that comes with `true`, all others.
+    #[inline(always)]
+    pub fn moved(self, limit: Limit<K>) -> (Limit<K>, bool) {
+        let last = self.limit_unshifted(self.unshifted(K::ONES.widened()));
+        (last, limit.greatest <= last.greatest)
+    }
+
+    #[inline(always)]
+    fn limit_unshifted(self, greatest: K) -> Limit<K> {
+        let (key, greatest) = (K::from_ordered(greatest ^ self.direction, self.masks), greatest.widened());
         let in_each_lane = |bits: K::Ordered| match K::BYTES {
             1 => K::Ordered::truncate(bits.widen() * 0x0101_0101),
             2 => K::Ordered::truncate(bits.widen() * 0x0001_0001),
@@ -338,7 +395,7 @@ impl<K: Key> KeyOrder<K> {
     /// A key that no other is worse than.
     #[inline(always)]
     pub fn worst(self) -> K {
-        K::from_ordered(K::ONES ^ self.direction, self.masks)
+        K::from_ordered(self.unshifted(K::ONES.widened()) ^ self.direction, self.masks)
     }
 
     /// The key of an ordered key. `None` where the key must be loaded: for the zeros, whose sign is not known, and for one value of an integer,
@@ -347,7 +404,7 @@ impl<K: Key> KeyOrder<K> {
     pub fn key(self, ordered: K::Ordered) -> Option<K> {
         let zero = self.zero();
         let total = ordered.plus(K::Ordered::shifted(u32::from(ordered > zero), 0));
-        let key = K::from_ordered(<K as Scalar>::truncate(total.widen()) ^ self.direction, self.masks);
+        let key = K::from_ordered(self.unshifted(total) ^ self.direction, self.masks);
         if ordered == zero { None } else { Some(key) }
     }
 }

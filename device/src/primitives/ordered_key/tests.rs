@@ -4,13 +4,18 @@ extern crate std;
 
 use super::{Key, KeyOrder, Limit, OrderedKey};
 use crate::arch::{Scalar, Vec16};
-use cluster_topk_abi::key_order::{Direction, KeyType};
+use cluster_topk_abi::key_order::{Direction, KeyType, NanOrder};
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::requirement::Contract;
 use std::vec::Vec;
 
 /// Whether `key` is within a limit, beside another key in its word if it is narrow.
-fn admits<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
+fn admits<K: Key>(order: KeyOrder<K>, limit: Limit<K>, key: K, other: K) -> bool {
+    let (moved, are_others) = order.moved(limit);
+    passes(limit, key, other) ^ (order.is_shifted() && passes(moved, key, other) != are_others)
+}
+
+fn passes<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
     if K::BYTES >= 4 {
         return limit.admits(key);
     }
@@ -25,10 +30,16 @@ fn admits<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
 fn limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
     let keys: Vec<K> = keys.iter().map(|&bits| <K as Scalar>::truncate(bits)).collect();
     for &key_type in types {
-        for direction in [Direction::Largest, Direction::Smallest] {
-            let order = KeyOrder::<K>::of(&KernelParams::empty(key_type, direction, Contract::DEFAULT));
-            let masks = K::narrow_masks(key_type.masks());
-            let reference = |key: K| <K as Scalar>::truncate(key.to_ordered(masks).widen()) ^ order.direction;
+        for (direction, nans) in
+            Direction::ALL.into_iter().flat_map(|direction| NanOrder::ALL.map(|nans| (direction, nans)))
+        {
+            let mut params = KernelParams::empty(key_type, direction, Contract::DEFAULT);
+            params.set_order(nans, 0);
+            let (order, masks) = (KeyOrder::<K>::of(&params), K::narrow_masks(key_type.masks()));
+            let shifted =
+                |key: K| key.to_ordered(masks).widen().wrapping_add(nans.shift(key_type, direction));
+            let reference = |key: K| <K as Scalar>::truncate(shifted(key)) ^ order.direction;
+            assert!(keys.iter().all(|&key| reference(key) <= reference(order.worst())));
             for &other in &keys {
                 let cutoff = order.ordered(other);
                 assert!(order.ordered_each(&[other]) == [cutoff], "{key_type:?} {direction:?} {other:x?}");
@@ -43,13 +54,13 @@ fn limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
                     let case =
                         || std::format!("{key_type:?} {direction:?} {:x?}", [key, other].map(Scalar::widen));
                     assert_eq!(ordered.cmp(&cutoff), reference(key).cmp(&reference(other)), "{}", case());
-                    assert_eq!(admits(within, key, other), ordered <= cutoff, "{}", case());
+                    assert_eq!(admits(order, within, key, other), ordered <= cutoff, "{}", case());
                     for place in 0..K::PER_VEC16 {
                         let vector = Vec16::gather(|lane| if lane == place { key } else { other });
                         assert!(order.best_of(vector) == ordered.min(cutoff), "{}, at {place}", case());
                     }
                     if cutoff != K::Ordered::BEST {
-                        assert_eq!(admits(better, key, other), ordered < cutoff, "{}", case());
+                        assert_eq!(admits(order, better, key, other), ordered < cutoff, "{}", case());
                     }
                 }
             }

@@ -73,7 +73,11 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams, room: u32) {
     if let Some(missing) = missing {
         let preference = Preference::of(params.flags, segment.len());
         let keys_of = |rank| {
-            KeysOfBlock(Keys::<K, THREADS>::of(&segment, KeyOrder::of(params), rank, blocks), preference)
+            KeysOfBlock(
+                Keys::<K, THREADS>::of(&segment, KeyOrder::of(params), rank, blocks),
+                preference,
+                missing.bound.ordered,
+            )
         };
         reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of);
     }

@@ -13,6 +13,7 @@ use crate::arch::shared::Shared;
 use crate::arch::{begin_stage, block, thread};
 use crate::group::Block;
 use crate::primitives::ordered_key::{Key, OrderedKey};
+use crate::primitives::set::Set;
 use crate::primitives::strided;
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Source};
@@ -234,10 +235,7 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for Reloaded<'_, '_, K, THRE
             };
             if position < keys.vectors() {
                 let number = positions.index_of(position);
-                let [vector] = keys.load([number]);
-                for lane in 0..K::PER_VEC16 {
-                    within(keys.key_order.ordered(vector.get(lane)), keys.index_of(number) + lane as u32);
-                }
+                keys.each_key(keys.load([number])[0], number, &mut within);
             }
         }
         keys.each_edge(within);
@@ -250,31 +248,31 @@ fn first_position<K: Key, const THREADS: u32>(keys: &Keys<'_, K, THREADS>) -> u3
     (thread::index() / LINE * keys.members() + keys.rank()) * LINE + thread::index() % LINE
 }
 
-/// All keys that [`keep_best`] reads with these arguments.
+/// The keys that [`keep_best`] reads with the first two arguments. Those that are worse than the third may be left out.
 #[derive(Debug)]
-pub struct KeysOfBlock<'p, K: Key, const THREADS: u32>(pub Keys<'p, K, THREADS>, pub Preference);
+pub struct KeysOfBlock<'p, K: Key, const THREADS: u32>(
+    pub Keys<'p, K, THREADS>,
+    pub Preference,
+    pub K::Ordered,
+);
 
 impl<K: Key, const THREADS: u32> Source<K::Ordered> for KeysOfBlock<'_, K, THREADS> {
     #[inline(always)]
     fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
         const BATCH: usize = 4;
-        let Self(keys, preference) = self;
+        let Self(keys, preference, greatest) = self;
         let (positions, step) = (preference.among(keys.vectors()), keys.members() * THREADS);
         for next in strided(first_position(keys), keys.vectors(), BATCH as u32 * step) {
-            let own: [u32; BATCH] = core::array::from_fn(|nth| next + nth as u32 * step);
             // Beyond the end the last vector is loaded again: without a branch all loads are in flight together.
-            let numbers = own.map(|at| positions.index_of(at.min(positions.greatest())));
-            let vectors = keys.load(numbers);
-            for nth in 0..BATCH {
-                if own[nth] < keys.vectors() {
-                    for lane in 0..K::PER_VEC16 {
-                        each(
-                            keys.key_order.ordered(vectors[nth].get(lane)),
-                            keys.index_of(numbers[nth]) + lane as u32,
-                        );
-                    }
-                }
-            }
+            let number = |nth: u32| positions.index_of((next + nth * step).min(positions.greatest()));
+            let numbers: [u32; BATCH] = core::array::from_fn(|nth| number(nth as u32));
+            let matter =
+                Set::matching(&keys.load(numbers), |vector| keys.key_order.best_of(vector) <= *greatest);
+            matter.each_while(|nth| {
+                (next + nth * step < keys.vectors())
+                    .then(|| keys.each_key(keys.load([number(nth)])[0], number(nth), &mut each))
+                    .is_some()
+            });
         }
         keys.each_edge(each);
     }

@@ -77,7 +77,7 @@ impl WorkspaceLayout {
     /// The layout for a call of that shape; `None` if a plain selecting kernel writes its items.
     pub(in crate::gpu) fn of(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
         let tells_kth = call.kth != KthRegions::NONE;
-        let collects = tells_kth || call.eligible != EligibleKeys::ALL || shape.axis.inner > 1;
+        let collects = tells_kth || !call.eligible.keeps_indices() || shape.axis.inner > 1;
         let by_index = call.contract.is_by_index();
         if shape.output_elements == 0
             || !(collects || by_index || call.indexer.writes() || writes_twice(call, shape))
@@ -158,7 +158,7 @@ impl WorkspaceLayout {
             keys_out: None,
             payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output },
             kth: KthRegions::NONE,
-            eligible: EligibleKeys::ALL,
+            eligible: EligibleKeys { nans: call.eligible.nans, ..EligibleKeys::ALL },
             index_offset: None,
             page_table: None,
             output_pitch: Some(self.selected_pitch as usize),
@@ -173,7 +173,7 @@ impl WorkspaceLayout {
         }
         let integers =
             |offset, scalar| Integers { region: self.region(workspace, offset, shape.num_segments), scalar };
-        let (key_type, direction) = if call.rewrite().is_none() {
+        let (key_type, direction) = if call.eligible.skipped == 0 {
             (call.key_type, call.direction)
         } else {
             (unsigned(call.key_type.width()), Direction::Smallest)

@@ -25,7 +25,7 @@ use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::Contract;
 use crate::table::TableRows;
-use cluster_topk_abi::params::{Rewrite, ScalarType, ValueKind};
+use cluster_topk_abi::params::{ScalarType, ValueKind};
 
 /// A run of elements in device memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -344,11 +344,6 @@ impl DeviceCall {
     /// Whether indices become others before they are written.
     pub(in crate::gpu) const fn maps_indices(&self) -> bool {
         self.index_offset.is_some() || self.page_table.is_some()
-    }
-
-    /// How keys change before they are compared.
-    pub(in crate::gpu) const fn rewrite(&self) -> Rewrite {
-        Rewrite::of(self.key_type, self.direction, self.eligible.nans, self.eligible.skipped)
     }
 
     /// Whether only the device knows the lengths.

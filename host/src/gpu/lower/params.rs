@@ -34,6 +34,7 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
     let key_bytes = call.key_type.width().bytes() as usize;
     let mut params = KernelParams::empty(call.key_type, call.direction, call.contract);
     params.keys_in = buffers.read(BufferName::Keys, call.keys, key_bytes, key_bytes)?;
+    params.set_order(call.eligible.nans, call.eligible.skipped);
     params.keys_len = shape.readable_elements;
     params.key_element_stride = call.element_stride as u64;
     params.num_segments = shape.num_segments as u32;
@@ -96,7 +97,6 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
         }
     }
     options.eligible = eligibility(&mut buffers, call, shape)?;
-    options.rewrite = call.rewrite();
     options.kth_keys = buffers.optional(BufferName::KthKeys, call.kth.keys, key_bytes)?;
     options.better_counts = buffers.optional(BufferName::BetterCounts, call.kth.better, 4)?;
     options.tie_counts = buffers.optional(BufferName::TieCounts, call.kth.ties, 4)?;
