@@ -99,7 +99,7 @@ impl DeviceLimits {
             (8, 9) => (99, 100, 1536, 24, 1),
             (9, 0) => (227, 228, 2048, 32, MAX_CLUSTER_WIDTH),
             (10, 0 | 3) => (227, 228, 2048, 32, MAX_CLUSTER_WIDTH),
-            // Wider than the portable width is undocumented for these: keep to it.
+            // Wider than the portable width is undocumented for these GPUs, so they keep to the portable one.
             (11, 0) => (227, 228, 1536, 24, MAX_PORTABLE_CLUSTER_WIDTH),
             (12, 0 | 1) => (99, 100, 1536, 24, MAX_PORTABLE_CLUSTER_WIDTH),
             _ => return None,

@@ -7,10 +7,16 @@ use core::fmt;
 
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::ComputeCapability;
-use crate::policy::BASELINE_TILES;
+use crate::plan::{Family, TILES};
 
 /// The longest segment that the baseline serves, in keys: its largest tile.
-pub const BASELINE_MAX_SEGMENT_SIZE: u64 = BASELINE_TILES[0].capacity as u64;
+pub const BASELINE_MAX_SEGMENT_SIZE: u64 = {
+    let mut last = TILES.len() - 1;
+    while !matches!(TILES[last].family, Family::Block) {
+        last -= 1;
+    }
+    TILES[last].capacity() as u64
+};
 
 /// The ways to run a request on a GPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

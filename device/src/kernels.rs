@@ -6,7 +6,7 @@ use crate::apps::compact::{collect, kth, write_items};
 use crate::apps::{draw, join_lists, map_indices, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
-use crate::select::{block, gather, serving, subwarp, warp};
+use crate::select::{gather, serving, warp};
 use crate::sort;
 use cluster_topk_abi::params::*;
 use cluster_topk_abi::policy::tunables::*;
@@ -93,55 +93,49 @@ macro_rules! kernels {
     };
 }
 
-kernels! {
-    // The suffix is the longest segment.
-    any "subwarp" "x64", 128: subwarp::run::<K, 16, 4>[KernelParams], 8 => 6, 16 => 6, 32 => 6;
-    any "subwarp" "x128", 128: subwarp::run::<K, 32, 4>[KernelParams], 8 => 5, 16 => 5, 32 => 6;
-    any "subwarp" "x256", 128: subwarp::run::<K, 32, 8>[KernelParams], 8 => 5, 16 => 6, 32 => 6;
+/// [`kernels`] with the lines of the table of tiles in front.
+macro_rules! tiles_and {
+    ([$($family:ident $target:ident $module:literal $suffix:literal, $block:literal: $keys:literal $(/ $groups:literal)? x $threads:literal,
+        $($bits:tt => $blocks:tt),+ $(| options: $($option_bits:tt => $option_blocks:tt),+)?;)*] $($others:tt)*) => {
+        kernels! {
+            $($target $module $suffix, $block: tiled::$family::<K, $keys, $($groups,)? $threads>[KernelParams],
+                $($bits => $blocks),+ $(| options: $($option_bits => $option_blocks),+)?;)*
+            $($others)*
+        }
+    };
+}
 
-    // The keys of a lane.
-    any "warp" "x2", 128: warp::run::<K, 2, 4>[KernelParams], 8 => 5, 16 => 5, 32 => 5, 64 => 5;
-    any "warp" "x4", 128: warp::run::<K, 4, 4>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 6;
-    any "warp" "x8", 128: warp::run::<K, 8, 4>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 6 | options: 16 => 7, 32 => 7;
-    any "warp" "x16", 128: warp::run::<K, 16, 4>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 5;
-    any "warp" "x32", 128: warp::run::<K, 32, 4>[KernelParams], 8 => 5, 16 => 6, 32 => 6, 64 => 3 | options: 16 => 6, 32 => 6;
+/// The function of each family of tiles.
+mod tiled {
+    pub(super) use crate::select::block::{run as Block, run as BlockOfMoreThreads};
+    #[cfg(feature = "cluster")]
+    pub(super) use crate::select::{
+        block::pipelined::run as BlockPipelined,
+        gather::held_cluster::{run as HeldCluster, run as HeldClusterLong},
+    };
+    pub(super) use crate::select::{subwarp::run as Subwarp, warp::run_tile as Warp};
+}
+
+cluster_topk_abi::with_tiles!(tiles_and! {
     any "warp" "_by_length", 128: warp::run_by_length::<K, 4>[KernelParams], 16 => 6, 32 => 6 | options: 16 => 6, 32 => 6;
 
-    // The longest segment, and the threads of the form for few segments.
-    any "block" "x1024", 128: block::run::<K, 8, 1, 128>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 5;
-    any "block" "x2048", 128: block::run::<K, 16, 2, 128>[KernelParams], 8 => 7, 16 => 7, 32 => 7, 64 => 5;
-    any "block" "x4096", 128: block::run::<K, 32, 4, 128>[KernelParams], 8 => 6, 16 => 6, 32 => 6, 64 => 3;
-    any "block" "x8192", 256: block::run::<K, 32, 4, 256>[KernelParams], 8 => 4, 16 => 4, 32 => 4, 64 => 2;
-    any "block" "x16384", 512: block::run::<K, 32, 4, 512>[KernelParams], 8 => 2, 16 => 2, 32 => 2, 64 => 1;
-    any "block" "x1024_t256", 256: block::run::<K, 4, 1, 256>[KernelParams], 16 => 4, 32 => 4;
-    any "block" "x2048_t256", 256: block::run::<K, 8, 1, 256>[KernelParams], 16 => 4, 32 => 4;
-    any "block" "x4096_t256", 256: block::run::<K, 16, 2, 256>[KernelParams], 16 => 4, 32 => 4;
-    any "block" "x8192_t1024", 1024: block::run::<K, 8, 2, 1024>[KernelParams], 16 => 1, 32 => 1;
-    any "block" "x16384_t1024", 1024: block::run::<K, 16, 4, 1024>[KernelParams], 16 => 1, 32 => 1;
-    cluster "block_pipelined" "x8192", 128: block::pipelined::run::<K, 64, 8, 128>[KernelParams], 16 => 4, 32 => 4;
-    cluster "block_pipelined" "x16384", 256: block::pipelined::run::<K, 64, 8, 256>[KernelParams], 16 => 2, 32 => 2;
-
-    // The keys of a thread.
-    cluster "held_cluster" "x32", 512: gather::held_cluster::run::<K, 32, 8, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
-    cluster "held_cluster" "x64", 512: gather::held_cluster::run::<K, 64, 8, 512>[KernelParams], 16 => 1, 32 => 1;
-    cluster "held_cluster" "x16", 512: gather::held_cluster::run::<K, 16, 8, 512>[KernelParams], 64 => 1;
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 32, 4, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1;
     any "held_workspace" "", 512: gather::held_workspace::run::<K, 16, 4, 512>[KernelParams], 64 => 1;
     any "delegates_workspace" "", 512: gather::delegates_workspace::run::<K, 512>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
         | options: 16 => 1, 32 => 1;
-    cluster "sampled_cluster" "", FILTER_THREADS: gather::sampled_cluster::run::<K, FILTER_THREADS>[KernelParams],
-        8 => FILTER_BLOCKS, 16 => FILTER_BLOCKS, 32 => FILTER_BLOCKS, 64 => FILTER_BLOCKS;
-    any "sampled_block" "", BATCH_THREADS: gather::cooperative::run_single::<K, BATCH_THREADS, 1024>[KernelParams],
-        8 => BATCH_BLOCKS, 16 => BATCH_BLOCKS, 32 => BATCH_BLOCKS, 64 => BATCH_BLOCKS;
+    cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
+        8 => SAMPLED_CLUSTER_BLOCKS, 16 => SAMPLED_CLUSTER_BLOCKS, 32 => SAMPLED_CLUSTER_BLOCKS, 64 => SAMPLED_CLUSTER_BLOCKS;
+    any "sampled_block" "", SAMPLED_BLOCK_THREADS: gather::cooperative::run_single::<K, SAMPLED_BLOCK_THREADS, 1024>[KernelParams],
+        8 => SAMPLED_BLOCK_BLOCKS, 16 => SAMPLED_BLOCK_BLOCKS, 32 => SAMPLED_BLOCK_BLOCKS, 64 => SAMPLED_BLOCK_BLOCKS;
     any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
         | options: 16 => 1, 32 => 1;
 
-    cluster "radix_resident" "", STAGING_THREADS: cluster_radix::run::<K, DefaultTuning>[KernelParams],
-        8 => STAGING_BLOCKS, 16 => STAGING_BLOCKS, 32 => STAGING_BLOCKS, 64 => STAGING_BLOCKS;
-    cluster "radix_ring" "", STAGING_THREADS: cluster_radix::run::<K, Streaming<DefaultTuning>>[KernelParams],
-        8 => STAGING_BLOCKS, 16 => STAGING_BLOCKS, 32 => STAGING_BLOCKS, 64 => STAGING_BLOCKS;
-    cluster "radix_large_k" "", STAGING_THREADS: cluster_radix::run::<K, LargeK<DefaultTuning>>[KernelParams],
-        8 => STAGING_BLOCKS, 16 => STAGING_BLOCKS, 32 => STAGING_BLOCKS, 64 => STAGING_BLOCKS;
+    cluster "radix_resident" "", RADIX_THREADS: cluster_radix::run::<K, DefaultTuning>[KernelParams],
+        8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;
+    cluster "radix_ring" "", RADIX_THREADS: cluster_radix::run::<K, Streaming<DefaultTuning>>[KernelParams],
+        8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;
+    cluster "radix_large_k" "", RADIX_THREADS: cluster_radix::run::<K, LargeK<DefaultTuning>>[KernelParams],
+        8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;
 
     // The threads of a block.
     any "serving" "_t256", 256: serving::run::<K, 256, false>[ServingParams], 16 => 4, 32 => 4;
@@ -167,4 +161,4 @@ kernels! {
     any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     // It reads no keys, and serves those of any width.
     any "map_indices" "", 256: map_indices::run::<256>[MapParams], 32 => 4;
-}
+});

@@ -4,12 +4,14 @@
 //!
 //! # How it is compiled
 //!
-//! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` five times: for sm_80 the kernels that every newer GPU runs, too, and,
-//! with the feature `cluster`, for sm_90 those that need clusters; the serving kernels and the options forms apart. Elsewhere the crate is an ordinary library without entry points: the
+//! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` five times. Kernels that need clusters are compiled for sm_90, with
+//! the feature `cluster`, and all others for sm_80, which every newer GPU runs. The serving kernels of each kind and the options forms have builds of their own.
+//! For any other target the crate is an ordinary library without entry points: the
 //! build tool reads [`KERNELS`] from it, and tests run the kernels' functions in a launch of the `cluster-topk-emulate` crate.
 //!
 //! # Rules for code above `arch`
 //!
+//! * An `unsafe fn` whose operations rest on its own `# Safety` has no `unsafe` blocks. A block marks an operation that needs an argument of its own.
 //! * Shared memory, global memory, barriers and warp operations only through `arch`; no reference into shared memory,
 //!   ever: handles are `Copy` and give values.
 //! * No path to a panic: no slice indexing by a run-time index, no `unwrap`, no division by a run-time value that the

@@ -1,4 +1,4 @@
-//! The entry points: largest or smallest, and what is written of each item.
+//! Shorthands for [`select`] with a fixed direction.
 //!
 //! Each returns a [`Request`]: `.run(&env)` runs it, `.plan(&env)` shows what would run.
 
@@ -6,14 +6,12 @@ use crate::args::KArg;
 use crate::key::Direction;
 use crate::memory::{Input, Output};
 use crate::payload::{Index, Payload};
-use crate::request::{self, Indices, Keys, KeysAndIndices, Kth, Pairs, Request};
+use crate::request::{Indices, Keys, KeysAndIndices, Kth, Pairs, Request, select};
 use crate::segments::IntoSegments;
 
 /// Selects the `k` largest keys of each segment.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`select`] describes the output rows.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -27,14 +25,12 @@ pub fn max_keys<'i, 'o, G: IntoSegments<'i>>(
     k: impl KArg<'i, G::Memory>,
     keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, Keys> {
-    request::keys(Direction::Largest, segments, k, keys_out)
+    select(Direction::Largest, segments, k).keys(keys_out)
 }
 
 /// Selects the `k` largest keys of each segment, and their payloads.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`select`] describes the output rows.
 ///
 /// The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do. To get indices use
 /// [`max_keys_and_indices`], which reads no payloads.
@@ -54,14 +50,12 @@ pub fn max_pairs<'i, 'o, G: IntoSegments<'i>, V: Payload>(
     keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
     values_out: impl Output<'o, Elem = V, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, Pairs<V>> {
-    request::pairs(Direction::Largest, segments, values, k, keys_out, values_out)
+    select(Direction::Largest, segments, k).pairs(values, keys_out, values_out)
 }
 
 /// Selects the indices of the `k` largest keys of each segment, counted from the start of their segment.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`select`] describes the output rows.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -75,14 +69,12 @@ pub fn max_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
     k: impl KArg<'i, G::Memory>,
     indices_out: impl Output<'o, Elem = I, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, Indices<I>> {
-    request::indices(Direction::Largest, segments, k, indices_out)
+    select(Direction::Largest, segments, k).indices(indices_out)
 }
 
 /// Selects the `k` largest keys of each segment and their indices, counted from the start of their segment.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`select`] describes the output rows.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -97,14 +89,12 @@ pub fn max_keys_and_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
     keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
     indices_out: impl Output<'o, Elem = I, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, KeysAndIndices<I>> {
-    request::keys_and_indices(Direction::Largest, segments, k, keys_out, indices_out)
+    select(Direction::Largest, segments, k).keys_and_indices(keys_out, indices_out)
 }
 
 /// Selects the `k` smallest keys of each segment.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`select`] describes the output rows.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -118,14 +108,12 @@ pub fn min_keys<'i, 'o, G: IntoSegments<'i>>(
     k: impl KArg<'i, G::Memory>,
     keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, Keys> {
-    request::keys(Direction::Smallest, segments, k, keys_out)
+    select(Direction::Smallest, segments, k).keys(keys_out)
 }
 
 /// Selects the `k` smallest keys of each segment, and their payloads.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`select`] describes the output rows.
 ///
 /// The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do. To get indices use
 /// [`min_keys_and_indices`], which reads no payloads.
@@ -145,14 +133,12 @@ pub fn min_pairs<'i, 'o, G: IntoSegments<'i>, V: Payload>(
     keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
     values_out: impl Output<'o, Elem = V, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, Pairs<V>> {
-    request::pairs(Direction::Smallest, segments, values, k, keys_out, values_out)
+    select(Direction::Smallest, segments, k).pairs(values, keys_out, values_out)
 }
 
 /// Selects the indices of the `k` smallest keys of each segment, counted from the start of their segment.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`select`] describes the output rows.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -166,14 +152,12 @@ pub fn min_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
     k: impl KArg<'i, G::Memory>,
     indices_out: impl Output<'o, Elem = I, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, Indices<I>> {
-    request::indices(Direction::Smallest, segments, k, indices_out)
+    select(Direction::Smallest, segments, k).indices(indices_out)
 }
 
 /// Selects the `k` smallest keys of each segment and their indices, counted from the start of their segment.
 ///
-/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`select`] describes the output rows.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -188,7 +172,7 @@ pub fn min_keys_and_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
     keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
     indices_out: impl Output<'o, Elem = I, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, KeysAndIndices<I>> {
-    request::keys_and_indices(Direction::Smallest, segments, k, keys_out, indices_out)
+    select(Direction::Smallest, segments, k).keys_and_indices(keys_out, indices_out)
 }
 
 /// Writes the `k`-th largest key of each segment, one element per segment, and no items.
@@ -207,7 +191,7 @@ pub fn kth_largest<'i, 'o, G: IntoSegments<'i>>(
     k: impl KArg<'i, G::Memory>,
     kth_keys: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, Kth> {
-    request::kth(Direction::Largest, segments, k, kth_keys)
+    select(Direction::Largest, segments, k).kth(kth_keys)
 }
 
 /// Writes the `k`-th smallest key of each segment, one element per segment, and no items.
@@ -226,5 +210,5 @@ pub fn kth_smallest<'i, 'o, G: IntoSegments<'i>>(
     k: impl KArg<'i, G::Memory>,
     kth_keys: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Request<'i, 'o, G::Key, G::Memory, G::Bound, Kth> {
-    request::kth(Direction::Smallest, segments, k, kth_keys)
+    select(Direction::Smallest, segments, k).kth(kth_keys)
 }

@@ -90,10 +90,12 @@ pub use gpu::Gpu;
 pub use half;
 pub use key::{Direction, Key, KeyType, NanOrder};
 pub use logit::Logit;
-pub use owned::{MaskBits, Ragged, Top, topk};
+#[allow(deprecated, reason = "it is released")]
+pub use owned::topk;
+pub use owned::{MaskBits, Ragged, Top};
 pub use payload::{Index, Payload};
 pub use plan::Plan;
-pub use request::Request;
+pub use request::{Request, select};
 pub use segments::Segments;
 pub use table::{Mask, MaskWord, PageTable};
 

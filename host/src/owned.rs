@@ -14,20 +14,12 @@ use crate::{Env, max_keys_and_indices};
 
 /// The `k` largest keys of each row, best first, and where in the row they are; equal keys by smaller index.
 ///
-/// `keys` holds `rows` rows of `length` keys, one behind the other. The results have min(`k`, `length`) items for each row. Runs on the CPU. [`Top`] has
-/// other axes and directions; for the GPU, other contracts, or buffers that are used again, make a request: [`max_keys_and_indices`].
-///
-/// ```
-/// let scores = [0.1f32, 0.9, 0.4, 0.9, 0.7, 0.2, 0.8, 0.3];
-/// let (best, indices) = cluster_topk::topk(&scores, 2, 4, 2)?; // 2 rows of 4 keys, the 2 largest of each
-/// assert_eq!(best, [0.9, 0.9, 0.8, 0.7]);
-/// assert_eq!(indices, [1, 3, 2, 0]);
-/// # Ok::<(), cluster_topk::Error>(())
-/// ```
+/// `keys` holds `rows` rows of `length` keys, one behind the other. The results have min(`k`, `length`) items for each row. Runs on the CPU.
 ///
 /// # Errors
 ///
 /// [`Error::BufferTooShort`] if `keys` holds fewer than `rows` × `length` keys, or an error of the sizes: no row is longer than 2^31 − 1.
+#[deprecated(note = "write `Top::largest(k).of(keys, &[rows, length])`, whose indices are `usize`")]
 pub fn topk<K: Key>(keys: &[K], rows: usize, length: usize, k: usize) -> Result<(Vec<K>, Vec<u32>), Error> {
     let required = rows as u128 * length as u128;
     let given = keys.len() as u128;
@@ -90,6 +82,7 @@ impl<K: Key, R: AsRef<[K]>> FromIterator<R> for Ragged<K> {
 }
 
 #[cfg(test)]
+#[allow(deprecated, reason = "it keeps working")]
 mod tests {
     use super::topk;
     use crate::error::{BufferName, Error};

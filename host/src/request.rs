@@ -1,26 +1,27 @@
 //! One request, from the entry point to the engine.
 
-use crate::args::{Argument, KArg};
-use crate::call::{Call, Eligible, Fill, IndexMap, KthOut, PayloadOut, Spec};
+use crate::args::Argument;
+use crate::call::{Call, Fill, Spec};
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::Error;
-use crate::key::{Direction, Key};
-use crate::memory::{Input, Memory, Output};
+use crate::key::Key;
+use crate::memory::{Memory, Output};
 use crate::payload::{Index, Payload, payload_width};
 use crate::plan::Plan;
 use crate::requirement::Requirements;
-use crate::segments::IntoSegments;
 use core::marker::PhantomData;
 
 mod eligible;
 mod indices;
 mod kth;
 mod pitch;
+mod selection;
 
 pub use indices::WithIndices;
 pub use pitch::WithTwoOutputs;
+pub use selection::{Selection, select};
 
-/// One call: what to select, from which buffers, into which. Made by [`max_keys`](crate::max_keys) and related functions.
+/// One call: what to select, from which buffers, into which. Made by [`select`](crate::select), or by a shorthand such as [`max_keys`](crate::max_keys).
 ///
 /// Inputs are borrowed for `'i`, outputs for `'o`. The two lifetimes are independent.
 ///
@@ -46,107 +47,6 @@ pub struct Indices<I>(PhantomData<I>);
 /// Outputs: keys and indices of type `I`.
 #[derive(Clone, Copy, Debug)]
 pub struct KeysAndIndices<I>(PhantomData<I>);
-
-type RequestOf<'i, 'o, G, O> = Request<
-    'i,
-    'o,
-    <G as IntoSegments<'i>>::Key,
-    <G as IntoSegments<'i>>::Memory,
-    <G as IntoSegments<'i>>::Bound,
-    O,
->;
-
-/// Lowers the arguments that every entry point has.
-fn request<'i, 'o, G: IntoSegments<'i>, O>(
-    direction: Direction,
-    segments: G,
-    k: impl KArg<'i, G::Memory>,
-    keys_out: Option<<G::Memory as Memory>::ViewMut<'o, G::Key>>,
-    payload: PayloadOut<'i, 'o, G::Memory>,
-) -> RequestOf<'i, 'o, G, O> {
-    let (keys, form, element_stride) = segments.into_segments().lower();
-    let k = k.lower();
-    let call = Call {
-        keys,
-        form,
-        element_stride,
-        direction,
-        k,
-        keys_out,
-        payload,
-        raw_indices: None,
-        item_counts: None,
-        kth: KthOut::NONE,
-        eligible: Eligible::ALL,
-        index_map: IndexMap::NONE,
-        pitch: None,
-        keys_pitch: None,
-        fill: None,
-        fills_to_pitch: false,
-        workspace: None,
-    };
-    Request { call, marker: PhantomData }
-}
-
-pub(crate) fn kth<'i, 'o, G: IntoSegments<'i>>(
-    direction: Direction,
-    segments: G,
-    k: impl KArg<'i, G::Memory>,
-    kth_keys: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
-) -> RequestOf<'i, 'o, G, Kth> {
-    request(direction, segments, k, None, PayloadOut::None).kth_keys(kth_keys)
-}
-
-pub(crate) fn keys<'i, 'o, G: IntoSegments<'i>>(
-    direction: Direction,
-    segments: G,
-    k: impl KArg<'i, G::Memory>,
-    keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
-) -> RequestOf<'i, 'o, G, Keys> {
-    request(direction, segments, k, Some(keys_out.into_view_mut()), PayloadOut::None)
-}
-
-pub(crate) fn pairs<'i, 'o, G: IntoSegments<'i>, V: Payload>(
-    direction: Direction,
-    segments: G,
-    values: impl Input<'i, Elem = V, Memory = G::Memory>,
-    k: impl KArg<'i, G::Memory>,
-    keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
-    values_out: impl Output<'o, Elem = V, Memory = G::Memory>,
-) -> RequestOf<'i, 'o, G, Pairs<V>> {
-    let payload = PayloadOut::Values {
-        width: payload_width::<V>(),
-        input: G::Memory::bytes(values.into_view()),
-        output: G::Memory::bytes_mut(values_out.into_view_mut()),
-    };
-    request(direction, segments, k, Some(keys_out.into_view_mut()), payload)
-}
-
-pub(crate) fn indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
-    direction: Direction,
-    segments: G,
-    k: impl KArg<'i, G::Memory>,
-    indices_out: impl Output<'o, Elem = I, Memory = G::Memory>,
-) -> RequestOf<'i, 'o, G, Indices<I>> {
-    request(
-        direction,
-        segments,
-        k,
-        None,
-        PayloadOut::Index(I::output::<G::Memory>(indices_out.into_view_mut())),
-    )
-}
-
-pub(crate) fn keys_and_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
-    direction: Direction,
-    segments: G,
-    k: impl KArg<'i, G::Memory>,
-    keys_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
-    indices_out: impl Output<'o, Elem = I, Memory = G::Memory>,
-) -> RequestOf<'i, 'o, G, KeysAndIndices<I>> {
-    let payload = PayloadOut::Index(I::output::<G::Memory>(indices_out.into_view_mut()));
-    request(direction, segments, k, Some(keys_out.into_view_mut()), payload)
-}
 
 impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, O> {
     /// Provides the workspace: [`workspace_bytes`](Self::workspace_bytes) bytes in the memory of the engine, aligned to 16 bytes. A call

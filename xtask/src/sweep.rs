@@ -11,7 +11,7 @@ use std::process::Command;
 
 #[derive(Args)]
 pub(crate) struct Sweep {
-    /// The points, such as `filter_threads=256,filter_blocks=4`: constants of `abi/src/policy/tunables.rs` with other values. Each takes about
+    /// The points, such as `sampled_cluster_threads=256,sampled_cluster_blocks=4`: constants of `abi/src/policy/tunables.rs` with other values. Each takes about
     /// three minutes on two cores.
     #[arg(required = true)]
     points: Vec<String>,
@@ -22,6 +22,9 @@ pub(crate) struct Sweep {
 
 /// The file with the constants.
 const TUNABLES: &str = "abi/src/policy/tunables.rs";
+/// Beginnings of names that released command lines have, and what they stand for.
+const ALIASES: [(&str, &str); 3] =
+    [("filter_", "sampled_cluster_"), ("batch_", "sampled_block_"), ("staging_", "radix_")];
 
 pub(crate) fn run(Sweep { points, out }: &Sweep) -> Result<()> {
     let original = fs::read_to_string(workspace::root().join(TUNABLES))?;
@@ -54,7 +57,9 @@ fn with_point(original: &str, point: &str) -> Result<String> {
             setting.split_once('=').with_context(|| format!("`{setting}` is not `name=value`"))?;
         let value: u32 = value.parse().with_context(|| format!("the value of `{setting}`"))?;
         ensure!(value > 0, "the value of `{setting}` is 0");
-        let declaration = format!("pub const {}: u32 = ", name.to_uppercase());
+        let current =
+            ALIASES.iter().find_map(|(alias, of)| Some(format!("{of}{}", name.strip_prefix(alias)?)));
+        let declaration = format!("pub const {}: u32 = ", current.as_deref().unwrap_or(name).to_uppercase());
         let (before, rest) =
             text.split_once(&declaration).with_context(|| format!("{TUNABLES} has no constant `{name}`"))?;
         let (_, after) = rest.split_once(';').context("a constant without an end")?;
@@ -102,15 +107,25 @@ mod tests {
 
     #[test]
     fn a_point_changes_its_constants_and_nothing_else() {
-        let text = with_point(ORIGINAL, "filter_threads=64,chunk_bytes=128").unwrap();
+        let text = with_point(ORIGINAL, "sampled_cluster_threads=64,chunk_bytes=128").unwrap();
         let changed: Vec<_> =
             text.lines().zip(ORIGINAL.lines()).filter(|(new, old)| new != old).map(|(new, _)| new).collect();
-        assert_eq!(changed, ["pub const FILTER_THREADS: u32 = 64;", "pub const CHUNK_BYTES: u32 = 128;"]);
+        assert_eq!(
+            changed,
+            ["pub const SAMPLED_CLUSTER_THREADS: u32 = 64;", "pub const CHUNK_BYTES: u32 = 128;"]
+        );
+        assert_eq!(with_point(ORIGINAL, "filter_threads=64,chunk_bytes=128").unwrap(), text);
     }
 
     #[test]
     fn mistakes_are_refused() {
-        for point in ["", "filter_threads", "filter=64", "filter_threads=many", "filter_threads=0"] {
+        for point in [
+            "",
+            "sampled_cluster_threads",
+            "filter=64",
+            "sampled_cluster_threads=many",
+            "sampled_cluster_threads=0",
+        ] {
             assert!(with_point(ORIGINAL, point).is_err(), "{point}");
         }
     }

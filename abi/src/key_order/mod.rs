@@ -17,7 +17,7 @@
 //! | float | all ones | sign bit | sign bit |
 //!
 //! The [masks](KeyMasks) are run-time values, so one kernel per key *width* serves every key type of that width. A
-//! direction never changes the map: the *ordered* bits are inverted, when −0.0 and +0.0 are one value already. Were the key's own
+//! direction never changes the map: it inverts the *ordered* bits, in which −0.0 and +0.0 are one value already. Were the key's own
 //! bits inverted, the two zeros would not be merged.
 
 mod direction;

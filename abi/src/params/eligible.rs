@@ -1,5 +1,5 @@
-//! Calls in which not every key may be selected, or not in its usual order: the eligible keys are collected first, another call selects from
-//! these, and a last kernel writes the items.
+//! Calls in which not every key may be selected: the eligible keys are collected first, another call selects from
+//! the collected keys, and a last kernel writes the items.
 
 use super::{Axis, KernelParams, TableRows};
 

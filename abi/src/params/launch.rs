@@ -53,6 +53,6 @@ impl LaunchParams {
 pub enum Step {
     /// All blocks of a segment write their candidates.
     Find = 0,
-    /// One block selects from these.
+    /// One block selects from the candidates of all.
     Select = 1,
 }

@@ -1,17 +1,18 @@
 //! Which family serves a call. "Faster" means measured on an H200.
 
+use super::Tile;
 use super::{
     Demand, DeviceLimits, Family, Launch, NoPlan, ServingVariant, SortLaunch, block, serving, sort, warp,
 };
 use crate::arch::ComputeCapability;
 use crate::params::ServingPlan;
-use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, SortedBy, SubwarpTile, baseline_tile_for};
+use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, SortedBy, Subwarps};
 use crate::selector::{Backend, BackendOverride, select};
 use core::cell::LazyCell;
 
 /// The largest k that a warp selects fast. For more it searches for the k-th key bit by bit.
 const WARP_MAX_K: u32 = 128;
-/// The longest mean of segments for which each gets a warp first. With a longer one many are too long for that.
+/// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too long for a warp.
 const MEAN_OF_WARPS: u64 = ServingPlan::WARP_LEN as u64 / 2;
 
 /// The clusters that hold all keys, in the order in which they are tried.
@@ -271,18 +272,19 @@ impl Planner {
     fn of_short(&self, demand: &Demand) -> Result<Launch, NoPlan> {
         let (segments, multiprocessors) =
             (u32::try_from(demand.num_segments).unwrap_or(u32::MAX), self.limits.multiprocessors);
-        let tile = baseline_tile_for(demand.max_segment_size).ok_or(NoPlan::NothingLaunchable)?;
-        let shares_warps = segments / SubwarpTile::MIN_SEGMENTS_PER_MULTIPROCESSOR >= multiprocessors
-            && SubwarpTile::of(demand.key_width, demand.max_segment_size, demand.max_k)
-                .is_some_and(|tile| demand.max_k >= tile.min_k.into());
+        let shares_warps = segments / Subwarps::MIN_SEGMENTS_PER_MULTIPROCESSOR >= multiprocessors
+            && (demand.max_segment_size <= 128 || demand.max_k >= Subwarps::MIN_K_OF_LONG);
+        // A multiprocessor runs 1,024 threads of 64 registers.
+        let run_at_once = |family| {
+            Tile::of(family, &Demand { has_options: false, ..*demand }, demand.max_segment_size)
+                .is_some_and(|(tile, ..)| segments <= (1024 / tile.threads).saturating_mul(multiprocessors))
+        };
         let selects_many =
             demand.items() > WARP_MAX_K && (demand.max_k < demand.max_segment_size || demand.sorts);
         let of = |family: Family, is_wanted: bool| is_wanted.then(|| family.launch(self, demand)).flatten();
         of(Family::Subwarp, shares_warps)
-            .or_else(|| of(Family::Warp, !(selects_many && tile.has_a_block_each(segments, multiprocessors))))
-            .or_else(|| {
-                of(Family::BlockOfMoreThreads, tile.threads_for(segments, multiprocessors) > tile.threads)
-            })
+            .or_else(|| of(Family::Warp, !(selects_many && run_at_once(Family::Block))))
+            .or_else(|| of(Family::BlockOfMoreThreads, run_at_once(Family::BlockOfMoreThreads)))
             .or_else(|| of(Family::BlockPipelined, true).filter(|launch| segments > launch.shape.blocks))
             .or_else(|| of(Family::Block, true))
             .ok_or(NoPlan::NothingLaunchable)

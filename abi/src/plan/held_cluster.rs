@@ -1,21 +1,22 @@
 //! A cluster for each segment, whose blocks hold all keys in registers.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner};
+use super::{Demand, Family, Launch, LaunchShape, Planner, Tile};
 use crate::params::LaunchParams;
-use crate::policy::{ClusterLists, RegisterTile, SegmentLines};
+use crate::policy::{ClusterLists, HeldTile, SegmentLines};
 
 pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    of(Family::HeldCluster, RegisterTile::of(demand.key_width), planner, demand)
+    of(Family::HeldCluster, planner, demand)
 }
 
 pub(super) fn long(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    of(Family::HeldClusterLong, RegisterTile::of(demand.key_width).doubled(), planner, demand)
+    of(Family::HeldClusterLong, planner, demand)
 }
 
 /// None unless k is small, the clusters hold the segments, and all run at once. Those of a forced width may take turns.
-fn of(family: Family, tile: RegisterTile, planner: &Planner, demand: &Demand) -> Option<Launch> {
+fn of(family: Family, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
-    (family == Family::HeldCluster || demand.has_all_forms()).then_some(())?;
+    let (Tile { keys_per_thread, .. }, kernel, _) = Tile::of(family, demand, 0)?;
+    let tile = HeldTile { keys_per_thread, ..HeldTile::of(demand.key_width) };
     let (k, len) = (demand.items(), demand.len());
     let widest = planner.gathering_width(demand)?;
     let candidates = |width| ClusterLists::candidates(SegmentLines::of(len, 0, width), k, len);
@@ -40,7 +41,6 @@ fn of(family: Family, tile: RegisterTile, planner: &Planner, demand: &Demand) ->
     let candidates = ClusterLists::row_len(candidates(width));
     let ClusterLists { headers: selecting_bytes, bytes: shared_bytes, .. } =
         ClusterLists::of_tile(tile, width, candidates, k);
-    let kernel = kernel_among!(demand, "held_cluster", tile.keys_per_thread, 8, 16, 32, 64);
     let shape = LaunchShape {
         blocks: demand.num_segments as u32 * width,
         threads: tile.threads,
@@ -61,7 +61,6 @@ fn of(family: Family, tile: RegisterTile, planner: &Planner, demand: &Demand) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key_order::KeyWidth;
     use crate::plan::sampled_grid::tests::demand;
     use crate::policy::{ClusterPolicy, ClusterSizing, Streaming};
 
@@ -69,13 +68,12 @@ mod tests {
     #[test]
     fn others_are_left_to_the_kernels_that_stage_chunks() {
         let policy = ClusterPolicy::DEFAULT;
-        let of = |policy: &ClusterPolicy, tile, segments, size, k| {
+        let of = |policy: &ClusterPolicy, family, segments, size, k| {
             let planner = Planner { policy: *policy, ..Planner::H200 };
-            of(Family::HeldCluster, tile, &planner, &demand(segments, size, k, true))
-                .map(|launch| launch.shape.cluster_width)
+            of(family, &planner, &demand(segments, size, k, true)).map(|launch| launch.shape.cluster_width)
         };
-        let tile = RegisterTile::of(KeyWidth::W32);
-        let width = |policy: &ClusterPolicy, segments, size, k| of(policy, tile, segments, size, k);
+        let width =
+            |policy: &ClusterPolicy, segments, size, k| of(policy, Family::HeldCluster, segments, size, k);
         assert_eq!([4096, 4097].map(|k| width(&policy, 1, 131_072, k)), [Some(8), None]);
         // More blocks than hold the keys, so that each has fewer of the k best, if there is room for them.
         assert_eq!([64, 2048].map(|k| width(&policy, 1, 32_768, k)), [Some(2), Some(8)]);
@@ -85,7 +83,7 @@ mod tests {
         );
         assert_eq!([15, 16].map(|segments| width(&policy, segments, 131_072, 64)), [Some(8), None]);
         assert_eq!([131_072, 131_073].map(|size| width(&policy, 1, size, 64)), [Some(8), None]);
-        let long = |segments, size, k| of(&policy, tile.doubled(), segments, size, k);
+        let long = |segments, size, k| of(&policy, Family::HeldClusterLong, segments, size, k);
         assert_eq!([132, 133].map(|segments| long(segments, 32_000, 50)), [Some(1), None]);
         assert_eq!([66, 67].map(|segments| long(segments, 65_536, 2048)), [Some(2), None]);
         assert_eq!([262_144, 262_145].map(|size| long(1, size, 64)), [Some(8), None]);

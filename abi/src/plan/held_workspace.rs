@@ -2,14 +2,14 @@
 
 use super::{Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
-use crate::policy::{GridTileWorkspace, RegisterTile, SegmentLines};
+use crate::policy::{GridTileWorkspace, HeldTile, SegmentLines};
 
 /// As few blocks as hold a segment. None if one is enough, if not all run at once, or if k is too large for the list of a block.
 pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) -> Option<Launch> {
     if policy.read_once_max_k == 0 {
         return None;
     }
-    let tile = RegisterTile::of(demand.key_width);
+    let tile = HeldTile::of(demand.key_width);
     let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
     let k = demand.items();
     let most = (limits.multiprocessors / segments).min(GridTileWorkspace::max_blocks(tile.threads));

@@ -39,16 +39,6 @@ macro_rules! kernel_of {
     };
 }
 
-/// [`kernel_of`] with the suffix `x` and `$number`, which is one of a list; returns `None` for another.
-macro_rules! kernel_among {
-    ($demand:expr, $family:literal, $number:expr, $($each:literal $($suffix:literal)?),*) => {
-        match $number {
-            $($each => kernel_of!($demand, $family, "x", $each $(, $suffix)?),)*
-            _ => return None,
-        }
-    };
-}
-
 /// The shape of a launch along its only axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LaunchShape {

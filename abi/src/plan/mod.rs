@@ -21,6 +21,7 @@ mod sampled_grid;
 mod serving;
 mod sort;
 mod subwarp;
+mod tiles;
 mod warp;
 
 pub use choose::{Choice, Planner};
@@ -33,6 +34,7 @@ pub use launch::{KernelName, Launch, LaunchShape};
 pub use report::{GridMethod, NoPlan, Waves, WidthReason};
 pub use serving::ServingVariant;
 pub use sort::SortLaunch;
+pub use tiles::{TILES, Tile};
 
 use crate::selector::Backend;
 

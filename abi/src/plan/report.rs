@@ -10,7 +10,7 @@ pub enum GridMethod {
     Sample,
     /// They hold all keys in registers. A second launch selects from the best keys of each block.
     Registers,
-    /// Each block keeps the best keys of small groups while it reads, and finds its own best keys by these. A second launch selects from them.
+    /// Each block keeps the best keys of small groups while it reads, and finds its own best keys by these delegates. A second launch selects from the keys of all blocks.
     Prefilter,
 }
 

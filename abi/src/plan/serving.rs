@@ -61,7 +61,7 @@ fn cluster(threads: u32, width: u32, planner: &Planner, demand: &Demand) -> Opti
     (width <= planner.gathering_width(demand)? << u32::from(doubles)).then_some(launch)
 }
 
-/// Makes a launch of single blocks leave the long rows to clusters, and returns the launch of these. None if no row can be long.
+/// Makes a launch of single blocks leave the long rows to clusters, and returns the launch of the clusters. None if no row can be long.
 pub(super) fn of_long_rows(blocks: &mut Launch, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { limits, .. } = planner;
     let may_be_long = demand.lengths_vary

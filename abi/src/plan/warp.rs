@@ -1,15 +1,12 @@
 //! A warp for each segment of up to 1,024 keys.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner};
+use super::{Demand, Family, Launch, LaunchShape, Planner, Tile};
 use crate::params::{LaunchParams, ServingPlan};
 use crate::policy::{WarpMemory, word_bytes};
 
 pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
-    let mut keys_of_lane = demand.len().div_ceil(32).next_power_of_two().max(2);
-    if demand.has_options {
-        keys_of_lane = keys_of_lane.max(if keys_of_lane > 8 { 32 } else { 8 });
-    }
-    let kernel = kernel_among!(demand, "warp", keys_of_lane, 2, 4, 8, 16, 32);
+    let (Tile { keys_per_thread: keys_of_lane, .. }, kernel, _) =
+        Tile::of(Family::Warp, demand, demand.max_segment_size)?;
     let (warps, warp_bytes) = (WarpMemory::WARPS_PER_BLOCK, bytes(demand, keys_of_lane));
     let shape = LaunchShape::of(
         u32::try_from(demand.num_segments).ok()?.div_ceil(warps),

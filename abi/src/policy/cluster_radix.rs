@@ -1,7 +1,7 @@
 use core::fmt;
 
 use super::OrderPolicy;
-use super::tunables::{CHUNK_BYTES, STAGING_BLOCKS, STAGING_THREADS};
+use super::tunables::{CHUNK_BYTES, RADIX_BLOCKS, RADIX_THREADS};
 
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::{MAX_CLUSTER_WIDTH, MAX_PORTABLE_CLUSTER_WIDTH, PORTABLE_SMEM_BYTES};
@@ -60,13 +60,13 @@ pub struct ClusterPolicy {
 impl ClusterPolicy {
     /// The policy for every GPU with clusters.
     pub const DEFAULT: Self = Self {
-        threads_per_block: STAGING_THREADS,
+        threads_per_block: RADIX_THREADS,
         pipeline_stages: 16,
         chunk_bytes: CHUNK_BYTES,
         load_align_bytes: 128,
         bits_per_pass: 11,
         list_capacity: 1920,
-        min_blocks_per_sm: STAGING_BLOCKS,
+        min_blocks_per_sm: RADIX_BLOCKS,
         sizing: ClusterSizing::Searched,
         streaming: Streaming::Estimated,
         single_block_max_seg_size: 8192,

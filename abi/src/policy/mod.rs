@@ -4,7 +4,6 @@
 //! of shared memory are chosen per launch. Which kernel serves a call is up to the [planner](crate::plan).
 
 mod block_memory;
-mod block_tile;
 mod cluster_radix;
 mod compact;
 mod gather;
@@ -16,7 +15,6 @@ mod subwarp;
 pub mod tunables;
 
 pub use block_memory::{BlockMemory, WarpMemory, word_bytes};
-pub use block_tile::{BASELINE_TILES, BaselineTile, baseline_tile_for};
 pub use cluster_radix::{ClusterPolicy, ClusterShape, ClusterSizing, PolicyError, Streaming};
 pub use compact::CollectMemory;
 pub use gather::*;
@@ -24,4 +22,4 @@ pub use pipelined::StageMemory;
 pub use select::SelectMemory;
 pub use serving::ServingMemory;
 pub use sort::{CLUSTER_SORTS_UP_TO, OrderMemory, OrderPolicy, SortedBy, Workspace};
-pub use subwarp::SubwarpTile;
+pub use subwarp::Subwarps;

@@ -2,7 +2,7 @@
 
 use crate::arith;
 use crate::key_order::KeyWidth;
-use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, RegisterTile};
+use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, HeldTile};
 
 /// The selecting kernel itself sorts up to as many items of a segment, without a workspace; the order kernel sorts more. In the portable launch of
 /// the cluster backend, which has no shared memory left for it, the threshold is 1.
@@ -12,7 +12,7 @@ pub const CLUSTER_SORTS_UP_TO: u64 = 2048;
 const _: () = {
     assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
     assert!(GridPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
-    assert!(RegisterTile::of(KeyWidth::W32).selection().order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
+    assert!(HeldTile::of(KeyWidth::W32).selection().order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
 };
 
 /// Which kernel sorts the selected items.

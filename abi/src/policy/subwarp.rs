@@ -1,24 +1,8 @@
-use crate::arith;
-use crate::key_order::KeyWidth;
+/// The numbers of the kernels of *subwarps*: groups of adjacent lanes of a warp, each of which selects from one segment.
+#[derive(Clone, Copy, Debug)]
+pub struct Subwarps;
 
-/// The longest segments that a *subwarp* covers, and its lanes. A subwarp is a group of adjacent lanes of a warp that selects from one segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct SubwarpTile {
-    /// The longest segment, in keys.
-    pub capacity: u32,
-    /// Lanes per segment: a power of two, at most [`MAX_K`](Self::MAX_K).
-    pub lanes: u32,
-    /// The least k for which the tile is used. A subwarp takes as long for every k, while a whole warp takes less time for fewer items.
-    pub min_k: u32,
-}
-
-impl SubwarpTile {
-    /// The tiles that kernels are compiled for, smallest first.
-    pub const ALL: [Self; 3] = [
-        Self { capacity: 64, lanes: 4, min_k: 0 },
-        Self { capacity: 128, lanes: 4, min_k: 0 },
-        Self { capacity: 256, lanes: 8, min_k: 6 },
-    ];
+impl Subwarps {
     /// The most items that a subwarp selects: the width of its sorting network.
     pub const MAX_K: u32 = 8;
     /// Threads per block.
@@ -35,36 +19,8 @@ impl SubwarpTile {
     /// more than one wave. A multiprocessor holds at most 64 warps. The crossover has not been measured.
     pub const MIN_SEGMENTS_PER_MULTIPROCESSOR: u32 = 64;
 
-    /// The smallest tile for up to `max_k` items of up to `max_segment_size` keys.
-    ///
-    /// There is none for 64-bit keys: their sorting network takes three times as many instructions.
-    #[must_use]
-    pub const fn of(width: KeyWidth, max_segment_size: u64, max_k: u64) -> Option<Self> {
-        if matches!(width, KeyWidth::W64) || arith::min(max_k, max_segment_size) > Self::MAX_K as u64 {
-            return None;
-        }
-        let mut i = 0;
-        while i < Self::ALL.len() {
-            let tile = Self::ALL[i];
-            if max_segment_size <= tile.capacity as u64 {
-                return Some(tile);
-            }
-            i += 1;
-        }
-        None
-    }
-
-    /// Segments per block.
-    #[must_use]
-    pub const fn segments(self) -> u32 {
-        Self::THREADS / self.lanes
-    }
-
-    /// Shared memory per block, in bytes.
-    #[must_use]
-    pub const fn shared_bytes(self) -> u32 {
-        self.segments() * Self::SEGMENT_BYTES
-    }
+    /// The least k for which subwarps take segments of more than 128 keys. They take as long for every k, and a whole warp is faster for fewer items.
+    pub const MIN_K_OF_LONG: u64 = 6;
 }
 
-static_assertions::const_assert_eq!(SubwarpTile::SEGMENT_BYTES % 32, 16);
+static_assertions::const_assert_eq!(Subwarps::SEGMENT_BYTES % 32, 16);

@@ -2,8 +2,8 @@
 //! sorted order: its *list*. The kernel copies the first items of the list, those that can be among the k best of all ranks, to this rank's part of a
 //! row, which is zero elsewhere. An all-reduce by sum then gives all ranks the whole row.
 //!
-//! How many items these are, and where each rank's part begins, follows from [`Samples`]: every n-th item of each list. The ranks exchange these
-//! first, and this kernel copies them, too.
+//! How many items a rank copies, and where its part begins, follows from [`Samples`]: every n-th item of each list. The ranks exchange the samples
+//! first, and this kernel copies the samples, too.
 
 use crate::arch::block;
 use crate::arch::global::Global;

@@ -19,8 +19,8 @@
 //!
 //! # Convergence
 //!
-//! The compiler must neither duplicate nor move an operation that threads execute together. LLVM knows that of its own
-//! intrinsics and of no `asm!`, so those operations are intrinsics; `asm!` serves those which a thread executes for
+//! The compiler must neither duplicate nor move an operation that threads execute together. LLVM knows this rule for its own
+//! intrinsics but not for `asm!`, so collective operations are intrinsics; `asm!` serves operations which a thread executes for
 //! itself.
 
 #[cfg(not(target_arch = "nvptx64"))]

@@ -1,7 +1,7 @@
 //! Any number of blocks of one launch as a [`Group`]: they exchange results through global memory, on any GPU. A [`Grid`] is not the whole CUDA
 //! grid: a launch can have many such groups, each with its own segments and barriers.
 //!
-//! They do so in a part of the workspace, the *exchange*, which is zero when the kernel starts. It has an arrival counter and three areas,
+//! The blocks meet in a part of the workspace, the *exchange*, which is zero when the kernel starts. It has an arrival counter and three areas,
 //! each with a few counters and a histogram. Members add to the current area, wait at a barrier, and then read the sums. Every barrier
 //! moves the group on to the next area, so that an old one can be zeroed meanwhile. At a barrier each member increments the arrival counter
 //! and waits until all have. So all members must be resident at once, which a cooperative launch guarantees.

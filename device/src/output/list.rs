@@ -1,8 +1,8 @@
 //! The last step of a selecting kernel with [options](crate::primitives::options). It has left the indices of its items in a list in shared memory, and
-//! needs its keys no more. So options are branches here, which cost its loops no register.
+//! needs its keys no more. So options can be branches here without taking a register from the loops over keys.
 //!
 //! ```text
-//! if some of the items may be absent keys: drop those
+//! if some of the items may be absent keys: drop the absent ones
 //! if the k-th key is wanted:               it is the worst item
 //! if items go by index:                    sort the list
 //! write the row
@@ -44,9 +44,9 @@ pub unsafe fn write_of_block<K: Key, const THREADS: u32>(params: &KernelParams, 
 ///
 /// # Safety
 ///
-/// As for that, for the warp.
+/// As for [`write_of_block`], with the warp in place of the block.
 #[inline(always)]
-pub unsafe fn write_of_warp<K: Key>(params: &KernelParams, number: u32, (front, list): (u32, u32)) {
+pub unsafe fn write_of_warp<K: Key>(params: &KernelParams, number: u32, front: u32, list: u32) {
     write::<K, WARP, true>(params, number, (front, list));
 }
 
@@ -82,14 +82,14 @@ unsafe fn write<K: Key, const THREADS: u32, const IS_WARP: bool>(
         let free = front + Team::<THREADS, IS_WARP>::SCRATCH;
         items.sort_by_index(Shared::carve(free, (list - free) / 4));
     }
-    let (row, own) = (Row { first: whole.row(), step: 1 }, (items.team.own(), THREADS));
+    let (row, own) = (Row { first: whole.row(), step: 1 }, items.team.own());
     let index_of = |nth| window.list().load(nth).wrapping_add(options.eligible.first);
     if IS_WARP {
-        whole.write_row::<1>(row, own, Part::whole(items.count), index_of);
+        whole.write_row::<1>(row, own, THREADS, Part::whole(items.count), index_of);
     } else {
-        whole.write_row::<2>(row, own, Part::whole(items.count), index_of);
+        whole.write_row::<2>(row, own, THREADS, Part::whole(items.count), index_of);
     }
-    whole.finish_row(row, own, items.count);
+    whole.finish_row(row, own, THREADS, items.count);
 }
 
 /// The first `count` items of a window's list. A barrier has followed the last write to it.

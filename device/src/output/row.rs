@@ -41,7 +41,8 @@ impl<K: Key> Segment<'_, K> {
     pub fn write_row<const N: usize>(
         &self,
         row: Row,
-        (own, threads): (u32, u32),
+        own: u32,
+        threads: u32,
         part: Part,
         index_of: impl Fn(u32) -> u32,
     ) {
@@ -97,7 +98,7 @@ impl<K: Key> Segment<'_, K> {
 
     /// Fills the row behind its items, of which `selected` were selected by their keys, and writes their number.
     #[inline(always)]
-    pub fn finish_row(&self, row: Row, (own, threads): (u32, u32), selected: u32) {
+    pub fn finish_row(&self, row: Row, own: u32, threads: u32, selected: u32) {
         let (params, options) = (self.params, &self.params.options);
         let (first, last) = options.eligible.ends(self.len());
         let end = (first + last).min(self.row_len) + selected;
@@ -138,7 +139,7 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Writes key `index` as the k-th, if the call asks for that.
+    /// Writes key `index` as the k-th, if the call asks for the k-th key.
     #[inline(always)]
     pub fn set_kth_key(&self, index: u32) {
         if self.params.options.kth_keys != 0 {

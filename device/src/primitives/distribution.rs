@@ -76,7 +76,8 @@ impl<W: OrderedKey> Distribution<W> {
     /// [`of`](Self::of) for ordered keys that agree in their low `equal_bits`. `None` unless fewer values are left than there are buckets.
     #[inline(always)]
     pub fn of_multiples(
-        (least, greatest): (W, W),
+        least: W,
+        greatest: W,
         equal_bits: u32,
         index_bits: u32,
         buckets: u32,
@@ -186,10 +187,10 @@ mod tests {
     #[test]
     fn equal_low_bits_leave_buckets_for_the_indices() {
         let [one, two, three] = [1f32, 2.0, 3.0].map(f32::to_bits);
-        let distribution = Distribution::of_multiples((one, three), 22, 13, BUCKETS).unwrap();
+        let distribution = Distribution::of_multiples(one, three, 22, 13, BUCKETS).unwrap();
         let items = [(one, 0), (one, 8191), (two, 31), (two, 32), (three, 8191)];
         assert_eq!(items.map(|(key, index)| distribution.bucket(key, index)), [0, 255, 512, 513, 1023]);
-        let fits = |greatest: u32| Distribution::of_multiples((0, greatest << 4), 4, 13, BUCKETS).is_some();
+        let fits = |greatest: u32| Distribution::of_multiples(0, greatest << 4, 4, 13, BUCKETS).is_some();
         assert_eq!([BUCKETS - 1, BUCKETS].map(fits), [true, false]);
     }
 

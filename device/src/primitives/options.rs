@@ -1,7 +1,7 @@
 //! What the options of a call do to the keys of a segment, as a selecting kernel sees them.
 //!
-//! Such a kernel is the plain one, compiled again. It selects from the *window* between the keys that are always selected. It loads a key that is
-//! absent as the worst there can be, and leaves its items in a [list](crate::output::list), which drops those.
+//! A kernel with options is the plain one, compiled again. It selects from the *window* between the keys that are always selected. It loads a key that is
+//! absent as the worst there can be, and leaves its items in a [list](crate::output::list), which drops the absent keys.
 
 use super::ordered_key::{Key, KeyOrder};
 use super::segment::{Segment, read};

@@ -71,7 +71,7 @@ impl<'p, K: Key> Segment<'p, K> {
     ///
     /// # Safety
     ///
-    /// As for that.
+    /// As for [`of`](Self::of).
     #[inline(always)]
     pub unsafe fn whole(params: &'p KernelParams, segment: u64) -> Self {
         if params.flags.contains(Flags::CHECKED) {

@@ -2,10 +2,10 @@
 
 use super::ordered_key::OrderedKey;
 use crate::arch::{thread, warp};
-use cluster_topk_abi::policy::SubwarpTile;
+use cluster_topk_abi::policy::Subwarps;
 
 /// The values of a sorted run.
-const RUN: usize = SubwarpTile::MAX_K as usize;
+const RUN: usize = Subwarps::MAX_K as usize;
 
 /// Batcher's odd-even merge sort of eight values, one layer of comparators per line.
 #[rustfmt::skip]

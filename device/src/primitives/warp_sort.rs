@@ -30,8 +30,8 @@ impl<W: OrderedKey> Item for (W, u32) {
     }
 }
 
-/// Sorts the items of a warp: item `n` of lane `l` is item `32 n + l` before and afterwards. Only the first `count` need to be sorted, and no other
-/// is less than one of these. `N` is 1, 2, 4 or 8.
+/// Sorts the items of a warp: item `n` of lane `l` is item `32 n + l` before and afterwards. Only the first `count` need to be sorted, and no later
+/// item is less than any of the first `count`. `N` is 1, 2, 4 or 8.
 ///
 /// # Safety
 ///
@@ -108,7 +108,7 @@ pub unsafe fn merge<T: Item, const N: usize>(items: &mut [T; N], mut half: u32) 
     }
 }
 
-/// Compares each item with that of the lane whose number differs in the bits `lanes`. The lane without the bit `high`, the highest of these, keeps
+/// Compares each item with that of the lane whose number differs in the bits `lanes`. The lane without the bit `high`, the highest of `lanes`, keeps
 /// the lesser.
 ///
 /// # Safety

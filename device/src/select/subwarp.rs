@@ -5,7 +5,7 @@
 //! 3. *List* the indices of the selected keys in shared memory. Ties are always selected by index.
 //! 4. *Write* the items, each at its rank if the output is sorted.
 //!
-//! A whole warp spends most instructions on steps that take as long for 64 keys as for 256. Here the segments of a warp share them.
+//! A whole warp spends most instructions on steps that take as long for 64 keys as for 256. Here the segments of a warp share those steps.
 //!
 //! If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the list depends on the first load alone.
 
@@ -19,21 +19,21 @@ use crate::primitives::set::Set;
 use crate::primitives::ties::Preference;
 use crate::primitives::{subwarp, subwarp_reduce};
 use cluster_topk_abi::params::{Flags, KernelParams};
-use cluster_topk_abi::policy::SubwarpTile;
+use cluster_topk_abi::policy::Subwarps;
 
-const MAX_K: u32 = SubwarpTile::MAX_K;
+const MAX_K: u32 = Subwarps::MAX_K;
 
 /// Selects from one segment with every `LANES` threads.
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`SubwarpTile::THREADS`] threads and [`SubwarpTile::shared_bytes`] of dynamic shared memory; `params` describes live
+/// Launched with blocks of [`Subwarps::THREADS`] threads and [`Subwarps::SEGMENT_BYTES`] of dynamic shared memory for each segment; `params` describes live
 /// device memory. There is at least one segment. The keys of each are contiguous, there are at most `ITEMS × LANES`, and at most
-/// [`SubwarpTile::MAX_K`] are selected.
+/// [`Subwarps::MAX_K`] are selected.
 #[inline(always)]
 pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(params: &KernelParams) {
     let in_block = thread::index() / LANES;
-    let number = thread::block_index() * (SubwarpTile::THREADS / LANES) + in_block;
+    let number = thread::block_index() * (Subwarps::THREADS / LANES) + in_block;
     // Subwarps beyond the last segment must take part in the shuffles. They read the last segment, and select nothing.
     let exists = number < params.num_segments;
     let segment = Segment::<K>::of(params, number.min(params.num_segments - 1).into());
@@ -41,9 +41,9 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
     if exists {
         segment.fill(subwarp::lane::<LANES>(), LANES);
     }
-    let front = in_block * SubwarpTile::SEGMENT_BYTES;
+    let front = in_block * Subwarps::SEGMENT_BYTES;
     // SAFETY: this subwarp's part of the bytes that the launch provides.
-    let selected = unsafe { Shared::carve(front + SubwarpTile::SELECTED, MAX_K) };
+    let selected = unsafe { Shared::carve(front + Subwarps::SELECTED, MAX_K) };
     // SAFETY: the front of that part. Keys of up to 32 bits need no separate memory for their indices.
     let sorted = unsafe { Items::carve(front, front, MAX_K) };
 

@@ -1,9 +1,9 @@
 //! Sorts the selected items of each segment with one thread block and writes them to the output. It runs after the cluster or the grid
-//! kernel, if that selects more items than it can sort itself.
+//! kernel, if the selecting kernel has more items than it can sort itself.
 //!
 //! The selecting kernel leaves the indices of the items in the segment's row of the workspace, in any order. They are sorted in shared
 //! memory if they fit ([`SortBuffer`]), else by radix passes between the two halves of the row ([`radix_sort()`]). Equal keys are
-//! written by ascending index. After radix passes this holds only if the call asks for it.
+//! written by ascending index. Radix passes keep that order only if the call asks for stable output.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -54,7 +54,7 @@ pub unsafe fn run<K: Key, const THREADS: u32, const ITEMS: usize>(params: &Order
         let ordered = |_, index| segment.ordered(index, key_order);
         // SAFETY: the whole block is here: what was branched on is the same for all its threads. Nothing is written that the
         // closures read.
-        unsafe { buffer.write_sorted_of((&segment, key_order), k, index, ordered) };
+        unsafe { buffer.write_sorted_of(&segment, key_order, k, index, ordered) };
         return;
     }
 

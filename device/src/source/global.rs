@@ -1,6 +1,6 @@
 //! The keys of a segment in global memory, divided among the blocks of a group.
 //!
-//! The blocks take turns: each warp reads a vector of 16 bytes per thread, and skips as many for each other block. So each block has keys from
+//! The blocks take turns: each warp reads a vector of 16 bytes per thread, and then skips the vectors that the same warp of every other block reads. So each block has keys from
 //! everywhere in the segment: if the best keys lie side by side, as in sorted input, no block gets them all. Keys before the first 16-byte-aligned
 //! address and after the last whole vector are the *edges*, which the first block takes.
 

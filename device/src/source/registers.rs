@@ -67,7 +67,7 @@ impl<K: Key> Segment<'_, K> {
         then(&keys)
     }
 
-    /// The ordered keys of a block's lines: item `i` of thread `t` is key `THREADS × i + t` of these. Beyond the last key that of the worst key
+    /// The ordered keys of a block's lines: item `i` of thread `t` is key `THREADS × i + t` of the lines. Beyond the last key it is the worst key
     /// there can be.
     #[inline(always)]
     pub fn ordered_keys_of_lines<const ITEMS: usize, const THREADS: u32>(

@@ -1,4 +1,4 @@
-//! The filter: each block reads its keys once, and copies those within a cutoff to its candidate buffer. Later passes read only these few.
+//! The filter: each block reads its keys once, and copies those within a cutoff to its candidate buffer. Later passes read only the candidates.
 
 use super::cutoff::Cutoff;
 use crate::arch::shared::Shared;
@@ -22,8 +22,10 @@ use crate::source::{Keys, Loaded, marks};
 #[inline(always)]
 pub unsafe fn filter<K: Key, const THREADS: u32>(
     keys: &Keys<'_, K, THREADS>,
-    (cutoff, preference): (Cutoff<K::Ordered>, Preference),
-    (candidates, capacity): (Items<K::Ordered, u32>, u32),
+    cutoff: Cutoff<K::Ordered>,
+    preference: Preference,
+    candidates: Items<K::Ordered, u32>,
+    capacity: u32,
     count: Shared<u32>,
 ) -> u32 {
     begin_stage!("filter");

@@ -17,7 +17,7 @@ use crate::source::Source;
 pub struct Search<W> {
     /// Its rank, from 1 on.
     pub k: u32,
-    /// No item is better than this, unless the search [`has_better`](Self::has_better) ones. If the item searched for is one of these, that costs a pass.
+    /// No item is better than this, unless the search [`has_better`](Self::has_better) ones. To find such a better item costs another pass.
     pub least: W,
     /// No ordered key of an item that counts is greater.
     pub greatest: W,

@@ -22,7 +22,8 @@ pub unsafe fn scatter<G, S, W, const THREADS: u32>(
     group: &mut G,
     source: &S,
     scratch: Shared<u32>,
-    (cutoff, preference): (Cutoff<W>, Preference),
+    cutoff: Cutoff<W>,
+    preference: Preference,
     mut store: impl FnMut(u32, W, u32),
 ) -> u32
 where

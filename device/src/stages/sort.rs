@@ -46,7 +46,9 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         &self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
-        (place, ordered, index): (u32, W, u32),
+        place: u32,
+        ordered: W,
+        index: u32,
     ) {
         // More items than selected come only if keys have changed while the kernel ran.
         if place < self.capacity {
@@ -69,7 +71,8 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         count: u32,
     ) {
         self.write_sorted_of(
-            (segment, key_order),
+            segment,
+            key_order,
             count,
             |at| self.items.index(at),
             |at, _| self.items.ordered(at),
@@ -85,7 +88,8 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
     #[inline(always)]
     pub unsafe fn write_sorted_of<K: Key<Ordered = W>>(
         &self,
-        (segment, key_order): (&Segment<'_, K>, KeyOrder<K>),
+        segment: &Segment<'_, K>,
+        key_order: KeyOrder<K>,
         count: u32,
         index: impl Fn(u32) -> u32,
         ordered: impl Fn(u32, u32) -> W,

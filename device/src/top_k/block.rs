@@ -179,7 +179,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         if selected > 0 {
             // SAFETY: nobody uses these sums now.
             unsafe {
-                scatter::<_, _, _, THREADS>(&mut group, &source, self.sums[0], (cutoff, preference), write)
+                scatter::<_, _, _, THREADS>(&mut group, &source, self.sums[0], cutoff, preference, write)
             };
         }
         cluster::sync();

@@ -9,7 +9,7 @@ macro_rules! block {
         $(#[$doc])*
         #[track_caller]
         pub fn $name($predicate: bool) -> $r {
-            let $out = rendezvous(Op::$op, |m| m.arrive(0, None, true, (Reduction::$reduction, $predicate)));
+            let $out = rendezvous(Op::$op, |m| m.arrive(0, None, true, Reduction::$reduction, $predicate));
             $of
         }
     )*};
@@ -18,7 +18,7 @@ macro_rules! block {
 /// `barrier.sync 0`.
 #[track_caller]
 pub fn block_sync() {
-    rendezvous(Op::BlockSync, |m| m.arrive(0, None, true, (Reduction::None, false)));
+    rendezvous(Op::BlockSync, |m| m.arrive(0, None, true, Reduction::None, false));
 }
 
 block! {
@@ -33,13 +33,13 @@ block! {
 /// `barrier.sync id, threads`.
 #[track_caller]
 pub fn named_sync(id: u32, threads: u32) {
-    rendezvous(Op::NamedSync, |m| m.arrive(id, Some(threads), true, (Reduction::None, false)));
+    rendezvous(Op::NamedSync, |m| m.arrive(id, Some(threads), true, Reduction::None, false));
 }
 
 /// `barrier.arrive id, threads`.
 #[track_caller]
 pub fn named_arrive(id: u32, threads: u32) {
-    step(Op::NamedArrive, |m| m.arrive(id, Some(threads), false, (Reduction::None, false)).map(drop));
+    step(Op::NamedArrive, |m| m.arrive(id, Some(threads), false, Reduction::None, false).map(drop));
 }
 
 /// `barrier.cluster.arrive`, which releases what the thread wrote.

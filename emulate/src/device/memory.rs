@@ -130,7 +130,7 @@ pub fn reduce_add(space: Space, address: u64, bytes: u32, value: u64, scope: Sco
 }
 
 fn rmw(m: &mut Machine, at: (Space, u64, u32), what: Atomic, scope: Scope) -> Outcome<u64> {
-    m.atomic((at.0.0, at.1, at.2), scope, (false, false), |old| Some(what.apply(old)), true)
+    m.atomic(at.0.0, at.1, at.2, scope, false, false, |old| Some(what.apply(old)), true)
 }
 
 /// The memory order of a load.
@@ -158,7 +158,7 @@ pub fn atomic_load(space: Space, address: u64, bytes: u32, scope: Scope, order: 
         LoadOrder::Relaxed => (Op::LoadRelaxed, false),
         LoadOrder::Acquire => (Op::LoadAcquire, true),
     };
-    step(op, |m| m.atomic((space.0, address, bytes), scope, (acquires, false), |_| None, true))
+    step(op, |m| m.atomic(space.0, address, bytes, scope, acquires, false, |_| None, true))
 }
 
 /// Stops the launch unless it is cooperative: the thread is about to wait for another block of the grid, which might not have started.
@@ -182,7 +182,7 @@ pub fn atomic_store(space: Space, address: u64, bytes: u32, value: u64, scope: S
         StoreOrder::Relaxed => (Op::StoreRelaxed, false),
         StoreOrder::Release => (Op::StoreRelease, true),
     };
-    step(op, |m| m.atomic((space.0, address, bytes), scope, (false, releases), |_| Some(value), false));
+    step(op, |m| m.atomic(space.0, address, bytes, scope, false, releases, |_| Some(value), false));
 }
 
 /// `fence.acq_rel`.

@@ -10,9 +10,12 @@ impl Machine {
     /// An atomic operation that reads the old value, and writes what `new` makes of it if that is something.
     pub(crate) fn atomic(
         &mut self,
-        (space, address, len): (Space, u64, u32),
+        space: Space,
+        address: u64,
+        len: u32,
         scope: Scope,
-        (acquires, releases): (bool, bool),
+        acquires: bool,
+        releases: bool,
         new: impl FnOnce(u64) -> Option<u64>,
         reads: bool,
     ) -> Outcome<u64> {

@@ -44,7 +44,8 @@ impl Machine {
         id: u32,
         count: Option<u32>,
         waits: bool,
-        (reduction, predicate): (Reduction, bool),
+        reduction: Reduction,
+        predicate: bool,
     ) -> Outcome<Flow> {
         let (tid, threads) = (self.current, self.launch.threads);
         if let Some(count) = count

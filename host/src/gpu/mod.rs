@@ -33,7 +33,8 @@ use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::plan::{Family, Planner};
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
-use driver::modules::{self, Edit, Modules};
+use driver::embedded;
+use driver::modules::{Edit, Modules};
 use driver::{default_stream, probe};
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
@@ -76,7 +77,7 @@ impl Gpu {
 
     /// The primary context of device `ordinal`, current on this thread.
     fn primary_context(ordinal: usize) -> Result<Arc<CudaContext>, Error> {
-        if !modules::any() {
+        if !embedded::any() {
             return Err(Error::DeviceCodeMissing { remedy: REMEDY });
         }
         if !driver::present() {
@@ -97,7 +98,7 @@ impl Gpu {
     ///
     /// [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`], [`Error::Jit`], [`Error::PerThreadStream`], or [`Error::Driver`].
     pub fn on(stream: Arc<CudaStream>) -> Result<Self, Error> {
-        if !modules::any() {
+        if !embedded::any() {
             return Err(Error::DeviceCodeMissing { remedy: REMEDY });
         }
         if driver::is_per_thread(&stream) {

@@ -4,10 +4,10 @@ use super::lists::{IdMap, Lists};
 use super::{Best, Goal, checked_id};
 use crate::args::{Lowered, Source};
 use crate::call::Call;
-use crate::entry::{max_keys_and_indices, min_keys_and_indices};
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{Input, Memory, Output};
+use crate::request::select;
 use crate::rows::dimensions;
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::Mask;
@@ -151,9 +151,8 @@ impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
         keys: impl Output<'o, Elem = K, Memory = M>,
         columns: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
-        let select =
-            if goal.direction == Direction::Largest { max_keys_and_indices } else { min_keys_and_indices };
-        let request = select(self.keys, k, keys, columns).nan_order(goal.nans);
+        let request =
+            select(goal.direction, self.keys, k).keys_and_indices(keys, columns).nan_order(goal.nans);
         match self.mask {
             Some(mask) => request.mask(mask).fill_with(K::zeroed(), -1).call,
             None => request.call,
@@ -163,7 +162,8 @@ impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
 
 /// The outputs of a chunk's selection as the lists of one part. Without `ids`, its columns count from `first_id`.
 pub(super) fn lists_of_chunk<'l, K: Key, M: Memory>(
-    (ids, first_id): (Option<M::View<'l, i64>>, u64),
+    ids: Option<M::View<'l, i64>>,
+    first_id: u64,
     [queries, k]: [usize; 2],
     keys: impl Input<'l, Elem = K, Memory = M>,
     columns: impl Input<'l, Elem = i32, Memory = M>,

@@ -53,12 +53,8 @@ impl<'i, K: Key> Join<'_, 'i, K> {
                 let k = goal.k.min(length);
                 let (keys, columns) = (scratch.take(goal.queries * k), scratch.take(goal.queries * k));
                 let first = chunk.selection(goal, k, keys.view_mut(), columns.view_mut());
-                let lists = lists_of_chunk(
-                    (chunk.ids, chunk.first_id),
-                    [goal.queries, k],
-                    keys.view(),
-                    columns.view(),
-                );
+                let lists =
+                    lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], keys.view(), columns.view());
                 (Some(scratch.serve(gpu, first, &spec)?), lists)
             }
         };

@@ -17,7 +17,7 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
     /// Those of [`Request::run`](crate::Request::run), and [`Error::OutOfBounds`] for an id. Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         self.check()?;
-        join(&env.engine, &spec(env.contract), self.goal, (&mut self.best, 0), self.lists)
+        join(&env.engine, &spec(env.contract), self.goal, &mut self.best, 0, self.lists)
     }
 }
 
@@ -35,8 +35,8 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let k = goal.k.min(length);
         let (mut keys, mut columns) = (vec![K::zeroed(); goal.queries * k], vec![0; goal.queries * k]);
         env.engine.run(chunk.selection(goal, k, &mut keys, &mut columns), &spec)?;
-        let lists = lists_of_chunk((chunk.ids, chunk.first_id), [goal.queries, k], &keys, &columns);
-        join(&env.engine, &spec, goal, (&mut accumulator.best, held), lists)?;
+        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
+        join(&env.engine, &spec, goal, &mut accumulator.best, held, lists)?;
         accumulator.advance(length);
         Ok(())
     }
@@ -47,7 +47,8 @@ fn join<K: Key>(
     engine: &impl Engine<HostMemory>,
     spec: &Spec,
     goal: Goal,
-    (best, held): (&mut Best<'_, K, HostMemory>, usize),
+    best: &mut Best<'_, K, HostMemory>,
+    held: usize,
     lists: Lists<'_, K, HostMemory>,
 ) -> Result<(), Error> {
     if goal.is_empty() {

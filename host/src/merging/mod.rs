@@ -34,11 +34,11 @@ pub use lists::{Lists, Merging, merge};
 
 use crate::args::{DeferredSequence, LIMIT};
 use crate::call::{Call, Spec};
-use crate::entry::{max_pairs, min_pairs};
 use crate::env::BackendOverride;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{Input, Memory, Output};
+use crate::request::select;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
 use crate::segments::Segments;
 use crate::validate::{known_k, known_size, long_enough, segment_count};
@@ -114,8 +114,11 @@ impl Goal {
         ids_out: impl Output<'o, Elem = i64, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
         let rows = Segments::rows(keys, self.queries, DeferredSequence::new(lengths).bounds(0..=places));
-        let select = if self.direction == Direction::Largest { max_pairs } else { min_pairs };
-        select(rows, ids, self.k, keys_out, ids_out).nan_order(self.nans).fill_with(self.worst(), NO_ID).call
+        select(self.direction, rows, self.k)
+            .pairs(ids, keys_out, ids_out)
+            .nan_order(self.nans)
+            .fill_with(self.worst(), NO_ID)
+            .call
     }
 }
 

@@ -1,9 +1,9 @@
 //! The best keys along an axis, in one call.
 
-use crate::entry::{max_keys_and_indices, min_keys_and_indices};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
+use crate::request::select;
 use crate::segments::Segments;
 use crate::validate::long_enough;
 
@@ -70,10 +70,11 @@ impl Top {
         let [outer, inner] = [&shape[..axis], &shape[axis + 1..]].map(|dims| product(dims) as usize);
         let k = self.k.min(shape[axis]);
         let (mut best, mut indices) = (vec![K::zeroed(); outer * k * inner], vec![0; outer * k * inner]);
-        let select =
-            if self.direction == Direction::Largest { max_keys_and_indices } else { min_keys_and_indices };
         let lines = Segments::axis(keys, [outer, shape[axis], inner]);
-        select(lines, k, &mut best, &mut indices).nan_order(self.nans).run(&Env::cpu())?;
+        select(self.direction, lines, k)
+            .keys_and_indices(&mut best, &mut indices)
+            .nan_order(self.nans)
+            .run(&Env::cpu())?;
         Ok((best, indices))
     }
 

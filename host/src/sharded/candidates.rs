@@ -18,7 +18,7 @@ use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use crate::validate::{long_enough, output_rows};
 use cluster_topk_abi::params::Samples;
 
-/// The alignment of both parts of the buffer, in bytes; and its size is a multiple of that.
+/// The alignment of both parts of the buffer, in bytes; the buffer's size is a multiple of it.
 pub(super) const ALIGN: usize = 16;
 
 /// The layout of the buffer, which is the same on every rank.

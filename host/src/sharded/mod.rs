@@ -73,7 +73,7 @@
 //! Where `k` times the number of ranks is large, most candidates cannot win, and the ranks exchange samples first:
 //!
 //! 1. Each rank selects its items in sorted order, into a buffer of its own.
-//! 2. The ranks exchange every n-th key of these, 32 to 63 each. From them every rank finds out how many of each rank's first items can be among
+//! 2. The ranks exchange every n-th selected key, 32 to 63 each. From these samples every rank finds out how many of each rank's first items can be among
 //!    the best: together `k`, and at most `k` / 32 more for each rank.
 //! 3. The ranks exchange these items, and each selects the `k` best of them.
 //!

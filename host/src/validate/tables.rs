@@ -8,7 +8,8 @@ use core::ops::RangeInclusive;
 
 /// The elements of a row of a table, which must be `needed` at least. `names` are those of its buffer and its pitch.
 fn row_width(
-    (buffer, argument): (BufferName, ArgumentName),
+    buffer: BufferName,
+    argument: ArgumentName,
     (elements, rows): (usize, TableRows),
     segments: u64,
     needed: u64,
@@ -41,12 +42,12 @@ pub(crate) fn pages_per_segment(
         .holds(None, page_size as i128)?;
     // One entry at least: an engine reads the last one for an index beyond.
     let needed = length.div_ceil(page_size as u64).max(1);
-    row_width((BufferName::PageTable, ArgumentName::PageTablePitch), table, segments, needed)
+    row_width(BufferName::PageTable, ArgumentName::PageTablePitch, table, segments, needed)
 }
 
 /// The words of a row of a mask. The longest segment has `length` keys as far as the host knows.
 pub(crate) fn mask_words(mask: (usize, TableRows), segments: u64, length: u64) -> Result<u64, Error> {
-    row_width((BufferName::Mask, ArgumentName::MaskPitch), mask, segments, length.div_ceil(32))
+    row_width(BufferName::Mask, ArgumentName::MaskPitch, mask, segments, length.div_ceil(32))
 }
 
 /// The values that an index may have on its way to the output.

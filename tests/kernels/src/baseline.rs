@@ -2,7 +2,8 @@
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::{BlockMemory, SubwarpTile, WarpMemory, word_bytes};
+use cluster_topk_abi::plan::{TILES, Tile};
+use cluster_topk_abi::policy::{BlockMemory, Subwarps, WarpMemory, word_bytes};
 use cluster_topk_device::select::block::pipelined;
 use cluster_topk_device::select::{block, subwarp, warp};
 
@@ -106,17 +107,17 @@ pub static PIPELINES: &[Agent] = &[
 
 macro_rules! subwarps {
     ($($width:ident $key:ident: $($tile:literal)*;)*) => {
-        /// Agents with several segments per warp. They select up to [`SubwarpTile::MAX_K`] items, and only from contiguous keys.
+        /// Agents with several segments per warp. They select up to [`Subwarps::MAX_K`] items, and only from contiguous keys.
         pub static SUBWARPS: &[Agent] = &[$($({
-            const TILE: SubwarpTile = SubwarpTile::ALL[$tile];
+            const TILE: Tile = TILES[$tile];
             Agent {
                 name: concat!("subwarp::run::<", stringify!($key), "> with tile ", $tile),
                 width: KeyWidth::$width,
-                capacity: TILE.capacity,
-                threads: SubwarpTile::THREADS,
-                segments: TILE.segments(),
-                shared_bytes: |_, _| TILE.shared_bytes(),
-                run: subwarp::run::<$key, { (TILE.capacity / TILE.lanes) as usize }, { TILE.lanes }>,
+                capacity: TILE.capacity(),
+                threads: Subwarps::THREADS,
+                segments: Subwarps::THREADS / TILE.threads,
+                shared_bytes: |_, _| Subwarps::THREADS / TILE.threads * Subwarps::SEGMENT_BYTES,
+                run: subwarp::run::<$key, { TILE.keys_per_thread as usize }, { TILE.threads }>,
             }
         },)*)*];
     };

@@ -8,9 +8,9 @@ pub mod baseline;
 pub mod cluster;
 pub mod cluster_filter;
 pub mod grid;
+pub mod held_tile;
 #[path = "../../../device/examples/nearest.rs"]
 pub mod nearest;
 pub mod order;
 pub mod probe;
-pub mod register_tile;
 pub mod stages;

@@ -36,7 +36,7 @@ where
     let scratch = unsafe { Shared::carve(memory.scratch, block_scan_scratch(THREADS)) };
     let write = |place, ordered, index| segment.write_ordered(place, index, ordered, key_order);
     // SAFETY: as above.
-    unsafe { scatter::<_, _, _, THREADS>(group, &keys, scratch, (cutoff, preference), write) };
+    unsafe { scatter::<_, _, _, THREADS>(group, &keys, scratch, cutoff, preference, write) };
 }
 
 /// By the blocks of one cluster.

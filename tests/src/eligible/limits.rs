@@ -67,7 +67,7 @@ impl<K: TestKey> Case<K> {
         let inner = if form == Form::Axis { shape.segments } else { 1 };
         let [states_bound, are_mixed, is_mask_short, has_worst_keys] =
             [0.6, 0.6, 0.3, 0.3].map(|p| rng.random_bool(p));
-        let mut case = Self { states_bound, ..Self::generate(seed, of_keys, (form, inner), shape) };
+        let mut case = Self { states_bound, ..Self::generate(seed, of_keys, form, inner, shape) };
         if form == Form::Rows && case.starts.is_none() && states_bound && are_mixed {
             for (begin, end) in case.begins.iter().zip(&mut case.ends).filter(|_| of_keys.random_bool(0.7)) {
                 *end = begin + log_uniform(rng, shape.row) as u32;

@@ -115,10 +115,10 @@ impl<K: TestKey> Case<K> {
         let segments = inner * rng.random_range(1..if form == Form::Axis { 3 } else { width + 2 });
         let row = lengths.start() + log_uniform(rng, lengths.end() - lengths.start());
         let k = log_uniform(rng, row + 2).max(1);
-        Self::generate(seed, rng, (form, inner), Shape { segments, row, k })
+        Self::generate(seed, rng, form, inner, Shape { segments, row, k })
     }
 
-    fn generate(seed: u64, rng: &mut StdRng, (form, inner): (Form, usize), shape: Shape) -> Self {
+    fn generate(seed: u64, rng: &mut StdRng, form: Form, inner: usize, shape: Shape) -> Self {
         let Shape { segments, row, k } = shape;
         let same = matches!(form, Form::Rows | Form::Axis);
         let length =

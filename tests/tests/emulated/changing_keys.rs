@@ -5,13 +5,13 @@
 
 use crate::agents::{agents, configure};
 use crate::cluster::{self, Emulated, Family, PAIRS, Shape};
+use crate::held_tile::Holder;
 use crate::params::{Prepared, output_widths, prepare};
-use crate::register_tile::Holder;
 use crate::runner::Configured;
 use crate::some;
 use crate::{cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, ordered, subwarp};
 use cluster_topk_abi::params::{Flags, KernelParams, OrderParams};
-use cluster_topk_abi::policy::{OrderMemory, SubwarpTile, Workspace};
+use cluster_topk_abi::policy::{OrderMemory, Subwarps, Workspace};
 use cluster_topk_emulate::{Launch, Memory, Options, Schedule, Use, launch};
 use cluster_topk_tests::generators::{Case, Distribution, case, keys, pick, rng, short_segments};
 use cluster_topk_tests::key::TestKey;
@@ -318,7 +318,7 @@ fn subwarps() {
             let case = short_segments::<f32>(seed, 9, agent.capacity as usize, 8);
             let (mut prepared, out) = prepared(&mut rng(seed), &case);
             let mut params = prepared.params;
-            let shape = configure(agent, &mut params, SubwarpTile::MAX_K);
+            let shape = configure(agent, &mut params, Subwarps::MAX_K);
             run(&mut prepared.memory, shape, options(seed), agent.run, params, &(agent.name, &case.request));
             check_rows(&case, &prepared, &out);
         }

@@ -1,7 +1,7 @@
 //! The cluster agent that reads the keys once, with few threads.
 
+use crate::held_tile::{Holder, cases, cluster_barriers, long, width_of};
 use crate::params::{Prepared, prepare};
-use crate::register_tile::{Holder, cases, cluster_barriers, long, width_of};
 use crate::runner::{judge, run_prepared, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::KernelParams;

@@ -1,15 +1,15 @@
 //! The cluster agent whose blocks hold all keys in registers, with small tiles.
 
 use crate::cluster::PAIRS;
+use crate::held_tile::{Holder, cases, cluster_barriers, largest_in_one_block, long, order, width_of};
 use crate::params::{Prepared, prepare};
-use crate::register_tile::{Holder, cases, cluster_barriers, largest_in_one_block, long, order, width_of};
 use crate::runner::{judge, run_prepared, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::{ClusterLists, OrderPolicy, SegmentLines};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule};
-use cluster_topk_test_kernels::register_tile::Agent;
-pub(crate) use cluster_topk_test_kernels::register_tile::CLUSTERS as AGENTS;
+use cluster_topk_test_kernels::held_tile::Agent;
+pub(crate) use cluster_topk_test_kernels::held_tile::CLUSTERS as AGENTS;
 use cluster_topk_tests::generators::{pick, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Order, Request, Requirement};

@@ -1,8 +1,8 @@
 //! The grid agent whose blocks prefilter their keys, with small blocks.
 
 use crate::cluster::PAIRS;
+use crate::held_tile::{Holder, cases, largest_in_one_block, long};
 use crate::params::Prepared;
-use crate::register_tile::{Holder, cases, largest_in_one_block, long};
 use crate::runner::{Configured, judge, launch_twice, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::{KernelParams, LaunchParams, Step};

@@ -1,15 +1,15 @@
 //! The grid agent whose blocks hold all keys in registers, with small tiles.
 
 use crate::cluster::PAIRS;
+use crate::held_tile::{Holder, cases, largest_in_one_block, long, order, width_of};
 use crate::params::Prepared;
-use crate::register_tile::{Holder, cases, largest_in_one_block, long, order, width_of};
 use crate::runner::{Configured, launch_twice, runs_by_launch};
 use crate::some;
 use cluster_topk_abi::params::{KernelParams, LaunchParams, Step};
 use cluster_topk_abi::policy::{GridTileWorkspace, OrderPolicy, SegmentLines};
 use cluster_topk_emulate::{Fault, Launch, Options, Report, Schedule, Use};
-use cluster_topk_test_kernels::register_tile::Agent;
-pub(crate) use cluster_topk_test_kernels::register_tile::GRIDS as AGENTS;
+use cluster_topk_test_kernels::held_tile::Agent;
+pub(crate) use cluster_topk_test_kernels::held_tile::GRIDS as AGENTS;
 use cluster_topk_tests::generators::{pick, rng};
 use cluster_topk_tests::harness;
 use cluster_topk_tests::key::TestKey;

@@ -5,7 +5,7 @@
 
 use crate::agents::{AGENTS, Agent};
 use crate::cluster::Family;
-use crate::register_tile::largest_in_one_block;
+use crate::held_tile::largest_in_one_block;
 use crate::runner::judge;
 use crate::{
     bucket_sort, cluster, cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, group_order,

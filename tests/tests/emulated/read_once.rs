@@ -1,6 +1,6 @@
 //! Sorted and equal keys must not make a planned launch read all keys again. Its results would be right, but take ten times as long.
 
-use crate::register_tile::width_of;
+use crate::held_tile::width_of;
 use crate::runner::judge;
 use crate::{cluster_filter, grid};
 use cluster_topk_abi::plan::{Demand, Family, Loads, Planner};

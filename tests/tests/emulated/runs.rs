@@ -1,7 +1,7 @@
 //! Runs of equal keys. A sample that hits a short run overestimates how many keys it has, so its bound is too tight and lies among the ties.
 //! Random keys almost never take this path.
 
-use crate::register_tile::Holder;
+use crate::held_tile::Holder;
 use crate::{cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile};
 use cluster_topk_emulate::Schedule;
 use cluster_topk_tests::harness;

@@ -1,7 +1,7 @@
 //! Every selecting agent on [keys that mislead its estimate of the k-th](cluster_topk_tests::generators::skewed).
 
 use crate::agents::agents;
-use crate::register_tile::Holder;
+use crate::held_tile::Holder;
 use crate::{cluster, cluster_filter, cluster_tile, grid, grid_prefilter, grid_tile, runner, some};
 use cluster_topk_abi::policy::{GridPolicy, OrderPolicy};
 use cluster_topk_emulate::Schedule;

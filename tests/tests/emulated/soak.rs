@@ -1,6 +1,6 @@
 //! As many seeds as fit the time: `cargo xtask soak --minutes 30`.
 
-use crate::register_tile::cases;
+use crate::held_tile::cases;
 use crate::{
     cluster, cluster_filter, cluster_tile, contracts, grid, grid_prefilter, grid_tile, matrix, pipeline,
     probe, skewed,

@@ -7,8 +7,9 @@ use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
 use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::TILES;
 use cluster_topk_abi::plan::{Demand, Family, Planner};
-use cluster_topk_abi::policy::SubwarpTile;
+use cluster_topk_abi::policy::Subwarps;
 use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
 use cluster_topk_tests::harness::run;
@@ -40,14 +41,14 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// So many segments that short ones share warps. The last warp has one.
 fn enough_for_subwarps(device: &Device) -> usize {
-    SubwarpTile::MIN_SEGMENTS_PER_MULTIPROCESSOR as usize * device.multiprocessors() + 1
+    Subwarps::MIN_SEGMENTS_PER_MULTIPROCESSOR as usize * device.multiprocessors() + 1
 }
 
 /// The kernels of subwarps with aligned and other keys, and with random contracts and outputs.
 fn many_short_segments<K: TestKey>(device: &Device) {
-    for tile in SubwarpTile::ALL {
-        for seed in (u64::from(tile.capacity * K::BITS)..).take(20) {
-            let case = short_segments::<K>(seed, enough_for_subwarps(device), tile.capacity as usize, 8);
+    for tile in TILES.iter().filter(|tile| tile.family == Family::Subwarp) {
+        for seed in (u64::from(tile.capacity() * K::BITS)..).take(20) {
+            let case = short_segments::<K>(seed, enough_for_subwarps(device), tile.capacity() as usize, 8);
             run(&device.runner, &case.request, &case.keys);
         }
     }

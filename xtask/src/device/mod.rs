@@ -9,6 +9,8 @@ mod check;
 mod compare;
 mod cuda_tools;
 mod debian;
+mod expected;
+mod faults;
 mod manifest;
 #[path = "../../../host/src/gpu/driver/numbering.rs"]
 mod numbering;

@@ -12,7 +12,7 @@
 //! occupy, rounded up to a power of two: with five chunks, eight blocks own one chunk each and three of them none, which is faster than
 //! four blocks of up to two chunks; sixteen blocks would add idle ones alone.
 //!
-//! A block gets the shared memory that its chunks of the longest segment need, but at most all there is, or half of it. In the latter case two
+//! A block gets the shared memory that its chunks of the longest segment need, but at most a multiprocessor's, or half of that. With half, two
 //! blocks share a multiprocessor, and one loads while the other computes.
 //!
 //! A width is dropped if the driver's occupancy query returns 0. (Non-portable widths depend on which multiprocessors a product has.)
@@ -20,9 +20,9 @@
 //! # The estimate
 //!
 //! It is linear in waves and in the chunks that a block reads, with the coefficients of a [`CostModel`]. Keys beyond the shared memory are
-//! read again, mostly once only ([`Bound::InSharedMemory`](crate::partition::Bound::InSharedMemory)). Where more keys are wanted than the candidate
-//! buffers hold, the work on the keys counts, wherever they are; where k is too large for a bound by delegates, too, all keys are read
-//! twice by kernels of their own ([`ClusterPlan::large_k`]).
+//! read again, mostly once only ([`Bound::InSharedMemory`](crate::partition::Bound::InSharedMemory)). If more keys are wanted than the candidate
+//! buffers hold, every pass visits all keys, so the estimate counts all chunks, in shared memory or not. If k is also too large for a bound by delegates,
+//! `radix_large_k` reads all keys twice ([`ClusterPlan::large_k`]).
 //!
 //! # Without a search
 //!

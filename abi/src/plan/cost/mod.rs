@@ -87,7 +87,8 @@ pub struct ReadCosts {
 }
 
 impl ReadCosts {
-    /// The time if each segment leaves `kept` candidates and has `members` blocks, of which a multiprocessor runs so many `at_once`, and the launch can use `usable` of these.
+    /// The time if each segment leaves `kept` candidates and has `members` blocks. A multiprocessor runs `at_once` blocks, and the launch can use
+    /// `usable` multiprocessors.
     pub(super) fn time(
         self,
         demand: &Demand,

@@ -1,7 +1,7 @@
 //! The shared memory in which the blocks of a cluster bring their candidates together.
 
 use crate::arch::MAX_CLUSTER_WIDTH;
-use crate::policy::{ClusterFilter, RegisterTile, SegmentLines};
+use crate::policy::{ClusterFilter, HeldTile, SegmentLines};
 
 /// Shared memory of a block; offsets in bytes. The first block has the candidates of all blocks, a *row* for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -38,7 +38,7 @@ impl ClusterLists {
     /// `rows` rows of `row_len` candidates, up to `selected` of which are selected, if the blocks hold all keys as `tile` says.
     #[must_use]
     #[inline(always)]
-    pub const fn of_tile(tile: RegisterTile, rows: u32, row_len: u32, selected: u32) -> Self {
+    pub const fn of_tile(tile: HeldTile, rows: u32, row_len: u32, selected: u32) -> Self {
         Self::at(tile.shared_bytes(row_len, selected).next_multiple_of(16), tile.word_bytes, rows, row_len)
     }
 
@@ -47,7 +47,7 @@ impl ClusterLists {
     #[inline(always)]
     pub const fn of_filter(filter: ClusterFilter, rows: u32, row_len: u32, selected: u32) -> Self {
         let ClusterFilter { threads, word_bytes } = filter;
-        let selection = RegisterTile::selection_memory(threads, word_bytes, selected);
+        let selection = HeldTile::selection_memory(threads, word_bytes, selected);
         Self::at(selection.bytes.next_multiple_of(16), word_bytes, rows, row_len)
     }
 
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn areas_are_aligned_and_apart() {
         for width in KeyWidth::ALL {
-            let (tile, filter) = (RegisterTile::of(width), ClusterFilter::of(width));
+            let (tile, filter) = (HeldTile::of(width), ClusterFilter::of(width));
             for (rows, selected) in [(1, 1), (8, 64), (16, 2048)] {
                 let row_len = ClusterLists::row_len(selected);
                 let front = tile.shared_bytes(row_len, selected);

@@ -1,7 +1,7 @@
-//! The grid backend: its memory in a block and between blocks, and the rank of the sampled key that bounds the k-th.
+//! `sampled_cooperative` and `sampled_block`: their memory in a block and between blocks, and the rank of the sampled key that bounds the k-th.
 
 use crate::arith;
-use crate::policy::tunables::{BATCH_BLOCKS, BATCH_THREADS, GRID_THREADS};
+use crate::policy::tunables::{GRID_THREADS, SAMPLED_BLOCK_BLOCKS, SAMPLED_BLOCK_THREADS};
 use crate::policy::{OrderMemory, OrderPolicy, SelectMemory};
 
 /// What the grid kernels are compiled with.
@@ -18,7 +18,7 @@ impl GridPolicy {
     pub const DEFAULT: Self = Self { threads: GRID_THREADS, buckets: 2048 };
 
     /// The policy of kernels for many segments, one block for each: several share a multiprocessor, so that some load while others select.
-    pub const BATCH: Self = Self { threads: BATCH_THREADS, buckets: 1024 };
+    pub const BATCH: Self = Self { threads: SAMPLED_BLOCK_THREADS, buckets: 1024 };
 
     /// The most selected items that a block lists in shared memory before it writes them.
     pub const MAX_LISTED: u32 = 4096;
@@ -59,7 +59,7 @@ impl GridPolicy {
     /// Blocks that run on a multiprocessor at once, as far as registers go.
     #[must_use]
     pub const fn blocks_per_multiprocessor(self) -> u32 {
-        if self.is_batch() { BATCH_BLOCKS } else { 1 }
+        if self.is_batch() { SAMPLED_BLOCK_BLOCKS } else { 1 }
     }
 
     /// How a block sorts the selected items.

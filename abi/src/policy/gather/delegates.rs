@@ -1,6 +1,6 @@
-//! The grid kernel that bounds the best keys of each block by delegates: how many candidates a block has, and where these lie.
+//! `delegates_workspace`: how many candidates a block has, and where they lie in the workspace.
 
-use crate::policy::{GridPolicy, GridTileWorkspace, RegisterTile, sample_rank};
+use crate::policy::{GridPolicy, GridTileWorkspace, HeldTile, sample_rank};
 
 /// How each of several blocks prefilters its keys of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -13,8 +13,7 @@ pub struct Prefilter {
 
 impl Prefilter {
     /// What the kernels are compiled with.
-    pub const POLICY: GridPolicy =
-        GridPolicy { threads: RegisterTile::THREADS, buckets: RegisterTile::BUCKETS };
+    pub const POLICY: GridPolicy = GridPolicy { threads: HeldTile::THREADS, buckets: HeldTile::BUCKETS };
 
     /// Delegates of a thread. It has as many loads in flight.
     pub const DELEGATES: u32 = 8;

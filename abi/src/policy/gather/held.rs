@@ -1,11 +1,11 @@
-//! The kernels in which several blocks hold all keys of a segment in registers: what they are compiled with.
+//! The tile of `held_cluster` and `held_workspace`, in which several blocks hold all keys of a segment in registers.
 
 use crate::key_order::KeyWidth;
 use crate::policy::{BlockMemory, GridMemory, GridPolicy, word_bytes};
 
-/// What such a kernel is compiled with for a key width.
+/// What `held_cluster` or `held_workspace` is compiled with for a key width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct RegisterTile {
+pub struct HeldTile {
     /// Threads of a block: a power of two, 32 to 1,024.
     pub threads: u32,
     /// Keys that a thread holds.
@@ -14,14 +14,14 @@ pub struct RegisterTile {
     pub word_bytes: u32,
 }
 
-impl RegisterTile {
+impl HeldTile {
     /// Buckets of the histograms with which a block selects from the candidates of all.
     pub const BUCKETS: u32 = 2048;
 
     /// Threads of a block, which has the registers of a multiprocessor to itself.
     pub const THREADS: u32 = 512;
 
-    /// That of the kernels for keys of this width.
+    /// The tile of the kernels for keys of this width.
     #[must_use]
     pub const fn of(width: KeyWidth) -> Self {
         let word_bytes = word_bytes(width);
@@ -39,12 +39,6 @@ impl RegisterTile {
     #[must_use]
     pub const fn max_bounded(self) -> u32 {
         5 * self.threads / 2
-    }
-
-    /// That of the kernels whose threads hold twice as many keys.
-    #[must_use]
-    pub const fn doubled(self) -> Self {
-        Self { keys_per_thread: 2 * self.keys_per_thread, ..self }
     }
 
     /// How a block selects from the candidates of all.
@@ -77,11 +71,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn registers_of_a_thread_hold_128_or_256_bytes() {
+    fn registers_of_a_thread_hold_128_bytes() {
         for width in KeyWidth::ALL {
-            let tile = RegisterTile::of(width);
+            let tile = HeldTile::of(width);
             let capacity = if width == KeyWidth::W64 { 8192 } else { 16_384 };
-            assert_eq!([tile, tile.doubled()].map(RegisterTile::capacity), [capacity, 2 * capacity]);
+            assert_eq!(tile.capacity(), capacity);
         }
     }
 }

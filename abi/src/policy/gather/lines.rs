@@ -1,8 +1,8 @@
-//! The grid kernel whose blocks hold all keys in registers: how they divide a segment, how many candidates each has, and where these lie.
+//! How blocks that hold all keys in registers divide a segment, how many candidates each has, and where `held_workspace` keeps the candidates.
 
 use crate::arith::scrambled;
 use crate::policy::{ClusterLists, Workspace, sample_rank};
-use crate::policy::{GridMemory, RegisterTile};
+use crate::policy::{GridMemory, HeldTile};
 
 /// The keys that one of several blocks takes of a segment: *lines* of up to 32 adjacent keys. The blocks take turns, so that
 /// each has keys from everywhere in the segment. If the best keys lie side by side, as in sorted input, no block has many of them.
@@ -154,7 +154,7 @@ impl GridTileWorkspace {
 
     /// Bytes of shared memory of a block that holds `tile`.
     #[must_use]
-    pub const fn shared_bytes(tile: RegisterTile, k: u32) -> u32 {
+    pub const fn shared_bytes(tile: HeldTile, k: u32) -> u32 {
         let (first, second) = (
             tile.shared_bytes(Self::ROW_LEN, k),
             GridMemory::of(tile.selection(), tile.word_bytes, Self::reread(k), k).bytes,

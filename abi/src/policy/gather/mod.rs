@@ -10,6 +10,6 @@ mod sampled;
 pub use cluster_lists::ClusterLists;
 pub use cooperative::{GridMemory, GridPolicy, GridWorkspace, GroupOrderMemory, sample_rank};
 pub use delegates::Prefilter;
-pub use held::RegisterTile;
+pub use held::HeldTile;
 pub use lines::{GridTileWorkspace, SegmentLines};
 pub use sampled::ClusterFilter;

@@ -1,8 +1,8 @@
-//! The cluster kernel that reads the keys once, and keeps those within a bound from a sample.
+//! `sampled_cluster`, which reads the keys once, and keeps those within a bound from a sample.
 
 use crate::key_order::KeyWidth;
-use crate::policy::tunables::FILTER_THREADS;
-use crate::policy::{GridPolicy, RegisterTile, word_bytes};
+use crate::policy::tunables::SAMPLED_CLUSTER_THREADS;
+use crate::policy::{GridPolicy, HeldTile, word_bytes};
 
 /// What the kernel is compiled with for a key width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -15,13 +15,13 @@ pub struct ClusterFilter {
 
 impl ClusterFilter {
     /// Threads of a block.
-    pub const THREADS: u32 = FILTER_THREADS;
+    pub const THREADS: u32 = SAMPLED_CLUSTER_THREADS;
 
     /// The most items of a segment that a block sorts.
     pub const SORTS_UP_TO: u32 = Self::SAMPLING.order().capacity();
 
     /// The policy of a block's sample.
-    const SAMPLING: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: RegisterTile::BUCKETS };
+    const SAMPLING: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: HeldTile::BUCKETS };
 
     /// That of the kernel for keys of this width.
     #[must_use]

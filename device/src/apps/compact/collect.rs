@@ -2,8 +2,8 @@
 //! of their indices, and are [rewritten](cluster_topk_abi::params::Rewrite) if the call asks for it.
 //!
 //! Each block takes a part of a segment. A key's position among the collected keys is the number of eligible keys before it, so each block first
-//! counts the set bits of the mask before its part. In long segments many blocks would read the same words for this. There a first launch counts the
-//! bits of each part, and the blocks add up these counts.
+//! counts the set bits of the mask before its part. In long segments many blocks would count the same words, so a first launch counts the
+//! bits of each part, and the blocks add up the parts' counts.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -72,7 +72,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     for tile in first..end {
         // Some threads may still be reading what the last tile, or the sum, has left in shared memory.
         block::sync();
-        before += collect::<K, THREADS>(params, &segment, &mask, number, (tile, before));
+        before += collect::<K, THREADS>(params, &segment, &mask, number, tile, before);
     }
 }
 
@@ -87,7 +87,8 @@ unsafe fn collect<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     mask: &Eligible<'_, K>,
     number: u64,
-    (tile, before): (u32, u32),
+    tile: u32,
+    before: u32,
 ) -> u32 {
     let (call, to) = (&params.call, &params.to);
     let first_word = tile * THREADS;

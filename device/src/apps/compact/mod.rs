@@ -1,5 +1,5 @@
 //! Options that the selecting kernel does not serve itself. A launch [`collect`]s the eligible keys in the workspace, an ordinary call selects from
-//! these, and further launches find the [`kth`] key and [`write_items`].
+//! the collected keys, and further launches find the [`kth`] key and [`write_items`].
 
 pub mod collect;
 pub mod kth;

@@ -1,5 +1,5 @@
-//! Writes the output rows of calls whose selecting kernel has left only positions in the workspace: those of the selected keys among the
-//! [collected](super::collect) ones, or in the segment if none were collected.
+//! Writes the output rows of calls whose selecting kernel has left only positions in the workspace: where each selected key is among the
+//! [collected](super::collect) keys, or in the segment if none were collected.
 
 use super::selected::SelectedRow;
 use crate::arch::thread;
@@ -30,7 +30,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteParams) {
     // Whatever the workspace holds, no access leaves it.
     let index_of =
         |nth: u32| items.index_of(items.by_key.load(nth.into()).min(items.collected.wrapping_sub(1)));
-    let (own, count) = ((own as u32 & threads.wrapping_sub(1), threads), items.by_key.len() as u32);
-    segment.write_row::<1>(row, own, Part::whole(count), index_of);
-    segment.finish_row(row, own, count);
+    let (own, count) = (own as u32 & threads.wrapping_sub(1), items.by_key.len() as u32);
+    segment.write_row::<1>(row, own, threads, Part::whole(count), index_of);
+    segment.finish_row(row, own, threads, count);
 }

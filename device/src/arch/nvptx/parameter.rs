@@ -1,7 +1,7 @@
 //! A kernel's parameter, read where it is used.
 //!
-//! The compiler reads a parameter that is passed by value at the kernel's start, and computes all that follows from it ahead of any loop. In a
-//! kernel with a loop around many steps that takes more registers than there are.
+//! The compiler reads a parameter that is passed by value at the kernel's start, and computes all that follows from it ahead of any loop. If the
+//! loop has many steps, the values computed ahead take more registers than there are.
 
 use core::arch::asm;
 use core::marker::PhantomData;

@@ -4,7 +4,7 @@
 //!    bounds the k-th key, with fewer atomic operations than a histogram of all keys.
 //! 2. *Narrow.* Radix passes find the k-th key. Each counts the keys in a histogram over the interval that holds the k-th, not over a fixed
 //!    digit, and narrows the interval to one bucket, until all keys of the interval are selected or all are equal. If few keys are within
-//!    the bound, the passes read only these, from a buffer in shared memory.
+//!    the bound, the passes read only those keys, from a buffer in shared memory.
 //! 3. *Assign offsets.* One prefix sum over the threads' counts gives every selected item its output offset.
 //! 4. *Write.* Each thread stores the indices of its selected items to shared memory, at their offsets. One loop over the offsets then
 //!    writes the items to the output row.
@@ -13,12 +13,13 @@
 //! shared memory, by the module `write_sorted`. If there is no room for the keys beside the indices, a bitonic network sorts the indices, and loads the
 //! keys again.
 //!
-//! If few keys are within the bound, steps 2 to 4 are replaced by those of the modules `write_best`: up to 256 for k up to 128 (96 for few
-//! segments), and up to 512 for larger k, except for sorted output of a call that prefers larger indices.
+//! If few keys are within the bound, the module `few` replaces steps 2 to 4. Few means up to 256 keys for k up to 128 (96 keys in the kernels for few
+//! segments). For larger k it means up to 512 keys, unless the output is sorted and larger indices are preferred.
 //!
 //! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the sort
 //! loads the selected keys once more, and derives both its buckets and their limits from that one load.
 
+mod few;
 mod pass;
 #[cfg(feature = "cluster")]
 pub mod pipelined;
@@ -29,18 +30,15 @@ mod write_sorted;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::arch::{Scalar, begin_stage, block};
-use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::sort::sort;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::BlockMemory;
+use few::Few;
 use tile::{Partitioned, Tile};
 use write_sorted::write_selected;
-
-/// The part of the candidates' capacity that delegates may take: there are some more keys within the bound than delegates. In sixteenths.
-const DELEGATES: u32 = 13;
 
 /// Selects from segment `block index`.
 ///
@@ -83,106 +81,97 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
     let memory = const { BlockMemory::of(<K::Ordered as Scalar>::BYTES, THREADS, ITEMS as u32) };
     let selects = k < len;
     let mut sorted = params.flags.contains(Flags::SORTED);
-    let prefers_larger = params.flags.contains(Flags::PREFER_LARGER_INDEX);
-    // SAFETY: behind the rest of what the launch provides.
-    let selected = unsafe { Shared::<u16>::carve(memory.selected, k) };
-    // SAFETY: at the front of the bytes that the launch provides.
-    let stored_segment = unsafe { Shared::<u64>::carve(0, Segment::<K>::WORDS) };
-    // SAFETY: behind the segment.
-    let stored_order = unsafe { Shared::<K>::carve(const { Segment::<K>::WORDS * 8 }, KeyOrder::<K>::WORDS) };
+    // All threads sort by key and index, so that ties with smaller indices come first.
+    let all_can_select = !(sorted && params.flags.contains(Flags::PREFER_LARGER_INDEX));
+    let (selected, stored) = (Shared::<u16>::carve(memory.selected, k), Stored::<K>::carve());
     let has_list = selects || sorted;
     if has_list {
         let key_order = KeyOrder::of(params);
-        // What is in shared memory takes up no registers, which the keys need.
-        if thread::index() == 0 {
-            segment.store(stored_segment);
-            key_order.store(stored_order);
-        }
-        let tile = Tile::<_, ITEMS, GROUPS, THREADS> {
-            held: load(key_order),
-            len,
-            left: segment.left(thread::index()),
-        };
+        stored.store(&segment, key_order);
+        let (held, left) = (load(key_order), segment.left(thread::index()));
+        let tile = Tile::<_, ITEMS, GROUPS, THREADS> { held, len, left };
         let items = if selects {
-            // All threads sort by key and index, so that ties with smaller indices come first.
-            let all_can =
-                Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::BY_BLOCK > 0 && !(sorted && prefers_larger);
-            let by_warp = k <= Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_of_warp(all_can);
-            let candidates = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidates(by_warp);
-            if thread::index() == 0 {
-                candidates.clear();
-            }
-            // SAFETY: the whole block is here: what was branched on is the same for all its threads.
-            let bound = unsafe { tile.bound(k, u32::MAX, K::ONES.widened()) };
+            let few = Few::<K, ITEMS, GROUPS, THREADS>::start(k, all_can_select);
+            let bound = tile.bound(k, u32::MAX, K::ONES.widened());
             let staged = tile.stage(&bound, KeyOrder::<K>::least_worst());
-            if let Some(staged) = &staged
-                && (by_warp || all_can)
-                && bound.delegates <= candidates.capacity * DELEGATES / 16
-            {
-                candidates.add(staged, thread::index());
-                block::sync();
-                begin_stage!("select");
-                let mut count = candidates.count();
-                // With fewer keys in a thread this saves nothing, and costs registers.
-                if ITEMS >= 64 && count > candidates.capacity {
-                    let (segment, _) = segment.load(stored_segment);
-                    // Keys that have changed stay within the bound.
-                    let KeyInterval { least, greatest, .. } = bound.interval;
-                    let ordered =
-                        |index| segment.ordered(index, KeyOrder::load(stored_order)).max(least).min(greatest);
-                    count = candidates.complete::<THREADS>(count, ordered);
-                }
-                if count <= candidates.capacity {
-                    if by_warp && thread::warp_index() > 0 {
-                        return;
-                    }
-                    let (segment, _) = segment.load(stored_segment);
-                    let key_order = KeyOrder::load(stored_order);
-                    if by_warp {
-                        // SAFETY: as above, and at least k keys are within the bound.
-                        unsafe {
-                            candidates.write_best(&segment, key_order, (count, k, bound.interval.greatest));
-                        }
-                    } else {
-                        let memory = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::among_candidates();
-                        let of = (count, bound.interval);
-                        // SAFETY: nobody needs the staged keys any more.
-                        unsafe { candidates.write_best_by_block(&segment, key_order, of, memory) };
-                    }
-                    return;
-                }
+            if few.write_best(&segment, stored, &bound, &staged) {
+                return;
             }
-            tile.best(&bound, staged, (k, params.flags)).items
+            tile.best(&bound, staged, k, params.flags).items
         } else {
             Partitioned { better: Set::EMPTY, within: tile.keys(), first_within: 0 }
         };
         tile.scatter(items, selected);
         block::sync();
         let flags;
-        (segment, flags) = segment.load(stored_segment);
-        sorted = flags.contains(Flags::SORTED);
-        k = segment.selected();
+        (segment, flags) = segment.load(stored.segment);
+        (sorted, k) = (flags.contains(Flags::SORTED), segment.selected());
     }
-    let key_order = || KeyOrder::load(stored_order);
     if sorted && k <= memory.sorted_capacity() {
-        // SAFETY: the indices have been written, and the launch provides the memory behind them.
-        unsafe { write_selected::<K, THREADS>(&segment, key_order(), selected, memory) };
-        return;
+        return write_selected::<K, THREADS>(&segment, stored.key_order(), selected, memory);
     }
     if sorted {
-        let key_order = key_order();
-        let exchange = |low, high| {
-            let (at_low, at_high) = (selected.load(low), selected.load(high));
-            let of = |index: u16| (segment.ordered(index.into(), key_order), index);
-            if of(at_high) < of(at_low) {
-                selected.store(low, at_high);
-                selected.store(high, at_low);
-            }
-        };
-        // SAFETY: the indices have been written.
-        unsafe { sort::<THREADS>(k, exchange) };
+        sort_indices::<K, THREADS>(&segment, stored.key_order(), selected, k);
     }
-    let index = |own| if has_list { selected.load(own).into() } else { own };
     begin_stage!("write");
-    segment.write_listed(thread::index(), THREADS, k, index);
+    segment.write_listed(
+        thread::index(),
+        THREADS,
+        k,
+        |own| if has_list { selected.load(own).into() } else { own },
+    );
+}
+
+/// The segment and the order of keys, at the front of shared memory. There they take up no registers, which the keys need.
+#[derive(Clone, Copy)]
+struct Stored<K> {
+    segment: Shared<u64>,
+    order: Shared<K>,
+}
+
+impl<K: Key> Stored<K> {
+    /// # Safety
+    ///
+    /// The launch provides [`BlockMemory`].
+    #[inline(always)]
+    unsafe fn carve() -> Self {
+        let segment = Shared::carve(0, Segment::<K>::WORDS);
+        Self { segment, order: Shared::carve(const { Segment::<K>::WORDS * 8 }, KeyOrder::<K>::WORDS) }
+    }
+
+    /// They can be loaded after the next barrier.
+    #[inline(always)]
+    fn store(self, segment: &Segment<'_, K>, key_order: KeyOrder<K>) {
+        if thread::index() == 0 {
+            segment.store(self.segment);
+            key_order.store(self.order);
+        }
+    }
+
+    #[inline(always)]
+    fn key_order(self) -> KeyOrder<K> {
+        KeyOrder::load(self.order)
+    }
+}
+
+/// Sorts `k` indices by their keys with a bitonic network, which loads the keys again.
+///
+/// # Safety
+///
+/// All threads of the block call it together, after a barrier that follows the stores of the indices.
+#[inline(always)]
+unsafe fn sort_indices<K: Key, const THREADS: u32>(
+    segment: &Segment<'_, K>,
+    key_order: KeyOrder<K>,
+    selected: Shared<u16>,
+    k: u32,
+) {
+    sort::<THREADS>(k, |low, high| {
+        let (at_low, at_high) = (selected.load(low), selected.load(high));
+        let of = |index: u16| (segment.ordered(index.into(), key_order), index);
+        if of(at_high) < of(at_low) {
+            selected.store(low, at_high);
+            selected.store(high, at_low);
+        }
+    });
 }

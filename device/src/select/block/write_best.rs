@@ -1,7 +1,7 @@
-//! Writes the k best of up to 512 [candidates](crate::select::warp::candidates) to the output row, by all threads of a block: for k for which one warp would take
+//! Writes the k best of up to 512 [candidates](crate::select::warp::candidates) to the output row, by all threads of a block. It serves a k so large that one warp would take
 //! longer.
 //!
-//! A histogram of the candidates finds the *boundary*: the bucket that holds the k-th. What is better is written at once. One warp ranks the few
+//! A histogram of the candidates finds the *boundary*: the bucket that holds the k-th. The candidates of better buckets are written at once. One warp ranks the few
 //! candidates of the boundary, and writes the best of them.
 //!
 //! Sorted output is left to the [stage that selects and sorts](crate::stages::select). For unsorted output that stage executes more instructions than the
@@ -58,17 +58,19 @@ impl<W: OrderedKey> Candidates<W> {
         self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
-        (count, interval): (u32, KeyInterval<W>),
-        (pass, memory): (Pass<THREADS>, SelectMemory),
+        count: u32,
+        interval: KeyInterval<W>,
+        pass: Pass<THREADS>,
+        memory: SelectMemory,
     ) {
         if segment.flags().contains(Flags::SORTED) {
             let candidates = Listed::<_, THREADS> { items: self.items, count };
             // SAFETY: the branch is the same in the whole block.
             unsafe {
-                write_candidates(segment, key_order, candidates, (interval.least, interval.greatest), memory)
+                write_candidates(segment, key_order, candidates, interval.least, interval.greatest, memory)
             };
         } else {
-            self.write_unsorted(segment, key_order, (count, interval), (pass, memory.list));
+            self.write_unsorted(segment, key_order, count, interval, pass, memory.list);
         }
     }
 
@@ -76,14 +78,16 @@ impl<W: OrderedKey> Candidates<W> {
     ///
     /// # Safety
     ///
-    /// As for that.
+    /// As for [`write_best_by_block`](Self::write_best_by_block).
     #[inline(always)]
     unsafe fn write_unsorted<K: Key<Ordered = W>, const THREADS: u32>(
         self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
-        (count, interval): (u32, KeyInterval<W>),
-        (pass, behind): (Pass<THREADS>, u32),
+        count: u32,
+        interval: KeyInterval<W>,
+        pass: Pass<THREADS>,
+        behind: u32,
     ) {
         let boundary = Boundary::carve(behind);
         let flags = segment.flags();

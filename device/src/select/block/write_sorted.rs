@@ -1,5 +1,5 @@
-//! Writes items of a block in the order of key and index, by the [stage that selects and sorts](crate::stages::select). If that declines, since too many
-//! items share a bucket, it tries again with the ties apart, or a bitonic network sorts them.
+//! Writes items of a block in the order of key and index, by the [stage that selects and sorts](crate::stages::select). The stage declines if too many
+//! items share a bucket. It then tries again with separate buckets for the ties, and failing that a bitonic network sorts the items.
 
 use super::pass::BUCKETS;
 use crate::arch::shared::Shared;
@@ -59,17 +59,17 @@ pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
         // SAFETY: the list is free until the items move there, and barriers lie in between.
         let scratch = unsafe { Shared::carve(select.list, of_warps.len()) };
         let equal_bits = equal_low_bits(&items, least, scratch);
-        distribution = Distribution::of_multiples((least, greatest), equal_bits, index_bits, BUCKETS)
+        distribution = Distribution::of_multiples(least, greatest, equal_bits, index_bits, BUCKETS)
             .unwrap_or(distribution);
     }
     if stage.write_sorted(segment, key_order, &items, distribution) {
         return;
     }
     // All items are selected, so the tie-break does not matter.
-    let call = (segment, Flags::SORTED);
     // SAFETY: the branches are the same in all threads.
-    let outcome =
-        unsafe { stage.write_ties_apart(call, key_order, &items, Coverage::Best, (least, greatest)) };
+    let outcome = unsafe {
+        stage.write_ties_apart(segment, Flags::SORTED, key_order, &items, Coverage::Best, least, greatest)
+    };
     if !matches!(outcome, Outcome::Written) {
         write_by_network(segment, key_order, items);
     }
@@ -110,7 +110,8 @@ pub(super) unsafe fn write_candidates<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
     candidates: Listed<K::Ordered, THREADS>,
-    (least, greatest): (K::Ordered, K::Ordered),
+    least: K::Ordered,
+    greatest: K::Ordered,
     memory: SelectMemory,
 ) {
     let stage = Stage::<_, THREADS>::carve(memory, segment.selected());

@@ -5,7 +5,7 @@
 //! The bound comes from a histogram of the delegates, which takes one atomic operation per group. A histogram of all keys would take one
 //! per key, most of them on the same few buckets, since real keys are not evenly distributed.
 //!
-//! If only a part of the keys stays in shared memory, the delegates of that part are used if there are enough of them. That
+//! If only a part of the keys stays in shared memory, the bound comes from the delegates of those keys alone, if they are enough. Such a
 //! bound is looser, but the other keys are then read only once, and kept only if they are within it.
 
 use super::chunk_range::ChunkRange;

@@ -105,7 +105,7 @@ impl<K: Key, T: Tuning> Group<K, T> {
         // Thread 0 fences for its block, which has cleared its histogram: other blocks may send keys there.
         needs_fence = thread::index() == 0;
         if is_leader {
-            needs_fence |= self.store_result(k, counted, (own_first, before, counts));
+            needs_fence |= self.store_result(k, counted, own_first, before, counts);
         }
         self.sync(needs_fence);
         let result = PassResult::unpacked(self.load_from_leader(memory.result()));
@@ -176,7 +176,9 @@ impl<K: Key, T: Tuning> Group<K, T> {
         &self,
         k: u32,
         counted: Counted<K::Ordered>,
-        (first, mut before, counts): (u32, u32, Vec16),
+        first: u32,
+        mut before: u32,
+        counts: Vec16,
     ) -> bool {
         let mut has_stored = false;
         for (at, &count) in counts.0.iter().enumerate() {

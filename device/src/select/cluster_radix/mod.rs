@@ -96,8 +96,7 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     let (len, k) = (segment.len(), segment.selected());
     let (thread_of_cluster, threads_of_cluster) = (rank * threads + thread::index(), width * threads);
     segment.fill(thread_of_cluster, threads_of_cluster);
-    // SAFETY: the launch provides the memory.
-    let memory = unsafe { Memory::<K, T>::carve(params.launch.stages) };
+    let memory = Memory::<K, T>::carve(params.launch.stages);
     let destination = Destination::of(params, memory, k);
     if k == len && !destination.sorts() {
         // All keys are selected, or there are none.
@@ -110,21 +109,7 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
         return;
     }
 
-    let geometry = const { Memory::<K, T>::GEOMETRY };
-    let split = if segment.is_contiguous() {
-        SegmentSplit::aligned(&geometry, segment.address(), len)
-    } else {
-        SegmentSplit::generic(&geometry, len)
-    };
-    let is_single = k == len
-        || fits_single_block(&geometry, len, params.launch.stages, params.launch.single_block_max_seg_size);
-    let scan = scan_order(params.flags);
-    let partition = ClusterPartition::new(
-        &split,
-        if is_single { 1 } else { width },
-        params.launch.min_chunks_per_block,
-        scan,
-    );
+    let (split, partition) = divide::<K, T>(params, &segment, k == len, width);
     if partition.is_idle(rank) {
         // The cluster barrier does not wait for threads that have exited, and no other block uses this one's memory.
         return;
@@ -134,33 +119,9 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     let range = ChunkRange::of(&segment, &split, &partition, rank, KeyOrder::of(params), memory);
     let group = Group::of(&partition, rank, memory);
     if k == len {
-        // All keys are selected, and sorted by one block.
-        for offset in strided(thread::index(), k, threads) {
-            let key = segment.load_key(offset);
-            destination.store(&segment, range.key_order, &group, offset, offset, key);
-        }
-        if thread::index() == 0 {
-            segment.store(memory.segment());
-        }
-        // SAFETY: the whole block is here: what was branched on is the same for all its threads.
-        unsafe { block::sync() };
+        store_all(&segment, &range, &group, &destination, memory, k);
     } else {
-        let remaining = if const { T::LARGE_K } {
-            begin_stage!("large k");
-            // SAFETY: all threads of every block that works on the segment are here: what was branched on is the same for
-            // all of them.
-            unsafe { large_k::select(&segment, &range, &group, &destination, k) };
-            Remaining::Sort
-        } else {
-            begin_stage!("load");
-            load::start(&segment, &range, &group);
-            begin_stage!("bound");
-            // SAFETY: the load has been started.
-            let start = unsafe { bound::find(&range, &group, &destination, k, key_groups) };
-            begin_stage!("refine");
-            // SAFETY: all keys of the range are loaded.
-            unsafe { passes::select(&range, &group, &destination, start) }
-        };
+        let remaining = select(&segment, &range, &group, &destination, k, key_groups);
         if remaining == Remaining::Nothing || !destination.sorts() {
             return;
         }
@@ -173,6 +134,79 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     begin_stage!("order");
     // SAFETY: the whole block is here, after a barrier.
     unsafe { destination.write_sorted(&range.segment(), range.key_order) };
+}
+
+/// The chunks of a segment, and the blocks that get them: one alone if the segment is short, or if all keys are selected.
+#[inline(always)]
+fn divide<K: Key, T: Tuning>(
+    params: &KernelParams,
+    segment: &Segment<'_, K>,
+    selects_all: bool,
+    width: u32,
+) -> (SegmentSplit, ClusterPartition) {
+    let (geometry, len, launch) = (const { Memory::<K, T>::GEOMETRY }, segment.len(), &params.launch);
+    let split = if segment.is_contiguous() {
+        SegmentSplit::aligned(&geometry, segment.address(), len)
+    } else {
+        SegmentSplit::generic(&geometry, len)
+    };
+    let is_single =
+        selects_all || fits_single_block(&geometry, len, launch.stages, launch.single_block_max_seg_size);
+    let scan = scan_order(params.flags);
+    (
+        split,
+        ClusterPartition::new(&split, if is_single { 1 } else { width }, launch.min_chunks_per_block, scan),
+    )
+}
+
+/// Steps 1 to 4.
+///
+/// # Safety
+///
+/// All threads of every block that works on the segment call it together.
+#[inline(always)]
+unsafe fn select<K: Key, T: Tuning>(
+    segment: &Segment<'_, K>,
+    range: &ChunkRange<'_, K, T>,
+    group: &Group<K, T>,
+    destination: &Destination<K, T>,
+    k: u32,
+    key_groups: KeyGroups,
+) -> Remaining {
+    if const { T::LARGE_K } {
+        begin_stage!("large k");
+        large_k::select(segment, range, group, destination, k);
+        return Remaining::Sort;
+    }
+    begin_stage!("load");
+    load::start(segment, range, group);
+    begin_stage!("bound");
+    let start = bound::find(range, group, destination, k, key_groups);
+    begin_stage!("refine");
+    passes::select(range, group, destination, start)
+}
+
+/// Stores all `k` keys of a segment where they are sorted.
+///
+/// # Safety
+///
+/// All threads of the segment's only block call it together.
+#[inline(always)]
+unsafe fn store_all<K: Key, T: Tuning>(
+    segment: &Segment<'_, K>,
+    range: &ChunkRange<'_, K, T>,
+    group: &Group<K, T>,
+    destination: &Destination<K, T>,
+    memory: Memory<K, T>,
+    k: u32,
+) {
+    for offset in strided(thread::index(), k, const { T::POLICY.threads_per_block }) {
+        destination.store(segment, range.key_order, group, offset, offset, segment.load_key(offset));
+    }
+    if thread::index() == 0 {
+        segment.store(memory.segment());
+    }
+    block::sync();
 }
 
 /// The order in which blocks get their output offsets: [`ScanOrder::of`] of the contract that the flags stand for.

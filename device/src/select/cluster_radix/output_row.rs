@@ -1,4 +1,4 @@
-//! Writes a warp's selected items to consecutive offsets of the output row. There are two loops for this: one is faster if many keys of the
+//! Writes a warp's selected items to consecutive offsets of the output row. It has two loops: one is faster if many keys of the
 //! warp are selected, the other if few are.
 
 use super::chunk_range::ChunkRange;

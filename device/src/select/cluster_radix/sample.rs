@@ -1,6 +1,6 @@
 //! Estimates an interval that probably holds the k-th key, from a sample of one key per thread.
 //!
-//! The k-th of many keys is at about the same quantile of any few hundred of them, if these are spread over the segment
+//! The k-th of many keys is at about the same quantile of any few hundred of them that are spread over the segment
 //! (Floyd and Rivest, "Expected time bounds for selection", CACM 18 (3), 1975). All blocks load the same sample, so that
 //! they agree on the interval without a barrier. The first pass then has its buckets where the k-th key is expected. Keys
 //! outside the interval count in its first and last bucket, so that a wrong estimate only takes another pass.

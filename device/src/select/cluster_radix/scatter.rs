@@ -1,11 +1,11 @@
 //! The scatter: writes every selected item at its offset in the output row, or in the sort buffer if the output is sorted.
 //!
 //! Keys better than the interval of the last pass fill the front of the row, and the selected keys of that interval the rest. The code calls the
-//! latter *ties*, although they need not be equal. In both parts a block's items follow those of the blocks before it in *scan order*, which is
+//! keys of the interval *ties*, although they need not be equal. In both parts a block's items follow those of the blocks before it in *scan order*, which is
 //! by ascending or by descending rank. For this each block adds its two counts to the counters of all blocks after it, which then hold the
 //! offsets of their first items. After one barrier of the group, each block writes its items without waiting for another.
 //!
-//! If the last pass has left few keys, these are written by their rank instead: see [`ranking`].
+//! If the last pass has left few keys, those keys are written by their rank instead: see [`ranking`].
 
 use super::candidates::Candidates;
 use super::cutoff::{TieCutoff, max_compared};
@@ -144,7 +144,7 @@ unsafe fn share_better_counts<K: Key, T: Tuning>(group: &Group<K, T>, memory: Me
 enum Exchange {
     /// The counts that the offsets follow from.
     CountsOnly,
-    /// Also keys to be ranked, and how many these are.
+    /// The counts, and the keys that are to be ranked, with their number.
     Keys {
         /// Whether this thread has sent any.
         has_sent: bool,

@@ -5,7 +5,7 @@ use crate::primitives::bucket_sort::{Scratch, Sorted};
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
 use cluster_topk_abi::policy::ClusterPolicy;
-use cluster_topk_abi::policy::tunables::STAGING_THREADS;
+use cluster_topk_abi::policy::tunables::RADIX_THREADS;
 
 /// The compile-time parameters of a cluster kernel.
 pub trait Tuning: Copy + core::fmt::Debug {
@@ -92,5 +92,5 @@ pub struct DefaultTuning;
 
 impl Tuning for DefaultTuning {
     const POLICY: ClusterPolicy = ClusterPolicy::DEFAULT;
-    cluster_sort!(STAGING_THREADS);
+    cluster_sort!(RADIX_THREADS);
 }

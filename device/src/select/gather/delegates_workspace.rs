@@ -18,7 +18,7 @@ use crate::stages::bound::delegates::KeysOfBlock;
 use crate::stages::cutoff::Cutoff;
 use crate::stages::select::Coverage;
 use cluster_topk_abi::params::{KernelParams, Step};
-use cluster_topk_abi::policy::{Prefilter, RegisterTile};
+use cluster_topk_abi::policy::{HeldTile, Prefilter};
 
 /// Candidates that a thread of the selecting block loads at once. The first so many stay in registers.
 const HELD: usize = 12;
@@ -61,7 +61,7 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams, room: u32) {
     let header = if rank < blocks { lists.header(rank) } else { Header { last: Cutoff::ALL, count: 0 } };
     let candidates =
         Part::load(lists.list(if rank < blocks { rank } else { 0 }), first, header.count, threads);
-    let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
+    let memory = HeldTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     // SAFETY: in place of the list of the selected items, which is written only after another barrier.
     let scratch = unsafe { Shared::carve(memory.order, const { block_scan_scratch(THREADS) }) };
     // Only keys that have changed can leave too few.
@@ -79,7 +79,7 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams, room: u32) {
                 missing.bound.ordered,
             )
         };
-        reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of);
+        reread::<K, _, THREADS>(&segment, &lists, blocks, missing, keys_of);
     }
 }
 

@@ -12,10 +12,10 @@ use crate::stages::scatter::scatter;
 use crate::stages::select::{BucketSelect, Coverage, Outcome};
 use crate::stages::sort::{ITEMS as SORTED, SortBuffer};
 use cluster_topk_abi::params::Flags;
-use cluster_topk_abi::policy::{GridMemory, GridPolicy, RegisterTile, SegmentLines};
+use cluster_topk_abi::policy::{GridMemory, GridPolicy, HeldTile, SegmentLines};
 
 /// Buckets of the histograms.
-pub(super) const BUCKETS: u32 = RegisterTile::BUCKETS;
+pub(super) const BUCKETS: u32 = HeldTile::BUCKETS;
 
 /// What a first attempt has learnt whose candidates leave out some of the k best.
 #[derive(Clone, Copy)]
@@ -41,7 +41,7 @@ pub(super) fn holds_candidates<K: Key>(segment: &Segment<'_, K>, blocks: u32, ro
 /// # Safety
 ///
 /// All `THREADS` threads of the block call it together, after the last write to the candidates, which all or none of them have, and with the same
-/// kind of coverage. The launch provides the shared memory of [`RegisterTile::selection_memory`] at the front, which nobody else uses.
+/// kind of coverage. The launch provides the shared memory of [`HeldTile::selection_memory`] at the front, which nobody else uses.
 #[inline(always)]
 pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     segment: &Segment<'_, K>,
@@ -52,7 +52,7 @@ pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     let key_order = KeyOrder::of(call);
     // Opaque, so that the compiler does not keep what follows from it in registers from the start.
     let listed = opaque(call.launch.listed);
-    let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
+    let memory = HeldTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
     let mut search = Search::among_all::<K>(segment.selected());
     if let Some(source) = &candidates {
         // SAFETY: what is branched on is the same in the whole block.
@@ -102,9 +102,9 @@ pub(super) unsafe fn write_within<K: Key, const THREADS: u32>(
     let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
     let mut group = Block::<THREADS, BUCKETS>::new(&memory);
     let sort = SortBuffer::<K::Ordered, THREADS, SORTED>::carve(memory.order, sorted);
-    let (scratch, within) = (group.late_scratch(), (cutoff, Preference::of(segment.flags(), segment.len())));
-    let store = |place, ordered, index| sort.set_or_write(segment, key_order, (place, ordered, index));
-    scatter::<_, _, _, THREADS>(&mut group, source, scratch, within, store);
+    let (scratch, preference) = (group.late_scratch(), Preference::of(segment.flags(), segment.len()));
+    let store = |place, ordered, index| sort.set_or_write(segment, key_order, place, ordered, index);
+    scatter::<_, _, _, THREADS>(&mut group, source, scratch, cutoff, preference, store);
     if sorted > 0 {
         block::sync();
         sort.write_sorted(segment, key_order, segment.selected().min(sort.capacity));

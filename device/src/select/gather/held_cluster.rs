@@ -18,7 +18,7 @@ use crate::stages::refine::{Search, refine};
 use crate::stages::scatter::scatter;
 use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::{ClusterLists, RegisterTile, SegmentLines};
+use cluster_topk_abi::policy::{ClusterLists, HeldTile, SegmentLines};
 
 /// Selects from segment `cluster index`.
 ///
@@ -81,7 +81,7 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     }
 }
 
-/// The second attempt. Radix passes of the whole cluster find a bound whose items fit the lists, and the leader selects from these.
+/// The second attempt. Radix passes of the whole cluster find a bound whose items fit the lists, and the leader selects from the lists.
 ///
 /// # Safety
 ///
@@ -92,7 +92,7 @@ unsafe fn again<K: Key, const THREADS: u32>(
     lists: Lists<'_, K::Ordered>,
     Missing { least, bound }: Missing<K::Ordered>,
 ) {
-    let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
+    let memory = HeldTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     // SAFETY: what is branched on is the same in the whole cluster.
     let mut group = unsafe { Cluster::<THREADS, BUCKETS>::new(&memory) };
     let keys = Keys::<K, THREADS>::of(segment, KeyOrder::of(segment.params), group.rank(), group.size());
@@ -107,7 +107,7 @@ unsafe fn again<K: Key, const THREADS: u32>(
             unsafe { items.set_in(0, at, ordered, index) };
         }
     };
-    let end = scatter::<_, _, _, THREADS>(&mut group, &keys, scratch, (cutoff, preference), send);
+    let end = scatter::<_, _, _, THREADS>(&mut group, &keys, scratch, cutoff, preference, send);
     if group.rank() + 1 == group.size() && thread::index() == 0 {
         lists.set_header(0, Header { last: cutoff, count: end.min(room) });
     }

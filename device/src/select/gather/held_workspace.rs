@@ -88,7 +88,7 @@ unsafe fn select<K: Key, const THREADS: u32>(params: &KernelParams) {
             lines: lines_of(rank),
             greatest: missing.bound.ordered,
         };
-        reread::<K, _, THREADS>(&segment, (&lists, blocks), missing, keys_of);
+        reread::<K, _, THREADS>(&segment, &lists, blocks, missing, keys_of);
     }
 }
 

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Blocks take short runs of keys in turns, so that each has a like share of the best, also of sorted keys. A list may still leave out one of the k
-//! best. The headers show that. A cluster then selects again by radix passes; a leader whose group has ended reads again only the keys behind such lists.
+//! best. The leader sees from the headers if one does. A cluster then selects again with all its blocks. A leader in a second launch has no other
+//! blocks left, so it reads again only the keys of the blocks whose list ends too early.
 //!
 //! | kernel | finds candidates | delivers them through |
 //! | --- | --- | --- |

@@ -1,5 +1,5 @@
-//! The second attempt of a leader whose lists lie in the workspace. The other blocks have ended, so it reads again the keys of those whose list ends
-//! too early. These are few: each has more than its share of the k best.
+//! The second attempt of a leader whose lists lie in the workspace. The other blocks have ended, so it reads again the keys of the blocks whose list
+//! ends too early. Few blocks can: each of them has more than its share of the k best.
 
 use super::deliver::workspace::Lists;
 use super::finish::{BUCKETS, Missing, write_within};
@@ -28,7 +28,8 @@ const COUNT: u32 = 2;
 #[inline(always)]
 pub(super) unsafe fn reread<K: Key, S: Source<K::Ordered>, const THREADS: u32>(
     segment: &Segment<'_, K>,
-    (lists, blocks): (&Lists<K::Ordered>, u32),
+    lists: &Lists<K::Ordered>,
+    blocks: u32,
     Missing { least, bound }: Missing<K::Ordered>,
     keys_of: impl Fn(u32) -> S,
 ) {

@@ -15,7 +15,7 @@ use crate::source::{Keys, Source};
 use crate::stages::bound::sample::sample;
 use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::RegisterTile;
+use cluster_topk_abi::policy::HeldTile;
 
 /// The most keys for each thread of a block in segments that the leader selects from alone. With more, a cluster takes less time.
 const SHORT: u32 = 4;
@@ -87,7 +87,7 @@ unsafe fn gather<K: Key, const THREADS: u32>(
     let keys = if is_second { keys.shuffled() } else { keys };
     let preference = Preference::of(segment.flags(), segment.len());
     lists.start();
-    let memory = RegisterTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
+    let memory = HeldTile::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     let mut block = Block::<THREADS, BUCKETS>::new(&memory);
     // The sample would leave the memory idle.
     let prefetch = || {
@@ -98,13 +98,15 @@ unsafe fn gather<K: Key, const THREADS: u32>(
     let sampled = sample(
         &mut block,
         &keys,
-        (segment.selected(), segment.len()),
+        segment.selected(),
+        segment.len(),
         preference,
-        (lists.all().1, !is_second),
+        lists.all().1,
+        !is_second,
         prefetch,
     );
     let (own, room) = lists.own();
-    let header = find(&block, &keys, (sampled.cutoff, preference), (own, room));
+    let header = find(&block, &keys, sampled.cutoff, preference, own, room);
     begin_stage!("gather");
     lists.wait();
     if member.rank > 0 {

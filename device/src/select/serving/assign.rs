@@ -1,6 +1,6 @@
-//! Which rows a block or a cluster selects from. Launches that share the rows of a call each compute that from the lengths, in the same way.
+//! Which rows a block or a cluster selects from. Launches that share the rows of a call each compute the assignment from the lengths, in the same way.
 //!
-//! A row is *long* if it has more than 32,768 keys, and more than one and a half times what a multiprocessor has in the mean. The clusters lay the long
+//! A row is *long* if it has more than 32,768 keys, and more than one and a half times the keys of the call per multiprocessor. The clusters lay the long
 //! rows end to end and divide that line into equal shares; each takes the rows whose middle lies in its share. So no cluster reads more than twice its
 //! share, unless it has a single row.
 
@@ -50,7 +50,7 @@ pub(super) unsafe fn list_rows<const THREADS: u32, const IN_CLUSTER: bool>(param
         (row, row + u32::from(own() < plan.rows_of_block))
     };
     let longest = if IN_CLUSTER { longest_short::<THREADS>(params) } else { ServingPlan::WARP_LEN };
-    // Its length in the line, which is 0 only if a row is not part of that.
+    // What a row adds to the line of long rows: 0 only if it is not long.
     let weight = |row| {
         Some(length(params, row))
             .filter(|&len| len > longest)

@@ -1,4 +1,5 @@
-//! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. Few rows wait for barriers and dependent loads, so it has few.
+//! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. A call with few rows spends its time on barriers and
+//! dependent loads, so this kernel has few of both.
 //!
 //! ```text
 //! for each row of this group:                          assign

@@ -1,7 +1,7 @@
 //! The search for the item of a rank among the slots of a group.
 //!
 //! A pass divides the range that the keys really have into buckets, counts, and goes on with the bucket of that item, the *splitter*. On usual keys one
-//! pass leaves a few dozen. Once all keys of the splitter are equal, the slots are rewritten so that further passes go by preference.
+//! pass leaves a few dozen keys in the splitter. Once all keys of the splitter are equal, the slots are rewritten so that further passes go by preference.
 
 use super::fill::{EMPTY, Extremes, Slots};
 use super::group::Group;
@@ -23,10 +23,10 @@ pub(super) struct Splitter {
     /// The slots of the group with these values, and the item's rank among them.
     pub(super) count: u32,
     pub(super) rank: u32,
-    /// The slots of the blocks of a lower rank with better values, and with these.
+    /// How many slots the blocks of a lower rank have with better values, and with the values of this range.
     pub(super) better_ahead: u32,
     pub(super) ahead: u32,
-    /// Whether values have become preferences, and the ordered key of these.
+    /// Whether values have become preferences, and the ordered key that all those slots then share.
     is_tied: bool,
     tied: u32,
 }
@@ -73,7 +73,7 @@ struct Buckets {
 
 impl Buckets {
     #[inline(always)]
-    fn of(least: u32, greatest: u32, (zero, kept): (u32, u32), buckets: u32) -> Self {
+    fn of(least: u32, greatest: u32, zero: u32, kept: u32, buckets: u32) -> Self {
         let (span, below, above) =
             (greatest.wrapping_sub(least), zero.wrapping_sub(least), greatest.wrapping_sub(zero));
         let reach = if below <= span { below.max(above).saturating_sub(kept) } else { 0 };
@@ -198,7 +198,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             // A gap can leave most keys in one bucket, pass after pass.
             let kept = if pass < 2 && !splitter.is_tied { order.kept_around_zero } else { u32::MAX };
             let buckets =
-                Buckets::of(splitter.least, splitter.greatest, (order.zero, kept), self.params.plan.buckets);
+                Buckets::of(splitter.least, splitter.greatest, order.zero, kept, self.params.plan.buckets);
             let counts = self.counts();
             let count = |value| counts.add(buckets.counter(value), 1);
             self.each_four(slots, |_, values| values.into_iter().for_each(count));
@@ -306,7 +306,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 unsafe fn bucket_of<const N: usize>(counts: [u32; N], rank: u32) -> Bucket {
     let sum: u32 = counts.iter().sum();
     let mut through = warp_inclusive_sum(sum) - sum;
-    // The buckets that end before the item, the end of the last of these, and the end of the next.
+    // How many buckets end before the item, where the last such bucket ends, and where the next one does.
     let (mut passed, mut start, mut end) = (0, 0, u32::MAX);
     for count in counts {
         through += count;

@@ -1,6 +1,6 @@
-//! From the splitter to the output row. Each block lists and writes its own items, and only those of the splitter travel to the leader.
+//! From the splitter to the output row. Each block lists and writes its own items, and only the keys of the splitter travel to the leader.
 //!
-//! To sort the row or to tell its k-th key takes all items. The blocks then send their lists to the leader, which writes alone.
+//! Sorted output and the k-th key need all items in one place. The blocks then send their lists to the leader, which writes alone.
 
 use super::fill::{Slots, load_key};
 use super::search::Splitter;
@@ -156,10 +156,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         if part.len == 0 || !self.write_usual(part, index) {
             let always_first = self.params.call.options.eligible.first;
             self.whole()
-                .write_row::<1>(row(), (own(), THREADS), part, |at| index(at).wrapping_add(always_first));
+                .write_row::<1>(row(), own(), THREADS, part, |at| index(at).wrapping_add(always_first));
         }
         if part.first == 0 {
-            self.whole().finish_row(row(), (own(), THREADS), part.all);
+            self.whole().finish_row(row(), own(), THREADS, part.all);
         }
     }
 

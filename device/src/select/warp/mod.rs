@@ -5,16 +5,17 @@
 //!    found by removing the best delegate k times, or by bisection. For larger k there is no bound.
 //! 2. *Few candidates*: up to 96, or 256 if k is more than 64. Keys within the bound, usually few more than k, are copied to shared memory, and the best
 //!    of them are written: see the module `candidates`.
-//!    If at least k keys equal the best one, they are taken from these in the order of their indices instead.
+//!    If at least k keys equal the best one, k of those equal keys are taken instead, in the order of their indices.
 //! 3. *More candidates.* Bisection finds the k-th key exactly, and ballots assign the offsets.
 //!
-//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index. Otherwise it may be any of
-//! them.
+//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index. Otherwise any of the ties
+//! may be selected.
 //!
 //! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds.
 
 pub(crate) mod bound;
 pub(super) mod candidates;
+mod memory;
 mod tile;
 mod write_best;
 
@@ -22,14 +23,14 @@ use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{Scalar, opaque, warp};
 use crate::output::list::write_of_warp;
-use crate::primitives::items::Items;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
-use crate::primitives::sort::sort;
+use crate::primitives::set::Set;
 use crate::primitives::ties::Preference;
-use candidates::{Candidates, FEW, Staged};
+use candidates::{FEW, Staged};
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::WarpMemory;
+use memory::Memory;
 use tile::{Tile, select_equal};
 
 /// Selects segment `block index × WARPS + warp index`.
@@ -49,7 +50,18 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     let list = front + const { WarpMemory::of(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list() };
     // SAFETY: all lanes are here.
     unsafe { select::<K, ITEMS>(params, Segment { list, ..segment }, front) };
-    write_of_warp::<K>(params, number as u32, (front, list));
+    write_of_warp::<K>(params, number as u32, front, list);
+}
+
+/// [`run`] with the warps of the planner's blocks, for a tile of `ITEMS × LANES` keys.
+///
+/// # Safety
+///
+/// As for [`run`].
+#[inline(always)]
+pub unsafe fn run_tile<K: Key, const ITEMS: usize, const LANES: u32>(params: &KernelParams) {
+    const { assert!(LANES == WARP) };
+    run::<K, ITEMS, { WarpMemory::WARPS_PER_BLOCK }>(params)
 }
 
 /// [`run`] by the method for the segment's length. Another launch takes segments of more than 1,024 keys.
@@ -74,91 +86,68 @@ pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
 unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Segment<'_, K>, front: u32) {
     let (len, k) = (segment.len(), segment.selected());
     segment.fill(thread::lane(), WARP);
-    let memory = const { WarpMemory::of(<K::Ordered as Scalar>::BYTES, ITEMS as u32) };
     let sorted = params.flags.contains(Flags::SORTED);
-    let preference = Preference::of(params.flags, segment.len());
-    // SAFETY: this warp's part of the bytes that the launch provides; the candidates' are not used any more once it is.
-    let selected = unsafe { Shared::<u32>::carve(front + memory.staged, ITEMS as u32 * WARP) };
-    // SAFETY: as above, where the output is sorted.
-    let items = unsafe {
-        Items::<K::Ordered>::carve(front + memory.staged, front + memory.sorted_indices, ITEMS as u32 * WARP)
-    };
+    let preference = Preference::of(params.flags, len);
+    let memory = Memory::<K::Ordered, ITEMS>::carve(front);
     let selects = k < len;
     if selects || sorted {
         if k == 0 {
             return;
         }
-        // SAFETY: the front of this warp's part of the bytes that the launch provides.
-        let candidates = unsafe {
-            let (words, indices) = (front + memory.candidates, front + memory.indices);
-            Candidates::<K::Ordered>::carve(words, indices, memory.capacity(k), front)
-        };
-        let staging = Shared::carve(front + memory.staged, ITEMS as u32 * WARP);
-        if thread::lane() == 0 {
-            candidates.clear();
-        }
+        let candidates = memory.candidates(k);
         let key_order = KeyOrder::of(params);
-        // SAFETY: all lanes are here.
-        let held = unsafe { segment.ordered_keys::<ITEMS, WARP>(thread::lane(), key_order) };
+        let held = segment.ordered_keys::<ITEMS, WARP>(thread::lane(), key_order);
         let tile = Tile { held, left: segment.left(thread::lane()) };
-        // SAFETY: all lanes are here: what was branched on is the same for the whole warp.
-        let (mut bound, is_best) = unsafe { tile.bound(k, K::ONES.widened()) };
+        let (mut bound, is_best) = tile.bound(k, K::ONES.widened());
         // What is held beyond the last key must not be within the bound.
         let is_bounded = bound < KeyOrder::<K>::least_worst();
         warp::sync(warp::ALL);
         let mut count = if len <= FEW { len } else { u32::MAX };
         if is_bounded {
-            let staged =
-                Staged::<_, ITEMS, WARP>::new(&tile.held, bound, staging, ITEMS as u32, thread::lane());
+            let staged = Staged::<_, ITEMS, WARP>::new(
+                &tile.held,
+                bound,
+                memory.staging,
+                ITEMS as u32,
+                thread::lane(),
+            );
             if is_best {
-                // SAFETY: the copies of the keys are not needed, and the indices go to the same place.
-                unsafe { warp::sync(warp::ALL) };
-                let store = |offset, index| selected.store(offset, index);
-                // SAFETY: at least k keys are within the bound, and so equal it.
-                unsafe { select_equal::<ITEMS>(staged.items, k, preference, store) };
-                // SAFETY: the branch is the same in all lanes.
-                unsafe { warp::sync(warp::ALL) };
-                segment.write_listed(thread::lane(), WARP, k, |offset| selected.load(offset));
-                return;
+                return write_equal::<K, ITEMS>(&segment, staged.items, k, preference, memory.selected);
             }
             candidates.add(&staged, thread::lane());
             warp::sync(warp::ALL);
             count = candidates.count();
             if count > candidates.capacity {
                 (bound, count) =
-                    tile.thin_out(staged, candidates, (bound, k, Preference::of(params.flags, opaque(len))));
+                    tile.thin_out(staged, candidates, bound, k, Preference::of(params.flags, opaque(len)));
             }
         } else if len <= FEW {
             tile.each_of_few(|item, ordered| candidates.items.set(item, ordered, item));
             warp::sync(warp::ALL);
         }
         if count <= candidates.capacity {
-            // SAFETY: as above, and at least k keys are within the bound.
-            unsafe { candidates.write_best(&segment, key_order, (count, k, bound)) };
-            return;
+            return candidates.write_best(&segment, key_order, count, k, bound);
         }
-        let store = |offset, index, ordered| {
-            if sorted {
-                items.set(offset, ordered, index);
-            } else {
-                selected.store(offset, index);
-            }
-        };
-        // SAFETY: all lanes are here; the candidates are not looked at again.
-        unsafe { tile.select(bound, k, preference, store) };
-        warp::sync(warp::ALL);
-        if sorted {
-            // SAFETY: the selected items have been written.
-            unsafe { sort::<WARP>(k, |low, high| items.exchange(low, high)) };
-        }
+        memory.list_best(&tile, bound, k, preference, sorted);
     }
-    segment.write_listed(thread::lane(), WARP, k, |offset| {
-        if sorted {
-            items.index(offset)
-        } else if selects {
-            selected.load(offset)
-        } else {
-            offset
-        }
-    });
+    segment.write_listed(thread::lane(), WARP, k, |offset| memory.index(offset, sorted, selects));
+}
+
+/// Writes k of the keys that all equal the best one. `equal` are those of this lane.
+///
+/// # Safety
+///
+/// All lanes call it together, with at least k keys between them. Nobody reads the staged keys any more, whose place `selected` takes.
+#[inline(always)]
+unsafe fn write_equal<K: Key, const ITEMS: usize>(
+    segment: &Segment<'_, K>,
+    equal: Set,
+    k: u32,
+    preference: Preference,
+    selected: Shared<u32>,
+) {
+    warp::sync(warp::ALL);
+    select_equal::<ITEMS>(equal, k, preference, |offset, index| selected.store(offset, index));
+    warp::sync(warp::ALL);
+    segment.write_listed(thread::lane(), WARP, k, |offset| selected.load(offset));
 }

@@ -124,7 +124,9 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         &self,
         mut staged: Staged<W, ITEMS, WARP>,
         candidates: Candidates<W>,
-        (mut bound, k, preference): (W, u32, Preference),
+        mut bound: W,
+        k: u32,
+        preference: Preference,
     ) -> (W, u32) {
         let mut within = staged.items;
         let count = loop {

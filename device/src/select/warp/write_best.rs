@@ -1,6 +1,6 @@
 //! Writes the k best of up to 256 [candidates](super::candidates) to the output row, by one warp.
 //!
-//! Of few candidates the worst are dropped, one value after another, until k are left. Of many, or if too many are to be dropped, bisection finds
+//! If the candidates are few, the worst are dropped, one value after another, until k are left. If they are many, or too many must go, bisection finds
 //! the k-th. Where it matters which ties are selected, a second bisection finds the index of the last one. If the call asks for sorted output, the warp
 //! sorts the k items in its registers.
 
@@ -41,7 +41,9 @@ impl<W: OrderedKey> Candidates<W> {
         self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
-        (count, k, bound): (u32, u32, W),
+        count: u32,
+        k: u32,
+        bound: W,
     ) {
         let flags = segment.flags();
         let (is_sorted, preference) = (flags.contains(Flags::SORTED), Preference::of(flags, segment.len()));
@@ -51,14 +53,14 @@ impl<W: OrderedKey> Candidates<W> {
         if !is_sorted || count > WARP {
             if self.capacity <= FEW || count <= FEW {
                 // SAFETY: the branches are the same in the whole warp.
-                let offsets = unsafe { few_offsets(self.items, (count, k, bound), flags) };
+                let offsets = unsafe { few_offsets(self.items, count, k, bound, flags) };
                 if is_sorted {
                     self.keep(offsets, k);
                 } else {
                     known = Some(offsets);
                 }
             } else {
-                let offsets = any_offsets::<W, MANY_PER_LANE>(self.items, (count, k, bound), flags);
+                let offsets = any_offsets::<W, MANY_PER_LANE>(self.items, count, k, bound, flags);
                 self.keep(offsets, k);
             }
             left = k;
@@ -147,7 +149,9 @@ impl<W: OrderedKey> Candidates<W> {
 #[inline(always)]
 unsafe fn few_offsets<W: OrderedKey>(
     candidates: Items<W>,
-    (count, k, bound): (u32, u32, W),
+    count: u32,
+    k: u32,
+    bound: W,
     flags: Flags,
 ) -> Offsets<FEW_PER_LANE> {
     let kept = if count <= WARP {
@@ -157,7 +161,7 @@ unsafe fn few_offsets<W: OrderedKey>(
     };
     match kept {
         Some(offsets) => offsets,
-        None => any_offsets(candidates, (count, k, bound), flags),
+        None => any_offsets(candidates, count, k, bound, flags),
     }
 }
 
@@ -169,7 +173,9 @@ unsafe fn few_offsets<W: OrderedKey>(
 #[inline(always)]
 unsafe fn any_offsets<W: OrderedKey, const N: usize>(
     candidates: Items<W>,
-    (count, k, bound): (u32, u32, W),
+    count: u32,
+    k: u32,
+    bound: W,
     flags: Flags,
 ) -> Offsets<N> {
     let mut offsets = [u32::MAX; N];
@@ -183,7 +189,7 @@ unsafe fn any_offsets<W: OrderedKey, const N: usize>(
     match tied {
         // SAFETY: the branch is the same in all lanes.
         Some(kth) if Preference::matters(flags) => unsafe {
-            preferred_offsets(candidates, (count, k, kth), flags)
+            preferred_offsets(candidates, count, k, kth, flags)
         },
         _ => offsets,
     }
@@ -197,7 +203,9 @@ unsafe fn any_offsets<W: OrderedKey, const N: usize>(
 #[inline(always)]
 unsafe fn preferred_offsets<W: OrderedKey, const N: usize>(
     candidates: Items<W>,
-    (count, k, kth): (u32, u32, W),
+    count: u32,
+    k: u32,
+    kth: W,
     flags: Flags,
 ) -> Offsets<N> {
     // Only the order of preferences matters here, so any length does that no segment exceeds.
@@ -258,7 +266,7 @@ fn load<W: OrderedKey, const N: usize>(candidates: Items<W>, count: u32, missing
     held
 }
 
-/// The output offsets of this lane's candidates, of which the `count - k` worst are dropped; `u32::MAX` for those. `None` for keys of 64 bits, if
+/// The output offsets of this lane's candidates, of which the `count - k` worst are dropped; a dropped one gets `u32::MAX`. `None` for keys of 64 bits, if
 /// more than [`MAX_DROPPED`] are to be dropped, and if equal keys are among those dropped or at the boundary.
 ///
 /// # Safety

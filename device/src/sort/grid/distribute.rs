@@ -80,7 +80,8 @@ impl<W: OrderedKey> BucketMap<W> for Splitters<W> {
 pub(super) unsafe fn distribute<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
     grid: &mut Grid<THREADS, BUCKETS>,
     memory: &GroupOrderMemory,
-    halves: (Records<W>, Records<W>),
+    from: Records<W>,
+    to: Records<W>,
     count: u32,
     distribution: Distribution<W>,
 ) -> Shared<u32> {
@@ -89,12 +90,12 @@ pub(super) unsafe fn distribute<W: OrderedKey, const THREADS: u32, const BUCKETS
     // SAFETY: behind the starts.
     let next = unsafe { Shared::<u32>::carve(memory.next, BUCKETS) };
     // SAFETY: what is branched on is the same in the whole group.
-    if unsafe { count_items(grid, (starts, next, memory.order), (halves.0, count), distribution) } {
-        move_items(grid, (starts, next), halves, count, distribution);
+    if unsafe { count_items(grid, starts, next, memory.order, from, count, distribution) } {
+        move_items(grid, starts, next, from, to, count, distribution);
     } else {
-        let splitters = Splitters::of::<THREADS, BUCKETS>(memory, halves.0, count);
-        count_items(grid, (starts, next, memory.order), (halves.0, count), splitters);
-        move_items(grid, (starts, next), halves, count, splitters);
+        let splitters = Splitters::of::<THREADS, BUCKETS>(memory, from, count);
+        count_items(grid, starts, next, memory.order, from, count, splitters);
+        move_items(grid, starts, next, from, to, count, splitters);
     }
     starts
 }
@@ -108,8 +109,11 @@ pub(super) unsafe fn distribute<W: OrderedKey, const THREADS: u32, const BUCKETS
 #[inline(always)]
 unsafe fn count_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
     grid: &mut Grid<THREADS, BUCKETS>,
-    (starts, own, scratch): (Shared<u32>, Shared<u32>, u32),
-    (records, count): (Records<W>, u32),
+    starts: Shared<u32>,
+    own: Shared<u32>,
+    scratch: u32,
+    records: Records<W>,
+    count: u32,
     map: impl BucketMap<W>,
 ) -> bool {
     grid.clear();
@@ -135,8 +139,10 @@ unsafe fn count_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
 #[inline(always)]
 unsafe fn move_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
     grid: &mut Grid<THREADS, BUCKETS>,
-    (starts, next): (Shared<u32>, Shared<u32>),
-    (from, to): (Records<W>, Records<W>),
+    starts: Shared<u32>,
+    next: Shared<u32>,
+    from: Records<W>,
+    to: Records<W>,
     count: u32,
     map: impl BucketMap<W>,
 ) {

@@ -115,7 +115,7 @@ unsafe fn sort<K: Key, const THREADS: u32, const BUCKETS: u32>(
     };
     let distribution = Distribution::of_indices(least, greatest, indices, BUCKETS);
     // SAFETY: finding the extremes took a barrier of the group.
-    let starts = unsafe { distribute(grid, memory, (second, first), k, distribution) };
+    let starts = unsafe { distribute(grid, memory, second, first, k, distribution) };
 
     // Runs of about as many items as each block gets, and of whole buckets.
     let policy = const { OrderPolicy { threads: THREADS, items_per_thread: ITEMS as u32 } };

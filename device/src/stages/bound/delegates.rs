@@ -5,7 +5,7 @@
 //! 3. *Reload.* The block loads the vectors of the delegates within the cutoff again, and keeps their keys within it. It loads a whole group only
 //!    if a second vector of it may have such keys.
 //!
-//! Blocks take turns by lines of the cache, so that no block has many of the best keys if these lie side by side. Vectors are counted from the end of
+//! Blocks take turns by lines of the cache, so that no block has many of the best keys if the best lie side by side. Vectors are counted from the end of
 //! the segment whose ties are preferred: this number is a vector's *position*.
 
 use super::sample::{Sampled, bound, reached_by};
@@ -47,7 +47,8 @@ pub const fn list_words(policy: Prefilter) -> u32 {
 pub unsafe fn keep_best<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &mut Block<THREADS, BUCKETS>,
     keys: &Keys<'_, K, THREADS>,
-    (policy, preference): (Prefilter, Preference),
+    policy: Prefilter,
+    preference: Preference,
     list: Shared<u32>,
     keep: impl Fn(u32, K::Ordered, u32),
 ) -> (Cutoff<K::Ordered>, u32) {
@@ -153,7 +154,7 @@ impl<W: OrderedKey> Delegates<W> {
             greatest = unsafe { reached_by::<W, THREADS>(least, rank) };
         }
         let by_position = Preference::SMALLER_INDEX.among(self.vectors);
-        bound(block, self, (least, greatest), (rank, by_position))
+        bound(block, self, least, greatest, rank, by_position)
     }
 
     /// Adds this thread's groups to `list` whose delegates are within `last`.

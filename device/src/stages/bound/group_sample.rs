@@ -33,7 +33,8 @@ impl GroupSample {
     #[inline(always)]
     pub fn of<K: Key, const THREADS: u32>(
         keys: &Keys<'_, K, THREADS>,
-        (k, len): (u32, u32),
+        k: u32,
+        len: u32,
         members: u32,
         room: u32,
     ) -> Option<Self> {
@@ -95,9 +96,9 @@ impl GroupSample {
         W: OrderedKey,
     {
         begin_stage!("bound");
-        let limits = from.copy_to(buffer, self.delegates, THREADS);
+        let (least, greatest) = from.copy_to(buffer, self.delegates, THREADS);
         let delegates = Candidates::<_, THREADS> { items: buffer, count: self.delegates };
         // SAFETY: each thread reads the delegates that it has copied.
-        unsafe { bound(block, &delegates, limits, (self.rank, preference)) }
+        unsafe { bound(block, &delegates, least, greatest, self.rank, preference) }
     }
 }

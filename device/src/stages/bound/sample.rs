@@ -1,7 +1,7 @@
 //! The sample: estimates a key slightly worse than the k-th from a small part of the keys, so that the filter can drop most of the others.
 //!
 //! A sample of a fraction f of the keys holds about k·f of the k best, and its key of a slightly greater rank is the bound ([`sample_rank`]).
-//! With that rank, fewer than k keys are within the bound in about one segment in a million. The caller notices, since it counts them. All
+//! With that rank, fewer than k keys are within the bound in about one segment in a million. The caller notices, since it counts the keys within the bound. All
 //! blocks of a group take the same sample, which saves a barrier; if they are many, a [sample of the group](super::group_sample) gains more. The sample is
 //! stratified: each of many equal parts of the segment gives a run of up to 32 neighbouring keys at a random place, so that neither sorted nor periodic
 //! input distorts the estimate. The sampled keys stay in registers.
@@ -129,7 +129,7 @@ impl<K: Key> Source<K::Ordered> for Sample<K> {
 /// `meanwhile` is called once the loads have been issued.
 ///
 /// If few of the sampled keys are wanted, only the best of each thread counts. A thread rarely holds two of them, unless the best keys lie side
-/// by side. Then the bound is looser, so this is done only if there is room for that.
+/// by side. Then the bound is looser, so each thread gives all its keys unless the buffer has room for more candidates.
 ///
 /// # Safety
 ///
@@ -138,9 +138,11 @@ impl<K: Key> Source<K::Ordered> for Sample<K> {
 pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &mut Block<THREADS, BUCKETS>,
     keys: &Keys<'_, K, THREADS>,
-    (k, len): (u32, u32),
+    k: u32,
+    len: u32,
     preference: Preference,
-    (room, in_runs): (u32, bool),
+    room: u32,
+    in_runs: bool,
     meanwhile: impl FnOnce(),
 ) -> Sampled<K::Ordered> {
     begin_stage!("sample");
@@ -179,7 +181,7 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     let reached = reached_by::<_, THREADS>(best.0, rank);
     let reached = if rank <= THREADS { reached.min(K::ONES.widened()) } else { K::ONES.widened() };
     // SAFETY: there are more keys than the rank says.
-    unsafe { bound(block, &sample, (best.0, reached), (rank, preference)) }
+    unsafe { bound(block, &sample, best.0, reached, rank, preference) }
 }
 
 /// The best key of a few neighbouring threads, of which each has its `best`. The threads form at least `rank` such groups, if they are as many. So `rank`
@@ -210,8 +212,10 @@ pub(super) unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank
 pub(super) unsafe fn bound<S, W, const THREADS: u32, const BUCKETS: u32>(
     block: &mut Block<THREADS, BUCKETS>,
     sample: &S,
-    (least, greatest): (W, W),
-    (rank, preference): (u32, Preference),
+    least: W,
+    greatest: W,
+    rank: u32,
+    preference: Preference,
 ) -> Sampled<W>
 where
     S: Source<W>,

@@ -3,8 +3,8 @@
 //! 1. *Count.* The interval of the candidates is divided into buckets, by key and then by index. A histogram and a prefix sum give the start of each
 //!    bucket, and the *boundary*: the bucket that holds the k-th item.
 //! 2. *Move.* The candidates up to the boundary move to their buckets in a list.
-//! 3. *Write.* A candidate of the boundary counts those of its bucket that precede it, which gives its output offset. For sorted output every
-//!    candidate does so. Otherwise the others keep their place in the list.
+//! 3. *Write.* A candidate of the boundary counts the candidates of its bucket that precede it, which gives its output offset. For sorted output every
+//!    candidate counts so. For unsorted output the candidates of better buckets keep their place in the list.
 //!
 //! Counting takes quadratic time. So if such a bucket has many candidates, the steps are repeated with separate buckets for the ties at the worst
 //! key. If that does not help, nothing is written, and the caller uses radix passes or a sorting network instead.
@@ -157,12 +157,19 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         }
         let distribution = Distribution::of_keys(least, greatest, key_order, last.bit_length(), BUCKETS);
         let limits = Limits { least, greatest, last };
-        let call = (segment, segment.flags());
-        let outcome =
-            self.write(call, || segment.pairs_row(), key_order, candidates, coverage, (limits, distribution));
+        let flags = segment.flags();
+        let outcome = self.write(
+            segment,
+            flags,
+            || segment.pairs_row(),
+            key_order,
+            candidates,
+            coverage,
+            (limits, distribution),
+        );
         match outcome {
             Outcome::Declined { .. } => {
-                self.write_ties_apart(call, key_order, candidates, coverage, (least, greatest))
+                self.write_ties_apart(segment, flags, key_order, candidates, coverage, least, greatest)
             }
             Outcome::Written | Outcome::Incomplete { .. } => outcome,
         }
@@ -196,7 +203,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         let limits = Limits { least: W::BEST, greatest: W::WORST, last: u32::MAX };
         // No `pairs_row`: its addresses would make the baseline's kernels spill more registers.
         let outcome = self.write(
-            (segment, Flags::SORTED),
+            segment,
+            Flags::SORTED,
             || None,
             key_order,
             candidates,
@@ -214,7 +222,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     #[inline(always)]
     unsafe fn write<K, S>(
         &self,
-        (segment, flags): (&Segment<'_, K>, Flags),
+        segment: &Segment<'_, K>,
+        flags: Flags,
         row: impl FnOnce() -> Option<PairsRow<K>>,
         key_order: KeyOrder<K>,
         candidates: &S,

@@ -20,11 +20,13 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     #[inline(always)]
     pub unsafe fn write_ties_apart<K: Key<Ordered = W>, S>(
         &self,
-        (segment, flags): (&Segment<'_, K>, Flags),
+        segment: &Segment<'_, K>,
+        flags: Flags,
         key_order: KeyOrder<K>,
         candidates: &S,
         coverage: Coverage<W>,
-        (least, greatest): (W, W),
+        least: W,
+        greatest: W,
     ) -> Outcome<W>
     where
         S: Source<W>,
@@ -53,6 +55,6 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         let map = TiesApart::<W, BUCKETS>::of((least, last_better), key_order, last.bit_length(), ties);
         let limits = Limits { least, greatest, last };
         // SAFETY: the reduction's barrier has followed the clearing.
-        unsafe { self.write((segment, flags), || None, key_order, candidates, coverage, (limits, map)) }
+        unsafe { self.write(segment, flags, || None, key_order, candidates, coverage, (limits, map)) }
     }
 }

@@ -152,11 +152,7 @@ pub unsafe extern "C" fn cuOccupancyMaxActiveClusters(
 /// # Safety
 ///
 /// `params` is what the kernel takes.
-unsafe fn launch(
-    function: CUfunction,
-    (shape, stream): (Shape, CUstream),
-    params: *mut *mut c_void,
-) -> CUresult {
+unsafe fn launch(function: CUfunction, shape: Shape, stream: CUstream, params: *mut *mut c_void) -> CUresult {
     answer(|driver| {
         driver.check()?;
         let found = *driver.functions.get(&(function as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
@@ -199,5 +195,5 @@ pub unsafe extern "C" fn cuLaunchKernel(
 ) -> CUresult {
     let shape = Shape { blocks, threads, shared, width: 1, cooperative: false, dependent: false };
     // SAFETY: the driver's own rule.
-    unsafe { launch(function, (shape, stream), params) }
+    unsafe { launch(function, shape, stream, params) }
 }

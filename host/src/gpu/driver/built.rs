@@ -1,6 +1,6 @@
 //! The kernels that the embedded modules hold, for tests that compare launches with them.
 
-use super::modules::{ENTRY, MODULES, ptx};
+use super::embedded::{ENTRY, MODULES, ptx};
 use cluster_topk_abi::plan::KernelName;
 use std::sync::LazyLock;
 

@@ -4,6 +4,7 @@
 #[cfg(test)]
 pub(super) mod built;
 pub(super) mod default_stream;
+pub(super) mod embedded;
 pub(super) mod memory;
 pub(super) mod modules;
 mod numbering;

@@ -1,4 +1,4 @@
-//! How the numbers of registers and labels are stored. Inlined and unrolled code repeats itself but for these numbers, which hides that from zstd. So
+//! How the numbers of registers and labels are stored. Inlined and unrolled code repeats itself except for these numbers, which hide the repetition from zstd. So
 //! each is written as its distance from one of the last few of its kind: `%rB-2` is two less than the second latest `%r`. That leaves a third of the bytes.
 //!
 //! `cargo xtask device build` includes this file, too.

@@ -43,7 +43,7 @@ impl Gpu {
             && shape.axis.inner <= 1
             && !writes_twice(&numbers, &shape);
         let direct = (has_options || layout.is_none())
-            .then(|| self.choose(&numbers, shape, (spec.backend, workspace), has_options))
+            .then(|| self.choose(&numbers, shape, spec.backend, workspace, has_options))
             .transpose()?;
         let layout = match (direct, layout) {
             (Some(items), _) if layout.is_none() || items.choice.demand.has_options => {
@@ -54,7 +54,7 @@ impl Gpu {
         };
         let workspace = workspace.saturating_sub(layout.rest_offset);
         let inner = |call: DeviceCall, backend| {
-            self.choose(&call, DeviceShape::of(&call)?, (backend, workspace), false)
+            self.choose(&call, DeviceShape::of(&call)?, backend, workspace, false)
         };
         let items = inner(layout.selection(&numbers, &shape, None), spec.backend)?;
         let places = layout
@@ -68,7 +68,8 @@ impl Gpu {
         &self,
         call: &DeviceCall,
         shape: DeviceShape,
-        (backend, workspace): (BackendOverride, u64),
+        backend: BackendOverride,
+        workspace: u64,
         has_options: bool,
     ) -> Result<Selection, Error> {
         let demand = Demand {

@@ -167,7 +167,7 @@ impl Gpu {
                     let (Selection { choice, shape }, call) = selection(part);
                     let Some(sort) = choice.sort else { continue };
                     let order = OrderParams::of(call, sort.rows, address);
-                    // The kernel of one block takes the front of these.
+                    // The kernel of one block reads only the first field, `order`.
                     launch!(GroupOrderParams {
                         order,
                         exchange: address + sort.exchange,

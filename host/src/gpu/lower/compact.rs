@@ -1,7 +1,7 @@
 //! Calls whose selecting kernel does not serve their options. They take several steps, with intermediate results in the workspace: pure functions over plain numbers.
 //!
-//! 1. For masks, orders of NaNs, k-th keys and segments along an axis, a kernel compacts the eligible keys.
-//! 2. An ordinary call selects among these, or among all keys, and writes their places.
+//! 1. For masks, k-th keys and segments along an axis, a kernel compacts the eligible keys.
+//! 2. An ordinary call selects among the compacted keys, or among all keys, and writes their places.
 //! 3. For `SortedByIndex` another ordinary call sorts the places: it selects all of them, the smallest first.
 //! 4. If they are asked for, kernels write the k-th keys and count better and equal ones.
 //! 5. A kernel writes the items: keys and the other output one after the other if their pitches differ.

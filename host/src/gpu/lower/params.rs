@@ -137,8 +137,10 @@ fn is_padded(call: &DeviceCall, shape: &DeviceShape) -> bool {
 /// The rows of a table of `elements`, with their row map.
 fn table_rows(
     buffers: &mut Buffers,
-    (name, map): (BufferName, &Option<Integers>),
-    (elements, rows): (usize, TableRows),
+    name: BufferName,
+    map: &Option<Integers>,
+    elements: usize,
+    rows: TableRows,
     shape: &DeviceShape,
 ) -> Result<abi::TableRows, Error> {
     let segments = shape.num_segments as usize;
@@ -158,12 +160,8 @@ fn eligibility(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) ->
     let Some((words, rows)) = mask else { return Ok(ends) };
     // No segment is so long that it needs more.
     let count = shape.mask_words.min(1 << 26) as u32;
-    let rows = table_rows(
-        buffers,
-        (BufferName::MaskRowMap, &call.indexer.mask_rows),
-        (words.region.len, rows),
-        shape,
-    )?;
+    let rows =
+        table_rows(buffers, BufferName::MaskRowMap, &call.indexer.mask_rows, words.region.len, rows, shape)?;
     // A row map may name a row where there is none.
     let count = if rows.count == 0 { 0 } else { count };
     // An empty mask may lie at 0, which stands for none. It is not read.
@@ -185,8 +183,10 @@ fn index_map(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) -> R
             address: integers(buffers, BufferName::PageTable, entries)?,
             rows: table_rows(
                 buffers,
-                (BufferName::PageTableRowMap, &call.indexer.page_rows),
-                (entries.region.len, *rows),
+                BufferName::PageTableRowMap,
+                &call.indexer.page_rows,
+                entries.region.len,
+                *rows,
                 shape,
             )?,
             page_size: *page_size as u32,

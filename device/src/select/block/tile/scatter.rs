@@ -47,7 +47,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         &self,
         bound: &Bound<W>,
         staged: Option<Staged<W, ITEMS, THREADS>>,
-        (k, flags): (u32, Flags),
+        k: u32,
+        flags: Flags,
     ) -> Best<W> {
         let Search { interval, is_exact, staged } = self.search(bound, staged);
         let mut items = self.partition(interval, k, staged);

@@ -8,7 +8,7 @@
 //! 5. *Refine.* Histograms of the candidates find the k-th item.
 //! 6. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block gathers, sorts and writes them instead.
 //!
-//! Of short segments one block of the group selects alone.
+//! If a segment is short, one block of the group selects from it alone.
 
 mod steps;
 
@@ -151,8 +151,9 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         let (key_order, preference) = (KeyOrder::of(call), Preference::of(call.flags, segment.len()));
         let keys = Keys::<K, THREADS>::of(segment, key_order, self.grid.rank(), self.grid.size());
         // SAFETY: what is branched on is the same in the whole group.
-        let sampled = unsafe { self.sample(&keys, (k, segment.len()), preference) };
-        let own = find(&self.grid.block, &keys, (sampled.cutoff, preference), self.candidates()).count;
+        let sampled = unsafe { self.sample(&keys, k, segment.len(), preference) };
+        let (list, room) = self.candidates();
+        let own = find(&self.grid.block, &keys, sampled.cutoff, preference, list, room).count;
         let Some(gathered) = self.gather(own, k, sampled) else { return false };
         let Gathered { mut group, candidates, mut search } = gathered;
         let (memory, listed) = self.memory();
@@ -169,6 +170,6 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         }
         let source = Remaining { candidates, keys: &keys };
         let cutoff = refine(&mut group, &source, preference, search);
-        self.write(segment, &mut group, &source, (cutoff, preference))
+        self.write(segment, &mut group, &source, cutoff, preference)
     }
 }

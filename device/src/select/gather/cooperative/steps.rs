@@ -39,12 +39,13 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
     pub(super) unsafe fn sample(
         &mut self,
         keys: &Keys<'_, K, THREADS>,
-        k_of_len: (u32, u32),
+        k: u32,
+        len: u32,
         preference: Preference,
     ) -> Sampled<K::Ordered> {
         let (buffer, room) = self.candidates();
-        let Some(of_group) = GroupSample::of(keys, k_of_len, self.grid.size(), room) else {
-            return sample(&mut self.grid.block, keys, k_of_len, preference, (room, true), || ());
+        let Some(of_group) = GroupSample::of(keys, k, len, self.grid.size(), room) else {
+            return sample(&mut self.grid.block, keys, k, len, preference, room, true, || ());
         };
         let delegates = self.buffer(&self.grid);
         // SAFETY: as many records as candidates have room.
@@ -139,7 +140,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         segment: &Segment<'_, K>,
         group: &mut Grid<THREADS, BUCKETS>,
         source: &Remaining<'_, '_, K, Candidates<K::Ordered, THREADS>, THREADS>,
-        cutoff: (Cutoff<K::Ordered>, Preference),
+        cutoff: Cutoff<K::Ordered>,
+        preference: Preference,
     ) -> bool {
         let key_order = source.keys.key_order;
         let ((memory, listed), capacity) = (self.memory(), self.params.launch.candidates);
@@ -151,21 +153,21 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         let is_buffered = !is_alone && (is_sorted || has_options(self.params));
         let store = |place, ordered, index| {
             if !is_buffered {
-                sort.set_or_write(segment, key_order, (place, ordered, index));
+                sort.set_or_write(segment, key_order, place, ordered, index);
             } else if place < capacity {
                 buffer.set(place, ordered, index);
             }
         };
         let scratch = group.block.late_scratch();
         // SAFETY: what is branched on is the same in the whole group.
-        unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, store) };
+        unsafe { scatter::<_, _, _, THREADS>(group, source, scratch, cutoff, preference, store) };
         if is_buffered {
             if !group.sync() {
                 return false;
             }
             for at in strided(thread::index(), selected.min(capacity), THREADS) {
                 let (ordered, index) = buffer.get(at);
-                sort.set_or_write(segment, key_order, (at, ordered, index));
+                sort.set_or_write(segment, key_order, at, ordered, index);
             }
         }
         if is_sorted {

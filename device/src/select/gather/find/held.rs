@@ -85,10 +85,10 @@ pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: us
                 let dealt = Dealt::<_, THREADS>::of(out.count, listed);
                 let KeyInterval { least, greatest, .. } = bound.interval;
                 let search = Search { k, least, greatest, slack: own.room() - k, has_better: false };
-                return dealt.send(memory, (search, Preference::of(segment.flags(), segment.len())), own);
+                return dealt.send(memory, search, Preference::of(segment.flags(), segment.len()), own);
             }
         }
-        let best = tile.best(&bound, staged, (k, segment.flags()));
+        let best = tile.best(&bound, staged, k, segment.flags());
         out.last.ordered = best.last;
         if best.last_tie != u32::MAX {
             out.last.preference =
@@ -148,7 +148,8 @@ impl<W: OrderedKey, const THREADS: u32> Dealt<W, THREADS> {
     unsafe fn send(
         &self,
         memory: BlockMemory,
-        (search, preference): (Search<W>, Preference),
+        search: Search<W>,
+        preference: Preference,
         own: &impl Deliver<W>,
     ) -> Header<W> {
         let mut block = Block::<THREADS, { BlockMemory::BUCKETS }>::at(memory.scratch, memory.histogram);
@@ -157,7 +158,7 @@ impl<W: OrderedKey, const THREADS: u32> Dealt<W, THREADS> {
         let (scratch, write) = (block.late_scratch(), |at, ordered, index| own.write(at, (ordered, index)));
         // SAFETY: the items are in registers, so no more are within the cutoff than were counted.
         let count =
-            unsafe { scatter::<_, _, _, THREADS>(&mut block, self, scratch, (last, preference), write) };
+            unsafe { scatter::<_, _, _, THREADS>(&mut block, self, scratch, last, preference, write) };
         own.written_by_any();
         Header { last, count }
     }

@@ -1,5 +1,5 @@
-//! Candidates within a bound from a sample, which every block of the group takes alike. With keys in random order, fewer than k or more than the lists
-//! hold are within it in about one of a million segments.
+//! Candidates within a bound from a sample, which every block of the group takes alike. For keys in random order the bound fails in about one
+//! of a million segments: it then keeps fewer than k keys, or more than the lists hold.
 
 use crate::group::Block;
 use crate::primitives::items::Items;
@@ -22,8 +22,10 @@ const COUNT: u32 = 2;
 pub(in super::super) unsafe fn find<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &Block<THREADS, BUCKETS>,
     keys: &Keys<'_, K, THREADS>,
-    (last, preference): (Cutoff<K::Ordered>, Preference),
-    list: (Items<K::Ordered, u32>, u32),
+    last: Cutoff<K::Ordered>,
+    preference: Preference,
+    list: Items<K::Ordered, u32>,
+    capacity: u32,
 ) -> Header<K::Ordered> {
-    Header { last, count: filter(keys, (last, preference), list, block.words.slice(COUNT, 1)) }
+    Header { last, count: filter(keys, last, preference, list, capacity, block.words.slice(COUNT, 1)) }
 }

@@ -1,4 +1,4 @@
-//! Up to 16 items of short segments: each key is packed into 32 bits with its index, and [sorting networks](network) keep the largest of these.
+//! Up to 16 items of short segments: each key is packed into 32 bits with its index, and [sorting networks](network) keep the largest words.
 //!
 //! The high 24 bits of a packed key are a *prefix* of its rank. If two of the best keys have the same prefix, their whole ranks are compared afterwards.
 //! That corrects their order, and detects if a better key was left out. In that case a [`tournament`](super::tournament) selects from the batch.

@@ -2,7 +2,7 @@
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::KernelParams;
-use cluster_topk_abi::policy::{RegisterTile, word_bytes};
+use cluster_topk_abi::policy::{HeldTile, word_bytes};
 use cluster_topk_device::select::gather::{held_cluster, held_workspace};
 
 /// An agent with its compile-time parameters. Its kernels take parameters of type `P`.
@@ -24,8 +24,8 @@ impl<P> Agent<P> {
 
     /// What it is compiled with for keys of this width.
     #[must_use]
-    pub const fn tile(&self, width: KeyWidth) -> RegisterTile {
-        RegisterTile { threads: self.threads, keys_per_thread: self.keys, word_bytes: word_bytes(width) }
+    pub const fn tile(&self, width: KeyWidth) -> HeldTile {
+        HeldTile { threads: self.threads, keys_per_thread: self.keys, word_bytes: word_bytes(width) }
     }
 }
 

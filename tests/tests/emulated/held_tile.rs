@@ -4,7 +4,7 @@ use crate::cluster::{PAIRS, orders};
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::policy::{OrderPolicy, SegmentLines};
 use cluster_topk_emulate::{Report, Schedule};
-use cluster_topk_test_kernels::register_tile::Agent;
+use cluster_topk_test_kernels::held_tile::Agent;
 use cluster_topk_tests::generators::{Distribution, case, keys, pick, rng};
 use cluster_topk_tests::harness;
 use cluster_topk_tests::key::TestKey;

@@ -1,0 +1,101 @@
+//! The table of tiles. A *tile* is the keys of a segment that a subwarp, a warp or a block holds in registers, and each has its own kernel.
+
+use super::{Demand, Family, KernelName};
+
+/// Calls a macro with the table of tiles: the planner makes [`TILES`] of it, and the device code its entry points. A line reads
+///
+/// ```text
+/// family target "module" "suffix", threads of a block: keys of a thread / their groups x threads, bits of a key => blocks of a multiprocessor, …;
+/// ```
+///
+/// The tiles of a family ascend for each width of keys.
+#[macro_export]
+#[doc(hidden)]
+macro_rules! with_tiles {
+    ($then:ident! { $($rest:tt)* }) => {
+        $then! {
+            [
+                // The suffix is the longest segment.
+                Subwarp any "subwarp" "x64", 128: 16 x 4, 8 => 6, 16 => 6, 32 => 6;
+                Subwarp any "subwarp" "x128", 128: 32 x 4, 8 => 5, 16 => 5, 32 => 6;
+                Subwarp any "subwarp" "x256", 128: 32 x 8, 8 => 5, 16 => 6, 32 => 6;
+
+                // The keys of a lane.
+                Warp any "warp" "x2", 128: 2 x 32, 8 => 5, 16 => 5, 32 => 5, 64 => 5;
+                Warp any "warp" "x4", 128: 4 x 32, 8 => 7, 16 => 7, 32 => 7, 64 => 6;
+                Warp any "warp" "x8", 128: 8 x 32, 8 => 7, 16 => 7, 32 => 7, 64 => 6 | options: 16 => 7, 32 => 7;
+                Warp any "warp" "x16", 128: 16 x 32, 8 => 6, 16 => 6, 32 => 6, 64 => 5;
+                Warp any "warp" "x32", 128: 32 x 32, 8 => 5, 16 => 6, 32 => 6, 64 => 3 | options: 16 => 6, 32 => 6;
+
+                // The longest segment, and the threads of the form for few segments.
+                Block any "block" "x1024", 128: 8 / 1 x 128, 8 => 7, 16 => 7, 32 => 7, 64 => 5;
+                Block any "block" "x2048", 128: 16 / 2 x 128, 8 => 7, 16 => 7, 32 => 7, 64 => 5;
+                Block any "block" "x4096", 128: 32 / 4 x 128, 8 => 6, 16 => 6, 32 => 6, 64 => 3;
+                Block any "block" "x8192", 256: 32 / 4 x 256, 8 => 4, 16 => 4, 32 => 4, 64 => 2;
+                Block any "block" "x16384", 512: 32 / 4 x 512, 8 => 2, 16 => 2, 32 => 2, 64 => 1;
+                BlockOfMoreThreads any "block" "x1024_t256", 256: 4 / 1 x 256, 16 => 4, 32 => 4;
+                BlockOfMoreThreads any "block" "x2048_t256", 256: 8 / 1 x 256, 16 => 4, 32 => 4;
+                BlockOfMoreThreads any "block" "x4096_t256", 256: 16 / 2 x 256, 16 => 4, 32 => 4;
+                BlockOfMoreThreads any "block" "x8192_t1024", 1024: 8 / 2 x 1024, 16 => 1, 32 => 1;
+                BlockOfMoreThreads any "block" "x16384_t1024", 1024: 16 / 4 x 1024, 16 => 1, 32 => 1;
+                BlockPipelined cluster "block_pipelined" "x8192", 128: 64 / 8 x 128, 16 => 4, 32 => 4;
+                BlockPipelined cluster "block_pipelined" "x16384", 256: 64 / 8 x 256, 16 => 2, 32 => 2;
+
+                // The keys of a thread.
+                HeldCluster cluster "held_cluster" "x32", 512: 32 / 8 x 512, 8 => 1, 16 => 1, 32 => 1;
+                HeldClusterLong cluster "held_cluster" "x64", 512: 64 / 8 x 512, 16 => 1, 32 => 1;
+                HeldCluster cluster "held_cluster" "x16", 512: 16 / 8 x 512, 64 => 1;
+            ]
+            $($rest)*
+        }
+    };
+}
+
+/// A line of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tile {
+    /// Whose it is.
+    pub family: Family,
+    /// The keys that a thread holds.
+    pub keys_per_thread: u32,
+    /// The threads that hold a tile.
+    pub threads: u32,
+    /// By the bits of a key and by whether it serves options: a kernel, and how many of its blocks the registers of a multiprocessor allow.
+    kernels: &'static [(u32, bool, KernelName, u32)],
+}
+
+macro_rules! tiles {
+    ([$($family:ident $target:ident $module:literal $suffix:literal, $block:literal: $keys:literal $(/ $groups:literal)? x $threads:literal,
+        $($bits:literal => $blocks:literal),+ $(| options: $($option_bits:literal => $option_blocks:literal),+)?;)*]) => {
+        /// All tiles.
+        pub const TILES: &[Tile] = &[$(Tile {
+            family: Family::$family,
+            keys_per_thread: $keys,
+            threads: $threads,
+            kernels: &[
+                $(($bits, false, tiles!(concat!($module, "_", $bits), $suffix), $blocks),)+
+                $($(($option_bits, true, tiles!(concat!($module, "_options_", $option_bits), $suffix), $option_blocks),)+)?
+            ],
+        }),*];
+    };
+    ($module:expr, $suffix:literal) => { KernelName { module: $module, entry: concat!($module, $suffix) } };
+}
+
+with_tiles!(tiles! {});
+
+impl Tile {
+    /// The most keys that it holds.
+    #[must_use]
+    pub const fn capacity(self) -> u32 {
+        self.keys_per_thread * self.threads
+    }
+
+    /// The smallest tile of a family that holds `keys` keys of a demand, its kernel, and the kernel's blocks on a multiprocessor.
+    pub(super) fn of(family: Family, demand: &Demand, keys: u64) -> Option<(Self, KernelName, u32)> {
+        TILES.iter().filter(|tile| tile.family == family && keys <= tile.capacity().into()).find_map(|tile| {
+            let form = (demand.key_width.bits(), demand.has_options);
+            let &(.., kernel, blocks) = tile.kernels.iter().find(|kernel| (kernel.0, kernel.1) == form)?;
+            Some((*tile, kernel, blocks))
+        })
+    }
+}

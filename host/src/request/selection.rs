@@ -1,0 +1,126 @@
+//! The entry point: what is selected, and then what is written of each item.
+
+use super::{Indices, Keys, KeysAndIndices, Kth, Pairs, Request};
+use crate::args::{KArg, Lowered};
+use crate::call::{Call, Eligible, IndexMap, KthOut, PayloadOut};
+use crate::key::{Direction, Key};
+use crate::memory::{Input, Memory, Output};
+use crate::payload::{Index, Payload, payload_width};
+use crate::segments::{IntoSegments, Segments};
+use core::marker::PhantomData;
+
+/// Selects the `k` best keys of each segment in a direction. A method of [`Selection`] names the outputs, and gives the [`Request`].
+///
+/// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
+/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
+/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+///
+/// ```
+/// use cluster_topk::{Direction, prelude::*, select};
+/// let mut places = [0u32; 2];
+/// for (direction, expected) in [(Direction::Largest, [4, 2]), (Direction::Smallest, [1, 3])] {
+///     select(direction, &[3, 1, 4, 1, 5], 2).indices(&mut places).run(&Env::cpu())?;
+///     assert_eq!(places, expected);
+/// }
+/// # Ok::<(), cluster_topk::Error>(())
+/// ```
+///
+/// [`max_keys`](crate::max_keys), [`min_indices`](crate::min_indices) and the like are short for it, where the direction is fixed.
+pub fn select<'i, G: IntoSegments<'i>>(
+    direction: Direction,
+    segments: G,
+    k: impl KArg<'i, G::Memory>,
+) -> Selection<'i, G::Key, G::Memory, G::Bound> {
+    Selection { direction, segments: segments.into_segments(), k: k.lower() }
+}
+
+/// A selection that has no outputs yet. Made by [`select`].
+#[must_use = "name the outputs, such as by `.indices(&mut out)`"]
+pub struct Selection<'i, K: Key, M: Memory, S> {
+    direction: Direction,
+    segments: Segments<'i, K, M, S>,
+    k: Lowered<'i, M>,
+}
+
+impl<'i, K: Key, M: Memory, S> Selection<'i, K, M, S> {
+    /// Writes the keys.
+    pub fn keys<'o>(self, keys_out: impl Output<'o, Elem = K, Memory = M>) -> Request<'i, 'o, K, M, S, Keys> {
+        self.request(Some(keys_out.into_view_mut()), PayloadOut::None)
+    }
+
+    /// Writes the keys and their payloads. The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do.
+    pub fn pairs<'o, V: Payload>(
+        self,
+        values: impl Input<'i, Elem = V, Memory = M>,
+        keys_out: impl Output<'o, Elem = K, Memory = M>,
+        values_out: impl Output<'o, Elem = V, Memory = M>,
+    ) -> Request<'i, 'o, K, M, S, Pairs<V>> {
+        let (input, output) = (M::bytes(values.into_view()), M::bytes_mut(values_out.into_view_mut()));
+        self.request(
+            Some(keys_out.into_view_mut()),
+            PayloadOut::Values { width: payload_width::<V>(), input, output },
+        )
+    }
+
+    /// Writes the indices of the keys, counted from the start of their segment.
+    pub fn indices<'o, I: Index>(
+        self,
+        indices_out: impl Output<'o, Elem = I, Memory = M>,
+    ) -> Request<'i, 'o, K, M, S, Indices<I>> {
+        self.request(None, PayloadOut::Index(I::output::<M>(indices_out.into_view_mut())))
+    }
+
+    /// Writes the keys and their indices.
+    pub fn keys_and_indices<'o, I: Index>(
+        self,
+        keys_out: impl Output<'o, Elem = K, Memory = M>,
+        indices_out: impl Output<'o, Elem = I, Memory = M>,
+    ) -> Request<'i, 'o, K, M, S, KeysAndIndices<I>> {
+        self.request(
+            Some(keys_out.into_view_mut()),
+            PayloadOut::Index(I::output::<M>(indices_out.into_view_mut())),
+        )
+    }
+
+    /// Writes the `k`-th key of each segment, as [`kth_keys`](Request::kth_keys) does, and no items.
+    pub fn kth<'o>(self, kth_keys: impl Output<'o, Elem = K, Memory = M>) -> Request<'i, 'o, K, M, S, Kth> {
+        self.request(None, PayloadOut::None).kth_keys(kth_keys)
+    }
+
+    fn request<'o, O>(
+        self,
+        keys_out: Option<M::ViewMut<'o, K>>,
+        payload: PayloadOut<'i, 'o, M>,
+    ) -> Request<'i, 'o, K, M, S, O> {
+        let (keys, form, element_stride) = self.segments.lower();
+        let call = Call {
+            keys,
+            form,
+            element_stride,
+            direction: self.direction,
+            k: self.k,
+            keys_out,
+            payload,
+            raw_indices: None,
+            item_counts: None,
+            kth: KthOut::NONE,
+            eligible: Eligible::ALL,
+            index_map: IndexMap::NONE,
+            pitch: None,
+            keys_pitch: None,
+            fill: None,
+            fills_to_pitch: false,
+            workspace: None,
+        };
+        Request { call, marker: PhantomData }
+    }
+}
+
+impl<K: Key, M: Memory, S> core::fmt::Debug for Selection<'_, K, M, S> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Selection")
+            .field("direction", &self.direction)
+            .field("k", &self.k.source)
+            .finish_non_exhaustive()
+    }
+}

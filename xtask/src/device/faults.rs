@@ -1,0 +1,104 @@
+//! What a kernel must not have: local memory, panics, and spills beyond the known ones.
+
+use super::ptxas::Usage;
+use std::collections::BTreeMap;
+
+/// Faults that show in the PTX: local memory, and what panics leave. Of each kind the first line, and how many.
+pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
+    let mut faults: BTreeMap<&str, (String, u32)> = BTreeMap::new();
+    for (number, line) in text.lines().enumerate() {
+        let code = line.split("//").next().unwrap_or_default().trim();
+        let kind = if code.contains(".local") || code.contains("__local_depot") {
+            "local memory"
+        } else if code.contains("panic") {
+            "a panic path"
+        } else if code.trim_end_matches(';').ends_with("trap") {
+            "a trap"
+        } else {
+            continue;
+        };
+        faults.entry(kind).or_insert_with(|| (format!("line {}: {code}", number + 1), 0)).1 += 1;
+    }
+    faults
+        .into_iter()
+        .map(|(kind, (first, lines))| format!("{place}: {kind} in {lines} lines, first {first}"))
+        .collect()
+}
+
+/// Kernels that may spill: the start of their names and of the architecture's, and the most bytes of such loads and stores together.
+///
+/// The cluster kernels spill outside the loops over keys: in the machine code every backward branch over a spill spans more than a thousand
+/// instructions. On sm_120 the loops of the cutoff among ties spill, too, which run once or twice a segment. The streaming kernels on sm_120 have
+/// spills in the loops of the scatter, and of passes whose candidates overflow the buffer. The kernels for large k have one load at most in the loop
+/// of the scatter (four on sm_120), and up to nine in those of passes (29 on sm_120, 16 for keys of 64 bits); they were slower with what would have
+/// removed them. The wide kernel for keys of 64 bits, the pipelined kernels, and on some architectures kernels for short segments, spill a few values
+/// once or twice a segment: their loops over keys are unrolled. The grid and batch kernels, which have 64 registers a thread, spill outside of the
+/// loops over keys, but for those that go over all keys again when a sample was misleading. So do the filter kernels: up to 14 times a warp for a
+/// segment, with keys of 8 bits up to 104 times in 2,400 instructions. The kernels that sort by groups spill about 60 times a
+/// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they rewrite keys, too.
+/// Look again before raising a limit.
+const COLD_SPILLS: &[(&str, &str, u32)] = &[
+    ("radix_resident_", "sm_", 128),
+    ("radix_resident_64", "sm_120", 192),
+    ("radix_ring_", "sm_", 128),
+    ("radix_ring_", "sm_120", 720),
+    ("radix_large_k_", "sm_", 410),
+    ("radix_large_k_64", "sm_", 460),
+    ("radix_large_k_", "sm_120", 960),
+    ("block_pipelined_", "sm_", 320),
+    ("block_pipelined_", "sm_120", 760),
+    ("block_", "sm_90", 50),
+    ("block_", "sm_120", 8),
+    ("warp_", "sm_80", 120),
+    ("warp_", "sm_120", 100),
+    ("sampled_cooperative_", "sm_", 1000),
+    ("delegates_workspace_", "sm_", 1000),
+    ("held_workspace_", "sm_", 1000),
+    ("sampled_block_", "sm_", 880),
+    ("sampled_block_8", "sm_80", 990),
+    ("sampled_cluster_", "sm_", 500),
+    ("sampled_cluster_8", "sm_", 1000),
+    ("sort_grid_", "sm_", 640),
+    ("sort_grid_64", "sm_120", 1200),
+    ("held_cluster_8", "sm_", 200),
+    ("held_cluster_8", "sm_120", 300),
+    ("held_cluster_16", "sm_", 64),
+    ("held_cluster_32x64", "sm_", 48),
+    ("warp_32x32", "sm_", 16),
+    ("sampled_cluster_64", "sm_", 560),
+    ("warp_options_", "sm_", 200),
+    ("delegates_workspace_options_", "sm_", 1100),
+    ("sampled_cooperative_options_", "sm_", 2800),
+];
+
+/// Faults that ptxas reports.
+pub(super) fn usage_faults(name: &str, arch: &str, usage: Usage) -> Vec<String> {
+    let mut faults = Vec::new();
+    let is_known = COLD_SPILLS.iter().any(|&(family, of, bytes)| {
+        name.starts_with(family) && arch.starts_with(of) && usage.spill_stores + usage.spill_loads <= bytes
+    });
+    if is_known {
+        return faults;
+    }
+    if usage.spill_stores + usage.spill_loads > 0 {
+        faults.push(format!("{name} ({arch}): spills {} + {} bytes", usage.spill_stores, usage.spill_loads));
+    }
+    if usage.stack > 0 {
+        faults.push(format!("{name} ({arch}): a stack frame of {} bytes", usage.stack));
+    }
+    faults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::text_faults;
+
+    #[test]
+    fn local_memory_panics_and_traps_are_faults() {
+        let faults = |text| text_faults("m", text).len();
+        assert_eq!(faults("\tld.shared.u32 %r1, [%r2];\n\tret; // panic, trap\n"), 0);
+        assert_eq!(faults("\t.local .align 4 .b8 __local_depot0[32];\n\tst.local.b32 [%rd1], 3;\n"), 1);
+        assert_eq!(faults("\tcall.uni _RNvNtC4core9panicking18panic_bounds_check, (param0);\n\ttrap;\n"), 2);
+        assert_eq!(faults("@%p1 trap;\n"), 1);
+    }
+}
