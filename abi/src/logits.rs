@@ -28,6 +28,22 @@ pub const fn is_possible(logit: f32) -> bool {
     logit > f32::NEG_INFINITY
 }
 
+/// An integer that falls as `number`, which is no NaN, rises. Both zeros have the same, and no number has `u32::MAX`.
+#[must_use]
+#[inline(always)]
+pub const fn descending(number: f32) -> u32 {
+    let bits = number.to_bits();
+    !(bits as i32).unsigned_abs() & (bits | i32::MAX as u32)
+}
+
+/// The number of which that is [`descending`]; of the zeros the positive one.
+#[must_use]
+#[inline(always)]
+pub const fn number_of(descending: u32) -> f32 {
+    let signed = i32::MAX.wrapping_sub(descending as i32);
+    f32::from_bits(signed.unsigned_abs() | (signed & i32::MIN) as u32)
+}
+
 /// e^`x` for `x` ≤ 0. It is 0 for a NaN, and from −87 down, where it would soon be subnormal.
 #[must_use]
 #[inline(always)]
@@ -52,8 +68,8 @@ pub const fn exp(x: f32) -> f32 {
 /// The term of `logit` in a softmax whose largest logit is `best`: from 0 to 1. Logits of +∞ share all probability.
 #[must_use]
 #[inline(always)]
-pub const fn softmax_term(logit: f32, best: f32, temperature: f32) -> f32 {
-    if logit == f32::INFINITY { 1.0 } else { exp((logit - best) / temperature) }
+pub const fn softmax_term(logit: f32, best: f32) -> f32 {
+    if logit == f32::INFINITY { 1.0 } else { exp(logit - best) }
 }
 
 /// 1 / (1 + e^−`logit`), and 0 for a NaN.
@@ -62,4 +78,34 @@ pub const fn softmax_term(logit: f32, best: f32, temperature: f32) -> f32 {
 pub const fn sigmoid(logit: f32) -> f32 {
     let small = exp(-logit.abs());
     (if logit >= 0.0 { 1.0 } else { small }) / (1.0 + small)
+}
+
+/// ln(1 + `x`) for `x` from 0 to 1, by the series of 2 artanh(`x` / (2 + `x`)).
+#[inline(always)]
+const fn ln_1p(x: f32) -> f32 {
+    let twice = x / (1.0 + 0.5 * x);
+    let s = 0.25 * twice * twice;
+    let tail = 1.0 / 7.0 + s * (1.0 / 9.0 + s * (1.0 / 11.0 + s * (1.0 / 13.0)));
+    twice + twice * s * (1.0 / 3.0 + s * (1.0 / 5.0 + s * tail))
+}
+
+/// ln `x` for a finite `x` ≥ 1.
+#[must_use]
+#[inline(always)]
+pub const fn ln(x: f32) -> f32 {
+    let (twos, fraction) = ((x.to_bits() >> 23) as i32 - 127, x.to_bits() & 0x7f_ffff);
+    twos as f32 * core::f32::consts::LN_2 + ln_1p(f32::from_bits(1f32.to_bits() | fraction) - 1.0)
+}
+
+/// √ln(1 + e^`logit`), and 0 for a NaN.
+#[must_use]
+#[inline(always)]
+pub const fn sqrt_softplus(logit: f32) -> f32 {
+    let x = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p(exp(-logit.abs()));
+    // Half the exponent, negated, gives 1 / √x to four bits. Each step of Newton's method doubles them.
+    let (half, mut inverse) = (0.5 * x, f32::from_bits(0x5f37_59df - (x.to_bits() >> 1)));
+    inverse *= 1.5 - half * inverse * inverse;
+    inverse *= 1.5 - half * inverse * inverse;
+    let root = x * inverse;
+    if x == f32::INFINITY { x } else { root + root * (0.5 - half * inverse * inverse) }
 }

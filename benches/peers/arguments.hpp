@@ -1,12 +1,13 @@
 // What the programs take on the command line: the same names as our own benchmark.
 //
 //   PROGRAM [--distribution NAME]... [--lengths NAME]... [--contract NAME]... [--options NAME+NAME]...
-//   [--dependent-launches] [dtype,segments,length,k]...
+//   [--dependent-launches] [dtype,segments,length,k]... [--job NAME [dtype,segments,length,k]...]...
 #pragma once
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
 #include <iterator>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -56,7 +57,8 @@ struct Arguments {
     // Whether a call with a page table is asked for, and one without. No program has other options.
     bool wants_pages = false, wants_raw = false;
     bool dependent_launches = false;
-    std::vector<Shape> shapes;
+    // By the job; those of plain selections have the empty name.
+    std::map<std::string, std::vector<Shape>> shapes;
 
     // Those of the measurement at hand.
     Distribution distribution = Distribution::Normal;
@@ -98,10 +100,11 @@ inline Shape parse_shape(const std::string& text) {
 }
 
 inline void parse_arguments(int count, char** values) {
+    std::string job;
     for (int i = 1; i < count; i++) {
         std::string name = values[i];
         if (name.rfind("--", 0) != 0) {
-            arguments.shapes.push_back(parse_shape(name));
+            arguments.shapes[job].push_back(parse_shape(name));
             continue;
         }
         if (name == "--dependent-launches") {
@@ -118,6 +121,8 @@ inline void parse_arguments(int count, char** values) {
             arguments.all_lengths.push_back(LENGTHS[place(LENGTHS, value)]);
         } else if (name == "--options") {
             (value.find("pages") == std::string::npos ? arguments.wants_raw : arguments.wants_pages) = true;
+        } else if (name == "--job") {
+            job = value;
         } else if (name == "--contract") {
             arguments.contracts.push_back(CONTRACTS[place(CONTRACTS, value)]);
         } else {

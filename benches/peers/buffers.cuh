@@ -59,6 +59,11 @@ struct Buffers {
     }
 };
 
+template <class T>
+cudaError_t download(std::vector<T>& to, const T* from) {
+    return cudaMemcpy(to.data(), from, to.size() * sizeof(T), cudaMemcpyDeviceToHost);
+}
+
 // Bits that compare as the keys do; -0 and +0 are equal.
 template <class T>
 uint32_t ordered(T key) {
@@ -124,10 +129,7 @@ std::string fault(const Buffers<T>& buffers, Writes writes) {
     for (long segment : std::set<long>{0, shape.segments - 1, shortest - lengths, longest - lengths}) {
         std::vector<T> input(lengths[segment]), keys(shape.k);
         std::vector<int> indices(shape.k);
-        auto copy = [](auto& to, auto* from) {
-            return cudaMemcpy(to.data(), from, to.size() * sizeof to[0], cudaMemcpyDeviceToHost) ==
-                   cudaSuccess;
-        };
+        auto copy = [](auto& to, auto* from) { return download(to, from) == cudaSuccess; };
         if (!copy(input, buffers.input(buffers.rotations - 1) + segment * shape.length) ||
             !copy(keys, buffers.keys + segment * shape.k) ||
             !copy(indices, buffers.indices + segment * shape.k)) {

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # build.sh FOLDER PROGRAM...: fetches a compiler and the peers' sources from PyPI into FOLDER, and builds the programs into FOLDER/bin.
-# PROGRAM is cub, cub-single, flashinfer, raft, sglang, sglang-bf16 or vllm. Needs pip, unzip and a C++ compiler, and no GPU.
+# PROGRAM is cub, cub-single, flashinfer, flashinfer-route, flashinfer-sample, raft, sglang, sglang-bf16 or vllm.
+# Needs pip, unzip and a C++ compiler, and no GPU.
 set -euo pipefail
 mkdir -p "$1/bin" "$1/objects" "$1/wheels"
 to=$(cd "$1" && pwd)
@@ -33,6 +34,11 @@ sources() { # sources FOLDER PACKAGE WHERE: the files of a source package below 
     rm -rf "$to/$1.part"
 }
 
+tvm_ffi() {
+    headers tvm-ffi apache-tvm-ffi==0.1.11 tvm_ffi manylinux_2_28_x86_64
+    cp "$to/tvm-ffi/tvm_ffi/lib/libtvm_ffi.so" "$to/bin"
+}
+
 cccl=1.2.1 flashinfer=0.7.4 raft=26.10 sglang=1.0.1 vllm=0.36.0
 install cuda 'nvidia-cuda-nvcc==13.0.*' 'nvidia-cuda-crt==13.0.*' 'nvidia-cuda-runtime==13.0.*' 'nvidia-nvvm==13.0.*'
 headers cccl "cuda-cccl==$cccl" cuda/cccl/headers/include manylinux_2_26_x86_64
@@ -62,6 +68,22 @@ for program in "$@"; do
         headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
         nvcc "${sm_90[@]}" -DVERSION="\"FlashInfer $flashinfer\"" -I"$to/flashinfer/flashinfer/data/include" -o "$binary" flashinfer.cu
         ;;
+    flashinfer-route)
+        headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
+        headers flashinfer-csrc "flashinfer-python==$flashinfer" flashinfer/data/csrc
+        tvm_ffi
+        csrc=$to/flashinfer-csrc/flashinfer/data/csrc
+        own=(-DENABLE_BF16 -DNDEBUG -use_fast_math -I"$to/flashinfer/flashinfer/data/include" -I"$csrc"{,/nv_internal,/nv_internal/include})
+        own+=(-I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
+        nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" "${beside[@]}" -o "$binary" flashinfer_route.cu \
+            "$csrc"/nv_internal/cpp/common/{logger,stringUtils,tllmException}.cpp
+        ;;
+    flashinfer-sample)
+        headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
+        headers curand 'nvidia-curand==10.4.0.*' nvidia/cu13/include manylinux_2_27_x86_64
+        own=(-DNDEBUG -use_fast_math -I"$to/flashinfer/flashinfer/data/include" -I"$to/curand/nvidia/cu13/include")
+        nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" -o "$binary" flashinfer_sample.cu
+        ;;
     raft)
         install raft "libraft-cu13==$raft.*" "librmm-cu13==$raft.*" rapids-logger
         own=("-L$to/raft/librmm/lib64" "-L$to/raft/rapids_logger/lib64" -lrmm -lrapids_logger)
@@ -74,8 +96,7 @@ for program in "$@"; do
         ;;
     sglang | sglang-bf16)
         headers sglang "sglang==$sglang" sglang/kernels/jit manylinux_2_34_x86_64
-        headers tvm-ffi apache-tvm-ffi==0.1.11 tvm_ffi manylinux_2_28_x86_64
-        cp "$to/tvm-ffi/tvm_ffi/lib/libtvm_ffi.so" "$to/bin"
+        tvm_ffi
         # What SGLang defines on an H200 (`kernels/ops/attention/dsv4/topk.py`).
         own=(-DSGL_CUDA_ARCH=900 -DSGL_TOPK_MODE=1 -DSGL_TOPK_V2_MAX_C8_OCC2=30 -DSGL_TOPK_V2_MAX_C16_OCC1=7)
         [[ $program == sglang ]] || own+=(-DSGL_TOPK_SCORE_BF16)

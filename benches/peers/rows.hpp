@@ -14,7 +14,7 @@
 #include "error.cuh"
 
 struct Measurement {
-    // WHO-OUTPUTS-CONTRACT, with what else matters behind it.
+    // WHO-OUTPUTS-CONTRACT, with what else matters behind it; or WHO-JOB.
     std::string name;
     Shape shape;
     // Answers with microseconds. If they are negative, `last_error` says why; a wrong result is described in
@@ -142,7 +142,8 @@ inline int print_rows(const std::vector<Measurement>& all) {
 enum class Launches { Plain, AlsoDependent };
 
 // The whole program. `build.sh` defines VERSION.
-inline int run_program(int count, char** values, List list, Launches launches = Launches::Plain) {
+inline int run_program(int count, char** values, List list, Launches launches = Launches::Plain,
+                       const std::string& job = "") {
     parse_arguments(count, values);
     printf("# version: %s\n", VERSION);
     if (arguments.dependent_launches && launches == Launches::Plain) {
@@ -153,7 +154,7 @@ inline int run_program(int count, char** values, List list, Launches launches = 
         for (Distribution distribution : arguments.distributions) {
             arguments.lengths = lengths;
             arguments.distribution = distribution;
-            for (const Shape& shape : arguments.shapes) {
+            for (const Shape& shape : arguments.shapes[job]) {
                 list(shape, all);
             }
         }

@@ -19,13 +19,13 @@ DISTRIBUTIONS = [
 parser = argparse.ArgumentParser()
 parser.add_argument("shapes", nargs="*")
 parser.add_argument("--distribution", choices=DISTRIBUTIONS, action="append")
-for option in ("--lengths", "--contract", "--options"):
+for option in ("--lengths", "--contract", "--options", "--job"):
     parser.add_argument(option, action="append")
 parser.add_argument("--dependent-launches", action="store_true")
 arguments = parser.parse_intermixed_args()
 
-# torch has neither lengths nor dependent launches, and takes seconds to load.
-if arguments.dependent_launches or "full" not in (arguments.lengths or ["full"]):
+# torch has no lengths, dependent launches or fused jobs, and takes seconds to load.
+if arguments.job or arguments.dependent_launches or "full" not in (arguments.lengths or ["full"]):
     sys.exit()
 
 try:

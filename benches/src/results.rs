@@ -67,6 +67,13 @@ impl Row {
         self.name.starts_with("ours-")
     }
 
+    /// Whose time it is and of which job, if it is one that peers have, too: `flashinfer-route`.
+    #[must_use]
+    pub fn job(&self) -> Option<(&str, &'static str)> {
+        let jobs = ["sample", "route", "route-softmax"];
+        jobs.into_iter().find_map(|job| Some((self.name.strip_suffix(job)?.strip_suffix('-')?, job)))
+    }
+
     /// Whether its shape is one of a set.
     #[must_use]
     pub fn is_in(&self, set: Set) -> bool {

@@ -41,9 +41,9 @@ fn the_gpu_benchmark_checks_its_results() {
 #[test]
 fn every_job_is_checked() {
     let text = benchmark(&Vec::from_iter(
-        "--job sample --job route --job merge --job accumulate bf16,3,256,8".split(' '),
+        "--job sample --job route --job route-softmax --job merge --job accumulate bf16,3,256,8".split(' '),
     ));
-    for job in ["sample", "route", "merge", "accumulate"] {
+    for job in ["sample", "route", "route-softmax", "merge", "accumulate"] {
         assert!(text.contains(&format!("# checked ours-{job} bf16,3,256,8")), "{text}");
     }
 }

@@ -101,6 +101,23 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
 }
 
 #[test]
+fn jobs_are_compared_with_the_same_job_of_a_peer() {
+    let peer = "echo \"$*\" >arguments; echo flashinfer-route,f32,2,64,8,normal,7.0";
+    let folder = gathered("release-jobs", &[("peers/flashinfer-route", peer)]);
+    let arguments = "--results out --only jobs --seconds warm=0,jobs=300 -- --host-clock f32,2,64,8";
+    let (has_passed, summary) = release(&folder, "release", arguments);
+    assert!(has_passed && summary.contains("1 ratios:"), "{summary}");
+    let read = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
+    assert!(read("arguments").starts_with("--job sample f32,2,64,8 --job route f32,2,64,8 "));
+    let runs = [("jobs.csv".to_owned(), Run::parse(&read("work/release/jobs.csv")).unwrap())];
+    let table = Figures::of(&runs).unwrap().table("jobs").unwrap();
+    let lines = Vec::from_iter(
+        table.lines().skip(2).map(|line| (line.contains(", route |"), line.ends_with("| 7.0 |"))),
+    );
+    assert_eq!(lines, [(false, false), (true, true), (false, false)], "{table}");
+}
+
+#[test]
 fn a_call_of_ours_that_is_left_out_fails_its_part() {
     let folder = gathered("release-refused", &[]);
     let arguments =

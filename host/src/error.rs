@@ -443,6 +443,8 @@ names! {
         IdOffsets = "the buffer of id offsets",
         /// The ids written.
         IdsOut = "the output of ids",
+        /// The log-probabilities of the tokens drawn.
+        LogProbabilities = "the output of log-probabilities",
     }
 }
 

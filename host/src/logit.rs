@@ -1,6 +1,7 @@
 //! The types that logits may have.
 
-use crate::key::Key;
+use crate::key::{Key, KeyType};
+use half::slice::HalfFloatSliceExt;
 use half::{bf16, f16};
 
 /// A type of logits: `f32`, `f16` or `bf16`. All arithmetic on them is done in `f32`.
@@ -22,4 +23,18 @@ impl Logit for f16 {
 }
 impl Logit for bf16 {
     const IMPOSSIBLE: Self = Self::NEG_INFINITY;
+}
+
+/// Converts the bytes of logits of a type, as many as `to` has room for.
+pub(crate) fn widen(logits: &[u8], of: KeyType, to: &mut [f32]) {
+    match of {
+        KeyType::F16 => bytemuck::cast_slice::<_, f16>(logits).convert_to_f32_slice(to),
+        KeyType::BF16 => bytemuck::cast_slice::<_, bf16>(logits).convert_to_f32_slice(to),
+        _ => to.copy_from_slice(bytemuck::cast_slice(logits)),
+    }
+}
+
+/// The largest logit that is no NaN, or −∞.
+pub(crate) fn largest(logits: &[f32]) -> f32 {
+    logits.iter().fold(f32::NEG_INFINITY, |best, &logit| if logit > best { logit } else { best })
 }

@@ -16,12 +16,14 @@
 //!
 //! For each token:
 //!
-//! 1. [`route_logits`](GroupedRouter::route_logits) turns logits into scores, by a softmax or a sigmoid. [`route`](GroupedRouter::route) takes scores.
+//! 1. [`route_logits`](GroupedRouter::route_logits) turns logits into scores, by an [`Activation`]. [`route`](GroupedRouter::route) takes scores.
 //! 2. The [`bias`](Routing::bias) is added to the scores. It balances the load between experts, and counts for the selection only.
 //! 3. The [score of a group](Routing::group_score) is the sum of its two best experts' scores, or that of its best or only expert.
 //! 4. The best groups are selected, and the `k` best experts of these groups.
 //! 5. The weight of a selected expert is its score without the bias. [`weight_sum`](Routing::weight_sum) or
 //!    [`weight_factor`](Routing::weight_factor) scales the weights of a token.
+//!
+//! With [`select_by_logits`](Routing::select_by_logits) steps 2 to 4 use the logits, and only the selected experts get scores.
 //!
 //! Experts are written best first. Ties between groups and between experts go to the smaller number. So the CPU and the GPU engine select the same
 //! experts, with the same weights bit for bit, except for NaNs.
@@ -42,7 +44,7 @@ use crate::requirement::Requirements;
 use crate::validate::long_enough;
 use cluster_topk_abi::params::{RouterRule, RouterShape, ScalarType, Scaling, Scoring};
 
-/// How logits become scores, in `f32`. A NaN gets the score 0, as −∞ does.
+/// How logits become scores, in `f32`. Except by `Identity`, a NaN gets the score 0, as −∞ does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Activation {
@@ -50,6 +52,10 @@ pub enum Activation {
     Softmax,
     /// The sigmoid of each logit, as in DeepSeek-V3.
     Sigmoid,
+    /// The square root of the softplus of each logit, √ln(1 + e^x), as in DeepSeek-V4.
+    SqrtSoftplus,
+    /// The numbers are the scores already, as for [`route`](GroupedRouter::route).
+    Identity,
 }
 
 /// What the groups are selected by.
@@ -119,6 +125,8 @@ impl GroupedRouter {
         let scoring = match activation {
             Activation::Softmax => Scoring::Softmax,
             Activation::Sigmoid => Scoring::Sigmoid,
+            Activation::SqrtSoftplus => Scoring::SqrtSoftplus,
+            Activation::Identity => Scoring::Given,
         };
         let experts = M::cast_mut::<i32, u32>(experts_out.into_view_mut());
         self.routing(logits, tokens, scoring, experts, weights_out.into_view_mut())
@@ -133,8 +141,13 @@ impl GroupedRouter {
         weights: M::ViewMut<'o, f32>,
     ) -> Routing<'i, 'o, M> {
         let (scores, score_type) = (M::bytes::<K>(scores.into_view()), K::TYPE);
-        let is_bf16 = score_type == KeyType::BF16;
-        let rule = RouterRule { scale: 1.0, scaling: Scaling::None, scoring, is_by_best: false, is_bf16 };
+        let rule = RouterRule {
+            scale: 1.0,
+            scaling: Scaling::None,
+            scoring,
+            is_by_best: false,
+            is_by_logits: false,
+        };
         Routing {
             router: self,
             tokens,
@@ -165,7 +178,7 @@ impl GroupedRouter {
         let best_groups = within(ArgumentName::BestGroups, self.best_groups, 1, groups)?;
         let most = (experts / groups * best_groups).min(RouterShape::MAX_K);
         let k = within(ArgumentName::K, self.k, 0, most)?;
-        Ok(RouterShape { experts, groups, best_groups, k })
+        Ok(RouterShape { experts, groups, best_groups, k }.simplified())
     }
 }
 
@@ -206,6 +219,25 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// Sets what the groups are selected by.
     pub fn group_score(self, score: GroupScore) -> Self {
         Self { rule: RouterRule { is_by_best: score == GroupScore::Best, ..self.rule }, ..self }
+    }
+
+    /// Selects groups and experts by the logits, and activates only the selected ones. The bias is then added to the logits.
+    ///
+    /// Large logits stay apart whose sigmoids are equal. A softmax is that over the `k` selected experts, as in Mixtral and gpt-oss.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// use cluster_topk::routing::{Activation, GroupedRouter};
+    ///
+    /// let router = GroupedRouter { experts: 3, groups: 1, best_groups: 1, k: 2 };
+    /// let (mut experts, mut weights) = ([0; 2], [0.0; 2]);
+    /// let routing = router.route_logits(&[20.0f32, 25.0, 30.0], 1, Activation::Sigmoid, &mut experts, &mut weights);
+    /// routing.select_by_logits().run(&Env::cpu())?;
+    /// assert_eq!((experts, weights), ([2, 1], [1.0, 1.0]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn select_by_logits(self) -> Self {
+        Self { rule: RouterRule { is_by_logits: true, ..self.rule }, ..self }
     }
 
     /// Routes only as many tokens as the first number of `count` says when the work runs, such as in a CUDA graph for a larger batch.
@@ -282,7 +314,7 @@ impl Routing<'_, '_, crate::gpu::DeviceMemory> {
     ///
     /// Those of [`run`](Self::run).
     pub fn prepare<R, A, D, B>(self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
-        env.engine.prepare_routing(self.checked()?.score_type)
+        env.engine.prepare_routing(self.checked()?.shape)
     }
 
     /// Adds the call to the CUDA graph that the engine's stream is being captured into, as [`Request::capture`](crate::Request::capture) does.

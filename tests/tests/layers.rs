@@ -26,7 +26,7 @@ const CPU: &[&[&str]] = &[
     &["io"],
     &["segment"],
     &["batch"],
-    &["rows", "route"],
+    &["rows", "route", "draw"],
     &["plan"],
     &["mod"],
 ];

@@ -1,5 +1,5 @@
-use super::ScalarSource;
-use crate::logits::{is_possible, softmax_term};
+use super::{ScalarSource, TableRows};
+use crate::logits::{descending, exp, is_possible, ln, number_of};
 
 /// What decides which of a row's candidates survive, and how likely each is.
 ///
@@ -19,12 +19,48 @@ pub struct DrawRule {
 impl DrawRule {
     /// The units of the weight 1. Those of 2^31 candidates fit 64 bits.
     const ONE: f32 = (1u32 << 31) as f32;
+    /// The number of [buckets](Self::bucket).
+    pub const BUCKETS: u32 = 1024;
+
+    /// The softmax of logits as they are, the largest of which is `best`.
+    #[must_use]
+    #[inline(always)]
+    pub const fn plain(best: f32) -> Self {
+        Self { best, temperature: 1.0, min_p: 0.0, top_p: 1.0 }
+    }
+
+    /// The number of candidates of a row whose `k` is as given. Servers write −1 for all.
+    #[must_use]
+    #[inline(always)]
+    pub const fn candidates(self, k: i64, max_k: u32) -> u32 {
+        let k = if k as u64 > max_k as u64 { max_k } else { k as u32 };
+        let is_greedy = self.temperature <= 0.0 || self.temperature.is_nan() || self.min_p > 1.0;
+        if !is_possible(self.best) {
+            0
+        } else if is_greedy && k > 1 {
+            1
+        } else {
+            k
+        }
+    }
+
+    /// The logarithm of a [weight](Self::weight). Logits of +∞ share all probability.
+    #[inline(always)]
+    const fn exponent(self, logit: f32) -> f32 {
+        // Only the difference from so large a logit can overflow. Halving changes no other result.
+        let scale = if self.best > 1e30 { 0.5 } else { 1.0 };
+        if logit == self.best {
+            0.0
+        } else {
+            (logit * scale - self.best * scale) / (self.temperature * scale)
+        }
+    }
 
     /// The probability of a candidate, relative to that of the first.
     #[must_use]
     #[inline(always)]
     pub const fn weight(self, logit: f32) -> f32 {
-        softmax_term(logit, self.best, if self.temperature > 0.0 { self.temperature } else { 1.0 })
+        exp(self.exponent(logit))
     }
 
     /// Whether the candidate of this rank is left for top-p, provided that all before it are.
@@ -32,7 +68,7 @@ impl DrawRule {
     #[inline(always)]
     pub const fn admits(self, rank: u32, logit: f32) -> bool {
         let is_too_light = self.weight(logit) < self.min_p;
-        is_possible(logit) && (rank == 0 || self.temperature > 0.0 && !is_too_light)
+        is_possible(logit) && (rank == 0 || !is_too_light)
     }
 
     /// The weight of a candidate as an integer.
@@ -42,12 +78,61 @@ impl DrawRule {
         (self.weight(logit) * Self::ONE) as u32 as u64
     }
 
+    /// The units of a candidate that min-p leaves, and else 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn admitted_units(self, logit: f32) -> u32 {
+        if self.weight(logit) < self.min_p { 0 } else { self.units(logit) as u32 }
+    }
+
+    /// A bucket that does not fall as the logit does. All logits with any units are spread over the buckets evenly.
+    #[must_use]
+    #[inline(always)]
+    pub const fn bucket(self, logit: f32) -> u32 {
+        // Units end at the weight e^−21.5.
+        let bucket = ((self.best - logit) * (Self::BUCKETS as f32 / 22.0 / self.temperature)) as u32;
+        if bucket < Self::BUCKETS { bucket } else { Self::BUCKETS - 1 }
+    }
+
+    /// A number that orders tokens as candidates are ordered. Its low half is the token.
+    #[must_use]
+    #[inline(always)]
+    pub const fn place(logit: f32, token: u32) -> u64 {
+        (descending(logit) as u64) << 32 | token as u64
+    }
+
+    /// Draws a token and its log-probability from tokens that are not sorted. Those with [units](Self::admitted_units) have `all`.
+    ///
+    /// Each step is a selection. Imagine the tokens in their order, each as often as the measure says. `find` gives the [place](Self::place) of the one
+    /// that has so many before it, and the units of the tokens before that one.
+    #[inline(always)]
+    pub fn draw_unsorted(
+        self,
+        (k, all): (u32, Sums),
+        random: u64,
+        mut find: impl FnMut(Measure, u64) -> (u64, u64),
+    ) -> (u32, f32) {
+        let logit = |place: u64| number_of((place >> 32) as u32);
+        let through = |(place, before): (u64, u64)| before + self.units(logit(place));
+        let mut total = all.units;
+        if k < all.tokens {
+            total = through(find(Measure::Tokens, u64::from(k) - 1));
+        }
+        if self.nucleus(total) < total {
+            total = through(find(Measure::Units, self.nucleus(total) - 1));
+        }
+        let (place, _) = find(Measure::Units, Self::drawn(total, random));
+        (place as u32, self.log_probability(logit(place), total))
+    }
+
     /// Of admitted candidates with `total` units, one survives if those before it have fewer units than this. The first always does.
     #[must_use]
     #[inline(always)]
     pub const fn nucleus(self, total: u64) -> u64 {
         if self.top_p < 1.0 {
-            let limit = share(total, ((self.top_p * Self::ONE) as u32 as u64) << 33);
+            // Both top-p and the weights are rounded. A sum that misses it by no more than that has reached it.
+            let fraction = ((self.top_p * Self::ONE) as u32 as u64) << 33;
+            let limit = share(total, fraction - (fraction >> 21));
             if limit == 0 { 1 } else { limit }
         } else {
             u64::MAX
@@ -61,12 +146,74 @@ impl DrawRule {
         self.weight(logit) * Self::ONE / total as f32
     }
 
-    /// Which of the survivors' `total` units is drawn.
+    /// Its logarithm.
     #[must_use]
     #[inline(always)]
-    pub const fn drawn(total: u64, seed: u64, position: u64) -> u64 {
+    pub const fn log_probability(self, logit: f32, total: u64) -> f32 {
+        self.exponent(logit) - ln(total as f32 / Self::ONE)
+    }
+
+    /// Units that are as much finer as the sum over `length` tokens allows: very many tokens of less than a unit each would be missed.
+    #[must_use]
+    #[inline(always)]
+    pub const fn fine_units(self, logit: f32, length: u32) -> u64 {
+        (self.weight(logit) * (Self::ONE * (1u64 << length.leading_zeros()) as f32)) as u64
+    }
+
+    /// [`log_probability`](Self::log_probability) for a `total` of [fine units](Self::fine_units).
+    #[must_use]
+    #[inline(always)]
+    pub const fn fine_log_probability(self, logit: f32, total: u64, length: u32) -> f32 {
+        self.log_probability(logit, total >> length.leading_zeros())
+    }
+
+    /// The random number of a row.
+    #[must_use]
+    #[inline(always)]
+    pub const fn random(seed: u64, position: u64) -> u64 {
         let [low, high, ..] = philox([position as u32, (position >> 32) as u32, 0, 0], seed);
-        share(total, (high as u64) << 32 | low as u64)
+        (high as u64) << 32 | low as u64
+    }
+
+    /// Which of the survivors' `total` units it draws.
+    #[must_use]
+    #[inline(always)]
+    pub const fn drawn(total: u64, random: u64) -> u64 {
+        share(total, random)
+    }
+}
+
+/// What a selection among unsorted tokens counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Measure {
+    /// Each token once.
+    Tokens,
+    /// Its units.
+    Units,
+}
+
+/// Both measures of some tokens.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sums {
+    /// Their number.
+    pub tokens: u32,
+    /// Their units.
+    pub units: u64,
+}
+
+impl Sums {
+    /// One of them.
+    #[must_use]
+    #[inline(always)]
+    pub const fn by(self, measure: Measure) -> u64 {
+        if matches!(measure, Measure::Tokens) { self.tokens as u64 } else { self.units }
+    }
+
+    /// Those of these tokens and others.
+    #[must_use]
+    #[inline(always)]
+    pub const fn and(self, others: Self) -> Self {
+        Self { tokens: self.tokens.wrapping_add(others.tokens), units: self.units.wrapping_add(others.units) }
     }
 }
 
@@ -101,11 +248,33 @@ pub struct RowParameter {
     pub bits: u64,
 }
 
-/// Parameters of the kernel `draw`.
+/// The caller's logits, for the kernels that read whole rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct Vocabulary {
+    /// Device address of their buffer.
+    pub logits: u64,
+    /// Its elements.
+    pub elements: u64,
+    /// Elements from a row to the next.
+    pub pitch: u64,
+    /// Elements from a logit to the next.
+    pub stride: u64,
+    /// The logit with which each row begins.
+    pub starts: ScalarSource,
+    /// Device address of the mask, whose rows cover the logits; 0 without one.
+    pub mask: u64,
+    /// Its rows.
+    pub mask_rows: TableRows,
+    /// The logits of a row.
+    pub length: u64,
+}
+
+/// Parameters of the kernels of the family `draw`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct DrawParams {
-    /// Device address of the candidates' logits: `pitch` for each row, of which the first `k` are written, the largest first.
+    /// Device address of the candidates' logits: `pitch` for each row, the largest first.
     pub logits: u64,
     /// Device address of their tokens, as many `i32`.
     pub candidates: u64,
@@ -115,7 +284,11 @@ pub struct DrawParams {
     pub survivors: u64,
     /// Device address of their probabilities, as many `f32`.
     pub probabilities: u64,
-    /// The candidates of a row. It is cut to `pitch`.
+    /// Device address of the drawn tokens' log-probabilities, an `f32` for each row; 0 if they are not wanted.
+    pub log_probabilities: u64,
+    /// Whole rows.
+    pub vocabulary: Vocabulary,
+    /// The [candidates](DrawRule::candidates) of a row.
     pub k: ScalarSource,
     /// A `u64`.
     pub seed: RowParameter,
@@ -128,16 +301,22 @@ pub struct DrawParams {
     /// An `f32`.
     pub top_p: RowParameter,
     /// The upper bound of `k`.
+    pub max_k: u32,
+    /// That bound, or 1 for a draw from unsorted tokens.
     pub pitch: u32,
+    /// Threads of a block, which serves a row: a multiple of 32.
+    pub threads: u32,
     /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
     pub is_bf16: u32,
 }
 
 impl DrawParams {
-    /// Threads of a block, which serves a row.
-    pub const THREADS: u32 = 256;
-    /// Its dynamic shared memory: for each of three prefix sums a `u64` of each warp.
-    pub const SHARED_BYTES: u32 = 3 * 8 * (Self::THREADS / 32);
+    /// The most threads, and those of a block that reads a whole row: one for each bucket.
+    pub const THREADS: u32 = DrawRule::BUCKETS;
+    /// Dynamic shared memory at the front: for each of four reductions a `u64` of each warp.
+    pub const REDUCTION_BYTES: u32 = 4 * 8 * 32;
+    /// All of it: also three words for each bucket of two histograms, and three `u64` for a bucket that is found.
+    pub const SHARED_BYTES: u32 = Self::REDUCTION_BYTES + 2 * 12 * DrawRule::BUCKETS + 3 * 8;
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
 use super::ScalarSource;
-use crate::logits::{sigmoid, softmax_term};
 
 /// How the experts of a mixture lie in groups, and how many of them serve a token. 16 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +15,7 @@ pub struct RouterShape {
 }
 
 impl RouterShape {
-    /// The most experts: the kernel keeps their scores in shared memory.
+    /// The most experts: a warp holds their scores in registers.
     pub const MAX_EXPERTS: u32 = 1024;
     /// The most groups: one for each lane of a warp.
     pub const MAX_GROUPS: u32 = 32;
@@ -30,6 +29,12 @@ impl RouterShape {
         let groups = if self.groups == 0 { 1 } else { self.groups };
         let size = self.experts / groups;
         if size == 0 { 1 } else { size }
+    }
+
+    /// The same router, with one group if all serve a token.
+    #[must_use]
+    pub const fn simplified(self) -> Self {
+        if self.best_groups == self.groups { Self { groups: 1, best_groups: 1, ..self } } else { self }
     }
 
     /// The sum of two scores, by which experts and groups are selected: −∞ if it is not a number.
@@ -51,6 +56,8 @@ pub enum Scoring {
     Softmax,
     /// By a sigmoid.
     Sigmoid,
+    /// By the root of a softplus.
+    SqrtSoftplus,
 }
 
 /// How the scores of the selected experts become weights.
@@ -77,23 +84,11 @@ pub struct RouterRule {
     pub scoring: Scoring,
     /// Whether the score of a group is that of its best expert, and not the sum of two.
     pub is_by_best: bool,
-    /// Whether logits of 16 bits are `bf16` and not `f16`.
-    pub is_bf16: bool,
+    /// Whether experts are selected by their logits, and only the selected ones get scores.
+    pub is_by_logits: bool,
 }
 
 impl RouterRule {
-    /// The score of an expert. Only a softmax uses `best`, the token's largest logit, and `sum`, that of its [terms](softmax_term).
-    #[must_use]
-    #[inline(always)]
-    pub const fn score(self, given: f32, best: f32, sum: f32) -> f32 {
-        match self.scoring {
-            Scoring::Given => given,
-            Scoring::Softmax if sum == 0.0 => 0.0,
-            Scoring::Softmax => softmax_term(given, best, 1.0) / sum,
-            Scoring::Sigmoid => sigmoid(given),
-        }
-    }
-
     /// The weight for one of the selected scores, whose sum is `sum`. No factor scales a sum of 0 to another, so the score then stays.
     #[must_use]
     #[inline(always)]
@@ -106,7 +101,7 @@ impl RouterRule {
     }
 }
 
-/// Parameters of the kernel `route`. 104 bytes, aligned to 8.
+/// Parameters of the kernel `route`. 120 bytes, aligned to 8.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct RouteParams {
@@ -126,8 +121,16 @@ pub struct RouteParams {
     pub unpadded: ScalarSource,
     /// The number of tokens.
     pub tokens: u32,
-    /// Zero.
-    pub reserved: u32,
+    /// The [experts of a group](RouterShape::group_size).
+    pub group_size: u32,
+    /// The lanes that hold a group are 2 to this power.
+    pub lanes_log2: u32,
+    /// The bytes of a score or logit.
+    pub bytes: u32,
+    /// Whether those of 16 bits are `bf16` and not `f16`, 0 or 1.
+    pub is_bf16: u32,
+    /// Whether each group's scores and biases begin at a multiple of 8 bytes, 0 or 1.
+    pub is_aligned: u32,
 }
 
 impl RouteParams {
@@ -136,17 +139,16 @@ impl RouteParams {
     /// Threads of a block, a warp for each token.
     pub const THREADS: u32 = 128;
 
-    /// Dynamic shared memory of a block, in bytes: a score for each expert and warp.
+    /// Dynamic shared memory of a warp whose lanes hold `items` experts each, in bytes: two words for each of these, 32 candidates with their
+    /// number, and their order.
     #[must_use]
-    pub const fn shared_bytes(experts: u32) -> u32 {
-        4 * experts * (Self::THREADS / 32)
+    pub const fn warp_bytes(items: u32) -> u32 {
+        32 * (8 * items + 8 + 4) + 16
     }
 }
 
 const _: () = {
     use core::mem::{align_of, offset_of, size_of};
-    assert!(size_of::<RouteParams>() == 104 && align_of::<RouteParams>() == 8);
+    assert!(size_of::<RouteParams>() == 120 && align_of::<RouteParams>() == 8);
     assert!(offset_of!(RouteParams, shape) == 32 && offset_of!(RouteParams, unpadded) == 56);
-    // What every GPU gives without being asked.
-    assert!(RouteParams::shared_bytes(RouterShape::MAX_EXPERTS) <= 48 << 10);
 };

@@ -16,16 +16,20 @@ impl<'a> Line<'a> {
     /// A line for each of our rows, in their order.
     #[must_use]
     pub fn all(rows: &'a [Row]) -> Vec<Self> {
-        let named = rows.iter().filter_map(|row| Some((row, Name::parse(&row.name)?)));
-        let (ours, peers): (Vec<_>, Vec<_>) = named.partition(|(_, name)| name.who == "ours");
-        let line = |(ours, name): (&'a Row, Name<'_>)| {
+        let named = rows.iter().map(|row| (row, Name::parse(&row.name)));
+        let named = named.filter(|(row, name)| name.is_some() || row.job().is_some());
+        let (ours, peers): (Vec<_>, Vec<_>) = named.partition(|(row, _)| row.is_ours());
+        let line = |(ours, name): (&'a Row, Option<Name<'_>>)| {
             let mut fastest = BTreeMap::new();
-            for (peer, theirs) in &peers {
-                if peer.case() == ours.case() && theirs.includes(name) {
-                    let time = fastest.entry(theirs.who).or_insert(peer.microseconds);
-                    if peer.microseconds < *time {
-                        *time = peer.microseconds;
-                    }
+            for (peer, theirs) in peers.iter().filter(|(peer, _)| peer.case() == ours.case()) {
+                let who = match (theirs.zip(name), peer.job().zip(ours.job())) {
+                    (Some((theirs, name)), _) if theirs.includes(name) => theirs.who,
+                    (_, Some(((who, theirs), (_, job)))) if theirs == job => who,
+                    _ => continue,
+                };
+                let time = fastest.entry(who).or_insert(peer.microseconds);
+                if peer.microseconds < *time {
+                    *time = peer.microseconds;
                 }
             }
             Self { ours, peers: fastest }

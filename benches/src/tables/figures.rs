@@ -36,12 +36,13 @@ const LONG: usize = 1 << 19;
 const FEW: usize = 1 << 20;
 
 /// The tables of times.
-const GROUPS: [&str; 7] =
-    ["attention", "routing", "sampling", "others", "distributions", "lengths", "indexer"];
+const GROUPS: [&str; 8] =
+    ["attention", "routing", "sampling", "others", "distributions", "lengths", "indexer", "jobs"];
 
 /// The table in which a row has a line. Other calls that write indices only are further columns of such lines.
 fn group(row: &Row) -> Option<&'static str> {
     Some(match row {
+        _ if row.job().is_some() => "jobs",
         _ if row.name == INDEXER && row.is_in(Set::Indexer) => "indexer",
         _ if Name::parse(&row.name)?.outputs == Outputs::Index => return None,
         _ if row.lengths != "full" => "lengths",
@@ -102,7 +103,7 @@ impl<'a> Figures<'a> {
     }
 
     /// The table `headline`, `headline-paged`, `standing`, `runs`, `losses`, `options`, `slowdowns` or `first-calls`, or the times of
-    /// `attention`, `routing`, `sampling`, `others`, `distributions`, `lengths` or `indexer`.
+    /// `attention`, `routing`, `sampling`, `others`, `distributions`, `lengths`, `indexer` or `jobs`.
     ///
     /// # Errors
     ///
@@ -296,7 +297,10 @@ impl<'a> Figures<'a> {
     }
 
     fn first_calls(&self) -> String {
-        let rows = self.alone().flat_map(|run| &run.rows).filter(|row| Name::parse(&row.name).is_none());
+        let rows = self
+            .alone()
+            .flat_map(|run| &run.rows)
+            .filter(|row| Name::parse(&row.name).is_none() && row.job().is_none());
         let rows =
             rows.map(|row| vec![row.name.trim_start_matches("ours-").into(), rounded(row.microseconds)]);
         markdown(&["what", "microseconds"], rows)

@@ -1,137 +1,246 @@
-//! Group-limited expert routing for mixture-of-experts models, as in DeepSeek-V3. One warp selects the experts of one token:
+//! Group-limited expert routing for mixture-of-experts models, as in DeepSeek-V3. One warp selects the experts of one token.
 //!
-//! 1. Logits become scores, by a softmax or a sigmoid.
-//! 2. The score of a group of experts is the sum of its two best biased scores, or its best. The best groups are selected.
-//! 3. The k best experts of these groups are selected, by their biased scores.
-//! 4. The weight of a selected expert is its score without the bias, scaled if the call asks for it.
+//! 1. *Load.* Each lane holds neighbouring experts of one group in registers, and turns their logits into scores. So lanes ascend as experts do.
+//! 2. *Groups.* The lanes of a group join their two best biased scores by shuffles. The lanes of all but the best groups drop out.
+//! 3. *Candidates.* The k-th best of the lanes' best scores is a bound, as in [`warp`](crate::select::warp). At most 32 experts within it are listed.
+//! 4. *Write.* Each candidate counts the better ones. The first k get their scores without the bias as weights, scaled if the call asks for it.
 
-use crate::arch::Scalar;
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp::{self, ALL};
-use crate::primitives::ordered_key::{KeyOrder, OrderedKey};
+use crate::arch::{Scalar, Vec16};
 use crate::primitives::segment::read;
-use crate::primitives::{strided, warp_reduce};
-use crate::top_k::WarpTopK;
-use cluster_topk_abi::key_order::{Direction, KeyType};
-use cluster_topk_abi::logits::{softmax_term, widened};
+use crate::primitives::set::Set;
+use crate::primitives::{warp_exclusive_sum, warp_reduce};
+use crate::select::warp::bound::{bisect_within, kth_distinct, repeat};
+use cluster_topk_abi::logits::{descending, number_of, sigmoid, softmax_term, sqrt_softplus, widened};
 use cluster_topk_abi::params::{RouteParams, RouterShape, Scaling, Scoring};
+use core::array::from_fn;
+
+/// The key of no expert. Any other is [`descending`] of a biased score.
+const NONE: u32 = u32::MAX;
 
 /// Routes a token by each warp.
 ///
 /// # Safety
 ///
-/// Launched with blocks of `THREADS` threads, a warp for each token, and [`RouteParams::shared_bytes`] of dynamic shared memory; `params` describes live
-/// device memory.
+/// Launched with blocks of [`RouteParams::THREADS`] threads, a warp and its [`RouteParams::warp_bytes`] of dynamic shared memory for each token; `params`
+/// describes live device memory. The lanes of a group hold it with `ITEMS` experts each, a multiple of 4.
 #[inline(always)]
-pub unsafe fn run<K: Scalar, const THREADS: u32>(params: &RouteParams) {
-    let (shape, rule, lane) = (params.shape, params.rule, thread::lane());
-    let token = thread::block_index() * (THREADS / WARP) + thread::warp_index();
+pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
+    let (shape, rule, lane, items) = (params.shape, params.rule, thread::lane(), ITEMS as u32);
+    let token = thread::block_index() * (RouteParams::THREADS / WARP) + thread::warp_index();
     if token >= params.tokens {
         return;
     }
     let write = |expert: u32, weight: f32| {
-        let to = u64::from(token) * u64::from(shape.k) + u64::from(lane);
-        let all = u64::from(params.tokens) * u64::from(shape.k);
-        // SAFETY: only lanes below `k` write.
-        unsafe { Global::new(params.experts, all) }.store(to, expert);
-        Global::new(params.weights, all).store(to, weight.to_bits());
-    };
-    // SAFETY: the whole warp is here. By a vote it stays together even if the number changes while its lanes read it.
-    if unsafe { warp::all(ALL, i64::from(token) >= read(&params.unpadded, 0)) } {
+        let to = 4 * (u64::from(token) * u64::from(shape.k) + u64::from(lane));
         if lane < shape.k {
-            write(RouteParams::NO_EXPERT, 0.0);
+            Global::new(params.experts + to, 1).store(0, expert);
+            Global::new(params.weights + to, 1).store(0, weight.to_bits());
         }
-        return;
-    }
-    let order = KeyOrder::<u32>::by(KeyType::F32, Direction::Largest);
-    let of_all = u64::from(params.tokens) * u64::from(shape.experts);
-    let scores = Global::<K>::new(params.scores, of_all);
-    let scores = scores.slice(u64::from(token) * u64::from(shape.experts), shape.experts.into());
-    let given = |expert: u32| widened(scores.load(expert.into()).widen() as u32, K::BYTES, rule.is_bf16);
-    let (best, sum) = match rule.scoring {
-        // SAFETY: the whole warp is here.
-        Scoring::Softmax => unsafe { softmax(shape.experts, given) },
-        Scoring::Given | Scoring::Sigmoid => (0.0, 0.0),
     };
-    let score = |expert| rule.score(given(expert), best, sum);
-    // SAFETY: it is not read if the address is 0.
-    let bias = unsafe { Global::<u32>::new(params.bias, shape.experts.into()) };
-    // SAFETY: the launch provides the memory.
-    let biased = unsafe { Shared::<u32>::carve(4 * shape.experts * thread::warp_index(), shape.experts) };
-    for expert in strided(lane, shape.experts, WARP) {
-        let bias = if params.bias == 0 { 0.0 } else { f32::from_bits(bias.load(expert.into())) };
-        biased.store(expert, RouterShape::sum(score(expert), bias).to_bits());
+    // By a vote the warp stays together even if the number changes while its lanes read it. All later branches around collectives are uniform.
+    if warp::all(ALL, i64::from(token) >= read(&params.unpadded, 0)) {
+        return write(RouteParams::NO_EXPERT, 0.0);
     }
-    // SAFETY: the whole warp is here: what was branched on is the same in all its lanes. So it is below.
-    unsafe { warp::sync(ALL) };
+    let group = lane.wrapping_shr(params.lanes_log2);
+    let within = (lane - group.wrapping_shl(params.lanes_log2)) * items;
+    let first = group * params.group_size + within;
+    let count = if group < shape.groups { params.group_size.saturating_sub(within).min(items) } else { 0 };
 
-    // Each lane finds the two best scores of a group.
-    let size = shape.group_size().max(1);
-    let group = (lane < shape.groups).then(|| {
-        let (mut best, mut second) = (u32::WORST, u32::WORST);
-        // Lanes start at different places, and so in different banks.
-        let mut at = lane % size;
-        for _ in 0..size {
-            let ordered = order.ordered(biased.load(lane * size + at));
-            second = second.min(ordered.max(best));
-            best = best.min(ordered);
-            at = if at + 1 < size { at + 1 } else { 0 };
-        }
-        let score = |ordered| f32::from_bits(order.key(ordered).unwrap_or(0));
-        let sum = if size == 1 || rule.is_by_best {
-            score(best)
+    let is_aligned = params.is_aligned != 0;
+    let bias = match params.bias {
+        0 => [0; ITEMS],
+        bias => load::<u32, ITEMS>(bias + 4 * u64::from(first), count, is_aligned),
+    };
+    let at = u64::from(token) * u64::from(shape.experts) + u64::from(first);
+    let mut scores = if params.bytes == 4 {
+        load::<u32, ITEMS>(params.scores + 4 * at, count, is_aligned).map(f32::from_bits)
+    } else {
+        let bits = load::<u16, ITEMS>(params.scores + 2 * at, count, is_aligned);
+        if params.is_bf16 != 0 {
+            bits.map(|bits| widened(bits, 2, true))
         } else {
-            RouterShape::sum(score(best), score(second))
-        };
-        (order.ordered(sum.to_bits()), lane)
-    });
-    let mut groups = WarpTopK::new(shape.best_groups);
-    groups.insert(group);
-    // A bit for each of the best groups.
-    let own = groups.item().map_or(0, |(_, group)| 1u32.wrapping_shl(group));
-    let best_groups = warp::reduce_add(ALL, own);
+            bits.map(|bits| widened(bits, 2, false))
+        }
+    };
 
-    let mut experts = WarpTopK::new(shape.k);
-    let mut first = 0;
-    while first < shape.experts {
-        let expert = first + lane;
-        let is_eligible = expert < shape.experts && best_groups.wrapping_shr(expert / size) & 1 != 0;
-        let item = is_eligible.then(|| (order.ordered(biased.load(expert)), expert));
-        experts.insert(item);
-        first += WARP;
+    let front = thread::warp_index() * RouteParams::warp_bytes(items);
+    // The keys of all lanes' items, then their scores.
+    let slots = Shared::<u32>::carve(front, 2 * WARP * items);
+    let candidates = Shared::<u64>::carve(front + 8 * WARP * items, WARP);
+    // The slot of each rank, then the number of candidates.
+    let ranked = Shared::<u32>::carve(front + 8 * WARP * (items + 1), WARP + 1);
+    if lane == 0 {
+        ranked.store(WARP, 0);
     }
+    if !rule.is_by_logits {
+        scores = activated(rule.scoring, scores, [first, count, shape.experts], slots);
+    }
+    let keys: [u32; ITEMS] = from_fn(|item| {
+        let biased = RouterShape::sum(scores[item], f32::from_bits(bias[item]));
+        if (item as u32) < count { descending(biased) } else { NONE }
+    });
+    for item in (0..ITEMS).step_by(4) {
+        let slot = lane * items + item as u32;
+        slots.store16(slot, Vec16(from_fn(|nth| keys[item + nth])));
+        slots.store16(WARP * items + slot, Vec16(from_fn(|nth| scores[item + nth].to_bits())));
+    }
+    warp::sync(ALL);
 
-    let selected = experts.item();
-    let own = selected.map_or(0.0, |(_, expert)| score(expert));
-    let mut sum = 0.0;
+    let is_eligible = shape.groups == 1 || is_of_best_groups(params, group, &keys);
+    let own = select(&keys.map(|key| if is_eligible { key } else { NONE }), shape.k);
+    let mut at = ranked.fetch_add(WARP, own.count());
+    own.each(|item| {
+        let slot = lane * items + item;
+        candidates.store(at, u64::from(slots.load(slot)) << 32 | u64::from(slot));
+        at += 1;
+    });
+    warp::sync(ALL);
+    let listed = ranked.load(WARP);
+    let (own, mut other, mut rank) = (candidates.load(lane.min(listed - 1)), 0, 0);
+    repeat(listed, || {
+        rank += u32::from(candidates.load(other) < own);
+        other += 1;
+    });
+    if lane < listed {
+        ranked.store(rank, own as u32);
+    }
+    warp::sync(ALL);
+
+    let slot = ranked.load(lane.min(shape.k - 1));
+    let expert = warp::shuffle(ALL, first, slot / items) + slot % items;
+    let mut score = f32::from_bits(slots.load(WARP * items + slot));
+    if rule.is_by_logits {
+        [score] = activated(rule.scoring, [score], [lane, u32::from(lane < shape.k), shape.k], slots);
+    }
+    let (mut sum, mut rank) = (0.0, 0);
     if rule.scaling == Scaling::Sum {
         // One after the other, as on the CPU: the order changes the last bits.
-        for rank in 0..shape.k {
-            sum += f32::from_bits(warp::shuffle(ALL, own.to_bits(), rank));
-        }
+        repeat(shape.k, || {
+            sum += f32::from_bits(warp::shuffle(ALL, score.to_bits(), rank));
+            rank += 1;
+        });
     }
-    if let Some((_, expert)) = selected {
-        write(expert, rule.weight(own, sum));
-    }
+    write(expert, rule.weight(score, sum));
 }
 
-/// The largest logit of a token, and the sum of its softmax's terms. The CPU engine adds them in the same order.
+/// The bits of `count` elements, then zeros. If they are aligned, they fill whole words of 8 bytes.
+///
+/// # Safety
+///
+/// The elements lie at `address`.
+#[inline(always)]
+unsafe fn load<T: Scalar, const ITEMS: usize>(address: u64, count: u32, is_aligned: bool) -> [u32; ITEMS] {
+    if !is_aligned {
+        let elements = Global::<T>::new(address, count.into());
+        return from_fn(
+            |item| if (item as u32) < count { elements.load(item as u64).widen() as u32 } else { 0 },
+        );
+    }
+    let per_word = 8 / T::BYTES;
+    let words = Global::<u64>::new(address, (count / per_word).into());
+    let words: [u64; ITEMS] = from_fn(|word| {
+        if word < ITEMS / per_word as usize && word as u32 * per_word < count {
+            words.load(word as u64)
+        } else {
+            0
+        }
+    });
+    let per_word = per_word as usize;
+    from_fn(|item| T::truncate(words[item / per_word] >> (64 / per_word * (item % per_word))).widen() as u32)
+}
+
+/// The scores for a lane's `count` logits, which are those from `first` on of `all`.
+///
+/// # Safety
+///
+/// All 32 lanes call it together. Nobody uses the first 33 × `ITEMS` words of `scratch`, which are free again afterwards.
+#[inline(always)]
+unsafe fn activated<const ITEMS: usize>(
+    scoring: Scoring,
+    logits: [f32; ITEMS],
+    [first, count, all]: [u32; 3],
+    scratch: Shared<u32>,
+) -> [f32; ITEMS] {
+    match scoring {
+        Scoring::Given => return logits,
+        Scoring::Sigmoid => return logits.map(sigmoid),
+        Scoring::SqrtSoftplus => return logits.map(sqrt_softplus),
+        Scoring::Softmax => {}
+    }
+    // A NaN is never the larger.
+    let larger = |best, (item, &logit)| if item < count && logit > best { logit } else { best };
+    let best =
+        number_of(warp::reduce_min(ALL, descending((0..).zip(&logits).fold(f32::NEG_INFINITY, larger))));
+    let terms = logits.map(|logit| softmax_term(logit, best));
+    // Whatever the groups are, each lane adds every 32nd term, as the CPU engine does. A gap after 32 terms spreads the stores over the banks.
+    for (item, term) in (0..).zip(&terms) {
+        if item < count {
+            scratch.store(first + item + (first + item) / WARP, term.to_bits());
+        }
+    }
+    warp::sync(ALL);
+    let term =
+        |nth: u32| scratch.load_below(thread::lane() + (WARP + 1) * nth, thread::lane() + WARP * nth, all, 0);
+    let own = (0..ITEMS as u32).fold(0.0, |sum, nth| sum + f32::from_bits(term(nth)));
+    let sum = f32::from_bits(warp_reduce(own.to_bits(), |one, other| {
+        (f32::from_bits(one) + f32::from_bits(other)).to_bits()
+    }));
+    warp::sync(ALL);
+    terms.map(|term| term / if sum == 0.0 { 1.0 } else { sum })
+}
+
+/// Whether this lane's group is one of the best.
 ///
 /// # Safety
 ///
 /// All 32 lanes call it together.
 #[inline(always)]
-unsafe fn softmax(experts: u32, logit: impl Fn(u32) -> f32) -> (f32, f32) {
-    let own = || strided(thread::lane(), experts, WARP).map(&logit);
-    let of_warp = |value: f32, op: fn(f32, f32) -> f32| {
-        let on_bits = |one, other| op(f32::from_bits(one), f32::from_bits(other)).to_bits();
-        f32::from_bits(warp_reduce(value.to_bits(), on_bits))
-    };
-    // A NaN is never the larger.
-    let larger = |best, logit| if logit > best { logit } else { best };
-    let best = of_warp(own().fold(f32::NEG_INFINITY, larger), larger);
-    let sum = own().fold(0.0, |sum, logit| sum + softmax_term(logit, best, 1.0));
-    (best, of_warp(sum, |one, other| one + other))
+unsafe fn is_of_best_groups<const ITEMS: usize>(
+    params: &RouteParams,
+    group: u32,
+    keys: &[u32; ITEMS],
+) -> bool {
+    let (mut best, mut second) = (NONE, NONE);
+    for &key in keys {
+        (best, second) = (best.min(key), second.min(best.max(key)));
+    }
+    for step in 0..params.lanes_log2 {
+        let [other, its_second] =
+            [best, second].map(|key| warp::shuffle_xor(ALL, key, 1u32.wrapping_shl(step)));
+        (best, second) = (best.min(other), second.min(its_second).min(best.max(other)));
+    }
+    let sum = descending(RouterShape::sum(number_of(best), number_of(second)));
+    let mut left = if second == NONE || params.rule.is_by_best { best } else { sum };
+    repeat(params.shape.best_groups, || {
+        let is_tied = left == warp::reduce_min(ALL, left);
+        if group == warp::reduce_min(ALL, if is_tied { group } else { NONE }) {
+            left = NONE;
+        }
+    });
+    // Also in lanes without a group, which have no experts.
+    left == NONE
+}
+
+/// This lane's part of `k` to 32 candidates, among which are the `k` best.
+///
+/// # Safety
+///
+/// All 32 lanes call it together, and have at least `k` experts.
+#[inline(always)]
+unsafe fn select<const ITEMS: usize>(keys: &[u32; ITEMS], k: u32) -> Set {
+    let best = keys.iter().fold(NONE, |best, &key| best.min(key));
+    let bound = kth_distinct(best, k).0.min(NONE - 1);
+    let within = Set::matching(keys, |key| key <= bound);
+    if warp::reduce_add(ALL, within.count()) <= WARP {
+        return within;
+    }
+    // Either few enough reach this bound, or it is the k-th key. Then the first of its ties are enough.
+    let bound = bisect_within(keys, warp::reduce_min(ALL, best), bound, k, WARP - k);
+    let (within, tied) = (Set::matching(keys, |key| key <= bound), Set::matching(keys, |key| key == bound));
+    let room = WARP - warp::reduce_add(ALL, within.without(tied).count());
+    within.without(tied.without(tied.take(room.saturating_sub(warp_exclusive_sum(tied.count())))))
 }

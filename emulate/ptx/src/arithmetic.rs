@@ -34,6 +34,9 @@ pub(crate) fn binary(function: Binary, of: Type, a: u64, b: u64) -> u64 {
             Binary::Subtract => a - b,
             Binary::Multiply => a * b,
             Binary::Divide => a / b,
+            // A NaN loses, and +0 is the larger zero.
+            Binary::Max if b.is_nan() || !a.is_nan() && a.total_cmp(&b).is_gt() => a,
+            Binary::Max => b,
             other => panic!("{other:?} of floats"),
         };
         return result.to_bits().into();
@@ -85,6 +88,7 @@ pub(crate) fn compare(comparison: Comparison, of: Type, a: u64, b: u64) -> bool 
         Comparison::LessOrEqual => order.is_some_and(|order| order.is_le()),
         Comparison::Greater => order.is_some_and(|order| order.is_gt()),
         Comparison::GreaterOrEqual => order.is_some_and(|order| order.is_ge()),
+        Comparison::EqualOrNan => order.is_none_or(|order| order.is_eq()),
         Comparison::LessOrNan => order.is_none_or(|order| order.is_lt()),
         Comparison::LessOrEqualOrNan => order.is_none_or(|order| order.is_le()),
         Comparison::GreaterOrEqualOrNan => order.is_none_or(|order| order.is_ge()),
@@ -104,14 +108,14 @@ pub(crate) fn extract_bits(of: Type, a: u64, first: u64, len: u64) -> u64 {
     bits.sum()
 }
 
-/// Converts between integers, and between `u32` and `f32`.
+/// Converts between integers, and between them and `f32`.
 pub(crate) fn convert(to: Type, from: Type, a: u64) -> u64 {
     match (to.kind, from.kind) {
         (Kind::Float, Kind::Float) => a,
         (Kind::Float, Kind::Signed) => (extend(from, a) as i64 as f32).to_bits().into(),
         (Kind::Float, _) => (extend(from, a) as f32).to_bits().into(),
         (Kind::Signed, Kind::Float) => float(a) as i32 as u64,
-        (_, Kind::Float) => (float(a) as u32).into(),
+        (_, Kind::Float) => (float(a) as u64).min(to.mask()),
         // To a register that is wider than the type: extended again.
         _ => extend(to, extend(from, a)),
     }
@@ -158,6 +162,8 @@ mod tests {
         assert_eq!(convert(of("s64"), of("s8"), 0x80), 0x80u8 as i8 as u64);
         assert_eq!(convert(of("u64"), of("u16"), 0x1_8000), 0x8000);
         assert_eq!(convert(of("u32"), of("f32"), 2.9f32.to_bits().into()), 2);
+        let large = 2f32.powi(40).to_bits().into();
+        assert_eq!(["u32", "u64"].map(|to| convert(of(to), of("f32"), large)), [u32::MAX.into(), 1 << 40]);
         assert_eq!(convert(of("f32"), of("u32"), 3), 3f32.to_bits().into());
     }
 
@@ -175,6 +181,10 @@ mod tests {
         assert!(
             !compare(Comparison::NotEqual, of("f32"), nan, one)
                 && compare(Comparison::Nan, of("f32"), nan, one)
+                && compare(Comparison::EqualOrNan, of("f32"), nan, one)
         );
+        for (a, b) in [(nan, one), (one, nan), (0, one), (one, 0)] {
+            assert_eq!(binary(Binary::Max, of("f32"), a, b), one);
+        }
     }
 }

@@ -117,6 +117,7 @@ pub(crate) enum Comparison {
     LessOrEqual,
     Greater,
     GreaterOrEqual,
+    EqualOrNan,
     LessOrNan,
     LessOrEqualOrNan,
     GreaterOrEqualOrNan,

@@ -316,6 +316,7 @@ fn comparison(name: &str) -> Option<Comparison> {
         "le" => Comparison::LessOrEqual,
         "gt" => Comparison::Greater,
         "ge" => Comparison::GreaterOrEqual,
+        "equ" => Comparison::EqualOrNan,
         "ltu" => Comparison::LessOrNan,
         "leu" => Comparison::LessOrEqualOrNan,
         "geu" => Comparison::GreaterOrEqualOrNan,

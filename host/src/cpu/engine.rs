@@ -1,6 +1,6 @@
 //! The engine as users hold it.
 
-use crate::cpu::runtime::parallel::Pool;
+use crate::cpu::runtime::parallel::{Pool, for_each_chunk};
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::validate::HostShape;
 #[cfg(feature = "rayon")]
@@ -26,6 +26,21 @@ impl Cpu {
     #[must_use]
     pub fn threads(&self) -> usize {
         self.pool.threads()
+    }
+
+    /// Calls `work` with parts of `items`, and the index of the first item of each. Threads take `len` at a time if all items have enough `keys`.
+    pub(crate) fn share<T: Send>(
+        &self,
+        items: &mut [T],
+        keys: u64,
+        len: usize,
+        work: impl Fn(usize, &mut [T]) + Send + Sync,
+    ) {
+        if keys >= MIN_KEYS_PER_TASK && items.len() > len && self.threads() > 1 {
+            self.pool.install(|| for_each_chunk(items, len, |number, part| work(number * len, part)));
+        } else {
+            work(0, items);
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | [`mod@plan`] | reports what would run |
 //! | [`rows`] | shares the segments between threads, and loops over them |
-//! | [`mod@route`] | group-limited expert routing |
+//! | [`mod@route`], [`draw`] | group-limited expert routing; the draw of a token from a whole row |
 //! | [`batch`] | selects from 16 short segments at once |
 //! | [`segment`] | selects from one segment |
 //! | [`io`] | copies keys in, and writes items out |
@@ -15,6 +15,7 @@
 //! | [`runtime`] | threads, scratch memory, vector instructions, prefetching |
 
 mod batch;
+mod draw;
 mod engine;
 mod io;
 mod plan;
@@ -25,6 +26,7 @@ mod rules;
 mod runtime;
 mod segment;
 
+pub(crate) use draw::Vocabulary;
 pub use engine::Cpu;
 pub(crate) use plan::plan;
 pub(crate) use route::route;

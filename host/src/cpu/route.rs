@@ -2,14 +2,11 @@
 
 use crate::call::RouteCall;
 use crate::cpu::engine::Cpu;
-use crate::cpu::runtime::parallel::for_each_chunk;
-use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
-use crate::key::{Key, KeyType};
+use crate::key::Key;
+use crate::logit::{largest, widen};
 use crate::memory::HostMemory;
-use cluster_topk_abi::logits::softmax_term;
+use cluster_topk_abi::logits::{sigmoid, softmax_term, sqrt_softplus};
 use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, ScalarType, Scoring};
-use half::slice::HalfFloatSliceExt;
-use half::{bf16, f16};
 
 /// Tokens that a thread takes at a time.
 const TOKENS: usize = 64;
@@ -33,33 +30,34 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
     let mut parts: Vec<_> = parts.collect();
     let route = |part: usize, (experts, weights): &mut (&mut [u32], &mut [f32])| {
         let rows = scores[part * TOKENS * row_bytes..].chunks_exact(row_bytes);
-        let (mut biased, mut activated) = (vec![0.0; row], Vec::new());
+        let (mut biased, mut scores) = (vec![0.0; row], vec![0.0; row]);
         for (given, (experts, weights)) in
             rows.zip(experts.chunks_exact_mut(k).zip(weights.chunks_exact_mut(k)))
         {
-            let scores = match rule.scoring {
-                Scoring::Given => bytemuck::cast_slice(given),
-                _ => activate(rule, (given, score_type), &mut activated),
-            };
+            widen(given, score_type, &mut scores);
+            if !rule.is_by_logits {
+                activate(rule.scoring, &mut scores);
+            }
             let with_bias = |(score, bias): (&f32, &f32)| RouterShape::sum(*score, *bias);
             match bias {
                 Some(bias) => {
                     biased.iter_mut().zip(scores.iter().zip(bias)).for_each(|(to, of)| *to = with_bias(of))
                 }
-                None => biased.iter_mut().zip(scores).for_each(|(to, score)| *to = with_bias((score, &0.0))),
+                None => biased.iter_mut().zip(&scores).for_each(|(to, score)| *to = with_bias((score, &0.0))),
             }
             select(shape, rule, &biased, experts);
             experts.iter().zip(&mut *weights).for_each(|(expert, weight)| *weight = scores[*expert as usize]);
+            if rule.is_by_logits {
+                activate(rule.scoring, weights);
+            }
             // From 0.0 on, one after the other, as on the GPU.
             let sum = weights.iter().fold(0.0, |sum, weight| sum + weight);
             weights.iter_mut().for_each(|weight| *weight = rule.weight(*weight, sum));
         }
     };
-    if cpu.threads() > 1 && routed as u64 * row as u64 >= MIN_KEYS_PER_TASK {
-        cpu.pool.install(|| for_each_chunk(&mut parts, 1, |part, of_part| route(part, &mut of_part[0])));
-    } else {
-        parts.iter_mut().enumerate().for_each(|(part, of_part)| route(part, of_part));
-    }
+    cpu.share(&mut parts, routed as u64 * row as u64, 1, |first, parts| {
+        (first..).zip(parts).for_each(|(part, of_part)| route(part, of_part));
+    });
 }
 
 /// The first of the integers that have these bytes.
@@ -72,27 +70,27 @@ fn first(bytes: &[u8], scalar: ScalarType) -> i64 {
     })
 }
 
-/// The scores for the bytes of a token's logits.
-fn activate<'s>(rule: RouterRule, (logits, of): (&[u8], KeyType), scores: &'s mut Vec<f32>) -> &'s [f32] {
-    scores.resize(logits.len() / of.width().bytes() as usize, 0.0);
-    match of {
-        KeyType::F16 => bytemuck::cast_slice::<_, f16>(logits).convert_to_f32_slice(scores),
-        KeyType::BF16 => bytemuck::cast_slice::<_, bf16>(logits).convert_to_f32_slice(scores),
-        _ => scores.copy_from_slice(bytemuck::cast_slice(logits)),
-    }
-    let (mut best, mut sums) = (f32::NEG_INFINITY, [0.0; 32]);
-    if rule.scoring == Scoring::Softmax {
-        best = scores.iter().fold(best, |best, &logit| if logit > best { logit } else { best });
-        // In the order of the lanes of a warp, which changes the last bits.
-        for logits in scores.chunks(32) {
-            sums.iter_mut().zip(logits).for_each(|(sum, &logit)| *sum += softmax_term(logit, best, 1.0));
+/// Turns logits into scores.
+fn activate(scoring: Scoring, scores: &mut [f32]) {
+    match scoring {
+        Scoring::Given => {}
+        Scoring::Sigmoid => scores.iter_mut().for_each(|score| *score = sigmoid(*score)),
+        Scoring::SqrtSoftplus => scores.iter_mut().for_each(|score| *score = sqrt_softplus(*score)),
+        Scoring::Softmax => {
+            let best = largest(scores);
+            scores.iter_mut().for_each(|score| *score = softmax_term(*score, best));
+            // In the order of the lanes of a warp, which changes the last bits.
+            let mut sums = [0.0; 32];
+            for terms in scores.chunks(32) {
+                sums.iter_mut().zip(terms).for_each(|(sum, term)| *sum += term);
+            }
+            for lanes in [16, 8, 4, 2, 1] {
+                (0..lanes).for_each(|lane| sums[lane] += sums[lane + lanes]);
+            }
+            let sum = if sums[0] == 0.0 { 1.0 } else { sums[0] };
+            scores.iter_mut().for_each(|score| *score /= sum);
         }
-        for lanes in [16, 8, 4, 2, 1] {
-            (0..lanes).for_each(|lane| sums[lane] += sums[lane + lanes]);
-        }
     }
-    scores.iter_mut().for_each(|score| *score = rule.score(*score, best, sums[0]));
-    scores
 }
 
 /// Writes the numbers of a token's experts.

@@ -45,6 +45,12 @@ pub trait Engine<M: Memory>: Sealed {
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
     fn route(&self, call: RouteCall<'_, '_, M>) -> Result<(), Error>;
+
+    /// The threads for steps on the host.
+    #[doc(hidden)]
+    fn cpu(&self) -> Cpu {
+        Cpu::new()
+    }
 }
 
 impl Sealed for Cpu {}
@@ -65,5 +71,9 @@ impl Engine<HostMemory> for Cpu {
     fn route(&self, call: RouteCall<'_, '_, HostMemory>) -> Result<(), Error> {
         cpu::route(self, call);
         Ok(())
+    }
+
+    fn cpu(&self) -> Cpu {
+        self.clone()
     }
 }

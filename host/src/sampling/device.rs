@@ -1,17 +1,21 @@
-//! Sampling from logits in device memory: a selection into the workspace, and the kernel `draw`.
+//! Sampling from logits in device memory: a selection into the workspace, and a kernel that draws.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
 use super::parameter::Place;
-use super::{Candidates, Parameter, SPEC, Sampling, Survivors};
-use crate::call::Call;
+use super::{Candidates, Parameter, SPEC, Sampling, Shape, Survivors};
+use crate::args::IntView;
+use crate::call::{Call, Form};
 use crate::env::{Engine, Env};
 use crate::error::{BufferName, Error};
-use crate::gpu::{Beside, DeviceMemory, Gpu, Lifetimes, Scratch};
+use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Scratch};
 use crate::key::KeyType;
 use crate::logit::Logit;
+use crate::memory::Memory;
 use crate::plan::Plan;
+use crate::table::Mask;
+use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{DrawParams, RowParameter};
+use cluster_topk_abi::params::{DrawParams, RowParameter, ScalarSource, TableRows, Vocabulary};
 use cluster_topk_abi::plan::KernelName;
 
 impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
@@ -19,18 +23,69 @@ impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
     fn planned(
         self,
         gpu: &Gpu,
-        [rows, pitch]: [usize; 2],
+        shape: Shape,
         scratch: &mut Scratch,
     ) -> Result<(Call<'i, 'static, K, DeviceMemory>, [u64; 2]), Error> {
-        let all = rows.saturating_mul(pitch);
+        let all = shape.rows.saturating_mul(shape.selected());
         let (logits, tokens) = (scratch.take(all), scratch.take(all));
-        let call = scratch.serve(gpu, self.selection(pitch, logits.view_mut(), tokens.view_mut()), &SPEC)?;
+        let call = scratch.serve(
+            gpu,
+            self.selection(shape.selected(), logits.view_mut(), tokens.view_mut()),
+            &SPEC,
+        )?;
         Ok((call, [logits.address, tokens.address]))
     }
 }
 
+/// Where a kernel finds the rows that the selection reads. The selection checks the lengths of the buffers.
+fn vocabulary<'s, K: Logit>(
+    (logits, form, stride): &'s (DeviceView<'_, K>, Form<'_, DeviceMemory>, usize),
+    mask: &'s Option<Mask<'_, DeviceMemory>>,
+    Shape { rows, length, .. }: Shape,
+    launch: &mut Beside<'s>,
+) -> Result<Vocabulary, Error> {
+    let Form::Rows { pitch, starts, .. } = form else { return Err(Error::NotRows) };
+    let (pitch, length) = (pitch.unwrap_or(length) as u64, length as u64);
+    let elements = match starts {
+        Some(_) => DeviceMemory::view_len(logits),
+        None => row_elements(rows as u64, pitch, length, *stride) as usize,
+    };
+    let each = |launch: &mut Beside<'s>, name, numbers: &'s Option<IntView<'_, DeviceMemory>>| match numbers {
+        Some(numbers) => launch.sequence(name, numbers, rows),
+        None => Ok(ScalarSource::immediate(0)),
+    };
+    let mut vocabulary = Vocabulary {
+        logits: launch.read(BufferName::Keys, logits, elements)?,
+        elements: elements as u64,
+        pitch,
+        stride: *stride as u64,
+        starts: each(launch, BufferName::Starts, starts)?,
+        mask: 0,
+        mask_rows: TableRows::SHARED,
+        length,
+    };
+    if let Some(Mask { words, rows: of_mask, row_map }) = mask {
+        let (pitch, count) = (of_mask.pitch(words.len(), rows), of_mask.count(words.len(), rows));
+        let map = each(launch, BufferName::MaskRowMap, row_map)?;
+        vocabulary.mask_rows = TableRows { map, pitch: pitch as u64, count: count as u64 };
+        // If a map names a row where there is none, the selection finds no token.
+        if count > 0 {
+            let reached = (count - 1).saturating_mul(pitch).saturating_add(length.div_ceil(32) as usize);
+            vocabulary.mask = launch.integers(BufferName::Mask, words, reached.min(words.len()))?.0;
+        }
+    }
+    Ok(vocabulary)
+}
+
 impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
-    const KERNEL: KernelName = kernel_for!(K::TYPE.width(), "draw");
+    const LOG_SOFTMAX: KernelName = kernel_for!(K::TYPE.width(), "draw", "_log_softmax");
+
+    const fn kernel(shape: Shape) -> KernelName {
+        match shape.is_sorted {
+            true => kernel_for!(K::TYPE.width(), "draw", "_sorted"),
+            false => kernel_for!(K::TYPE.width(), "draw", "_unsorted"),
+        }
+    }
 
     /// The size of the [workspace](Self::workspace) in bytes: the candidates, and what their [selection](crate::Request::workspace_bytes) needs.
     ///
@@ -43,7 +98,7 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         Ok(scratch.used)
     }
 
-    /// The [plan](crate::Request::plan) of the selection of the candidates.
+    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are not sorted.
     ///
     /// # Errors
     ///
@@ -59,9 +114,13 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     ///
     /// Those of `run`, except those about the workspace and the buffers' addresses.
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        let (selection, _) = self.candidates.planned(&env.engine, self.checked()?, &mut { Scratch::NONE })?;
+        let shape = self.checked()?;
+        let (selection, _) = self.candidates.planned(&env.engine, shape, &mut { Scratch::NONE })?;
         env.engine.prepare(&selection, &SPEC)?;
-        env.engine.prepare_kernel(Self::KERNEL)
+        if self.wants_log_softmax() {
+            env.engine.prepare_kernel(Self::LOG_SOFTMAX)?;
+        }
+        env.engine.prepare_kernel(Self::kernel(shape))
     }
 
     /// Enqueues the work on the stream of `env`, whose requirement, target architectures and backend are ignored.
@@ -93,17 +152,22 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
     unsafe fn enqueue(mut self, gpu: &Gpu, lifetimes: Lifetimes) -> Result<(), Error> {
-        let [rows, pitch] = self.checked()?;
+        let shape @ Shape { rows, max_k, .. } = self.checked()?;
         if rows == 0 {
             return gpu.check_capture(lifetimes);
         }
-        let mut launch = gpu.beside(Self::KERNEL, lifetimes)?;
+        let (whole_rows, wants_log_softmax) = (self.candidates.logits.lower(), self.wants_log_softmax());
+        let mut launch = gpu.beside(Self::kernel(shape), lifetimes)?;
+        if wants_log_softmax {
+            // A kernel that cannot be loaded must fail the call before anything is written.
+            gpu.prepare_kernel(Self::LOG_SOFTMAX)?;
+        }
         let mut scratch = launch.scratch(&mut self.workspace)?;
-        let (selection, [logits, candidates]) = self.candidates.planned(gpu, [rows, pitch], &mut scratch)?;
+        let (selection, [logits, candidates]) = self.candidates.planned(gpu, shape, &mut scratch)?;
         let [survivors, probabilities] = match &mut self.survivors {
             Some(Survivors { tokens, probabilities }) => [
-                launch.write(BufferName::Survivors, tokens, rows * pitch)?.address,
-                launch.write(BufferName::Probabilities, probabilities, rows * pitch)?.address,
+                launch.write(BufferName::Survivors, tokens, rows * max_k)?.address,
+                launch.write(BufferName::Probabilities, probabilities, rows * max_k)?.address,
             ],
             None => [0; 2],
         };
@@ -114,20 +178,34 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
             tokens: launch.write(BufferName::Tokens, &mut self.tokens, rows)?.address,
             survivors,
             probabilities,
+            log_probabilities: match &mut self.log_probabilities {
+                Some((_, out)) => launch.write(BufferName::LogProbabilities, out, rows)?.address,
+                None => 0,
+            },
+            vocabulary: vocabulary(&whole_rows, &self.candidates.mask, shape, &mut launch)?,
             k: launch.number(BufferName::Ks, &self.candidates.k, rows)?,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,
             temperature: self.temperature.lower(&mut launch, BufferName::Temperatures, rows, float)?,
             min_p: self.min_p.lower(&mut launch, BufferName::MinPs, rows, float)?,
             top_p: self.top_p.lower(&mut launch, BufferName::TopPs, rows, float)?,
-            pitch: pitch as u32,
+            max_k: max_k as u32,
+            pitch: shape.selected() as u32,
+            threads: (max_k as u32).next_multiple_of(32).clamp(32, DrawParams::THREADS),
             is_bf16: (K::TYPE == KeyType::BF16).into(),
         };
         launch.begin(&scratch)?;
         // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
         unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
         // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found all buffers long enough.
-        unsafe { launch.launch(rows as u32, [DrawParams::THREADS, DrawParams::SHARED_BYTES], &params) }
+        unsafe { launch.launch(rows as u32, [params.threads, DrawParams::SHARED_BYTES], &params) }?;
+        if wants_log_softmax {
+            launch.turn_to(Self::LOG_SOFTMAX)?;
+            let params = DrawParams { threads: DrawParams::THREADS, ..params };
+            // SAFETY: as above, behind the draw.
+            unsafe { launch.launch(rows as u32, [params.threads, DrawParams::SHARED_BYTES], &params) }?;
+        }
+        Ok(())
     }
 }
 

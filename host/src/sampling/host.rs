@@ -1,58 +1,111 @@
 //! Sampling from logits in host memory.
 
 use super::parameter::Place;
-use super::{SPEC, Sampling, Survivors, within};
+use super::{Candidates, SPEC, Sampling, Shape, Survivors, within};
+use crate::args::{Lowered, Source};
+use crate::call::Form;
+use crate::cpu::Vocabulary;
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
+use crate::validate::known_k;
 use cluster_topk_abi::params::DrawRule;
 
+/// What a row has drawn.
+#[derive(Clone, Copy)]
+struct Drawn {
+    token: i32,
+    log_probability: f32,
+    /// The number of survivors and their units, if the candidates are sorted.
+    survivors: (usize, u64),
+}
+
+impl Drawn {
+    const NOTHING: Self = Self { token: -1, log_probability: f32::NEG_INFINITY, survivors: (0, 0) };
+}
+
 impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
-    /// The [plan](crate::Request::plan) of the selection of the candidates.
+    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are not sorted.
     ///
     /// # Errors
     ///
     /// Those of `run`, except those about parameters in buffers.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let [rows, pitch] = self.checked()?;
-        let (mut logits, mut candidates) = (vec![K::zeroed(); rows * pitch], vec![0; rows * pitch]);
-        env.engine.plan(&self.candidates.selection(pitch, &mut logits, &mut candidates), &SPEC)
+        let shape = self.checked()?;
+        let all = shape.rows * shape.selected();
+        let (mut logits, mut candidates) = (vec![K::zeroed(); all], vec![0; all]);
+        env.engine.plan(&self.candidates.selection(shape.selected(), &mut logits, &mut candidates), &SPEC)
     }
 
-    /// Selects on the engine of `env`, and draws on the calling thread. The requirement, target architectures and backend of `env` are ignored.
+    /// Selects on the engine of `env`, and draws on the CPU. The requirement, target architectures and backend of `env` are ignored.
     ///
     /// # Errors
     ///
     /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run). Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
-        let [rows, pitch] = self.checked()?;
+        let shape @ Shape { rows, length, max_k, is_sorted } = self.checked()?;
         for (parameter, _, range) in self.floats() {
             let is_each = matches!(parameter.0, Place::Rows(_));
             (0..rows).try_for_each(|row| within(range, is_each.then_some(row), parameter.of(row)))?;
         }
-        // A row with a smaller `k` is filled only so far, and ends where the impossible logits begin.
-        let (mut logits, mut candidates) = (vec![K::IMPOSSIBLE; rows * pitch], vec![-1; rows * pitch]);
-        env.engine.run(self.candidates.selection(pitch, &mut logits, &mut candidates), &SPEC)?;
+        let ks = (0..rows).map(|row| self.candidates.k_of(row)).collect::<Result<Vec<_>, _>>()?;
+        let selected = shape.selected().min(ks.iter().copied().max().unwrap_or(0));
+        let (mut logits, mut candidates) = (vec![K::IMPOSSIBLE; rows * selected], vec![-1; rows * selected]);
+        env.engine.run(self.candidates.selection(selected, &mut logits, &mut candidates), &SPEC)?;
 
-        let mut units = Vec::new();
-        for row in 0..rows {
-            let of_row = row * pitch..(row + 1) * pitch;
-            let (logits, candidates) = (&logits[of_row.clone()], &candidates[of_row.clone()]);
-            let rule = DrawRule {
-                best: logits.first().map_or(0.0, |&best| best.into()),
-                temperature: self.temperature.of(row),
-                min_p: self.min_p.of(row),
-                top_p: self.top_p.of(row),
-            };
-            let total = survive(rule, logits, &mut units);
-            let drawn = DrawRule::drawn(total, self.seed.of(row), self.position.of(row));
-            let rank = units.partition_point(|&up_to| up_to <= drawn);
-            self.tokens[row] = if units.is_empty() { -1 } else { candidates[rank] };
+        let of_row =
+            |row: usize| (&logits[row * selected..][..selected], &candidates[row * selected..][..selected]);
+        let rule_of = |row: usize| DrawRule {
+            best: of_row(row).0.first().map_or(f32::NEG_INFINITY, |&best| best.into()),
+            temperature: self.temperature.of(row),
+            min_p: self.min_p.of(row),
+            top_p: self.top_p.of(row),
+        };
+        let (mut drawn, wants_log_softmax) = (vec![Drawn::NOTHING; rows], self.wants_log_softmax());
+        let read = if is_sorted && !wants_log_softmax { selected } else { length };
+        let cpu = env.engine.cpu();
+        cpu.share(&mut drawn, (rows * read) as u64, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
+            let (mut units, mut vocabulary) = (Vec::new(), Vocabulary::default());
+            for (row, drawn) in (first..).zip(drawn) {
+                let (rule, (logits, candidates)) = (rule_of(row), of_row(row));
+                let k = rule.candidates(ks[row] as i64, max_k as u32);
+                let random = DrawRule::random(self.seed.of(row), self.position.of(row));
+                if k == 0 {
+                    continue;
+                }
+                let is_sorted = is_sorted || k == 1;
+                if !is_sorted || wants_log_softmax {
+                    self.candidates.load(row, length, &mut vocabulary);
+                }
+                if is_sorted {
+                    let total = survive(rule, &logits[..k as usize], &mut units);
+                    let unit = DrawRule::drawn(total, random);
+                    let rank = units.partition_point(|&up_to| up_to <= unit);
+                    let log_probability = rule.log_probability(logits[rank].into(), total);
+                    *drawn =
+                        Drawn { token: candidates[rank], log_probability, survivors: (units.len(), total) };
+                } else {
+                    let mask = self.candidates.mask.and_then(|mask| mask.row(row, rows));
+                    let (token, log_probability) = vocabulary.draw(rule, mask, k, random);
+                    *drawn = Drawn { token: token as i32, log_probability, ..Drawn::NOTHING };
+                }
+                if wants_log_softmax {
+                    drawn.log_probability = vocabulary.log_softmax(drawn.token as usize);
+                }
+            }
+        });
+
+        for (row, &Drawn { token, log_probability, survivors: (count, total) }) in drawn.iter().enumerate() {
+            self.tokens[row] = token;
+            if let Some((_, out)) = &mut self.log_probabilities {
+                out[row] = log_probability;
+            }
             if let Some(Survivors { tokens, probabilities }) = &mut self.survivors {
-                for (rank, at) in of_row.enumerate() {
-                    (tokens[at], probabilities[at]) = match rank < units.len() {
+                let (rule, (logits, candidates)) = (rule_of(row), of_row(row));
+                for rank in 0..max_k {
+                    (tokens[row * max_k + rank], probabilities[row * max_k + rank]) = match rank < count {
                         true => (candidates[rank], rule.probability(logits[rank].into(), total)),
                         false => (-1, 0.0),
                     };
@@ -60,6 +113,26 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
             }
         }
         Ok(())
+    }
+}
+
+impl<K: Logit> Candidates<'_, K, HostMemory> {
+    /// The `k` of a row of a checked call.
+    fn k_of(&self, row: usize) -> Result<usize, Error> {
+        let Lowered { source, lo, hi } = self.k;
+        let k = source.get(row).filter(|k| (0..=hi).contains(k)).unwrap_or(hi);
+        known_k(matches!(source, Source::Sequence(_)).then_some(row), k, lo, hi)
+    }
+
+    /// Copies a row that the selection has checked.
+    fn load(&self, row: usize, length: usize, to: &mut Vocabulary) {
+        let (logits, Form::Rows { pitch, starts, .. }, stride) = self.logits.lower() else { return };
+        let start = starts.and_then(|starts| starts.get(row)).unwrap_or(0) as usize;
+        let logits = &logits[row * pitch.unwrap_or(length) + start * stride..];
+        match stride {
+            1 => to.load(&logits[..length]),
+            _ => to.load(&Vec::from_iter(logits.iter().copied().step_by(stride).take(length))),
+        }
     }
 }
 

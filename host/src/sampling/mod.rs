@@ -18,15 +18,16 @@
 //! For each row:
 //!
 //! 1. Tokens that the [`mask`](Sampling::mask) excludes, and those whose logit is −∞ or a NaN, are left out. If none is left, the token is −1.
-//! 2. The `k` largest logits are the candidates, equal ones by smaller token.
+//! 2. The `k` largest logits are the candidates, equal ones by smaller token. For [`sample_all`] all tokens are.
 //! 3. They get probabilities by a softmax of the logits divided by the [`temperature`](Sampling::temperature). Logits of +∞ share all probability.
 //! 4. [`min_p`](Sampling::min_p), then [`top_p`](Sampling::top_p) remove the least likely. The most likely always survives.
 //! 5. One survivor is drawn, by its probability. One that is less than 2^−31 times as likely as the first is never drawn.
 //!
-//! The result depends only on the row's logits and parameters, and is the same on every engine, bit for bit. There is no sampling without a `k`: for
-//! top-p over the whole vocabulary choose a `k` whose candidates hold nearly all probability.
+//! The result depends only on the row's logits and parameters, and is the same on every engine, bit for bit. Penalties and a logit bias are the
+//! caller's: apply them to the logits first.
 //!
-//! The GPU engine selects, and launches one more kernel. It always needs a [`workspace`](Sampling::workspace).
+//! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few passes over the row, without a sort, unless
+//! the [`survivors`](Sampling::survivors) are wanted. The GPU engine always needs a [`workspace`](Sampling::workspace).
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -48,25 +49,58 @@ use crate::rows::dimensions;
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::Mask;
 use crate::validate::{known_k, long_enough, usable_bounds};
+use cluster_topk_abi::params::DrawRule;
 
 /// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the batch.
 const SPEC: Spec = Spec { contract: Contract::DEFAULT, backend: BackendOverride::Automatic };
 
+/// The most candidates that are sorted without need. One block sorts so many.
+const MOST_SORTED: usize = 4096;
+// With more, the kernel has a thread for each bucket.
+const _: () = assert!(MOST_SORTED >= DrawRule::BUCKETS as usize);
+
 /// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64` or a [`Parameter`].
 ///
-/// Rows with the same seed and position get the same number. So give each sequence a seed of its own.
+/// Rows with the same seed and position get the same number, so equal rows then draw the same token. For several answers to one prompt give each its
+/// own seed:
+///
+/// ```
+/// use cluster_topk::prelude::*;
+/// use cluster_topk::sampling::{Draw, Parameter, sample_all};
+///
+/// let (logits, mut tokens) = ([0.0f32; 1000], [0; 3]);
+/// let three_times = Segments::rows(&logits, 3, 1000).pitch(0);
+/// sample_all(three_times, Draw { seed: 7, position: 0 }, &mut tokens).run(&Env::cpu())?;
+/// assert_eq!(tokens, [tokens[0]; 3]);
+/// sample_all(three_times, Draw { seed: Parameter::rows(&[7, 8, 9]), position: 0 }, &mut tokens).run(&Env::cpu())?;
+/// assert!(tokens[0] != tokens[1] && tokens[1] != tokens[2]);
+/// # Ok::<(), cluster_topk::Error>(())
+/// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Draw<S, P> {
-    /// The seed of the row's sequence.
+    /// The seed of the row's sequence. A plain number gives all rows at one position the same random number.
     pub seed: S,
     /// The position of the token in its sequence, or any other number that differs from one draw to the next.
     pub position: P,
 }
 
+/// The distribution that a [log-probability](Sampling::log_probabilities) is taken from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Among {
+    /// That which the token is drawn from, after mask, temperature and filters. A greedy row gives 0.
+    Survivors,
+    /// The softmax of the row's logits as they are, without mask, temperature and filters. It costs two more passes over the row.
+    Vocabulary,
+}
+
 /// Draws a token for each row of `logits` from its `k` most likely ones. The [module](self) has the rules and an example.
 ///
 /// `logits` are [rows](Segments::rows) of one length, at any pitch, or a buffer that is one row. `k` has one of the forms of [`args`](crate::args),
-/// and its upper bound is at most that length. A row whose `k` is 0 gives −1.
+/// and its upper bound is at most that length.
+///
+/// A `k` in a buffer that is negative or above its bound means the bound, on every engine. So with the length as the bound, −1 turns top-k off for a row.
+/// **A `k` of 0 does not**: it gives the token −1.
 pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     logits: G,
     k: impl KArg<'i, G::Memory>,
@@ -82,11 +116,36 @@ pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
         top_p: 1.0.into_parameter(),
         tokens: tokens_out.into_view_mut(),
         survivors: None,
+        log_probabilities: None,
         workspace: None,
     }
 }
 
-/// Tokens to be drawn, by `run`. Made by [`sample`].
+/// [`sample`] without top-k: all tokens are candidates.
+///
+/// ```
+/// use cluster_topk::prelude::*;
+/// use cluster_topk::sampling::{Among, Draw, sample_all};
+///
+/// let (logits, mut token, mut log_probability) = (vec![0.0f32; 50_000], [0], [0.0]);
+/// sample_all(&logits, Draw { seed: 1, position: 0 }, &mut token)
+///     .top_p(0.01) // of equal logits the first 500
+///     .log_probabilities(Among::Survivors, &mut log_probability)
+///     .run(&Env::cpu())?;
+/// assert!(token[0] < 500 && (log_probability[0] + 500f32.ln()).abs() < 1e-5);
+/// # Ok::<(), cluster_topk::Error>(())
+/// ```
+pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
+    logits: G,
+    draw: Draw<impl IntoParameter<'i, u64, G::Memory>, impl IntoParameter<'i, u64, G::Memory>>,
+    tokens_out: impl Output<'o, Elem = i32, Memory = G::Memory>,
+) -> Sampling<'i, 'o, G::Key, G::Memory> {
+    let logits = logits.into_segments().unbounded();
+    // If the logits are no rows, the call says so.
+    sample(logits, dimensions(logits).map_or(0, |[_, length]| length), draw, tokens_out)
+}
+
+/// Tokens to be drawn, by `run`. Made by [`sample`] or [`sample_all`].
 ///
 /// A parameter outside its range is [`Error::BadParameter`] if the host can read it. In device memory, a negative or NaN temperature counts as 0, a NaN
 /// for min-p or top-p removes nothing, a min-p above 1 leaves one survivor, and other values count as the nearest valid one.
@@ -100,7 +159,25 @@ pub struct Sampling<'i, 'o, K: Logit, M: Memory> {
     top_p: Parameter<'i, f32, M>,
     tokens: M::ViewMut<'o, i32>,
     survivors: Option<Survivors<'o, M>>,
+    log_probabilities: Option<(Among, M::ViewMut<'o, f32>)>,
     workspace: Option<M::ViewMut<'o, u8>>,
+}
+
+/// The numbers of a valid call.
+#[derive(Clone, Copy)]
+struct Shape {
+    rows: usize,
+    length: usize,
+    max_k: usize,
+    /// Whether the candidates are selected. Otherwise only the best of each row is.
+    is_sorted: bool,
+}
+
+impl Shape {
+    /// The items that are selected from a row.
+    const fn selected(self) -> usize {
+        if self.is_sorted { self.max_k } else { 1 }
+    }
 }
 
 /// What the selection gets.
@@ -137,13 +214,16 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     }
 
     /// Keeps the fewest candidates that have the share `top_p` of the probability which top-k and min-p have left. From 0 to 1, the default.
+    ///
+    /// A share that misses `top_p` by less than 2^−21 of it has reached it: 0.8 keeps four of five equal logits.
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { top_p: top_p.into_parameter(), ..self }
     }
 
     /// Also writes the survivors, the most likely first, and the probabilities with which they are drawn.
     ///
-    /// A row of each output has as many elements as the upper bound of `k`. Those behind the survivors become −1 and 0.
+    /// A row of each output has as many elements as the upper bound of `k`. Those behind the survivors become −1 and 0. For this all candidates are sorted, which is
+    /// slow for a whole vocabulary.
     pub fn survivors(
         self,
         tokens_out: impl Output<'o, Elem = i32, Memory = M>,
@@ -151,6 +231,11 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     ) -> Self {
         let (tokens, probabilities) = (tokens_out.into_view_mut(), probabilities_out.into_view_mut());
         Self { survivors: Some(Survivors { tokens, probabilities }), ..self }
+    }
+
+    /// Also writes the natural logarithm of each drawn token's probability; −∞ for the token −1.
+    pub fn log_probabilities(self, among: Among, out: impl Output<'o, Elem = f32, Memory = M>) -> Self {
+        Self { log_probabilities: Some((among, out.into_view_mut())), ..self }
     }
 
     /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
@@ -167,17 +252,26 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         ]
     }
 
-    /// Checks what the host knows in any memory, and returns the number of rows and the upper bound of `k`.
-    fn checked(&self) -> Result<[usize; 2], Error> {
+    const fn wants_log_softmax(&self) -> bool {
+        matches!(self.log_probabilities, Some((Among::Vocabulary, _)))
+    }
+
+    /// Checks what the host knows in any memory.
+    fn checked(&self) -> Result<Shape, Error> {
         let [rows, length] = dimensions(self.candidates.logits)?;
         let Lowered { source, lo, hi } = self.candidates.k;
-        let pitch = match source {
+        let max_k = match source {
             Source::Immediate(k) => known_k(None, k, lo, hi)?,
             _ => usable_bounds(ArgumentName::K, lo, hi)? as usize,
         };
-        if pitch > length {
-            let (hi, value) = (length as i128, pitch as i128);
+        if max_k > length {
+            let (hi, value) = (length as i128, max_k as i128);
             return Err(Error::OutOfBounds { argument: ArgumentName::K, segment: None, lo: 0, hi, value });
+        }
+        match source {
+            Source::Immediate(_) => {}
+            Source::Deferred(k) => long_enough(BufferName::Ks, rows.min(1) as u128, k.len())?,
+            Source::Sequence(ks) => long_enough(BufferName::Ks, rows as u128, ks.len())?,
         }
         self.seed.covers(BufferName::Seeds, rows)?;
         self.position.covers(BufferName::Positions, rows)?;
@@ -187,11 +281,14 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         }
         long_enough(BufferName::Tokens, rows as u128, M::view_mut_len::<i32>(&self.tokens))?;
         if let Some(Survivors { tokens, probabilities }) = &self.survivors {
-            let all = rows as u128 * pitch as u128;
+            let all = rows as u128 * max_k as u128;
             long_enough(BufferName::Survivors, all, M::view_mut_len::<i32>(tokens))?;
             long_enough(BufferName::Probabilities, all, M::view_mut_len::<f32>(probabilities))?;
         }
-        Ok([rows, pitch])
+        if let Some((_, out)) = &self.log_probabilities {
+            long_enough(BufferName::LogProbabilities, rows as u128, M::view_mut_len::<f32>(out))?;
+        }
+        Ok(Shape { rows, length, max_k, is_sorted: max_k <= MOST_SORTED || self.survivors.is_some() })
     }
 }
 
@@ -204,15 +301,15 @@ fn within((argument, most, required): Range, segment: Option<usize>, value: f32)
 }
 
 impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
-    /// The selection into rows of `pitch` elements. In the first `k` of a row, whatever cannot be drawn comes behind all that can.
+    /// The selection of `k` items from each row. Whatever cannot be drawn comes behind all that can.
     fn selection<'o>(
         self,
-        pitch: usize,
+        k: usize,
         logits: impl Output<'o, Elem = K, Memory = M>,
         tokens: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
-        let request = max_keys_and_indices(self.logits, self.k, logits, tokens);
-        let request = request.output_pitch(pitch).nan_order(NanOrder::Last).fill_with(K::IMPOSSIBLE, -1);
+        let request = max_keys_and_indices(self.logits, k, logits, tokens);
+        let request = request.nan_order(NanOrder::Last).fill_with(K::IMPOSSIBLE, -1);
         match self.mask {
             Some(mask) => request.mask(mask).call,
             None => request.call,

@@ -7,7 +7,17 @@ use std::path::Path;
 use std::process::Command;
 
 /// What `benches/peers/build.sh` builds.
-const BUILT: [&str; 7] = ["cub", "cub-single", "flashinfer", "raft", "sglang", "sglang-bf16", "vllm"];
+const BUILT: [&str; 9] = [
+    "cub",
+    "cub-single",
+    "flashinfer",
+    "flashinfer-route",
+    "flashinfer-sample",
+    "raft",
+    "sglang",
+    "sglang-bf16",
+    "vllm",
+];
 /// Runs as it is, where torch is installed.
 const SCRIPT: &str = "torch_topk.py";
 

@@ -7,7 +7,7 @@ set -uo pipefail
 # The parts, and their seconds. A part also gets what those before it have left over, so a hang never costs a later one its time.
 name=${1#--}
 if [[ $name == release ]]; then
-    plan=(warm=45 tests=170 peers=100 indexer=25 dependent=20 lengths=20 options=10 distributions=15 slowdowns=25 fit=85 first-calls=15)
+    plan=(warm=45 tests=170 peers=100 indexer=25 dependent=20 lengths=20 options=10 distributions=15 slowdowns=25 jobs=15 fit=85 first-calls=15)
 else
     plan=(warm=30 sanitizers=330 candle=40 python=120)
 fi
@@ -125,6 +125,8 @@ bench() { # bench OPTION...: the rows go to PART.csv
     grep '^# cut short' "$csv" >>"$log"
     ! grep -qE '^# cut short: (ours:|gpu-bench ended)' "$csv"
 }
+
+part_jobs() { bench --peers peers --job sample --job route --job route-softmax; }
 
 part_first-calls() { CUDA_CACHE_DISABLE=1 bench --first-calls --dtype f32 f32,1,256,4; }
 

@@ -25,7 +25,7 @@ pub(crate) struct Arguments {
     set: Vec<Set>,
     /// Time these instead of plain selections, by default on shapes of their own.
     #[arg(long, value_enum, conflicts_with_all = [
-        "lengths", "options", "outputs", "contract", "backend", "element_stride", "stage_clock", "fit", "peers", "host_clock",
+        "lengths", "options", "outputs", "contract", "backend", "element_stride", "stage_clock", "fit",
     ])]
     pub(crate) job: Vec<Job>,
     /// The key type of all shapes, instead of their own.
@@ -84,7 +84,7 @@ pub(crate) struct Arguments {
     pub(crate) warm: Option<(usize, usize)>,
     /// Time one launch by the host's clock. For the emulated driver, whose events have no times.
     #[arg(long, hide = true)]
-    host_clock: bool,
+    pub(crate) host_clock: bool,
     /// Also print how long kernels take to load, for keys as wide as those of `--dtype` or else for all, and what a call costs the host.
     #[arg(long)]
     pub(crate) first_calls: bool,

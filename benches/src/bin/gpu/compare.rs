@@ -4,6 +4,7 @@ use super::Arguments;
 use cluster_topk_benches::comparison::{self, Measured, Program, Table};
 use cluster_topk_benches::contract::Contract;
 use cluster_topk_benches::results;
+use cluster_topk_benches::shape::Shape;
 use std::error::Error;
 use std::fs;
 use std::io::Write;
@@ -23,13 +24,19 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     ours.args(std::env::args_os().skip(1)).arg("--alone");
     let mut programs = vec![Program { name: "ours".into(), command: Ok(ours) }];
     let contracts = peer_contracts(&arguments.contract);
-    let mut words: Vec<String> = arguments.shapes().iter().map(ToString::to_string).collect();
+    let texts = |shapes: Vec<Shape>| shapes.into_iter().map(|shape| shape.to_string());
+    let mut words = Vec::from_iter(texts(arguments.shapes()).filter(|_| arguments.job.is_empty()));
+    for &job in &arguments.job {
+        words.extend(["--job".into(), job.name()].into_iter().chain(texts(arguments.shapes_of(job))));
+    }
     words.extend(arguments.dependent_launches.then(|| "--dependent-launches".into()));
     let mut add = |option: &str, value: &str| words.extend([option.into(), value.into()]);
     arguments.distributions()?.iter().for_each(|distribution| add("--distribution", distribution.name()));
-    arguments.lengths.iter().for_each(|lengths| add("--lengths", lengths.name()));
-    arguments.options().iter().for_each(|options| add("--options", &options.to_string()));
-    contracts.iter().for_each(|contract| add("--contract", contract));
+    if arguments.job.is_empty() {
+        arguments.lengths.iter().for_each(|lengths| add("--lengths", lengths.name()));
+        arguments.options().iter().for_each(|options| add("--options", &options.to_string()));
+        contracts.iter().for_each(|contract| add("--contract", contract));
+    }
     if let Some(peers) = arguments.peers.as_ref().filter(|_| !contracts.is_empty()) {
         programs.extend(comparison::programs(peers, &words).unwrap_or_else(|error| {
             let why = format!("{}: {error}; `cargo xtask gather --peers` builds them", peers.display());

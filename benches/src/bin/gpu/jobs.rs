@@ -16,14 +16,17 @@ use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::shape::{Dtype, Shape};
 use std::error::Error;
+use std::time::Instant;
 
 /// What is timed instead of a plain selection.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum Job {
-    /// Rows of logits to tokens, with temperature, min-p and top-p.
+    /// Rows of logits to tokens, with temperature and top-p; a k of the whole length turns top-k off.
     Sample,
     /// Tokens to experts by a sigmoid, as many experts as the length; from 256 on in 8 groups, of which 4 serve a token.
     Route,
+    /// Tokens to experts by a softmax, without groups and bias.
+    RouteSoftmax,
     /// For each query, length / k lists of k items with an id offset each.
     Merge,
     /// One more chunk of that length, with ids.
@@ -33,13 +36,24 @@ pub(crate) enum Job {
 impl Job {
     /// The shapes where none is given.
     pub(crate) fn shapes(self) -> Vec<Shape> {
-        let (dtype, shapes) = match self {
-            Self::Sample => (Dtype::Bf16, [(1, 151_936, 50), (64, 151_936, 50), (64, 151_936, 4096)]),
-            Self::Route => (Dtype::Bf16, [(1, 256, 8), (4096, 256, 8), (4096, 128, 8)]),
-            Self::Merge => (Dtype::F32, [(1, 800, 100), (1024, 800, 100), (64, 65_536, 2048)]),
-            Self::Accumulate => (Dtype::F32, [(1, 1 << 20, 100), (1024, 16_384, 100), (64, 131_072, 2048)]),
+        const ALL: usize = 151_936;
+        let (dtype, shapes): (_, &[_]) = match self {
+            Self::Sample => {
+                (Dtype::F32, &[(1, ALL, 50), (32, ALL, 50), (32, ALL, 4096), (1, ALL, ALL), (32, ALL, ALL)])
+            }
+            Self::Route => {
+                (Dtype::F32, &[(1, 256, 8), (256, 256, 8), (65_536, 256, 8), (1, 128, 8), (65_536, 128, 8)])
+            }
+            Self::RouteSoftmax => (Dtype::Bf16, &[(1, 128, 8), (65_536, 128, 8)]),
+            Self::Merge => (Dtype::F32, &[(1, 800, 100), (1024, 800, 100), (64, 65_536, 2048)]),
+            Self::Accumulate => (Dtype::F32, &[(1, 1 << 20, 100), (1024, 16_384, 100), (64, 131_072, 2048)]),
         };
-        shapes.map(|(segments, length, k)| Shape { dtype, segments, length, k }).into()
+        shapes.iter().map(|&(segments, length, k)| Shape { dtype, segments, length, k }).collect()
+    }
+
+    /// As on the command line, and behind `ours-` in the name of a row.
+    pub(crate) fn name(self) -> String {
+        clap::ValueEnum::to_possible_value(&self).map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
 
@@ -75,20 +89,22 @@ impl Timed<'_> {
     fn of<K: Logit + BenchKey + DeviceRepr>(&self) -> Result<(), Box<dyn Error>> {
         let keys: Vec<K> = self.distribution.keys(self.shape.segments, self.shape.length);
         let bytes = size_of_val(&keys[..]);
-        let count = if self.arguments.check { 2 } else { rotations(bytes, bytes) };
+        let count =
+            if self.arguments.check || self.arguments.host_clock { 2 } else { rotations(bytes, bytes) };
         let copies =
             (0..count).map(|_| self.gpu.stream().clone_htod(&keys)).collect::<Result<Vec<_>, _>>()?;
         let env = &Env::gpu(self.gpu.clone());
-        let (name, (is_right, time)) = match self.job {
-            Job::Sample => ("ours-sample", self.sample(env, &keys, &copies)?),
-            Job::Route => ("ours-route", self.route(env, &keys, &copies)?),
-            Job::Merge => ("ours-merge", self.merge(env, &keys, &copies)?),
-            Job::Accumulate => ("ours-accumulate", self.accumulate(env, &keys, &copies)?),
+        let (is_right, time) = match self.job {
+            Job::Sample => self.sample(env, &keys, &copies)?,
+            Job::Route | Job::RouteSoftmax => self.route(env, &keys, &copies)?,
+            Job::Merge => self.merge(env, &keys, &copies)?,
+            Job::Accumulate => self.accumulate(env, &keys, &copies)?,
         };
         let Shape { dtype, segments, length, k } = self.shape;
+        let name = format!("ours-{}", self.job.name());
         match time {
             _ if !is_right => return Err(Wrong("it differs from the CPU engine's result".into()).into()),
-            Some(time) => measure::row(name, dtype.name(), [segments, length, k], self.distribution, time),
+            Some(time) => measure::row(&name, dtype.name(), [segments, length, k], self.distribution, time),
             None => println!("# checked {name} {}", self.shape),
         }
         Ok(())
@@ -109,8 +125,12 @@ impl Timed<'_> {
         let graph = stream.end_capture(CUgraphInstantiate_flags(0));
         captured?;
         let graph = graph?.ok_or("the capture gave no graph")?;
+        let start = Instant::now();
         graph.launch()?;
         stream.synchronize()?;
+        if self.arguments.host_clock {
+            return Ok(Some(start.elapsed().as_secs_f64() * 1e6));
+        }
         Ok((!self.arguments.check).then(|| measure::time_of(&graph, stream, copies.len())).transpose()?)
     }
 
@@ -119,10 +139,7 @@ impl Timed<'_> {
         macro_rules! call {
             ($logits:expr, $seeds:expr, $tokens:expr) => {{
                 let draw = Draw { seed: Parameter::rows($seeds), position: 0 };
-                sample(Segments::rows($logits, rows, length), k, draw, $tokens)
-                    .temperature(0.8)
-                    .min_p(0.001)
-                    .top_p(0.95)
+                sample(Segments::rows($logits, rows, length), k, draw, $tokens).temperature(0.8).top_p(0.95)
             }};
         }
         let (seeds, mut tokens) = (Vec::from_iter(0..rows as u64), vec![-1; rows]);
@@ -138,15 +155,15 @@ impl Timed<'_> {
 
     fn route<K: Logit + DeviceRepr>(&self, env: &Env<Gpu>, keys: &[K], copies: &[CudaSlice<K>]) -> Outcome {
         let (Shape { segments: tokens, length, k, .. }, stream) = (self.shape, self.gpu.stream());
-        let (groups, best_groups) = if length >= 256 { (8, 4) } else { (1, 1) };
+        let is_softmax = matches!(self.job, Job::RouteSoftmax);
+        let (groups, best_groups) = if length >= 256 && !is_softmax { (8, 4) } else { (1, 1) };
+        let activation = if is_softmax { Activation::Softmax } else { Activation::Sigmoid };
         let router = GroupedRouter { experts: length, groups, best_groups, k };
         macro_rules! call {
-            ($logits:expr, $bias:expr, $out:expr) => {
-                router
-                    .route_logits($logits, tokens, Activation::Sigmoid, &mut $out.0, &mut $out.1)
-                    .bias($bias)
-                    .weight_sum(2.5)
-            };
+            ($logits:expr, $bias:expr, $out:expr) => {{
+                let routing = router.route_logits($logits, tokens, activation, &mut $out.0, &mut $out.1);
+                if is_softmax { routing.weight_sum(1.0) } else { routing.bias($bias).weight_sum(2.5) }
+            }};
         }
         let bias = Vec::from_iter((0..length).map(|expert| (expert % 7) as f32 / 100.0));
         let mut routed = (vec![-1; tokens * k], vec![0.0; tokens * k]);

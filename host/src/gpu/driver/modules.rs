@@ -156,9 +156,8 @@ impl Modules {
     ) -> Result<(), Error> {
         let bits = |module: &Embedded| module.name.rsplit('_').next()?.parse::<u32>().ok();
         let mut kernels = Vec::new();
-        for module in MODULES
-            .iter()
-            .filter(|module| bits(module) == Some(width.bits()) || module.name.starts_with("map_indices"))
+        let serves_all = |module: &Embedded| matches!(module.name, "map_indices_32" | "route_32");
+        for module in MODULES.iter().filter(|module| bits(module) == Some(width.bits()) || serves_all(module))
         {
             let text = ptx(module.name)?;
             if has_clusters || text.contains(".target sm_80") {

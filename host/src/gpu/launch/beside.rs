@@ -21,9 +21,9 @@ pub(crate) struct Beside<'s> {
     gpu: &'s Gpu,
     function: Arc<Function>,
     streams: StreamOrder<'s>,
-    /// Names, addresses and bytes. A draw has the most: `k` and five parameters; three outputs and the workspace.
-    read: ArrayVec<(BufferName, u64, u64), 6>,
-    written: ArrayVec<(BufferName, u64, u64), 4>,
+    /// Names, addresses and bytes. A draw has the most: `k`, five parameters, logits, starts, mask and row map; four outputs and the workspace.
+    read: ArrayVec<(BufferName, u64, u64), 10>,
+    written: ArrayVec<(BufferName, u64, u64), 5>,
 }
 
 impl Gpu {
@@ -48,6 +48,12 @@ fn aligned(buffer: BufferName, address: u64, required: usize) -> Result<u64, Err
 }
 
 impl<'s> Beside<'s> {
+    /// Has `launch` enqueue another kernel from now on.
+    pub(crate) fn turn_to(&mut self, kernel: KernelName) -> Result<(), Error> {
+        self.function = self.gpu.function(kernel)?;
+        Ok(())
+    }
+
     /// The address of an input, of which `count` elements of `width` bytes are read.
     pub(crate) fn read_as<T>(
         &mut self,
@@ -117,12 +123,20 @@ impl<'s> Beside<'s> {
                 let (address, scalar) = self.integers(name, view, count.min(1))?;
                 ScalarSource::deferred(address, scalar, i64::MAX)
             }
-            Source::Sequence(view) => {
-                long_enough(name, count as u128, view.len())?;
-                let (address, scalar) = self.integers(name, view, count)?;
-                ScalarSource::deferred_sequence(address, count as u64, scalar, i64::MAX)
-            }
+            Source::Sequence(view) => self.sequence(name, view, count)?,
         })
+    }
+
+    /// The numbers of `count` rows.
+    pub(crate) fn sequence(
+        &mut self,
+        name: BufferName,
+        view: &'s IntView<'_, DeviceMemory>,
+        count: usize,
+    ) -> Result<ScalarSource, Error> {
+        long_enough(name, count as u128, view.len())?;
+        let (address, scalar) = self.integers(name, view, count)?;
+        Ok(ScalarSource::deferred_sequence(address, count as u64, scalar, i64::MAX))
     }
 
     /// The workspace, to be divided. [`begin`](Self::begin) checks that it has room for the parts.

@@ -7,18 +7,28 @@ use crate::error::{BufferName, Error};
 use crate::gpu::driver::stream_order::Lifetimes;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::KeyType;
-use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{RouteParams, ScalarSource};
+use cluster_topk_abi::params::{RouteParams, RouterShape, ScalarSource};
 use cluster_topk_abi::plan::KernelName;
 
-const fn kernel(scores: KeyType) -> KernelName {
-    kernel_for!(scores.width(), "route")
+/// The kernel for a router, the experts of its lanes, and the logarithm of the lanes of a group.
+fn kernel(shape: RouterShape) -> (KernelName, u32, u32) {
+    let lanes = 32 / shape.groups.next_power_of_two();
+    let (entry, items) = match shape.group_size().div_ceil(lanes) {
+        ..=4 => ("route_32x4", 4),
+        5..=8 => ("route_32x8", 8),
+        9..=12 => ("route_32x12", 12),
+        13..=16 => ("route_32x16", 16),
+        17..=32 => ("route_32x32", 32),
+        // Groups fill more than half of the lanes.
+        _ => ("route_32x64", 64),
+    };
+    (KernelName { module: "route_32", entry }, items, lanes.ilog2())
 }
 
 impl Gpu {
     /// Loads the kernel, so that calls can be captured.
-    pub(crate) fn prepare_routing(&self, scores: KeyType) -> Result<(), Error> {
-        self.prepare_kernel(kernel(scores))
+    pub(crate) fn prepare_routing(&self, shape: RouterShape) -> Result<(), Error> {
+        self.prepare_kernel(kernel(shape).0)
     }
 
     /// Enqueues the kernel.
@@ -36,9 +46,10 @@ impl Gpu {
             return self.check_capture(lifetimes);
         }
         let of_all = |each: u32| tokens as usize * each as usize;
-        let mut launch = self.beside(kernel(score_type), lifetimes)?;
+        let (kernel, items, lanes_log2) = kernel(shape);
+        let mut launch = self.beside(kernel, lifetimes)?;
         let width = score_type.width().bytes() as usize;
-        let params = RouteParams {
+        let mut params = RouteParams {
             scores: launch.read_as(BufferName::Scores, &call.scores, [of_all(shape.experts), width])?,
             bias: match &call.bias {
                 Some(bias) => launch.read_as(BufferName::Bias, bias, [shape.experts as usize, 4])?,
@@ -57,10 +68,16 @@ impl Gpu {
             shape,
             rule,
             tokens,
-            reserved: 0,
+            group_size: shape.group_size(),
+            lanes_log2,
+            bytes: width as u32,
+            is_bf16: (score_type == KeyType::BF16).into(),
+            is_aligned: 0,
         };
+        let group_bytes = u64::from(params.group_size * params.bytes);
+        params.is_aligned = (params.scores | params.bias | group_bytes).is_multiple_of(8).into();
         launch.begin(&Scratch::NONE)?;
-        let block = [RouteParams::THREADS, RouteParams::shared_bytes(shape.experts)];
+        let block = [RouteParams::THREADS, RouteParams::THREADS / 32 * RouteParams::warp_bytes(items)];
         // SAFETY: a warp for each token, with the memory that the kernel asks for. A `RouteCall` has buffers that are long enough.
         unsafe { launch.launch(tokens.div_ceil(RouteParams::THREADS / 32), block, &params) }
     }

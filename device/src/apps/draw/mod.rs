@@ -1,0 +1,135 @@
+//! Draws a token for each row, behind a selection of its candidates or of the best one alone. One block serves a row.
+//!
+//! Every kernel is launched with a block of [`DrawParams::threads`] threads for each row, and [`DrawParams::SHARED_BYTES`] of dynamic shared memory.
+//! Each thread reads the row's parameters for itself, so nobody may write them meanwhile.
+
+pub mod sorted;
+pub mod unsorted;
+pub mod vocabulary;
+
+use crate::arch::global::Global;
+use crate::arch::shared::Shared;
+use crate::arch::thread::{self, WARP};
+use crate::arch::warp::{self, ALL};
+use crate::arch::{Scalar, block};
+use crate::primitives::segment::read;
+use crate::primitives::warp_reduce;
+use cluster_topk_abi::logits::widened;
+use cluster_topk_abi::params::{DrawParams, DrawRule, RowParameter};
+
+/// The bits of the token −1.
+const NO_TOKEN: u32 = u32::MAX;
+
+/// This block's row.
+struct Row<'p, K> {
+    params: &'p DrawParams,
+    number: u64,
+    /// The logits of its candidates.
+    logits: Global<K>,
+    rule: DrawRule,
+    /// How many candidates count.
+    k: u32,
+    random: u64,
+}
+
+impl<'p, K: Scalar> Row<'p, K> {
+    /// # Safety
+    ///
+    /// `params` describes live device memory.
+    #[inline(always)]
+    unsafe fn of(params: &'p DrawParams) -> Self {
+        let (number, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
+        let logits = Global::<K>::new(params.logits + number * pitch * u64::from(K::BYTES), pitch);
+        let address = |of: &RowParameter| of.address + number * of.step;
+        let float = |of: &RowParameter| {
+            f32::from_bits(if of.address == 0 { of.bits as u32 } else { Global::new(address(of), 1).load(0) })
+        };
+        let integer =
+            |of: &RowParameter| if of.address == 0 { of.bits } else { Global::new(address(of), 1).load(0) };
+        let (temperature, min_p, top_p) =
+            (float(&params.temperature), float(&params.min_p), float(&params.top_p));
+        let (seed, position, k) = (integer(&params.seed), integer(&params.position), read(&params.k, number));
+        let best = if pitch > 0 { logit(params, logits.load(0)) } else { f32::NEG_INFINITY };
+        let rule = DrawRule { best, temperature, min_p, top_p };
+        Self {
+            params,
+            number,
+            logits,
+            rule,
+            k: rule.candidates(k, params.max_k),
+            random: DrawRule::random(seed, position),
+        }
+    }
+
+    /// The row's part of a buffer with a word for each candidate. One thread writes each.
+    #[inline(always)]
+    fn words(&self, address: u64) -> Global<u32> {
+        let pitch = u64::from(self.params.pitch);
+        // SAFETY: the promise made with the row.
+        unsafe { Global::new(address + self.number * pitch * 4, pitch) }
+    }
+
+    /// Writes the drawn token. One thread.
+    #[inline(always)]
+    fn write(&self, (token, log_probability): (u32, f32)) {
+        // SAFETY: the promise made with the row.
+        let of_row = |address: u64| unsafe { Global::<u32>::new(address + self.number * 4, 1) };
+        of_row(self.params.tokens).store(0, token);
+        if self.params.log_probabilities != 0 {
+            of_row(self.params.log_probabilities).store(0, log_probability.to_bits());
+        }
+    }
+}
+
+#[inline(always)]
+fn logit<K: Scalar>(params: &DrawParams, bits: K) -> f32 {
+    widened(bits.widen() as u32, K::BYTES, params.is_bf16 != 0)
+}
+
+/// In each lane the value of the last thread of the warp with the lane's number, or `neutral` if there is no such warp. One block barrier.
+///
+/// # Safety
+///
+/// The whole block calls it together, with a `number` below 4. A barrier has followed the last call with that number.
+#[inline(always)]
+unsafe fn of_warps(params: &DrawParams, number: u32, value: u64, neutral: u64) -> u64 {
+    let values = Shared::<u64>::carve(8 * WARP * number, WARP);
+    if thread::lane() == WARP - 1 {
+        values.store(thread::warp_index(), value);
+    }
+    block::sync();
+    values.load_below(thread::lane(), thread::lane(), params.threads / WARP, neutral)
+}
+
+/// The sum of the values of the threads below this one, and that of all.
+///
+/// # Safety
+///
+/// As for [`of_warps`].
+#[inline(always)]
+unsafe fn prefix_sum(params: &DrawParams, number: u32, value: u64) -> (u64, u64) {
+    let inclusive = |mut sum: u64| {
+        for step in 0..WARP.ilog2() {
+            let below = warp::shuffle_up(ALL, sum, 1 << step);
+            sum += if thread::lane() >= 1 << step { below } else { 0 };
+        }
+        sum
+    };
+    let within = inclusive(value);
+    let of_warp = of_warps(params, number, within, 0);
+    let through = inclusive(of_warp);
+    (
+        warp::shuffle(ALL, through - of_warp, thread::warp_index()) + within - value,
+        warp::shuffle(ALL, through, WARP - 1),
+    )
+}
+
+/// The least of all threads' values.
+///
+/// # Safety
+///
+/// As for [`of_warps`].
+#[inline(always)]
+unsafe fn least(params: &DrawParams, number: u32, value: u64) -> u64 {
+    warp_reduce(of_warps(params, number, warp_reduce(value, u64::min), u64::MAX), u64::min)
+}

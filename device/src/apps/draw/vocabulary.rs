@@ -1,0 +1,119 @@
+//! Passes over all logits of a row, by [`DrawParams::THREADS`] threads.
+
+use super::{least, logit, prefix_sum};
+use crate::arch::global::Global;
+use crate::arch::{Scalar, thread};
+use crate::primitives::options::table_row;
+use crate::primitives::segment::read;
+use crate::primitives::strided;
+use cluster_topk_abi::logits::{descending, is_possible, number_of, widened};
+use cluster_topk_abi::params::{DrawParams, DrawRule};
+use cluster_topk_abi::sanitize::keys_from;
+use core::array::from_fn;
+
+const THREADS: u32 = DrawParams::THREADS;
+/// The loads that a thread has in flight: a *tile* of its logits.
+const TILE: u32 = 8;
+
+/// A bit for each of a thread's tiles; beyond 32 tiles they share the bits.
+pub(super) type Tiles = u32;
+
+/// The logits of this block's row.
+pub(super) struct Logits<'p, K> {
+    params: &'p DrawParams,
+    elements: Global<K>,
+    length: u32,
+    mask: Option<Global<u32>>,
+}
+
+impl<'p, K: Scalar> Logits<'p, K> {
+    /// # Safety
+    ///
+    /// `params` describes live device memory.
+    #[inline(always)]
+    pub(super) unsafe fn of(params: &'p DrawParams) -> Self {
+        let (all, row) = (&params.vocabulary, u64::from(thread::block_index()));
+        // A start in device memory may be any number.
+        let first = (read(&all.starts, row).max(0) as u64).saturating_mul(all.stride);
+        let first = first.saturating_add(row.saturating_mul(all.pitch)).min(all.elements);
+        let length = keys_from(all.elements, first, all.stride).min(all.length) as u32;
+        let elements = Global::new(all.logits, all.elements).slice(first, all.elements - first);
+        let (word, has_none) = table_row(&all.mask_rows, row);
+        let mask = (all.mask != 0 && !has_none)
+            .then(|| Global::new(all.mask + 4 * word, length.div_ceil(32).into()));
+        Self { params, elements, length, mask }
+    }
+
+    /// Calls `each` with the logit and the token of those in this thread's `tiles` that can be drawn. Returns the tiles in which it has answered
+    /// `true`, so that the next pass can skip the others.
+    #[inline(always)]
+    pub(super) fn visit(&self, mut tiles: Tiles, mut each: impl FnMut(f32, u32) -> bool) -> Tiles {
+        let mut wanted = 0;
+        while tiles != 0 {
+            let tile = tiles.trailing_zeros();
+            tiles &= tiles - 1;
+            for first in
+                strided(tile * TILE * THREADS + thread::index(), self.length, Tiles::BITS * TILE * THREADS)
+            {
+                let token = |item: usize| first + item as u32 * THREADS;
+                let mut forbidden = 0;
+                if let Some(mask) = self.mask {
+                    for item in 0..TILE as usize {
+                        let word =
+                            mask.load_once_below((token(item) / 32).into(), token(item), self.length, 0);
+                        forbidden |= (!word >> (first % 32) & 1) << item;
+                    }
+                }
+                let stride = self.params.vocabulary.stride;
+                let mut next = u64::from(first).wrapping_mul(stride);
+                let bits: [K; TILE as usize] = from_fn(|item| {
+                    let at = next;
+                    next = next.wrapping_add(stride.wrapping_mul(THREADS.into()));
+                    let end = if forbidden >> item & 1 == 0 { self.length } else { 0 };
+                    // In each type of logits these are the bits of a NaN.
+                    self.elements.load_once_below(at, token(item), end, K::truncate(u64::MAX))
+                });
+                let widen = |is_bf16| bits.map(|bits| widened(bits.widen() as u32, K::BYTES, is_bf16));
+                let logits = if self.params.is_bf16 != 0 { widen(true) } else { widen(false) };
+                for (item, &logit) in logits.iter().enumerate() {
+                    if is_possible(logit) && each(logit, token(item)) {
+                        wanted |= 1 << tile;
+                    }
+                }
+            }
+            // Short rows have few tiles.
+            if (tile + 1) * TILE * THREADS >= self.length {
+                break;
+            }
+        }
+        wanted
+    }
+}
+
+/// Replaces the log-probability of each drawn token by that under the softmax of the row as it is.
+///
+/// # Safety
+///
+/// Launched as [the module](super) says, behind a draw that has written log-probabilities; `params` describes live device memory.
+#[inline(always)]
+pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
+    let logits = Logits::<K> { mask: None, ..Logits::of(params) };
+    let (mut best, mut units) = (f32::NEG_INFINITY, 0);
+    logits.visit(Tiles::MAX, |logit, _| {
+        best = if logit > best { logit } else { best };
+        true
+    });
+    let rule = DrawRule::plain(number_of(least(params, 0, descending(best).into()) as u32));
+    logits.visit(Tiles::MAX, |logit, _| {
+        units += rule.fine_units(logit, logits.length);
+        true
+    });
+    let (_, total) = prefix_sum(params, 1, units);
+    let of_row = |address: u64| Global::<u32>::new(address + 4 * u64::from(thread::block_index()), 1);
+    let token = of_row(params.tokens).load(0);
+    if thread::index() == 0 && token < logits.length {
+        let logit = logit(params, logits.elements.load(u64::from(token) * params.vocabulary.stride));
+        of_row(params.log_probabilities)
+            .store(0, rule.fine_log_probability(logit, total, logits.length).to_bits());
+    }
+}

@@ -1,0 +1,94 @@
+//! Draws a token from a whole row without sorting it. One histogram serves top-k, top-p and the draw; each then searches one bucket.
+
+use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::logit::{Logit, largest, widen};
+use cluster_topk_abi::params::{DrawRule, Sums};
+
+/// The logits of a row, and scratch memory for the next ones.
+#[derive(Default)]
+pub(crate) struct Vocabulary {
+    logits: Vec<f32>,
+    units: Vec<u32>,
+    buckets: Vec<u16>,
+}
+
+impl Vocabulary {
+    pub(crate) fn load<K: Logit>(&mut self, logits: &[K]) {
+        self.logits.resize(logits.len(), 0.0);
+        widen(bytemuck::cast_slice(logits), K::TYPE, &mut self.logits);
+    }
+
+    /// A token that the mask allows, and its log-probability. The best of these has the logit that `rule` says.
+    pub(crate) fn draw(&mut self, rule: DrawRule, mask: Option<&[u32]>, k: u32, random: u64) -> (u32, f32) {
+        self.units.resize(self.logits.len(), 0);
+        self.buckets.resize(self.logits.len(), 0);
+        dispatch(Weigh { rule, mask, of: self });
+        let Self { logits, units, buckets } = &*self;
+        let mut histogram = vec![Sums::default(); DrawRule::BUCKETS as usize];
+        for (&units, &bucket) in units.iter().zip(buckets).filter(|(units, _)| **units > 0) {
+            let sums = &mut histogram[usize::from(bucket)];
+            *sums = sums.and(Sums { tokens: 1, units: units.into() });
+        }
+        let all = histogram.iter().fold(Sums::default(), |all, &sums| all.and(sums));
+
+        let mut members = Vec::new();
+        rule.draw_unsorted((k, all), random, |measure, target| {
+            let (mut before, mut bucket) = (Sums::default(), 0);
+            while before.and(histogram[usize::from(bucket)]).by(measure) <= target {
+                before = before.and(histogram[usize::from(bucket)]);
+                bucket += 1;
+            }
+            members.clear();
+            // The search of a chunk has no branch, and most have no member.
+            for (first, chunk) in (0..).step_by(32).zip(buckets.chunks(32)) {
+                if chunk.iter().fold(false, |any, &other| any | (other == bucket)) {
+                    let tokens = (first..first + chunk.len())
+                        .filter(|&token| buckets[token] == bucket && units[token] > 0);
+                    members.extend(
+                        tokens.map(|token| (DrawRule::place(logits[token], token as u32), units[token])),
+                    );
+                }
+            }
+            let mut left = &mut members[..];
+            while left.len() > 1 {
+                let half = left.len() / 2;
+                left.select_nth_unstable(half);
+                let (better, worse) = left.split_at_mut(half);
+                let units = better.iter().map(|&(_, units)| u64::from(units)).sum();
+                let through = before.and(Sums { tokens: half as u32, units });
+                (left, before) =
+                    if target < through.by(measure) { (better, before) } else { (worse, through) };
+            }
+            (left[0].0, before.units)
+        })
+    }
+
+    /// The log-probability of a token under the softmax of the logits as they are.
+    pub(crate) fn log_softmax(&self, token: usize) -> f32 {
+        let (rule, length) = (DrawRule::plain(largest(&self.logits)), self.logits.len() as u32);
+        let total = self.logits.iter().map(|&logit| rule.fine_units(logit, length)).sum();
+        rule.fine_log_probability(self.logits[token], total, length)
+    }
+}
+
+/// Computes the units and the bucket of each token.
+struct Weigh<'a> {
+    rule: DrawRule,
+    mask: Option<&'a [u32]>,
+    of: &'a mut Vocabulary,
+}
+
+impl Vectorized for Weigh<'_> {
+    type Output = ();
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) {
+        let Self { rule, mask, of: Vocabulary { logits, units, buckets } } = self;
+        for ((units, bucket), &logit) in units.iter_mut().zip(buckets).zip(&*logits) {
+            (*units, *bucket) = (rule.admitted_units(logit), rule.bucket(logit) as u16);
+        }
+        for (units, word) in units.chunks_mut(32).zip(mask.unwrap_or_default()) {
+            (0..).zip(units).for_each(|(bit, units): (u32, _)| *units &= (word >> bit & 1).wrapping_neg());
+        }
+    }
+}
