@@ -1,6 +1,6 @@
 //! The arithmetic on logits against that of the standard library, in `f64`.
 
-use cluster_topk_abi::logits::{exp, sigmoid, widened};
+use cluster_topk_abi::logits::{descending, exp, ln, number_of, sigmoid, sqrt_softplus, widened};
 
 #[test]
 fn exp_and_sigmoid_are_accurate() {
@@ -15,6 +15,27 @@ fn exp_and_sigmoid_are_accurate() {
     }
     assert_eq!([0.0, -0.0, -87.0, f32::NEG_INFINITY, f32::NAN].map(exp), [1.0, 1.0, 0.0, 0.0, 0.0]);
     assert_eq!([0.0, f32::INFINITY, f32::NEG_INFINITY, f32::NAN].map(sigmoid), [0.5, 1.0, 0.0, 0.0]);
+}
+
+#[test]
+fn ln_and_the_root_of_softplus_are_accurate() {
+    let near = |found: f32, exact: f64| (f64::from(found) - exact).abs() <= 3.0 * f64::from(f32::EPSILON) * exact;
+    for x in (0..f32::MAX.to_bits()).step_by(16_411).map(f32::from_bits) {
+        let (wide, tail) = (f64::from(x), f64::from(-x).exp().ln_1p());
+        assert!(near(sqrt_softplus(x), (wide + tail).sqrt()), "{x}");
+        assert!(x >= 86.0 || near(sqrt_softplus(-x), tail.sqrt()), "{x}");
+        assert!(x < 1.0 || near(ln(x), wide.ln()), "{x}");
+    }
+    assert_eq!([f32::INFINITY, -90.0, f32::NEG_INFINITY, f32::NAN].map(sqrt_softplus), [f32::INFINITY, 0.0, 0.0, 0.0]);
+}
+
+#[test]
+fn descending_orders_numbers() {
+    let least = f32::from_bits(1);
+    let numbers = [f32::INFINITY, f32::MAX, 1.0, least, 0.0, -least, -1.0, f32::MIN, f32::NEG_INFINITY];
+    assert!(numbers.map(descending).is_sorted_by(|one, other| one < other));
+    assert_eq!(numbers.map(descending).map(number_of), numbers);
+    assert_eq!(descending(-0.0), descending(0.0));
 }
 
 #[test]

@@ -19,9 +19,13 @@ pub struct Case {
     pub activation: Activation,
     pub group_score: GroupScore,
     pub renormalises: bool,
+    pub is_by_logits: bool,
 }
 
 const SCALE: f32 = 2.5;
+/// All of them.
+pub const ACTIVATIONS: [Activation; 4] =
+    [Activation::Softmax, Activation::Sigmoid, Activation::SqrtSoftplus, Activation::Identity];
 
 impl Case {
     /// Any router, with logits of which many are equal; now and then some that are not finite.
@@ -33,7 +37,15 @@ impl Case {
         let size = random.random_range(1..=most);
         let best_groups = random.random_range(1..=groups);
         let k = random.random_range(1..=32.min(best_groups * size));
-        let (experts, tokens) = (groups * size, random.random_range(1..7));
+        let router = GroupedRouter { experts: groups * size, groups, best_groups, k };
+        Self::of(router, pick(random, &ACTIVATIONS), random.random())
+    }
+
+    /// Such logits for one router.
+    #[must_use]
+    pub fn of(router: GroupedRouter, activation: Activation, seed: u64) -> Self {
+        let random = &mut rng(seed);
+        let (experts, tokens) = (router.experts, random.random_range(1..7));
         let (odd, step) = (pick(random, &[0.0, 0.0, 0.1, 1.0]), pick(random, &[0.0, 0.01]));
         let special = [
             f32::NAN,
@@ -41,25 +53,33 @@ impl Case {
             pick(random, &[-f32::NAN, f32::INFINITY]),
             pick(random, &[f32::NAN, 1.0 / 65536.0]),
         ];
+        // Scores that are not finite give weights that are no numbers. The cases of `routing` have such scores.
+        let special = special.map(|logit| match activation {
+            Activation::Identity if !logit.is_finite() => -0.0,
+            Activation::SqrtSoftplus if logit == f32::INFINITY => 8.0,
+            _ => logit,
+        });
         let mut logit = |_| match random.random_bool(odd) {
             true => pick(random, &special),
             false => random.random_range(-100..100) as f32 / 16.0,
         };
         Self {
-            router: GroupedRouter { experts, groups, best_groups, k },
+            router,
             tokens,
             logits: (0..tokens * experts).map(&mut logit).collect(),
             unpadded: random.random_range(-1..12),
             bias: (0..experts).map(|_| random.random_range(-9..9) as f32 * step).collect(),
-            activation: pick(random, &[Activation::Softmax, Activation::Sigmoid]),
+            activation,
             group_score: pick(random, &[GroupScore::Best, GroupScore::BestTwo]),
             renormalises: random.random(),
+            is_by_logits: random.random_bool(0.3),
         }
     }
 
     /// Sets the options that are no buffers.
     pub fn options<'i, 'o, M: Memory>(&self, routing: Routing<'i, 'o, M>) -> Routing<'i, 'o, M> {
         let routing = routing.group_score(self.group_score);
+        let routing = if self.is_by_logits { routing.select_by_logits() } else { routing };
         if self.renormalises { routing.weight_sum(SCALE) } else { routing.weight_factor(SCALE) }
     }
 
@@ -79,12 +99,12 @@ impl Case {
         (experts, weights)
     }
 
-    fn scores(&self, logits: &[f32]) -> Vec<f64> {
-        let logits = Vec::from_iter(
-            logits.iter().map(|&logit| if logit.is_nan() { f64::NEG_INFINITY } else { logit.into() }),
-        );
-        if self.activation == Activation::Sigmoid {
-            return logits.iter().map(|logit| 1.0 / (1.0 + (-logit).exp())).collect();
+    fn scores(&self, logits: &[f64]) -> Vec<f64> {
+        match self.activation {
+            Activation::Sigmoid => return logits.iter().map(|logit| 1.0 / (1.0 + (-logit).exp())).collect(),
+            Activation::SqrtSoftplus => return logits.iter().map(|logit| logit.exp().ln_1p().sqrt()).collect(),
+            Activation::Identity => return logits.to_vec(),
+            _ => {}
         }
         let has_infinity = logits.contains(&f64::INFINITY);
         let term = |logit: &f64| if has_infinity { f64::from(*logit == f64::INFINITY) } else { logit.exp() };
@@ -100,18 +120,25 @@ impl Case {
     pub fn check(&self, (experts, weights): &(Vec<i32>, Vec<f32>)) -> usize {
         let GroupedRouter { experts: all, groups, best_groups, k } = self.router;
         let descending = |one: f64, other: f64| other.partial_cmp(&one).expect("numbers");
+        let number = |number: f64| if number.is_nan() { f64::NEG_INFINITY } else { number };
         let mut certain = 0;
         for (token, (experts, weights)) in experts.chunks(k).zip(weights.chunks(k)).enumerate() {
             if token as i64 >= self.unpadded {
                 assert_eq!((experts, weights), (&vec![-1; k][..], &vec![0.0; k][..]));
                 continue;
             }
-            let scores = self.scores(&self.logits[token * all..][..all]);
-            let sum: f64 = experts.iter().map(|&expert| scores[expert as usize]).sum();
-            for (&expert, &weight) in experts.iter().zip(weights) {
-                let expected = scores[expert as usize] * f64::from(SCALE)
-                    / if self.renormalises && sum > 0.0 { sum } else { 1.0 };
-                assert!((f64::from(weight) - expected).abs() <= 1e-5 * expected, "{weight} for {expected}");
+            let logits = Vec::from_iter(self.logits[token * all..][..all].iter().map(|&logit| number(logit.into())));
+            let scores = if self.is_by_logits { logits } else { self.scores(&logits) };
+            let selected = Vec::from_iter(experts.iter().map(|&expert| scores[expert as usize]));
+            let selected = if self.is_by_logits { self.scores(&selected) } else { selected };
+            let sum: f64 = selected.iter().sum();
+            for (score, &weight) in selected.iter().zip(weights) {
+                let expected = match (self.renormalises, sum) {
+                    (true, 0.0) => *score,
+                    (true, _) => score * f64::from(SCALE) / sum,
+                    (false, _) => score * f64::from(SCALE),
+                };
+                assert!((f64::from(weight) - expected).abs() <= 1e-5 * expected.abs(), "{weight} for {expected}");
             }
             let biased =
                 Vec::from_iter(scores.iter().zip(&self.bias).map(|(score, bias)| score + f64::from(*bias)));
@@ -120,7 +147,7 @@ impl Case {
                     let mut scores = scores.to_vec();
                     scores.sort_by(|one, other| descending(*one, *other));
                     scores.truncate(if self.group_score == GroupScore::Best { 1 } else { 2 });
-                    (group, scores.iter().sum::<f64>(), scores)
+                    (group, number(scores.iter().sum()), scores)
                 }));
             of_groups.sort_by(|one, other| descending(one.1, other.1));
             // Sums of other terms may tie in one precision only, as all of the form σ(x) + σ(−x) do.

@@ -2,7 +2,7 @@
 
 use crate::generators::{pick, rng};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Draw, Parameter, sample};
+use cluster_topk::sampling::{Among, Draw, Parameter, sample};
 use cluster_topk::{Logit, MaskBits};
 use rand::RngExt;
 
@@ -16,16 +16,18 @@ pub struct Case {
     pub logits: Vec<f32>,
     pub allowed: Option<Vec<bool>>,
     pub max_k: usize,
-    pub ks: Vec<u32>,
+    pub ks: Vec<i32>,
     pub temperatures: Vec<f32>,
     pub min_ps: Vec<f32>,
     pub top_ps: Vec<f32>,
     pub seeds: Vec<u64>,
     pub positions: Vec<u64>,
+    pub among: Among,
+    pub wants_survivors: bool,
 }
 
-/// The tokens, the survivors, and their probabilities.
-pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>);
+/// The tokens, the survivors, their probabilities, and the log-probabilities of the tokens.
+pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>, Vec<f32>);
 
 impl Case {
     /// Rows of `length` logits, of which many are equal; now and then some that are not finite. The first row has the largest `k`.
@@ -42,15 +44,34 @@ impl Case {
         let logits = logits.collect();
         let share = pick(random, &[None, None, Some(0.5), Some(0.02)]);
         let allowed = share.map(|share| (0..rows * length).map(|_| random.random_bool(share)).collect());
-        let ks = (0..rows)
-            .map(|row| if row == 0 { max_k } else { random.random_range(0..=max_k) } as u32)
-            .collect();
+        let bound = max_k as i32;
+        let ks = (0..rows).map(|row| match row == 0 || random.random_bool(0.2) {
+            true => pick(random, &[bound, -1, bound + 1, i32::MIN]),
+            false => random.random_range(0..=bound),
+        });
+        let ks = ks.collect();
         let mut each = |values: &[f32]| (0..rows).map(|_| pick(random, values)).collect();
         let temperatures = each(&[0.0, 1e-30, 0.3, 0.7, 1.0, 1.0, 5.0, 1e30]);
         let (min_ps, top_ps) =
             (each(&[0.0, 0.0, 0.0, 0.01, 0.3, 1.0]), each(&[0.0, 0.3, 0.9, 0.99, 1.0, 1.0]));
         let [seeds, positions] = [(); 2].map(|()| (0..rows).map(|_| random.random()).collect());
-        Self { rows, length, logits, allowed, max_k, ks, temperatures, min_ps, top_ps, seeds, positions }
+        let (among, wants_survivors) = (pick(random, &[Among::Survivors, Among::Vocabulary]), true);
+        Self { rows, length, logits, allowed, max_k, ks, temperatures, min_ps, top_ps, seeds, positions, among, wants_survivors }
+    }
+
+    /// The same with few equal logits, which only an `f32` holds.
+    #[must_use]
+    pub fn spread(mut self) -> Self {
+        let random = &mut rng(self.length as u64);
+        self.logits.iter_mut().for_each(|logit| *logit += random.random::<f32>() / 8.0);
+        self
+    }
+
+    /// The same without the survivors, and what it should give if this gives `drawn`. A large bound of `k` then sorts nothing.
+    #[must_use]
+    pub fn without_survivors(&self, drawn: Drawn) -> (Self, Drawn) {
+        let unwritten = self.unwritten();
+        (Self { wants_survivors: false, ..self.clone() }, (drawn.0, unwritten.1, unwritten.2, drawn.3))
     }
 
     /// The mask, if there is one.
@@ -62,7 +83,8 @@ impl Case {
     /// Outputs full of numbers that no call writes.
     #[must_use]
     pub fn unwritten(&self) -> Drawn {
-        (vec![-7; self.rows], vec![-7; self.rows * self.max_k], vec![-7.0; self.rows * self.max_k])
+        let all = self.rows * self.max_k;
+        (vec![-7; self.rows], vec![-7; all], vec![-7.0; all], vec![7.0; self.rows])
     }
 
     /// What the CPU engine draws from logits of type `K`.
@@ -77,7 +99,10 @@ impl Case {
                 .temperature(Parameter::rows(&self.temperatures))
                 .min_p(Parameter::rows(&self.min_ps))
                 .top_p(Parameter::rows(&self.top_ps))
-                .survivors(&mut drawn.1, &mut drawn.2);
+                .log_probabilities(self.among, &mut drawn.3);
+        if self.wants_survivors {
+            sampling = sampling.survivors(&mut drawn.1, &mut drawn.2);
+        }
         if let Some(mask) = &mask {
             sampling = sampling.mask(mask.mask());
         }
@@ -85,9 +110,20 @@ impl Case {
         drawn
     }
 
+    fn logit(&self, row: usize, token: usize) -> f64 {
+        self.logits[row * (self.length + 1) + token].into()
+    }
+
+    fn log_softmax(&self, row: usize, token: usize) -> f64 {
+        let logits = (0..self.length).map(|token| self.logit(row, token)).filter(|logit| !logit.is_nan());
+        let best = logits.clone().max_by(f64::total_cmp).expect("the token has one");
+        let below = |logit: f64| if logit == best { 0.0 } else { logit - best };
+        below(self.logit(row, token)) - logits.map(|logit| below(logit).exp()).sum::<f64>().ln()
+    }
+
     /// The candidates of a row with their weights, by a full sort and in `f64`.
     fn candidates(&self, row: usize) -> Vec<(i32, f64)> {
-        let logit = |token: usize| f64::from(self.logits[row * (self.length + 1) + token]);
+        let logit = |token: usize| self.logit(row, token);
         let is_allowed =
             |token| self.allowed.as_ref().is_none_or(|allowed| allowed[row * self.length + token]);
         let mut tokens = Vec::from_iter(
@@ -95,7 +131,8 @@ impl Case {
         );
         tokens.sort_by(|&one, &other| logit(other).partial_cmp(&logit(one)).expect("numbers"));
         let temperature = f64::from(self.temperatures[row]);
-        tokens.truncate((self.ks[row] as usize).min(if temperature == 0.0 { 1 } else { usize::MAX }));
+        let k = usize::try_from(self.ks[row]).map_or(self.max_k, |k| k.min(self.max_k));
+        tokens.truncate(if temperature == 0.0 { k.min(1) } else { k });
         let weight = |token| match (logit(token), logit(tokens[0])) {
             (own, best) if own == best => 1.0,
             (own, best) => ((own - best) / temperature).exp(),
@@ -103,12 +140,12 @@ impl Case {
         tokens.iter().map(|&token| (token as i32, weight(token))).collect()
     }
 
-    /// Checks the survivors and their probabilities, and that the token is one of them.
+    /// Checks the survivors and their probabilities, that the token is one of them, and its log-probability.
     ///
     /// # Panics
     ///
     /// If they are wrong.
-    pub fn check(&self, (tokens, survivors, probabilities): &Drawn) {
+    pub fn check(&self, (tokens, survivors, probabilities, log_probabilities): &Drawn) {
         for (row, token) in tokens.iter().enumerate() {
             let candidates = self.candidates(row);
             let (min_p, top_p) = (f64::from(self.min_ps[row]), f64::from(self.top_ps[row]));
@@ -145,6 +182,12 @@ impl Case {
                 rank.map_or(count == 0 && *token == -1, |rank| probabilities[rank] > 0.0),
                 "row {row}: token {token}"
             );
+            let expected = rank.map_or(f64::NEG_INFINITY, |rank| match self.among {
+                Among::Survivors => (candidates[rank].1 / total).ln(),
+                _ => self.log_softmax(row, *token as usize),
+            });
+            let found = f64::from(log_probabilities[row]);
+            assert!(found == expected || (found - expected).abs() < 1e-5, "row {row}: {found} for {expected}");
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp::{self, ALL};
-use crate::arch::{Scalar, Vec16};
+use crate::arch::{Scalar, Vec16, opaque};
 use crate::primitives::segment::read;
 use crate::primitives::set::Set;
 use crate::primitives::{warp_exclusive_sum, warp_reduce};
@@ -167,15 +167,15 @@ unsafe fn activated<const ITEMS: usize>(
 ) -> [f32; ITEMS] {
     match scoring {
         Scoring::Given => return logits,
-        Scoring::Sigmoid => return logits.map(sigmoid),
-        Scoring::SqrtSoftplus => return logits.map(sqrt_softplus),
+        Scoring::Sigmoid => return mapped(logits, scratch, sigmoid),
+        Scoring::SqrtSoftplus => return mapped(logits, scratch, sqrt_softplus),
         Scoring::Softmax => {}
     }
     // A NaN is never the larger.
     let larger = |best, (item, &logit)| if item < count && logit > best { logit } else { best };
     let best =
         number_of(warp::reduce_min(ALL, descending((0..).zip(&logits).fold(f32::NEG_INFINITY, larger))));
-    let terms = logits.map(|logit| softmax_term(logit, best));
+    let terms = mapped(logits, scratch, |logit| softmax_term(logit, best));
     // Whatever the groups are, each lane adds every 32nd term, as the CPU engine does. A gap after 32 terms spreads the stores over the banks.
     for (item, term) in (0..).zip(&terms) {
         if item < count {
@@ -190,7 +190,31 @@ unsafe fn activated<const ITEMS: usize>(
         (f32::from_bits(one) + f32::from_bits(other)).to_bits()
     }));
     warp::sync(ALL);
-    terms.map(|term| term / if sum == 0.0 { 1.0 } else { sum })
+    mapped(terms, scratch, |term| term / if sum == 0.0 { 1.0 } else { sum })
+}
+
+/// A function of each number. The largest kernel, which few routers need, has a loop for this: unrolled, it takes twice as long to compile.
+///
+/// # Safety
+///
+/// As for [`activated`].
+#[inline(always)]
+unsafe fn mapped<const ITEMS: usize>(
+    numbers: [f32; ITEMS],
+    scratch: Shared<u32>,
+    function: impl Fn(f32) -> f32,
+) -> [f32; ITEMS] {
+    if ITEMS <= 32 {
+        return numbers.map(function);
+    }
+    let at = |item: u32| item * WARP + thread::lane();
+    (0..).zip(&numbers).for_each(|(item, number)| scratch.store(at(item), number.to_bits()));
+    for item in 0..opaque(ITEMS as u32) {
+        scratch.store(at(item), function(f32::from_bits(scratch.load(at(item)))).to_bits());
+    }
+    let results = from_fn(|item| f32::from_bits(scratch.load(at(item as u32))));
+    warp::sync(ALL);
+    results
 }
 
 /// Whether this lane's group is one of the best.

@@ -153,7 +153,7 @@ impl Recipe {
         let Shape { segments, row, k } = self.shape;
         match (self.job, self.key) {
             (Job::Draw, _) => {
-                jobs::draw(&gpu, self.seed, (segments.min(9), row.clamp(1, 1 << 15), k.min(row).min(4096)))
+                jobs::draw(&gpu, self.seed, (segments.min(9), row.clamp(1, 1 << 15), k.min(row).min(1 << 15)))
             }
             (Job::Route, _) => jobs::route(&gpu, self.seed),
             (Job::Merge, _) => jobs::merge_parts(&gpu, self.seed, row.min(2000), k.clamp(1, 300)),

@@ -5,8 +5,9 @@ use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptur
 use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Draw, Parameter, sample};
-use cluster_topk::{BufferName, Direction, Error, Gpu, Key, Logit};
+use cluster_topk::routing::GroupedRouter;
+use cluster_topk::sampling::{Among, Draw, Parameter, sample, sample_all};
+use cluster_topk::{BufferName, Direction, Error, Gpu, Key, Logit, Mask};
 use cluster_topk_tests::{logit_routing, merging, sampling};
 use half::{bf16, f16};
 
@@ -23,6 +24,10 @@ pub(crate) fn add(tests: &mut Tests) {
             merge_parts(gpu, seed, longest, k);
         }
     });
+    tests.add("few::routers_of_every_size", |device| routers_of_every_size(device.runner.gpu()));
+    tests.add("few::draws_without_a_sort", |device| draws_without_a_sort(device.runner.gpu()));
+    tests.add("few::draws_at_the_edges", |device| draws_at_the_edges(device.runner.gpu()));
+    tests.add("few::draws_from_scattered_rows", |device| draws_from_scattered_rows(device.runner.gpu()));
     tests.add("few::draws_in_a_graph", |device| draws_in_a_graph(device.runner.gpu()));
     tests.add("few::draws_with_wrong_numbers", |device| draws_with_wrong_numbers(device.runner.gpu()));
     tests.add("few::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
@@ -56,17 +61,101 @@ fn captured(gpu: &Gpu, capture: impl FnOnce()) -> CudaGraph {
 }
 
 pub(crate) fn draw(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {
-    fn check<K: Logit + DeviceRepr + Default>(gpu: &Gpu, case: &sampling::Case, convert: fn(f32) -> K) {
-        let drawn = drawn(gpu, case, convert);
-        case.check(&drawn);
-        assert_eq!(drawn, case.on_cpu(convert));
-    }
     let case = sampling::Case::random(seed, rows, length, k);
-    match seed % 3 {
-        0 => check(gpu, &case, |logit| logit),
-        1 => check(gpu, &case, f16::from_f32),
-        _ => check(gpu, &case, bf16::from_f32),
+    match seed % 6 {
+        0 => check_draw(gpu, &case.spread(), |logit| logit),
+        3 => check_draw(gpu, &case, |logit| logit),
+        1 | 4 => check_draw(gpu, &case, f16::from_f32),
+        _ => check_draw(gpu, &case, bf16::from_f32),
     }
+}
+
+/// More candidates than one block sorts are drawn from without their survivors.
+fn check_draw<K: Logit + DeviceRepr + Default>(gpu: &Gpu, case: &sampling::Case, convert: fn(f32) -> K) {
+    let sorted = case.on_cpu(convert);
+    case.check(&sorted);
+    let (case, expected) = if case.max_k > 4096 { case.without_survivors(sorted) } else { (case.clone(), sorted) };
+    let found = drawn(gpu, &case, convert);
+    assert_eq!((&found.0, &found.3), (&expected.0, &expected.3));
+    assert!(found == expected, "other survivors");
+}
+
+fn draws_without_a_sort(gpu: &Gpu) {
+    for seed in 0..12 {
+        draw(gpu, seed, [(4, 4097, 4097), (3, 9000, 5000)][seed as usize / 6]);
+    }
+    // A thread has more tiles than bits for them, and the mass lies in the last ones.
+    let mut long = all_filters(1, 270_000).spread();
+    long.logits[..262_000].iter_mut().for_each(|logit| *logit -= 30.0);
+    check_draw(gpu, &long, |logit| logit);
+    let sorted = all_filters(1, 4200);
+    assert!(drawn(gpu, &sorted, |logit| logit) == sorted.on_cpu(|logit| logit), "other survivors");
+}
+
+/// Rows of finite logits, from which top-k and top-p each remove some.
+fn all_filters(rows: usize, length: usize) -> sampling::Case {
+    sampling::Case {
+        allowed: None,
+        ks: vec![4100; rows],
+        temperatures: vec![1.0; rows],
+        min_ps: vec![0.0; rows],
+        top_ps: vec![0.8; rows],
+        among: Among::Survivors,
+        logits: (0..rows * (length + 1)).map(|at| (at * 7 % 31) as f32 / 8.0).collect(),
+        ..sampling::Case::random(0, rows, length, length)
+    }
+}
+
+/// Equal logits whose share is top-p, and logits whose difference overflows.
+fn draws_at_the_edges(gpu: &Gpu) {
+    for length in [5, 5000] {
+        let mut case = all_filters(2, length);
+        (case.ks, case.temperatures[1], case.top_ps[1]) = (vec![-1; 2], 1e38, 1.0);
+        case.logits.fill(-2e38);
+        case.logits[length + 1] = 2e38;
+        check_draw(gpu, &case, |logit| logit);
+        let kept = (-case.on_cpu(|logit| logit).3[0]).exp().round();
+        assert_eq!(kept as usize, length / 5 * 4);
+    }
+}
+
+/// The kernels that read whole rows follow starts, a stride and a row map as the selection does.
+fn draws_from_scattered_rows(gpu: &Gpu) {
+    let (length, pitch, starts, map) = (4200, 8500, [3, 0, 40], [1, -1, 0]);
+    let mut case = all_filters(3, length).spread();
+    let words = Vec::from_iter((0..2 * 132u32).map(|word| word.wrapping_mul(0x9E37_79B9)));
+    let mut scattered = vec![99.0; 3 * pitch];
+    let mut allowed = Vec::new();
+    for (row, token) in (0..3).flat_map(|row| (0..length).map(move |token| (row, token))) {
+        scattered[row * pitch + 2 * (starts[row] as usize + token)] = case.logits[row * (length + 1) + token];
+        allowed.push(map[row] < 0 || words[map[row] as usize * 132 + token / 32] >> (token % 32) & 1 == 1);
+    }
+    (case.allowed, case.ks, case.among) = (Some(allowed), vec![-1; 3], Among::Vocabulary);
+    let expected = case.on_cpu(|logit| logit);
+    case.check(&expected);
+    macro_rules! sampling {
+        ($logits:expr, $starts:expr, $words:expr, $map:expr, $seeds:expr, $positions:expr, $out:expr) => {{
+            let rows = Segments::rows($logits, 3, length).pitch(pitch).starts($starts).element_stride(2);
+            let draw = Draw { seed: Parameter::rows($seeds), position: Parameter::rows($positions) };
+            let sampling = sample_all(rows, draw, &mut $out.0).mask(Mask::rows($words, 132).row_map($map));
+            sampling.top_p(0.8).log_probabilities(Among::Vocabulary, &mut $out.1)
+        }};
+    }
+    let mut out = (vec![-7; 3], vec![7.0; 3]);
+    sampling!(&scattered, &starts, &words, &map, &case.seeds, &case.positions, out).run(&Env::cpu()).unwrap();
+    assert_eq!(out, (expected.0, expected.3));
+
+    let (logits, words) = (upload(gpu, &scattered), gpu.stream().clone_htod(&words).unwrap());
+    let [starts, map] = [starts, map].map(|each| upload(gpu, &each));
+    let [seeds, positions] = [&case.seeds, &case.positions].map(|each| upload(gpu, each));
+    let (env, mut found) = (env(gpu), (upload(gpu, &[-7; 3]), upload(gpu, &[7.0; 3])));
+    let sampling = sampling!(&logits, &starts, &words, &map, &seeds, &positions, found);
+    let mut workspace = workspace(gpu, sampling.workspace_bytes(&env));
+    sampling.prepare(&env).unwrap();
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    let graph = captured(gpu, || unsafe { sampling.workspace(&mut workspace).capture(&env) }.unwrap());
+    graph.launch().unwrap();
+    assert_eq!((download(gpu, &found.0), download(gpu, &found.1)), out);
 }
 
 fn drawn<K: Logit + DeviceRepr + Default>(
@@ -82,19 +171,23 @@ fn drawn<K: Logit + DeviceRepr + Default>(
     let mask = case.mask().map(|mask| (upload(gpu, mask.words()), mask));
     let unwritten = case.unwritten();
     let mut out = (upload(gpu, &unwritten.0), upload(gpu, &unwritten.1), upload(gpu, &unwritten.2));
+    let mut log_probabilities = upload(gpu, &unwritten.3);
     let rows = Segments::rows(&logits, case.rows, case.length).pitch(case.length + 1);
     let draw = Draw { seed: Parameter::rows(&seeds), position: Parameter::rows(&positions) };
     let mut sampling = sample(rows, DeferredSequence::new(&ks).bounds(0..=case.max_k), draw, &mut out.0)
         .temperature(Parameter::rows(&temperatures))
         .min_p(Parameter::rows(&min_ps))
         .top_p(Parameter::rows(&top_ps))
-        .survivors(&mut out.1, &mut out.2);
+        .log_probabilities(case.among, &mut log_probabilities);
+    if case.wants_survivors {
+        sampling = sampling.survivors(&mut out.1, &mut out.2);
+    }
     if let Some((words, mask)) = &mask {
         sampling = sampling.mask(mask.mask_in(words));
     }
     let mut workspace = workspace(gpu, sampling.workspace_bytes(&env(gpu)));
     sampling.workspace(&mut workspace).run(&env(gpu)).unwrap();
-    (download(gpu, &out.0), download(gpu, &out.1), download(gpu, &out.2))
+    (download(gpu, &out.0), download(gpu, &out.1), download(gpu, &out.2), download(gpu, &log_probabilities))
 }
 
 fn draws_with_wrong_numbers(gpu: &Gpu) {
@@ -108,7 +201,7 @@ fn draws_with_wrong_numbers(gpu: &Gpu) {
         ..sampling::Case::random(0, 6, 30, 20)
     };
     let wrong = sampling::Case {
-        ks: vec![20, 20, u32::MAX, 21, 20, 20],
+        ks: vec![20, 20, -1, 21, 20, 20],
         temperatures: vec![-1.0, f32::NAN, 1.0, 1.0, 1.0, f32::INFINITY],
         min_ps: vec![0.0, 0.0, f32::NAN, 7.0, -1.0, 0.0],
         top_ps: vec![1.0, 1.0, f32::NAN, 2.0, -1.0, 1.0],
@@ -156,7 +249,28 @@ fn draws_in_a_graph(gpu: &Gpu) {
 }
 
 pub(crate) fn route(gpu: &Gpu, seed: u64) {
-    fn check<K: Logit + DeviceRepr + Default>(gpu: &Gpu, case: &logit_routing::Case, convert: fn(f32) -> K) {
+    check_route(gpu, &logit_routing::Case::random(3 * seed), |logit| logit);
+    check_route(gpu, &logit_routing::Case::random(3 * seed + 1), f16::from_f32);
+    check_route(gpu, &logit_routing::Case::random(3 * seed + 2), bf16::from_f32);
+}
+
+/// For each kernel groups that are read as whole words, and others.
+fn routers_of_every_size(gpu: &Gpu) {
+    let whole = [(128, 1), (256, 8), (384, 1), (512, 4), (1024, 32), (1020, 17)];
+    let others = [(61, 1), (168, 8), (370, 2), (507, 3), (999, 1), (1023, 3)];
+    for (seed, (experts, groups)) in (0..).step_by(4).zip(whole.into_iter().chain(others)) {
+        let router = GroupedRouter { experts, groups, best_groups: groups.div_ceil(2), k: 8 };
+        for (seed, activation) in (seed..).zip(logit_routing::ACTIVATIONS) {
+            let case = logit_routing::Case::of(router, activation, seed);
+            let case = logit_routing::Case { unpadded: 9, is_by_logits: false, ..case };
+            check_route(gpu, &case, |logit| logit);
+            check_route(gpu, &case, f16::from_f32);
+            check_route(gpu, &logit_routing::Case { is_by_logits: true, ..case }, bf16::from_f32);
+        }
+    }
+}
+
+    fn check_route<K: Logit + DeviceRepr + Default>(gpu: &Gpu, case: &logit_routing::Case, convert: fn(f32) -> K) {
         let logits = upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert)));
         let (bias, unpadded, items) =
             (upload(gpu, &case.bias), upload(gpu, &[case.unpadded]), case.tokens * case.router.k);
@@ -167,10 +281,6 @@ pub(crate) fn route(gpu: &Gpu, seed: u64) {
         let routed = (download(gpu, &experts), download(gpu, &weights));
         case.check(&routed);
         assert_eq!(routed, case.on_cpu(convert));
-    }
-    check(gpu, &logit_routing::Case::random(3 * seed), |logit| logit);
-    check(gpu, &logit_routing::Case::random(3 * seed + 1), f16::from_f32);
-    check(gpu, &logit_routing::Case::random(3 * seed + 2), bf16::from_f32);
 }
 
 pub(crate) fn merge_parts(gpu: &Gpu, seed: u64, longest: usize, k: usize) {

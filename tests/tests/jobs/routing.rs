@@ -8,13 +8,24 @@ use half::{bf16, f16};
 #[test]
 fn logits_are_routed_as_by_a_reference_in_f64() {
     let mut certain = 0;
-    for case in (0..300).map(Case::random) {
+    for case in (0..600).map(Case::random) {
         let routed = case.on_cpu(|logit| logit);
         certain += case.check(&routed);
         assert_eq!(case.on_cpu(f16::from_f32), routed);
         assert_eq!(case.on_cpu(bf16::from_f32), routed);
     }
-    assert!(certain > 500, "{certain}");
+    assert!(certain > 1000, "{certain}");
+}
+
+#[test]
+fn logits_keep_apart_what_their_sigmoids_do_not() {
+    let router = GroupedRouter { experts: 2, groups: 1, best_groups: 1, k: 1 };
+    for (is_by_logits, expected) in [(false, 0), (true, 1)] {
+        let (mut expert, mut weight) = ([9], [9.0]);
+        let routing = router.route_logits(&[20f32, 30.0], 1, Activation::Sigmoid, &mut expert, &mut weight);
+        if is_by_logits { routing.select_by_logits() } else { routing }.run(&Env::cpu()).unwrap();
+        assert_eq!((expert, weight), ([expected], [1.0]));
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 use crate::{outside, too_short};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Draw, Parameter, sample};
+use cluster_topk::sampling::{Among, Draw, Parameter, sample, sample_all};
 use cluster_topk::{ArgumentName, BufferName, Error};
 use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
@@ -17,6 +17,81 @@ fn survivors_are_those_of_a_reference_in_f64() {
         assert_eq!(case.on_cpu(f16::from_f32), drawn);
         assert_eq!(case.on_cpu(bf16::from_f32), drawn);
     }
+}
+
+#[test]
+fn a_draw_without_a_sort_gives_the_tokens_of_one_with() {
+    for seed in 0..60 {
+        let length = 4097 + 53 * seed as usize;
+        let case = Case::random(seed, 5, length, if seed % 4 == 0 { 4097 } else { length });
+        let case = if seed % 3 == 0 { case.spread() } else { case };
+        let drawn = case.on_cpu(|logit| logit);
+        case.check(&drawn);
+        let (case, expected) = case.without_survivors(drawn);
+        let found = match seed % 3 {
+            0 => case.on_cpu(|logit| logit),
+            1 => case.on_cpu(f16::from_f32),
+            _ => case.on_cpu(bf16::from_f32),
+        };
+        assert_eq!((found.0, found.3), (expected.0, expected.3), "seed {seed}");
+    }
+}
+
+/// Tokens that are too unlikely to be drawn still count in a softmax.
+#[test]
+fn the_log_softmax_counts_a_long_tail() {
+    let (mut logits, mut token, mut found) = (vec![-21.6f32; 200_000], [9], [9.0]);
+    logits[5] = 0.0;
+    let sampling = sample(&logits, 1, DRAW, &mut token).log_probabilities(Among::Vocabulary, &mut found);
+    sampling.run(&Env::cpu()).unwrap();
+    let expected = -(199_999.0 * (-21.6f64).exp()).ln_1p();
+    assert!(token == [5] && (f64::from(found[0]) - expected).abs() < 2e-7, "{found:?} for {expected}");
+}
+
+#[test]
+fn a_share_within_rounding_reaches_top_p() {
+    for all in (2..40).chain([5000]) {
+        for kept in (1..all).step_by(1 + all / 40) {
+            let (mut token, mut found) = ([9], [9.0]);
+            let logits = vec![3f32; all];
+            let sampling = sample_all(&logits, DRAW, &mut token).top_p(kept as f32 / all as f32);
+            sampling.log_probabilities(Among::Survivors, &mut found).run(&Env::cpu()).unwrap();
+            assert_eq!((-found[0]).exp().round(), kept as f32, "of {all}");
+        }
+    }
+}
+
+#[test]
+fn the_difference_of_huge_logits_does_not_overflow() {
+    let (mut token, mut survivors, mut probabilities) = ([9], [9; 2], [9.0; 2]);
+    let sampling = sample_all(&[-2e38f32, 2e38], DRAW, &mut token).temperature(1e38);
+    sampling.survivors(&mut survivors, &mut probabilities).run(&Env::cpu()).unwrap();
+    assert_eq!(survivors, [1, 0]);
+    assert!((f64::from(probabilities[1]) - 1.0 / (1.0 + 4f64.exp())).abs() < 1e-7, "{probabilities:?}");
+}
+
+/// Ten classes of 420 equal logits. Top-p ends within the eighth.
+#[test]
+fn frequencies_without_top_k_pass_a_chi_squared_test() {
+    const DRAWS: usize = 1500;
+    let logits = Vec::from_iter((0..4200).map(|token| (token % 10) as f32 / -4.0));
+    let weights = Vec::from_iter((0..10).map(|class| (f64::from(class) / -4.0 / 1.25).exp()));
+    let nucleus = 0.9 * weights.iter().sum::<f64>();
+    let (seeds, mut tokens) = (Vec::from_iter(0..DRAWS as u64), vec![0; DRAWS]);
+    let draw = Draw { seed: Parameter::rows(&seeds), position: 3 };
+    let sampling = sample_all(Segments::rows(&logits, DRAWS, 4200).pitch(0), draw, &mut tokens);
+    sampling.temperature(1.25).top_p(0.9).run(&Env::cpu()).unwrap();
+    // A cell is the first or the second half of a class.
+    let (mut left, mut chi_squared) = (nucleus, 0.0);
+    for cell in 0..20 {
+        let share = (weights[cell as usize / 2] / 2.0).clamp(0.0, left);
+        left -= share;
+        let expected = DRAWS as f64 * share / nucleus;
+        let found = tokens.iter().filter(|&&token| token % 10 * 2 + token / 2100 == cell).count() as f64;
+        chi_squared += if found == expected { 0.0 } else { (found - expected).powi(2) / expected };
+    }
+    // The quantile 0.999 for 15 degrees of freedom.
+    assert!(chi_squared < 37.70, "{chi_squared}");
 }
 
 #[test]
@@ -63,7 +138,8 @@ fn a_row_draws_the_same_in_any_batch_and_under_any_contract() {
     let env = Env::cpu().require((GpuToGpu, PreferLargerIndex, Unsorted));
     for (row, expected) in case.on_cpu(|logit| logit).0.into_iter().enumerate() {
         let (draw, mut token) = (Draw { seed: case.seeds[row], position: case.positions[row] }, [9]);
-        let sampling = sample(&case.logits[row * 51..][..50], case.ks[row], draw, &mut token);
+        let k = (case.ks[row] as u32).min(20);
+        let sampling = sample(&case.logits[row * 51..][..50], k, draw, &mut token);
         sampling
             .temperature(case.temperatures[row])
             .min_p(case.min_ps[row])
@@ -95,16 +171,17 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     assert_eq!(refused, too_short(BufferName::TopPs, 1, 0));
     let refused = sample(rows, 2, DRAW, &mut tokens).survivors(&mut [0; 4], &mut [0.0; 3]).run(&env);
     assert_eq!(refused, too_short(BufferName::Probabilities, 4, 3));
+    let refused = sample_all(rows, DRAW, &mut tokens).log_probabilities(Among::Survivors, &mut [0.0]).run(&env);
+    assert_eq!(refused, too_short(BufferName::LogProbabilities, 2, 1));
+    let ragged = Segments::ragged(&logits, &[0, 3, 6]);
+    assert_eq!(sample_all(ragged, DRAW, &mut tokens).run(&env), Err(Error::NotRows));
     // Before the candidates are allocated.
     let huge = Segments::rows(&logits, 2, i32::MAX);
     assert_eq!(
         sample(huge, i32::MAX, DRAW, &mut tokens).run(&env),
         too_short(BufferName::Keys, (1 << 32) - 2, 6)
     );
-    assert_eq!(
-        sample(Segments::ragged(&logits, &[0, 3, 6]), 1, DRAW, &mut tokens).run(&env),
-        Err(Error::NotRows)
-    );
+    assert_eq!(sample(ragged, 1, DRAW, &mut tokens).run(&env), Err(Error::NotRows));
     assert_eq!(sample(Segments::rows(&logits, 0, 3), 1, DRAW, &mut tokens).run(&env), Ok(()));
     assert_eq!(tokens, [9; 2]);
 }
