@@ -48,21 +48,25 @@ pub const fn number_of(descending: u32) -> f32 {
 #[must_use]
 #[inline(always)]
 pub const fn exp(x: f32) -> f32 {
+    decay(-x)
+}
+
+/// [`exp`] of −`x`.
+#[inline(always)]
+const fn decay(x: f32) -> f32 {
     /// A sum with it has no bits for a fraction, and the integer in its low bits.
     const ROUNDS: f32 = (3 << 22) as f32;
     /// ln 2 in two parts. The first has so few bits that its multiples are exact.
     const LN_2: (f32, f32) = (355.0 / 512.0, -2.121_944_4e-4);
-    if x > -87.0 {
-        let rounded = x * core::f32::consts::LOG2_E + ROUNDS;
-        let twos = rounded - ROUNDS;
-        let r = x - twos * LN_2.0 - twos * LN_2.1;
-        // Taylor's series, for |r| ≤ ln 2 / 2.
-        let tail = 1.0 / 24.0 + r * (1.0 / 120.0 + r * (1.0 / 720.0 + r * (1.0 / 5040.0)));
-        let series = 1.0 + r * (1.0 + r * (0.5 + r * (1.0 / 6.0 + r * tail)));
-        series * f32::from_bits(rounded.to_bits().wrapping_add(127) << 23)
-    } else {
-        0.0
-    }
+    let rounded = ROUNDS - x * core::f32::consts::LOG2_E;
+    let twos = rounded - ROUNDS;
+    let r = twos * -LN_2.0 - x - twos * LN_2.1;
+    // Taylor's series, for |r| ≤ ln 2 / 2.
+    let tail = 1.0 / 24.0 + r * (1.0 / 120.0 + r * (1.0 / 720.0 + r * (1.0 / 5040.0)));
+    let series = 1.0 + r * (1.0 + r * (0.5 + r * (1.0 / 6.0 + r * tail)));
+    // Without a branch a thread works on several logits at once.
+    let power = series.to_bits().wrapping_add(rounded.to_bits() << 23);
+    f32::from_bits(if x < 87.0 { power } else { 0 })
 }
 
 /// The term of `logit` in a softmax whose largest logit is `best`: from 0 to 1. Logits of +∞ share all probability.
@@ -76,7 +80,7 @@ pub const fn softmax_term(logit: f32, best: f32) -> f32 {
 #[must_use]
 #[inline(always)]
 pub const fn sigmoid(logit: f32) -> f32 {
-    let small = exp(-logit.abs());
+    let small = decay(logit.abs());
     (if logit >= 0.0 { 1.0 } else { small }) / (1.0 + small)
 }
 
@@ -101,7 +105,7 @@ pub const fn ln(x: f32) -> f32 {
 #[must_use]
 #[inline(always)]
 pub const fn sqrt_softplus(logit: f32) -> f32 {
-    let x = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p(exp(-logit.abs()));
+    let x = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p(decay(logit.abs()));
     // Half the exponent, negated, gives 1 / √x to four bits. Each step of Newton's method doubles them.
     let (half, mut inverse) = (0.5 * x, f32::from_bits(0x5f37_59df - (x.to_bits() >> 1)));
     inverse *= 1.5 - half * inverse * inverse;

@@ -19,14 +19,18 @@ fn exp_and_sigmoid_are_accurate() {
 
 #[test]
 fn ln_and_the_root_of_softplus_are_accurate() {
-    let near = |found: f32, exact: f64| (f64::from(found) - exact).abs() <= 3.0 * f64::from(f32::EPSILON) * exact;
+    let near =
+        |found: f32, exact: f64| (f64::from(found) - exact).abs() <= 3.0 * f64::from(f32::EPSILON) * exact;
     for x in (0..f32::MAX.to_bits()).step_by(16_411).map(f32::from_bits) {
         let (wide, tail) = (f64::from(x), f64::from(-x).exp().ln_1p());
         assert!(near(sqrt_softplus(x), (wide + tail).sqrt()), "{x}");
         assert!(x >= 86.0 || near(sqrt_softplus(-x), tail.sqrt()), "{x}");
         assert!(x < 1.0 || near(ln(x), wide.ln()), "{x}");
     }
-    assert_eq!([f32::INFINITY, -90.0, f32::NEG_INFINITY, f32::NAN].map(sqrt_softplus), [f32::INFINITY, 0.0, 0.0, 0.0]);
+    assert_eq!(
+        [f32::INFINITY, -90.0, f32::NEG_INFINITY, f32::NAN].map(sqrt_softplus),
+        [f32::INFINITY, 0.0, 0.0, 0.0]
+    );
 }
 
 #[test]

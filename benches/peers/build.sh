@@ -71,10 +71,11 @@ for program in "$@"; do
     flashinfer-route)
         headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
         headers flashinfer-csrc "flashinfer-python==$flashinfer" flashinfer/data/csrc
+        headers cublas 'nvidia-cublas==13.0.*' nvidia/cu13/include manylinux_2_27_x86_64
         tvm_ffi
         csrc=$to/flashinfer-csrc/flashinfer/data/csrc
         own=(-DENABLE_BF16 -DNDEBUG -use_fast_math -I"$to/flashinfer/flashinfer/data/include" -I"$csrc"{,/nv_internal,/nv_internal/include})
-        own+=(-I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
+        own+=(-I"$to/cublas/nvidia/cu13/include" -I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
         nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" "${beside[@]}" -o "$binary" flashinfer_route.cu \
             "$csrc"/nv_internal/cpp/common/{logger,stringUtils,tllmException}.cpp
         ;;

@@ -102,7 +102,9 @@ impl Case {
     fn scores(&self, logits: &[f64]) -> Vec<f64> {
         match self.activation {
             Activation::Sigmoid => return logits.iter().map(|logit| 1.0 / (1.0 + (-logit).exp())).collect(),
-            Activation::SqrtSoftplus => return logits.iter().map(|logit| logit.exp().ln_1p().sqrt()).collect(),
+            Activation::SqrtSoftplus => {
+                return logits.iter().map(|logit| logit.exp().ln_1p().sqrt()).collect();
+            }
             Activation::Identity => return logits.to_vec(),
             _ => {}
         }
@@ -127,7 +129,8 @@ impl Case {
                 assert_eq!((experts, weights), (&vec![-1; k][..], &vec![0.0; k][..]));
                 continue;
             }
-            let logits = Vec::from_iter(self.logits[token * all..][..all].iter().map(|&logit| number(logit.into())));
+            let logits =
+                Vec::from_iter(self.logits[token * all..][..all].iter().map(|&logit| number(logit.into())));
             let scores = if self.is_by_logits { logits } else { self.scores(&logits) };
             let selected = Vec::from_iter(experts.iter().map(|&expert| scores[expert as usize]));
             let selected = if self.is_by_logits { self.scores(&selected) } else { selected };
@@ -138,7 +141,10 @@ impl Case {
                     (true, _) => score * f64::from(SCALE) / sum,
                     (false, _) => score * f64::from(SCALE),
                 };
-                assert!((f64::from(weight) - expected).abs() <= 1e-5 * expected.abs(), "{weight} for {expected}");
+                assert!(
+                    (f64::from(weight) - expected).abs() <= 1e-5 * expected.abs(),
+                    "{weight} for {expected}"
+                );
             }
             let biased =
                 Vec::from_iter(scores.iter().zip(&self.bias).map(|(score, bias)| score + f64::from(*bias)));

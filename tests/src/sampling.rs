@@ -56,7 +56,21 @@ impl Case {
             (each(&[0.0, 0.0, 0.0, 0.01, 0.3, 1.0]), each(&[0.0, 0.3, 0.9, 0.99, 1.0, 1.0]));
         let [seeds, positions] = [(); 2].map(|()| (0..rows).map(|_| random.random()).collect());
         let (among, wants_survivors) = (pick(random, &[Among::Survivors, Among::Vocabulary]), true);
-        Self { rows, length, logits, allowed, max_k, ks, temperatures, min_ps, top_ps, seeds, positions, among, wants_survivors }
+        Self {
+            rows,
+            length,
+            logits,
+            allowed,
+            max_k,
+            ks,
+            temperatures,
+            min_ps,
+            top_ps,
+            seeds,
+            positions,
+            among,
+            wants_survivors,
+        }
     }
 
     /// The same with few equal logits, which only an `f32` holds.
@@ -187,7 +201,10 @@ impl Case {
                 _ => self.log_softmax(row, *token as usize),
             });
             let found = f64::from(log_probabilities[row]);
-            assert!(found == expected || (found - expected).abs() < 1e-5, "row {row}: {found} for {expected}");
+            assert!(
+                found == expected || (found - expected).abs() < 1e-5,
+                "row {row}: {found} for {expected}"
+            );
         }
     }
 }

@@ -49,11 +49,8 @@ impl DrawRule {
     const fn exponent(self, logit: f32) -> f32 {
         // Only the difference from so large a logit can overflow. Halving changes no other result.
         let scale = if self.best > 1e30 { 0.5 } else { 1.0 };
-        if logit == self.best {
-            0.0
-        } else {
-            (logit * scale - self.best * scale) / (self.temperature * scale)
-        }
+        let exponent = (logit * scale - self.best * scale) / (self.temperature * scale);
+        if logit == self.best { 0.0 } else { exponent }
     }
 
     /// The probability of a candidate, relative to that of the first.
@@ -82,15 +79,19 @@ impl DrawRule {
     #[must_use]
     #[inline(always)]
     pub const fn admitted_units(self, logit: f32) -> u32 {
-        if self.weight(logit) < self.min_p { 0 } else { self.units(logit) as u32 }
+        let weight = self.weight(logit);
+        if weight < self.min_p { 0 } else { (weight * Self::ONE) as u32 }
     }
 
     /// A bucket that does not fall as the logit does. All logits with any units are spread over the buckets evenly.
     #[must_use]
     #[inline(always)]
     pub const fn bucket(self, logit: f32) -> u32 {
-        // Units end at the weight e^−21.5.
-        let bucket = ((self.best - logit) * (Self::BUCKETS as f32 / 22.0 / self.temperature)) as u32;
+        /// A sum with it has an integer in its low bits.
+        const ROUNDS: f32 = (1 << 23) as f32;
+        // Units end at the weight e^−21.5. A NaN gives the last bucket; if it is that of the best logit, so do all others.
+        let scaled = (self.best - logit) * (Self::BUCKETS as f32 / 22.0 / self.temperature);
+        let bucket = (scaled + ROUNDS).to_bits().wrapping_sub(ROUNDS.to_bits());
         if bucket < Self::BUCKETS { bucket } else { Self::BUCKETS - 1 }
     }
 

@@ -40,9 +40,9 @@ impl RouterShape {
     /// The sum of two scores, by which experts and groups are selected: −∞ if it is not a number.
     #[must_use]
     #[inline(always)]
+    #[allow(clippy::disallowed_methods, reason = "a NaN is to be lost")]
     pub const fn sum(one: f32, other: f32) -> f32 {
-        let sum = one + other;
-        if sum.is_nan() { f32::NEG_INFINITY } else { sum }
+        (one + other).max(f32::NEG_INFINITY)
     }
 }
 
@@ -129,7 +129,7 @@ pub struct RouteParams {
     pub bytes: u32,
     /// Whether those of 16 bits are `bf16` and not `f16`, 0 or 1.
     pub is_bf16: u32,
-    /// Whether each group's scores and biases begin at a multiple of 8 bytes, 0 or 1.
+    /// Whether each group's scores and biases are aligned to four of them, 0 or 1.
     pub is_aligned: u32,
 }
 

@@ -47,12 +47,14 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     }
     let group = lane.wrapping_shr(params.lanes_log2);
     let within = (lane - group.wrapping_shl(params.lanes_log2)) * items;
-    let first = group * params.group_size + within;
     let count = if group < shape.groups { params.group_size.saturating_sub(within).min(items) } else { 0 };
+    // A lane without experts loads the first, so that no load needs a branch.
+    let first = if count > 0 { group * params.group_size + within } else { 0 };
 
     let is_aligned = params.is_aligned != 0;
     let bias = match params.bias {
-        0 => [0; ITEMS],
+        // Plain zeros would be written ahead of the branch.
+        0 => [opaque(0); ITEMS],
         bias => load::<u32, ITEMS>(bias + 4 * u64::from(first), count, is_aligned),
     };
     let at = u64::from(token) * u64::from(shape.experts) + u64::from(first);
@@ -70,19 +72,24 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     let front = thread::warp_index() * RouteParams::warp_bytes(items);
     // The keys of all lanes' items, then their scores.
     let slots = Shared::<u32>::carve(front, 2 * WARP * items);
+    // The key of each above its slot.
     let candidates = Shared::<u64>::carve(front + 8 * WARP * items, WARP);
     // The slot of each rank, then the number of candidates.
     let ranked = Shared::<u32>::carve(front + 8 * WARP * (items + 1), WARP + 1);
+    candidates.store(lane, u64::MAX);
     if lane == 0 {
         ranked.store(WARP, 0);
     }
     if !rule.is_by_logits {
         scores = activated(rule.scoring, scores, [first, count, shape.experts], slots);
     }
-    let keys: [u32; ITEMS] = from_fn(|item| {
-        let biased = RouterShape::sum(scores[item], f32::from_bits(bias[item]));
-        if (item as u32) < count { descending(biased) } else { NONE }
-    });
+    let mut keys: [u32; ITEMS] =
+        from_fn(|item| descending(RouterShape::sum(scores[item], f32::from_bits(bias[item]))));
+    if count < items {
+        // The routers of most models fill all lanes, and skip this.
+        let count = opaque(count);
+        keys = from_fn(|item| if (item as u32) < count { keys[item] } else { NONE });
+    }
     for item in (0..ITEMS).step_by(4) {
         let slot = lane * items + item as u32;
         slots.store16(slot, Vec16(from_fn(|nth| keys[item + nth])));
@@ -91,20 +98,27 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     warp::sync(ALL);
 
     let is_eligible = shape.groups == 1 || is_of_best_groups(params, group, &keys);
-    let own = select(&keys.map(|key| if is_eligible { key } else { NONE }), shape.k);
+    let own = select(&keys, is_eligible, shape.k);
     let mut at = ranked.fetch_add(WARP, own.count());
     own.each(|item| {
         let slot = lane * items + item;
-        candidates.store(at, u64::from(slots.load(slot)) << 32 | u64::from(slot));
+        let halves = candidates.cast::<u32>();
+        halves.store(2 * at, slot);
+        halves.store(2 * at + 1, slots.load(slot));
         at += 1;
     });
     warp::sync(ALL);
     let listed = ranked.load(WARP);
-    let (own, mut other, mut rank) = (candidates.load(lane.min(listed - 1)), 0, 0);
-    repeat(listed, || {
-        rank += u32::from(candidates.load(other) < own);
-        other += 1;
-    });
+    let (own, mut others, mut rank) = (candidates.load(lane), 0, 0);
+    loop {
+        for nth in 0..4 {
+            rank += u32::from(candidates.load(others + nth) < own);
+        }
+        others += 4;
+        if others >= listed {
+            break;
+        }
+    }
     if lane < listed {
         ranked.store(rank, own as u32);
     }
@@ -116,44 +130,48 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     if rule.is_by_logits {
         [score] = activated(rule.scoring, [score], [lane, u32::from(lane < shape.k), shape.k], slots);
     }
-    let (mut sum, mut rank) = (0.0, 0);
+    let mut sum = 0.0;
     if rule.scaling == Scaling::Sum {
         // One after the other, as on the CPU: the order changes the last bits.
-        repeat(shape.k, || {
-            sum += f32::from_bits(warp::shuffle(ALL, score.to_bits(), rank));
-            rank += 1;
-        });
+        let term = if lane < shape.k { score.to_bits() } else { 0 };
+        for eight in 0..WARP / 8 {
+            for nth in 0..8 {
+                sum += f32::from_bits(warp::shuffle(ALL, term, 8 * eight + nth));
+            }
+            if 8 * (eight + 1) >= shape.k {
+                break;
+            }
+        }
     }
     write(expert, rule.weight(score, sum));
 }
 
-/// The bits of `count` elements, then zeros. If they are aligned, they fill whole words of 8 bytes.
+/// The bits of `count` elements, then some of these again; for none, those of the first. Aligned elements are read by fours.
 ///
 /// # Safety
 ///
-/// The elements lie at `address`.
+/// The elements lie at `address`: at least one, or if they are aligned a multiple of four and at least four.
 #[inline(always)]
 unsafe fn load<T: Scalar, const ITEMS: usize>(address: u64, count: u32, is_aligned: bool) -> [u32; ITEMS] {
+    let place = |item: usize| if (item as u32) < count { item as u64 } else { 0 };
+    let elements = Global::<T>::new(address, count.max(if is_aligned { 4 } else { 1 }).into());
     if !is_aligned {
-        let elements = Global::<T>::new(address, count.into());
-        return from_fn(
-            |item| if (item as u32) < count { elements.load(item as u64).widen() as u32 } else { 0 },
-        );
+        return from_fn(|item| elements.load(place(item)).widen() as u32);
     }
-    let per_word = 8 / T::BYTES;
-    let words = Global::<u64>::new(address, (count / per_word).into());
-    let words: [u64; ITEMS] = from_fn(|word| {
-        if word < ITEMS / per_word as usize && word as u32 * per_word < count {
-            words.load(word as u64)
+    let mut bits = [0; ITEMS];
+    for item in (0..ITEMS).step_by(4) {
+        let four = if T::BYTES == 4 {
+            elements.load16(place(item)).0
         } else {
-            0
-        }
-    });
-    let per_word = per_word as usize;
-    from_fn(|item| T::truncate(words[item / per_word] >> (64 / per_word * (item % per_word))).widen() as u32)
+            let word = Global::<u64>::new(address + 2 * place(item), 1).load(0);
+            from_fn(|nth| u32::from((word >> (16 * nth)) as u16))
+        };
+        (0..4).for_each(|nth| bits[item + nth] = four[nth]);
+    }
+    bits
 }
 
-/// The scores for a lane's `count` logits, which are those from `first` on of `all`.
+/// The scores for a lane's `count` logits, which are those from `first` on of `all`. Its other logits repeat some of `all`.
 ///
 /// # Safety
 ///
@@ -172,9 +190,8 @@ unsafe fn activated<const ITEMS: usize>(
         Scoring::Softmax => {}
     }
     // A NaN is never the larger.
-    let larger = |best, (item, &logit)| if item < count && logit > best { logit } else { best };
-    let best =
-        number_of(warp::reduce_min(ALL, descending((0..).zip(&logits).fold(f32::NEG_INFINITY, larger))));
+    let larger = |best, &logit| if logit > best { logit } else { best };
+    let best = number_of(warp::reduce_min(ALL, descending(logits.iter().fold(f32::NEG_INFINITY, larger))));
     let terms = mapped(logits, scratch, |logit| softmax_term(logit, best));
     // Whatever the groups are, each lane adds every 32nd term, as the CPU engine does. A gap after 32 terms spreads the stores over the banks.
     for (item, term) in (0..).zip(&terms) {
@@ -217,6 +234,11 @@ unsafe fn mapped<const ITEMS: usize>(
     results
 }
 
+#[inline(always)]
+fn best_two<const ITEMS: usize>(keys: &[u32; ITEMS]) -> (u32, u32) {
+    keys.iter().fold((NONE, NONE), |(best, second), &key| (best.min(key), second.min(best.max(key))))
+}
+
 /// Whether this lane's group is one of the best.
 ///
 /// # Safety
@@ -228,13 +250,11 @@ unsafe fn is_of_best_groups<const ITEMS: usize>(
     group: u32,
     keys: &[u32; ITEMS],
 ) -> bool {
-    let (mut best, mut second) = (NONE, NONE);
-    for &key in keys {
-        (best, second) = (best.min(key), second.min(best.max(key)));
-    }
-    for step in 0..params.lanes_log2 {
-        let [other, its_second] =
-            [best, second].map(|key| warp::shuffle_xor(ALL, key, 1u32.wrapping_shl(step)));
+    let (mut best, mut second) = best_two(keys);
+    let mut distance = 1u32.wrapping_shl(params.lanes_log2);
+    while distance > 1 {
+        distance /= 2;
+        let [other, its_second] = [best, second].map(|key| warp::shuffle_xor(ALL, key, distance));
         (best, second) = (best.min(other), second.min(its_second).min(best.max(other)));
     }
     let sum = descending(RouterShape::sum(number_of(best), number_of(second)));
@@ -253,15 +273,16 @@ unsafe fn is_of_best_groups<const ITEMS: usize>(
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together, and have at least `k` experts.
+/// All 32 lanes call it together, and the eligible ones have at least `k` experts.
 #[inline(always)]
-unsafe fn select<const ITEMS: usize>(keys: &[u32; ITEMS], k: u32) -> Set {
-    let best = keys.iter().fold(NONE, |best, &key| best.min(key));
+unsafe fn select<const ITEMS: usize>(keys: &[u32; ITEMS], is_eligible: bool, k: u32) -> Set {
+    let best = if is_eligible { best_two(keys).0 } else { NONE };
     let bound = kth_distinct(best, k).0.min(NONE - 1);
-    let within = Set::matching(keys, |key| key <= bound);
+    let within = if is_eligible { Set::matching(keys, |key| key <= bound) } else { Set::EMPTY };
     if warp::reduce_add(ALL, within.count()) <= WARP {
         return within;
     }
+    let keys = &keys.map(|key| if is_eligible { key } else { NONE });
     // Either few enough reach this bound, or it is the k-th key. Then the first of its ties are enough.
     let bound = bisect_within(keys, warp::reduce_min(ALL, best), bound, k, WARP - k);
     let (within, tied) = (Set::matching(keys, |key| key <= bound), Set::matching(keys, |key| key == bound));

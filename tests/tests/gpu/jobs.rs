@@ -74,7 +74,8 @@ pub(crate) fn draw(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize
 fn check_draw<K: Logit + DeviceRepr + Default>(gpu: &Gpu, case: &sampling::Case, convert: fn(f32) -> K) {
     let sorted = case.on_cpu(convert);
     case.check(&sorted);
-    let (case, expected) = if case.max_k > 4096 { case.without_survivors(sorted) } else { (case.clone(), sorted) };
+    let (case, expected) =
+        if case.max_k > 4096 { case.without_survivors(sorted) } else { (case.clone(), sorted) };
     let found = drawn(gpu, &case, convert);
     assert_eq!((&found.0, &found.3), (&expected.0, &expected.3));
     assert!(found == expected, "other survivors");
@@ -270,17 +271,20 @@ fn routers_of_every_size(gpu: &Gpu) {
     }
 }
 
-    fn check_route<K: Logit + DeviceRepr + Default>(gpu: &Gpu, case: &logit_routing::Case, convert: fn(f32) -> K) {
-        let logits = upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert)));
-        let (bias, unpadded, items) =
-            (upload(gpu, &case.bias), upload(gpu, &[case.unpadded]), case.tokens * case.router.k);
-        let (mut experts, mut weights) = (upload(gpu, &vec![-7; items]), upload(gpu, &vec![-7.0; items]));
-        let routing =
-            case.router.route_logits(&logits, case.tokens, case.activation, &mut experts, &mut weights);
-        case.options(routing).bias(&bias).unpadded_tokens(&unpadded).run(&env(gpu)).unwrap();
-        let routed = (download(gpu, &experts), download(gpu, &weights));
-        case.check(&routed);
-        assert_eq!(routed, case.on_cpu(convert));
+fn check_route<K: Logit + DeviceRepr + Default>(
+    gpu: &Gpu,
+    case: &logit_routing::Case,
+    convert: fn(f32) -> K,
+) {
+    let logits = upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert)));
+    let (bias, unpadded, items) =
+        (upload(gpu, &case.bias), upload(gpu, &[case.unpadded]), case.tokens * case.router.k);
+    let (mut experts, mut weights) = (upload(gpu, &vec![-7; items]), upload(gpu, &vec![-7.0; items]));
+    let routing = case.router.route_logits(&logits, case.tokens, case.activation, &mut experts, &mut weights);
+    case.options(routing).bias(&bias).unpadded_tokens(&unpadded).run(&env(gpu)).unwrap();
+    let routed = (download(gpu, &experts), download(gpu, &weights));
+    case.check(&routed);
+    assert_eq!(routed, case.on_cpu(convert));
 }
 
 pub(crate) fn merge_parts(gpu: &Gpu, seed: u64, longest: usize, k: usize) {

@@ -171,7 +171,8 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     assert_eq!(refused, too_short(BufferName::TopPs, 1, 0));
     let refused = sample(rows, 2, DRAW, &mut tokens).survivors(&mut [0; 4], &mut [0.0; 3]).run(&env);
     assert_eq!(refused, too_short(BufferName::Probabilities, 4, 3));
-    let refused = sample_all(rows, DRAW, &mut tokens).log_probabilities(Among::Survivors, &mut [0.0]).run(&env);
+    let refused =
+        sample_all(rows, DRAW, &mut tokens).log_probabilities(Among::Survivors, &mut [0.0]).run(&env);
     assert_eq!(refused, too_short(BufferName::LogProbabilities, 2, 1));
     let ragged = Segments::ragged(&logits, &[0, 3, 6]);
     assert_eq!(sample_all(ragged, DRAW, &mut tokens).run(&env), Err(Error::NotRows));

@@ -10,7 +10,8 @@
 use super::vocabulary::{Logits, Tiles};
 use super::{NO_TOKEN, Row, least, prefix_sum};
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, block, thread};
+use crate::arch::{Scalar, block, opaque, thread};
+use cluster_topk_abi::logits::is_possible;
 use cluster_topk_abi::params::{DrawParams, DrawRule, Measure, Sums};
 
 const BUCKETS: u32 = DrawRule::BUCKETS;
@@ -47,8 +48,12 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
         loop {
             let (mut first, mut last) = (u64::MAX, 0);
             tiles = logits.visit(tiles, |logit, token| {
-                let place = DrawRule::place(logit, token);
-                let is_within = rule.bucket(logit) == bucket && places.contains(&place);
+                if rule.bucket(logit) != bucket {
+                    return false;
+                }
+                // Few logits come here. The compiler must not do this for all to save the branch.
+                let place = DrawRule::place(logit, opaque(token));
+                let is_within = is_possible(logit) && places.contains(&place);
                 if is_within {
                     (first, last) = (first.min(place), last.max(place));
                 }
@@ -62,7 +67,10 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
             }
             let shift = ((last - first).ilog2() + 1).saturating_sub(BUCKETS.ilog2());
             logits.visit(tiles, |logit, token| {
-                let offset = DrawRule::place(logit, token).wrapping_sub(first);
+                if rule.bucket(logit) != bucket {
+                    return false;
+                }
+                let offset = DrawRule::place(logit, opaque(token)).wrapping_sub(first);
                 offset <= last - first && fine.add((offset >> shift) as u32, rule.admitted_units(logit))
             });
             let digit;

@@ -6,7 +6,7 @@ use crate::arch::{Scalar, thread};
 use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
 use crate::primitives::strided;
-use cluster_topk_abi::logits::{descending, is_possible, number_of, widened};
+use cluster_topk_abi::logits::{descending, number_of, widened};
 use cluster_topk_abi::params::{DrawParams, DrawRule};
 use cluster_topk_abi::sanitize::keys_from;
 use core::array::from_fn;
@@ -44,8 +44,8 @@ impl<'p, K: Scalar> Logits<'p, K> {
         Self { params, elements, length, mask }
     }
 
-    /// Calls `each` with the logit and the token of those in this thread's `tiles` that can be drawn. Returns the tiles in which it has answered
-    /// `true`, so that the next pass can skip the others.
+    /// Calls `each` with the logit and the token of each in this thread's `tiles`: with a NaN for those that the mask excludes or that lie behind
+    /// the row. Returns the tiles in which it has answered `true`, so that the next pass can skip the others.
     #[inline(always)]
     pub(super) fn visit(&self, mut tiles: Tiles, mut each: impl FnMut(f32, u32) -> bool) -> Tiles {
         let mut wanted = 0;
@@ -55,28 +55,8 @@ impl<'p, K: Scalar> Logits<'p, K> {
             for first in
                 strided(tile * TILE * THREADS + thread::index(), self.length, Tiles::BITS * TILE * THREADS)
             {
-                let token = |item: usize| first + item as u32 * THREADS;
-                let mut forbidden = 0;
-                if let Some(mask) = self.mask {
-                    for item in 0..TILE as usize {
-                        let word =
-                            mask.load_once_below((token(item) / 32).into(), token(item), self.length, 0);
-                        forbidden |= (!word >> (first % 32) & 1) << item;
-                    }
-                }
-                let stride = self.params.vocabulary.stride;
-                let mut next = u64::from(first).wrapping_mul(stride);
-                let bits: [K; TILE as usize] = from_fn(|item| {
-                    let at = next;
-                    next = next.wrapping_add(stride.wrapping_mul(THREADS.into()));
-                    let end = if forbidden >> item & 1 == 0 { self.length } else { 0 };
-                    // In each type of logits these are the bits of a NaN.
-                    self.elements.load_once_below(at, token(item), end, K::truncate(u64::MAX))
-                });
-                let widen = |is_bf16| bits.map(|bits| widened(bits.widen() as u32, K::BYTES, is_bf16));
-                let logits = if self.params.is_bf16 != 0 { widen(true) } else { widen(false) };
-                for (item, &logit) in logits.iter().enumerate() {
-                    if is_possible(logit) && each(logit, token(item)) {
+                for (item, &logit) in (0..).zip(&self.tile(first)) {
+                    if each(logit, first + item * THREADS) {
                         wanted |= 1 << tile;
                     }
                 }
@@ -87,6 +67,28 @@ impl<'p, K: Scalar> Logits<'p, K> {
             }
         }
         wanted
+    }
+
+    /// The logits of the tile that begins with the token `first`.
+    #[inline(always)]
+    fn tile(&self, first: u32) -> [f32; TILE as usize] {
+        let (token, stride) = (|item: usize| first + item as u32 * THREADS, self.params.vocabulary.stride);
+        // In each type of logits these are the bits of a NaN.
+        let absent = K::truncate(u64::MAX);
+        let mut bits: [K; TILE as usize] = if stride == 1 && first + (TILE - 1) * THREADS < self.length {
+            from_fn(|item| self.elements.load_once(u64::from(first) + item as u64 * u64::from(THREADS)))
+        } else {
+            let at = |item| u64::from(token(item)).wrapping_mul(stride);
+            from_fn(|item| self.elements.load_once_below(at(item), token(item), self.length, absent))
+        };
+        if let Some(mask) = self.mask {
+            bits = from_fn(|item| {
+                let word = mask.load_once_below((token(item) / 32).into(), token(item), self.length, 0);
+                if word >> (first % 32) & 1 == 0 { absent } else { bits[item] }
+            });
+        }
+        let widen = |is_bf16| bits.map(|bits| widened(bits.widen() as u32, K::BYTES, is_bf16));
+        if self.params.is_bf16 != 0 { widen(true) } else { widen(false) }
     }
 }
 

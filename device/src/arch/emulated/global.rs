@@ -109,6 +109,12 @@ impl<T: Scalar> Global<T> {
         device::store(space, address, T::BYTES, value.widen().into());
     }
 
+    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`. Any thread.
+    #[track_caller]
+    pub fn load16(self, index: u64) -> Vec16 {
+        self.load16_once(index)
+    }
+
     /// The 16 bytes that start at element `index`, whose address is a multiple of 16, wanted once: PTX
     /// `ld.global.L1::no_allocate.v4.u32`. Any thread.
     #[track_caller]

@@ -115,6 +115,19 @@ impl<T: Scalar> Global<T> {
         unsafe { <T as AccessIn<Device>>::store(self.address(index), value) }
     }
 
+    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`. Any thread.
+    #[inline(always)]
+    pub fn load16(self, index: u64) -> Vec16 {
+        let (a, b, c, d);
+        // SAFETY: the promise made with the handle.
+        unsafe {
+            asm!("ld.global.v4.u32 {{{}, {}, {}, {}}}, [{}];", out(reg32) a, out(reg32) b,
+                 out(reg32) c, out(reg32) d, in(reg64) self.address(index),
+                 options(pure, readonly, nostack, preserves_flags));
+        }
+        Vec16([a, b, c, d])
+    }
+
     /// The 16 bytes that start at element `index`, whose address is a multiple of 16, wanted once: PTX
     /// `ld.global.L1::no_allocate.v4.u32` (PTX ISA 7.4). Any thread.
     #[inline(always)]

@@ -74,8 +74,8 @@ impl Gpu {
             is_bf16: (score_type == KeyType::BF16).into(),
             is_aligned: 0,
         };
-        let group_bytes = u64::from(params.group_size * params.bytes);
-        params.is_aligned = (params.scores | params.bias | group_bytes).is_multiple_of(8).into();
+        let firsts = (params.scores / width as u64) | (params.bias / 4) | u64::from(params.group_size);
+        params.is_aligned = firsts.is_multiple_of(4).into();
         launch.begin(&Scratch::NONE)?;
         let block = [RouteParams::THREADS, RouteParams::THREADS / 32 * RouteParams::warp_bytes(items)];
         // SAFETY: a warp for each token, with the memory that the kernel asks for. A `RouteCall` has buffers that are long enough.
