@@ -342,6 +342,14 @@ pub enum Error {
     /// [`Request::fill_to_pitch`](crate::Request::fill_to_pitch) was called, and `fill_with` was not.
     #[error("`fill_to_pitch` has nothing to fill the rows with: call `fill_with`, too")]
     FillMissing,
+    /// The CPU engine cannot allocate the scratch memory that the call may need. Nothing is written.
+    #[error(
+        "the CPU engine cannot allocate {bytes} bytes of scratch memory: select fewer items or from shorter segments at a time"
+    )]
+    OutOfMemory {
+        /// What was asked for. For a selection that is an upper bound of what all threads need.
+        bytes: u64,
+    },
 }
 
 /// Why a pool of threads could not be started. Two are equal if they read the same.

@@ -28,6 +28,7 @@ mod segment;
 pub use engine::Cpu;
 pub(crate) use plan::plan;
 pub(crate) use route::route;
+pub(crate) use runtime::scratch::filled;
 
 use crate::call::{Call, Spec};
 use crate::error::Error;
@@ -57,8 +58,7 @@ pub(crate) fn run_checked<'i, K: Key>(
         }
         return Ok(());
     }
-    select_rows(call, shape, spec.contract, (&cpu.pool, threads(cpu, shape)));
-    Ok(())
+    select_rows(call, shape, spec.contract, (&cpu.pool, threads(cpu, shape)))
 }
 
 macro_rules! select_rows {
@@ -73,7 +73,7 @@ macro_rules! select_rows {
             shape: &HostShape<'i>,
             contract: Contract,
             workers: (&Pool, usize),
-        ) {
+        ) -> Result<(), Error> {
             // No code is generated behind a constant that is false.
             $(if const { matches!(K::TYPE, $(KeyType::$type)|+) } {
                 #[cfg_attr(all(feature = "precompiled", not(test)), inline(never))]
@@ -84,11 +84,12 @@ macro_rules! select_rows {
                     shape: &HostShape<'i>,
                     contract: Contract,
                     workers: (&Pool, usize),
-                ) {
-                    rows::run(key, call, shape, contract, workers);
+                ) -> Result<(), Error> {
+                    rows::run(key, call, shape, contract, workers)
                 }
                 return held(K::TYPE, call.held_as(), shape, contract, workers);
             })*
+            unreachable!("each type of key is held as one of these")
         }
     };
 }

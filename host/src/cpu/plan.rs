@@ -1,17 +1,15 @@
 //! The report of what the engine would do for a call.
 
 use crate::call::{Call, Spec};
-use crate::cpu::batch;
 use crate::cpu::engine::{Cpu, threads};
 use crate::cpu::io::eligible::Eligibility;
-use crate::cpu::rows::Path;
+use crate::cpu::rows::{Needs, Path};
 use crate::cpu::rules::Rules;
 use crate::cpu::runtime::workers::Workers;
-use crate::cpu::segment::{delegates, select, sort};
 use crate::error::Error;
-use crate::key::{Key, Ranked};
+use crate::key::Key;
 use crate::memory::HostMemory;
-use crate::plan::{CpuPlan, CpuStrategy, EnginePlan, Plan};
+use crate::plan::{CpuPlan, EnginePlan, Plan};
 use crate::validate::HostShape;
 
 pub(crate) fn plan<K: Key>(
@@ -21,24 +19,16 @@ pub(crate) fn plan<K: Key>(
     reason: &str,
 ) -> Result<Plan, Error> {
     let shape = HostShape::resolve(call)?;
-    let (size, k) = (shape.max_size as usize, shape.max_k as usize);
-    let strategy = match delegates::group_size::<K>(size, k) {
-        _ if k == 0 || shape.output.elements == 0 => CpuStrategy::Nothing,
-        _ if k >= size => CpuStrategy::SelectAll,
-        None => CpuStrategy::Direct,
-        Some(group) => CpuStrategy::Delegates { group },
-    };
-    let eligibility = Eligibility::of(&call.eligible, (K::TYPE, call.direction), shape.num_segments);
+    let eligibility = Eligibility::of(&call.eligible, K::TYPE, shape.num_segments);
     let rules = Rules::new(call.needed(spec.contract));
     let path = Path::of(call, &shape, (&eligibility, rules), threads(cpu, &shape));
-    let has_trees = path.method() == Some(batch::Method::Tournament);
-    let trees = if has_trees { batch::tournament::scratch_bytes::<K::Ordered>() as u64 } else { 0 };
+    let Needs { strategy, filled, .. } = Needs::of::<K>(&shape, path, &eligibility);
     let engine = EnginePlan::Cpu(CpuPlan {
         threads: cpu.threads(),
-        splits_segments: Workers::of(size, shape.total_keys, cpu.threads()) == Workers::Pool,
+        splits_segments: Workers::of(shape.max_size as usize, shape.total_keys, cpu.threads())
+            == Workers::Pool,
         strategy,
-        scratch_bytes_per_worker: path.copied_bytes::<K>(&eligibility, size)
-            + scratch_bytes::<K>(strategy, size, k).max(trees),
+        scratch_bytes_per_worker: filled,
     });
     Ok(Plan {
         contract: spec.contract,
@@ -52,26 +42,6 @@ pub(crate) fn plan<K: Key>(
         engine,
         reason: reason.into(),
     })
-}
-
-/// The scratch memory that one thread fills at most for one segment, with sorted output.
-fn scratch_bytes<K: Key>(strategy: CpuStrategy, size: usize, k: usize) -> u64 {
-    let rank = size_of::<K::Ordered>() as u64;
-    let packed = size_of::<<K::Ordered as Ranked>::Packed>() as u64;
-    let sorted = select::most_sorted(k.min(size)).min(size);
-    let copy = if sort::uses_radix_sort::<K::Ordered>(sorted) { sorted as u64 * packed } else { 0 };
-    let (size, k) = (size as u64, k as u64);
-    match strategy {
-        CpuStrategy::Nothing => 0,
-        CpuStrategy::SelectAll => size * packed + copy,
-        CpuStrategy::Direct => size * (rank + packed) + copy,
-        CpuStrategy::Delegates { group } => {
-            let delegates = delegates::Layout::of::<K::Ordered>(size as usize, group).count() as u64;
-            // Fewer than k groups have a delegate above the k-th delegate, and at most k more are equal to it.
-            let survivors = (2 * k * group as u64).min(size);
-            delegates * rank + survivors * packed + copy
-        }
-    }
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 
 use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::runtime::simd::{Lane, Predicate, Simd};
-use crate::key::{Direction, Key, KeyType, Ranked};
+use crate::key::{Direction, Key, KeyType, NanOrder, Ranked};
 use cluster_topk_abi::key_order::{KeyBits, KeyKind};
+use core::hint::select_unpredictable;
 use core::ops::Range;
-use fearless_simd::{Select, SimdBase, SimdInt};
+use fearless_simd::SimdInt;
 
 /// Keys that are compared at once: one for each bit of a bitmask.
 pub(super) const BLOCK: usize = 64;
@@ -18,20 +19,24 @@ pub(super) struct Order<R> {
     /// All ones where the smallest keys are wanted. Applied after −0.0 was folded into +0.0, so that the fold holds in
     /// either direction.
     flip: R,
+    /// What is added to a float in offset binary, so that the NaNs of one sign wrap around to the other end.
+    shift: R,
 }
 
 impl<R: Ranked> Order<R> {
     /// The order of unsigned keys that are ranks already.
-    pub(super) const PLAIN: Self = Self { flip: R::ZERO };
+    pub(super) const PLAIN: Self = Self { flip: R::ZERO, shift: R::ZERO };
 
     /// The order of keys of type `key`, whose bits a `K` holds. Signed integers are held as unsigned ones, and then their sign bit is flipped here.
-    pub(super) fn of<K: Key<Ordered = R>>(key: KeyType, direction: Direction) -> Self {
+    pub(super) fn of<K: Key<Ordered = R>>(key: KeyType, direction: Direction, nans: NanOrder) -> Self {
         let sign = R::narrow_masks(key.masks()).m2 ^ R::narrow_masks(K::TYPE.masks()).m2;
         let reversed = match direction {
             Direction::Largest => R::ZERO,
             Direction::Smallest => R::ONES,
         };
-        Self { flip: sign ^ reversed }
+        // In offset binary the negative NaNs begin with 1, not with 0, so on their way down they go one step further.
+        let shift = nans.shift(key, direction);
+        Self { flip: sign ^ reversed, shift: R::from_u64(shift - u64::from(shift.cast_signed() < 0)) }
     }
 
     /// Applies the direction, and flips the sign bit of signed integers that are held as unsigned ones.
@@ -42,15 +47,17 @@ impl<R: Ranked> Order<R> {
 
     /// The rank of a key.
     ///
-    /// Floats compare as by [`Key::key_cmp`]. Offset binary needs no test for −0.0, and so takes four vector instructions instead of six.
-    /// For a negative float it is one more than `Key::ordered`, so the two must not be compared.
+    /// Numbers compare as by [`Key::key_cmp`]. A float becomes offset binary, which needs no test for −0.0: one of two sums by its sign, four vector
+    /// instructions with the order of NaNs and the direction. For a negative float that is one more than `Key::ordered`, so the two must not be compared.
     #[inline(always)]
-    fn rank<K: Key<Ordered = R>>(self, key: K) -> R {
-        self.directed(if is_float::<K>() {
-            bytemuck::cast::<K, R>(key).to_offset_binary()
-        } else {
-            key.ordered()
-        })
+    pub(super) fn rank<K: Key<Ordered = R>>(self, key: K) -> R {
+        if !is_float::<K>() {
+            return self.directed(key.ordered());
+        }
+        let (bits, sign) = (bytemuck::cast::<K, R>(key), K::zeroed().ordered());
+        let negative = R::from_u64(self.shift.to_u64().wrapping_sub(bits.to_u64()));
+        let positive = R::from_u64((self.shift ^ sign).to_u64().wrapping_add(bits.to_u64()));
+        self.directed(select_unpredictable(bits >= sign, negative, positive))
     }
 
     /// [`rank`](Self::rank) for the bits of a vector of keys.
@@ -64,32 +71,12 @@ impl<R: Ranked> Order<R> {
     {
         // The sign bit for floats and signed integers, otherwise zero.
         let sign = K::zeroed().ordered();
-        let converted =
-            if is_float::<K>() { bits.cast_signed().unsigned_abs() ^ (bits & sign) } else { bits };
-        converted ^ self.directed(sign)
-    }
-
-    /// The rank of a key, with NaNs where `shift` moves them. It builds on [`Key::ordered`], so it must not be compared with [`rank`](Self::rank).
-    #[inline(always)]
-    pub(super) fn shifted_rank<K: Key<Ordered = R>>(self, key: K, shift: R) -> R {
-        self.directed(R::from_u64(key.ordered().to_u64().wrapping_add(shift.to_u64())))
-    }
-
-    /// [`shifted_rank`](Self::shifted_rank) for the bits of a vector of keys.
-    #[inline(always)]
-    pub(super) fn shifted_ranks<K: Key<Ordered = R>, S: Simd>(
-        self,
-        bits: R::Vector<S>,
-        shift: R,
-    ) -> R::Vector<S>
-    where
-        R: Lane,
-    {
-        let mut ordered = Self::PLAIN.ranks::<K, S, _>(bits);
         if is_float::<K>() {
-            ordered = ordered.simd_lt(K::zeroed().ordered()).select(ordered - R::from_u64(1), ordered);
+            // For short rows this was faster than the choice between two sums.
+            ((bits.cast_signed().unsigned_abs() ^ (bits & sign)) + (self.shift ^ sign)) ^ self.flip
+        } else {
+            bits ^ self.directed(sign)
         }
-        (ordered + shift) ^ self.flip
     }
 
     /// The key of a rank, unless the zeros of a float share it.
@@ -98,7 +85,7 @@ impl<R: Ranked> Order<R> {
         let masks = R::narrow_masks(K::TYPE.masks());
         let ordered = rank ^ self.flip;
         bytemuck::cast(if is_float::<K>() {
-            ordered.to_sign_magnitude()
+            R::from_u64(ordered.to_u64().wrapping_sub(self.shift.to_u64())).to_sign_magnitude()
         } else {
             R::from_ordered(ordered, masks)
         })
@@ -215,29 +202,25 @@ mod tests {
         order.ranks::<f16, S, _>(u16x16::splat(simd, key.to_bits()))[0]
     }
 
-    fn vector_shifted_rank<S: Simd>(simd: S, order: Order<u16>, key: f16, shift: u16) -> u16 {
-        order.shifted_ranks::<f16, S>(u16x16::splat(simd, key.to_bits()), shift)[0]
-    }
-
     #[test]
-    fn shifted_ranks_of_vectors_are_those_of_single_keys() {
-        for key in (0..=u16::MAX).map(f16::from_bits) {
-            for (direction, shift) in
-                [(Direction::Largest, 1023), (Direction::Smallest, 1023u16.wrapping_neg())]
-            {
-                let order = Order::of::<f16>(KeyType::F16, direction);
-                let found = fearless_simd::dispatch!(Level::new(), simd => vector_shifted_rank(simd, order, key, shift));
-                assert_eq!(found, order.shifted_rank(key, shift), "{:#x}", key.to_bits());
+    fn ranks_of_all_half_floats_follow_each_order_of_nans_and_zeros_tie() {
+        let mut by_sign: Vec<f16> = (0..=u16::MAX).map(f16::from_bits).collect();
+        by_sign.sort_by(f16::total_cmp);
+        let negative_nans = by_sign.iter().take_while(|key| key.is_nan()).count();
+        for (direction, nans) in
+            Direction::ALL.into_iter().flat_map(|one| NanOrder::ALL.map(|nans| (one, nans)))
+        {
+            let (order, mut keys) = (Order::of::<f16>(KeyType::F16, direction, nans), by_sign.clone());
+            match (nans, direction) {
+                (NanOrder::BySignAndPayload, _) => {}
+                (NanOrder::Largest, _) | (NanOrder::Last, Direction::Smallest) => {
+                    keys.rotate_left(negative_nans)
+                }
+                _ => keys.rotate_right(negative_nans),
             }
-        }
-    }
-
-    #[test]
-    fn ranks_of_all_half_floats_follow_the_total_order_and_zeros_tie() {
-        let mut keys: Vec<f16> = (0..=u16::MAX).map(f16::from_bits).collect();
-        keys.sort_by(f16::total_cmp);
-        for direction in [Direction::Largest, Direction::Smallest] {
-            let order = Order::of::<f16>(KeyType::F16, direction);
+            if direction == Direction::Smallest {
+                keys.reverse();
+            }
             for &[worse, better] in keys.array_windows() {
                 let are_zeros = worse == f16::ZERO && better == f16::ZERO;
                 assert_eq!(order.rank(worse) == order.rank(better), are_zeros);
@@ -254,7 +237,6 @@ mod tests {
                     if key == f16::ZERO { 0 } else { key.to_bits() }
                 );
             }
-            keys.reverse();
         }
     }
 }

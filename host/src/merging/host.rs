@@ -4,6 +4,7 @@ use super::accumulator::lists_of_chunk;
 use super::lists::IdMap;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
 use crate::call::Spec;
+use crate::cpu::filled;
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::key::Key;
@@ -33,7 +34,7 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let Self { accumulator, chunk, .. } = self;
         let (goal, held, spec) = (accumulator.goal, accumulator.held(), spec(env.contract));
         let k = goal.k.min(length);
-        let (mut keys, mut columns) = (vec![K::zeroed(); goal.queries * k], vec![0; goal.queries * k]);
+        let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
         env.engine.run(chunk.selection(goal, k, &mut keys, &mut columns), &spec)?;
         let lists = lists_of_chunk((chunk.ids, chunk.first_id), [goal.queries, k], &keys, &columns);
         join(&env.engine, &spec, goal, (&mut accumulator.best, held), lists)?;
@@ -55,8 +56,8 @@ fn join<K: Key>(
     }
     let [parts, queries, length] = lists.shape;
     let places = held + parts * length;
-    let (mut keys, mut ids) = (vec![K::zeroed(); queries * places], vec![0; queries * places]);
-    let mut lengths = vec![0u32; queries];
+    let (mut keys, mut ids) = (filled(K::zeroed(), queries * places)?, filled(0, queries * places)?);
+    let mut lengths = filled(0u32, queries)?;
     for (query, count) in lengths.iter_mut().enumerate() {
         let mut push = |key: K, id: i64| {
             let at = query * places + *count as usize;

@@ -1,6 +1,6 @@
 //! Selection in three steps: make the keys contiguous, select their positions by the usual methods, and write the items.
 //!
-//! It serves calls with long strided segments, a mask, keys that are skipped or always selected, another order of NaNs, the k-th key, or long rows
+//! It serves calls with long strided segments, a mask, keys that are skipped or always selected, the k-th key, or long rows
 //! sorted by index. The last two steps take a batch of short segments at a time, or one long segment.
 
 use super::context::Context;
@@ -8,13 +8,13 @@ use super::path::Indirect;
 use super::scratch::IndirectScratch;
 use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES};
 use crate::cpu::io::eligible::Division;
-use crate::cpu::io::eligible::searched::{Searched, Source};
+use crate::cpu::io::eligible::searched::{Kth, Source};
 use crate::cpu::io::output::{Row, RowsOut};
 use crate::cpu::ranks::Ranks;
 use crate::cpu::rules::Rules;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
-use crate::cpu::segment::select::select_indices;
+use crate::cpu::segment::select::{select_allowed, select_indices};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use bytemuck::cast_slice;
@@ -69,7 +69,9 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             let parts = inputs.chunks(per_part).zip(placed.chunks(per_part));
             for (first, (inputs, placed)) in (first..).step_by(per_part).zip(parts) {
                 let part = Part { first, task: segments.clone(), inputs, keys, segments: placed, stride };
-                if self.eligibility.needs_copies() {
+                if self.path.streams(self.eligibility, placed[0].len) {
+                    self.stream(&part, positions, &mut out);
+                } else if self.eligibility.excludes_keys() {
                     let (keys, workers) =
                         ((Ranks::new(keys, self.order), stride), self.workers(placed[0].len));
                     let source =
@@ -85,6 +87,27 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
                 }
             }
         }
+    }
+
+    /// Selects from the keys that are allowed in one long segment, and writes its row.
+    fn stream(&self, part: &Part<'_, K>, indices: &mut Vec<u32>, out: &mut RowsOut<'_, K>) {
+        let (segment, division) = (part.segments[0], self.eligibility.divide(part.inputs[0]));
+        let keys = Ranks::new(&part.keys[segment.start..], self.order);
+        let (allowed, workers) =
+            (self.eligibility.allowed(part.first, keys, &division), self.workers(segment.len));
+        indices.resize(division.k, 0);
+        if division.k > 0 {
+            let count = self.on(workers, || select_allowed(allowed, self.rules, workers, indices));
+            indices.truncate(count);
+        }
+        out.row = Row::of(part.first - part.task.start, self.pitches);
+        if !out.kth.is_none()
+            && let Some(kth) = Kth::of(keys, indices)
+        {
+            let index = kth.position as usize;
+            write_kth(keys.keys[index], kth.better, || allowed.count_equal(keys.rank(index)), out);
+        }
+        self.write_row(part, 0, &division, indices, out);
     }
 
     /// Selects from `source`, and writes the rows of `part`. Without a `selector` there is one segment.
@@ -138,36 +161,57 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             let selected;
             (selected, positions) = positions.split_at_mut(segment.k);
             let (searched, division) = (source.searched(segment), self.eligibility.divide(input));
-            let start = part.segments[lane].start;
-            let key = |index: usize| part.keys[start + index * part.stride];
             searched.replace_excluded(selected, self.rules.ties);
             out.row = Row::of(part.first - part.task.start + lane, self.pitches);
-            if !out.kth.is_none() {
-                write_kth(&searched, &division, selected, key, out);
+            if !out.kth.is_none()
+                && let Some(kth) = Kth::of(searched.ranks, selected)
+            {
+                let mut index = [kth.position];
+                searched.to_indices(&division, &mut index);
+                write_kth(
+                    part.keys[part.segments[lane].start + index[0] as usize * part.stride],
+                    kth.better,
+                    || searched.count_ties(&kth),
+                    out,
+                );
             }
-            if self.rules.by_index {
-                selected.sort_unstable();
-            }
-            let values = self.values.skip(input.start);
-            let [at_start, at_end] = division.always.clone();
-            let items = at_start.len() + at_end.len() + selected.len();
-            // A row by index holds the start, the selected items and the end. Other rows hold the start, the end and the selected items.
-            let (offset, end_offset) = if self.rules.by_index {
-                (at_start.len(), items - at_end.len())
-            } else {
-                (items - selected.len(), at_start.len())
-            };
-            // A row without items may lie beyond the outputs.
-            if !selected.is_empty() {
-                searched.to_indices(&division, selected);
-                out.write_items(offset, selected.iter().map(|&index| index as usize), key, values);
-            }
-            if items > selected.len() {
-                out.write_items(0, at_start, key, values);
-                out.write_items(end_offset, at_end, key, values);
-            }
-            self.finish_row(part.first + lane, items, input.k, out);
+            searched.to_indices(&division, selected);
+            self.write_row(part, lane, &division, selected, out);
         }
+    }
+
+    /// Writes the current row, which is that of segment `lane` of a part. `selected` are the indices of the items between its ends.
+    #[inline(always)]
+    fn write_row(
+        &self,
+        part: &Part<'_, K>,
+        lane: usize,
+        division: &Division,
+        selected: &mut [u32],
+        out: &mut RowsOut<'_, K>,
+    ) {
+        if self.rules.by_index {
+            selected.sort_unstable();
+        }
+        let (input, start) = (part.inputs[lane], part.segments[lane].start);
+        let (key, values) = (|index| part.keys[start + index * part.stride], self.values.skip(input.start));
+        let [at_start, at_end] = division.always.clone();
+        let items = at_start.len() + at_end.len() + selected.len();
+        // A row by index holds the start, the selected items and the end. Other rows hold the start, the end and the selected items.
+        let (offset, end_offset) = if self.rules.by_index {
+            (at_start.len(), items - at_end.len())
+        } else {
+            (items - selected.len(), at_start.len())
+        };
+        // A row without items may lie beyond the outputs.
+        if !selected.is_empty() {
+            out.write_items(offset, selected.iter().map(|&index| index as usize), key, values);
+        }
+        if items > selected.len() {
+            out.write_items(0, at_start, key, values);
+            out.write_items(end_offset, at_end, key, values);
+        }
+        self.finish_row(part.first + lane, items, input.k, out);
     }
 }
 
@@ -187,25 +231,16 @@ impl<'s, K: Key<Ordered: Pooled>> Vectorized for SelectBatch<'s, K> {
     }
 }
 
-/// Writes the k-th key of the current row and its counts, as far as the call asks for them. `key` returns the key with an index.
-fn write_kth<K: Key, T: Key<Ordered: Pooled>>(
-    searched: &Searched<'_, T>,
-    division: &Division,
-    selected: &[u32],
-    key: impl Fn(usize) -> K,
-    out: &mut RowsOut<'_, K>,
-) {
-    let Some(kth) = searched.kth(selected) else { return };
+/// Writes the k-th key of the current row and its counts, as far as the call asks for them.
+fn write_kth<K: Key>(key: K, better: u32, ties: impl FnOnce() -> u32, out: &mut RowsOut<'_, K>) {
     let row = out.row.number;
-    if let Some(kth_keys) = &mut out.kth.keys {
-        let mut index = [kth.position];
-        searched.to_indices(division, &mut index);
-        kth_keys[row] = key(index[0] as usize);
+    if let Some(keys) = &mut out.kth.keys {
+        keys[row] = key;
     }
     if let Some(counts) = &mut out.kth.better {
-        counts[row] = kth.better;
+        counts[row] = better;
     }
     if let Some(counts) = &mut out.kth.ties {
-        counts[row] = searched.count_ties(&kth);
+        counts[row] = ties();
     }
 }

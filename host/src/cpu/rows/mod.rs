@@ -3,6 +3,7 @@
 mod batches;
 mod context;
 mod indirect;
+mod memory;
 mod path;
 mod scratch;
 
@@ -15,6 +16,7 @@ use crate::cpu::ranks::Order;
 use crate::cpu::rules::Rules;
 use crate::cpu::runtime::parallel::Pool;
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
+use crate::error::Error;
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
@@ -23,6 +25,7 @@ use crate::validate::HostShape;
 use context::Context;
 use core::iter;
 use core::ops::Range;
+pub(super) use memory::Needs;
 pub(super) use path::Path;
 use scratch::PooledIndirect;
 use std::sync::{Mutex, PoisonError};
@@ -47,9 +50,9 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     shape: &HostShape<'a>,
     contract: Contract,
     (pool, threads): (&Pool, usize),
-) {
+) -> Result<(), Error> {
     let rules = Rules::new(call.needed(contract));
-    let eligibility = Eligibility::of(&call.eligible, (key, call.direction), shape.num_segments);
+    let eligibility = Eligibility::of(&call.eligible, key, shape.num_segments);
     let path = Path::of(&call, shape, (&eligibility, rules), threads);
     let axis_rows = AxisOut::rows(shape);
     let pitches = match axis_rows {
@@ -64,9 +67,10 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     let (values, payload) = RowPayload::of(call.payload);
     let mean = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
     let (stride, bytes) = (call.element_stride, shape.total_keys * size_of::<K>() as u128);
-    let prefetches = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.needs_copies();
+    let prefetches = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.excludes_keys();
     let grain = (MIN_KEYS_PER_TASK / mean).max(1) as usize;
     let grain = if stride > 1 { grain.next_multiple_of(path.alignment()) } else { grain };
+    memory::check::<K>(shape, (path, &eligibility), axis_rows.map(|rows| (rows, grain)), threads)?;
     let beside = Beside {
         raw_indices: call.raw_indices.map_or(&mut [], IndexOut::into_bytes),
         item_counts: call.item_counts.unwrap_or_default(),
@@ -82,7 +86,7 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     let context = Context {
         keys: call.keys,
         values: StridedValues { bytes: values, start: 0, stride },
-        order: Order::of::<K>(key, call.direction),
+        order: Order::of::<K>(key, call.direction, call.eligible.nans),
         rules,
         finish: finish.as_ref(),
         eligibility: &eligibility,
@@ -104,11 +108,17 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     let all = Task { segments: 0..shape.num_segments, out, axis };
     let tasks = shape.num_segments.div_ceil(context.grain);
     if tasks <= 1 {
-        return context.serial(iter::once(all));
+        context.serial(iter::once(all));
+        return Ok(());
     }
     let untaken = Mutex::new(Some(all));
     let work = || context.serial(iter::from_fn(|| context.take(&untaken)));
-    if threads > 1 { pool.run_beside(threads.min(tasks) - 1, &work) } else { work() }
+    if threads > 1 {
+        pool.run_beside(threads.min(tasks) - 1, &work)
+    } else {
+        work()
+    }
+    Ok(())
 }
 
 /// Calls `select` with the segments of each task, and with ordinary rows for their outputs.

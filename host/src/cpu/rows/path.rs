@@ -9,6 +9,9 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
 
+/// Of a longer segment with a mask no copy is made. Up to here the copy stays in the first two caches, and the other methods are faster on it.
+const MAX_COPIED_LEN: usize = 1 << 13;
+
 /// How a thread selects from its segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Path {
@@ -27,6 +30,8 @@ pub(crate) struct Indirect {
     pub(super) method: Option<Method>,
     /// How many strided segments are [gathered](gather) at once, if they are.
     pub(super) gathered: Option<usize>,
+    /// Whether the keys that are selected from lie side by side.
+    is_contiguous: bool,
 }
 
 impl Path {
@@ -44,7 +49,7 @@ impl Path {
             && shape.has_one_k()
             && (16..=shape.max_k).contains(&shape.max_size);
         let method = Method::of::<K>(shape).filter(|_| !copies_rows);
-        if call.eligible.is_all(K::TYPE) && call.kth.is_none() {
+        if eligibility.has_all_keys() && call.kth.is_none() {
             match method {
                 Some(method) if is_contiguous || method == Method::Transposed => {
                     return Self::Batches(method);
@@ -53,18 +58,19 @@ impl Path {
                 _ => {}
             }
         }
-        let mut indirect = Indirect { method, gathered: None };
+        let mut indirect = Indirect { method, gathered: None, is_contiguous };
         // Under a sparse mask it is faster to read only the keys that it allows.
         if !is_contiguous && !eligibility.is_sparse() {
             // At least a batch, and otherwise so few that every thread gets some.
             let count = gather::copied_together::<K>(shape).min(shape.num_segments.div_ceil(threads));
             indirect.gathered = Some(count.max(indirect.batch_len()));
+            indirect.is_contiguous = true;
         }
         Self::Indirect(indirect)
     }
 
     /// How batches of segments are selected, if they are.
-    pub(crate) const fn method(self) -> Option<Method> {
+    pub(super) const fn method(self) -> Option<Method> {
         match self {
             Self::Batches(method) => Some(method),
             Self::RowByRow => None,
@@ -81,12 +87,20 @@ impl Path {
         }
     }
 
+    /// Whether a segment of `len` keys is [streamed](crate::cpu::segment::streamed), and not copied, for the keys that are excluded.
+    pub(super) const fn streams(self, eligibility: &Eligibility<'_>, len: usize) -> bool {
+        let is_contiguous =
+            matches!(self, Self::Indirect(Indirect { method: None, is_contiguous: true, .. }));
+        is_contiguous && eligibility.excludes_keys() && len > MAX_COPIED_LEN
+    }
+
     /// An upper bound of the bytes of one thread's copies, for segments of `len` keys.
-    pub(crate) fn copied_bytes<K>(self, eligibility: &Eligibility<'_>, len: usize) -> u64 {
+    pub(super) fn copied_bytes<K>(self, eligibility: &Eligibility<'_>, len: usize) -> u64 {
         let Self::Indirect(indirect) = self else { return 0 };
         let gathered = indirect.gathered.map_or(0, |count| gather::scratch_bytes::<K>(count, len));
-        let ranks = copy::scratch_bytes::<K>(indirect.batch_len(), len);
-        gathered + if eligibility.needs_copies() { ranks } else { 0 }
+        let copied = if self.streams(eligibility, len) { MAX_COPIED_LEN } else { len };
+        let ranks = copy::scratch_bytes::<K>(indirect.batch_len(), copied);
+        gathered + if eligibility.excludes_keys() { ranks } else { 0 }
     }
 }
 

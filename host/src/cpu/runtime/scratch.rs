@@ -2,6 +2,7 @@
 
 use super::prefetch::LINE;
 use super::simd::Lane;
+use crate::error::Error;
 use crate::key::{Key, Ranked};
 use bytemuck::Pod;
 
@@ -103,3 +104,11 @@ macro_rules! pooled {
     )*};
 }
 pooled!(u8 u16 u32 u64);
+
+/// Scratch memory on the host. `vec!` would end the process if there is none.
+pub(crate) fn filled<T: Copy>(value: T, len: usize) -> Result<Vec<T>, Error> {
+    let (mut scratch, bytes) = (Vec::new(), (len as u64).saturating_mul(size_of::<T>() as u64));
+    scratch.try_reserve_exact(len).map_err(|_| Error::OutOfMemory { bytes })?;
+    scratch.resize(len, value);
+    Ok(scratch)
+}

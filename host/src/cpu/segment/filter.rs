@@ -10,26 +10,32 @@ use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
 use crate::cpu::runtime::workers::{STRIPE, Workers};
 use crate::key::Key;
 use core::ops::Range;
+use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Keys whose indices are collected before they become candidates.
 const TILE: usize = 16 * BLOCK;
 
-/// Appends every key above `bound`.
+/// Appends every key above `bound`. If there are more than `most`, it may stop at any greater number.
 pub(crate) fn above<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     ranks: Ranks<'_, K>,
-    bound: K::Ordered,
+    (bound, most): (K::Ordered, usize),
     rules: Rules,
     workers: Workers,
     out: &mut Vec<W>,
 ) {
     if workers == Workers::One {
-        return dispatch(Above { ranks, keys: 0..ranks.len(), bound, rules, out });
+        return dispatch(Above { ranks, keys: 0..ranks.len(), bound, most, rules, out });
     }
     let mut stripes = vec![Vec::new(); ranks.len().div_ceil(STRIPE)];
+    let found = AtomicUsize::new(0);
     parallel::for_each_chunk(&mut stripes, 1, |stripe, out| {
         let keys = stripe * STRIPE..ranks.len().min((stripe + 1) * STRIPE);
-        dispatch(Above { ranks, keys, bound, rules, out: &mut out[0] });
+        if found.load(Relaxed) <= most {
+            dispatch(Above { ranks, keys, bound, most, rules, out: &mut out[0] });
+            found.fetch_add(out[0].len(), Relaxed);
+        }
     });
+    out.reserve_exact(found.into_inner());
     stripes.iter().for_each(|stripe| out.extend_from_slice(stripe));
 }
 
@@ -38,6 +44,7 @@ struct Above<'a, K: Key, W> {
     ranks: Ranks<'a, K>,
     keys: Range<usize>,
     bound: K::Ordered,
+    most: usize,
     rules: Rules,
     out: &'a mut Vec<W>,
 }
@@ -47,12 +54,15 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        let Self { ranks, keys, bound, rules, out } = self;
+        let Self { ranks, keys, bound, most, rules, out } = self;
         const UNROLLED: usize = 4;
         let ranks = ranks.prefix(keys.end);
         let mut offsets = [0u16; TILE + UNROLLED];
         let mut prefetcher = Prefetcher::new(ranks.upcoming, BLOCK * size_of::<K>());
         for tile in keys.step_by(TILE) {
+            if out.len() > most {
+                return;
+            }
             let mut count = 0;
             for block in (0..TILE.min(ranks.len() - tile)).step_by(BLOCK) {
                 ranks.prefetch_ahead(tile + block, BLOCK);

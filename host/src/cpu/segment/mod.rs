@@ -2,15 +2,17 @@
 //!
 //! Few items of a short segment are found without scratch memory ([`few`], [`counting`], [`short`]). Sorted segments are recognised ([`monotone`]). For
 //! the others the k-th key is bounded from below, by [`delegates`] for a small k and by a [`sample`] for a large one, so that few keys are left to select from.
+//! Long segments with a mask, and those that mislead the sample, are [`streamed`].
 
 mod bisection;
-mod candidate;
+pub(super) mod candidate;
 mod counting;
 pub(super) mod delegates;
 mod few;
 pub(super) mod filter;
 pub(super) mod monotone;
-mod sample;
+pub(super) mod sample;
 pub(super) mod select;
 mod short;
 pub(super) mod sort;
+pub(super) mod streamed;

@@ -4,11 +4,20 @@
 //! lower one if there are too few. A bad estimate costs time, but does not change the result.
 
 use super::{bisection, delegates};
+use crate::cpu::io::eligible::allowed::Allowed;
 use crate::cpu::ranks::Ranks;
 use crate::key::Key;
+use cluster_topk_abi::key_order::KeyBits;
+use core::ops::Range;
 
 /// A sample is taken at no fewer places than this.
 const MIN_PLACES: usize = 64;
+
+/// The most keys of a sample. len^(3/4) / 2 cost little beside the pass over all keys, and guess the better the longer the segment is.
+pub(crate) fn size(len: usize) -> usize {
+    let root = len.isqrt();
+    (root * root.isqrt() / 2).max(MIN_PLACES)
+}
 
 /// A rank that at least k keys of the segment are probably above; each step of `slack` makes it lower. `None` if the sample has no rank
 /// that low.
@@ -20,10 +29,30 @@ pub(super) fn bound<K: Key>(
     slack: u32,
     sample: &mut Vec<K::Ordered>,
 ) -> Option<K::Ordered> {
+    bound_by(ranks, |keys| ranks.range(keys), k, (slack, usize::MAX), sample)
+}
+
+/// The same for the keys that are allowed, from a sample of at most `most` keys.
+pub(super) fn bound_of_allowed<K: Key>(
+    allowed: Allowed<'_, K>,
+    k: usize,
+    (slack, most): (u32, usize),
+    sample: &mut Vec<K::Ordered>,
+) -> Option<K::Ordered> {
+    bound_by(allowed.ranks, |keys| keys.map(|i| allowed.rank_or_zero(i)), k, (slack, most), sample)
+}
+
+/// `of` gives the ranks of neighbouring keys.
+#[inline(always)]
+fn bound_by<K: Key, I: Iterator<Item = K::Ordered>>(
+    ranks: Ranks<'_, K>,
+    of: impl Fn(Range<usize>) -> I,
+    k: usize,
+    (slack, most): (u32, usize),
+    sample: &mut Vec<K::Ordered>,
+) -> Option<K::Ordered> {
     let len = ranks.len();
-    // len^(3/4) / 2: costs little beside the pass over all keys, and guesses the better the longer the segment is.
-    let root = len.isqrt();
-    let size = (root * root.isqrt() / 2).max(MIN_PLACES);
+    let size = size(len).min(most);
     // Single keys would cost a cache line each, so each place gives up to a line of neighbouring keys.
     let neighbours = (size / MIN_PLACES).min(delegates::lanes::<K::Ordered>());
     let places = size / neighbours;
@@ -40,12 +69,13 @@ pub(super) fn bound<K: Key>(
         ((u64::from(fraction) * (len - neighbours + 1) as u64) >> 32) as usize
     });
     sample.clear();
+    sample.reserve_exact(size);
     // One loop without the prefetching serves both cases, too, but calls on up to 4,096 keys a segment took about 1.03 times as long with it.
     if neighbours == 1 {
-        sample.extend(starts.map(|start| ranks.rank(start)));
+        sample.extend(starts.map(|start| of(start..start + 1).next().unwrap_or(K::Ordered::ZERO)));
     } else {
         starts.clone().for_each(|start| ranks.prefetch(start));
-        starts.for_each(|start| sample.extend(ranks.range(start..start + neighbours)));
+        starts.for_each(|start| sample.extend(of(start..start + neighbours)));
     }
     Some(bisection::kth(sample, above + 1).0)
 }
@@ -56,7 +86,7 @@ mod tests {
     use crate::cpu::ranks::Order;
     use crate::{Env, max_indices};
 
-    const LEN: usize = 1 << 16;
+    const LEN: usize = 1 << 17;
     const K: usize = 1000;
 
     /// How many of `keys` are above the bound for this `slack`.
@@ -68,8 +98,8 @@ mod tests {
     /// Neighbours are alike for a long period, so the first bound may be too high.
     #[test]
     fn the_first_or_second_bound_is_close_for_periodic_keys() {
-        for period in [2, 3, 16, 64, 100, 1024, 4096, LEN as u32] {
-            let keys: Vec<u32> = (0..LEN as u32).map(|i| i % period * (1 << 16) + i / period).collect();
+        for period in [2, 3, 16, 64, 100, 1024, 4096, 1 << 16] {
+            let keys: Vec<u32> = (0..1 << 16).map(|i| i % period * (1 << 16) + i / period).collect();
             let passing = [0, 2].map(|slack| passing(&keys, slack));
             let enough = passing.iter().find(|&&count| count >= K);
             assert!(enough.is_some_and(|&count| count < 4 * K), "{passing:?} keys pass with period {period}");
@@ -82,9 +112,10 @@ mod tests {
         let mut sampled = Vec::new();
         bound(Ranks::new(&indices, Order::PLAIN), K, 0, &mut sampled);
         for are_best in [true, false] {
-            let mut keys: Vec<u32> = indices.iter().map(|i| (1 << 16) + i * 40_503 % (1 << 16)).collect();
-            sampled.iter().for_each(|&i| keys[i as usize] = if are_best { (2 << 16) + i } else { i });
-            // Either two bounds are too high, or nearly all keys are candidates.
+            let mut keys: Vec<u32> =
+                indices.iter().map(|i| (1 << 17) + i.wrapping_mul(40_503) % (1 << 17)).collect();
+            sampled.iter().for_each(|&i| keys[i as usize] = if are_best { (2 << 17) + i } else { i });
+            // Either two bounds are too high, or nearly all keys are candidates: so many that they are streamed.
             assert!(if are_best { passing(&keys, 2) < K } else { passing(&keys, 0) > LEN - sampled.len() });
             let mut expected = indices.clone();
             expected.sort_by_key(|&i| !keys[i as usize]);

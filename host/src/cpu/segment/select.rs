@@ -2,10 +2,10 @@
 //!
 //! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of these.
 
-use super::candidate::Candidate;
+use super::candidate::{Candidate, write_best};
 use super::monotone::Run;
-use super::sort::sort_descending;
-use super::{bisection, counting, delegates, few, filter, sample, short};
+use super::{bisection, counting, delegates, few, filter, sample, short, streamed};
+use crate::cpu::io::eligible::allowed::Allowed;
 use crate::cpu::io::output::{RowSink, RowsOut, StridedValues};
 use crate::cpu::ranks::Ranks;
 use crate::cpu::rules::Rules;
@@ -29,6 +29,21 @@ enum Bound<R> {
     Guessed { bound: R, slack: u32 },
 }
 
+/// How many candidates a bound has let pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Gathered {
+    /// It was above the k-th rank.
+    TooFew,
+    Enough,
+    /// More than [`most_candidates`].
+    TooMany,
+}
+
+/// The most candidates that are gathered without delegates. Only keys that mislead the sample give more.
+pub(crate) const fn most_candidates(k: usize) -> usize {
+    k.saturating_mul(2).saturating_add(1 << 16)
+}
+
 /// Fills `indices` with those of the best keys. 1 ≤ `indices.len()` ≤ len ≤ 2^31 − 1.
 pub(crate) fn select_indices<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
@@ -42,6 +57,19 @@ pub(crate) fn select_indices<K: Key<Ordered: Pooled>>(
     if !select_without_scratch(ranks, k, rules, &mut sink) {
         select_with_scratch(ranks, k, rules, workers, sink);
     }
+}
+
+/// Fills the front of `indices` with those of the best keys that are allowed, and returns their number. 1 ≤ `indices.len()` ≤ len ≤ 2^31 − 1.
+pub(crate) fn select_allowed<K: Key<Ordered: Pooled>>(
+    allowed: Allowed<'_, K>,
+    rules: Rules,
+    workers: Workers,
+    indices: &mut [u32],
+) -> usize {
+    let (Ranks { keys, order, .. }, k) = (allowed.ranks, indices.len());
+    let mut out = RowsOut::of_indices(indices);
+    let mut sink = RowSink { out: &mut out, keys, values: StridedValues::NONE, order };
+    K::Ordered::with_scratch(|scratch| streamed::select(scratch, allowed, k, (rules, workers), &mut sink))
 }
 
 /// Selects few items, or all. Returns false if no method for these applies; the caller selects again and overwrites the row.
@@ -104,15 +132,21 @@ fn select_with<K: Key<Ordered: Pooled>>(
             Bound::Unknown => K::Ordered::ZERO,
             Bound::Delegates { bound, .. } | Bound::Guessed { bound, .. } => bound,
         };
-        let selected = if sink.ranks_suffice(lowest) {
+        let gathered = if sink.ranks_suffice(lowest) {
             gather_and_write::<K, KeyOnly<_>>(ranks, k, rules, workers, bound, scratch, &mut sink)
         } else {
             gather_and_write::<K, Indexed<_>>(ranks, k, rules, workers, bound, scratch, &mut sink)
         };
-        match bound {
-            _ if selected => return,
-            Bound::Guessed { slack, .. } => bound = guess(ranks, k, slack + 2, scratch),
-            _ => bound = Bound::Unknown,
+        match (gathered, bound) {
+            (Gathered::Enough, _) => return,
+            (Gathered::TooMany, _) => {
+                // Their memory is not needed beside that of the next attempt.
+                (scratch.indexed, scratch.key_only) = (Vec::new(), Vec::new());
+                streamed::select(scratch, Allowed::all(ranks), k, (rules, workers), &mut sink);
+                return;
+            }
+            (Gathered::TooFew, Bound::Guessed { slack, .. }) => bound = guess(ranks, k, slack + 2, scratch),
+            (Gathered::TooFew, _) => bound = Bound::Unknown,
         }
     }
 }
@@ -148,8 +182,7 @@ fn guess<K: Key>(
     }
 }
 
-/// Gathers the candidates, and writes the k best of them. Writes nothing and returns false if the bound was above
-/// the k-th rank.
+/// Gathers the candidates, and writes the k best of them if they are [enough](Gathered::Enough).
 fn gather_and_write<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     ranks: Ranks<'_, K>,
     k: usize,
@@ -158,34 +191,24 @@ fn gather_and_write<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     bound: Bound<K::Ordered>,
     scratch: &mut Scratch<K::Ordered>,
     sink: &mut RowSink<'_, '_, K>,
-) -> bool {
+) -> Gathered {
     let wanted = k.min(ranks.len());
+    if matches!(bound, Bound::Unknown) && ranks.len() > most_candidates(k) {
+        return Gathered::TooMany;
+    }
     let mut candidates = mem::take(W::kept(scratch));
     candidates.clear();
     gather(ranks, k, rules, workers, bound, &scratch.delegates, &mut candidates);
-    let enough = candidates.len() >= wanted;
-    if enough {
-        if candidates.len() > wanted && (!rules.ordered || candidates.len() > most_sorted(wanted)) {
-            candidates.select_nth_unstable_by(wanted, |a, b| b.cmp(a));
-            candidates.truncate(wanted);
-        }
-        if rules.ordered {
-            if candidates.len() > wanted {
-                sort_descending(&mut candidates, workers);
-                candidates.truncate(wanted);
-            }
-            W::reorder(&mut candidates, rules);
-            sort_descending(&mut candidates, workers);
-        }
-        candidates.iter().enumerate().for_each(|(offset, candidate)| candidate.write(rules, offset, sink));
+    let gathered = match bound {
+        _ if candidates.len() < wanted => Gathered::TooFew,
+        Bound::Guessed { .. } if candidates.len() > most_candidates(k) => Gathered::TooMany,
+        _ => Gathered::Enough,
+    };
+    if gathered == Gathered::Enough {
+        write_best(&mut candidates, wanted, rules, workers, sink);
     }
     *W::kept(scratch) = candidates;
-    enough
-}
-
-/// The most candidates that are sorted for `wanted` items. If there are more, the surplus is dropped first.
-pub(crate) const fn most_sorted(wanted: usize) -> usize {
-    wanted + wanted / 4
+    gathered
 }
 
 /// Appends the candidates: all keys above the bound, and at least as many of those equal to it as are missing. Without a bound, all keys.
@@ -203,7 +226,13 @@ fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
         Bound::Delegates { group, bound, many_ties: false }
             if bound > K::Ordered::ZERO && delegates::is_second_pass_faster(ranks.len(), k, group) =>
         {
-            filter::above(ranks, K::Ordered::from_u64(bound.to_u64() - 1), rules, workers, candidates);
+            filter::above(
+                ranks,
+                (K::Ordered::from_u64(bound.to_u64() - 1), usize::MAX),
+                rules,
+                workers,
+                candidates,
+            );
         }
         Bound::Delegates { group, bound, many_ties: false } => {
             delegates::at_least(ranks, group, delegates, bound, rules, candidates);
@@ -220,7 +249,7 @@ fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
             });
         }
         Bound::Guessed { bound, .. } => {
-            filter::above(ranks, bound, rules, workers, candidates);
+            filter::above(ranks, (bound, most_candidates(k)), rules, workers, candidates);
             let missing = k.saturating_sub(candidates.len());
             filter::equal_to(ranks, 0..ranks.len(), bound, missing, rules.ties, |i| {
                 candidates.push(W::new(rules, bound, i));

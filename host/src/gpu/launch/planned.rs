@@ -1,5 +1,6 @@
 //! A call and the kernels that select for it.
 
+use super::choices;
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
@@ -83,7 +84,10 @@ impl Gpu {
                 .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
             ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
         };
-        Ok(Selection { shape, choice: self.planner.choose(&demand, backend, workspace).map_err(refused)? })
+        Ok(Selection {
+            shape,
+            choice: choices::choose(&self.planner, &demand, backend, workspace).map_err(refused)?,
+        })
     }
 
     /// The kernels of a call with the workspace that it has.

@@ -1,4 +1,4 @@
-//! Copies the keys of a batch as ranks, with the mask and the order of NaNs applied.
+//! Copies the keys of a batch as ranks, with the mask applied.
 //!
 //! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes, or that are [skipped](skip), get rank zero.
 //! Words without a set bit are left out, so the copy is short if the mask is sparse.
@@ -33,7 +33,7 @@ pub(crate) struct RankCopies<R> {
 
 /// Where the copies of a batch lie, and which keys they have.
 struct Places {
-    /// If keys may be absent, a word for every [`WORD`] ranks.
+    /// A word for every [`WORD`] ranks.
     words: Vec<Word>,
     /// Where each copy lies among the ranks.
     segments: Vec<HostSegment>,
@@ -66,11 +66,10 @@ impl<R: Pooled> RankCopies<R> {
         let raw = RawKeys { bytes: bytemuck::cast_slice(keys.keys), width: size_of::<K>(), stride };
         let count = self.places.fill(raw, (first_segment, segments), eligibility, workers);
         let Places { words, segments: to, origins } = &self.places;
-        let words = if eligibility.excludes_keys() { &words[..count] } else { &[] };
+        let words = &words[..count];
         let ranks = aligned(&mut self.ranks, count * WORD + PADDING);
-        let shift = R::from_u64(eligibility.shift);
         workers.for_each_part(&mut ranks.as_chunks_mut().0[..count], STRIPE / WORD, |first_word, out| {
-            dispatch(Copying { keys, stride, shift, words, origins, to, first_word, out });
+            dispatch(Copying { keys, stride, words, origins, to, first_word, out });
         });
         Source { keys: ranks, order: Order::PLAIN, segments: to, words }
     }
@@ -85,15 +84,15 @@ impl Places {
         eligibility: &Eligibility<'_>,
         workers: Workers,
     ) -> usize {
-        let (mut count, has_words) = (0, eligibility.excludes_keys());
+        let mut count = 0;
         self.segments.clear();
         self.origins.clear();
         for (number, &segment) in (first_segment..).zip(segments) {
             let Division { between, k, .. } = eligibility.divide(segment);
-            self.origins.push(segment.start + if has_words { 0 } else { between.start });
+            self.origins.push(segment.start);
             let (len, k) = if k == 0 {
                 (0, 0)
-            } else if has_words {
+            } else {
                 let most = count + between.end.div_ceil(WORD);
                 if self.words.len() < most {
                     self.words.resize(most, Word { first_index: 0, bits: 0 });
@@ -116,8 +115,6 @@ impl Places {
                 // Each word allows a key, so `k` words are enough to know that there are `k` keys.
                 let allowed: usize = words.iter().take(k).map(|word| word.bits.count_ones() as usize).sum();
                 (len, k.min(allowed))
-            } else {
-                (between.len(), k)
             };
             self.segments.push(HostSegment { start: count * WORD, len, k });
             count += len.div_ceil(WORD);
@@ -145,7 +142,6 @@ fn nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &m
 struct Copying<'c, K: Key> {
     keys: Ranks<'c, K>,
     stride: usize,
-    shift: K::Ordered,
     words: &'c [Word],
     origins: &'c [usize],
     to: &'c [HostSegment],
@@ -158,23 +154,17 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        let Self { keys, stride, shift, words, origins, to, first_word, out } = self;
+        let Self { keys, stride, words, origins, to, first_word, out } = self;
         for (&origin, to) in origins.iter().zip(to) {
             let start = (to.start / WORD).max(first_word);
             let end = (to.start + to.len).div_ceil(WORD).min(first_word + out.len());
             let out = &mut out[start - first_word..end - first_word];
-            if let Some(words) = words.get(start..end) {
-                for (out, word) in out.iter_mut().zip(words) {
-                    let start = origin + word.first_index as usize * stride;
-                    if stride == 1 {
-                        copy_word(simd, keys, start, shift, word.bits, out);
-                    } else {
-                        copy_strided_word(keys, (start, stride), shift, word.bits, out);
-                    }
-                }
-            } else {
-                for (word, out) in (start - to.start / WORD..).zip(out) {
-                    copy_word(simd, keys, origin + word * WORD, shift, u32::MAX, out);
+            for (out, word) in out.iter_mut().zip(&words[start..end]) {
+                let start = origin + word.first_index as usize * stride;
+                if stride == 1 {
+                    copy_word(simd, keys, start, word.bits, out);
+                } else {
+                    copy_strided_word(keys, (start, stride), word.bits, out);
                 }
             }
         }
@@ -187,7 +177,6 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
     simd: S,
     keys: Ranks<'_, K>,
     start: usize,
-    shift: R,
     bits: u32,
     out: &mut [R; WORD],
 ) {
@@ -203,8 +192,7 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
     };
     let (lanes, zero) = (R::Vector::<S>::LEN, R::Vector::<S>::splat(simd, R::ZERO));
     for first in (0..WORD / lanes).map(|vector| vector * lanes) {
-        let ranks =
-            keys.order.shifted_ranks::<K, S>(SimdBase::from_slice(simd, &word[first..][..lanes]), shift);
+        let ranks = keys.order.ranks::<K, S, _>(R::Vector::<S>::from_slice(simd, &word[first..][..lanes]));
         let allowed = <R::Vector<S> as SimdBase<S>>::Mask::from_bitmask(simd, u64::from(bits >> first));
         allowed.select(ranks, zero).store_slice(&mut out[first..][..lanes]);
     }
@@ -215,14 +203,13 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
 fn copy_strided_word<R: Pooled, K: Key<Ordered = R>>(
     keys: Ranks<'_, K>,
     (start, stride): (usize, usize),
-    shift: R,
     mut bits: u32,
     out: &mut [R; WORD],
 ) {
     *out = [R::ZERO; WORD];
     while bits != 0 {
         let bit = bits.trailing_zeros() as usize;
-        out[bit] = keys.order.shifted_rank(keys.keys[start + bit * stride], shift);
+        out[bit] = keys.rank(start + bit * stride);
         bits &= bits - 1;
     }
 }

@@ -1,23 +1,27 @@
-//! Segments of which not every key may be selected, or not in its usual order.
+//! Segments of which not every key may be selected.
 //!
-//! An ordinary selection runs on the keys between the ends that are always selected. With a mask, skipped keys or another order of NaNs it runs on a
-//! [`copy`].
+//! An ordinary selection runs on the keys between the ends that are always selected. With a mask or skipped keys it runs on a [`copy`] of a short
+//! segment; of a long one it reads the keys that are [`allowed`] where they lie.
 
+pub(crate) mod allowed;
 pub(crate) mod copy;
 pub(crate) mod searched;
 mod skip;
 
 use crate::call::Eligible;
-use crate::key::{Direction, KeyType};
+use crate::cpu::ranks::Ranks;
+use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
 use crate::table::Mask;
 use crate::validate::HostSegment;
+use allowed::Allowed;
+use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 
 /// The keys that one word of a mask stands for.
 const WORD: usize = 32;
 
-/// Which keys of a call may be selected, and how they rank.
+/// Which keys of a call may be selected.
 pub(crate) struct Eligibility<'a> {
     /// The number of keys at the start of a segment that are always selected.
     always_first: usize,
@@ -28,8 +32,6 @@ pub(crate) struct Eligibility<'a> {
     segments: usize,
     /// The bits of the keys that are skipped, if any are.
     skipped: Option<u64>,
-    /// What is added to ordered keys, so that NaNs stand where they should.
-    shift: u64,
 }
 
 /// How the keys of a segment and its `k` are divided.
@@ -39,21 +41,16 @@ pub(crate) struct Division {
     /// The indices of the keys between the ends.
     between: Range<usize>,
     /// The most items that are selected from these.
-    k: usize,
+    pub(crate) k: usize,
 }
 
 impl<'a> Eligibility<'a> {
-    pub(crate) fn of(
-        eligible: &Eligible<'a, HostMemory>,
-        (key, direction): (KeyType, Direction),
-        segments: usize,
-    ) -> Self {
-        let Eligible { mask, first, last, nans, .. } = *eligible;
-        let (skipped, shift) = (eligible.skipped_bits(key), nans.shift(key, direction));
-        Self { always_first: first, always_last: last, mask, segments, skipped, shift }
+    pub(crate) fn of(eligible: &Eligible<'a, HostMemory>, key: KeyType, segments: usize) -> Self {
+        let Eligible { mask, first, last, .. } = *eligible;
+        Self { always_first: first, always_last: last, mask, segments, skipped: eligible.skipped_bits(key) }
     }
 
-    /// Whether keys between the ends may be absent. A copy then has a bit for each key.
+    /// Whether keys between the ends may be absent.
     pub(crate) const fn excludes_keys(&self) -> bool {
         self.mask.is_some() || self.skipped.is_some()
     }
@@ -63,9 +60,21 @@ impl<'a> Eligibility<'a> {
         !self.excludes_keys() && self.always_first == 0 && self.always_last == 0
     }
 
-    /// Whether the selection runs on a [`copy`].
-    pub(crate) const fn needs_copies(&self) -> bool {
-        self.excludes_keys() || self.shift != 0
+    /// The keys that may be selected between the ends of segment `number`, which starts with `keys`.
+    pub(crate) fn allowed<'k, K: Key>(
+        &'k self,
+        number: usize,
+        keys: Ranks<'k, K>,
+        division: &Division,
+    ) -> Allowed<'k, K> {
+        Allowed {
+            ranks: keys.prefix(division.between.end),
+            first: division.between.start,
+            mask: self.mask.and_then(|mask| mask.row(number, self.segments)),
+            skipped: self
+                .skipped
+                .map(|bits| keys.order.rank::<K>(bytemuck::cast(K::Ordered::from_u64(bits)))),
+        }
     }
 
     /// Whether there is a mask that allows at most an eighth of the keys, by a sample of its words. With a row map they would say little.

@@ -1,10 +1,10 @@
 //! The keys that a selection ran on, and the way back from their positions to indices.
 
+use super::allowed::Allowed;
 use super::{Division, WORD};
 use crate::cpu::ranks::{Order, Ranks};
 use crate::cpu::rules::Ties;
 use crate::cpu::runtime::scratch::Pooled;
-use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::key_order::KeyBits;
@@ -31,6 +31,16 @@ pub(crate) struct Kth {
     pub(crate) position: u32,
     /// The number of better keys.
     pub(crate) better: u32,
+}
+
+impl Kth {
+    /// The worst of the selected `positions`, if there are any.
+    pub(crate) fn of<K: Key>(ranks: Ranks<'_, K>, positions: &[u32]) -> Option<Self> {
+        let ranks = positions.iter().map(|&position| (ranks.rank(position as usize), position));
+        let (worst, position) = ranks.clone().min()?;
+        let better = ranks.filter(|&(rank, _)| rank > worst).count() as u32;
+        Some(Self { position, better })
+    }
 }
 
 impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
@@ -73,14 +83,6 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
         }
     }
 
-    /// The worst of the selected `positions`, if there are any.
-    pub(crate) fn kth(&self, positions: &[u32]) -> Option<Kth> {
-        let ranks = positions.iter().map(|&position| (self.ranks.rank(position as usize), position));
-        let (worst, position) = ranks.clone().min()?;
-        let better = ranks.filter(|&(rank, _)| rank > worst).count() as u32;
-        Some(Kth { position, better })
-    }
-
     /// The number of eligible keys that tie with the k-th, itself among them.
     pub(crate) fn count_ties(&self, kth: &Kth) -> u32 {
         let rank = self.ranks.rank(kth.position as usize);
@@ -88,7 +90,7 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
         if rank == K::Ordered::ZERO && !self.words.is_empty() {
             return self.words.iter().map(|word| word.bits.count_ones()).sum::<u32>() - kth.better;
         }
-        count_equal(self.ranks, rank)
+        Allowed::all(self.ranks).count_equal(rank)
     }
 }
 
@@ -112,29 +114,5 @@ impl<'s, K: Key> Source<'s, K> {
             ranks,
             words: self.words.get(start / WORD..(start + len).div_ceil(WORD)).unwrap_or_default(),
         }
-    }
-}
-
-/// The number of keys whose rank is `rank`.
-fn count_equal<K: Key>(ranks: Ranks<'_, K>, rank: K::Ordered) -> u32 {
-    dispatch(CountEqual { ranks, rank })
-}
-
-/// The work of [`count_equal`].
-struct CountEqual<'a, K: Key> {
-    ranks: Ranks<'a, K>,
-    rank: K::Ordered,
-}
-
-impl<K: Key> Vectorized for CountEqual<'_, K> {
-    type Output = u32;
-
-    #[inline(always)]
-    fn call<S: Simd>(self, _simd: S) -> u32 {
-        let mut count = 0;
-        for index in 0..self.ranks.len() {
-            count += u32::from(self.ranks.rank(index) == self.rank);
-        }
-        count
     }
 }

@@ -1,0 +1,90 @@
+//! The keys of one segment where they lie, and a bit for each that may be selected.
+
+use super::WORD;
+use crate::cpu::ranks::{BLOCK, Ranks};
+use crate::cpu::runtime::simd::{Lane, Predicate, Simd, Vectorized, dispatch};
+use crate::key::Key;
+use cluster_topk_abi::key_order::KeyBits;
+
+/// The keys that may be selected from a contiguous segment.
+#[derive(Clone, Copy)]
+pub(crate) struct Allowed<'a, K: Key> {
+    /// From the first key of the segment to the last that may be selected.
+    pub(crate) ranks: Ranks<'a, K>,
+    /// The keys before this one are left out.
+    pub(crate) first: usize,
+    /// The words of the segment's mask, if it has one. They cover `ranks`.
+    pub(crate) mask: Option<&'a [u32]>,
+    /// The rank of the keys that are skipped, if any are.
+    pub(crate) skipped: Option<K::Ordered>,
+}
+
+impl<'a, K: Key> Allowed<'a, K> {
+    /// Every key.
+    pub(crate) const fn all(ranks: Ranks<'a, K>) -> Self {
+        Self { ranks, first: 0, mask: None, skipped: None }
+    }
+
+    /// The rank of key `i`, or zero if it may not be selected.
+    #[inline(always)]
+    pub(crate) fn rank_or_zero(self, i: usize) -> K::Ordered {
+        let rank = self.ranks.rank(i);
+        let is_set = self.mask.is_none_or(|words| words[i / WORD] >> (i % WORD) & 1 == 1);
+        let is_allowed = is_set & (i >= self.first) & (self.skipped != Some(rank));
+        core::hint::select_unpredictable(is_allowed, rank, K::Ordered::ZERO)
+    }
+
+    /// The number of blocks of [`BLOCK`] keys.
+    pub(crate) const fn blocks(self) -> usize {
+        self.ranks.len().div_ceil(BLOCK)
+    }
+}
+
+impl<K: Key<Ordered: Lane>> Allowed<'_, K> {
+    /// A bit for each key of a block that may be selected, and for which `predicate` holds. Keys are not read if the mask excludes them all.
+    #[inline(always)]
+    pub(crate) fn passing(self, simd: impl Simd, block: usize, predicate: Predicate<K::Ordered>) -> u64 {
+        let start = block * BLOCK;
+        let mut bits = match self.mask.map(|words| &words[start / WORD..]) {
+            Some(&[low, high, ..]) => u64::from(high) << WORD | u64::from(low),
+            Some(&[low]) => low.into(),
+            _ => u64::MAX,
+        };
+        if bits == 0 {
+            return 0;
+        }
+        self.ranks.prefetch_ahead(start, BLOCK);
+        bits &= self.ranks.bitmask(simd, start, predicate);
+        if bits == 0 {
+            return 0;
+        }
+        if let Some(skipped) = self.skipped.filter(|&skipped| predicate.holds(skipped)) {
+            bits &= !self.ranks.bitmask(simd, start, Predicate::Equal(skipped));
+        }
+        bits & u64::MAX.unbounded_shl(self.first.saturating_sub(start) as u32)
+    }
+
+    /// The number of keys that may be selected and have this rank.
+    pub(crate) fn count_equal(self, rank: K::Ordered) -> u32 {
+        dispatch(CountEqual { allowed: self, rank })
+    }
+}
+
+/// The work of [`Allowed::count_equal`].
+struct CountEqual<'a, K: Key> {
+    allowed: Allowed<'a, K>,
+    rank: K::Ordered,
+}
+
+impl<K: Key<Ordered: Lane>> Vectorized for CountEqual<'_, K> {
+    type Output = u32;
+
+    #[inline(always)]
+    fn call<S: Simd>(self, simd: S) -> u32 {
+        let mut count = 0;
+        for block in 0..self.allowed.blocks() {
+            count += self.allowed.passing(simd, block, Predicate::Equal(self.rank)).count_ones();
+        }
+        count
+    }
+}
