@@ -1,53 +1,95 @@
-"""What the native module needs of a framework. None is imported before one of its arrays arrives."""
+"""What the package needs of a framework. None is imported before one of its arrays arrives."""
 
 import sys
-from collections.abc import Callable
-from typing import Any, Protocol
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Any
+
+from . import _conversions
 
 
-class Framework(Protocol):
+class Framework(ABC):
     """Everything works on the framework's current stream, and nothing waits."""
 
-    @property
-    def array(self) -> type:
-        """The class of its arrays."""
+    module: Any
+    # The class of its arrays.
+    array: type
+    # Makes a DLPack capsule of an array. None if the class has DLPack's C exchange API.
+    export: Callable[[Any], object] | None
 
-    @property
-    def export(self) -> Callable[[Any], object] | None:
-        """Makes a DLPack capsule of an array. None if the class has DLPack's C exchange API."""
+    listed = _conversions.listed
+    mask_words = _conversions.mask_words
 
+    @abstractmethod
     def stream(self, x: Any) -> int:
         """The handle of the current stream on the GPU of `x`."""
 
+    @abstractmethod
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
         """A contiguous array on the device of `like`, full of `value` if there is one."""
 
-    def copy(self, x: Any) -> Any:
-        """A contiguous copy."""
+    @abstractmethod
+    def converted(self, x: Any, dtype: str) -> Any:
+        """A contiguous copy with elements of this type."""
 
-    def moved_last(self, x: Any, dim: int) -> Any:
-        """A view in which `dim` is the last dimension."""
+    @abstractmethod
+    def on_host(self, numbers: Any, dtype: str) -> Any:
+        """An array in host memory."""
 
+    @abstractmethod
+    def moved(self, host: Any, like: Any) -> Any:
+        """That array on the device of `like`."""
+
+    @abstractmethod
     def assign(self, to: Any, source: Any) -> None:
         """Copies the elements of an array of the same shape."""
 
+    @abstractmethod
     def put(self, to: Any, places: Any, value: bool) -> None:
         """Sets the elements of each row that the same row of `places` names."""
 
+    @abstractmethod
+    def packed(self, bits: Any) -> Any:
+        """An int32 for the 32 booleans along the last dimension, the first as the lowest bit."""
+
+    @abstractmethod
     def dtype_name(self, dtype: Any) -> str:
         """The name of a dtype, such as "int32"."""
 
+    def empty(self, like: Any, gpu: int | None, shape: tuple[int, ...], strides: tuple[int, ...], dtype: str) -> Any:
+        """`allocate` without a value, for a framework with the exchange API that is faster if it is told more."""
+        return self.allocate(like, shape, dtype, None)
+
+    def working(self, like: Any) -> AbstractContextManager[None]:
+        """In this context the framework's own functions may work on arrays of the device of `like`."""
+        return nullcontext()
+
+    def is_capturing(self, like: Any) -> bool:
+        """Whether work on this array goes into a CUDA graph."""
+        return False
+
+    def moved_last(self, x: Any, dim: int) -> Any:
+        """A view in which `dim` is the last dimension."""
+        return self.module.moveaxis(x, dim, -1)
+
+    def refusal(self, name: str, x: Any, error: Exception) -> Exception:
+        """What is raised for the framework's `error` in the export of an argument."""
+        cause = str(error).partition("\n")[0]
+        return type(error)(f"{name} cannot be exported by DLPack: {cause}")
+
     def needs_operator(self, x: Any, out: Any) -> bool:
         """Whether the framework has to know of a call, for a gradient or a trace."""
+        return False
 
-    def mark_written(self, out: tuple[Any, ...]) -> None:
-        """Tells it that arrays were written without its knowledge."""
+    def mark_written(self, out: Any) -> None:
+        """Tells it that these arrays were written without its knowledge."""
+        return
 
 
-class NumPy:
+class NumPy(Framework):
     def __init__(self, module: Any) -> None:
-        self.module = module
-        self.array: type = module.ndarray
+        self.module, self.array = module, module.ndarray
 
     def export(self, x: Any) -> object:
         try:
@@ -61,32 +103,39 @@ class NumPy:
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
         return self.module.empty(shape, dtype) if value is None else self.module.full(shape, value, dtype)
 
-    def copy(self, x: Any) -> Any:
-        return x.copy(order="C")
+    def converted(self, x: Any, dtype: str) -> Any:
+        return x.astype(dtype, order="C")
 
-    def moved_last(self, x: Any, dim: int) -> Any:
-        return self.module.moveaxis(x, dim, -1)
+    def on_host(self, numbers: Any, dtype: str) -> Any:
+        return sys.modules["numpy"].array(numbers, dtype)
+
+    def moved(self, host: Any, like: Any) -> Any:
+        with self.working(like):
+            return self.module.asarray(host)
 
     def assign(self, to: Any, source: Any) -> None:
-        self.module.copyto(to, source)
+        with self.working(to):
+            self.module.copyto(to, source)
 
     def put(self, to: Any, places: Any, value: bool) -> None:
-        # Not by `put_along_axis`, which older versions of CuPy lack.
+        # Not by `put_along_axis`, which older versions of CuPy lack. A number would be copied from the host.
         rows = self.module.indices(places.shape[:-1])
-        to[(*(row[..., None] for row in rows), places)] = value
+        to[(*(rows[dim, ..., None] for dim in range(rows.shape[0])), places)] = self.allocate(to, (), "bool", value)
+
+    def packed(self, bits: Any) -> Any:
+        return self.module.packbits(bits.reshape(-1), bitorder="little").view("int32").reshape(bits.shape[:-1])
 
     def dtype_name(self, dtype: Any) -> str:
         return str(self.module.dtype(dtype))
 
-    def needs_operator(self, x: Any, out: Any) -> bool:
-        return False
-
-    def mark_written(self, out: tuple[Any, ...]) -> None:
-        pass
-
 
 class CuPy(NumPy):
     """CuPy works on its current device, which need not be that of the arrays."""
+
+    def __init__(self, module: Any) -> None:
+        super().__init__(module)
+        # Its pool knows nothing of graphs, and would give their memory to other arrays. Nothing tells when one ends.
+        self.of_graphs: list[object] = []
 
     def export(self, x: Any) -> object:
         return x.__dlpack__(stream=-1)
@@ -94,32 +143,67 @@ class CuPy(NumPy):
     def stream(self, x: Any) -> int:
         return int(self.module.cuda.get_current_stream(x.device.id).ptr)
 
+    def is_capturing(self, like: Any) -> bool:
+        stream = self.module.cuda.get_current_stream(like.device.id)
+        return bool(stream.ptr and stream.is_capturing())
+
+    def working(self, like: Any) -> Any:
+        return self._keeping(like) if self.is_capturing(like) else like.device
+
+    @contextmanager
+    def _keeping(self, like: Any) -> Iterator[None]:
+        def allocate(size: int) -> object:
+            self.of_graphs.append(memory := usual(size))
+            return memory
+
+        usual = self.module.cuda.get_allocator()
+        with like.device, self.module.cuda.using_allocator(allocate):
+            yield
+
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
-        with like.device:
+        with self.working(like):
             return super().allocate(like, shape, dtype, value)
 
-    def copy(self, x: Any) -> Any:
-        with x.device:
-            return super().copy(x)
-
-    def assign(self, to: Any, source: Any) -> None:
-        with to.device:
-            super().assign(to, source)
+    def converted(self, x: Any, dtype: str) -> Any:
+        with self.working(x):
+            return super().converted(x, dtype)
 
 
-class _Frameworks(dict[type, Framework]):
-    def __missing__(self, array: type) -> Framework:
-        if (torch := sys.modules.get("torch")) and issubclass(array, torch.Tensor):
-            from ._torch import TORCH
+def _adapter(name: str, array: type) -> Framework:
+    if (torch := sys.modules.get("torch")) and issubclass(array, torch.Tensor):
+        from ._torch import TORCH
 
-            return self.setdefault(array, TORCH)
-        if (masked := sys.modules.get("numpy.ma")) and issubclass(array, masked.MaskedArray):
-            raise TypeError("x is a masked array, whose mask DLPack would drop: pass x.filled(…), or x.data and a mask")
-        for name, adapter in (("numpy", NumPy), ("cupy", CuPy)):
-            if (module := sys.modules.get(name)) and issubclass(array, module.ndarray):
-                return self.setdefault(array, adapter(module))
-        raise TypeError(f"x is of {array}: it must be an array of torch, NumPy or CuPy")
+        return FRAMEWORKS.setdefault(array, TORCH)
+    if (masked := sys.modules.get("numpy.ma")) and issubclass(array, masked.MaskedArray):
+        raise TypeError(f"{name} is a masked array, whose mask DLPack would drop: pass its filled(…), or its data")
+    for package, adapter in (("numpy", NumPy), ("cupy", CuPy)):
+        if (module := sys.modules.get(package)) and issubclass(array, module.ndarray):
+            return FRAMEWORKS.setdefault(array, adapter(module))
+    raise TypeError(f"{name} is of {array}: it must be an array of torch, NumPy or CuPy")
 
 
-# By the class of an array.
-FRAMEWORKS = _Frameworks()
+# By the class of an array. `torch.compile` must not see this table, or it would compile again when that changes.
+FRAMEWORKS: dict[type, Framework] = {}
+
+
+def looked_up(name: str, x: Any) -> Framework:
+    """The framework of an argument, for a call that `torch.compile` does not trace."""
+    return FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
+
+
+def framework_of(name: str, x: Any) -> Framework:
+    """The same for any call."""
+    if (torch := sys.modules.get("torch")) and torch.compiler.is_dynamo_compiling() and isinstance(x, torch.Tensor):
+        from ._torch import TORCH
+
+        return TORCH
+    return looked_up(name, x)
+
+
+def direct(name: str, x: Any, out: Any = None) -> Framework | None:
+    """The same, unless the call needs torch's operator, which takes much more of the host's time."""
+    # Every call passes here, so it calls neither of the two.
+    if (torch := sys.modules.get("torch")) and torch.compiler.is_dynamo_compiling() and isinstance(x, torch.Tensor):
+        return None
+    framework = FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
+    return None if framework.needs_operator(x, out) else framework

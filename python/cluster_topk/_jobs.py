@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from . import _native
-from ._frameworks import FRAMEWORKS, Framework
+from ._conversions import stacked
+from ._frameworks import direct, framework_of, looked_up
+from ._options import REQUIRED
 
 
 class Sampled(NamedTuple):
@@ -30,11 +32,13 @@ class Merged(NamedTuple):
     indices: Any
 
 
-def _framework(x: Any) -> Framework:
-    framework = FRAMEWORKS[type(x)]
-    if framework.needs_operator(x, None):
-        raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
-    return framework
+def _run(job: str, name: str, first: Any, arguments: dict[str, Any]) -> Any:
+    """The results of a job whose first argument has this name."""
+    if (framework := direct(name, first)) is None:
+        from ._job_operators import JOBS
+
+        return JOBS[job](first, **arguments)
+    return getattr(_native, job)(framework, first, arguments)
 
 
 def sample(
@@ -53,8 +57,9 @@ def sample(
     """Draws a token from the `k` largest logits of each row: mask, top-k, temperature, min-p, top-p, and the draw.
 
     Tokens are int32, and the same on every device. Logits of -inf and NaNs are never drawn; a row without any other
-    allowed token gives -1. Each of the five parameters is a number, an array without dimensions, or one of shape
-    `rows`: int64 or uint64 for seed and position, else float32.
+    allowed token gives -1. Each of the five parameters is a number, an array without dimensions, or an array or
+    list of shape `rows`. Seed and position are read as int64 or uint64, the others as float32; other dtypes are
+    converted.
 
     >>> import numpy as np
     >>> sample(np.array([[1, 9, 2]], "float32"), 2, seed=7, position=0, top_p=0.9).tokens
@@ -72,8 +77,9 @@ def sample(
         mask: As for `topk`.
         survivors: Whether to return the survivors and their probabilities, of shape `(*rows, k)`, ending in -1 and 0.
     """
-    parameters = (seed, position), (temperature, min_p, top_p)
-    return Sampled(*_native.sample(_framework(logits), logits, k, ks, mask, *parameters, survivors))
+    parameters = {"seed": seed, "position": position, "temperature": temperature, "min_p": min_p, "top_p": top_p}
+    arguments = {"k": k, "ks": ks, "mask": mask, "survivors": survivors, **parameters}
+    return Sampled(*_run("sample", "logits", logits, arguments))
 
 
 def route(
@@ -91,6 +97,8 @@ def route(
 ) -> Routed:
     """The `k` best experts of each token's best groups as int32, and their scores without the bias as float32.
 
+    With torch the weights have a gradient for the logits.
+
     Args:
         logits: float32, float16 or bfloat16 of shape `(*tokens, experts)`, with at most 1,024 experts.
         k: At most 32.
@@ -98,31 +106,57 @@ def route(
         groups: At most 32. They divide the experts evenly.
         best_groups: How many groups serve a token.
         group_score: "best_two" for the sum of a group's two best biased scores, or "best".
-        bias: float32 of shape `(experts,)`, added to the scores for the selection only.
+        bias: Of shape `(experts,)`, added to the scores as float32 for the selection only.
         weight_sum: Scales the weights of each token to this sum.
         weight_factor: Multiplies them by this instead.
         unpadded_tokens: An integer array without dimensions. Tokens from that one on get the experts -1 and weights 0.
     """
-    numbers, words, scales = (k, groups, best_groups), (activation, group_score), (weight_sum, weight_factor)
-    return Routed(*_native.route(_framework(logits), logits, numbers, words, scales, (bias, unpadded_tokens)))
+    rule = {"activation": activation, "groups": groups, "best_groups": best_groups, "group_score": group_score}
+    scales = {"weight_sum": weight_sum, "weight_factor": weight_factor}
+    arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, **rule, **scales}
+    return Routed(*_run("route", "logits", logits, arguments))
 
 
 def merge(
-    values: Any, ids: Any, k: int, *, largest: bool = True, id_offsets: Any = None, nans: str = "largest"
+    values: Any,
+    ids: Any = REQUIRED,
+    k: int = REQUIRED,
+    *,
+    largest: bool = True,
+    id_offsets: Any = None,
+    nans: str = "largest",
 ) -> Merged:
     """The `k` best items of each row among the results of several parts, as one `topk` over all parts would give.
 
     Ids are returned as int64. A row with fewer than `k` items ends in the worst number of the dtype and the id -1.
 
+    >>> import numpy as np
+    >>> from cluster_topk import topk
+    >>> merge([topk(np.array([5, 3, 9]), 2), topk(np.array([7]), 1)], 2, id_offsets=[0, 3])
+    Merged(values=array([9, 7]), indices=array([2, 3]))
+
     Args:
-        values: Of shape `(parts, *rows, length)`, such as the stacked values of a `topk` for each part.
-        ids: int64, int32 or uint32 of the same shape. -1, or 2**32 - 1 in uint32, marks an empty place.
+        values: Of shape `(parts, *rows, length)`, or a list of parts, whose lengths may differ. Or a list of the
+            results of a `topk` for each part; `ids` is then left out.
+        ids: int64, int32 or uint32 in the same form. -1, or 2**32 - 1 in uint32, marks an empty place.
         k: The length of the results.
         largest: As for `topk`.
-        id_offsets: int64 of shape `(parts,)`, added to the ids of each part.
+        id_offsets: Integers of shape `(parts,)`, added to the ids of each part.
         nans: As for `topk`.
     """
-    return Merged(*_native.merge(_framework(values), values, ids, id_offsets, k, largest, nans))
+    if isinstance(values, (list, tuple)):
+        if not values:
+            raise ValueError("values is an empty list: it must have at least one part")
+        if all(isinstance(part, tuple) and len(part) >= 2 for part in values):
+            if ids is not None and k is not None:
+                raise TypeError("values is a list of results, which have their ids: leave ids out")
+            k = ids if k is None else k
+            values, ids = [part[0] for part in values], [part[1] for part in values]
+        values = stacked(framework_of("values[0]", values[0]), "values", values)
+    if isinstance(ids, (list, tuple)) and ids and hasattr(ids[0], "shape") and ids[0].shape:
+        ids = stacked(framework_of("values", values), "ids", ids)
+    arguments = {"ids": ids, "k": k, "largest": largest, "id_offsets": id_offsets, "nans": nans}
+    return Merged(*_run("merge", "values", values, arguments))
 
 
 class Accumulator:
@@ -140,18 +174,21 @@ class Accumulator:
 
     def __init__(self, k: int, *, largest: bool = True, nans: str = "largest") -> None:
         self.best: Merged | None = None
-        self._goal, self._columns = (k, largest, nans), 0
+        self._goal, self._columns = {"k": k, "largest": largest, "nans": nans}, 0
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
         """Adds a chunk of shape `(*rows, length)`, and returns `best`.
 
         Args:
             x: The chunk. All have the same rows, dtype and device.
-            ids: int64 of shape `(length,)`, for all rows. By default the columns of all chunks side by side.
+            ids: Integers of shape `(length,)`, for all rows. By default the columns of all chunks side by side.
             mask: As for `topk`.
         """
-        framework = _framework(x)
-        self.best = Merged(*_native.accumulate(framework, x, (ids, mask), self.best, self._columns, *self._goal))
+        framework = looked_up("x", x)
+        if framework.needs_operator(x, None):
+            raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
+        arguments = {"ids": ids, "mask": mask, **self._goal}
+        self.best = Merged(*_native.accumulate(framework, x, arguments, self.best, self._columns))
         framework.mark_written(self.best)
         self._columns += x.shape[-1]
         return self.best

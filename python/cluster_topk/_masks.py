@@ -2,24 +2,18 @@
 
 from typing import Any
 
-from ._frameworks import FRAMEWORKS
+from ._conversions import words
+from ._frameworks import framework_of
 
 
 def pack_mask(allowed: Any) -> Any:
     """The `mask` that allows the elements whose boolean in `allowed`, of shape `(*rows, length)`, is true."""
-    framework = FRAMEWORKS[type(allowed)]
+    framework = framework_of("allowed", allowed)
     if framework.dtype_name(allowed.dtype) != "bool":
         raise TypeError(f"allowed has the dtype {allowed.dtype}: it must be bool")
     if not allowed.shape:
         raise ValueError("allowed has no dimensions: it must have at least one")
-    *rows, length = allowed.shape
-    words = (length + 31) // 32
-    bits = framework.allocate(allowed, (*rows, 32 * words), "int32", 0)
-    bits[..., :length] = allowed
-    bits = bits.reshape(*rows, words, 32)
-    for half in (16, 8, 4, 2, 1):
-        bits = bits[..., :half] | bits[..., half:] << half
-    return bits[..., 0]
+    return words(framework, allowed)
 
 
 def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
@@ -27,15 +21,19 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
 
     `tokens` are integers of shape `(*rows, count)`. Those outside the row, such as -1, are padding.
     """
-    framework = FRAMEWORKS[type(tokens)]
+    framework = framework_of("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
         raise TypeError(f"tokens has the dtype {tokens.dtype}: it must be one of integers")
-    if not tokens.shape or length < 0:
-        raise ValueError("tokens must have a dimension, and length must not be negative")
-    places = framework.allocate(tokens, tuple(tokens.shape), "int64", None)
-    places[...] = tokens
-    # Padding marks one more column, since to leave it out would wait for the device.
-    places[(places < 0) | (places >= length)] = length
-    marks = framework.allocate(tokens, (*tokens.shape[:-1], length + 1), "bool", not allowed)
-    framework.put(marks, places, allowed)
-    return pack_mask(marks[..., :length])
+    if isinstance(length, bool) or not hasattr(length, "__index__"):
+        raise TypeError(f"length is of {type(length)}: it must be an integer")
+    if not tokens.shape or not 0 <= length < 2**31:
+        raise ValueError("tokens must have a dimension, and length must lie within 0..=2147483647")
+    # Padding marks a further word, since to leave it out would wait for the device.
+    count = (length + 31) // 32
+    with framework.working(tokens):
+        places = framework.converted(tokens, "int64")
+        places = framework.module.where((places < 0) | (places >= length), 32 * count, places)
+        marks = framework.allocate(tokens, (*tokens.shape[:-1], 32 * count + 32), "bool", False)
+        marks[..., :length] = not allowed
+        framework.put(marks, places, allowed)
+        return framework.converted(words(framework, marks)[..., :count], "int32")

@@ -1,5 +1,6 @@
 from typing import Any
 
+from ._check import Case
 from ._frameworks import Framework
 from ._options import Options
 
@@ -15,39 +16,16 @@ def topk(
     out: tuple[Any, Any] | None,
     options: Options,
     only_plans: bool,
+    outputs: tuple[Any, ...] | None = None,
 ) -> Any: ...
-def sample(
-    adapter: Framework,
-    logits: Any,
-    k: int,
-    ks: Any,
-    mask: Any,
-    draw: tuple[Any, Any],
-    filters: tuple[Any, Any, Any],
-    with_survivors: bool,
-    /,
-) -> list[Any]: ...
-def route(
-    adapter: Framework,
-    logits: Any,
-    numbers: tuple[int, int, int],
-    words: tuple[str, str],
-    scales: tuple[float | None, float | None],
-    arrays: tuple[Any, Any],
-    /,
-) -> list[Any]: ...
-def merge(
-    adapter: Framework, values: Any, ids: Any, id_offsets: Any, k: int, largest: bool, nans: str, /
-) -> list[Any]: ...
+def sample(adapter: Framework, logits: Any, arguments: dict[str, Any]) -> list[Any]: ...
+def route(adapter: Framework, logits: Any, arguments: dict[str, Any]) -> list[Any]: ...
+def merge(adapter: Framework, values: Any, arguments: dict[str, Any]) -> list[Any]: ...
 def accumulate(
-    adapter: Framework,
-    x: Any,
-    arrays: tuple[Any, Any],
-    so_far: tuple[Any, Any] | None,
-    next_id: int,
-    k: int,
-    largest: bool,
-    nans: str,
-    /,
+    adapter: Framework, x: Any, arguments: dict[str, Any], so_far: tuple[Any, Any] | None, next_id: int
 ) -> list[Any]: ...
+def prepare(dtype: str, ordinal: int | None) -> None: ...
 def forget_threads() -> None: ...
+def describe(ordinal: int) -> str: ...
+def families() -> list[str]: ...
+def trial(case: Case, ordinal: int | None, family: str | None) -> tuple[str, bytes, list[int]] | None: ...

@@ -1,15 +1,29 @@
-"""The keyword arguments of `topk` and `plan`."""
+"""The keyword arguments of `topk`, `select` and `plan`."""
 
 from typing import Any, Literal, TypedDict
+
+# The default of a parameter that is needed, unless the call gives it in another way.
+REQUIRED: Any = None
 
 
 class Options(TypedDict, total=False):
     """What `topk` takes beyond the arguments of `torch.topk`; its docstring describes them. None is the default."""
 
     lengths: Any
+    starts: Any
+    offsets: Any
+    begins: Any
+    ends: Any
+    max_length: int | None
     ks: Any
     mask: Any
+    mask_rows: Any
+    skip_negative_infinity: bool | None
+    always_first: int | None
+    always_last: int | None
+    index_offsets: Any
     page_table: Any
+    page_rows: Any
     page_size: int | None
     fill_value: float | None
     fill_index: int | None

@@ -8,13 +8,19 @@ from torch._C import _are_functorch_transforms_active, _increment_version, _len_
 from torch.autograd import forward_ad
 from torch.utils.dlpack import to_dlpack
 
+from ._frameworks import Framework
+
 # It belongs to `torch.jit.trace`, which newer versions lack.
 _is_tracing = getattr(torch._C, "_is_tracing", lambda: False)
+# What the code of torch's compiler allocates with, on the current device. They take half the time of `new_empty`.
+_guards = getattr(getattr(torch._C, "_dynamo", None), "guards", None)
+_empty_on_cpu, _empty_on_gpu = (getattr(_guards, f"_empty_strided_{device}", None) for device in ("cpu", "cuda"))
+_current_gpu = getattr(torch._C, "_cuda_getDevice", lambda: None)
 
 
-class Torch:
+class Torch(Framework):
     def __init__(self) -> None:
-        self.array: type = Tensor
+        self.module, self.array = torch, Tensor
         self.export = None if hasattr(Tensor, "__dlpack_c_exchange_api__") else to_dlpack
 
     def stream(self, x: Tensor) -> int:
@@ -25,11 +31,20 @@ class Torch:
             return like.new_empty(size=shape, dtype=getattr(torch, dtype))
         return like.new_full(size=shape, fill_value=value, dtype=getattr(torch, dtype))
 
-    def copy(self, x: Tensor) -> Tensor:
-        return x.clone(memory_format=torch.contiguous_format)
+    def empty(self, like: Any, gpu: int | None, shape: tuple[int, ...], strides: tuple[int, ...], dtype: str) -> Any:
+        if empty := _empty_on_cpu if gpu is None else gpu == _current_gpu() and _empty_on_gpu:
+            return empty(shape, strides, getattr(torch, dtype))
+        return like.new_empty(size=shape, dtype=getattr(torch, dtype))
 
-    def moved_last(self, x: Tensor, dim: int) -> Tensor:
-        return x.movedim(dim, -1)
+    def converted(self, x: Tensor, dtype: str) -> Tensor:
+        return x.to(getattr(torch, dtype), memory_format=torch.contiguous_format, copy=True)
+
+    def on_host(self, numbers: Any, dtype: str) -> Tensor:
+        return torch.tensor(numbers, dtype=getattr(torch, dtype), device="cpu")
+
+    def moved(self, host: Tensor, like: Tensor) -> Tensor:
+        # The driver has read memory that is not pinned when this returns.
+        return host.to(like.device, non_blocking=True)
 
     def assign(self, to: Tensor, source: Tensor) -> None:
         to.copy_(source)
@@ -37,10 +52,21 @@ class Torch:
     def put(self, to: Tensor, places: Tensor, value: bool) -> None:
         to.scatter_(-1, places, value)
 
+    def packed(self, bits: Tensor) -> Tensor:
+        return (bits.int() << torch.arange(32, dtype=torch.int32, device=bits.device)).sum(-1, dtype=torch.int32)
+
     def dtype_name(self, dtype: Any) -> str:
         if not isinstance(dtype, torch.dtype):
             raise TypeError(f"{dtype!r} is not a dtype of torch")
         return str(dtype).removeprefix("torch.")
+
+    def is_capturing(self, like: Tensor) -> bool:
+        return like.is_cuda and not torch.compiler.is_compiling() and bool(torch.cuda.is_current_stream_capturing())
+
+    def refusal(self, name: str, x: Any, error: Exception) -> Exception:
+        if x.is_quantized:
+            return TypeError(f"{name} is quantized: pass its dequantize(), or its int_repr()")
+        return super().refusal(name, x, error)
 
     def needs_operator(self, x: Tensor, out: Any) -> Any:
         # Bypassed, a trace would lack the call, a gradient would be lost, or a pending negation.

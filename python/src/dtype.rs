@@ -37,6 +37,9 @@ pub(crate) const INTEGERS: &[KeyType] = &[
     KeyType::I64,
 ];
 
+/// The types of indices.
+pub(crate) const INDICES: &[KeyType] = &[KeyType::I64, KeyType::I32, KeyType::U32];
+
 /// The name that all frameworks have for a type, and DLPack's code.
 const fn describe(dtype: KeyType) -> (&'static str, DLDataTypeCode) {
     match dtype {

@@ -1,11 +1,13 @@
 //! The engines that are kept between calls, and how work gets to one.
 
+use crate::argument::{Argument, Object};
 use crate::array::Device;
-use crate::error::raised;
+use crate::dtype::{self, with_type};
+use crate::error::{raised, without_panic};
 use crate::framework::Framework;
 use cluster_topk::cudarc::driver::{result, sys};
 use cluster_topk::env::Cpu;
-use cluster_topk::{Error, Gpu};
+use cluster_topk::{Error, Gpu, KeyType};
 use pyo3::prelude::*;
 use std::collections::BTreeMap;
 use std::ptr;
@@ -28,7 +30,15 @@ fn engines(_: Python<'_>) -> MutexGuard<'static, BTreeMap<(Device, usize), Engin
 impl Engine {
     /// The engine for the device and the current stream of a call.
     pub(crate) fn of(framework: &Framework<'_>) -> PyResult<Self> {
-        let (py, device, stream) = (framework.py(), framework.device, framework.stream);
+        let engine = Self::on(framework.py(), framework.device, framework.stream)?;
+        match engine {
+            Self::Gpu(gpu) if is_of_other_context(gpu) => Err(raised(Error::NotPrimaryContext)),
+            _ => Ok(engine),
+        }
+    }
+
+    /// `stream` is 0, or the current stream of a framework.
+    fn on(py: Python<'_>, device: Device, stream: usize) -> PyResult<Self> {
         if let Some(&engine) = engines(py).get(&(device, stream)) {
             return Ok(engine);
         }
@@ -45,6 +55,48 @@ impl Engine {
         let engine = engine.map_err(raised)?;
         Ok(*engines(py).entry((device, stream)).or_insert(engine))
     }
+}
+
+/// The driver's other handle of the default stream, `CU_STREAM_LEGACY`.
+const LEGACY: usize = 1;
+
+/// Whether the handle of the engine's stream means another stream to the caller. If the driver fails, it does so again in the call, which reports it.
+///
+/// The default stream is that of the current context, if that is on the same device. And another handle may have been given to a new stream.
+fn is_of_other_context(gpu: &Gpu) -> bool {
+    let (stream, primary) = (gpu.stream().cu_stream(), gpu.stream().context());
+    let (mut context, mut device) = (ptr::null_mut(), 0);
+    if stream.addr() > LEGACY {
+        // SAFETY: the framework has just named the stream, and the place is there to be written.
+        let answer = unsafe { sys::cuStreamGetCtx(stream, &raw mut context) };
+        return answer.result().is_ok() && context != primary.cu_ctx();
+    }
+    matches!(result::ctx::get_current(), Ok(Some(current)) if current != primary.cu_ctx())
+        // SAFETY: the place is there to be written.
+        && unsafe { sys::cuCtxGetDevice(&raw mut device) }.result().is_ok()
+        && device == primary.cu_device()
+}
+
+/// The engine on the default stream of a GPU. All engines of a device share their kernels.
+pub(crate) fn default_gpu(py: Python<'_>, ordinal: usize) -> PyResult<&'static Gpu> {
+    match Engine::on(py, Device::Gpu(ordinal), 0)? {
+        Engine::Gpu(gpu) => Ok(gpu),
+        Engine::Cpu(_) => unreachable!("the device is a GPU"),
+    }
+}
+
+/// Loads every kernel that a call with keys of this type may need on a GPU. For the CPU it starts the threads.
+#[pyfunction]
+pub(crate) fn prepare(dtype: Object<'_>, ordinal: Option<Object<'_>>) -> PyResult<()> {
+    without_panic(|| {
+        let py = dtype.py();
+        let dtype = Argument::new("dtype", dtype).choice(&KeyType::ALL, dtype::name)?;
+        let Some(ordinal) = ordinal else { return Engine::on(py, Device::Cpu, 0).map(drop) };
+        let gpu = default_gpu(py, Argument::new("device", ordinal).count()?)?;
+        // Items are sorted by index as keys of 32 bits.
+        let load = || with_type!(dtype, K => gpu.prepare_all::<K>()).and_then(|()| gpu.prepare_all::<u32>());
+        py.detach(|| keeping_context(load)).map_err(raised)
+    })
 }
 
 /// For the child of a fork, which would wait for ever for the parent's threads.

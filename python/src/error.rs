@@ -1,15 +1,18 @@
 //! The library's errors as exceptions.
 
 use cluster_topk::Error;
-use pyo3::exceptions::{PyRuntimeError, PyValueError};
+use pyo3::exceptions::{PyMemoryError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// `ValueError` if the arguments are at fault, else `RuntimeError`. Advice that names Rust functions is replaced.
+/// `ValueError` if the arguments are at fault, `MemoryError` without memory, else `RuntimeError`. Advice that names Rust functions is replaced.
 pub(crate) fn raised(error: Error) -> PyErr {
     match error {
         Error::BufferTooShort { .. }
         | Error::OutOfBounds { .. }
+        | Error::OffsetsNotMonotone { .. }
+        | Error::OffsetOutOfRange { .. }
+        | Error::WindowOutOfRange { .. }
         | Error::IllegalContract { .. }
         | Error::BadBounds { .. }
         | Error::BadParameter { .. }
@@ -18,8 +21,12 @@ pub(crate) fn raised(error: Error) -> PyErr {
         | Error::TooManySegments { .. }
         | Error::Unaligned { .. }
         | Error::Overlap { .. } => PyValueError::new_err(error.to_string()),
+        Error::OutOfMemory { .. } => PyMemoryError::new_err(error.to_string()),
+        Error::NotPrimaryContext => PyRuntimeError::new_err(
+            "the current stream belongs to another context than the primary one of the arrays' device, such as a green context: use a stream of the primary context",
+        ),
         Error::NotPrepared => PyRuntimeError::new_err(
-            "the stream is being captured and these kernels are not loaded yet: make the same call once before the capture",
+            "the stream is being captured and these kernels are not loaded yet: make the same call once before the capture, or call `prepare`",
         ),
         Error::PerThreadStream { .. } => PyRuntimeError::new_err(
             "the current stream is the per-thread default stream, which is another stream on each thread: create a stream",
@@ -34,18 +41,5 @@ pub(crate) fn without_panic<T>(body: impl FnOnce() -> PyResult<T>) -> PyResult<T
     catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
         Err(PyRuntimeError::new_err(format!("cluster_topk has failed: {}", text.unwrap_or("a panic"))))
-    })
-}
-
-/// The one of `choices` whose `word` the argument `name` is.
-pub(crate) fn choice<T: Copy>(
-    name: &str,
-    given: &str,
-    choices: &[T],
-    word: fn(T) -> &'static str,
-) -> PyResult<T> {
-    choices.iter().copied().find(|&choice| word(choice) == given).ok_or_else(|| {
-        let words: Vec<_> = choices.iter().copied().map(word).collect();
-        PyValueError::new_err(format!("{name} is '{given}': it must be one of {}", words.join(", ")))
     })
 }

@@ -1,21 +1,21 @@
 //! The arrays of one call. They are of one framework and on one device; `_frameworks.py` has the methods that are called here.
 
+use crate::argument::{Argument, Object};
 use crate::array::{Array, Described, Device};
 use crate::buffer::Buffer;
 use crate::dtype;
-use crate::error::choice;
 use crate::exchange::Exchange;
 use cluster_topk::KeyType;
 use dlpark::TensorRef;
 use dlpark::ffi::{DLDevice, DLDeviceType};
 use dlpark::python::from_dlpack;
+use pyo3::call::PyCallArgs;
 use pyo3::exceptions::{PyBufferError, PyTypeError, PyValueError};
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::PyTuple;
+use pyo3::types::{PyString, PyTuple};
 
 pub(crate) struct Framework<'py> {
-    adapter: Bound<'py, PyAny>,
     import: Import<'py>,
     /// The first array of the call. New ones are made on its device.
     first: Bound<'py, PyAny>,
@@ -26,6 +26,7 @@ pub(crate) struct Framework<'py> {
 
 /// How arrays get here, in either case without a synchronisation.
 struct Import<'py> {
+    adapter: Bound<'py, PyAny>,
     /// The class of the framework's arrays.
     class: Bound<'py, PyAny>,
     export: Export<'py>,
@@ -44,7 +45,7 @@ impl<'py> Import<'py> {
         let export = adapter.getattr(intern!(adapter.py(), "export"))?;
         let export =
             if export.is_none() { Export::Exchange(Exchange::of(&class)?) } else { Export::Capsule(export) };
-        Ok(Self { class, export })
+        Ok(Self { adapter: adapter.clone(), class, export })
     }
 
     fn array(
@@ -58,15 +59,21 @@ impl<'py> Import<'py> {
         if !given.is(required) && !given.is_subclass(required)? {
             return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
         }
+        // The framework's own error names no argument, and may come with kilobytes of C++ frames.
+        let explained = |error: PyErr| match self.adapter.call_method1("refusal", (name, object, error)) {
+            Ok(refusal) => PyErr::from_value(refusal),
+            Err(error) => error,
+        };
         match &self.export {
             Export::Exchange(exchange) => {
                 // SAFETY: it is an instance of the class.
-                let tensor = unsafe { exchange.describe(object) }?;
+                let tensor = unsafe { exchange.describe(object) }.map_err(explained)?;
                 // SAFETY: shape and strides are copied before Python code runs.
                 Described::new(name, object, unsafe { TensorRef::from_raw(&tensor) }, allowed)
             }
             Export::Capsule(export) => {
-                let export = from_dlpack(export.call1((object,))?.as_borrowed(), None, None)?;
+                let export =
+                    from_dlpack(export.call1((object,)).map_err(explained)?.as_borrowed(), None, None)?;
                 let mut array = Described::new(name, object, export.validate(), allowed)?;
                 array.export = Some(export);
                 Ok(array)
@@ -100,14 +107,15 @@ impl<'py> Framework<'py> {
             }
             (_, Export::Capsule(_)) => adapter.call_method1(intern!(py, "stream"), (first,))?.extract()?,
         };
-        Ok((
-            Self { adapter: adapter.clone(), import, first: first.clone(), device: array.device, stream },
-            array,
-        ))
+        Ok((Self { import, first: first.clone(), device: array.device, stream }, array))
     }
 
     pub(crate) fn py(&self) -> Python<'py> {
-        self.adapter.py()
+        self.first.py()
+    }
+
+    fn call(&self, method: &Bound<'py, PyString>, arguments: impl PyCallArgs<'py>) -> PyResult<Object<'py>> {
+        self.import.adapter.call_method1(method, arguments)
     }
 
     /// A further array of the call, whose elements have one of the `allowed` types.
@@ -142,15 +150,33 @@ impl<'py> Framework<'py> {
         Ok(array)
     }
 
-    /// The one of `allowed` that the argument `name`, a dtype of the framework, stands for.
-    pub(crate) fn dtype(
+    /// The one of `allowed` that a dtype of the framework stands for.
+    pub(crate) fn dtype(&self, given: Argument<'py>, allowed: &[KeyType]) -> PyResult<KeyType> {
+        let name = self.call(intern!(self.py(), "dtype_name"), (&given.value,));
+        let value = name.map_err(|_| given.wrong_class("a dtype of the framework of the arrays"))?;
+        Argument { value, ..given }.choice(allowed, dtype::name)
+    }
+
+    /// A copy with elements of another type.
+    pub(crate) fn converted(&self, array: &Array<'py>, to: KeyType) -> PyResult<Array<'py>> {
+        let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(to)))?;
+        self.import(array.name, copy, &[to])
+    }
+
+    /// An array of the numbers in a list.
+    pub(crate) fn listed(&self, list: &Argument<'py>, dtype: KeyType) -> PyResult<Object<'py>> {
+        self.call(intern!(self.py(), "listed"), (&self.first, list.name, &list.value, dtype::name(dtype)))
+    }
+
+    /// The words for a mask, if it is an array of booleans.
+    pub(crate) fn packed(
         &self,
-        name: &str,
-        given: &Bound<'py, PyAny>,
-        allowed: &[KeyType],
-    ) -> PyResult<KeyType> {
-        let given = self.adapter.call_method1(intern!(self.py(), "dtype_name"), (given,))?;
-        choice(name, given.extract()?, allowed, dtype::name)
+        mask: &Object<'py>,
+        along: Option<(&[usize], usize)>,
+        has_row_map: bool,
+    ) -> PyResult<Option<Object<'py>>> {
+        let words = self.call(intern!(self.py(), "mask_words"), (mask, along, has_row_map))?;
+        Ok(Some(words).filter(|words| !words.is_none()))
     }
 
     /// A new array from the framework's allocator, full of `value` if there is one.
@@ -160,13 +186,24 @@ impl<'py> Framework<'py> {
         dtype: KeyType,
         value: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<Held<'py>> {
-        let arguments = (&self.first, PyTuple::new(self.py(), shape)?, dtype::name(dtype), value);
-        self.made(self.adapter.call_method1(intern!(self.py(), "allocate"), arguments)?, shape, dtype)
+        let (py, lengths) = (self.py(), PyTuple::new(self.py(), shape)?);
+        let new = match (value, self.device, &self.import.export) {
+            (None, device, Export::Exchange(_)) => {
+                let stride = |dim: usize| {
+                    shape[dim + 1..].iter().fold(1usize, |all, &one| all.saturating_mul(one.max(1)))
+                };
+                let strides = PyTuple::new(py, (0..shape.len()).map(stride))?;
+                let gpu = if let Device::Gpu(ordinal) = device { Some(ordinal) } else { None };
+                self.call(intern!(py, "empty"), (&self.first, gpu, lengths, strides, dtype::name(dtype)))
+            }
+            _ => self.call(intern!(py, "allocate"), (&self.first, lengths, dtype::name(dtype), value)),
+        };
+        self.made(new?, shape, dtype)
     }
 
     /// A contiguous copy.
     pub(crate) fn copy(&self, array: &Array<'py>) -> PyResult<Held<'py>> {
-        let copy = self.adapter.call_method1(intern!(self.py(), "copy"), (&array.object,))?;
+        let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;
         self.made(copy, &array.shape, array.dtype)
     }
 
@@ -180,12 +217,12 @@ impl<'py> Framework<'py> {
 
     /// A view in which dimension `dim` is the last.
     pub(crate) fn moved_last(&self, array: &Array<'py>, dim: usize) -> PyResult<Array<'py>> {
-        let view = self.adapter.call_method1(intern!(self.py(), "moved_last"), (&array.object, dim))?;
+        let view = self.call(intern!(self.py(), "moved_last"), (&array.object, dim))?;
         self.import(array.name, view, &[array.dtype])
     }
 
     pub(crate) fn assign(&self, to: &Array<'py>, from: &Array<'py>) -> PyResult<()> {
-        self.adapter.call_method1(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
+        self.call(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
     }
 
     /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it does.

@@ -2,15 +2,19 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `topk` | the function: its arguments, and the request that they become |
+//! | `topk` | that function and `select`: their arguments, and the request that they become |
 //! | `jobs` | sampling, routing and merging |
+//! | `trial` | the selections of `python -m cluster_topk` |
+//! | `inputs` | the arrays that a call reads beside its keys |
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
 //! | `engine` | the engines that are kept, and how a request gets to one |
 //! | `array`, `dtype` | an imported array, and the type of its elements |
 //! | `exchange` | how torch describes an array, and names its stream |
 //! | `buffer` | its memory, as the library takes it |
+//! | `argument` | numbers, flags and words |
 //! | `error` | the library's errors as exceptions |
 
+mod argument;
 mod array;
 mod buffer;
 mod dtype;
@@ -18,15 +22,20 @@ mod engine;
 mod error;
 mod exchange;
 mod framework;
+mod inputs;
 mod jobs;
 mod topk;
+mod trial;
 
-#[pyo3::pymodule]
+// Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held during a fork.
+#[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
     use crate::jobs::{merge::accumulate, merge::merge, route::route, sample::sample};
     #[pymodule_export]
-    use crate::{engine::forget_threads, topk::topk};
+    use crate::trial::{describe, families, trial};
+    #[pymodule_export]
+    use crate::{engine::forget_threads, engine::prepare, topk::topk};
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -1,11 +1,13 @@
 """Arrays on the emulated CUDA driver, with as much of CuPy's interface as the package and the tests use.
 
 The driver starts a kernel only when something waits for it, and memory is freed in the order of a stream. So a kernel
-on the wrong stream is not done when its results are read, or finds its buffers freed.
+on the wrong stream is not done when its results are read, or finds its buffers freed. What is allocated during a
+capture goes to a pool instead, and from there to other arrays, as all of CuPy's memory does.
 """
 
 import contextlib
 import ctypes
+import operator
 import sys
 from ctypes import CFUNCTYPE, POINTER, byref, c_int, c_int32, c_int64, c_uint8, c_uint32, c_uint64, c_void_p
 from types import SimpleNamespace
@@ -16,7 +18,8 @@ from cluster_topk import _frameworks
 
 driver = ctypes.CDLL("libcuda.so")
 dtype = np.dtype
-state = SimpleNamespace(stream=0, capturing=False, allocations=[])
+# `steps` are those of the graph that is being captured.
+state = SimpleNamespace(stream=0, steps=None, allocations=[], pool=[], allocator=None)
 
 
 def call(name, *arguments):
@@ -51,7 +54,26 @@ class Device:
 
 DEVICES = [Device(id) for id in range(made("cuDeviceGetCount"))]
 DEVICES[0].__enter__()
-cuda = SimpleNamespace(get_current_stream=lambda device: SimpleNamespace(ptr=state.stream))
+
+
+def current_device():
+    return next(device for device in DEVICES if device.context == made("cuCtxGetCurrent"))
+
+
+@contextlib.contextmanager
+def using_allocator(allocator):
+    before, state.allocator = state.allocator, allocator
+    try:
+        yield
+    finally:
+        state.allocator = before
+
+
+cuda = SimpleNamespace(
+    get_current_stream=lambda device: SimpleNamespace(ptr=state.stream, is_capturing=lambda: state.steps is not None),
+    get_allocator=lambda: state.allocator or Memory,
+    using_allocator=using_allocator,
+)
 
 
 @contextlib.contextmanager
@@ -64,39 +86,93 @@ def stream(handle=None):
         state.stream = before
 
 
+def _end_capture():
+    captured = c_uint64()
+    call("cuStreamEndCapture", state.stream, byref(captured))
+    state.steps.append(lambda: call("cuGraphLaunch", made("cuGraphInstantiateWithFlags", captured, 0), state.stream))
+
+
 @contextlib.contextmanager
 def graph():
     """Captures on a new stream, as torch does. Gives a function that launches the graph."""
-    captured = c_uint64()
     with stream() as handle:
         call("cuStreamBeginCapture_v2", handle, 0)
-        state.capturing = True
+        state.steps = steps = []
         try:
-            yield lambda: call("cuGraphLaunch", made("cuGraphInstantiateWithFlags", captured, 0), state.stream)
+            yield lambda: [step() for step in steps]
         finally:
-            state.capturing = False
-            call("cuStreamEndCapture", handle, byref(captured))
+            _end_capture()
+            state.steps = None
 
 
-class Memory:
+def kernel(function, to, *operands):
+    """Stands for a kernel of CuPy: `function` of NumPy's views, the first of which it writes."""
+    arrays = [one for one in (to, *operands) if isinstance(one, ndarray)]
+    assert all(array.device is current_device() for array in arrays), "CuPy works on its current device"
+    # As a graph, this knows addresses, and keeps no array alive.
+    blocks = [array.memory.block for array in arrays]
+    views = [one.view_ if isinstance(one, ndarray) else one for one in (to, *operands)]
+
+    def step():
+        for block in blocks:
+            block.download()
+        function(*views)
+        blocks[0].upload()
+
+    if state.steps is None:
+        step()
+    else:
+        _end_capture()
+        state.steps.append(step)
+        call("cuStreamBeginCapture_v2", state.stream, 0)
+    return to
+
+
+def computed(function, *operands):
+    """A new array for what a `function` of NumPy returns."""
+    with np.errstate(all="ignore"):
+        like = function(*(one.view_ if isinstance(one, ndarray) else one for one in operands))
+    return kernel(lambda to, *views: np.copyto(to, function(*views)), empty(like.shape, like.dtype), *operands)
+
+
+class Block:
     """An allocation, and its mirror on the host."""
 
     def __init__(self, size):
-        self.mirror = np.zeros(size, np.uint8)
-        self.device = next(device for device in DEVICES if device.context == made("cuCtxGetCurrent"))
-        self.stream, self.is_of_graph = state.stream, state.capturing
+        self.mirror, self.device = np.zeros(size, np.uint8), current_device()
         self.address = made("cuMemAllocAsync", size, made("cuStreamCreate", 1)) if size else 0
-        state.allocations.append(size)
-
-    def __del__(self):
-        if self.address and not self.is_of_graph and not sys.is_finalizing():
-            with self.device:
-                call("cuMemFreeAsync", self.address, self.stream)
 
     def transfer(self, name, to, source):
         if self.address:
             with self.device:
                 call(name, to, source, self.mirror.size, state.stream)
+
+    def download(self):
+        self.transfer("cuMemcpyDtoHAsync_v2", self.mirror.ctypes.data, self.address)
+
+    def upload(self):
+        self.transfer("cuMemcpyHtoDAsync_v2", self.address, self.mirror.ctypes.data)
+
+
+class Memory:
+    """Owns a block."""
+
+    def __init__(self, size):
+        fits = (block for block in state.pool if (block.mirror.size, block.device) == (size, current_device()))
+        if reused := next(fits, None):
+            state.pool.remove(reused)
+        self.block, self.stream = reused or Block(size), state.stream
+        self.is_pooled = reused or state.steps is not None
+        state.allocations.append(size)
+
+    def __del__(self):
+        if not self.block.address or sys.is_finalizing():
+            return
+        if self.is_pooled or state.steps is not None:
+            state.pool.append(self.block)
+        else:
+            with self.block.device:
+                call("cuMemFreeAsync", self.block.address, self.stream)
 
 
 class DLManagedTensorVersioned(ctypes.Structure):
@@ -113,16 +189,11 @@ capsule = ctypes.PYFUNCTYPE(ctypes.py_object, c_void_p, ctypes.c_char_p, c_void_
 
 
 class ndarray:
-    """`view` lies in the mirror of `memory` as the array does on the device."""
+    """`view_` lies in the mirror of `memory` as the array does on the device."""
 
     def __init__(self, memory, view):
-        self.memory, self.view, self.device, self.shape, self.dtype = (
-            memory,
-            view,
-            memory.device,
-            view.shape,
-            view.dtype,
-        )
+        self.memory, self.view_, self.shape, self.dtype = memory, view, view.shape, view.dtype
+        memory, self.device = memory.block, memory.block.device
         numbers = c_int64 * view.ndim
         self.tensor = DLManagedTensorVersioned(
             version=(1, 3),
@@ -141,45 +212,80 @@ class ndarray:
         return capsule(ctypes.addressof(self.tensor), TENSOR, None)
 
     def __getitem__(self, slices):
-        return type(self)(self.memory, self.view[slices])
+        slices = slices if isinstance(slices, tuple) else (slices,)
+        return type(self)(self.memory, self.view_[slices if ... in slices else (*slices, ...)])
+
+    def __setitem__(self, places, value):
+        places = places if isinstance(places, tuple) else (places,)
+        assert all(getattr(one, "dtype", None) != np.bool_ for one in places), "CuPy would wait for the device"
+        kernel(lambda to, value, *places: to.__setitem__(places, value), self, value, *places)
 
     def get(self):
-        self.memory.transfer("cuMemcpyDtoHAsync_v2", self.memory.mirror.ctypes.data, self.memory.address)
-        return self.view.copy()
+        self.memory.block.download()
+        return self.view_.copy()
 
     def set(self, values):
+        assert state.steps is None, "a graph would read the host's memory when it is launched"
         self.get()
-        self.view[...] = values
-        self.memory.transfer("cuMemcpyHtoDAsync_v2", self.memory.address, self.memory.mirror.ctypes.data)
+        self.view_[...] = values
+        self.memory.block.upload()
         return self
 
-    def copy(self, order):
-        return asarray(self.get())
+    def astype(self, dtype, order):
+        return computed(lambda x: x.astype(dtype), self)
+
+    def view(self, dtype):
+        return ndarray(self.memory, self.view_.view(dtype))
+
+    def reshape(self, shape):
+        x = self if self.view_.flags.c_contiguous else self.astype(self.dtype, "C")
+        return ndarray(x.memory, x.view_.reshape(shape))
+
+    __lt__, __ge__, __or__ = (
+        lambda x, y, function=function: computed(function, x, y)
+        for function in (operator.lt, operator.ge, operator.or_)
+    )
 
 
 def empty(shape, dtype):
-    memory = Memory(int(np.prod(shape)) * np.dtype(dtype).itemsize)
-    return ndarray(memory, memory.mirror.view(dtype).reshape(shape))
+    memory = cuda.get_allocator()(int(np.prod(shape)) * np.dtype(dtype).itemsize)
+    return ndarray(memory, memory.block.mirror.view(dtype).reshape(shape))
 
 
 def full(shape, value, dtype):
-    return empty(shape, dtype).set(value)
+    return copyto(empty(shape, dtype), np.array(value, dtype))
 
 
 def asarray(values):
-    return full(values.shape, values, values.dtype)
+    return empty(values.shape, values.dtype).set(values)
 
 
 def copyto(to, source):
-    to.set(source.get())
+    return kernel(np.copyto, to, source)
+
+
+def where(*operands):
+    return computed(np.where, *operands)
+
+
+def indices(shape):
+    return computed(np.indices, shape)
+
+
+def stack(parts):
+    return computed(lambda *parts: np.stack(parts), *parts)
+
+
+def packbits(bits, bitorder):
+    return computed(lambda bits: np.packbits(bits, bitorder=bitorder), bits)
 
 
 def moveaxis(x, source, to):
-    return ndarray(x.memory, np.moveaxis(x.view, source, to))
+    return ndarray(x.memory, np.moveaxis(x.view_, source, to))
 
 
 def broadcast_to(x, shape):
-    return ndarray(x.memory, np.broadcast_to(x.view, shape))
+    return ndarray(x.memory, np.broadcast_to(x.view_, shape))
 
 
 @CFUNCTYPE(c_int, ctypes.py_object, c_void_p)

@@ -25,13 +25,16 @@ def test_the_current_stream_gets_the_work_and_nothing_waits(kind):
 
 
 def test_graph(kind):
-    # CuPy has no pool for a graph, so this is a call that allocates nothing.
     with cupy.cuda.Stream(non_blocking=True) as stream:
         x, later = kind.put(keys((4, 500), "int32")), keys((4, 500), "int32", seed=1)
-        out = topk(x, 20)
+        allowed = kind.put([True] * 500)
+        out = topk(x[:, ::-1], 20, mask=allowed)
         stream.begin_capture()
-        topk(x, 20, out=out)
+        topk(x[:, ::-1], 20, out=out, mask=allowed)
         graph = stream.end_capture()
+        # They would get the memory of the copy and of the mask.
+        others = [cupy.full(size, 77, "uint8") for size in (8000, 2048, 512, 512, 512)]
         x.set(later)
         graph.launch(stream)
-        assert_same(kind, out, expected(later, 20))
+        assert_same(kind, out, expected(later[:, ::-1], 20))
+        assert all((other.get() == 77).all() for other in others)

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from oracle import assert_same, expected, keys
 
-from cluster_topk import _frameworks, topk
+from cluster_topk import Accumulator, _frameworks, merge, pack_mask, route, sample, token_mask, topk
 
 pytestmark = pytest.mark.only("emulated")
 NOT_READY = 600
@@ -55,6 +55,73 @@ def test_a_graph_selects_from_what_the_arrays_hold_then(kind):
         lengths.set([seed, 50])
         replay()
         assert_same(kind, results, expected(x.get(), 5, lengths=lengths.get(), fill=(-np.inf, -1)))
+
+
+CAPTURED = {
+    "workspace": lambda x, allowed: topk(x, 5, order="sorted_by_index", index_offsets=7).indices,
+    "copies": lambda x, allowed: topk(x[:, ::-1], 5, ks=KS, out=OUT).indices,
+    "booleans": lambda x, allowed: topk(x, 5, mask=allowed).indices,
+    "sample": lambda x, allowed: sample(FLOATS, 5, seed=1, position=1, temperature=x[:, 0], mask=allowed).tokens,
+    "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5).indices,
+    "accumulator": lambda x, allowed: Accumulator(5).add(x).indices,
+    "token_mask": lambda x, allowed: token_mask(topk(x, 5).indices, 100, allowed=True),
+}
+FLOATS, KS = emulated.asarray(keys((2, 100))), emulated.asarray(np.array([2, 5]))
+OUT = emulated.empty((2, 5), "float64"), emulated.empty((2, 5), "int64")
+
+
+@pytest.mark.parametrize("name", CAPTURED)
+def test_the_memory_of_a_graph_is_given_to_no_other_array(kind, name):
+    x, allowed = kind.put(np.random.default_rng(0).random((2, 100))), kind.put(keys((2, 100)) > 0)
+    call = CAPTURED[name]
+    wanted = call(x, allowed).get()
+    emulated.state.allocations.clear()
+    with emulated.graph() as replay:
+        result = call(x, allowed)
+    others = [emulated.full((size,), 77, "uint8") for size in list(emulated.state.allocations)]
+    replay()
+    assert result.get().tolist() == wanted.tolist()
+    assert len(others) > 2
+    assert all((other.get() == 77).all() for other in others)
+
+
+def test_a_graph_cannot_read_a_list(kind):
+    x = kind.put(keys((2, 100)))
+    with emulated.graph(), pytest.raises(RuntimeError, match="lengths is a list, which a CUDA graph cannot read"):
+        topk(x, 5, lengths=[1, 2])
+
+
+def test_conversions_and_masks_are_made_on_the_device_of_their_arrays(kind):
+    with emulated.DEVICES[1]:
+        x, allowed, tokens = kind.put([[1, 3, 2]], "float32"), kind.put([True, False, True]), kind.put([1])
+        bias = kind.put([9, 0, 0], "float64")
+    results = pack_mask(allowed), token_mask(tokens, 3, allowed=False), topk(x, 1, mask=allowed, lengths=[3]).indices
+    results += route(x, 1, activation="sigmoid", bias=bias).experts, merge([topk(x, 1), topk(x, 2)], 1).indices
+    assert kind.lists(results) == [[5], [5], [[2]], [[0]], [[1]]]
+    assert {result.device.id for result in results} == {1}
+
+
+def test_streams_of_another_context_are_refused(kind):
+    x, out = kind.put([1, 2], "float32"), (kind.put([7], "float32"), kind.put([7]))
+    topk(x, 1)
+    with emulated.stream() as of_primary:
+        pass
+    other = emulated.made("cuCtxCreate_v4", 0, 0, 0)
+    try:
+        for handle in (0, 1, emulated.made("cuStreamCreate", 1)):
+            emulated.state.stream = handle
+            with pytest.raises(RuntimeError, match="another context than the primary one"):
+                topk(x, 1, out=out)
+            with pytest.raises(RuntimeError, match="another context than the primary one"):
+                route(x, 1, activation="softmax")
+        emulated.state.stream = 0
+        assert kind.lists(out) == [[7], [7]]
+        with emulated.stream(of_primary):
+            assert kind.lists(topk(x, 1, out=out)) == [[2], [1]]
+        assert emulated.made("cuCtxGetCurrent") == other
+    finally:
+        emulated.state.stream = 0
+        emulated.call("cuCtxSetCurrent", emulated.DEVICES[0].context)
 
 
 def test_a_capture_needs_a_warm_up(kind):

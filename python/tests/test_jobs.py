@@ -78,7 +78,6 @@ def test_empty_places_and_nans(kind):
     assert kind.get(sample(kind.put(LOGITS[:0]), 2, seed=0, position=0).tokens).shape == (0,)
 
 
-@pytest.mark.only("numpy", "torch", "torch-cuda", "cupy")
 def test_masks_from_booleans_and_tokens(kind):
     allowed = np.random.default_rng(2).random((3, 64)) < 0.5
     allowed[:, 41:] = False
@@ -97,7 +96,27 @@ def test_wrong_arguments(kind):
     for call, error, message in [
         (lambda: sample(logits, 5, **draw), ValueError, "k is 5"),
         (lambda: sample(logits, 2, top_p=2, **draw), ValueError, "top-p is 2"),
-        (lambda: sample(logits, 2, top_p=kind.put([1.0, 1.0]), **draw), TypeError, "top_p has the dtype"),
+        (lambda: sample(logits, 2, top_p=kind.put([True, True]), **draw), TypeError, "top_p has the dtype"),
+        (lambda: sample(logits, 2, seed=kind.put([1.0, 1.0]), position=0), TypeError, "seed has the dtype"),
+        (lambda: sample(logits, 2, seed=2**64, position=0), OverflowError, "seed is too large"),
+        (lambda: sample(logits, 2, seed=0, position=-(2**64)), OverflowError, "position is too large"),
+        (lambda: sample(logits, 2**64, **draw), OverflowError, "k is too large"),
+        (lambda: sample(logits, True, **draw), TypeError, "k is of <class 'bool'>"),
+        (lambda: sample(logits, 2, temperature="1", **draw), TypeError, "temperature is of <class 'str'>"),
+        (lambda: sample(logits, 2, temperature=["1", "1"], **draw), TypeError, "temperature is a list"),
+        (lambda: sample([1.0], 1, **draw), TypeError, "logits is of <class 'list'>"),
+        (lambda: route([1.0], 1, activation="softmax"), TypeError, "logits is of <class 'list'>"),
+        (lambda: route(logits, 1, activation="softmax", groups=2**64), OverflowError, "groups is too large"),
+        (lambda: merge([[1], [2]], [[1], [2]], 1), TypeError, r"values\[0\] is of <class 'list'>"),
+        (lambda: merge([], 1), ValueError, "values is an empty list"),
+        (lambda: merge([topk(logits, 1)]), TypeError, "k is of"),
+        (lambda: merge([topk(logits, 1)], kind.put([1]), 1), TypeError, "leave ids out"),
+        (lambda: merge([topk(logits, 1), topk(logits[0], 1)], 1), ValueError, "values has a part of the shape"),
+        (lambda: merge([topk(logits, 1), topk(kind.put([1]), 1)], 1), TypeError, "values has parts of"),
+        (lambda: merge([logits, 1], [logits, 1], 1), TypeError, "values holds a <class 'int'>"),
+        (lambda: pack_mask([True]), TypeError, "allowed is of <class 'list'>"),
+        (lambda: token_mask([1], 2, allowed=True), TypeError, "tokens is of <class 'list'>"),
+        (lambda: token_mask(kind.put([1]), 2.0, allowed=True), TypeError, "length is of <class 'float'>"),
         (lambda: sample(logits, 2, seed=kind.put([1]), position=0), ValueError, "seed has the shape"),
         (lambda: sample(kind.put([1.0]), 1, **draw), TypeError, "logits has the dtype"),
         (lambda: route(logits, 2, activation="relu"), ValueError, "activation is 'relu'"),
@@ -111,12 +130,6 @@ def test_wrong_arguments(kind):
         with pytest.raises(error, match=message):
             call()
     assert kind.lists(accumulator.best) == before
-
-
-@pytest.mark.only("torch", "torch-cuda")
-def test_a_gradient_is_not_dropped_silently(kind):
-    with pytest.raises(TypeError, match="no gradient"):
-        route(kind.put(LOGITS).requires_grad_(), 2, activation="softmax")
 
 
 @pytest.mark.only("emulated")

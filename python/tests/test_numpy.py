@@ -35,7 +35,7 @@ def test_unaligned_arrays(kind):
 
 
 def test_other_byte_order_is_refused():
-    with pytest.raises(BufferError, match="byte order"):
+    with pytest.raises(BufferError, match=r"x cannot be exported.*byte order"):
         topk(np.ones(3, np.dtype("i4").newbyteorder()), 1)
 
 
@@ -85,13 +85,36 @@ os.wait()
     assert run(program) == "[1048575]\n"
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the limit is that of Linux")
+def test_under_a_limit_on_memory():
+    """Rows of 64 MiB are not copied for a mask or the order of NaNs. Scratch that cannot be had is an exception."""
+    program = """
+import os, resource
+os.environ["RAYON_NUM_THREADS"] = "1"
+import numpy as np
+from cluster_topk import merge, topk
+x, mask = np.zeros(1 << 23, "float64"), np.full(1 << 18, 2, "int32")
+x[33], x[64], out = 1, 2, (np.full_like(x, 7), np.full(x.shape, 7))
+topk(x[:9], 1)
+size = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize()
+resource.setrlimit(resource.RLIMIT_AS, (size + (24 << 20),) * 2)
+print(topk(x, 1).indices, topk(x, 1, mask=mask).indices)
+for call in (lambda: topk(x, x.size, out=out), lambda: merge(x[None], out[1][None], 1)):
+    try:
+        call()
+    except MemoryError as error:
+        print("scratch memory" in str(error), out[0].min(), out[1].max())
+"""
+    assert run(program) == "[64] [33]\nTrue 7.0 7\nTrue 7.0 7\n"
+
+
 def test_no_framework_is_imported():
     assert run("import sys, cluster_topk; print({'numpy', 'torch', 'cupy'} & set(sys.modules))") == "set()\n"
 
 
 def test_docstrings():
-    assert tuple(doctest.testmod(cluster_topk)) == (0, 2)
-    assert tuple(doctest.testmod(cluster_topk._jobs)) == (0, 6)
+    assert tuple(doctest.testmod(cluster_topk._topk)) == (0, 5)
+    assert tuple(doctest.testmod(cluster_topk._jobs)) == (0, 9)
 
 
 def test_a_masked_array_is_refused():

@@ -61,7 +61,10 @@ def test_names():
 @pytest.mark.parametrize("name", CALLS)
 def test_signatures(name):
     released, today = parse(CALLS[name]), parameters(attrgetter(name)(cluster_topk))
-    assert {parameter: today.pop(parameter, None) for parameter in released} == released
+    for parameter, (kind, default, place) in released.items():
+        now = today.pop(parameter)
+        # One that was required may get a default.
+        assert now == (kind, now[1] if default is Parameter.empty else default, place), parameter
     required = [new for new, (kind, default, _) in today.items() if default is Parameter.empty and kind not in STARRED]
     assert not required
 

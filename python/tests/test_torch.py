@@ -55,8 +55,9 @@ def test_gradient_of_short_rows(kind):
     assert torch.autograd.gradcheck(values, x)
     assert torch.autograd.gradgradcheck(values, x)
     for options in ({"lengths": lengths, "fill_index": 0}, {"page_table": lengths[:, None], "page_size": 8}):
+        assert torch.autograd.gradcheck(lambda x, given=options: topk(x, 3, fill_value=0, **given).values, x)
         with pytest.raises(ValueError, match=r"pass x.detach\(\)"):
-            topk(x, 3, **options)
+            torch.ops.cluster_topk.topk(x, 3, **options)
 
 
 @pytest.mark.parametrize(("shape", "k", "dim"), [((4, 5, 3), 2, 1), ((), 1, 0)])
@@ -77,8 +78,8 @@ def test_forward_mode(kind):
         dual = forward_ad.make_dual(x.detach(), 2 * x.detach())
         values, tangent = forward_ad.unpack_dual(topk(dual, 3, out=topk(x.detach(), 3)).values)
         assert_equal((values, tangent), (torch.topk(x, 3).values, 2 * torch.topk(x, 3).values))
-        with pytest.raises(ValueError, match="where the gradient belongs"):
-            topk(dual, 3, lengths=lengths, fill_index=0)
+        values, tangent = forward_ad.unpack_dual(topk(dual, 3, lengths=lengths, fill_index=0, fill_value=0).values)
+        assert_equal([tangent], [2 * values])
 
 
 def test_autograd_sees_that_out_is_written(kind):
@@ -116,8 +117,10 @@ def test_tensors_that_are_more_than_their_memory(kind):
     assert_equal(topk(negated, 3), torch.topk(-x, 3))
     assert_equal(torch.vmap(lambda row: topk(row, 3))(x), torch.topk(x, 3))
     assert [(result.shape, result.is_meta) for result in topk(x.to("meta"), 3)] == [((2, 3), True)] * 2
-    with pytest.raises(RuntimeError, match="storage"):
+    with pytest.raises(RuntimeError, match=r"^x cannot be exported.*storage.*$"):
         topk(x.to_sparse(), 3)
+    with pytest.raises(TypeError, match=r"^x is quantized: .*$"):
+        topk(torch.quantize_per_tensor(x, 1.0, 0, torch.qint8), 3)
 
 
 # torch 2.16 has no `jit.trace`.

@@ -9,7 +9,7 @@ from test_torch import assert_equal, distinct
 from cluster_topk import topk
 
 pytestmark = pytest.mark.only("torch-cuda")
-# One launch; a pass for the NaNs; the whole GPU for a row; a sort in the workspace.
+# Either order of NaNs; the whole GPU for a row; a sort in the workspace.
 CALLS = [
     ((64, 4096), 8, "by_sign_and_payload"),
     ((64, 4096), 8, None),

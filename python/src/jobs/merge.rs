@@ -1,16 +1,19 @@
 //! `merge`, and the step of an `Accumulator`.
 
-use super::{Inputs, MaskedRows, Object, count, split, with_last};
+use super::{MaskedRows, split};
+use crate::argument::{Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
-use crate::error::{choice, without_panic};
+use crate::error::without_panic;
 use crate::framework::{Framework, Held};
-use crate::topk::options::word_of_nans;
+use crate::inputs::{Elements, Inputs, with_last};
+use crate::topk::options::nan_order;
 use cluster_topk::args::DeferredSequence;
 use cluster_topk::merging::{self, Accumulator, Adding, Lists, Merging};
 use cluster_topk::{Direction, Key, KeyType, NanOrder};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 
 /// What is selected, and where it is written.
 #[derive(Clone, Copy)]
@@ -23,9 +26,10 @@ struct Goal {
 }
 
 impl Goal {
-    fn new(k: usize, largest: bool, nans: &str, [values, ids]: &[Held<'_>; 2]) -> PyResult<Self> {
-        let direction = if largest { Direction::Largest } else { Direction::Smallest };
-        let nans = choice("nans", nans, &NanOrder::ALL, word_of_nans)?;
+    fn new(k: usize, arguments: &Arguments<'_>, [values, ids]: &[Held<'_>; 2]) -> PyResult<Self> {
+        let direction =
+            if arguments.get("largest")?.flag()? { Direction::Largest } else { Direction::Smallest };
+        let nans = nan_order(arguments.get("nans")?)?;
         Ok(Self { direction, nans, k, values: values.buffer, ids: ids.buffer })
     }
 }
@@ -39,26 +43,23 @@ fn results<'py>(framework: &Framework<'py>, shape: &[usize], dtype: KeyType) -> 
 pub(crate) fn merge<'py>(
     adapter: &Object<'py>,
     values: &Object<'py>,
-    ids: Object<'py>,
-    id_offsets: Option<Object<'py>>,
-    k: i64,
-    largest: bool,
-    nans: &str,
+    arguments: Bound<'py, PyDict>,
 ) -> PyResult<[Object<'py>; 2]> {
     without_panic(|| {
+        let arguments = &Arguments(arguments);
         let (framework, values) = Framework::of(adapter, "values", values, &KeyType::ALL)?;
-        let (&[parts, ref rows @ .., length], k) = (&values.shape.clone()[..], count("k", k)?) else {
+        let (&[parts, ref rows @ .., length], k) = (&values.shape.clone()[..], arguments.get("k")?.count()?)
+        else {
             return Err(PyValueError::new_err("values must have the shape (parts, *rows, length)"));
         };
         let inputs = &mut Inputs::new(&framework);
-        let ids = inputs.of_shape("ids", ids, &values.shape, &[KeyType::I64, KeyType::I32, KeyType::U32])?;
-        let offsets = id_offsets
-            .map(|each| inputs.of_shape("id_offsets", each, &[parts], &[KeyType::I64]))
-            .transpose()?;
+        let ids = inputs.of_shape(arguments.get("ids")?, &values.shape, Elements::INDICES)?;
+        let offsets =
+            arguments.optional("id_offsets", |each| inputs.of_shape(each, &[parts], Elements::INT64))?;
         let values = inputs.contiguous(values)?;
         let results = results(&framework, &with_last(rows, k), values.dtype)?;
         let shape = [parts, rows.iter().fold(1usize, |all, &length| all.saturating_mul(length)), length];
-        let call = Merge { goal: Goal::new(k, largest, nans, &results)?, values, ids, offsets, shape };
+        let call = Merge { goal: Goal::new(k, arguments, &results)?, values, ids, offsets, shape };
         with_type!(values.dtype, K => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
             run!(&framework, M => unsafe { call.merging::<K, M>() }, with_workspace)
@@ -99,35 +100,24 @@ impl Merge {
 
 /// Adds a chunk to the results so far, which are made if there are none, and returns them.
 #[pyfunction]
-#[allow(
-    clippy::too_many_arguments,
-    reason = "the state of the object in Python, and the arguments of its method"
-)]
 pub(crate) fn accumulate<'py>(
     adapter: &Object<'py>,
     x: &Object<'py>,
-    arrays: [Option<Object<'py>>; 2],
+    arguments: Bound<'py, PyDict>,
     so_far: Option<[Object<'py>; 2]>,
     next_id: u64,
-    k: i64,
-    largest: bool,
-    nans: &str,
 ) -> PyResult<[Object<'py>; 2]> {
-    let [ids, mask] = arrays;
     without_panic(|| {
+        let arguments = &Arguments(arguments);
         let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
-        let ((rows, length), k, dtype) = (split(&x)?, count("k", k)?, x.dtype);
+        let ((rows, length), k, dtype) = (split(&x)?, arguments.get("k")?.count()?, x.dtype);
         let inputs = &mut Inputs::new(&framework);
-        let ids = ids.map(|ids| inputs.of_shape("ids", ids, &[length], &[KeyType::I64])).transpose()?;
-        let chunk = inputs.rows(x, mask)?;
+        let ids = arguments.optional("ids", |ids| inputs.of_shape(ids, &[length], Elements::INT64))?;
+        let chunk = MaskedRows::of(inputs, x, arguments.optional("mask", Ok)?)?;
         let (shape, resumes) = (with_last(&rows, k), so_far.is_some());
         let held = |name, object, dtype| {
             let array = framework.output(name, object, &shape, &[dtype])?;
-            let read = [Some(chunk.keys), ids, chunk.mask.map(|(words, _)| words)];
-            match array
-                .contiguous
-                .filter(|buffer| !read.iter().flatten().any(|input| input.overlaps(*buffer)))
-            {
+            match array.contiguous.filter(|buffer| !inputs.overlaps(*buffer)) {
                 Some(buffer) => Ok(Held { array, buffer }),
                 None => {
                     Err(PyValueError::new_err(format!("{name} has gaps, or shares memory with an argument")))
@@ -143,12 +133,8 @@ pub(crate) fn accumulate<'py>(
         if results[0].buffer.overlaps(results[1].buffer) {
             return Err(PyValueError::new_err("best.values and best.indices share memory"));
         }
-        let call = Add {
-            goal: Goal::new(k, largest, nans, &results)?,
-            chunk,
-            ids,
-            next_id: resumes.then_some(next_id),
-        };
+        let call =
+            Add { goal: Goal::new(k, arguments, &results)?, chunk, ids, next_id: resumes.then_some(next_id) };
         with_type!(dtype, K => {
             run!(
                 &framework,

@@ -1,47 +1,46 @@
 //! `route`.
 
-use super::{Inputs, LOGITS, Object, count, split, with_last};
+use super::{LOGITS, split};
+use crate::argument::{Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
-use crate::dtype::{INTEGERS, with_type};
-use crate::error::{choice, without_panic};
+use crate::dtype::with_type;
+use crate::error::without_panic;
 use crate::framework::Framework;
+use crate::inputs::{Elements, Inputs, with_last};
 use cluster_topk::KeyType;
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::routing::{Activation, GroupScore, GroupedRouter, Routing};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 
 /// Returns the experts and their weights.
 #[pyfunction]
 pub(crate) fn route<'py>(
     adapter: &Object<'py>,
     logits: &Object<'py>,
-    numbers: [i64; 3],
-    words: [String; 2],
-    scales: [Option<f32>; 2],
-    arrays: [Option<Object<'py>>; 2],
+    arguments: Bound<'py, PyDict>,
 ) -> PyResult<[Object<'py>; 2]> {
-    let [k, groups, best_groups] = numbers;
-    let [activation, group_score] = words;
-    let [weight_sum, weight_factor] = scales;
-    let [bias, unpadded] = arrays;
     without_panic(|| {
+        let arguments = Arguments(arguments);
         let activations = [("softmax", Activation::Softmax), ("sigmoid", Activation::Sigmoid)];
-        let (_, activation) = choice("activation", &activation, &activations, |(word, _)| word)?;
+        let (_, activation) = arguments.get("activation")?.choice(&activations, |(word, _)| word)?;
         let scores = [("best_two", GroupScore::BestTwo), ("best", GroupScore::Best)];
-        let (_, group_score) = choice("group_score", &group_score, &scores, |(word, _)| word)?;
+        let (_, group_score) = arguments.get("group_score")?.choice(&scores, |(word, _)| word)?;
+        let scale = |name| arguments.optional(name, |scale| Ok(scale.float()? as f32));
+        let (weight_sum, weight_factor) = (scale("weight_sum")?, scale("weight_factor")?);
         if weight_sum.is_some() && weight_factor.is_some() {
             return Err(PyValueError::new_err("weight_sum and weight_factor exclude each other"));
         }
         let (framework, logits) = Framework::of(adapter, "logits", logits, LOGITS)?;
         let (shape, experts) = split(&logits)?;
-        let (groups, best_groups, k) =
-            (count("groups", groups)?, count("best_groups", best_groups)?, count("k", k)?);
+        let count = |name| arguments.get(name)?.count();
+        let (groups, best_groups, k) = (count("groups")?, count("best_groups")?, count("k")?);
         let inputs = &mut Inputs::new(&framework);
         let logits = inputs.contiguous(logits)?;
-        let bias = bias.map(|bias| inputs.of_shape("bias", bias, &[experts], &[KeyType::F32])).transpose()?;
+        let bias = arguments.optional("bias", |bias| inputs.of_shape(bias, &[experts], Elements::FLOAT32))?;
         let unpadded =
-            unpadded.map(|count| inputs.of_shape("unpadded_tokens", count, &[], INTEGERS)).transpose()?;
+            arguments.optional("unpadded_tokens", |count| inputs.of_shape(count, &[], Elements::INTEGERS))?;
         // The library refuses a larger `k`.
         let result = |dtype| framework.allocate(&with_last(&shape, k.min(experts)), dtype, None);
         let results = [result(KeyType::I32)?, result(KeyType::F32)?];

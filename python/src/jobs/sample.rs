@@ -1,49 +1,45 @@
 //! `sample`.
 
-use super::{Inputs, LOGITS, MaskedRows, Object, count, split, with_last};
+use super::{LOGITS, MaskedRows, split};
+use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
-use crate::dtype::{INTEGERS, with_type};
+use crate::dtype::with_type;
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
-use cluster_topk::args::{Argument, DeferredSequence};
+use crate::inputs::{Elements, Inputs, bounded, is_array, with_last};
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::sampling::{self, Draw, IntoParameter, Parameter, Sampling};
 use cluster_topk::{ArgumentName, Error, KeyType, Logit};
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 
 /// Returns the tokens, and the survivors with their probabilities if they are wanted.
 #[pyfunction]
-#[allow(clippy::too_many_arguments, reason = "those of the function in Python")]
 pub(crate) fn sample<'py>(
     adapter: &Object<'py>,
     logits: &Object<'py>,
-    k: i64,
-    ks: Option<Object<'py>>,
-    mask: Option<Object<'py>>,
-    draw: [Object<'py>; 2],
-    filters: [Object<'py>; 3],
-    with_survivors: bool,
+    arguments: Bound<'py, PyDict>,
 ) -> PyResult<Vec<Object<'py>>> {
-    let [seed, position] = draw;
-    let [temperature, min_p, top_p] = filters;
     without_panic(|| {
         let (framework, logits) = Framework::of(adapter, "logits", logits, LOGITS)?;
-        let ((shape, length), k) = (split(&logits)?, count("k", k)?);
+        let arguments = Arguments(arguments);
+        let ((shape, length), k) = (split(&logits)?, arguments.get("k")?.count()?);
+        let with_survivors = arguments.get("survivors")?.flag()?;
         // Before the survivors are allocated.
         if k > length {
             let (argument, hi, value) = (ArgumentName::K, length as i128, k as i128);
             return Err(raised(Error::OutOfBounds { argument, segment: None, lo: 0, hi, value }));
         }
         let inputs = &mut Inputs::new(&framework);
-        let mut integer =
-            |name, object| Given::of(inputs, name, object, &shape, &[KeyType::I64, KeyType::U64], bits);
-        let integers = [integer("seed", seed)?, integer("position", position)?];
-        let mut float = |name, object| {
-            Given::of(inputs, name, object, &shape, &[KeyType::F32], |number| number.extract())
-        };
-        let floats = [float("temperature", temperature)?, float("min_p", min_p)?, float("top_p", top_p)?];
-        let ks = ks.map(|ks| inputs.of_shape("ks", ks, &shape, INTEGERS)).transpose()?;
-        let rows = inputs.rows(logits, mask)?;
+        // A negative number has the bits that it has in an array of int64.
+        let bits = |number: &Argument<'py>| Ok(number.integer()? as u64);
+        let mut integer = |name| Given::of(inputs, arguments.get(name)?, &shape, Elements::BITS, bits);
+        let integers = [integer("seed")?, integer("position")?];
+        let single = |number: &Argument<'py>| Ok(number.float()? as f32);
+        let mut float = |name| Given::of(inputs, arguments.get(name)?, &shape, Elements::FLOAT32, single);
+        let floats = [float("temperature")?, float("min_p")?, float("top_p")?];
+        let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &shape, Elements::INTEGERS))?;
+        let rows = MaskedRows::of(inputs, logits, arguments.optional("mask", Ok)?)?;
 
         let mut results = vec![framework.allocate(&shape, KeyType::I32, None)?];
         for dtype in [KeyType::I32, KeyType::F32].into_iter().filter(|_| with_survivors) {
@@ -59,11 +55,6 @@ pub(crate) fn sample<'py>(
     })
 }
 
-/// The bits that an array of int64 or uint64 would have for the number.
-fn bits(number: &Object<'_>) -> PyResult<u64> {
-    number.extract().or_else(|_| number.extract().map(i64::cast_unsigned))
-}
-
 /// A parameter.
 #[derive(Clone, Copy)]
 enum Given<T> {
@@ -75,22 +66,16 @@ enum Given<T> {
 impl<T: Copy> Given<T> {
     fn of<'py>(
         inputs: &mut Inputs<'_, 'py>,
-        name: &'static str,
-        object: Object<'py>,
+        argument: Argument<'py>,
         rows: &[usize],
-        allowed: &[KeyType],
-        number: fn(&Object<'py>) -> PyResult<T>,
+        elements: Elements,
+        number: fn(&Argument<'py>) -> PyResult<T>,
     ) -> PyResult<Self> {
-        // An array of one element is a number to Python, too, by a copy from its device.
-        if !object.hasattr("__dlpack__")? {
-            return number(&object).map(Self::Number);
+        if !is_array(&argument)? {
+            return number(&argument).map(Self::Number);
         }
-        let array = inputs.framework.import(name, object, allowed)?;
-        if array.shape.is_empty() {
-            return inputs.contiguous(array).map(Self::Shared);
-        }
-        array.expect_shape(rows)?;
-        inputs.contiguous(array).map(Self::Rows)
+        let (buffer, is_shared) = inputs.each_or_shared(argument, rows, elements)?;
+        Ok(if is_shared { Self::Shared(buffer) } else { Self::Rows(buffer) })
     }
 
     /// # Safety
@@ -127,13 +112,8 @@ impl Call {
     unsafe fn sampling<'a, K: Logit, M: Addressed>(&self) -> Sampling<'a, 'a, K, M> {
         // SAFETY: the caller's promise, here and below. The import has checked the other types.
         let (rows, mask) = unsafe { self.rows.read::<K, M>() };
-        let k = match self.ks {
-            None => self.k.lower(),
-            Some(ks) => with_type!(ks.dtype, T in integers => {
-                // SAFETY: as above.
-                DeferredSequence::new(unsafe { M::read::<T>(ks) }).bounds(0..=self.k).lower()
-            }),
-        };
+        // SAFETY: as above.
+        let k = unsafe { bounded(self.ks, self.k) };
         // SAFETY: as above.
         let [seed, position] = self.integers.map(|given| unsafe { given.read::<M>() });
         // SAFETY: as above.

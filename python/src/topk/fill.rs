@@ -1,5 +1,6 @@
 //! What stands in the results behind the items of a short row.
 
+use crate::argument::Argument;
 use crate::dtype::{self, with_type};
 use cluster_topk::KeyType;
 use cluster_topk::half::{bf16, f16};
@@ -18,17 +19,17 @@ impl<'py> Fill<'py> {
     /// `fill_value`; by default the worst number of the type.
     pub(super) fn value(
         py: Python<'py>,
-        given: Option<&Bound<'py, PyAny>>,
+        given: Option<&Argument<'py>>,
         dtype: KeyType,
         is_largest: bool,
     ) -> PyResult<Self> {
         if dtype::INTEGERS.contains(&dtype) {
             let worst =
                 with_type!(dtype, T in integers => if is_largest { T::MIN.into() } else { T::MAX.into() });
-            return Self::integer(py, "fill_value", given.map_or(Ok(worst), |given| given.extract())?, dtype);
+            return Self::integer(py, "fill_value", given.map_or(Ok(worst), Argument::integer)?, dtype);
         }
         let worst = if is_largest { f64::NEG_INFINITY } else { f64::INFINITY };
-        let value = given.map_or(Ok(worst), |given| given.extract())?;
+        let value = given.map_or(Ok(worst), Argument::float)?;
         // Rounded here, so that the framework writes the same as the engine.
         match dtype {
             KeyType::F16 => Self::new::<_, f64>(py, f16::from_f64(value)),
@@ -39,9 +40,9 @@ impl<'py> Fill<'py> {
     }
 
     /// `fill_index`; by default all bits are set.
-    pub(super) fn index(py: Python<'py>, given: Option<i128>, dtype: KeyType) -> PyResult<Self> {
+    pub(super) fn index(py: Python<'py>, given: Option<&Argument<'py>>, dtype: KeyType) -> PyResult<Self> {
         let default = if dtype == KeyType::U32 { u32::MAX.into() } else { -1 };
-        Self::integer(py, "fill_index", given.unwrap_or(default), dtype)
+        Self::integer(py, "fill_index", given.map_or(Ok(default), Argument::integer)?, dtype)
     }
 
     fn integer(py: Python<'py>, name: &str, value: i128, dtype: KeyType) -> PyResult<Self> {

@@ -1,77 +1,97 @@
 //! The keyword arguments. `Options` in `_options.py` describes them.
 
-use super::selection::WORDS;
-use crate::array::Dims;
-use crate::dtype::INTEGERS;
-use crate::error::choice;
-use crate::framework::{Framework, Held};
+use crate::argument::Argument;
+use crate::buffer::Buffer;
+use crate::inputs::{Elements, Inputs, Table, is_array};
+use cluster_topk::NanOrder;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use cluster_topk::{KeyType, NanOrder};
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
 
-#[derive(Default)]
-pub(super) struct Options<'py> {
-    lengths: Option<Bound<'py, PyAny>>,
-    ks: Option<Bound<'py, PyAny>>,
-    mask: Option<Bound<'py, PyAny>>,
-    page_table: Option<Bound<'py, PyAny>>,
-    page_size: Option<i64>,
-    pub(super) fill_value: Option<Bound<'py, PyAny>>,
-    pub(super) fill_index: Option<i128>,
-    pub(super) index_dtype: Option<Bound<'py, PyAny>>,
-    pub(super) nans: Option<NanOrder>,
-    determinism: Option<Determinism>,
-    tie_break: Option<TieBreak>,
-    order: Option<OutputOrdering>,
+macro_rules! options {
+    ($($name:ident)*) => {
+        /// Those that are given, and not `None`.
+        #[derive(Default)]
+        pub(super) struct Options<'py> {
+            $(pub(super) $name: Option<Argument<'py>>,)*
+        }
+
+        impl<'py> Options<'py> {
+            pub(super) fn read(&mut self, given: &Bound<'py, PyDict>) -> PyResult<()> {
+                for (name, value) in given {
+                    let value = Some(value).filter(|value| !value.is_none());
+                    match name.cast::<PyString>()?.to_str()? {
+                        $(stringify!($name) => self.$name = value.map(|value| Argument::new(stringify!($name), value)),)*
+                        name => return Err(PyTypeError::new_err(format!("unexpected keyword argument '{name}'"))),
+                    }
+                }
+                Ok(())
+            }
+        }
+    };
+}
+options! {
+    lengths starts offsets begins ends max_length ks
+    mask mask_rows skip_negative_infinity always_first always_last nans
+    index_offsets page_table page_rows page_size index_dtype fill_value fill_index
+    determinism tie_break order
 }
 
-/// The options that are arrays.
-pub(super) struct Tables<'py> {
-    pub(super) lengths: Option<Held<'py>>,
-    pub(super) ks: Option<Held<'py>>,
-    /// With the words of a row, unless all rows share it.
-    pub(super) mask: Option<(Held<'py>, Option<usize>)>,
-    /// With the entries of a row, and the size of a page.
-    pub(super) pages: Option<(Held<'py>, usize, usize)>,
+/// What is added to the indices.
+#[derive(Clone, Copy)]
+pub(super) enum IndexOffsets {
+    Number(i64),
+    Shared(Buffer),
+    Rows(Buffer),
+}
+
+/// The options that say which keys are selected, and what becomes of their indices.
+#[derive(Default)]
+pub(super) struct Tables {
+    pub(super) lengths: Option<Buffer>,
+    pub(super) starts: Option<Buffer>,
+    pub(super) ks: Option<Buffer>,
+    pub(super) mask: Option<Table>,
+    pub(super) skips_negative_infinity: bool,
+    /// The keys at the front and at the end of a row that are always selected.
+    pub(super) always: [usize; 2],
+    pub(super) index_offsets: Option<IndexOffsets>,
+    /// With the size of a page.
+    pub(super) pages: Option<(Table, usize)>,
+}
+
+/// Refuses an option without another that it needs.
+pub(super) fn needs(option: &Option<Argument<'_>>, has_other: bool, other: &str) -> PyResult<()> {
+    match option {
+        Some(Argument { name, .. }) if !has_other => {
+            Err(PyValueError::new_err(format!("{name} needs {other}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reads an option, if it is given.
+pub(super) fn read<'py, T>(
+    option: &mut Option<Argument<'py>>,
+    read: impl FnOnce(Argument<'py>) -> PyResult<T>,
+) -> PyResult<Option<T>> {
+    option.take().map(read).transpose()
 }
 
 impl<'py> Options<'py> {
-    pub(super) fn of(given: &Bound<'py, PyDict>) -> PyResult<Self> {
-        let mut options = Self::default();
-        for (name, value) in given {
-            let name = name.cast::<PyString>()?.to_str()?;
-            let value = Some(value).filter(|value| !value.is_none());
-            match name {
-                "lengths" => options.lengths = value,
-                "ks" => options.ks = value,
-                "mask" => options.mask = value,
-                "page_table" => options.page_table = value,
-                "page_size" => options.page_size = value.map(|value| value.extract()).transpose()?,
-                "fill_value" => options.fill_value = value,
-                "fill_index" => options.fill_index = value.map(|value| value.extract()).transpose()?,
-                "index_dtype" => options.index_dtype = value,
-                "nans" => options.nans = named(name, value, &NanOrder::ALL, word_of_nans)?,
-                "determinism" => {
-                    options.determinism = named(name, value, &Determinism::ALL, Determinism::word)?
-                }
-                "tie_break" => options.tie_break = named(name, value, &TieBreak::ALL, TieBreak::word)?,
-                "order" => options.order = named(name, value, &OutputOrdering::ALL, OutputOrdering::word)?,
-                _ => return Err(PyTypeError::new_err(format!("unexpected keyword argument '{name}'"))),
-            }
-        }
-        Ok(options)
-    }
-
     /// What is not named is as strong as the rest allows.
-    pub(super) fn contract(&self, is_sorted: bool) -> PyResult<Contract> {
-        let determinism = self.determinism.unwrap_or(Determinism::GpuToGpu);
-        let tie_break = self.tie_break.unwrap_or(match determinism {
+    pub(super) fn contract(&mut self, is_sorted: bool) -> PyResult<Contract> {
+        let determinism =
+            read(&mut self.determinism, |word| word.choice(&Determinism::ALL, Determinism::word))?
+                .unwrap_or(Determinism::GpuToGpu);
+        let tie_break = read(&mut self.tie_break, |word| word.choice(&TieBreak::ALL, TieBreak::word))?;
+        let tie_break = tie_break.unwrap_or(match determinism {
             Determinism::GpuToGpu => TieBreak::PreferSmallerIndex,
             _ => TieBreak::Unspecified,
         });
-        let ordering = match (self.order, is_sorted) {
+        let order = read(&mut self.order, |word| word.choice(&OutputOrdering::ALL, OutputOrdering::word))?;
+        let ordering = match (order, is_sorted) {
             (order, true) => order.unwrap_or(OutputOrdering::StableSorted),
             (None | Some(OutputOrdering::Unsorted), false) => OutputOrdering::Unsorted,
             (Some(order), false) => {
@@ -81,54 +101,48 @@ impl<'py> Options<'py> {
         Ok(Contract { determinism, tie_break, ordering })
     }
 
-    /// Imports the arrays. `rows` is the shape of `x` without the dimension that is selected along.
-    pub(super) fn tables(&mut self, framework: &Framework<'py>, rows: &[usize]) -> PyResult<Tables<'py>> {
-        let numbers = |name, object| {
-            let array = framework.import(name, object, INTEGERS)?;
-            array.expect_shape(rows)?;
-            framework.contiguous(array)
-        };
-        let table = |name, object, allowed: &[KeyType], may_be_shared: bool| {
-            let array = framework.import(name, object, allowed)?;
-            let width = array.shape.last().copied().unwrap_or(1);
-            let is_shared = may_be_shared && array.shape.len() == 1;
-            if !is_shared {
-                array.expect_shape(&rows.iter().copied().chain([width]).collect::<Dims>())?;
-            }
-            PyResult::Ok((framework.contiguous(array)?, width, is_shared))
-        };
-        let pages = match (self.page_table.take(), self.page_size.map(usize::try_from)) {
+    /// Imports the arrays. `rows` is the shape of the rows; `along` is that of `x` and its dimension, unless the rows are ragged.
+    pub(super) fn tables(
+        &mut self,
+        inputs: &mut Inputs<'_, 'py>,
+        rows: &[usize],
+        along: Option<(&[usize], usize)>,
+    ) -> PyResult<Tables> {
+        needs(&self.lengths, along.is_some(), "rows: offsets, or begins and ends, give the lengths already")?;
+        needs(&self.starts, self.lengths.is_some(), "lengths")?;
+        needs(&self.mask_rows, self.mask.is_some(), "a mask")?;
+        needs(&self.page_rows, self.page_table.is_some(), "a page_table")?;
+        let mut numbers = |option| read(option, |each| inputs.of_shape(each, rows, Elements::INTEGERS));
+        let (lengths, starts, ks) =
+            (numbers(&mut self.lengths)?, numbers(&mut self.starts)?, numbers(&mut self.ks)?);
+        let along = along.filter(|_| starts.is_none());
+        let mask = read(&mut self.mask, |mask| inputs.mask((mask, self.mask_rows.take()), rows, along))?;
+        let pages = match (self.page_table.take(), read(&mut self.page_size, |size| size.count())?) {
             (None, None) => None,
-            (Some(entries), Some(Ok(page_size))) => {
-                let (entries, width, _) = table("page_table", entries, INTEGERS, false)?;
-                Some((entries, width, page_size))
-            }
+            (Some(table), Some(size)) => Some((inputs.pages((table, self.page_rows.take()), rows)?, size)),
             _ => return Err(PyValueError::new_err("page_table and a positive page_size go together")),
         };
-        let mask = self.mask.take().map(|words| table("mask", words, WORDS, true)).transpose()?;
-        Ok(Tables {
-            lengths: self.lengths.take().map(|object| numbers("lengths", object)).transpose()?,
-            ks: self.ks.take().map(|object| numbers("ks", object)).transpose()?,
-            mask: mask.map(|(words, width, is_shared)| (words, (!is_shared).then_some(width))),
-            pages,
-        })
+        let index_offsets = read(&mut self.index_offsets, |offsets| {
+            if !is_array(&offsets)? {
+                let outside = |_| PyValueError::new_err("index_offsets is too large: int64 cannot hold it");
+                return offsets.integer()?.try_into().map(IndexOffsets::Number).map_err(outside);
+            }
+            let (buffer, is_shared) = inputs.each_or_shared(offsets, rows, Elements::INTEGERS)?;
+            Ok(if is_shared { IndexOffsets::Shared(buffer) } else { IndexOffsets::Rows(buffer) })
+        })?;
+        let count = |option| read(option, |count| count.count()).map(Option::unwrap_or_default);
+        let always = [count(&mut self.always_first)?, count(&mut self.always_last)?];
+        let skips_negative_infinity =
+            read(&mut self.skip_negative_infinity, |flag| flag.flag())? == Some(true);
+        Ok(Tables { lengths, starts, ks, mask, skips_negative_infinity, always, index_offsets, pages })
     }
 }
 
-fn named<T: Copy>(
-    name: &str,
-    value: Option<Bound<'_, PyAny>>,
-    choices: &[T],
-    word: fn(T) -> &'static str,
-) -> PyResult<Option<T>> {
-    value.map(|value| choice(name, value.str()?.to_str()?, choices, word)).transpose()
-}
-
-pub(crate) const fn word_of_nans(nans: NanOrder) -> &'static str {
-    match nans {
+pub(crate) fn nan_order(word: Argument<'_>) -> PyResult<NanOrder> {
+    word.choice(&NanOrder::ALL, |nans| match nans {
         NanOrder::BySignAndPayload => "by_sign_and_payload",
         NanOrder::Largest => "largest",
         NanOrder::Smallest => "smallest",
         NanOrder::Last => "last",
-    }
+    })
 }

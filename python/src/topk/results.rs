@@ -1,95 +1,158 @@
 //! The arrays that a call returns, and those that the engine writes.
 
-use super::fill::Fill;
-use super::selection::INDICES;
+use crate::argument::{Argument, Object};
 use crate::array::Array;
 use crate::buffer::Buffer;
-use crate::error::raised;
 use crate::framework::{Framework, Held};
-use cluster_topk::{BufferName, Error, KeyType};
-use pyo3::exceptions::PyTypeError;
+use crate::inputs::Inputs;
+use cluster_topk::KeyType;
+use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
+use pyo3::types::PyBool;
 
-/// The arrays of the argument `out`.
-pub(super) fn given<'py>(
-    framework: &Framework<'py>,
-    out: &Bound<'py, PyAny>,
-    shape: &[usize],
-    key: KeyType,
-    index: Option<KeyType>,
-) -> PyResult<(Array<'py>, Array<'py>)> {
-    let not_a_pair = |_| PyTypeError::new_err("out must be a tuple of two arrays: values and indices");
-    let (values, indices) = out.extract().map_err(not_a_pair)?;
-    let values = framework.output("out[0]", values, shape, &[key])?;
-    let indices = framework.output(
-        "out[1]",
-        indices,
-        shape,
-        if index.is_some() { index.as_slice() } else { INDICES },
-    )?;
-    // Views with gaps may interleave without sharing an element.
-    if values.contiguous.zip(indices.contiguous).is_some_and(|(values, indices)| values.overlaps(indices)) {
-        return Err(raised(Error::Overlap { first: BufferName::KeysOut, second: BufferName::IndicesOut }));
+macro_rules! outputs {
+    ($count:literal: $($name:ident)*) => {
+        /// Something for each result of `select`, in the order of `Selected`.
+        #[derive(Default)]
+        pub(super) struct Outputs<T> {
+            $(pub(super) $name: T,)*
+        }
+
+        const NAMES: [&str; $count] = [$(stringify!($name)),*];
+
+        impl<T> Outputs<T> {
+            pub(super) const fn each(&self) -> [&T; $count] {
+                [$(&self.$name),*]
+            }
+
+            pub(super) const fn each_mut(&mut self) -> [&mut T; $count] {
+                [$(&mut self.$name),*]
+            }
+        }
+    };
+}
+outputs!(7: values indices raw_indices item_counts kth_values better_counts tie_counts);
+
+/// What the caller has said about a result.
+#[derive(Default)]
+pub(super) enum Wanted<'py> {
+    #[default]
+    No,
+    New,
+    In(Argument<'py>),
+}
+
+impl<'py> Outputs<Wanted<'py>> {
+    /// Those of `topk`.
+    pub(super) fn of_pair(out: Option<&Object<'py>>) -> PyResult<Self> {
+        let Some(out) = out else {
+            return Ok(Self { values: Wanted::New, indices: Wanted::New, ..Self::default() });
+        };
+        let not_a_pair = |_| PyTypeError::new_err("out must be a tuple of two arrays: values and indices");
+        let (values, indices) = out.extract().map_err(not_a_pair)?;
+        let (values, indices) = (Argument::new("out[0]", values), Argument::new("out[1]", indices));
+        Ok(Self { values: Wanted::In(values), indices: Wanted::In(indices), ..Self::default() })
     }
-    Ok((values, indices))
+
+    /// Those of `select`: a flag or an array for each.
+    pub(super) fn of_all(given: [Object<'py>; 7]) -> PyResult<Self> {
+        let mut all = Self::default();
+        for ((wanted, name), value) in all.each_mut().into_iter().zip(NAMES).zip(given) {
+            *wanted = match value.cast::<PyBool>().map(|flag| flag.is_true()) {
+                Ok(true) => Wanted::New,
+                Ok(false) => Wanted::No,
+                Err(_) => Wanted::In(Argument::new(name, value)),
+            };
+        }
+        if all.each().into_iter().all(Wanted::is_no) {
+            return Err(PyValueError::new_err("no result is wanted: values and indices are False"));
+        }
+        Ok(all)
+    }
 }
 
-/// How the engine writes the results of a call.
-pub(super) struct Writing<'a> {
-    /// Of the results.
+impl Wanted<'_> {
+    pub(super) const fn is_no(&self) -> bool {
+        matches!(self, Self::No)
+    }
+}
+
+/// How the engine writes a result.
+#[derive(Clone, Copy)]
+pub(super) struct Layout<'a> {
     pub(super) shape: &'a [usize],
-    /// The dimension of the results that the engine writes as the last, and the shape that it writes then.
+    /// The dimension that the engine writes as the last, and the shape that it writes then.
     pub(super) moved: Option<(usize, &'a [usize])>,
-    /// What it reads meanwhile.
-    pub(super) inputs: [Option<Buffer>; 5],
 }
 
-/// The values or the indices.
 pub(super) struct Outcome<'py> {
-    array: Array<'py>,
+    pub(super) array: Array<'py>,
     /// What the engine writes.
     pub(super) buffer: Buffer,
-    /// The array of that buffer, if it is another one.
-    temporary: Option<Array<'py>>,
+    /// The array of that buffer if it is another one, and the dimension of the result that is its last if that is another one.
+    temporary: Option<(Array<'py>, Option<usize>)>,
 }
 
-impl Writing<'_> {
-    /// Allocates what is missing. `rest` is for elements that the engine leaves as they are.
-    pub(super) fn prepare<'py>(
-        &self,
-        framework: &Framework<'py>,
-        given: Option<Array<'py>>,
-        dtype: KeyType,
-        rest: Option<&Fill<'py>>,
-    ) -> PyResult<Outcome<'py>> {
-        let rest = rest.map(|fill| &fill.number);
-        let array = match (given, self.moved) {
-            (None, None) => {
-                let Held { array, buffer } = framework.allocate(self.shape, dtype, rest)?;
-                return Ok(Outcome { array, buffer, temporary: None });
+impl<'py> Outcome<'py> {
+    /// Allocates what is missing. `rest` is for elements that the engine leaves as they are. It reads `inputs` and `keys` meanwhile.
+    #[inline]
+    pub(super) fn prepare(
+        inputs: &Inputs<'_, 'py>,
+        wanted: &mut Wanted<'py>,
+        (Layout { shape, moved }, dtype): (Layout<'_>, KeyType),
+        rest: Option<&Object<'py>>,
+        keys: Buffer,
+    ) -> PyResult<Option<Self>> {
+        let framework = inputs.framework;
+        let array = match (core::mem::take(wanted), moved) {
+            (Wanted::No, _) => return Ok(None),
+            (Wanted::New, None) => {
+                let Held { array, buffer } = framework.allocate(shape, dtype, rest)?;
+                return Ok(Some(Self { array, buffer, temporary: None }));
             }
-            (None, Some(_)) => framework.allocate(self.shape, dtype, None)?.array,
-            (Some(array), _) => array,
+            (Wanted::New, Some(_)) => framework.allocate(shape, dtype, None)?.array,
+            (Wanted::In(Argument { name, value }), _) => framework.output(name, value, shape, &[dtype])?,
         };
-        // `out` is not filled ahead, since the call may still fail.
-        let is_free = |buffer: &Buffer| !self.inputs.iter().flatten().any(|input| input.overlaps(*buffer));
-        if let (None, None, Some(buffer)) = (self.moved, rest, array.contiguous.filter(is_free)) {
-            return Ok(Outcome { array, buffer, temporary: None });
+        // The caller's array is not filled ahead, since the call may still fail.
+        let is_free = |buffer: &Buffer| !keys.overlaps(*buffer) && !inputs.overlaps(*buffer);
+        if let (None, None, Some(buffer)) = (moved, rest, array.contiguous.filter(is_free)) {
+            return Ok(Some(Self { array, buffer, temporary: None }));
         }
-        let temporary = framework.allocate(self.moved.map_or(self.shape, |(_, shape)| shape), dtype, rest)?;
-        Ok(Outcome { array, buffer: temporary.buffer, temporary: Some(temporary.array) })
+        let temporary = framework.allocate(moved.map_or(shape, |(_, shape)| shape), dtype, rest)?;
+        Ok(Some(Self {
+            array,
+            buffer: temporary.buffer,
+            temporary: Some((temporary.array, moved.map(|(dim, _)| dim))),
+        }))
     }
 
     /// The result, once the engine has been called.
-    pub(super) fn finish<'py>(
-        &self,
-        framework: &Framework<'py>,
-        outcome: Outcome<'py>,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        if let Some(temporary) = &outcome.temporary {
-            let moved = self.moved.map(|(dim, _)| framework.moved_last(&outcome.array, dim)).transpose()?;
-            framework.assign(moved.as_ref().unwrap_or(&outcome.array), temporary)?;
+    pub(super) fn finish(&self, framework: &Framework<'py>) -> PyResult<Object<'py>> {
+        if let Some((temporary, dim)) = &self.temporary {
+            let moved = dim.map(|dim| framework.moved_last(&self.array, dim)).transpose()?;
+            framework.assign(moved.as_ref().unwrap_or(&self.array), temporary)?;
         }
-        Ok(outcome.array.object)
+        Ok(self.array.object.clone())
+    }
+}
+
+impl Outputs<Option<Outcome<'_>>> {
+    /// What the engine writes. Refuses results that share memory; views with gaps may interleave without sharing an element.
+    pub(super) fn buffers(&self) -> PyResult<Outputs<Option<Buffer>>> {
+        let (mut buffers, all) = (Outputs::default(), self.each());
+        for (place, (to, outcome)) in buffers.each_mut().into_iter().zip(all).enumerate() {
+            let Some(Outcome { array, buffer, .. }) = outcome else { continue };
+            let shares = |other: &&Outcome<'_>| {
+                array.contiguous.zip(other.array.contiguous).is_some_and(|(a, b)| a.overlaps(b))
+            };
+            if let Some(other) = all[..place].iter().copied().flatten().find(shares) {
+                return Err(PyValueError::new_err(format!(
+                    "{} and {} share memory",
+                    other.array.name, array.name
+                )));
+            }
+            *to = Some(*buffer);
+        }
+        Ok(buffers)
     }
 }

@@ -1,8 +1,11 @@
 //! Where the rows of `x` are, in a form that the library takes.
 
 use crate::array::Array;
-use crate::buffer::Buffer;
+use crate::buffer::{Addressed, Buffer};
+use crate::dtype::with_type;
 use crate::framework::{Framework, Held};
+use cluster_topk::Error;
+use cluster_topk::memory::{HostMemory, Input};
 use pyo3::PyResult;
 
 #[derive(Clone, Copy)]
@@ -13,15 +16,25 @@ pub(crate) enum Rows {
     Axis { shape: [usize; 3], stride: usize },
 }
 
+/// The forms that a call can read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reading {
+    Any,
+    /// The library takes no lengths along an axis.
+    Rows,
+    /// A row that has a start lies within its pitch.
+    FromStarts,
+}
+
 impl Rows {
     /// The rows along `dim`, their memory, and the copy of `x` that it belongs to, if one is needed.
     pub(crate) fn of<'py>(
         framework: &Framework<'py>,
         x: &Array<'py>,
         dim: usize,
-        has_lengths: bool,
+        reading: Reading,
     ) -> PyResult<(Self, Buffer, Option<Array<'py>>)> {
-        if let Some((rows, buffer)) = Self::in_place(x, dim, has_lengths) {
+        if let Some((rows, buffer)) = Self::in_place(x, dim, reading) {
             return Ok((rows, buffer, None));
         }
         let moved = (dim + 1 < x.shape.len()).then(|| framework.moved_last(x, dim)).transpose()?;
@@ -30,8 +43,7 @@ impl Rows {
         Ok((Self::Pitched { count: outer * inner, length, pitch: length, stride: 1 }, buffer, Some(array)))
     }
 
-    /// The library takes no lengths along an axis.
-    fn in_place(x: &Array<'_>, dim: usize, has_lengths: bool) -> Option<(Self, Buffer)> {
+    fn in_place(x: &Array<'_>, dim: usize, reading: Reading) -> Option<(Self, Buffer)> {
         let (buffer, all) = (x.buffer?, 0..x.shape.len());
         let shape @ [outer, length, inner] = around(&x.shape, dim);
         // The usual case, without a look at each stride.
@@ -40,14 +52,34 @@ impl Rows {
         }
         let forward = |stride: &usize| *stride > 0;
         if let Some(stride) =
-            x.step(all.clone()).filter(|stride| forward(stride) && inner > 1 && !has_lengths)
+            x.step(all.clone()).filter(|stride| forward(stride) && inner > 1 && reading == Reading::Any)
         {
             return Some((Self::Axis { shape, stride }, buffer));
         }
         let stride = x.step(all.clone().filter(|&other| other == dim)).filter(forward)?;
-        let pitch = x.step(all.filter(|&other| other != dim))?;
-        Some((Self::Pitched { count: outer.saturating_mul(inner), length, pitch, stride }, buffer))
+        let (count, row) = (outer.saturating_mul(inner), length.saturating_mul(stride));
+        let pitch = if count > 1 { x.step(all.filter(|&other| other != dim))? } else { row };
+        (reading != Reading::FromStarts || pitch >= row)
+            .then_some((Self::Pitched { count, length, pitch, stride }, buffer))
     }
+}
+
+/// Refuses a row that leaves the `length` of the array. The library knows only the pitch, which for a view may be more.
+///
+/// # Safety
+///
+/// The buffers lie in host memory, and are as [`Addressed::read`] requires.
+pub(super) unsafe fn check_starts(starts: Buffer, lengths: Buffer, length: usize) -> Result<(), Error> {
+    let number = |each: Buffer, row: usize| {
+        // SAFETY: the caller's promise; the buffer has chosen the type.
+        with_type!(each.dtype, T in integers => i128::from(unsafe { HostMemory::read::<T>(each) }.into_view()[row]))
+    };
+    (0..starts.len).try_for_each(|segment| match (number(starts, segment), number(lengths, segment)) {
+        (begin, keys) if keys > 0 && begin + keys > length as i128 => {
+            Err(Error::WindowOutOfRange { segment, begin, end: begin + keys, limit: length as u64 })
+        }
+        _ => Ok(()),
+    })
 }
 
 /// The number of elements before, along and behind a dimension. An array without dimensions is one row of one.

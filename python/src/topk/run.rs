@@ -26,7 +26,7 @@ pub(super) enum Goal {
 /// The buffers are those of live arrays of `framework`, and the outputs overlap no other buffer.
 pub(super) unsafe fn run(
     framework: &Framework<'_>,
-    selection: &Selection,
+    selection: &Selection<'_>,
     contract: Contract,
     goal: Goal,
 ) -> PyResult<Option<String>> {

@@ -1,35 +1,29 @@
 //! A call in plain numbers, and the request that it becomes.
 
 use super::fill::element;
+use super::options::{IndexOffsets, Tables};
+use super::ragged::Ragged;
+use super::results::Outputs;
 use super::rows::Rows;
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
-use cluster_topk::args::{Argument, DeferredSequence, Lowered};
-use cluster_topk::{
-    Index, Key, KeyType, Mask, NanOrder, PageTable, Request, Segments, max_keys_and_indices,
-    min_keys_and_indices,
-};
+use crate::inputs::bounded;
+use cluster_topk::args::{Argument, Deferred, DeferredSequence, Lowered, OffsetArg};
+use cluster_topk::request::WithIndices;
+use cluster_topk::{Key, NanOrder, Request, Segments};
 
-/// The types of indices.
-pub(super) const INDICES: &[KeyType] = &[KeyType::I64, KeyType::I32, KeyType::U32];
-/// The types of the words of a mask.
-pub(super) const WORDS: &[KeyType] = &[KeyType::I32, KeyType::U32];
-
-pub(super) struct Selection {
+pub(super) struct Selection<'t> {
     pub(super) is_largest: bool,
     pub(super) nans: NanOrder,
     pub(super) keys: Buffer,
     pub(super) rows: Rows,
+    /// How the only row is cut, if it is.
+    pub(super) ragged: Option<Ragged>,
     pub(super) k: usize,
-    pub(super) lengths: Option<Buffer>,
-    pub(super) ks: Option<Buffer>,
-    /// With the words of a row, unless all rows share it.
-    pub(super) mask: Option<(Buffer, Option<usize>)>,
-    /// With the entries of a row, and the size of a page.
-    pub(super) pages: Option<(Buffer, usize, usize)>,
+    pub(super) tables: &'t Tables,
+    /// The value and the index.
     pub(super) fill: Option<[[u8; 8]; 2]>,
-    pub(super) values: Buffer,
-    pub(super) indices: Buffer,
+    pub(super) outputs: &'t Outputs<Option<Buffer>>,
 }
 
 /// What is done with a request. It is no closure, since the request's type depends on the arrays.
@@ -38,85 +32,175 @@ pub(super) trait Action<'a, M: Addressed> {
     fn on<K: Key, S: Argument<'a, M>, O>(self, request: Request<'a, 'a, K, M, S, O>) -> Self::Output;
 }
 
-/// The parts of a request that hold integers of any type. The library erases these, so that they are compiled once for all keys.
-struct Erased<'a, M: Addressed> {
-    k: Lowered<'a, M>,
-    mask: Option<Mask<'a, M>>,
-    pages: Option<(PageTable<'a, M>, usize)>,
+/// Borrows an input in memory `M`, in a function whose caller has promised that it may. The buffer has chosen the type, or the import has checked it.
+macro_rules! read {
+    ($buffer:expr, $T:ty) => {
+        // SAFETY: see the macro.
+        unsafe { M::read::<$T>($buffer) }
+    };
 }
 
-impl Selection {
+/// The same for an output.
+macro_rules! written {
+    ($buffer:expr, $T:ty) => {
+        // SAFETY: see the macro.
+        unsafe { M::written::<$T>($buffer) }
+    };
+}
+
+impl Selection<'_> {
     /// # Safety
     ///
     /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs.
     pub(super) unsafe fn apply<'a, M: Addressed, A: Action<'a, M>>(&self, action: A) -> A::Output {
-        macro_rules! read {
-            ($buffer:expr, $T:ty) => {
-                // SAFETY: the caller's promise; `with_type!` has chosen the type by the buffer.
-                unsafe { M::read::<$T>($buffer) }
-            };
-        }
-        let number = |each: Option<Buffer>, most: usize| match each {
-            None => most.lower(),
-            Some(each) => {
-                with_type!(each.dtype, T in integers => DeferredSequence::new(read!(each, T)).bounds(0..=most).lower())
-            }
-        };
-        let erased = Erased {
-            k: number(self.ks, self.k),
-            mask: self.mask.map(|(words, pitch)| {
-                // Words with a sign have the same bits.
-                let words = read!(words, u32);
-                if let Some(pitch) = pitch { Mask::rows(words, pitch) } else { Mask::shared(words) }
-            }),
-            pages: self.pages.map(|(table, pitch, page_size)| {
-                (with_type!(table.dtype, T in integers => PageTable::rows(read!(table, T), pitch)), page_size)
-            }),
-        };
-        macro_rules! request {
-            ($K:ident => $segments:expr) => {
-                with_type!(self.keys.dtype, $K => with_type!(self.indices.dtype, I in [I64 i64, I32 i32, U32 u32] => {
-                    let segments = $segments;
-                    // SAFETY: the caller's promise; the values have the type of the keys.
-                    unsafe { self.request::<$K, I, M, _, A>(segments, erased, action) }
-                }))
-            };
-        }
-        match self.rows {
-            Rows::Pitched { count, length, pitch, stride } => {
-                let length = number(self.lengths, length);
-                request!(K => Segments::rows(read!(self.keys, K), count, length).pitch(pitch).element_stride(stride))
-            }
-            Rows::Axis { shape, stride } => {
-                request!(K => Segments::axis(read!(self.keys, K), shape).element_stride(stride))
-            }
-        }
+        // SAFETY: the caller's promise.
+        with_type!(self.keys.dtype, K => unsafe { self.with_segments::<K, M, A>(action) })
     }
 
     /// # Safety
     ///
-    /// As for [`apply`](Self::apply); the outputs hold `K`s and `I`s.
-    unsafe fn request<'a, K: Key, I: Index, M: Addressed, S: Argument<'a, M>, A: Action<'a, M>>(
+    /// As for [`apply`](Self::apply), here and in the functions below; the keys are `K`s.
+    unsafe fn with_segments<'a, K: Key, M: Addressed, A: Action<'a, M>>(&self, action: A) -> A::Output {
+        let segments = match (self.rows, self.ragged) {
+            (Rows::Pitched { count, length, pitch, stride }, None) => {
+                // SAFETY: the caller's promise.
+                let length = unsafe { bounded(self.tables.lengths, length) };
+                let mut rows =
+                    Segments::rows(read!(self.keys, K), count, length).pitch(pitch).element_stride(stride);
+                if let Some(starts) = self.tables.starts {
+                    rows = with_type!(starts.dtype, T in integers => rows.starts(read!(starts, T)));
+                }
+                // SAFETY: as above.
+                return unsafe { self.with_items(rows, action) };
+            }
+            (Rows::Pitched { stride, .. }, Some(ragged)) => {
+                // SAFETY: as above.
+                unsafe { ragged.segments(self.keys) }.element_stride(stride)
+            }
+            (Rows::Axis { shape, stride }, _) => {
+                Segments::axis(read!(self.keys, K), shape).element_stride(stride)
+            }
+        };
+        // SAFETY: as above.
+        unsafe { self.with_items(segments, action) }
+    }
+
+    /// Chooses the entry point by the outputs.
+    unsafe fn with_items<'a, K: Key, M: Addressed, S: Argument<'a, M>, A: Action<'a, M>>(
         &self,
         segments: Segments<'a, K, M, S>,
-        Erased { k, mask, pages }: Erased<'a, M>,
         action: A,
     ) -> A::Output {
         // SAFETY: the caller's promise.
-        let values = unsafe { M::written::<K>(self.values) };
-        // SAFETY: as above.
-        let indices = unsafe { M::written::<I>(self.indices) };
-        let select = if self.is_largest { max_keys_and_indices } else { min_keys_and_indices };
-        let mut request = select(segments, k, values, indices).nan_order(self.nans);
+        let k = unsafe { bounded::<M>(self.tables.ks, self.k) };
+        macro_rules! request {
+            ($max:ident, $min:ident, $($output:expr),*) => {
+                (if self.is_largest { cluster_topk::$max } else { cluster_topk::$min })(segments, k, $($output),*)
+            };
+        }
+        macro_rules! finish {
+            ($request:expr, $fill:pat => $($element:ident),*) => {{
+                let request = if let Some($fill) = self.fill { $request.fill_with($(element($element)),*) } else { $request };
+                // SAFETY: the caller's promise.
+                action.on(unsafe { self.with_options(request) })
+            }};
+        }
+        macro_rules! with_indices {
+            ($I:ident, $request:expr) => {{
+                let mut request = $request;
+                if let Some(raw) = self.outputs.raw_indices {
+                    request = request.raw_indices(written!(raw, $I));
+                }
+                // SAFETY: the caller's promise.
+                unsafe { self.with_index_map(request) }
+            }};
+        }
+        match (self.outputs.values, self.outputs.indices, self.outputs.kth_values) {
+            (values, Some(indices), _) => with_type!(indices.dtype, I in [I64 i64, I32 i32, U32 u32] => {
+                let indices = written!(indices, I);
+                if let Some(values) = values {
+                    let request = request!(max_keys_and_indices, min_keys_and_indices, written!(values, K), indices);
+                    let request = with_indices!(I, request);
+                    finish!(request, [value, index] => value, index)
+                } else {
+                    let request = with_indices!(I, request!(max_indices, min_indices, indices));
+                    finish!(request, [_, index] => index)
+                }
+            }),
+            (Some(values), None, _) => {
+                let request = request!(max_keys, min_keys, written!(values, K));
+                finish!(request, [value, _] => value)
+            }
+            (None, None, kth) => {
+                let kth = kth.expect("a call without items gets an output for its k-th keys");
+                let request = request!(kth_largest, kth_smallest, written!(kth, K));
+                // SAFETY: the caller's promise.
+                action.on(unsafe { self.with_options(request) })
+            }
+        }
+    }
+
+    #[inline(always)]
+    unsafe fn with_index_map<'a, K: Key, M: Addressed, S, O: WithIndices>(
+        &self,
+        mut request: Request<'a, 'a, K, M, S, O>,
+    ) -> Request<'a, 'a, K, M, S, O> {
+        if let Some(offsets) = self.tables.index_offsets {
+            // SAFETY: the caller's promise.
+            request = request.index_offsets(unsafe { lowered(offsets) });
+        }
+        if let Some((table, page_size)) = self.tables.pages {
+            // SAFETY: as above.
+            request = request.paged(unsafe { table.pages() }, page_size);
+        }
+        request
+    }
+
+    /// Adds what every request takes. A request is hundreds of bytes, so it is moved only for the options that are given.
+    #[inline(always)]
+    unsafe fn with_options<'a, K: Key, M: Addressed, S, O>(
+        &self,
+        request: Request<'a, 'a, K, M, S, O>,
+    ) -> Request<'a, 'a, K, M, S, O> {
+        let (&Tables { mask, always: [first, last], skips_negative_infinity, .. }, outputs) =
+            (self.tables, self.outputs);
+        let mut request = request.nan_order(self.nans).always_first(first).always_last(last);
         if let Some(mask) = mask {
-            request = request.mask(mask);
+            // SAFETY: the caller's promise.
+            request = request.mask(unsafe { mask.mask() });
         }
-        if let Some((table, page_size)) = pages {
-            request = request.paged(table, page_size);
+        if skips_negative_infinity {
+            request = request.skip_negative_infinity();
         }
-        if let Some([value, index]) = self.fill {
-            request = request.fill_with(element(value), element(index));
+        // Without items the entry point has borrowed it.
+        if let Some(kth) = outputs.kth_values.filter(|_| outputs.values.or(outputs.indices).is_some()) {
+            request = request.kth_keys(written!(kth, K));
         }
-        action.on(request)
+        // Counts are below 2^31, so int32 has the same bits.
+        if let Some(counts) = outputs.item_counts {
+            request = request.item_counts(written!(counts, u32));
+        }
+        if let Some(counts) = outputs.better_counts {
+            request = request.better_counts(written!(counts, u32));
+        }
+        if let Some(counts) = outputs.tie_counts {
+            request = request.tie_counts(written!(counts, u32));
+        }
+        request
+    }
+}
+
+/// # Safety
+///
+/// The buffer is as [`Addressed::read`] requires.
+unsafe fn lowered<'a, M: Addressed>(offsets: IndexOffsets) -> Lowered<'a, M> {
+    match offsets {
+        IndexOffsets::Number(number) => number.lower_offset(),
+        IndexOffsets::Shared(one) => {
+            with_type!(one.dtype, T in integers => Deferred::new(read!(one, T)).lower_offset())
+        }
+        IndexOffsets::Rows(each) => {
+            with_type!(each.dtype, T in integers => DeferredSequence::new(read!(each, T)).lower_offset())
+        }
     }
 }

@@ -1,0 +1,86 @@
+"""The checks of `python -m cluster_topk`. They need no framework."""
+
+import random
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache
+
+from . import _native
+
+# One of each width, with its bytes.
+DTYPES = {"float32": 4, "bfloat16": 2, "int64": 8, "uint8": 1}
+# Rows, length and k. Each family of kernels serves some, and gets the first of these.
+SHAPES = [(37, 16, 3), (5, 200, 8), (3, 3001, 40), (2, 20_011, 50), (1, 70_001, 600), (1, 300_007, 64)]
+
+
+@dataclass(frozen=True)
+class Case:
+    dtype: str
+    rows: int
+    length: int
+    k: int
+    keys: bytes
+    lengths: list[int] | None
+    mask: list[int] | None
+
+    def __str__(self) -> str:
+        return f"{self.dtype}, {self.rows} x {self.length:,}, k = {self.k}{', lengths and a mask' if self.mask else ''}"
+
+
+@cache
+def _case(dtype: str, shape: tuple[int, int, int], has_ties: bool, has_options: bool) -> Case:
+    """Keys of any bits, NaNs among them, or of few different ones."""
+    (rows, length, k), rng = shape, random.Random(0)
+    keys = rng.randbytes(rows * length * DTYPES[dtype])
+    keys = keys.translate(bytes([0x00, 0x80, 0x41, 0xFF] * 64)) if has_ties else keys
+    lengths = [rng.randint(length // 2, length) for _ in range(rows)] if has_options else None
+    mask = [rng.getrandbits(32) for _ in range(0, length, 32)] if has_options else None
+    return Case(dtype, rows, length, k, keys, lengths, mask)
+
+
+def _sorted(case: Case) -> tuple[bytes, list[int]]:
+    """The answer by Python's stable sort."""
+    size = DTYPES[case.dtype]
+    sign, values, indices = 1 << (8 * size - 1), b"", []
+
+    def rank(key: bytes) -> int:
+        bits = int.from_bytes(key, "little", signed=case.dtype == "int64")
+        return sign - bits if "float" in case.dtype and bits >= sign else bits
+
+    for row in range(case.rows):
+        length = case.lengths[row] if case.lengths else case.length
+        keys = [case.keys[at * size : (at + 1) * size] for at in range(row * case.length, row * case.length + length)]
+        allowed = [at for at in range(length) if not case.mask or case.mask[at // 32] >> at % 32 & 1]
+        best = sorted(allowed, key=list(map(rank, keys)).__getitem__, reverse=True)[: case.k]
+        values += b"".join(keys[at] for at in best).ljust(case.k * size, b"\0")
+        indices += best + [-1] * (case.k - len(best))
+    return values, indices
+
+
+@dataclass(frozen=True)
+class Check:
+    """A selection by a family of kernels, or by the planner's choice, from the first of some cases that it serves."""
+
+    family: str | None
+    dtype: str
+    shapes: list[tuple[int, int, int]]
+    has_ties: bool
+    options: tuple[bool, ...]
+
+    def run(self, gpu: int | None) -> tuple[str, bool] | None:
+        """What has run and whether it was right: a GPU against the CPU engine, and that against a sort."""
+        for case in (_case(self.dtype, shape, self.has_ties, one) for one in self.options for shape in self.shapes):
+            if (answer := _native.trial(case, gpu, self.family)) is not None:
+                of_cpu = None if gpu is None else _native.trial(case, None, None)
+                return f"{answer[0]} for {case}", answer[1:] == (of_cpu[1:] if of_cpu else _sorted(case))
+        return None
+
+
+def rounds(has_gpu: bool) -> Iterator[list[Check]]:
+    """The first round has every family. The others are for as long as there is time."""
+    for has_ties in (True, False):
+        for dtype in DTYPES:
+            if has_gpu:
+                shapes = SHAPES if has_ties else SHAPES[::-1]
+                yield [Check(family, dtype, shapes, has_ties, (False, True)) for family in _native.families()]
+            yield [Check(None, dtype, [shape], has_ties, (one,)) for shape in SHAPES for one in (False, True)]

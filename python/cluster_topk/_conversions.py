@@ -1,0 +1,87 @@
+"""From what people have to what the engines read: lists, booleans, and the results of several calls."""
+
+from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from ._frameworks import Framework
+
+
+def _leaves(numbers: Any) -> list[Any]:
+    return [leaf for each in numbers for leaf in _leaves(each)] if isinstance(numbers, (list, tuple)) else [numbers]
+
+
+def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], dtype: str) -> Any:
+    """An array of the numbers in a list, on the device of `like`."""
+    leaves = _leaves(numbers)
+    if framework.is_capturing(like):
+        raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
+    if name == "mask" and leaves and all(type(leaf).__name__ in ("bool", "bool_") for leaf in leaves):
+        return framework.moved(framework.on_host(numbers, "bool"), like)
+    try:
+        # The frameworks would cut off a fraction, and read a number from a text.
+        for leaf in leaves:
+            math.isnan(leaf) if dtype == "float32" else operator.index(leaf)
+        host = framework.on_host(numbers, dtype)
+    except (TypeError, ValueError, OverflowError, RuntimeError) as error:
+        kind = TypeError if isinstance(error, TypeError) else ValueError
+        raise kind(f"{name} is a list that does not make an array of {dtype}: {error}") from None
+    return framework.moved(host, like)
+
+
+def words(framework: Framework, allowed: Any) -> Any:
+    """The mask for booleans along the last dimension."""
+    *rows, length = allowed.shape
+    count = (length + 31) // 32
+    with framework.working(allowed):
+        if length % 32:
+            padded = framework.allocate(allowed, (*rows, 32 * count), "bool", False)
+            padded[..., :length] = allowed
+            allowed = padded
+        return framework.packed(allowed.reshape((*rows, count, 32)))
+
+
+def mask_words(framework: Framework, mask: Any, along: tuple[Sequence[int], int] | None, has_row_map: bool) -> Any:
+    """The words for booleans beside an array of some shape along one of its dimensions. None for any other mask."""
+    if not issubclass(type(mask), framework.array) or framework.dtype_name(mask.dtype) != "bool":
+        return None
+    if along is None:
+        raise TypeError("with starts or ragged rows a mask counts from the start of each row: pass pack_mask(booleans)")
+    shape, dim = list(along[0]) or [1], along[1]
+    given, length = list(mask.shape), shape[dim]
+    if len(given) == 1 + has_row_map and given[-1] == length:
+        return words(framework, mask)
+    fits = len(given) == len(shape) and all(one in (1, other) for one, other in zip(given, shape, strict=True))
+    if has_row_map or not fits or given[dim] != length:
+        required = f"[masks, {length}]" if has_row_map else f"{shape} or [{length}]"
+        raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
+    packed = words(framework, framework.moved_last(mask, dim))
+    return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
+
+
+def stacked(framework: Framework, name: str, parts: Sequence[Any]) -> Any:
+    """The `values` or `ids` of several parts in one array. Shorter parts end in empty places."""
+    first = parts[0]
+    for part in parts:
+        if not isinstance(part, framework.array):
+            raise TypeError(f"{name} holds a {type(part)}: all its parts must be of {framework.array}")
+    for part in parts:
+        if part.dtype != first.dtype:
+            raise TypeError(f"{name} has parts of {first.dtype} and of {part.dtype}: they must have one dtype")
+        if not part.shape or part.shape[:-1] != first.shape[:-1]:
+            raise ValueError(f"{name} has a part of the shape {list(part.shape)}: all must be (*rows, length)")
+        if getattr(part, "device", None) != getattr(first, "device", None):
+            raise ValueError(f"{name} has parts on {first.device} and on {part.device}: they must be on one device")
+    length, dtype = max([part.shape[-1] for part in parts]), framework.dtype_name(first.dtype)
+    with framework.working(first):
+        if all(part.shape[-1] == length for part in parts):
+            return framework.module.stack(list(parts))
+        empty = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}.get(dtype, 0)
+        whole = framework.allocate(first, (len(parts), *first.shape[:-1], length), dtype, empty)
+        for place, part in enumerate(parts):
+            whole[place, ..., : part.shape[-1]] = part
+        return whole

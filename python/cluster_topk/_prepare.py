@@ -1,0 +1,37 @@
+"""The compilation of kernels ahead of the calls."""
+
+import sys
+from typing import Any
+
+from . import _native
+
+
+def _ordinal(device: Any) -> Any:
+    """The number of a GPU, or None for the CPU."""
+    if hasattr(device, "id"):  # of CuPy
+        return device.id
+    if hasattr(device, "__index__"):
+        return device
+    kind, _, number = str(device).partition(":")
+    if kind == "cpu":
+        return None
+    if kind != "cuda" or not (number or "0").isdecimal():
+        raise ValueError(f"device is '{device}': it must be 'cpu', 'cuda', 'cuda:N', the number of a GPU, or a device")
+    if number:
+        return int(number)
+    if (torch := sys.modules.get("torch")) and torch.cuda.is_initialized():
+        return torch.cuda.current_device()
+    return cupy.cuda.Device().id if (cupy := sys.modules.get("cupy")) else 0
+
+
+def prepare(dtype: Any, device: Any) -> None:
+    """Compiles every kernel that a call with keys or logits of this dtype can need, whatever its shape and options.
+
+    No later call on that device then waits for the driver's compiler, and any can be captured into a CUDA graph
+    without a warm-up. On the CPU it starts the threads.
+
+    Args:
+        dtype: One of torch, NumPy or CuPy, or its name.
+        device: One of torch or CuPy, its name, or the number of a GPU. "cuda" is the current one.
+    """
+    _native.prepare(getattr(dtype, "__name__", str(dtype)).removeprefix("torch."), _ordinal(device))

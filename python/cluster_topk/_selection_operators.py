@@ -1,0 +1,219 @@
+"""The operators `topk` and `select`, and the calls that go through them.
+
+`topk` has a gradient, but not every option. `select` has them all, and its values get their gradient from a `gather`.
+"""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from . import _native
+from ._operands import array, expect_k, flag, integer, is_array, needs_backward, needs_transform, without_gradient
+from ._torch import TORCH
+
+_FIRST = ("x", "k", "dim", "largest", "sorted")
+# The options that are tensors, and the types of the others. Each list ends in those that only `select` has.
+_ARRAYS = ("lengths", "ks", "mask", "page_table")
+_ALL_ARRAYS = (*_ARRAYS, "starts", "index_offsets", "mask_rows", "page_rows", "offsets", "begins", "ends")
+_OTHERS = {"page_size": "SymInt", "fill_value": "Scalar", "fill_index": "SymInt", "index_dtype": "ScalarType"}
+_OTHERS |= dict.fromkeys(("nans", "determinism", "tie_break", "order"), "str")
+_ALL_OTHERS = _OTHERS | dict.fromkeys(("max_length", "always_first", "always_last"), "SymInt")
+_ALL_OTHERS["skip_negative_infinity"] = "bool"
+# The results of `select`, which are flags of its operator. One that is not wanted is an empty tensor.
+_RESULTS = ("values", "indices", "raw_indices", "item_counts", "kth_values", "better_counts", "tie_counts")
+
+
+def _schema(arrays: tuple[str, ...], others: dict[str, str], flags: tuple[str, ...]) -> str:
+    parameters = ["Tensor x, SymInt k, SymInt dim=-1, bool largest=True, bool sorted=True"]
+    parameters += [f"Tensor? {name}=None" for name in arrays]
+    parameters += ["*", *(f"{kind}? {name}=None" for name, kind in others.items())]
+    parameters += [f"bool {name}={name in _RESULTS[:2]}" for name in flags]
+    return f"({', '.join(parameters)}) -> ({', '.join(['Tensor'] * max(len(flags), 2))})"
+
+
+def _named(*arguments: Any, **options: Any) -> tuple[list[Any], list[bool], Any]:
+    """The first five arguments of an operator, the results that are wanted, and the options that are given."""
+    given = {"dim": -1, "largest": True, "sorted": True, "values": True, "indices": True, **options}
+    given |= zip((*_FIRST, *_ALL_ARRAYS), arguments, strict=False)
+    first, wanted = [given.pop(name) for name in _FIRST], [given.pop(name, False) for name in _RESULTS]
+    return first, wanted, {name: value for name, value in given.items() if value is not None}
+
+
+def _run_topk(*arguments: Any, **options: Any) -> Any:
+    (x, k, dim, largest, sorted), _, given = _named(*arguments, **options)
+    return _native.topk(TORCH, x, k, dim, largest, sorted, None, given, False)
+
+
+def _run_select(*arguments: Any, **options: Any) -> Any:
+    (x, k, dim, largest, sorted), wanted, given = _named(*arguments, **options)
+    results = _native.topk(TORCH, x, k, dim, largest, sorted, None, given, False, tuple(wanted))
+    return tuple(x.new_empty(0) if result is None else result for result in results)
+
+
+def _from_front(x: Tensor, dim: int, batched: int = 0) -> int:
+    dims = max(x.dim() - batched, 1)
+    if not -dims <= dim < dims:
+        raise IndexError(f"dim is {dim}: it must lie within {-dims}..={dims - 1}")
+    return dim % dims
+
+
+def _begins(options: Mapping[str, Any]) -> Any:
+    """Those of ragged rows, or None."""
+    return options["offsets"][:-1] if "offsets" in options else options.get("begins")
+
+
+def _fake_select(*arguments: Any, **options: Any) -> Any:
+    (x, k, dim, *_), wanted, given = _named(*arguments, **options)
+    dim, begins = _from_front(x, dim), _begins(given)
+    expect_k(k, 2**31 - 1 if x.dim() else 1)
+    rows = (*x.shape[:dim], *x.shape[dim + 1 :]) if begins is None else begins.shape
+    items = (*x.shape[:dim], k, *x.shape[dim + 1 :])[: x.dim()] if begins is None else (*rows, k)
+    index, count = (items, given.get("index_dtype", torch.int64)), (rows, torch.int32)
+    forms = (items, x.dtype), index, index, count, (rows, x.dtype), count, count
+    return tuple(
+        x.new_empty(shape, dtype=dtype) if is_wanted else x.new_empty(0)
+        for (shape, dtype), is_wanted in zip(forms, wanted, strict=True)
+    )
+
+
+def _fake_topk(x: Tensor, k: int, dim: int = -1, *arguments: Any, **options: Any) -> Any:
+    expect_k(k, (x.shape or [1])[_from_front(x, dim)])
+    return _fake_select(x, k, dim, *arguments, **options)[:2]
+
+
+def _batched(name: str, info: Any, in_dims: tuple[int | None, ...], *arguments: Any, **options: Any) -> Any:
+    """The rule for `vmap`: the batch becomes one more dimension of rows."""
+    operator, size = getattr(torch.ops.cluster_topk, name).default, info.batch_size
+    in_front = [
+        (one.expand(size, *one.shape) if at is None else one.movedim(at, 0)) if isinstance(one, Tensor) else one
+        for one, at in zip(arguments, in_dims, strict=False)
+    ]
+    (x, k, dim, largest, sorted), wanted, given = _named(*in_front, **options)
+    if not x.dim() > 1 or any(option in given for option in ("mask_rows", "page_rows", "offsets", "begins")):
+        # These have no room for a further dimension.
+        each = [[one[item] if isinstance(one, Tensor) else one for one in in_front] for item in range(size)]
+        results = [operator(*operands, **options) for operands in each]
+        return tuple(map(torch.stack, zip(*results, strict=True))), 0
+    dim = _from_front(x, dim, batched=1) + 1
+    rows, ones = (*x.shape[:dim], *x.shape[dim + 1 :]), [1] * (x.dim() - 2)
+    # What all rows of one call share may differ within the batch.
+    if "index_offsets" in given and given["index_offsets"].dim() == 1:
+        given["index_offsets"] = given["index_offsets"].reshape(size, *ones).expand(rows)
+    if "mask" in given and given["mask"].dim() == 2:
+        mask = given["mask"].reshape(size, *ones, given["mask"].shape[1])
+        given["mask"] = mask.movedim(-1, dim) if mask.dtype == torch.bool else mask.expand(*rows, -1)
+    results = operator(x, k, dim, largest, sorted, **given | options)
+    return results, tuple(0 if is_wanted else None for is_wanted in wanted[: len(results)])
+
+
+def _remember(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
+    x, _, ctx.dim, _, _, *shortening, page_table = inputs
+    ctx.shape, fill_index = x.shape, keyword_only_inputs["fill_index"]
+    ctx.length = x.shape[ctx.dim] if x.dim() else 1
+    may_fill = any(table is not None for table in shortening)
+    if page_table is not None or (may_fill and fill_index is not None and 0 <= fill_index < ctx.length):
+        raise ValueError(
+            "with page_table, or a fill_index within the row, the indices do not tell where the gradient belongs: "
+            "call cluster_topk.topk, or pass x.detach()"
+        )
+    ctx.save_for_backward(output[1])
+
+
+def _backward(ctx: Any, of_values: Tensor, of_indices: Tensor | None) -> tuple[Tensor | None, ...]:
+    indices = ctx.saved_tensors[0].long()
+    is_item = (indices >= 0) & (indices < ctx.length)
+    gradient = of_values.new_zeros(ctx.shape).scatter_add(
+        ctx.dim, indices.where(is_item, 0), of_values.where(is_item, 0)
+    )
+    return gradient, *[None] * 8
+
+
+def _register(name: str, schema: str, run: Any, fake: Any) -> Any:
+    operator = torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema)
+    operator.register_fake(fake)
+    operator.register_vmap(partial(_batched, name))
+    return operator
+
+
+_register("select", _schema(_ALL_ARRAYS, _ALL_OTHERS, _RESULTS), _run_select, _fake_select)
+_register("topk", _schema(_ARRAYS, _OTHERS, ()), _run_topk, _fake_topk).register_autograd(
+    _backward, setup_context=_remember
+)
+
+
+def _operands(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Mapping[str, Any]) -> Any:
+    given = {}
+    for name, value in options.items():
+        if name not in _ALL_ARRAYS and name not in _ALL_OTHERS:
+            raise TypeError(f"unexpected keyword argument '{name}'")
+        if value is None:
+            continue
+        if name == "index_offsets" and not is_array(value):
+            given[name] = torch.full((), integer(name, value), dtype=torch.int64, device=x.device)
+        elif name in _ALL_ARRAYS:
+            given[name] = array(name, value, x)
+        else:
+            given[name] = integer(name, value) if _ALL_OTHERS[name] == "SymInt" else value
+    dim = _from_front(x, integer("dim", dim))
+    return (integer("k", k), dim, flag("largest", largest), flag("sorted", sorted)), given
+
+
+def _gathered(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
+    """The values that were found, as a function of `x`."""
+    values, places = found["values"], found["raw_indices"].long()
+    begins, shape = _begins(options), [1] * values.dim()
+    if not x.dim() or not x.numel():
+        return values + x.sum() if x.dim() else x.where(found["item_counts"] > 0, values)
+    along, starts = (dim, options.get("starts")) if begins is None else (1, begins)
+    shape[along] = values.shape[along]
+    is_item = torch.arange(shape[along], device=x.device).view(shape) < found["item_counts"].unsqueeze(along)
+    places = (places if starts is None else places + starts.long().unsqueeze(along)).where(is_item, 0)
+    return (x.gather(dim, places) if begins is None else x[places]).where(is_item, values)
+
+
+def _written(results: list[Any], out: dict[str, Any]) -> list[Any]:
+    """Copies results to the tensors that were given for them."""
+    # `copy_` would convert, broadcast and move.
+    for (name, to), result in zip(out.items(), results, strict=True):
+        if isinstance(to, Tensor) and to.dtype != result.dtype:
+            raise TypeError(f"{name} has the dtype {to.dtype}: it must be {result.dtype}")
+        if isinstance(to, Tensor) and (to.shape != result.shape or to.device != result.device):
+            raise ValueError(f"{name} must have the shape {list(result.shape)}, and be on {result.device}")
+    return [to.copy_(one) if isinstance(to, Tensor) else one for to, one in zip(out.values(), results, strict=True)]
+
+
+def select(
+    x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: dict[str, Any], options: Mapping[str, Any]
+) -> list[Any]:
+    numbers, given = _operands(x, k, dim, largest, sorted, options)
+    wanted = {name: isinstance(to, Tensor) or flag(name, to) for name, to in out.items()}
+    for name in ("indices", "raw_indices"):
+        if isinstance(out[name], Tensor):
+            given.setdefault("index_dtype", out[name].dtype)
+    has_gradient = wanted["values"] and (needs_backward(x) or needs_transform(x))
+    flags = {**wanted, "indices": True, "raw_indices": True, "item_counts": True} if has_gradient else wanted
+    keys = without_gradient("x", x, "kth_values") if wanted["kth_values"] else x.detach()
+    found = dict(zip(_RESULTS, torch.ops.cluster_topk.select.default(keys, *numbers, **given, **flags), strict=True))
+    if has_gradient:
+        found["values"] = _gathered(x, numbers[1], found, given)
+    return _written([found[name] if wanted[name] else None for name in _RESULTS], out)
+
+
+def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
+    numbers, given = _operands(x, k, dim, largest, sorted, options)
+    if out is not None:
+        if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):
+            raise TypeError("out must be a tuple of two arrays: values and indices")
+        given.setdefault("index_dtype", out[1].dtype)
+    hides_places = needs_backward(x) and ("page_table" in given or "fill_index" in given)
+    if hides_places or needs_transform(x) or any(name not in _ARRAYS and name not in _OTHERS for name in given):
+        length = x.shape[numbers[1]] if x.dim() else 1
+        if _begins(given) is None and k > length:
+            raise ValueError(f"k is {k}: it must lie within 0..={length}")
+        results = select(x, k, dim, largest, sorted, {name: name in _RESULTS[:2] for name in _RESULTS}, given)[:2]
+    else:
+        results = list(torch.ops.cluster_topk.topk.default(x, *numbers, **given))
+    return results if out is None else _written(results, {"out[0]": out[0], "out[1]": out[1]})

@@ -1,0 +1,70 @@
+"""The times of `python -m cluster_topk`."""
+
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from ._topk import topk
+
+# Rows, length and k: routers, vocabularies, indexers of attention, and searches.
+SHAPES = [
+    *[(8, 256, 8), (16_384, 256, 8), (262_144, 16, 2), (1024, 4096, 16)],
+    *[(1, 151_936, 20), (128, 151_936, 50), (1, 131_072, 2048), (64, 131_072, 2048)],
+    *[(256, 32_000, 1), (16, 1_000_000, 100), (1, 16_000_000, 1000), (8, 100_000, 50_000)],
+]
+# The calls in a CUDA graph.
+_CALLS = 10
+
+
+def _on_cpu(call: Callable[[], object]) -> float:
+    start = time.perf_counter()
+    call()
+    return time.perf_counter() - start
+
+
+def _on_gpu(torch: Any, call: Callable[[], object]) -> Callable[[], float]:
+    """Times the call in a graph, and so without the host."""
+    graph, (start, end) = torch.cuda.CUDAGraph(), (torch.cuda.Event(enable_timing=True) for _ in range(2))
+    with torch.cuda.graph(graph):
+        for _ in range(_CALLS):
+            call()
+
+    def seconds() -> float:
+        start.record()
+        graph.replay()
+        end.record()
+        end.synchronize()
+        return float(start.elapsed_time(end)) / 1e3 / _CALLS
+
+    return seconds
+
+
+def _fastest(timers: list[Callable[[], float]], seconds: float) -> list[float]:
+    """In turns, so that other work on the machine hits all alike."""
+    end, turns = time.monotonic() + seconds, [[timer() for timer in timers]]
+    while time.monotonic() < end and len(turns) < 100:
+        turns.append([timer() for timer in timers])
+    return list(map(min, zip(*turns, strict=True)))
+
+
+def beside_torch(torch: Any, gpu: int | None, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:
+    """The seconds of `topk` and of `torch.topk`, and whether they agree."""
+    *size, k = shape
+    with torch.cuda.device(-1 if gpu is None else gpu):
+        x = torch.randn(size, device="cpu" if gpu is None else "cuda")
+        calls = [partial(function, x, k) for function in (topk, torch.topk)]
+        ours, theirs = (call() for call in calls)
+        # Of equal keys torch may take any.
+        is_inside = bool(((ours.indices >= 0) & (ours.indices < size[1])).all())
+        is_right = is_inside and ours.values.equal(theirs.values) and x.gather(1, ours.indices).equal(ours.values)
+        timers = [partial(_on_cpu, call) if gpu is None else _on_gpu(torch, call) for call in calls]
+        return _fastest(timers, seconds), is_right
+
+
+def alone(numpy: Any, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:
+    """The seconds of `topk` on the CPU, and whether it agrees with NumPy."""
+    *size, k = shape
+    x = numpy.random.default_rng(0).random(size, "float32")
+    best = numpy.sort(numpy.partition(x, -k)[:, -k:])[:, ::-1]
+    return _fastest([partial(_on_cpu, partial(topk, x, k))], seconds), bool((topk(x, k).values == best).all())

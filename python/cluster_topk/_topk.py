@@ -1,0 +1,189 @@
+"""The selection."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
+
+from . import _native
+from ._frameworks import direct, looked_up
+from ._options import REQUIRED, Options
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class TopK(NamedTuple):
+    """The selected items, in arrays of the kind of `x`."""
+
+    values: Any
+    indices: Any
+
+
+class Selected(NamedTuple):
+    """The results of `select`. Those that were not asked for are None."""
+
+    values: Any
+    indices: Any
+    raw_indices: Any
+    item_counts: Any
+    kth_values: Any
+    better_counts: Any
+    tie_counts: Any
+
+
+# Makes a `TopK` in half the time of its constructor.
+_new_tuple = tuple.__new__
+
+
+def _by_other_names(x: Any, dim: int, input: Any, axis: int | None) -> tuple[Any, int]:
+    if x is not None and input is not None:
+        raise TypeError("x and input are the same argument: give one of them")
+    if dim != -1 and axis is not None:
+        raise TypeError("dim and axis are the same argument: give one of them")
+    return x if input is None else input, dim if axis is None else axis
+
+
+def topk(
+    x: Any = REQUIRED,
+    k: int = REQUIRED,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *,
+    out: tuple[Any, Any] | None = None,
+    input: Any = None,
+    axis: int | None = None,
+    **options: Unpack[Options],
+) -> TopK:
+    """The `k` largest or smallest elements of each row along `dim`, and their indices, as by `torch.topk`.
+
+    Of equal elements those with the smaller indices are selected, and come first. On a GPU the work is enqueued on the
+    framework's current stream.
+
+    >>> import numpy as np
+    >>> topk(np.array([3, 9, 4, 9, 4]), 3)
+    TopK(values=array([9, 9, 4]), indices=array([1, 3, 2]))
+
+    Args:
+        x: An array of torch, NumPy or CuPy, of integers or floats. All other arrays are of its kind and on its device,
+            or are lists.
+        k: The length of the results along `dim`; at most that of `x`.
+        dim: The dimension to select along. Below, `rows` is the shape of `x` without it.
+        largest: Whether the largest elements are selected, or the smallest.
+        sorted: Whether the best comes first, or the order is unspecified.
+        out: The arrays to write values and indices to, in the shape of the results.
+        input: Another name of `x`.
+        axis: Another name of `dim`.
+        lengths: Integers of shape `rows`: only so many elements at the front of each row count.
+        starts: With `lengths`, integers of shape `rows`: where each row begins. Indices and mask count from there.
+        offsets: Cuts an `x` of one dimension into the rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed their
+            lengths, and indices count from the start of each.
+        begins: With `ends`, cuts it into the rows `x[begins[i]:ends[i]]`, which may overlap.
+        ends: See `begins`.
+        max_length: No such row is longer. It helps a GPU to plan.
+        ks: Integers of shape `rows`: how many items each row gives, at most `k`.
+        mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
+            word `i // 32` is set. Or booleans in the shape of `x`, or of one row.
+        mask_rows: Integers of shape `rows`: the row of a `mask` of two dimensions that each uses. Negative for none.
+        skip_negative_infinity: Treats elements equal to -inf as masked.
+        always_first: So many elements at the front of each row are selected whatever their value, and come first.
+        always_last: The same for its end. They come next.
+        index_offsets: A number, or integers of shape `rows`, added to the indices ahead of a `page_table`.
+        page_table: Integers of shape `(*rows, pages)`. Index `i` becomes `row[i // page_size] * page_size +
+            i % page_size`.
+        page_rows: Integers of shape `rows`: the row of a `page_table` of two dimensions that each uses.
+        page_size: The elements of a page.
+        fill_value: The value behind the items of a row that has fewer than `k`. By default the worst of the dtype,
+            such as -inf.
+        fill_index: The index there. By default -1, or 2**32 - 1 in uint32.
+        index_dtype: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
+        nans: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload".
+        determinism: "gpu_to_gpu" (default), "run_to_run" or "not_guaranteed".
+        tie_break: "prefer_smaller_index" (default with "gpu_to_gpu"), "prefer_larger_index" or "unspecified".
+        order: "stable_sorted" (default), "sorted", "unsorted" or "sorted_by_index".
+
+    Raises:
+        TypeError: An argument has the wrong class or dtype.
+        ValueError: A number, shape, device or word is wrong.
+        IndexError: `x` has no dimension `dim`.
+        OverflowError: 64 bits cannot hold a number.
+        MemoryError: The CPU engine cannot allocate its scratch memory.
+        BufferError: DLPack cannot describe an array.
+        RuntimeError: The GPU or its driver cannot do the work.
+    """
+    if input is not None or axis is not None:
+        x, dim = _by_other_names(x, dim, input, axis)
+    if (framework := direct("x", x, out)) is None:
+        from . import _selection_operators
+
+        return TopK(*_selection_operators.topk(x, k, dim, largest, sorted, out, options))
+    results = _native.topk(framework, x, k, dim, largest, sorted, out, options, False)
+    if out is not None:
+        framework.mark_written(out)
+    return _new_tuple(TopK, results)
+
+
+def select(
+    x: Any,
+    k: int,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *,
+    values: Any = True,
+    indices: Any = True,
+    raw_indices: Any = False,
+    item_counts: Any = False,
+    kth_values: Any = False,
+    better_counts: Any = False,
+    tie_counts: Any = False,
+    axis: int | None = None,
+    **options: Unpack[Options],
+) -> Selected:
+    """`topk` with a choice of results: each is True, False, or the array to write it to. `k` may exceed the length.
+
+    The last four have the shape `rows`; counts are int32. They leave out what is masked or always selected, except for
+    `item_counts`. A row with fewer than `k` items has the worst of them as its k-th; one without any has `fill_value`.
+
+    >>> import numpy as np
+    >>> found = select(np.array([3, 9, 4, 9, 4]), 3, values=False, kth_values=True, tie_counts=True)
+    >>> found.indices.tolist(), int(found.kth_values), int(found.tie_counts)
+    ([1, 3, 2], 4, 2)
+
+    Args:
+        values: As those of `topk`.
+        indices: As those of `topk`.
+        raw_indices: The indices without `index_offsets` and `page_table`.
+        item_counts: How many items each row has.
+        kth_values: The k-th best element of each row.
+        better_counts: How many elements are better than the k-th.
+        tie_counts: How many are equal to it, itself among them.
+    """
+    x, dim = _by_other_names(x, dim, None, axis)
+    wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
+    if (framework := direct("x", x, None if type(values) is bool else wanted)) is None:
+        from . import _selection_operators
+
+        given = dict(zip(Selected._fields, wanted, strict=True))
+        return Selected(*_selection_operators.select(x, k, dim, largest, sorted, given, options))
+    results = _native.topk(framework, x, k, dim, largest, sorted, None, options, False, wanted)
+    framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
+    return _new_tuple(Selected, results)
+
+
+def plan(
+    x: Any = REQUIRED,
+    k: int = REQUIRED,
+    dim: int = -1,
+    largest: bool = True,
+    sorted: bool = True,
+    *,
+    out: tuple[Any, Any] | None = None,
+    file: TextIO | None = None,
+    input: Any = None,
+    axis: int | None = None,
+    **options: Unpack[Options],
+) -> None:
+    """Prints what `topk` would run for the same arguments, and why, to `file` or the standard output."""
+    x, dim = _by_other_names(x, dim, input, axis)
+    print(_native.topk(looked_up("x", x), x, k, dim, largest, sorted, out, options, True), file=file)

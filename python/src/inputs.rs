@@ -1,0 +1,232 @@
+//! The arrays that a call reads beside its keys: converted and copied where need be, and kept until the call has been made.
+
+use crate::argument::{Argument, Object};
+use crate::array::{Array, Dims};
+use crate::buffer::{Addressed, Buffer};
+use crate::dtype::{self, with_type};
+use crate::framework::{Framework, Held};
+use cluster_topk::args::{Argument as _, DeferredSequence, Lowered};
+use cluster_topk::{KeyType, Mask, PageTable};
+use pyo3::exceptions::{PyTypeError, PyValueError};
+use pyo3::prelude::*;
+use pyo3::types::{PyList, PyTuple};
+
+/// The elements of an argument.
+#[derive(Clone, Copy)]
+pub(crate) struct Elements {
+    /// The types that are accepted.
+    given: &'static [KeyType],
+    /// Those of them that the engine reads.
+    read: &'static [KeyType],
+    /// What the others, and lists, become.
+    to: KeyType,
+}
+
+impl Elements {
+    pub(crate) const INTEGERS: Self =
+        Self { given: dtype::INTEGERS, read: dtype::INTEGERS, to: KeyType::I64 };
+    /// 64 bits, whatever their sign.
+    pub(crate) const BITS: Self = Self { read: &[KeyType::I64, KeyType::U64], ..Self::INTEGERS };
+    /// Not from uint64, which would wrap around.
+    pub(crate) const INT64: Self = Self {
+        given: &[
+            KeyType::I64,
+            KeyType::I32,
+            KeyType::I16,
+            KeyType::I8,
+            KeyType::U32,
+            KeyType::U16,
+            KeyType::U8,
+        ],
+        read: &[KeyType::I64],
+        to: KeyType::I64,
+    };
+    /// Places in an array. Each further type would be compiled for each type of key.
+    pub(crate) const PLACES: Self = Self { read: &[KeyType::I64, KeyType::I32], ..Self::INTEGERS };
+    pub(crate) const INDICES: Self = Self { given: dtype::INDICES, ..Self::INTEGERS };
+    pub(crate) const FLOAT32: Self = Self { given: &KeyType::ALL, read: &[KeyType::F32], to: KeyType::F32 };
+    const WORDS: Self =
+        Self { given: &[KeyType::I32, KeyType::U32], read: dtype::INTEGERS, to: KeyType::I32 };
+}
+
+/// A mask or a page table.
+#[derive(Clone, Copy)]
+pub(crate) struct Table {
+    elements: Buffer,
+    /// The elements of a row, unless all rows of the keys share the only one.
+    pitch: Option<usize>,
+    /// Its row for each row of the keys.
+    row_map: Option<Buffer>,
+}
+
+impl Table {
+    /// # Safety
+    ///
+    /// The buffers are as [`Addressed::read`] requires.
+    pub(crate) unsafe fn mask<'a, M: Addressed>(self) -> Mask<'a, M> {
+        // SAFETY: the caller's promise; words with a sign have the same bits.
+        let words = unsafe { M::read::<u32>(self.elements) };
+        let mask = if let Some(pitch) = self.pitch { Mask::rows(words, pitch) } else { Mask::shared(words) };
+        let Some(map) = self.row_map else { return mask };
+        // SAFETY: the caller's promise; the buffer has chosen the type.
+        with_type!(map.dtype, T in integers => mask.row_map(unsafe { M::read::<T>(map) }))
+    }
+
+    /// # Safety
+    ///
+    /// As above.
+    pub(crate) unsafe fn pages<'a, M: Addressed>(self) -> PageTable<'a, M> {
+        let Self { elements, pitch, row_map } = self;
+        let table = with_type!(elements.dtype, T in integers => {
+            // SAFETY: the caller's promise; the buffer has chosen the type.
+            PageTable::rows(unsafe { M::read::<T>(elements) }, pitch.unwrap_or(elements.len))
+        });
+        let Some(map) = row_map else { return table };
+        // SAFETY: as above.
+        with_type!(map.dtype, T in integers => table.row_map(unsafe { M::read::<T>(map) }))
+    }
+}
+
+/// A number for each row that is at most `most`, or that number for all.
+///
+/// # Safety
+///
+/// The buffer is as [`Addressed::read`] requires.
+pub(crate) unsafe fn bounded<'a, M: Addressed>(each: Option<Buffer>, most: usize) -> Lowered<'a, M> {
+    let Some(each) = each else { return most.lower() };
+    with_type!(each.dtype, T in integers => {
+        // SAFETY: the caller's promise; the buffer has chosen the type.
+        DeferredSequence::new(unsafe { M::read::<T>(each) }).bounds(0..=most).lower()
+    })
+}
+
+/// The shape of `rows` with `length` elements each.
+pub(crate) fn with_last(rows: &[usize], length: usize) -> Dims {
+    rows.iter().copied().chain([length]).collect()
+}
+
+fn is_list(object: &Object<'_>) -> bool {
+    object.is_instance_of::<PyList>() || object.is_instance_of::<PyTuple>()
+}
+
+/// Whether an argument that may be a number is none. An array of one element is a number to Python, too, by a copy from its device.
+pub(crate) fn is_array(argument: &Argument<'_>) -> PyResult<bool> {
+    Ok(is_list(&argument.value)
+        || argument.value.hasattr(pyo3::intern!(argument.value.py(), "__dlpack__"))?)
+}
+
+pub(crate) struct Inputs<'f, 'py> {
+    pub(crate) framework: &'f Framework<'py>,
+    kept: Vec<Array<'py>>,
+}
+
+impl<'f, 'py> Inputs<'f, 'py> {
+    pub(crate) const fn new(framework: &'f Framework<'py>) -> Self {
+        Self { framework, kept: Vec::new() }
+    }
+
+    pub(crate) fn keep(&mut self, array: Array<'py>) {
+        self.kept.push(array);
+    }
+
+    pub(crate) fn overlaps(&self, output: Buffer) -> bool {
+        self.kept.iter().filter_map(|array| array.buffer).any(|input| input.overlaps(output))
+    }
+
+    pub(crate) fn contiguous(&mut self, array: Array<'py>) -> PyResult<Buffer> {
+        let Held { array, buffer } = self.framework.contiguous(array)?;
+        self.keep(array);
+        Ok(buffer)
+    }
+
+    /// An array or a list, as an array that the engine reads.
+    pub(crate) fn array(&self, argument: Argument<'py>, elements: Elements) -> PyResult<Array<'py>> {
+        let Argument { name, value } = self.listed(argument, elements)?;
+        let array = self.framework.import(name, value, elements.given)?;
+        if elements.read.contains(&array.dtype) {
+            Ok(array)
+        } else {
+            self.framework.converted(&array, elements.to)
+        }
+    }
+
+    fn listed(&self, argument: Argument<'py>, elements: Elements) -> PyResult<Argument<'py>> {
+        if !is_list(&argument.value) {
+            return Ok(argument);
+        }
+        Ok(Argument { value: self.framework.listed(&argument, elements.to)?, ..argument })
+    }
+
+    pub(crate) fn of_shape(
+        &mut self,
+        argument: Argument<'py>,
+        shape: &[usize],
+        elements: Elements,
+    ) -> PyResult<Buffer> {
+        let array = self.array(argument, elements)?;
+        array.expect_shape(shape)?;
+        self.contiguous(array)
+    }
+
+    /// An array of the shape `rows`, or one without dimensions for all rows, and whether it is that.
+    pub(crate) fn each_or_shared(
+        &mut self,
+        argument: Argument<'py>,
+        rows: &[usize],
+        elements: Elements,
+    ) -> PyResult<(Buffer, bool)> {
+        let array = self.array(argument, elements)?;
+        let is_shared = array.shape.is_empty();
+        array.expect_shape(if is_shared { &[] } else { rows })?;
+        Ok((self.contiguous(array)?, is_shared))
+    }
+
+    /// A mask of words, or of booleans for the keys of an array of some shape along one of its dimensions, if the rows are such.
+    pub(crate) fn mask(
+        &mut self,
+        (mask, row_map): (Argument<'py>, Option<Argument<'py>>),
+        rows: &[usize],
+        along: Option<(&[usize], usize)>,
+    ) -> PyResult<Table> {
+        let Argument { name, value } = self.listed(mask, Elements::WORDS)?;
+        let import = |object| self.framework.import(name, object, Elements::WORDS.given);
+        let words = match import(value.clone()) {
+            Err(error) if error.is_instance_of::<PyTypeError>(value.py()) => {
+                import(self.framework.packed(&value, along, row_map.is_some())?.ok_or(error)?)?
+            }
+            words => words?,
+        };
+        let is_shared = words.shape.len() == 1;
+        self.table(words, is_shared, row_map, rows)
+    }
+
+    pub(crate) fn pages(
+        &mut self,
+        (table, row_map): (Argument<'py>, Option<Argument<'py>>),
+        rows: &[usize],
+    ) -> PyResult<Table> {
+        self.table(self.array(table, Elements::INTEGERS)?, false, row_map, rows)
+    }
+
+    fn table(
+        &mut self,
+        table: Array<'py>,
+        is_shared: bool,
+        row_map: Option<Argument<'py>>,
+        rows: &[usize],
+    ) -> PyResult<Table> {
+        let width = table.shape.last().copied().unwrap_or(1);
+        match &row_map {
+            _ if is_shared => {}
+            None => table.expect_shape(&with_last(rows, width))?,
+            Some(_) if table.shape.len() == 2 => {}
+            Some(map) => {
+                let (name, shape, map) = (table.name, &table.shape, map.name);
+                let text = format!("{name} has the shape {shape:?}: with {map} it must have two dimensions");
+                return Err(PyValueError::new_err(text));
+            }
+        }
+        let row_map = row_map.map(|map| self.of_shape(map, rows, Elements::INTEGERS)).transpose()?;
+        Ok(Table { elements: self.contiguous(table)?, pitch: (!is_shared).then_some(width), row_map })
+    }
+}

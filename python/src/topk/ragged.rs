@@ -1,0 +1,75 @@
+//! Rows of any length in an array of one dimension.
+
+use super::options::{Options, needs, read};
+use crate::argument::Argument;
+use crate::array::Array;
+use crate::buffer::{Addressed, Buffer};
+use crate::dtype::with_type;
+use crate::inputs::{Elements, Inputs};
+use cluster_topk::segments::WholeBuffer;
+use cluster_topk::{Key, Segments};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+
+#[derive(Clone, Copy)]
+pub(super) struct Ragged {
+    /// Without `ends`, each row ends where the next begins.
+    begins: Buffer,
+    ends: Option<Buffer>,
+    max_length: Option<usize>,
+}
+
+impl Ragged {
+    /// The rows that the options name, if they do.
+    pub(super) fn of<'py>(
+        options: &mut Options<'py>,
+        inputs: &mut Inputs<'_, 'py>,
+        x: &Array<'py>,
+    ) -> PyResult<Option<Self>> {
+        needs(&options.begins, options.ends.is_some() && options.offsets.is_none(), "ends, and no offsets")?;
+        needs(&options.ends, options.begins.is_some(), "begins")?;
+        let begins = options.offsets.take().or(options.begins.take());
+        needs(&options.max_length, begins.is_some(), "offsets, or begins and ends")?;
+        needs(&begins, x.shape.len() == 1, "an x of one dimension")?;
+        let Some(begins @ Argument { name, .. }) = begins else { return Ok(None) };
+        let begins = inputs.array(begins, Elements::PLACES)?;
+        let [count] = begins.shape[..] else {
+            let shape = &begins.shape;
+            return Err(PyValueError::new_err(format!(
+                "{name} has the shape {shape:?}: it must have one dimension"
+            )));
+        };
+        Ok(Some(Self {
+            begins: inputs.contiguous(begins)?,
+            ends: read(&mut options.ends, |ends| inputs.of_shape(ends, &[count], Elements::PLACES))?,
+            max_length: read(&mut options.max_length, |most| most.count())?,
+        }))
+    }
+
+    pub(super) const fn count(self) -> usize {
+        if self.ends.is_some() { self.begins.len } else { self.begins.len.saturating_sub(1) }
+    }
+
+    /// # Safety
+    ///
+    /// The buffers are as [`Addressed::read`] requires, and the keys are `K`s.
+    pub(super) unsafe fn segments<'a, K: Key, M: Addressed>(
+        self,
+        keys: Buffer,
+    ) -> Segments<'a, K, M, WholeBuffer> {
+        // SAFETY: the caller's promise, here and below. The other buffers choose their types.
+        let keys = unsafe { M::read::<K>(keys) };
+        let segments = with_type!(self.begins.dtype, B in [I64 i64, I32 i32] => {
+            // SAFETY: as above.
+            let begins = unsafe { M::read::<B>(self.begins) };
+            match self.ends {
+                None => Segments::ragged(keys, begins),
+                Some(ends) => with_type!(ends.dtype, E in [I64 i64, I32 i32] => {
+                    // SAFETY: as above.
+                    Segments::windows(keys, begins, unsafe { M::read::<E>(ends) })
+                }),
+            }
+        });
+        self.max_length.map_or(segments, |most| segments.max_length(most))
+    }
+}

@@ -1,0 +1,98 @@
+//! What `python -m cluster_topk` asks. It needs no framework: buffers are bytes, which the library copies to the GPU and back.
+
+use crate::argument::{Argument, Object};
+use crate::dtype::{self, with_type};
+use crate::engine::{default_gpu, keeping_context};
+use crate::error::{raised, without_panic};
+use cluster_topk::args::{Argument as _, DeferredSequence};
+use cluster_topk::cudarc::driver::sys;
+use cluster_topk::env::BestAvailable;
+use cluster_topk::half::bf16;
+use cluster_topk::plan::EnginePlan;
+use cluster_topk::{Env, Error, Gpu, Key, KeyType, Mask, Segments, max_keys_and_indices};
+use cluster_topk_abi::plan::Family;
+use pyo3::exceptions::PyRuntimeError;
+use pyo3::prelude::*;
+
+/// One of each width.
+const KEYS: &[KeyType] = &[KeyType::U8, KeyType::BF16, KeyType::F32, KeyType::I64];
+
+#[pyfunction]
+pub(crate) fn families() -> Vec<&'static str> {
+    Family::ALL.iter().map(|family| family.words().0).collect()
+}
+
+/// The name of a GPU, its compute capability, and the CUDA of its driver.
+#[pyfunction]
+pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
+    without_panic(|| {
+        let gpu = default_gpu(py, ordinal)?;
+        let name =
+            gpu.stream().context().name().map_err(|error| PyRuntimeError::new_err(error.to_string()))?;
+        let mut version = 0;
+        // SAFETY: the place is there to be written. The engine has made the same call.
+        unsafe { sys::cuDriverGetVersion(&raw mut version) };
+        let (capability, major, minor) = (gpu.compute_capability(), version / 1000, version % 1000 / 10);
+        Ok(format!("{name}, compute capability {capability}, driver for CUDA {major}.{minor}"))
+    })
+}
+
+/// `Case` of `_check.py`.
+#[derive(FromPyObject)]
+pub(crate) struct Case {
+    rows: usize,
+    length: usize,
+    k: usize,
+    keys: Vec<u8>,
+    lengths: Option<Vec<u32>>,
+    mask: Option<Vec<u32>>,
+}
+
+/// The kernel or the method, the bytes of the values, and the indices.
+type Answer = (String, Vec<u8>, Vec<i32>);
+
+/// Selects on a GPU, or on the CPU engine. Returns `None` if the `family` that is forced does not serve the case.
+#[pyfunction]
+pub(crate) fn trial(
+    case: &Object<'_>,
+    ordinal: Option<usize>,
+    family: Option<Object<'_>>,
+) -> PyResult<Option<Answer>> {
+    without_panic(|| {
+        let (py, dtype) =
+            (case.py(), Argument::new("dtype", case.getattr("dtype")?).choice(KEYS, dtype::name)?);
+        let family =
+            family.map(|word| Argument::new("family", word).choice(Family::ALL, |family| family.words().0));
+        let (family, case) = (family.transpose()?, case.extract::<Case>()?);
+        let gpu = ordinal.map(|ordinal| default_gpu(py, ordinal)).transpose()?;
+        let gpu = gpu.map(|gpu| family.into_iter().fold(gpu.clone(), Gpu::with_forced_family));
+        let run = || with_type!(dtype, K in [U8 u8, BF16 bf16, F32 f32, I64 i64] => case.run::<K>(gpu.clone(), family.is_some()));
+        py.detach(|| if gpu.is_some() { keeping_context(run) } else { run() }).map_err(raised)
+    })
+}
+
+impl Case {
+    fn run<K: Key>(&self, gpu: Option<Gpu>, is_forced: bool) -> Result<Option<Answer>, Error> {
+        let (has_gpu, &Self { rows, length, k, .. }) = (gpu.is_some(), self);
+        let env = Env::new(BestAvailable::with(gpu.ok_or(Error::NoDriver)));
+        let keys: Vec<K> = self.keys.chunks_exact(size_of::<K>()).map(bytemuck::pod_read_unaligned).collect();
+        let (mut values, mut indices) = (vec![K::zeroed(); rows * k], vec![-1; rows * k]);
+        let lengths =
+            self.lengths.as_ref().map(|each| DeferredSequence::new(each).bounds(0..=length).lower());
+        let segments = Segments::rows(&keys, rows, lengths.unwrap_or(length.lower()));
+        let mut request = max_keys_and_indices(segments, k, &mut values, &mut indices);
+        if let Some(words) = &self.mask {
+            request = request.mask(Mask::shared(words));
+        }
+        let plan = request.plan(&env)?;
+        let method = match plan.engine {
+            EnginePlan::Gpu(plan) if is_forced && plan.why != "forced" => return Ok(None),
+            EnginePlan::Gpu(plan) => plan.kernel.to_owned(),
+            // To compare the CPU engine with itself would show nothing.
+            _ if has_gpu => return Err(Error::Unsupported { reason: plan.reason.to_string() }),
+            _ => "the CPU engine".to_owned(),
+        };
+        request.run(&env)?;
+        Ok(Some((method, bytemuck::cast_slice(&values).to_vec(), indices)))
+    }
+}

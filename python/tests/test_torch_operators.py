@@ -1,0 +1,139 @@
+"""`select`, `sample`, `route` and `merge` as operators of torch, and the rule for `vmap`."""
+
+import pytest
+import torch
+from test_torch import assert_equal, distinct
+from torch.autograd import forward_ad
+from torch.testing import assert_close
+from torch.utils.flop_counter import FlopCounterMode
+
+import cluster_topk.ops
+from cluster_topk import merge, route, sample, select, token_mask, topk
+
+pytestmark = pytest.mark.only("torch", "torch-cuda")
+OPERATORS = torch.ops.cluster_topk
+
+
+def everything(x, position, offsets):
+    """Calls with arguments of every form. `x` has three rows."""
+    banned = token_mask(offsets, 40, allowed=False)
+    drawn = sample(x, 9, seed=2**64 - 1, position=position, temperature=[0.5, 1, 2], mask=banned, survivors=True)
+    routed = route(x, 3, activation="sigmoid", groups=4, best_groups=2, bias=x[0].bfloat16(), weight_sum=2)
+    merged = merge([topk(x, 2), topk(x[:, 1:], 4, mask=x[:, 1:] > 0.3)], 5, id_offsets=[0, 1])
+    found = select(x[0], 4, offsets=offsets, index_offsets=3, values=False, raw_indices=True, tie_counts=True)
+    tokens = sample(x, 9, seed=offsets, position=3, top_p=0.9).tokens
+    return *drawn, *routed, *merged, found.indices, found.raw_indices, found.tie_counts, tokens
+
+
+def test_compile_without_a_break(kind):
+    compiled = torch.compile(everything, fullgraph=True, backend="aot_eager")
+    x, offsets = distinct(kind, 3, 40) / 120, kind.put([0, 2, 30])
+    for position in range(3):
+        assert_equal(compiled(x, position, offsets), everything(x, position, offsets))
+
+
+def test_a_dispatch_mode_sees_the_calls(kind):
+    arguments = distinct(kind, 3, 40) / 120, 5, kind.put([0, 2, 30])
+    with FlopCounterMode(display=False, custom_mapping={OPERATORS.route: lambda *shapes, **rule: 7}) as counter:
+        results = everything(*arguments)
+    assert counter.get_total_flops() == 7
+    assert_equal(results, everything(*arguments))
+
+
+@pytest.mark.parametrize("case", range(7))
+def test_opcheck(kind, case):
+    x, numbers = distinct(kind, 3, 40) / 120, kind.put([2, 9, 40])
+    operator, arguments, options = [
+        (OPERATORS.sample, (x, 5), {"seed": 1, "position": 2}),
+        (OPERATORS.sample, (x.half(), 5, None, None, numbers), {"survivors": True, "top_p": 0.5}),
+        (OPERATORS.route, (x.clone().requires_grad_(), 4), {"activation": "softmax"}),
+        (OPERATORS.route, (x.bfloat16(), 4, x[0]), {"activation": "sigmoid", "groups": 2, "weight_sum": 1.0}),
+        (OPERATORS.merge, (x, (120 * x).long(), 50, numbers), {}),
+        (OPERATORS.select, (x, 2, 0), {"values": False, "item_counts": True, "kth_values": True}),
+        (OPERATORS.select, (x[0], 9), {"offsets": numbers, "raw_indices": True, "index_dtype": torch.int32}),
+    ][case]
+    assert set(torch.library.opcheck(operator.default, arguments, options).values()) == {"SUCCESS"}
+
+
+@pytest.mark.parametrize("scale", [{}, {"weight_factor": 2.5}, {"weight_sum": 1.5}, {"weight_sum": 0}], ids=str)
+@pytest.mark.parametrize("activation", ["softmax", "sigmoid"])
+def test_the_gradient_of_weights(kind, activation, scale):
+    x, factors = (distinct(kind, 4, 16) / 16 - 2).requires_grad_(), distinct(kind, 4, 3)
+    with torch.no_grad():
+        x[3] = torch.nan
+    options = {"groups": 4, "best_groups": 2, "bias": distinct(kind, 16) / 20, "unpadded_tokens": kind.put(3)}
+    experts, weights = route(x, 3, activation=activation, **scale, **options)
+    plain = (x[:3].softmax(-1) if activation == "softmax" else x[:3].sigmoid()).gather(1, experts[:3].long())
+    factor = (
+        scale["weight_sum"] / plain.sum(-1, keepdim=True) if "weight_sum" in scale else scale.get("weight_factor", 1)
+    )
+    assert_close(weights[:3], plain * factor)
+    assert_close(torch.autograd.grad(weights, x, factors), torch.autograd.grad(plain * factor, x, factors[:3]))
+
+
+def test_a_gradient_is_not_dropped_silently(kind):
+    x, draw = distinct(kind, 2, 9).requires_grad_(), {"seed": 0, "position": 0}
+    assert_equal([sample(x, 1, **draw).tokens.long()], [x.argmax(-1)])
+    for call in (
+        lambda: sample(x, 2, survivors=True, **draw),
+        lambda: merge(x, x.long(), 2),
+        lambda: select(x, 2, kth_values=True),
+        lambda: cluster_topk.Accumulator(2).add(x),
+        lambda: torch.func.grad(lambda x: route(x, 2, activation="softmax").weights.sum())(x),
+    ):
+        with pytest.raises(TypeError, match="no gradient"):
+            call()
+    with forward_ad.dual_level(), pytest.raises(TypeError, match="no gradient"):
+        route(forward_ad.make_dual(x.detach(), x.detach()), 2, activation="softmax")
+
+
+@pytest.mark.parametrize("form", ["starts", "ragged", "windows"])
+def test_the_gradient_of_rows_that_begin_anywhere(kind, form):
+    x, options = {
+        "starts": (distinct(kind, 8, 3), {"dim": 0, "starts": [2, 0, 5], "lengths": [6, 0, 2], "index_offsets": 9}),
+        "ragged": (distinct(kind, 12), {"offsets": [1, 8, 8, 10], "order": "sorted_by_index"}),
+        "windows": (distinct(kind, 12), {"begins": [0, 2], "ends": [9, 12], "always_last": 1}),
+    }[form]
+    x = x.double().requires_grad_()
+    assert_equal(topk(x, 3, **options), topk(x.detach(), 3, **options))
+    assert torch.autograd.gradcheck(lambda x: topk(x, 3, fill_value=0, **options).values, x, check_forward_ad=True)
+
+
+@pytest.mark.parametrize("case", range(9))
+def test_vmap(kind, case):
+    x, n = distinct(kind, 4, 3, 40), kind.put([[2, 9, 40], [5, 0, 7], [1, 1, 1], [30, 20, 10]])
+    call, arguments, in_dims = [
+        (lambda x: topk(x, 2, 0), (x,), 2),
+        (lambda x: topk(x, 1), (x[0, 0],), 0),
+        (lambda x, n: topk(x, 3, lengths=n, ks=[1, 2, 3]), (x[0], n), (None, 0)),
+        (lambda x, n: topk(x, 3, mask=n[:2].int()), (x, n), 0),
+        (lambda x, n: topk(x, 2, 0, mask=n > 4), (x, n), 0),
+        (lambda x: topk(x, 3, mask=x % 2 == 0), (x,), 1),
+        (lambda x, n: topk(x, 3, index_offsets=n[0], page_table=n[:, None], page_size=99), (x, n), 0),
+        (lambda x, n: topk(x[0], 3, offsets=n.sort().values), (x, n), 0),
+        (lambda x: select(x, 3, tie_counts=True)[::6], (x,), 0),
+    ][case]
+    in_dims = in_dims if isinstance(in_dims, tuple) else (in_dims,) * len(arguments)
+    each = [[one] * 4 if at is None else one.unbind(at) for one, at in zip(arguments, in_dims, strict=True)]
+    wanted = map(torch.stack, zip(*map(call, *each), strict=True))
+    # Without a rule torch would make a call for each item of the batch.
+    torch._C._functorch._set_vmap_fallback_enabled(False)
+    try:
+        assert_equal(torch.vmap(call, in_dims)(*arguments), wanted)
+    finally:
+        torch._C._functorch._set_vmap_fallback_enabled(True)
+
+
+def test_errors_name_their_argument_through_an_operator_too(kind):
+    x = distinct(kind, 2, 9).requires_grad_()
+    for call, error, message in [
+        (lambda: topk(x, 4, True), TypeError, "dim is of <class 'bool'>"),
+        (lambda: topk(x, 2**64), OverflowError, "k is too large"),
+        (lambda: topk(x, 10, always_first=1), ValueError, "k is 10"),
+        (lambda: topk(x, 1, 2), IndexError, "dim is 2"),
+        (lambda: topk(x, 1, lengths=3), TypeError, "lengths is of <class 'int'>"),
+        (lambda: sample(x, 1, seed=2**64, position=0), OverflowError, "seed is too large"),
+        (lambda: route(x, 1, activation="relu"), ValueError, "activation is 'relu'"),
+    ]:
+        with pytest.raises(error, match=message):
+            call()
