@@ -3,14 +3,16 @@
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import cache
+from functools import lru_cache
 
 from . import _native
 
 # One of each width, with its bytes.
 DTYPES = {"float32": 4, "bfloat16": 2, "int64": 8, "uint8": 1}
-# Rows, length and k. Each family of kernels serves some, and gets the first of these.
-SHAPES = [(37, 16, 3), (5, 200, 8), (3, 3001, 40), (2, 20_011, 50), (1, 70_001, 600), (1, 300_007, 64)]
+# Rows, length and k. A family of kernels gets the first that it serves.
+SHAPES = [(2, 20_011, 50), (3, 8000, 40), (3, 1001, 100), (5, 200, 8), (37, 16, 3)]
+# Too slow for Python's sort.
+_LARGE = [(3, 1_000_003, 600), (400, 8000, 64), (2000, 1000, 20), (5000, 250, 8), (50_000, 16, 3)]
 
 
 @dataclass(frozen=True)
@@ -27,7 +29,7 @@ class Case:
         return f"{self.dtype}, {self.rows} x {self.length:,}, k = {self.k}{', lengths and a mask' if self.mask else ''}"
 
 
-@cache
+@lru_cache(maxsize=20)
 def _case(dtype: str, shape: tuple[int, int, int], has_ties: bool, has_options: bool) -> Case:
     """Keys of any bits, NaNs among them, or of few different ones."""
     (rows, length, k), rng = shape, random.Random(0)
@@ -65,11 +67,11 @@ class Check:
     dtype: str
     shapes: list[tuple[int, int, int]]
     has_ties: bool
-    options: tuple[bool, ...]
+    has_options: bool
 
     def run(self, gpu: int | None) -> tuple[str, bool] | None:
         """What has run and whether it was right: a GPU against the CPU engine, and that against a sort."""
-        for case in (_case(self.dtype, shape, self.has_ties, one) for one in self.options for shape in self.shapes):
+        for case in (_case(self.dtype, shape, self.has_ties, self.has_options) for shape in self.shapes):
             if (answer := _native.trial(case, gpu, self.family)) is not None:
                 of_cpu = None if gpu is None else _native.trial(case, None, None)
                 return f"{answer[0]} for {case}", answer[1:] == (of_cpu[1:] if of_cpu else _sorted(case))
@@ -80,7 +82,9 @@ def rounds(has_gpu: bool) -> Iterator[list[Check]]:
     """The first round has every family. The others are for as long as there is time."""
     for has_ties in (True, False):
         for dtype in DTYPES:
+            shapes = SHAPES if has_ties or not has_gpu else [*_LARGE, *SHAPES]
             if has_gpu:
-                shapes = SHAPES if has_ties else SHAPES[::-1]
-                yield [Check(family, dtype, shapes, has_ties, (False, True)) for family in _native.families()]
-            yield [Check(None, dtype, [shape], has_ties, (one,)) for shape in SHAPES for one in (False, True)]
+                yield [Check(family, dtype, shapes, has_ties, False) for family in _native.families()]
+            yield [Check(None, dtype, [shape], has_ties, one) for shape in shapes for one in (False, True)]
+            if has_gpu:
+                yield [Check(family, dtype, shapes, has_ties, True) for family in _native.families()]

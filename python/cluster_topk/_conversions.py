@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-import operator
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -22,14 +20,16 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
     if name == "mask" and leaves and all(type(leaf).__name__ in ("bool", "bool_") for leaf in leaves):
         return framework.moved(framework.on_host(numbers, "bool"), like)
+    refusal = f"{name} is a list that does not make an array of {dtype}"
+    # The frameworks would cut off a fraction, and read a number from a text.
+    classes, method = ((int, float), "__float__") if dtype == "float32" else (int, "__index__")
+    for leaf in leaves:
+        if not isinstance(leaf, classes) and not hasattr(leaf, method):
+            raise TypeError(f"{refusal}: it holds a {type(leaf)}")
     try:
-        # The frameworks would cut off a fraction, and read a number from a text.
-        for leaf in leaves:
-            math.isnan(leaf) if dtype == "float32" else operator.index(leaf)
         host = framework.on_host(numbers, dtype)
     except (TypeError, ValueError, OverflowError, RuntimeError) as error:
-        kind = TypeError if isinstance(error, TypeError) else ValueError
-        raise kind(f"{name} is a list that does not make an array of {dtype}: {error}") from None
+        raise ValueError(f"{refusal}: {error}") from None
     return framework.moved(host, like)
 
 

@@ -52,7 +52,8 @@ def _route(
     weight_factor: float | None = None,
 ) -> tuple[Tensor, Tensor]:
     experts, weights = _native.route(TORCH, logits, locals())
-    return experts, weights
+    # `opcheck` can check a gradient only if the first result is of floats.
+    return weights, experts
 
 
 def _merge(
@@ -95,9 +96,9 @@ def _remember_route(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict
     ctx.save_for_backward(inputs[0], *output)
 
 
-def _route_backward(ctx: Any, of_experts: Tensor | None, of_weights: Tensor) -> tuple[Tensor | None, ...]:
+def _route_backward(ctx: Any, of_weights: Tensor, of_experts: Tensor | None) -> tuple[Tensor | None, ...]:
     """By way of the logarithms of the scores. A place of padding has the weight 0, and so adds nothing."""
-    logits, experts, weights = ctx.saved_tensors
+    logits, weights, experts = ctx.saved_tensors
     of_logs = of_weights.where(experts >= 0, 0) * weights
     if ctx.weight_sum:
         of_logs = of_logs - weights / ctx.weight_sum * of_logs.sum(-1, keepdim=True)
@@ -113,7 +114,7 @@ def _route_backward(ctx: Any, of_experts: Tensor | None, of_weights: Tensor) -> 
 torch.library.custom_op("cluster_topk::sample", _sample, mutates_args=()).register_fake(_fake_sample)
 torch.library.custom_op("cluster_topk::merge", _merge, mutates_args=()).register_fake(_fake_merge)
 _routing = torch.library.custom_op("cluster_topk::route", _route, mutates_args=())
-_routing.register_fake(lambda logits, k, *arrays, **rule: _items(logits, k))
+_routing.register_fake(lambda logits, k, *arrays, **rule: _items(logits, k)[::-1])
 _routing.register_autograd(_route_backward, setup_context=_remember_route)
 
 
@@ -138,7 +139,7 @@ def route(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, groups: int, 
         raise TypeError("the weights have no gradient in forward mode or in torch.func: pass logits.detach()")
     arrays = array("bias", bias, logits, "float32"), array("unpadded_tokens", unpadded_tokens, logits)
     counts = {"groups": integer("groups", groups), "best_groups": integer("best_groups", best_groups)}
-    return torch.ops.cluster_topk.route.default(logits, integer("k", k), *arrays, **counts, **rule)
+    return torch.ops.cluster_topk.route.default(logits, integer("k", k), *arrays, **counts, **rule)[::-1]
 
 
 def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, largest: bool, nans: str) -> Any:

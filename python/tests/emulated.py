@@ -165,8 +165,8 @@ class Memory:
         self.is_pooled = reused or state.steps is not None
         state.allocations.append(size)
 
-    def __del__(self):
-        if not self.block.address or sys.is_finalizing():
+    def __del__(self, is_finalizing=sys.is_finalizing):
+        if not self.block.address or is_finalizing():
             return
         if self.is_pooled or state.steps is not None:
             state.pool.append(self.block)

@@ -19,7 +19,7 @@ def python(*arguments, **variables):
 
 @pytest.fixture
 def small(monkeypatch):
-    monkeypatch.setattr(_check, "SHAPES", _check.SHAPES[:2])
+    monkeypatch.setattr(_check, "SHAPES", _check.SHAPES[-2:])
     monkeypatch.setattr(_timing, "SHAPES", [(3, 100, 5)])
 
 

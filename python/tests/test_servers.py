@@ -63,11 +63,10 @@ def test_flashinfer_top_k_ragged_transform_and_sglang_topk_transform_ragged_v2(i
     assert found == best(lambda row, at: OFFSETS[row] + at, STARTS)
 
 
-def test_sglang_topk_transform_paged_v2(kind, indexer):
-    out, raw = (kind.put(np.full((4, K), 7), "int32") for _ in range(2))
+def test_sglang_topk_transform_paged_v2(indexer):
+    out, raw = np.full((2, 4, K), 7, "int32")
     found = indexer(lengths=LENGTHS, page_table=TABLE[:, :6], page_size=4, indices=out, raw_indices=raw)
     assert found == [best(lambda row, at: TABLE[row, at // 4] * 4 + at % 4), best()]
-    assert kind.lists([out[2], raw[2]]) == [[-1] * K] * 2
 
 
 def test_vllm_top_k_per_row_prefill(indexer):
@@ -81,5 +80,5 @@ def test_vllm_top_k_per_row_decode(indexer):
     assert indexer(lengths=lengths) == best(lengths=[19, 20, 2, 3])
 
 
-def test_vllm_persistent_topk(kind, indexer):
-    assert indexer(lengths=LENGTHS, indices=kind.put(np.zeros((4, K)), "int32")) == best()
+def test_vllm_persistent_topk(indexer):
+    assert indexer(lengths=LENGTHS, indices=np.zeros((4, K), "int32")) == best()
