@@ -3,7 +3,7 @@
 import os
 
 from . import _native
-from ._jobs import Accumulator, Merged, Routed, Sampled, merge, route, sample
+from ._jobs import Accumulator, Merged, Routed, Sampled, Scored, merge, route, sample
 from ._masks import pack_mask, token_mask
 from ._options import Options
 from ._prepare import prepare
@@ -15,6 +15,7 @@ __all__ = [
     "Options",
     "Routed",
     "Sampled",
+    "Scored",
     "Selected",
     "TopK",
     "merge",

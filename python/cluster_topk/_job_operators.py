@@ -5,6 +5,7 @@ from typing import Any
 
 import torch
 from torch import Tensor
+from torch.nn.functional import softplus
 
 from . import _native
 from ._operands import array, expect_k, flag, integer, is_array, needs_transform, without_gradient
@@ -15,7 +16,7 @@ _INTEGERS, _FLOATS = ("seed", "position"), ("temperature", "min_p", "top_p")
 
 def _sample(
     logits: Tensor,
-    k: int,
+    k: int | None,
     ks: Tensor | None = None,
     mask: Tensor | None = None,
     seed_array: Tensor | None = None,
@@ -30,6 +31,7 @@ def _sample(
     min_p: float = 0.0,
     top_p: float = 1.0,
     survivors: bool = False,
+    log_probabilities: str | None = None,
 ) -> list[Tensor]:
     given = dict(locals())
     for name in (*_INTEGERS, *_FLOATS):
@@ -50,6 +52,7 @@ def _route(
     group_score: str = "best_two",
     weight_sum: float | None = None,
     weight_factor: float | None = None,
+    select_by_logits: bool = False,
 ) -> tuple[Tensor, Tensor]:
     experts, weights = _native.route(TORCH, logits, locals())
     # `opcheck` can check a gradient only if the first result is of floats.
@@ -69,18 +72,20 @@ def _merge(
     return best, their_ids
 
 
-def _items(logits: Tensor, k: int) -> tuple[Tensor, Tensor]:
+def _items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
     """`k` numbers of tokens or experts for each row, and as many weights."""
     if not logits.dim():
         raise ValueError("logits has no dimensions: it must have at least one")
+    k = logits.shape[-1] if k is None else k
     expect_k(k, logits.shape[-1])
     shape = (*logits.shape[:-1], k)
     return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
 
 
-def _fake_sample(logits: Tensor, k: int, *arrays: Any, survivors: bool = False, **numbers: Any) -> list[Tensor]:
+def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = False, **options: Any) -> list[Tensor]:
     items = _items(logits, k)
-    return [logits.new_empty(logits.shape[:-1], dtype=torch.int32), *(items if survivors else ())]
+    dtypes = [torch.int32] if options.get("log_probabilities") is None else [torch.int32, torch.float32]
+    return [*(logits.new_empty(logits.shape[:-1], dtype=dtype) for dtype in dtypes), *(items if survivors else ())]
 
 
 def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: Any) -> tuple[Tensor, Tensor]:
@@ -92,23 +97,38 @@ def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: A
 
 
 def _remember_route(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
-    ctx.activation, ctx.weight_sum = keyword_only_inputs["activation"], keyword_only_inputs["weight_sum"]
+    ctx.rule = keyword_only_inputs
     ctx.save_for_backward(inputs[0], *output)
 
 
 def _route_backward(ctx: Any, of_weights: Tensor, of_experts: Tensor | None) -> tuple[Tensor | None, ...]:
-    """By way of the logarithms of the scores. A place of padding has the weight 0, and so adds nothing."""
     logits, weights, experts = ctx.saved_tensors
-    of_logs = of_weights.where(experts >= 0, 0) * weights
-    if ctx.weight_sum:
-        of_logs = of_logs - weights / ctx.weight_sum * of_logs.sum(-1, keepdim=True)
-    gradient = weights.new_zeros(logits.shape).scatter_add(-1, experts.long().clamp(min=0), of_logs)
+    activation, weight_sum, factor = (ctx.rule[name] for name in ("activation", "weight_sum", "weight_factor"))
+    places, of_weights = experts.long().clamp(min=0), of_weights.where(experts >= 0, 0)
+    selected, gradient = logits.gather(-1, places).float(), weights.new_zeros(logits.shape)
+    # The gradient of the logarithms of the scores needs no division by their sum, which may be tiny.
+    of_logs = of_weights * weights
+    of_all = of_logs.sum(-1, keepdim=True)
+    if weight_sum:
+        of_logs = of_logs - weights / weight_sum * of_all
+    if activation == "identity" and weight_sum is None:
+        of_selected = of_weights * (1.0 if factor is None else factor)
+    elif activation == "identity":
+        # Scores of the sum 0 are not scaled.
+        total = selected.sum(-1, keepdim=True)
+        of_selected = ((of_weights * weight_sum - of_all) / total).where(total != 0, of_weights)
+    elif activation == "sigmoid":
+        of_selected = of_logs * (-selected).sigmoid().nan_to_num(0)
+    elif activation == "sqrt_softplus":
+        of_selected = of_logs * (selected.sigmoid() / softplus(selected) / 2).nan_to_num(0, 0)
+    elif weight_sum:
+        of_selected = of_logs
+    elif ctx.rule["select_by_logits"]:
+        of_selected = of_logs - selected.softmax(-1).nan_to_num(0) * of_all
+    else:
+        of_selected, gradient = of_logs, -logits.float().softmax(-1).nan_to_num(0) * of_all
     # The logits of padding may be anything.
-    if ctx.activation == "sigmoid":
-        gradient = gradient * (-logits.float()).sigmoid().nan_to_num(0)
-    elif not ctx.weight_sum:
-        gradient = gradient - logits.float().softmax(-1).nan_to_num(0) * of_logs.sum(-1, keepdim=True)
-    return gradient.to(logits.dtype), None, None, None
+    return gradient.scatter_add(-1, places, of_selected.where(experts >= 0, 0)).to(logits.dtype), None, None, None
 
 
 torch.library.custom_op("cluster_topk::sample", _sample, mutates_args=()).register_fake(_fake_sample)
@@ -118,7 +138,9 @@ _routing.register_fake(lambda logits, k, *arrays, **rule: _items(logits, k)[::-1
 _routing.register_autograd(_route_backward, setup_context=_remember_route)
 
 
-def sample(logits: Tensor, k: int, ks: Any, mask: Any, survivors: bool, **parameters: Any) -> Any:
+def sample(
+    logits: Tensor, k: int | None, ks: Any, mask: Any, survivors: bool, log_probabilities: str | None, **parameters: Any
+) -> Any:
     arrays, numbers = [array("ks", ks, logits), array("mask", mask, logits)], {}
     for name in (*_INTEGERS, *_FLOATS):
         value = parameters[name]
@@ -129,15 +151,17 @@ def sample(logits: Tensor, k: int, ks: Any, mask: Any, survivors: bool, **parame
             # An operator has no integers without a sign, and only their bits count.
             wraps = name in _INTEGERS and integer(name, value, 2**64) >= 2**63
             numbers[name] = int(value) - 2**64 if wraps else value
-    survivors = flag("survivors", survivors)
-    logits = without_gradient("logits", logits, "the probabilities") if survivors else logits.detach()
-    return torch.ops.cluster_topk.sample.default(logits, integer("k", k), *arrays, survivors=survivors, **numbers)
+    wanted = {"survivors": flag("survivors", survivors), "log_probabilities": log_probabilities}
+    logits = without_gradient("logits", logits, "the probabilities") if any(wanted.values()) else logits.detach()
+    k = None if k is None else integer("k", k)
+    return torch.ops.cluster_topk.sample.default(logits, k, *arrays, **wanted, **numbers)
 
 
 def route(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, groups: int, best_groups: int, **rule: Any) -> Any:
     if needs_transform(logits):
         raise TypeError("the weights have no gradient in forward mode or in torch.func: pass logits.detach()")
     arrays = array("bias", bias, logits, "float32"), array("unpadded_tokens", unpadded_tokens, logits)
+    rule["select_by_logits"] = flag("select_by_logits", rule["select_by_logits"])
     counts = {"groups": integer("groups", groups), "best_groups": integer("best_groups", best_groups)}
     return torch.ops.cluster_topk.route.default(logits, integer("k", k), *arrays, **counts, **rule)[::-1]
 

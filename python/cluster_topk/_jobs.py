@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, overload
 
 from . import _native
 from ._conversions import stacked
@@ -14,6 +14,15 @@ class Sampled(NamedTuple):
     """The tokens, and if they were asked for, the tokens that each was drawn from with their probabilities."""
 
     tokens: Any
+    survivors: Any = None
+    probabilities: Any = None
+
+
+class Scored(NamedTuple):
+    """The same with the log-probability of each token."""
+
+    tokens: Any
+    log_probabilities: Any
     survivors: Any = None
     probabilities: Any = None
 
@@ -41,9 +50,10 @@ def _run(job: str, name: str, first: Any, arguments: dict[str, Any]) -> Any:
     return getattr(_native, job)(framework, first, arguments)
 
 
+@overload
 def sample(
     logits: Any,
-    k: int,
+    k: int | None = None,
     *,
     seed: Any,
     position: Any,
@@ -53,8 +63,38 @@ def sample(
     ks: Any = None,
     mask: Any = None,
     survivors: bool = False,
-) -> Sampled:
-    """Draws a token from the `k` largest logits of each row: mask, top-k, temperature, min-p, top-p, and the draw.
+    log_probabilities: None = None,
+) -> Sampled: ...
+@overload
+def sample(
+    logits: Any,
+    k: int | None = None,
+    *,
+    seed: Any,
+    position: Any,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    ks: Any = None,
+    mask: Any = None,
+    survivors: bool = False,
+    log_probabilities: str,
+) -> Scored: ...
+def sample(
+    logits: Any,
+    k: int | None = None,
+    *,
+    seed: Any,
+    position: Any,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    ks: Any = None,
+    mask: Any = None,
+    survivors: bool = False,
+    log_probabilities: str | None = None,
+) -> Sampled | Scored:
+    """Draws a token from the logits of each row: mask, top-k, temperature, min-p, top-p, and the draw.
 
     Tokens are int32, and the same on every device. Logits of -inf and NaNs are never drawn; a row without any other
     allowed token gives -1. Each of the five parameters is a number, an array without dimensions, or an array or
@@ -64,22 +104,31 @@ def sample(
     >>> import numpy as np
     >>> sample(np.array([[1, 9, 2]], "float32"), 2, seed=7, position=0, top_p=0.9).tokens
     array([1], dtype=int32)
+    >>> three_times = np.broadcast_to(np.zeros(1000, "float32"), (3, 1000))
+    >>> [len(set(sample(three_times, seed=seed, position=0).tokens)) for seed in (7, 7 + np.arange(3))]
+    [1, 3]
 
     Args:
         logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`.
-        k: The number of candidates, at most the vocabulary.
-        seed: With `position`, all that the random number of a row depends on. Give each sequence its own.
+        k: The number of candidates, at most the vocabulary. None turns top-k off.
+        seed: With `position`, all that the random number of a row depends on. One number gives all rows the same
+            random number, so equal rows draw the same token. Give each sequence its own, as in the example.
         position: Advance it with each token.
         temperature: What the logits are divided by. With 0 the row is greedy.
         min_p: Removes the candidates that are less than `min_p` times as likely as the first.
         top_p: Keeps the fewest candidates that have this share of the remaining probability.
-        ks: Integers of shape `rows`: the candidates of each row, at most `k`.
+        ks: Integers of shape `rows`: the candidates of each row. One that is negative or above `k` means `k`.
+            0 does not: it gives the token -1.
         mask: As for `topk`.
         survivors: Whether to return the survivors and their probabilities, of shape `(*rows, k)`, ending in -1 and 0.
+            For this all candidates are sorted, which is slow without a `k`.
+        log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
+            among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """
     parameters = {"seed": seed, "position": position, "temperature": temperature, "min_p": min_p, "top_p": top_p}
     arguments = {"k": k, "ks": ks, "mask": mask, "survivors": survivors, **parameters}
-    return Sampled(*_run("sample", "logits", logits, arguments))
+    results = _run("sample", "logits", logits, {"log_probabilities": log_probabilities, **arguments})
+    return Sampled(*results) if log_probabilities is None else Scored(*results)
 
 
 def route(
@@ -94,6 +143,7 @@ def route(
     weight_sum: float | None = None,
     weight_factor: float | None = None,
     unpadded_tokens: Any = None,
+    select_by_logits: bool = False,
 ) -> Routed:
     """The `k` best experts of each token's best groups as int32, and their scores without the bias as float32.
 
@@ -102,7 +152,7 @@ def route(
     Args:
         logits: float32, float16 or bfloat16 of shape `(*tokens, experts)`, with at most 1,024 experts.
         k: At most 32.
-        activation: "softmax" or "sigmoid", by which logits become scores.
+        activation: "softmax", "sigmoid" or "sqrt_softplus", by which logits become scores; "identity" for scores.
         groups: At most 32. They divide the experts evenly.
         best_groups: How many groups serve a token.
         group_score: "best_two" for the sum of a group's two best biased scores, or "best".
@@ -110,11 +160,13 @@ def route(
         weight_sum: Scales the weights of each token to this sum.
         weight_factor: Multiplies them by this instead.
         unpadded_tokens: An integer array without dimensions. Tokens from that one on get the experts -1 and weights 0.
+        select_by_logits: Selects by the logits plus the bias, and activates only the selected ones. A softmax is
+            then that over these `k`.
     """
     rule = {"activation": activation, "groups": groups, "best_groups": best_groups, "group_score": group_score}
     scales = {"weight_sum": weight_sum, "weight_factor": weight_factor}
-    arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, **rule, **scales}
-    return Routed(*_run("route", "logits", logits, arguments))
+    arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, "select_by_logits": select_by_logits}
+    return Routed(*_run("route", "logits", logits, {**arguments, **rule, **scales}))
 
 
 def merge(

@@ -17,6 +17,7 @@ LOGITS = np.log(np.array([[1, 4, 2, 1], [8, 1, 1, 6]], "float32"))
         ({"min_p": np.array(0.6, "float32")}, [[1, 0, 0], [8, 6, 0]]),
         ({"top_p": np.float32([0.8, 0.5])}, [[4, 2, 0], [1, 0, 0]]),
         ({"ks": np.uint8([2, 1])}, [[4, 2, 0], [1, 0, 0]]),
+        ({"ks": np.int64([-1, 99])}, [[4, 2, 1], [8, 6, 1]]),
     ],
 )
 def test_each_parameter_shapes_the_probabilities(kind, options, expected):
@@ -35,6 +36,43 @@ def test_a_token_depends_on_seed_and_position_alone(kind):
         tokens = kind.get(sample(kind.put(logits), 50, **{each: kind.put(numbers), other: 9}).tokens).tolist()
         assert tokens == [sample(logits[0], 50, **{each: int(number), other: 9}).tokens for number in numbers]
         assert len(set(tokens)) > 3
+
+
+def test_without_k_all_tokens_are_candidates(kind):
+    logits = np.random.default_rng(3).normal(size=(4, 4200)).astype("float32")
+    draw = {"seed": [1, 2, 3, 4], "position": 0, "top_p": 0.99, "ks": [-1, 0, 5000, 9]}
+    tokens, survivors, _ = sample(logits, 4200, survivors=True, **draw)
+    assert kind.get(sample(kind.put(logits), **draw).tokens).tolist() == tokens.tolist()
+    assert [count > 3500 for count in (survivors >= 0).sum(1)] == [True, False, True, False]
+    assert tokens[1] == -1
+    found = sample(kind.put(np.zeros(5, "float32")), None, seed=0, position=0, top_p=0.8, survivors=True)
+    assert kind.get(found.survivors).tolist() == [0, 1, 2, 3, -1]
+
+
+@pytest.mark.parametrize("survivors", [False, True])
+def test_log_probabilities(kind, survivors):
+    draw = {"seed": [5, 6], "position": 0, "temperature": 0.5, "survivors": survivors}
+    for among, weights in (("survivors", [[0, 16, 4, 0], [64, 0, 0, 36]]), ("vocabulary", np.exp(LOGITS))):
+        found = sample(kind.put(LOGITS), 2, log_probabilities=among, **draw)
+        expected = np.array(weights)[[0, 1], kind.get(found.tokens)] / np.sum(weights, 1)
+        np.testing.assert_allclose(kind.get(found.log_probabilities), np.log(expected), rtol=1e-5)
+        assert kind.get(found.survivors).tolist() == [[1, 2], [0, 3]] if survivors else found.survivors is None
+
+
+@pytest.mark.parametrize(
+    ("activation", "by_logits", "experts", "weights"),
+    [
+        ("sigmoid", False, [0, 1], [1, 1]),
+        ("sigmoid", True, [2, 1], [1, 1]),
+        ("softmax", True, [2, 1], 1 / (1 + np.exp([-1, 1]))),
+        ("sqrt_softplus", False, [2, 1], np.sqrt([30, 29])),
+        ("identity", False, [2, 1], [30, 29]),
+    ],
+)
+def test_other_scores(kind, activation, by_logits, experts, weights):
+    found = route(kind.put([28, 29, 30], "float16"), 2, activation=activation, select_by_logits=by_logits)
+    assert kind.get(found.experts).tolist() == experts
+    np.testing.assert_allclose(kind.get(found.weights), weights, rtol=1e-5)
 
 
 def test_a_mask_leaves_one_token_or_none(kind):
@@ -95,6 +133,9 @@ def test_wrong_arguments(kind):
     before = kind.lists(accumulator.add(logits))
     for call, error, message in [
         (lambda: sample(logits, 5, **draw), ValueError, "k is 5"),
+        (lambda: sample(logits, log_probabilities="all", **draw), ValueError, "log_probabilities is 'all'"),
+        (lambda: sample(logits, log_probabilities=True, **draw), ValueError, "log_probabilities is 'True'"),
+        (lambda: route(logits, 1, activation="softmax", select_by_logits=1), TypeError, "select_by_logits is of"),
         (lambda: sample(logits, 2, top_p=2, **draw), ValueError, "top-p is 2"),
         (lambda: sample(logits, 2, top_p=kind.put([True, True]), **draw), TypeError, "top_p has the dtype"),
         (lambda: sample(logits, 2, seed=kind.put([1.0, 1.0]), position=0), TypeError, "seed has the dtype"),

@@ -12,6 +12,12 @@ from cluster_topk import merge, route, sample, select, token_mask, topk
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 OPERATORS = torch.ops.cluster_topk
+ACTIVATIONS = {
+    "softmax": lambda x: x.softmax(-1),
+    "sigmoid": torch.sigmoid,
+    "sqrt_softplus": lambda x: x.exp().log1p().sqrt(),
+    "identity": lambda x: x,
+}
 
 
 def everything(x, position, offsets):
@@ -22,7 +28,9 @@ def everything(x, position, offsets):
     merged = merge([topk(x, 2), topk(x[:, 1:], 4, mask=x[:, 1:] > 0.3)], 5, id_offsets=[0, 1])
     found = select(x[0], 4, offsets=offsets, index_offsets=3, values=False, raw_indices=True, tie_counts=True)
     tokens = sample(x, 9, seed=offsets, position=3, top_p=0.9).tokens
-    return *drawn, *routed, *merged, found.indices, found.raw_indices, found.tie_counts, tokens
+    scored = sample(x, seed=offsets, position=3, ks=[-1, 5, 99], log_probabilities="vocabulary")[:2]
+    scored += route(x, 2, activation="sqrt_softplus", select_by_logits=True)
+    return *drawn, *routed, *merged, found.indices, found.raw_indices, found.tie_counts, tokens, *scored
 
 
 def test_compile_without_a_break(kind):
@@ -36,11 +44,11 @@ def test_a_dispatch_mode_sees_the_calls(kind):
     arguments = distinct(kind, 3, 40) / 120, 5, kind.put([0, 2, 30])
     with FlopCounterMode(display=False, custom_mapping={OPERATORS.route: lambda *shapes, **rule: 7}) as counter:
         results = everything(*arguments)
-    assert counter.get_total_flops() == 7
+    assert counter.get_total_flops() == 2 * 7
     assert_equal(results, everything(*arguments))
 
 
-@pytest.mark.parametrize("case", range(7))
+@pytest.mark.parametrize("case", range(9))
 def test_opcheck(kind, case):
     x, numbers = distinct(kind, 3, 40) / 120, kind.put([2, 9, 40])
     operator, arguments, options = [
@@ -48,6 +56,8 @@ def test_opcheck(kind, case):
         (OPERATORS.sample, (x.half(), 5, None, None, numbers), {"survivors": True, "top_p": 0.5}),
         (OPERATORS.route, (x.clone().requires_grad_(), 4), {"activation": "softmax"}),
         (OPERATORS.route, (x.bfloat16(), 4, x[0]), {"activation": "sigmoid", "groups": 2, "weight_sum": 1.0}),
+        (OPERATORS.sample, (x, None), {"survivors": True, "log_probabilities": "survivors"}),
+        (OPERATORS.route, (x.clone().requires_grad_(), 4), {"activation": "identity", "select_by_logits": True}),
         (OPERATORS.merge, (x, (120 * x).long(), 50, numbers), {}),
         (OPERATORS.select, (x, 2, 0), {"values": False, "item_counts": True, "kth_values": True}),
         (OPERATORS.select, (x[0], 9), {"offsets": numbers, "raw_indices": True, "index_dtype": torch.int32}),
@@ -56,14 +66,16 @@ def test_opcheck(kind, case):
 
 
 @pytest.mark.parametrize("scale", [{}, {"weight_factor": 2.5}, {"weight_sum": 1.5}, {"weight_sum": 0}], ids=str)
-@pytest.mark.parametrize("activation", ["softmax", "sigmoid"])
-def test_the_gradient_of_weights(kind, activation, scale):
+@pytest.mark.parametrize("activation", ACTIVATIONS)
+@pytest.mark.parametrize("by_logits", [False, True])
+def test_the_gradient_of_weights(kind, by_logits, activation, scale):
     x, factors = (distinct(kind, 4, 16) / 16 - 2).requires_grad_(), distinct(kind, 4, 3)
     with torch.no_grad():
         x[3] = torch.nan
     options = {"groups": 4, "best_groups": 2, "bias": distinct(kind, 16) / 20, "unpadded_tokens": kind.put(3)}
-    experts, weights = route(x, 3, activation=activation, **scale, **options)
-    plain = (x[:3].softmax(-1) if activation == "softmax" else x[:3].sigmoid()).gather(1, experts[:3].long())
+    experts, weights = route(x, 3, activation=activation, select_by_logits=by_logits, **scale, **options)
+    activate, places = ACTIVATIONS[activation], experts[:3].long()
+    plain = activate(x[:3].gather(1, places)) if by_logits else activate(x[:3]).gather(1, places)
     factor = (
         scale["weight_sum"] / plain.sum(-1, keepdim=True) if "weight_sum" in scale else scale.get("weight_factor", 1)
     )
@@ -76,6 +88,7 @@ def test_a_gradient_is_not_dropped_silently(kind):
     assert_equal([sample(x, 1, **draw).tokens.long()], [x.argmax(-1)])
     for call in (
         lambda: sample(x, 2, survivors=True, **draw),
+        lambda: sample(x, log_probabilities="vocabulary", **draw),
         lambda: merge(x, x.long(), 2),
         lambda: select(x, 2, kth_values=True),
         lambda: cluster_topk.Accumulator(2).add(x),

@@ -23,10 +23,16 @@ pub(crate) fn route<'py>(
 ) -> PyResult<[Object<'py>; 2]> {
     without_panic(|| {
         let arguments = Arguments(arguments);
-        let activations = [("softmax", Activation::Softmax), ("sigmoid", Activation::Sigmoid)];
+        let activations = [
+            ("softmax", Activation::Softmax),
+            ("sigmoid", Activation::Sigmoid),
+            ("sqrt_softplus", Activation::SqrtSoftplus),
+            ("identity", Activation::Identity),
+        ];
         let (_, activation) = arguments.get("activation")?.choice(&activations, |(word, _)| word)?;
         let scores = [("best_two", GroupScore::BestTwo), ("best", GroupScore::Best)];
         let (_, group_score) = arguments.get("group_score")?.choice(&scores, |(word, _)| word)?;
+        let is_by_logits = arguments.get("select_by_logits")?.flag()?;
         let scale = |name| arguments.optional(name, |scale| Ok(scale.float()? as f32));
         let (weight_sum, weight_factor) = (scale("weight_sum")?, scale("weight_factor")?);
         if weight_sum.is_some() && weight_factor.is_some() {
@@ -49,6 +55,7 @@ pub(crate) fn route<'py>(
             tokens: shape.iter().fold(1usize, |all, &length| all.saturating_mul(length)),
             activation,
             group_score,
+            is_by_logits,
             weight_sum,
             weight_factor,
             logits,
@@ -67,6 +74,7 @@ struct Call {
     tokens: usize,
     activation: Activation,
     group_score: GroupScore,
+    is_by_logits: bool,
     weight_sum: Option<f32>,
     weight_factor: Option<f32>,
     logits: Buffer,
@@ -94,6 +102,9 @@ impl Call {
         if let Some(count) = self.unpadded {
             // SAFETY: as above.
             call = with_type!(count.dtype, T in integers => call.unpadded_tokens(unsafe { M::read::<T>(count) }));
+        }
+        if self.is_by_logits {
+            call = call.select_by_logits();
         }
         match (self.weight_sum, self.weight_factor) {
             (Some(sum), _) => call.weight_sum(sum),

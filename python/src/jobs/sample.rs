@@ -8,12 +8,12 @@ use crate::error::{raised, without_panic};
 use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, bounded, is_array, with_last};
 use cluster_topk::half::{bf16, f16};
-use cluster_topk::sampling::{self, Draw, IntoParameter, Parameter, Sampling};
+use cluster_topk::sampling::{self, Among, Draw, IntoParameter, Parameter, Sampling};
 use cluster_topk::{ArgumentName, Error, KeyType, Logit};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the tokens, and the survivors with their probabilities if they are wanted.
+/// Returns the tokens; then, as far as they are wanted, their log-probabilities, and the survivors with their probabilities.
 #[pyfunction]
 pub(crate) fn sample<'py>(
     adapter: &Object<'py>,
@@ -23,7 +23,11 @@ pub(crate) fn sample<'py>(
     without_panic(|| {
         let (framework, logits) = Framework::of(adapter, "logits", logits, LOGITS)?;
         let arguments = Arguments(arguments);
-        let ((shape, length), k) = (split(&logits)?, arguments.get("k")?.count()?);
+        let (shape, length) = split(&logits)?;
+        let k = arguments.optional("k", |k| k.count())?.unwrap_or(length);
+        let words = [("survivors", Among::Survivors), ("vocabulary", Among::Vocabulary)];
+        let among =
+            arguments.optional("log_probabilities", |among| Ok(among.choice(&words, |(word, _)| word)?.1))?;
         let with_survivors = arguments.get("survivors")?.flag()?;
         // Before the survivors are allocated.
         if k > length {
@@ -42,11 +46,18 @@ pub(crate) fn sample<'py>(
         let rows = MaskedRows::of(inputs, logits, arguments.optional("mask", Ok)?)?;
 
         let mut results = vec![framework.allocate(&shape, KeyType::I32, None)?];
-        for dtype in [KeyType::I32, KeyType::F32].into_iter().filter(|_| with_survivors) {
-            results.push(framework.allocate(&with_last(&shape, k), dtype, None)?);
-        }
-        let survivors = with_survivors.then(|| [results[1].buffer, results[2].buffer]);
-        let call = Call { rows, k, ks, integers, floats, tokens: results[0].buffer, survivors };
+        let mut add = |shape: &[usize], dtype| -> PyResult<Buffer> {
+            results.push(framework.allocate(shape, dtype, None)?);
+            Ok(results[results.len() - 1].buffer)
+        };
+        let log_probabilities =
+            among.map(|among| add(&shape, KeyType::F32).map(|out| (among, out))).transpose()?;
+        let survivors = match with_survivors.then(|| with_last(&shape, k)) {
+            Some(shape) => Some([add(&shape, KeyType::I32)?, add(&shape, KeyType::F32)?]),
+            None => None,
+        };
+        let call =
+            Call { rows, k, ks, integers, floats, tokens: results[0].buffer, log_probabilities, survivors };
         with_type!(rows.keys.dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
             run!(&framework, M => unsafe { call.sampling::<K, M>() }, with_workspace)
@@ -102,6 +113,7 @@ struct Call {
     integers: [Given<u64>; 2],
     floats: [Given<f32>; 3],
     tokens: Buffer,
+    log_probabilities: Option<(Among, Buffer)>,
     survivors: Option<[Buffer; 2]>,
 }
 
@@ -121,6 +133,10 @@ impl Call {
         // SAFETY: as above.
         let call = sampling::sample(rows, k, Draw { seed, position }, unsafe { M::written(self.tokens) });
         let mut call = call.temperature(temperature).min_p(min_p).top_p(top_p);
+        if let Some((among, out)) = self.log_probabilities {
+            // SAFETY: as above.
+            call = call.log_probabilities(among, unsafe { M::written(out) });
+        }
         if let Some([tokens, probabilities]) = self.survivors {
             // SAFETY: as above.
             call = call.survivors(unsafe { M::written(tokens) }, unsafe { M::written(probabilities) });
