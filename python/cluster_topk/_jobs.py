@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, overload
 
 from . import _native
-from ._frameworks import FRAMEWORKS, Framework
+from ._conversions import stacked
+from ._frameworks import direct, framework_of, looked_up
+from ._options import REQUIRED
 
 
 class Sampled(NamedTuple):
     """The tokens, and if they were asked for, the tokens that each was drawn from with their probabilities."""
 
     tokens: Any
+    survivors: Any = None
+    probabilities: Any = None
+
+
+class Scored(NamedTuple):
+    """The same with the log-probability of each token."""
+
+    tokens: Any
+    log_probabilities: Any
     survivors: Any = None
     probabilities: Any = None
 
@@ -30,16 +41,19 @@ class Merged(NamedTuple):
     indices: Any
 
 
-def _framework(x: Any) -> Framework:
-    framework = FRAMEWORKS[type(x)]
-    if framework.needs_operator(x, None):
-        raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
-    return framework
+def _run(job: str, name: str, first: Any, arguments: dict[str, Any]) -> Any:
+    """The results of a job whose first argument has this name."""
+    if (framework := direct(name, first)) is None:
+        from ._job_operators import JOBS
+
+        return JOBS[job](first, **arguments)
+    return getattr(_native, job)(framework, first, arguments)
 
 
+@overload
 def sample(
     logits: Any,
-    k: int,
+    k: int | None = None,
     *,
     seed: Any,
     position: Any,
@@ -49,31 +63,72 @@ def sample(
     ks: Any = None,
     mask: Any = None,
     survivors: bool = False,
-) -> Sampled:
-    """Draws a token from the `k` largest logits of each row: mask, top-k, temperature, min-p, top-p, and the draw.
+    log_probabilities: None = None,
+) -> Sampled: ...
+@overload
+def sample(
+    logits: Any,
+    k: int | None = None,
+    *,
+    seed: Any,
+    position: Any,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    ks: Any = None,
+    mask: Any = None,
+    survivors: bool = False,
+    log_probabilities: str,
+) -> Scored: ...
+def sample(
+    logits: Any,
+    k: int | None = None,
+    *,
+    seed: Any,
+    position: Any,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    ks: Any = None,
+    mask: Any = None,
+    survivors: bool = False,
+    log_probabilities: str | None = None,
+) -> Sampled | Scored:
+    """Draws a token from the logits of each row: mask, top-k, temperature, min-p, top-p, and the draw.
 
     Tokens are int32, and the same on every device. Logits of -inf and NaNs are never drawn; a row without any other
-    allowed token gives -1. Each of the five parameters is a number, an array without dimensions, or one of shape
-    `rows`: int64 or uint64 for seed and position, else float32.
+    allowed token gives -1. Each of the five parameters is a number, an array without dimensions, or an array or
+    list of shape `rows`. Seed and position are read as int64 or uint64, the others as float32; other dtypes are
+    converted.
 
     >>> import numpy as np
     >>> sample(np.array([[1, 9, 2]], "float32"), 2, seed=7, position=0, top_p=0.9).tokens
     array([1], dtype=int32)
+    >>> three_times = np.broadcast_to(np.zeros(1000, "float32"), (3, 1000))
+    >>> [len(set(sample(three_times, seed=seed, position=0).tokens)) for seed in (7, 7 + np.arange(3))]
+    [1, 3]
 
     Args:
         logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`.
-        k: The number of candidates, at most the vocabulary.
-        seed: With `position`, all that the random number of a row depends on. Give each sequence its own.
+        k: The number of candidates, at most the vocabulary. None turns top-k off.
+        seed: With `position`, all that the random number of a row depends on. One number gives all rows the same
+            random number, so equal rows draw the same token. Give each sequence its own, as in the example.
         position: Advance it with each token.
         temperature: What the logits are divided by. With 0 the row is greedy.
         min_p: Removes the candidates that are less than `min_p` times as likely as the first.
         top_p: Keeps the fewest candidates that have this share of the remaining probability.
-        ks: Integers of shape `rows`: the candidates of each row, at most `k`.
+        ks: Integers of shape `rows`: the candidates of each row. One that is negative or above `k` means `k`.
+            0 does not: it gives the token -1.
         mask: As for `topk`.
         survivors: Whether to return the survivors and their probabilities, of shape `(*rows, k)`, ending in -1 and 0.
+            For this all candidates are sorted, which is slow without a `k`.
+        log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
+            among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """
-    parameters = (seed, position), (temperature, min_p, top_p)
-    return Sampled(*_native.sample(_framework(logits), logits, k, ks, mask, *parameters, survivors))
+    parameters = {"seed": seed, "position": position, "temperature": temperature, "min_p": min_p, "top_p": top_p}
+    arguments = {"k": k, "ks": ks, "mask": mask, "survivors": survivors, **parameters}
+    results = _run("sample", "logits", logits, {"log_probabilities": log_probabilities, **arguments})
+    return Sampled(*results) if log_probabilities is None else Scored(*results)
 
 
 def route(
@@ -88,41 +143,72 @@ def route(
     weight_sum: float | None = None,
     weight_factor: float | None = None,
     unpadded_tokens: Any = None,
+    select_by_logits: bool = False,
 ) -> Routed:
     """The `k` best experts of each token's best groups as int32, and their scores without the bias as float32.
+
+    With torch the weights have a gradient for the logits.
 
     Args:
         logits: float32, float16 or bfloat16 of shape `(*tokens, experts)`, with at most 1,024 experts.
         k: At most 32.
-        activation: "softmax" or "sigmoid", by which logits become scores.
+        activation: "softmax", "sigmoid" or "sqrt_softplus", by which logits become scores; "identity" for scores.
         groups: At most 32. They divide the experts evenly.
         best_groups: How many groups serve a token.
         group_score: "best_two" for the sum of a group's two best biased scores, or "best".
-        bias: float32 of shape `(experts,)`, added to the scores for the selection only.
+        bias: Of shape `(experts,)`, added to the scores as float32 for the selection only.
         weight_sum: Scales the weights of each token to this sum.
         weight_factor: Multiplies them by this instead.
         unpadded_tokens: An integer array without dimensions. Tokens from that one on get the experts -1 and weights 0.
+        select_by_logits: Selects by the logits plus the bias, and activates only the selected ones. A softmax is
+            then that over these `k`.
     """
-    numbers, words, scales = (k, groups, best_groups), (activation, group_score), (weight_sum, weight_factor)
-    return Routed(*_native.route(_framework(logits), logits, numbers, words, scales, (bias, unpadded_tokens)))
+    rule = {"activation": activation, "groups": groups, "best_groups": best_groups, "group_score": group_score}
+    scales = {"weight_sum": weight_sum, "weight_factor": weight_factor}
+    arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, "select_by_logits": select_by_logits}
+    return Routed(*_run("route", "logits", logits, {**arguments, **rule, **scales}))
 
 
 def merge(
-    values: Any, ids: Any, k: int, *, largest: bool = True, id_offsets: Any = None, nans: str = "largest"
+    values: Any,
+    ids: Any = REQUIRED,
+    k: int = REQUIRED,
+    *,
+    largest: bool = True,
+    id_offsets: Any = None,
+    nans: str = "largest",
 ) -> Merged:
     """The `k` best items of each row among the results of several parts, as one `topk` over all parts would give.
 
     Ids are returned as int64. A row with fewer than `k` items ends in the worst number of the dtype and the id -1.
 
+    >>> import numpy as np
+    >>> from cluster_topk import topk
+    >>> merge([topk(np.array([5, 3, 9]), 2), topk(np.array([7]), 1)], 2, id_offsets=[0, 3])
+    Merged(values=array([9, 7]), indices=array([2, 3]))
+
     Args:
-        values: Of shape `(parts, *rows, length)`, such as the stacked values of a `topk` for each part.
-        ids: int64, int32 or uint32 of the same shape. -1, or 2**32 - 1 in uint32, marks an empty place.
+        values: Of shape `(parts, *rows, length)`, or a list of parts, whose lengths may differ. Or a list of the
+            results of a `topk` for each part; `ids` is then left out.
+        ids: int64, int32 or uint32 in the same form. -1, or 2**32 - 1 in uint32, marks an empty place.
         k: The length of the results.
         largest: As for `topk`.
-        id_offsets: int64 of shape `(parts,)`, added to the ids of each part.
+        id_offsets: Integers of shape `(parts,)`, added to the ids of each part.
         nans: As for `topk`.
     """
-    return Merged(*_native.merge(_framework(values), values, ids, id_offsets, k, largest, nans))
+    if isinstance(values, (list, tuple)):
+        if not values:
+            raise ValueError("values is an empty list: it must have at least one part")
+        if all(isinstance(part, tuple) and len(part) >= 2 for part in values):
+            if ids is not None and k is not None:
+                raise TypeError("values is a list of results, which have their ids: leave ids out")
+            k = ids if k is None else k
+            values, ids = [part[0] for part in values], [part[1] for part in values]
+        values = stacked(framework_of("values[0]", values[0]), "values", values)
+    if isinstance(ids, (list, tuple)) and ids and hasattr(ids[0], "shape") and ids[0].shape:
+        ids = stacked(framework_of("values", values), "ids", ids)
+    arguments = {"ids": ids, "k": k, "largest": largest, "id_offsets": id_offsets, "nans": nans}
+    return Merged(*_run("merge", "values", values, arguments))
 
 
 class Accumulator:
@@ -140,18 +226,21 @@ class Accumulator:
 
     def __init__(self, k: int, *, largest: bool = True, nans: str = "largest") -> None:
         self.best: Merged | None = None
-        self._goal, self._columns = (k, largest, nans), 0
+        self._goal, self._columns = {"k": k, "largest": largest, "nans": nans}, 0
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
         """Adds a chunk of shape `(*rows, length)`, and returns `best`.
 
         Args:
             x: The chunk. All have the same rows, dtype and device.
-            ids: int64 of shape `(length,)`, for all rows. By default the columns of all chunks side by side.
+            ids: Integers of shape `(length,)`, for all rows. By default the columns of all chunks side by side.
             mask: As for `topk`.
         """
-        framework = _framework(x)
-        self.best = Merged(*_native.accumulate(framework, x, (ids, mask), self.best, self._columns, *self._goal))
+        framework = looked_up("x", x)
+        if framework.needs_operator(x, None):
+            raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
+        arguments = {"ids": ids, "mask": mask, **self._goal}
+        self.best = Merged(*_native.accumulate(framework, x, arguments, self.best, self._columns))
         framework.mark_written(self.best)
         self._columns += x.shape[-1]
         return self.best

@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | [`mod@plan`] | reports what would run |
 //! | [`rows`] | shares the segments between threads, and loops over them |
-//! | [`mod@route`] | group-limited expert routing |
+//! | [`mod@route`], [`draw`] | group-limited expert routing; the draw of a token from a whole row |
 //! | [`batch`] | selects from 16 short segments at once |
 //! | [`segment`] | selects from one segment |
 //! | [`io`] | copies keys in, and writes items out |
@@ -15,6 +15,7 @@
 //! | [`runtime`] | threads, scratch memory, vector instructions, prefetching |
 
 mod batch;
+mod draw;
 mod engine;
 mod io;
 mod plan;
@@ -25,9 +26,11 @@ mod rules;
 mod runtime;
 mod segment;
 
+pub(crate) use draw::Vocabulary;
 pub use engine::Cpu;
 pub(crate) use plan::plan;
 pub(crate) use route::route;
+pub(crate) use runtime::scratch::filled;
 
 use crate::call::{Call, Spec};
 use crate::error::Error;
@@ -57,8 +60,7 @@ pub(crate) fn run_checked<'i, K: Key>(
         }
         return Ok(());
     }
-    select_rows(call, shape, spec.contract, (&cpu.pool, threads(cpu, shape)));
-    Ok(())
+    select_rows(call, shape, spec.contract, (&cpu.pool, threads(cpu, shape)))
 }
 
 macro_rules! select_rows {
@@ -73,7 +75,7 @@ macro_rules! select_rows {
             shape: &HostShape<'i>,
             contract: Contract,
             workers: (&Pool, usize),
-        ) {
+        ) -> Result<(), Error> {
             // No code is generated behind a constant that is false.
             $(if const { matches!(K::TYPE, $(KeyType::$type)|+) } {
                 #[cfg_attr(all(feature = "precompiled", not(test)), inline(never))]
@@ -84,11 +86,12 @@ macro_rules! select_rows {
                     shape: &HostShape<'i>,
                     contract: Contract,
                     workers: (&Pool, usize),
-                ) {
-                    rows::run(key, call, shape, contract, workers);
+                ) -> Result<(), Error> {
+                    rows::run(key, call, shape, contract, workers)
                 }
                 return held(K::TYPE, call.held_as(), shape, contract, workers);
             })*
+            unreachable!("each type of key is held as one of these")
         }
     };
 }
