@@ -5,7 +5,7 @@ use candle_core::{DType, Shape, Tensor};
 use cluster_topk::memory::{Input, Memory, Output};
 use cluster_topk::request::KeysAndIndices;
 use cluster_topk::requirement::Contract;
-use cluster_topk::{Direction, Key, Request, Segments, max_keys_and_indices, min_keys_and_indices};
+use cluster_topk::{Direction, Key, Request, Segments};
 
 /// What to select, and where the rows are in the storage of a tensor.
 #[derive(Debug)]
@@ -71,10 +71,7 @@ impl Call {
         indices: impl Output<'o, Elem = u32, Memory = M>,
     ) -> Request<'i, 'o, K, M, usize, KeysAndIndices<u32>> {
         let rows = self.segments(keys);
-        match self.direction {
-            Direction::Largest => max_keys_and_indices(rows, self.k, values, indices),
-            Direction::Smallest => min_keys_and_indices(rows, self.k, values, indices),
-        }
+        cluster_topk::select(self.direction, rows, self.k).keys_and_indices(values, indices)
     }
 }
 

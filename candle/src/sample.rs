@@ -5,7 +5,7 @@ use crate::{Error, TopK, cpu};
 use candle_core::{CpuStorage, DType, Shape, Storage, Tensor};
 use cluster_topk::memory::{Input, Memory, Output};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Draw, Parameter, Sampling, sample};
+use cluster_topk::sampling::{Draw, Sampling, sample};
 use cluster_topk::{Direction, Logit, Mask, MaskBits};
 
 /// How the token of one row is drawn. [`cluster_topk::sampling`] has the rules.
@@ -124,7 +124,7 @@ impl<'m> Batch<'m> {
 
         // A GPU would clamp wrong parameters. The CPU engine refuses them, also for rows without logits.
         let (draw, mut tokens) = (Draw { seed: 0, position: 0 }, vec![0; rows]);
-        let [temperatures, min_ps, top_ps] = floats.each_ref().map(Parameter::rows);
+        let [temperatures, min_ps, top_ps] = floats.each_ref().map(DeferredSequence::new);
         let empty = sample(Segments::rows(&[0f32; 0], rows, 0), 0, draw, &mut tokens);
         empty.temperature(temperatures).min_p(min_ps).top_p(top_ps).run(&Env::cpu())?;
         Ok(Self { call, shape, max_k, ks, integers, floats, mask })
@@ -141,7 +141,7 @@ impl<'m> Batch<'m> {
         tokens: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Sampling<'i, 'o, K, M> {
         let ([seed, position], [temperature, min_p, top_p]) =
-            (integers.map(Parameter::rows), floats.map(Parameter::rows));
+            (integers.map(DeferredSequence::new), floats.map(DeferredSequence::new));
         let sampling =
             sample(logits, DeferredSequence::new(ks).bounds(0..=self.max_k), Draw { seed, position }, tokens);
         let sampling = sampling.temperature(temperature).min_p(min_p).top_p(top_p);

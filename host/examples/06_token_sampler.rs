@@ -6,7 +6,7 @@
 //!
 //! The logits are random, and in host memory. If a GPU selects, they are copied there; `08_sparse_attention` keeps its data on the GPU.
 
-use cluster_topk::sampling::{Draw, Parameter, sample};
+use cluster_topk::sampling::{Draw, sample};
 use cluster_topk::{MaskBits, prelude::*};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -26,7 +26,7 @@ fn main() -> Result<(), cluster_topk::Error> {
 
     let env = Env::best_available();
     let mut tokens = [0; SEQUENCES];
-    let draw = Draw { seed: Parameter::rows(&seeds), position: 0 };
+    let draw = Draw { seed: DeferredSequence::new(&seeds), position: 0 };
     let sampling = sample(Segments::rows(&logits, SEQUENCES, VOCABULARY), 50, draw, &mut tokens)
         .mask(allowed.mask())
         .temperature(0.8)

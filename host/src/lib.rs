@@ -51,6 +51,8 @@
 
 pub mod args;
 mod call;
+#[cfg(feature = "gpu")]
+mod composite;
 mod cpu;
 mod entry;
 pub mod env;
@@ -59,6 +61,7 @@ mod error;
 pub mod gpu;
 #[cfg(feature = "gpu")]
 mod graph;
+mod job;
 mod key;
 mod logit;
 pub mod manual;
@@ -88,6 +91,7 @@ pub use error::{ArgumentName, BufferName, Error, ShardError, ShardTerm, ThreadPo
 #[cfg(feature = "gpu")]
 pub use gpu::Gpu;
 pub use half;
+pub use job::Job;
 pub use key::{Direction, Key, KeyType, NanOrder};
 pub use logit::Logit;
 #[allow(deprecated, reason = "it is released")]

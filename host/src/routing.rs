@@ -37,10 +37,12 @@ use crate::args::Integer;
 use crate::call::RouteCall;
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::{ArgumentName, BufferName, Error};
-use crate::key::KeyType;
+use crate::job::job;
+use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
-use crate::memory::{Input, Memory, Output};
-use crate::requirement::Requirements;
+use crate::memory::{HostMemory, Input, Memory, Output};
+use crate::plan::Plan;
+use crate::requirement::{Contract, Requirements};
 use crate::validate::long_enough;
 use cluster_topk_abi::params::{RouterRule, RouterShape, ScalarType, Scaling, Scoring};
 
@@ -273,8 +275,44 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         env.engine.route(self.checked()?)
     }
 
-    fn checked(self) -> Result<RouteCall<'i, 'o, M>, Error> {
-        let Self { router, tokens, scores, score_type, bias, experts, weights, rule, unpadded } = self;
+    /// The [plan](crate::Job::plan): tokens are its segments, and experts its keys.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`run`](Self::run), except those about the buffers' addresses or the driver.
+    pub fn plan<E: Engine<M>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
+        let shape = self.check()?;
+        Ok(Plan {
+            contract: Contract::DEFAULT,
+            direction: Direction::Largest,
+            key_type: self.score_type,
+            num_segments: self.tokens as u64,
+            max_segment_size: shape.experts.into(),
+            max_length_assumed: false,
+            max_k: shape.k.into(),
+            output_pitch: shape.k.into(),
+            engine: env.engine.plan_routing(shape, self.tokens as u32),
+            reason: "tokens are routed where their buffers are".into(),
+        })
+    }
+
+    /// Ignores a [workspace](crate::Job::workspace): routing needs none.
+    pub fn workspace(self, _bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        self
+    }
+
+    fn check(&self) -> Result<RouterShape, Error> {
+        let &Self {
+            router,
+            tokens,
+            ref scores,
+            score_type,
+            ref bias,
+            ref experts,
+            ref weights,
+            ref unpadded,
+            ..
+        } = self;
         let shape = router.shape()?;
         let within = i32::try_from(tokens).is_ok();
         if !within {
@@ -282,29 +320,40 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             return Err(Error::OutOfBounds { argument: ArgumentName::Tokens, segment: None, lo, hi, value });
         }
         let of_all = |each: u32| tokens as u128 * u128::from(each);
-        let given = M::view_len::<u8>(&scores) / score_type.width().bytes() as usize;
+        let given = M::view_len::<u8>(scores) / score_type.width().bytes() as usize;
         long_enough(BufferName::Scores, of_all(shape.experts), given)?;
-        if let Some((count, _)) = &unpadded {
+        if let Some((count, _)) = unpadded {
             long_enough(BufferName::UnpaddedTokens, 1, M::view_len::<u8>(count))?;
         }
-        if let Some(bias) = &bias {
+        if let Some(bias) = bias {
             long_enough(BufferName::Bias, shape.experts.into(), M::view_len::<u8>(bias) / 4)?;
         }
-        long_enough(BufferName::Experts, of_all(shape.k), M::view_mut_len::<u32>(&experts))?;
-        long_enough(BufferName::Weights, of_all(shape.k), M::view_mut_len::<f32>(&weights))?;
-        Ok(RouteCall {
-            shape,
-            tokens: tokens as u32,
-            scores,
-            score_type,
-            bias,
-            experts,
-            weights,
-            rule,
-            unpadded,
-        })
+        long_enough(BufferName::Experts, of_all(shape.k), M::view_mut_len::<u32>(experts))?;
+        long_enough(BufferName::Weights, of_all(shape.k), M::view_mut_len::<f32>(weights))?;
+        Ok(shape)
+    }
+
+    fn checked(self) -> Result<RouteCall<'i, 'o, M>, Error> {
+        let (shape, tokens) = (self.check()?, self.tokens as u32);
+        let Self { scores, score_type, bias, experts, weights, rule, unpadded, .. } = self;
+        Ok(RouteCall { shape, tokens, scores, score_type, bias, experts, weights, rule, unpadded })
     }
 }
+
+job!(
+    ['o, E: Engine<HostMemory>, R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
+    Routing<'_, 'o, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>
+);
+
+#[cfg(feature = "gpu")]
+job!(
+    ['o, R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
+    Routing<'_, 'o, crate::gpu::DeviceMemory>: 'o, crate::gpu::DeviceMemory, Env<crate::Gpu, R, A, D, B>, capture {
+        fn prepare(&self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
+            env.engine.prepare_routing(self.check()?)
+        }
+    }
+);
 
 #[cfg(feature = "gpu")]
 impl Routing<'_, '_, crate::gpu::DeviceMemory> {
@@ -313,8 +362,9 @@ impl Routing<'_, '_, crate::gpu::DeviceMemory> {
     /// # Errors
     ///
     /// Those of [`run`](Self::run).
+    #[deprecated(note = "write `Job::prepare(&routing, &env)`, after which the routing can still be run")]
     pub fn prepare<R, A, D, B>(self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
-        env.engine.prepare_routing(self.checked()?.shape)
+        env.engine.prepare_routing(self.check()?)
     }
 
     /// Adds the call to the CUDA graph that the engine's stream is being captured into, as [`Request::capture`](crate::Request::capture) does.

@@ -183,7 +183,9 @@ def plan(
     input: Any = None,
     axis: int | None = None,
     **options: Unpack[Options],
-) -> None:
-    """Prints what `topk` would run for the same arguments, and why, to `file` or the standard output."""
+) -> str:
+    """Prints what `topk` would run for the same arguments, and why, to `file` or the standard output, and returns that text."""
     x, dim = _by_other_names(x, dim, input, axis)
-    print(_native.topk(looked_up("x", x), x, k, dim, largest, sorted, out, options, True), file=file)
+    text = str(_native.topk(looked_up("x", x), x, k, dim, largest, sorted, out, options, True))
+    print(text, file=file)
+    return text

@@ -17,7 +17,7 @@ DTYPES = [
 
 def planned(*arguments, **options):
     text = io.StringIO()
-    plan(*arguments, file=text, **options)
+    assert plan(*arguments, file=text, **options) + "\n" == text.getvalue()
     return text.getvalue()
 
 

@@ -8,6 +8,7 @@
 pub mod check;
 pub mod cover;
 pub mod eligible;
+mod every_job;
 pub mod expected;
 pub mod generators;
 pub mod harness;

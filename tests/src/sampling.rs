@@ -2,7 +2,7 @@
 
 use crate::generators::{pick, rng};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Among, Draw, Parameter, sample};
+use cluster_topk::sampling::{Among, Draw, sample};
 use cluster_topk::{Logit, MaskBits};
 use rand::RngExt;
 
@@ -107,12 +107,15 @@ impl Case {
         let (logits, mask) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.mask());
         let mut drawn = self.unwritten();
         let rows = Segments::rows(&logits, self.rows, self.length).pitch(self.length + 1);
-        let draw = Draw { seed: Parameter::rows(&self.seeds), position: Parameter::rows(&self.positions) };
+        let draw = Draw {
+            seed: DeferredSequence::new(&self.seeds),
+            position: DeferredSequence::new(&self.positions),
+        };
         let mut sampling =
             sample(rows, DeferredSequence::new(&self.ks).bounds(0..=self.max_k), draw, &mut drawn.0)
-                .temperature(Parameter::rows(&self.temperatures))
-                .min_p(Parameter::rows(&self.min_ps))
-                .top_p(Parameter::rows(&self.top_ps))
+                .temperature(DeferredSequence::new(&self.temperatures))
+                .min_p(DeferredSequence::new(&self.min_ps))
+                .top_p(DeferredSequence::new(&self.top_ps))
                 .log_probabilities(self.among, &mut drawn.3);
         if self.wants_survivors {
             sampling = sampling.survivors(&mut drawn.1, &mut drawn.2);

@@ -1,4 +1,4 @@
-//! Names of version 0.1.0 that are deprecated, as its programs use them.
+//! Released names that are deprecated, as programs use them.
 #![allow(deprecated, reason = "they keep working")]
 
 use cluster_topk::Direction;
@@ -44,4 +44,14 @@ fn slots() {
         [tile.bytes_for_slots(2), tile.bytes_for_block_keys(257), tile.bytes_for_segment(5 * 256, 4)],
         [224 + 2048; 3]
     );
+}
+
+#[test]
+fn parameters_in_buffers() {
+    use cluster_topk::sampling::{Draw, Parameter, sample};
+    let (logits, mut tokens) = ([0.0f32, 1.0, /**/ 1.0, 0.0], [0; 2]);
+    let draw = Draw { seed: Parameter::rows(&[1, 2]), position: 0 };
+    let sampling = sample(cluster_topk::Segments::rows(&logits, 2, 2), 2, draw, &mut tokens);
+    sampling.temperature(Parameter::shared(&[0.0])).run(&cluster_topk::Env::cpu()).unwrap();
+    assert_eq!(tokens, [1, 0]);
 }

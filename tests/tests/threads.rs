@@ -181,7 +181,7 @@ fn without_threads_the_caller_does_the_work() {
     let keys: Vec<u32> = (0..1 << 20).collect();
     for rows in [1, 1024] {
         let length = keys.len() / rows;
-        let (best, _) = cluster_topk::topk(&keys, rows, length, 1).unwrap();
+        let (best, _) = cluster_topk::Top::largest(1).of(&keys, &[rows, length]).unwrap();
         assert!(best.into_iter().eq((1..=rows).map(|row| (row * length - 1) as u32)));
     }
     assert_eq!(Cpu::new().threads(), 1);

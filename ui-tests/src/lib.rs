@@ -88,7 +88,7 @@ pub const TOPICS: &[Topic] = topics! {
     value_type        ByBound      "for anything else select indices";
     value_width       ByAssertion  "for a wider one select indices";
     logit_type        ByBound      "logits are f32, half::f16 or half::bf16";
-    parameter_form    ByBound      "`Parameter::rows(&values)` for one per row";
+    parameter_form    ByBound      "`DeferredSequence::new(&values)` for one per row";
     index_type        ByBound      "give an output buffer of u32, i32, u64, i64 or usize";
     without_indices   ByBound      "select indices by `max_indices`, `max_keys_and_indices`";
     one_output        ByBound      "set the pitch by `output_pitch`";

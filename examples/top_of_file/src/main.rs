@@ -42,7 +42,7 @@ mod tests;
 mod write;
 
 use clap::Parser;
-use cluster_topk::prelude::*;
+use cluster_topk::{Direction, prelude::*, select};
 use options::Options;
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -102,11 +102,8 @@ fn top<K: Entry>(
     let mut indices = zeros::<u32>(rows * k)?;
     let env = Env::best_available();
     let segments = Segments::rows(&entries, rows, columns);
-    let request = if options.smallest {
-        min_keys_and_indices(segments, k, &mut keys, &mut indices)
-    } else {
-        max_keys_and_indices(segments, k, &mut keys, &mut indices)
-    };
+    let direction = if options.smallest { Direction::Smallest } else { Direction::Largest };
+    let request = select(direction, segments, k).keys_and_indices(&mut keys, &mut indices);
     if options.plan {
         say(request.plan(&env)?.to_string());
     }

@@ -1,7 +1,9 @@
 //! Numbers that live in the engine's memory.
 
 use super::bounds::{self, Bounds, RuntimeBounds, StaticBounds, Unbounded};
-use super::{Argument, Integer, KArg, LIMIT, Lowered, NarrowInteger, OffsetArg, SizeArg, Source, sealed};
+use super::{
+    Argument, Integer, KArg, LIMIT, Lowered, NarrowInteger, Number, OffsetArg, SizeArg, Source, sealed,
+};
 use crate::memory::{Input, Memory};
 use core::ops::RangeInclusive;
 
@@ -9,18 +11,20 @@ macro_rules! deferred {
     ($(#[$doc:meta])* $name:ident, $source:ident, $(#[$new_doc:meta])*) => {
         $(#[$doc])*
         #[derive(Clone, Debug)]
-        pub struct $name<'a, T: Integer, M: Memory, B = Unbounded> {
-            view: M::View<'a, T>,
+        pub struct $name<'a, T: Number, M: Memory, B = Unbounded> {
+            pub(crate) view: M::View<'a, T>,
             bounds: B,
         }
 
-        impl<'a, T: Integer, M: Memory> $name<'a, T, M> {
+        impl<'a, T: Number, M: Memory> $name<'a, T, M> {
             $(#[$new_doc])*
             #[must_use]
             pub fn new(values: impl Input<'a, Elem = T, Memory = M>) -> Self {
                 Self { view: values.into_view(), bounds: Unbounded }
             }
+        }
 
+        impl<'a, T: Integer, M: Memory> $name<'a, T, M> {
             /// States bounds that the type system knows: `LO ≤ value ≤ HI`. `HI` below 0 or below `LO` does not compile.
             #[must_use]
             pub fn static_bounds<const LO: i32, const HI: i32>(self) -> $name<'a, T, M, StaticBounds<LO, HI>> {

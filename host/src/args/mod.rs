@@ -34,7 +34,7 @@ mod lowered;
 
 pub use bounds::{RuntimeBounds, StaticBounds, Unbounded};
 pub use deferred::{Deferred, DeferredSequence};
-pub use integer::{Integer, NarrowInteger};
+pub use integer::{Integer, NarrowInteger, Number};
 #[doc(hidden)]
 pub use lowered::Lowered;
 pub(crate) use lowered::{IntView, Source};

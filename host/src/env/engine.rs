@@ -5,7 +5,8 @@ use crate::cpu::{self, Cpu};
 use crate::error::Error;
 use crate::key::Key;
 use crate::memory::{HostMemory, Memory};
-use crate::plan::Plan;
+use crate::plan::{CpuPlan, CpuStrategy, EnginePlan, Plan};
+use cluster_topk_abi::params::RouterShape;
 
 pub(super) use sealed::Sealed;
 mod sealed {
@@ -45,6 +46,14 @@ pub trait Engine<M: Memory>: Sealed {
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
     fn route(&self, call: RouteCall<'_, '_, M>) -> Result<(), Error>;
+
+    #[doc(hidden)]
+    fn plan_routing(&self, shape: RouterShape, _tokens: u32) -> EnginePlan {
+        let (threads, strategy) = (self.cpu().threads(), CpuStrategy::Direct);
+        // The scores of a token, with and without the bias.
+        let scratch_bytes_per_worker = 8 * u64::from(shape.experts);
+        EnginePlan::Cpu(CpuPlan { threads, splits_segments: false, strategy, scratch_bytes_per_worker })
+    }
 
     /// The threads for steps on the host.
     #[doc(hidden)]

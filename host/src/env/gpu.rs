@@ -8,8 +8,9 @@ use crate::error::Error;
 use crate::gpu::{DeviceMemory, Gpu, Lifetimes, Planned, run_staged};
 use crate::key::Key;
 use crate::memory::HostMemory;
-use crate::plan::Plan;
+use crate::plan::{EnginePlan, Plan};
 use crate::validate::HostShape;
+use cluster_topk_abi::params::RouterShape;
 use cudarc::driver::sys::CUresult;
 use std::sync::Arc;
 
@@ -54,6 +55,10 @@ impl Engine<DeviceMemory> for Gpu {
     fn route(&self, call: RouteCall<'_, '_, DeviceMemory>) -> Result<(), Error> {
         // SAFETY: nothing is captured.
         unsafe { self.enqueue_routing(call, Lifetimes::Ordered) }
+    }
+
+    fn plan_routing(&self, shape: RouterShape, tokens: u32) -> EnginePlan {
+        EnginePlan::Gpu(self.describe_routing(shape, tokens))
     }
 }
 

@@ -92,6 +92,11 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
 }
 
 /// A chunk to be added, by `run`. Made by [`Accumulator::add`].
+///
+/// The size of its workspace and its prepared kernels serve any chunk of this length and with the same options, whether it is the first or not.
+///
+/// A CUDA graph keeps whether the chunk was the first, and its first id. For a graph that adds another chunk with each launch,
+/// [`resume`](Accumulator::resume) the accumulator, and give [`ids`](Self::ids).
 #[must_use = "nothing is added before `run`"]
 pub struct Adding<'a, 'i, 'o, K: Key, M: Memory> {
     pub(super) accumulator: &'a mut Accumulator<'o, K, M>,

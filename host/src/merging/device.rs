@@ -5,10 +5,12 @@ use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
 use super::{Adding, Best, Goal, Lists, Merging, spec};
 use crate::call::{Call, Spec};
+use crate::composite::{Outline, composite};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{DeviceMemory, DeviceViewMut, Gpu, Lifetimes, Part, Scratch};
 use crate::key::Key;
+use crate::requirement::Contract;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{JoinParams, ScalarSource, ScalarType};
 use cluster_topk_abi::plan::KernelName;
@@ -73,17 +75,20 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         Ok(Steps { first, lists, rows: [keys.address, ids.address, lengths.address], last })
     }
 
-    /// The steps without any memory, and the bytes of their workspace.
-    fn measured(self) -> Result<(Steps<'i, K>, usize), Error> {
+    fn outline(self) -> Result<Outline<'i, K>, Error> {
         let (all, mut outputs, mut scratch) = (self.goal.queries * self.goal.k, Scratch::NONE, Scratch::NONE);
-        let steps = self.steps(&mut scratch, (outputs.take(all), outputs.take(all)))?;
-        Ok((steps, scratch.used))
-    }
-
-    fn prepare(self) -> Result<(), Error> {
-        let (Steps { first, last, .. }, _) = self.measured()?;
-        first.iter().chain([&last]).try_for_each(|call| self.gpu.prepare(call, &self.spec))?;
-        self.gpu.prepare_kernel(Self::KERNEL)
+        let Steps { first, last, .. } = self.steps(&mut scratch, (outputs.take(all), outputs.take(all)))?;
+        let (first, later) = match first {
+            Some(first) => (first, vec![last]),
+            None => (last, Vec::new()),
+        };
+        Ok(Outline {
+            spec: self.spec,
+            first,
+            later,
+            kernels: [Some(Self::KERNEL), None],
+            workspace_bytes: scratch.used,
+        })
     }
 
     /// # Safety
@@ -152,137 +157,54 @@ impl<'i, K: Key> Join<'_, 'i, K> {
     }
 }
 
+composite!(['i, 'o, K: Key] Merging<'i, 'o, K, DeviceMemory>: 'o);
+
 impl<'i, K: Key> Merging<'i, '_, K, DeviceMemory> {
-    fn join<'g, R, A, D, B>(&self, env: &'g Env<Gpu, R, A, D, B>) -> Result<Join<'g, 'i, K>, Error> {
+    fn join<'g>(&self, gpu: &'g Gpu, contract: Contract) -> Result<Join<'g, 'i, K>, Error> {
         self.check()?;
-        Ok(Join {
-            gpu: &env.engine,
-            spec: spec(env.contract),
-            goal: self.goal,
-            held: 0,
-            new: New::Lists(self.lists),
-        })
+        Ok(Join { gpu, spec: spec(contract), goal: self.goal, held: 0, new: New::Lists(self.lists) })
     }
 
-    /// The size of the [workspace](Self::workspace) in bytes: a key and an id for each place of the lists, and what the selection needs.
-    ///
-    /// # Errors
-    ///
-    /// Those of `run`, except those about the workspace, the buffers' addresses or the driver.
-    pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
-        Ok(self.join(env)?.measured()?.1)
-    }
-
-    /// Loads the kernels, as [`Request::prepare`](crate::Request::prepare) does.
-    ///
-    /// # Errors
-    ///
-    /// Those of `run`, except those about the workspace and the buffers' addresses.
-    pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        self.join(env)?.prepare()
-    }
-
-    /// Enqueues the work on the stream of `env`.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Request::run`](crate::Request::run). No output is written then.
-    pub fn run<R, A, D, B>(mut self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: nothing is captured.
-        unsafe { self.join(env)?.enqueue(&mut self.best, self.workspace, Lifetimes::Ordered) }
-    }
-
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Request::capture`](crate::Request::capture).
-    ///
-    /// # Safety
-    ///
-    /// That of [`Request::capture`](crate::Request::capture).
-    pub unsafe fn capture<R, A, D, B>(mut self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: the caller's promise.
-        unsafe { self.join(env)?.enqueue(&mut self.best, self.workspace, Lifetimes::Captured) }
-    }
-}
-
-impl<'i, K: Key> Adding<'_, 'i, '_, K, DeviceMemory> {
-    /// The call with `held` earlier places of a query, and the length of the chunk's rows.
-    fn join<'g, R, A, D, B>(
-        &self,
-        env: &'g Env<Gpu, R, A, D, B>,
-        held: usize,
-    ) -> Result<(Join<'g, 'i, K>, usize), Error> {
-        let (length, goal) = (self.checked()?, self.accumulator.goal);
-        Ok((
-            Join {
-                gpu: &env.engine,
-                spec: spec(env.contract),
-                goal,
-                held,
-                new: New::Chunk(self.chunk, length),
-            },
-            length,
-        ))
-    }
-
-    /// The size of the [workspace](Self::workspace) in bytes, for any chunk of this length and with the same options, whether it is the first or not.
-    ///
-    /// # Errors
-    ///
-    /// Those of `run`, except those about the workspace, the buffers' addresses or the driver.
-    pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
-        let bytes = |held| Ok::<_, Error>(self.join(env, held)?.0.measured()?.1);
-        Ok(bytes(0)?.max(bytes(self.accumulator.goal.k)?))
-    }
-
-    /// Loads the kernels for the same chunks, as [`Request::prepare`](crate::Request::prepare) does.
-    ///
-    /// # Errors
-    ///
-    /// Those of `run`, except those about the workspace and the buffers' addresses.
-    pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        [0, self.accumulator.goal.k].into_iter().try_for_each(|held| self.join(env, held)?.0.prepare())
-    }
-
-    /// Enqueues the work on the stream of `env`: a selection from the chunk, and the merge with the results so far.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Request::run`](crate::Request::run), [`Error::NotRows`], and [`Error::OutOfBounds`] for an id or the number of rows. No output is
-    /// written then.
-    pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: nothing is captured.
-        unsafe { self.enqueue(env, Lifetimes::Ordered) }
-    }
-
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into.
-    ///
-    /// The graph keeps whether this was the first chunk, and its first id. For a graph that adds another chunk with each launch,
-    /// [`resume`](super::Accumulator::resume) the accumulator, and give [`ids`](Self::ids).
-    ///
-    /// # Errors
-    ///
-    /// Those of `run` and of [`Request::capture`](crate::Request::capture).
-    ///
-    /// # Safety
-    ///
-    /// That of [`Request::capture`](crate::Request::capture).
-    pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: the caller's promise.
-        unsafe { self.enqueue(env, Lifetimes::Captured) }
+    fn outline(&self, gpu: &Gpu, contract: Contract) -> Result<Outline<'i, K>, Error> {
+        self.join(gpu, contract)?.outline()
     }
 
     /// # Safety
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue<R, A, D, B>(
-        self,
-        env: &Env<Gpu, R, A, D, B>,
-        lifetimes: Lifetimes,
-    ) -> Result<(), Error> {
-        let (join, length) = self.join(env, self.accumulator.held())?;
+    unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, lifetimes: Lifetimes) -> Result<(), Error> {
+        // SAFETY: the caller's promise.
+        unsafe { self.join(gpu, contract)?.enqueue(&mut self.best, self.workspace, lifetimes) }
+    }
+}
+
+composite!(['a, 'i, 'o, K: Key] Adding<'a, 'i, 'o, K, DeviceMemory>: 'a);
+
+impl<'i, K: Key> Adding<'_, 'i, '_, K, DeviceMemory> {
+    /// The call with `held` earlier places of a query, and the length of the chunk's rows.
+    fn join<'g>(
+        &self,
+        gpu: &'g Gpu,
+        contract: Contract,
+        held: usize,
+    ) -> Result<(Join<'g, 'i, K>, usize), Error> {
+        let (length, goal) = (self.checked()?, self.accumulator.goal);
+        Ok((Join { gpu, spec: spec(contract), goal, held, new: New::Chunk(self.chunk, length) }, length))
+    }
+
+    /// It covers a first chunk and a later one.
+    fn outline(&self, gpu: &Gpu, contract: Contract) -> Result<Outline<'i, K>, Error> {
+        let of = |held| self.join(gpu, contract, held)?.0.outline();
+        let (of_first, mut both) = (of(0)?, of(self.accumulator.goal.k)?);
+        both.later.extend(of_first.later);
+        Ok(Outline { workspace_bytes: both.workspace_bytes.max(of_first.workspace_bytes), ..both })
+    }
+
+    /// # Safety
+    ///
+    /// That of [`Self::capture`], where the lifetimes say so.
+    unsafe fn enqueue(self, gpu: &Gpu, contract: Contract, lifetimes: Lifetimes) -> Result<(), Error> {
+        let (join, length) = self.join(gpu, contract, self.accumulator.held())?;
         // SAFETY: the caller's promise.
         unsafe { join.enqueue(&mut self.accumulator.best, self.workspace, lifetimes) }?;
         self.accumulator.advance(length);

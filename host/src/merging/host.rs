@@ -7,10 +7,31 @@ use crate::call::Spec;
 use crate::cpu::filled;
 use crate::env::{Engine, Env};
 use crate::error::Error;
+use crate::job::job;
 use crate::key::Key;
 use crate::memory::HostMemory;
+use crate::plan::Plan;
+
+job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Merging<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
+job!(['a, K: Key, E: Engine<HostMemory>, R, A, D, B] Adding<'a, '_, '_, K, HostMemory>: 'a, HostMemory, Env<E, R, A, D, B>);
 
 impl<K: Key> Merging<'_, '_, K, HostMemory> {
+    /// The [plan](crate::Job::plan) of the selection from the joined lists, if all their places hold items.
+    ///
+    /// # Errors
+    ///
+    /// Those of `run`, except those about ids.
+    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
+        self.check()?;
+        let (Goal { queries, k, .. }, places) = (self.goal, self.lists.places() as usize);
+        let (ids, lengths) = (filled(0, queries * places)?, filled(places as u32, queries)?);
+        let (mut keys_out, mut ids_out) = (filled(K::zeroed(), queries * k)?, filled(0, queries * k)?);
+        env.engine.plan(
+            &self.goal.selection(places, self.lists.keys, &ids, &lengths, &mut keys_out, &mut ids_out),
+            &spec(env.contract),
+        )
+    }
+
     /// Merges, and selects on the engine of `env`.
     ///
     /// # Errors
@@ -23,6 +44,18 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
 }
 
 impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
+    /// The [plan](crate::Job::plan) of the selection from the chunk.
+    ///
+    /// # Errors
+    ///
+    /// Those of `run`.
+    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
+        let goal = self.accumulator.goal;
+        let k = goal.k.min(self.checked()?);
+        let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
+        env.engine.plan(&self.chunk.selection(goal, k, &mut keys, &mut columns), &spec(env.contract))
+    }
+
     /// Selects from the chunk on the engine of `env`, and merges the result with those so far.
     ///
     /// # Errors

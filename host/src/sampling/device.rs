@@ -5,13 +5,14 @@ use super::parameter::Place;
 use super::{Candidates, Parameter, SPEC, Sampling, Shape, Survivors};
 use crate::args::IntView;
 use crate::call::{Call, Form};
-use crate::env::{Engine, Env};
+use crate::composite::{Outline, composite};
+use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{Beside, DeviceMemory, DeviceView, Gpu, Lifetimes, Scratch};
 use crate::key::KeyType;
 use crate::logit::Logit;
 use crate::memory::Memory;
-use crate::plan::Plan;
+use crate::requirement::Contract;
 use crate::table::Mask;
 use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
@@ -77,7 +78,9 @@ fn vocabulary<'s, K: Logit>(
     Ok(vocabulary)
 }
 
-impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
+composite!(['i, 'o, K: Logit] Sampling<'i, 'o, K, DeviceMemory>: 'o);
+
+impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     const LOG_SOFTMAX: KernelName = kernel_for!(K::TYPE.width(), "draw", "_log_softmax");
 
     const fn kernel(shape: Shape) -> KernelName {
@@ -87,71 +90,17 @@ impl<K: Logit> Sampling<'_, '_, K, DeviceMemory> {
         }
     }
 
-    /// The size of the [workspace](Self::workspace) in bytes: the candidates, and what their [selection](crate::Request::workspace_bytes) needs.
-    ///
-    /// # Errors
-    ///
-    /// Those of `run`, except those about the workspace, the buffers' addresses or the driver.
-    pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
-        let mut scratch = Scratch::NONE;
-        self.candidates.planned(&env.engine, self.checked()?, &mut scratch)?;
-        Ok(scratch.used)
-    }
-
-    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are not sorted.
-    ///
-    /// # Errors
-    ///
-    /// Those of `run`, except those about the workspace and the buffers' addresses.
-    pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
-        let (selection, _) = self.candidates.planned(&env.engine, self.checked()?, &mut { Scratch::NONE })?;
-        Engine::plan(&env.engine, &selection, &SPEC)
-    }
-
-    /// Loads the kernels, as [`Request::prepare`](crate::Request::prepare) does.
-    ///
-    /// # Errors
-    ///
-    /// Those of `run`, except those about the workspace and the buffers' addresses.
-    pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        let shape = self.checked()?;
-        let (selection, _) = self.candidates.planned(&env.engine, shape, &mut { Scratch::NONE })?;
-        env.engine.prepare(&selection, &SPEC)?;
-        if self.wants_log_softmax() {
-            env.engine.prepare_kernel(Self::LOG_SOFTMAX)?;
-        }
-        env.engine.prepare_kernel(Self::kernel(shape))
-    }
-
-    /// Enqueues the work on the stream of `env`, whose requirement, target architectures and backend are ignored.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run). No output is written then.
-    pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: nothing is captured.
-        unsafe { self.enqueue(&env.engine, Lifetimes::Ordered) }
-    }
-
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into. To get other tokens from each launch, keep the positions in a
-    /// [`Parameter`], and advance them.
-    ///
-    /// # Errors
-    ///
-    /// Those of `run` and of [`Request::capture`](crate::Request::capture).
-    ///
-    /// # Safety
-    ///
-    /// That of [`Request::capture`](crate::Request::capture).
-    pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: the caller's promise.
-        unsafe { self.enqueue(&env.engine, Lifetimes::Captured) }
+    fn outline(&self, gpu: &Gpu, _: Contract) -> Result<Outline<'i, K>, Error> {
+        let (shape, mut scratch) = (self.checked()?, Scratch::NONE);
+        let (first, _) = self.candidates.planned(gpu, shape, &mut scratch)?;
+        let kernels = [Some(Self::kernel(shape)), self.wants_log_softmax().then_some(Self::LOG_SOFTMAX)];
+        Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 
     /// # Safety
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, lifetimes: Lifetimes) -> Result<(), Error> {
+    unsafe fn enqueue(mut self, gpu: &Gpu, _: Contract, lifetimes: Lifetimes) -> Result<(), Error> {
         let shape @ Shape { rows, max_k, .. } = self.checked()?;
         if rows == 0 {
             return gpu.check_capture(lifetimes);

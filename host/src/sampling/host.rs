@@ -4,9 +4,10 @@ use super::parameter::Place;
 use super::{Candidates, SPEC, Sampling, Shape, Survivors, within};
 use crate::args::{Lowered, Source};
 use crate::call::Form;
-use crate::cpu::Vocabulary;
+use crate::cpu::{Vocabulary, filled};
 use crate::env::{Engine, Env};
 use crate::error::Error;
+use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
@@ -26,6 +27,8 @@ impl Drawn {
     const NOTHING: Self = Self { token: -1, log_probability: f32::NEG_INFINITY, survivors: (0, 0) };
 }
 
+job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Sampling<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
+
 impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are not sorted.
     ///
@@ -35,7 +38,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.checked()?;
         let all = shape.rows * shape.selected();
-        let (mut logits, mut candidates) = (vec![K::zeroed(); all], vec![0; all]);
+        let (mut logits, mut candidates) = (filled(K::zeroed(), all)?, filled(0, all)?);
         env.engine.plan(&self.candidates.selection(shape.selected(), &mut logits, &mut candidates), &SPEC)
     }
 
@@ -52,7 +55,8 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
         }
         let ks = (0..rows).map(|row| self.candidates.k_of(row)).collect::<Result<Vec<_>, _>>()?;
         let selected = shape.selected().min(ks.iter().copied().max().unwrap_or(0));
-        let (mut logits, mut candidates) = (vec![K::IMPOSSIBLE; rows * selected], vec![-1; rows * selected]);
+        let (mut logits, mut candidates) =
+            (filled(K::IMPOSSIBLE, rows * selected)?, filled(-1, rows * selected)?);
         env.engine.run(self.candidates.selection(selected, &mut logits, &mut candidates), &SPEC)?;
 
         let of_row =

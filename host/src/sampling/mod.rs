@@ -2,13 +2,13 @@
 //!
 //! ```
 //! use cluster_topk::prelude::*;
-//! use cluster_topk::sampling::{Draw, Parameter, sample};
+//! use cluster_topk::sampling::{Draw, sample};
 //!
 //! let logits = [1.0f32, 4.0, 3.9, 0.5, /**/ 2.0, 0.1, 0.3, 2.1];
 //! let mut tokens = [0; 2];
-//! let draw = Draw { seed: Parameter::rows(&[17, 4]), position: 0 };
+//! let draw = Draw { seed: DeferredSequence::new(&[17, 4]), position: 0 };
 //! sample(Segments::rows(&logits, 2, 4), 3, draw, &mut tokens)
-//!     .temperature(Parameter::rows(&[0.8, 0.0])) // the second row is greedy
+//!     .temperature(DeferredSequence::new(&[0.8, 0.0])) // the second row is greedy
 //!     .top_p(0.9)
 //!     .run(&Env::cpu())?;
 //! assert!(matches!(tokens, [1 | 2, 3]));
@@ -59,20 +59,20 @@ const MOST_SORTED: usize = 4096;
 // With more, the kernel has a thread for each bucket.
 const _: () = assert!(MOST_SORTED >= DrawRule::BUCKETS as usize);
 
-/// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64` or a [`Parameter`].
+/// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64`, or [deferred](IntoParameter).
 ///
 /// Rows with the same seed and position get the same number, so equal rows then draw the same token. For several answers to one prompt give each its
 /// own seed:
 ///
 /// ```
 /// use cluster_topk::prelude::*;
-/// use cluster_topk::sampling::{Draw, Parameter, sample_all};
+/// use cluster_topk::sampling::{Draw, sample_all};
 ///
 /// let (logits, mut tokens) = ([0.0f32; 1000], [0; 3]);
 /// let three_times = Segments::rows(&logits, 3, 1000).pitch(0);
 /// sample_all(three_times, Draw { seed: 7, position: 0 }, &mut tokens).run(&Env::cpu())?;
 /// assert_eq!(tokens, [tokens[0]; 3]);
-/// sample_all(three_times, Draw { seed: Parameter::rows(&[7, 8, 9]), position: 0 }, &mut tokens).run(&Env::cpu())?;
+/// sample_all(three_times, Draw { seed: DeferredSequence::new(&[7, 8, 9]), position: 0 }, &mut tokens).run(&Env::cpu())?;
 /// assert!(tokens[0] != tokens[1] && tokens[1] != tokens[2]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
@@ -146,6 +146,9 @@ pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
 }
 
 /// Tokens to be drawn, by `run`. Made by [`sample`] or [`sample_all`].
+///
+/// The requirement, target architectures and backend of the environment are ignored. The plan is that of the selection of the candidates, or of the
+/// best one where they are not sorted. To get other tokens from each launch of a CUDA graph, keep the positions in a buffer, and advance them.
 ///
 /// A parameter outside its range is [`Error::BadParameter`] if the host can read it. In device memory, a negative or NaN temperature counts as 0, a NaN
 /// for min-p or top-p removes nothing, a min-p above 1 leaves one survivor, and other values count as the nearest valid one.

@@ -1,10 +1,11 @@
 //! A number for all rows, or one for each.
 
+use crate::args::{Deferred, DeferredSequence, Number};
 use crate::error::{BufferName, Error};
 use crate::memory::{HostMemory, Input, Memory};
 use crate::validate::long_enough;
 
-/// A parameter that lies in the engine's memory, and is read when the work runs. So it can change between the launches of a CUDA graph.
+/// A parameter in any of its [forms](IntoParameter), for a program that chooses the form at run time.
 #[derive(Clone, Copy)]
 pub struct Parameter<'a, T: Copy + 'a, M: Memory>(pub(super) Place<'a, T, M>);
 
@@ -18,12 +19,14 @@ pub(super) enum Place<'a, T: Copy + 'a, M: Memory> {
 impl<'a, T: Copy + 'a, M: Memory> Parameter<'a, T, M> {
     /// The first number of `value`, for all rows.
     #[must_use]
+    #[deprecated(note = "write `Deferred::new(value)`")]
     pub fn shared(value: impl Input<'a, Elem = T, Memory = M>) -> Self {
         Self(Place::Shared(value.into_view()))
     }
 
     /// A number for each row. More may follow.
     #[must_use]
+    #[deprecated(note = "write `DeferredSequence::new(values)`")]
     pub fn rows(values: impl Input<'a, Elem = T, Memory = M>) -> Self {
         Self(Place::Rows(values.into_view()))
     }
@@ -63,12 +66,14 @@ impl<T: Copy + core::fmt::Debug, M: Memory> core::fmt::Debug for Parameter<'_, T
     }
 }
 
-/// What a parameter of type `T` may be written as: a `T`, for all rows, or a [`Parameter`].
+/// What a parameter of type `T` may be written as: a `T` for all rows, a [`Deferred`] for all rows or a [`DeferredSequence`] for each, as `k` may.
+///
+/// The deferred forms are read when the work runs, so they can change between the launches of a CUDA graph.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a parameter of type `{T}`",
-    label = "expected `{T}` or a `Parameter`",
-    note = "write a number, `Parameter::rows(&values)` for one per row, or `Parameter::shared(&value)` for one in memory",
-    note = "a `Parameter` holds `{T}` and lies where the logits do, here in `{M}`"
+    label = "expected `{T}`, `Deferred` or `DeferredSequence`",
+    note = "write a number, `DeferredSequence::new(&values)` for one per row, or `Deferred::new(&value)` for one in memory",
+    note = "a deferred parameter has no bounds, holds `{T}` and lies where the logits do, here in `{M}`"
 )]
 pub trait IntoParameter<'a, T: Copy + 'a, M: Memory> {
     /// The parameter.
@@ -90,5 +95,17 @@ impl<'a, M: Memory> IntoParameter<'a, f32, M> for f32 {
 impl<'a, M: Memory> IntoParameter<'a, u64, M> for u64 {
     fn into_parameter(self) -> Parameter<'a, u64, M> {
         Parameter(Place::Immediate(self))
+    }
+}
+
+impl<'a, T: Number, M: Memory> IntoParameter<'a, T, M> for Deferred<'a, T, M> {
+    fn into_parameter(self) -> Parameter<'a, T, M> {
+        Parameter(Place::Shared(self.view))
+    }
+}
+
+impl<'a, T: Number, M: Memory> IntoParameter<'a, T, M> for DeferredSequence<'a, T, M> {
+    fn into_parameter(self) -> Parameter<'a, T, M> {
+        Parameter(Place::Rows(self.view))
     }
 }

@@ -7,6 +7,7 @@ use crate::dtype::with_type;
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, bounded, is_array, with_last};
+use cluster_topk::args::{Deferred, DeferredSequence, Number};
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::sampling::{self, Among, Draw, IntoParameter, Parameter, Sampling};
 use cluster_topk::{ArgumentName, Error, KeyType, Logit};
@@ -94,14 +95,14 @@ impl<T: Copy> Given<T> {
     /// The buffer is as [`Addressed::read`] requires.
     unsafe fn read<'a, M: Addressed>(self) -> Parameter<'a, T, M>
     where
-        T: IntoParameter<'a, T, M> + 'a,
+        T: IntoParameter<'a, T, M> + Number,
     {
         match self {
             Self::Number(number) => number.into_parameter(),
             // SAFETY: the caller's promise.
-            Self::Shared(buffer) => Parameter::shared(unsafe { M::read(buffer) }),
+            Self::Shared(buffer) => Deferred::new(unsafe { M::read(buffer) }).into_parameter(),
             // SAFETY: as above.
-            Self::Rows(buffer) => Parameter::rows(unsafe { M::read(buffer) }),
+            Self::Rows(buffer) => DeferredSequence::new(unsafe { M::read(buffer) }).into_parameter(),
         }
     }
 }

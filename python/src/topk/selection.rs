@@ -13,7 +13,7 @@ use cluster_topk::request::WithIndices;
 use cluster_topk::{Key, NanOrder, Request, Segments};
 
 pub(super) struct Selection<'t> {
-    pub(super) is_largest: bool,
+    pub(super) direction: cluster_topk::Direction,
     pub(super) nans: NanOrder,
     pub(super) keys: Buffer,
     pub(super) rows: Rows,
@@ -93,11 +93,7 @@ impl Selection<'_> {
     ) -> A::Output {
         // SAFETY: the caller's promise.
         let k = unsafe { bounded::<M>(self.tables.ks, self.k) };
-        macro_rules! request {
-            ($max:ident, $min:ident, $($output:expr),*) => {
-                (if self.is_largest { cluster_topk::$max } else { cluster_topk::$min })(segments, k, $($output),*)
-            };
-        }
+        let selection = cluster_topk::select(self.direction, segments, k);
         macro_rules! finish {
             ($request:expr, $fill:pat => $($element:ident),*) => {{
                 let request = if let Some($fill) = self.fill { $request.fill_with($(element($element)),*) } else { $request };
@@ -119,21 +115,21 @@ impl Selection<'_> {
             (values, Some(indices), _) => with_type!(indices.dtype, I in [I64 i64, I32 i32, U32 u32] => {
                 let indices = written!(indices, I);
                 if let Some(values) = values {
-                    let request = request!(max_keys_and_indices, min_keys_and_indices, written!(values, K), indices);
+                    let request = selection.keys_and_indices(written!(values, K), indices);
                     let request = with_indices!(I, request);
                     finish!(request, [value, index] => value, index)
                 } else {
-                    let request = with_indices!(I, request!(max_indices, min_indices, indices));
+                    let request = with_indices!(I, selection.indices(indices));
                     finish!(request, [_, index] => index)
                 }
             }),
             (Some(values), None, _) => {
-                let request = request!(max_keys, min_keys, written!(values, K));
+                let request = selection.keys(written!(values, K));
                 finish!(request, [value, _] => value)
             }
             (None, None, kth) => {
                 let kth = kth.expect("a call without items gets an output for its k-th keys");
-                let request = request!(kth_largest, kth_smallest, written!(kth, K));
+                let request = selection.kth(written!(kth, K));
                 // SAFETY: the caller's promise.
                 action.on(unsafe { self.with_options(request) })
             }

@@ -6,8 +6,8 @@ use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
-use cluster_topk::sampling::{Among, Draw, Parameter, sample, sample_all};
-use cluster_topk::{BufferName, Direction, Error, Gpu, Key, Logit, Mask};
+use cluster_topk::sampling::{Among, Draw, sample, sample_all};
+use cluster_topk::{BufferName, Direction, Error, Gpu, Job, Key, Logit, Mask, gpu::DeviceMemory};
 use cluster_topk_tests::{logit_routing, merging, sampling};
 use half::{bf16, f16};
 
@@ -31,11 +31,25 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("few::draws_in_a_graph", |device| draws_in_a_graph(device.runner.gpu()));
     tests.add("few::draws_with_wrong_numbers", |device| draws_with_wrong_numbers(device.runner.gpu()));
     tests.add("few::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
+    tests.add("few::every_job", |device| every_job(device.runner.gpu()));
     tests.add("few::unsigned_indices", |device| unsigned_indices(device.runner.gpu()));
 }
 
 fn env(gpu: &Gpu) -> Env<Gpu> {
     Env::gpu(gpu.clone())
+}
+
+fn every_job(gpu: &Gpu) {
+    fn serve<'w>(job: impl Job<'w, Env<Gpu>, Memory = DeviceMemory>, env: &Env<Gpu>) -> [u64; 3] {
+        let (plan, bytes) = (job.plan(env).unwrap(), job.workspace_bytes(env).unwrap());
+        let job = job.workspace(Box::leak(Box::new(upload(env.engine(), &vec![0u8; bytes]))));
+        job.prepare(env).unwrap();
+        job.run(env).unwrap();
+        [plan.num_segments, plan.max_segment_size, plan.max_k]
+    }
+    cluster_topk_tests::every_job!(&env(gpu), serve, |elements| upload(gpu, elements), |buffer| download(
+        gpu, buffer
+    ));
 }
 
 /// There are no empty buffers on a device, so one element follows.
@@ -137,7 +151,8 @@ fn draws_from_scattered_rows(gpu: &Gpu) {
     macro_rules! sampling {
         ($logits:expr, $starts:expr, $words:expr, $map:expr, $seeds:expr, $positions:expr, $out:expr) => {{
             let rows = Segments::rows($logits, 3, length).pitch(pitch).starts($starts).element_stride(2);
-            let draw = Draw { seed: Parameter::rows($seeds), position: Parameter::rows($positions) };
+            let draw =
+                Draw { seed: DeferredSequence::new($seeds), position: DeferredSequence::new($positions) };
             let sampling = sample_all(rows, draw, &mut $out.0).mask(Mask::rows($words, 132).row_map($map));
             sampling.top_p(0.8).log_probabilities(Among::Vocabulary, &mut $out.1)
         }};
@@ -174,11 +189,11 @@ fn drawn<K: Logit + DeviceRepr + Default>(
     let mut out = (upload(gpu, &unwritten.0), upload(gpu, &unwritten.1), upload(gpu, &unwritten.2));
     let mut log_probabilities = upload(gpu, &unwritten.3);
     let rows = Segments::rows(&logits, case.rows, case.length).pitch(case.length + 1);
-    let draw = Draw { seed: Parameter::rows(&seeds), position: Parameter::rows(&positions) };
+    let draw = Draw { seed: DeferredSequence::new(&seeds), position: DeferredSequence::new(&positions) };
     let mut sampling = sample(rows, DeferredSequence::new(&ks).bounds(0..=case.max_k), draw, &mut out.0)
-        .temperature(Parameter::rows(&temperatures))
-        .min_p(Parameter::rows(&min_ps))
-        .top_p(Parameter::rows(&top_ps))
+        .temperature(DeferredSequence::new(&temperatures))
+        .min_p(DeferredSequence::new(&min_ps))
+        .top_p(DeferredSequence::new(&top_ps))
         .log_probabilities(case.among, &mut log_probabilities);
     if case.wants_survivors {
         sampling = sampling.survivors(&mut out.1, &mut out.2);
@@ -222,7 +237,7 @@ fn draws_in_a_graph(gpu: &Gpu) {
                 .min_p(0.1)
         };
         () => {
-            sampling!(&logits, Parameter::shared(&position), &mut tokens)
+            sampling!(&logits, Deferred::new(&position), &mut tokens)
         };
     }
     let required = sampling!().workspace_bytes(&env).unwrap();

@@ -50,7 +50,9 @@ fn captured_and_refused() {
     let mut scores = stream.clone_htod(&[0.1f32, 0.2, 0.9, 0.3]).unwrap();
     let mut experts = stream.alloc_zeros::<u32>(1).unwrap();
     let mut weights = stream.alloc_zeros::<f32>(1).unwrap();
-    router.route(&scores, 1, &mut experts, &mut weights).prepare(&env).unwrap();
+    let routing = router.route(&scores, 1, &mut experts, &mut weights);
+    assert!(routing.plan(&env).unwrap().to_string().contains("route_32x4"));
+    cluster_topk::Job::prepare(&routing, &env).unwrap();
     // SAFETY: nothing is captured, so nothing is launched.
     let refused = unsafe { router.route(&scores, 1, &mut experts, &mut weights).capture(&env) };
     assert_eq!(refused, Err(Error::NotCapturing));

@@ -1,6 +1,6 @@
 use crate::{outside, too_short};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Among, Draw, Parameter, sample, sample_all};
+use cluster_topk::sampling::{Among, Draw, sample, sample_all};
 use cluster_topk::{ArgumentName, BufferName, Error};
 use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
@@ -78,7 +78,7 @@ fn frequencies_without_top_k_pass_a_chi_squared_test() {
     let weights = Vec::from_iter((0..10).map(|class| (f64::from(class) / -4.0 / 1.25).exp()));
     let nucleus = 0.9 * weights.iter().sum::<f64>();
     let (seeds, mut tokens) = (Vec::from_iter(0..DRAWS as u64), vec![0; DRAWS]);
-    let draw = Draw { seed: Parameter::rows(&seeds), position: 3 };
+    let draw = Draw { seed: DeferredSequence::new(&seeds), position: 3 };
     let sampling = sample_all(Segments::rows(&logits, DRAWS, 4200).pitch(0), draw, &mut tokens);
     sampling.temperature(1.25).top_p(0.9).run(&Env::cpu()).unwrap();
     // A cell is the first or the second half of a class.
@@ -114,7 +114,7 @@ fn frequencies_pass_a_chi_squared_test() {
     let expected = weights.map(|weight| DRAWS as f64 * weight / weights.iter().sum::<f64>());
     for (shift, counts_seeds) in [(0, true), (32, true), (0, false), (32, false)] {
         let counted = Vec::from_iter((0..DRAWS as u64).map(|number| number << shift));
-        let (mut seed, mut position) = (Parameter::rows(&counted), Parameter::shared(&[5]));
+        let (mut seed, mut position) = (DeferredSequence::new(&counted), Deferred::new(&[5]));
         if !counts_seeds {
             (seed, position) = (position, seed);
         }
@@ -155,19 +155,20 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
     let (env, logits, mut tokens) = (Env::cpu(), [0f32; 6], [9; 2]);
     let rows = Segments::rows(&logits, 2, 3);
     let text = |result: Result<(), Error>| result.unwrap_err().to_string();
-    let refused = sample(rows, 2, DRAW, &mut tokens).temperature(Parameter::rows(&[1.0, f32::NAN])).run(&env);
+    let refused =
+        sample(rows, 2, DRAW, &mut tokens).temperature(DeferredSequence::new(&[1.0, f32::NAN])).run(&env);
     assert_eq!(text(refused), "the temperature of segment 1 is NaN: it must be finite and not negative");
     assert_eq!(
         text(sample(rows, 2, DRAW, &mut tokens).top_p(1.5).run(&env)),
         "top-p is 1.5: it must lie within 0..=1"
     );
-    let refused = sample(rows, 2, DRAW, &mut tokens).min_p(Parameter::shared(&[-0.5])).run(&env);
+    let refused = sample(rows, 2, DRAW, &mut tokens).min_p(Deferred::new(&[-0.5])).run(&env);
     assert_eq!(text(refused), "min-p is -0.5: it must lie within 0..=1");
     assert_eq!(sample(rows, 4, DRAW, &mut tokens).run(&env), outside(ArgumentName::K, [0, 3], 4));
     assert_eq!(sample(rows, 2, DRAW, &mut tokens[..1]).run(&env), too_short(BufferName::Tokens, 2, 1));
-    let draw = Draw { seed: Parameter::rows(&[1]), position: 0 };
+    let draw = Draw { seed: DeferredSequence::new(&[1]), position: 0 };
     assert_eq!(sample(rows, 2, draw, &mut tokens).run(&env), too_short(BufferName::Seeds, 2, 1));
-    let refused = sample(rows, 2, DRAW, &mut tokens).top_p(Parameter::shared(&[])).run(&env);
+    let refused = sample(rows, 2, DRAW, &mut tokens).top_p(Deferred::new(&[])).run(&env);
     assert_eq!(refused, too_short(BufferName::TopPs, 1, 0));
     let refused = sample(rows, 2, DRAW, &mut tokens).survivors(&mut [0; 4], &mut [0.0; 3]).run(&env);
     assert_eq!(refused, too_short(BufferName::Probabilities, 4, 3));

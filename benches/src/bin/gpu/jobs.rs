@@ -10,7 +10,7 @@ use cluster_topk::half::{bf16, f16};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::{Activation, GroupedRouter};
-use cluster_topk::sampling::{Draw, Parameter, sample};
+use cluster_topk::sampling::{Draw, sample};
 use cluster_topk::{Direction, Gpu, Logit};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::distribution::Distribution;
@@ -138,7 +138,7 @@ impl Timed<'_> {
         let (Shape { segments: rows, length, k, .. }, stream) = (self.shape, self.gpu.stream());
         macro_rules! call {
             ($logits:expr, $seeds:expr, $tokens:expr) => {{
-                let draw = Draw { seed: Parameter::rows($seeds), position: 0 };
+                let draw = Draw { seed: DeferredSequence::new($seeds), position: 0 };
                 sample(Segments::rows($logits, rows, length), k, draw, $tokens).temperature(0.8).top_p(0.95)
             }};
         }

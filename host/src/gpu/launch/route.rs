@@ -7,6 +7,7 @@ use crate::error::{BufferName, Error};
 use crate::gpu::driver::stream_order::Lifetimes;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::KeyType;
+use crate::plan::{Backend, GpuPlan};
 use cluster_topk_abi::params::{RouteParams, RouterShape, ScalarSource};
 use cluster_topk_abi::plan::KernelName;
 
@@ -25,7 +26,36 @@ fn kernel(shape: RouterShape) -> (KernelName, u32, u32) {
     (KernelName { module: "route_32", entry }, items, lanes.ilog2())
 }
 
+/// The blocks for so many tokens, and the shared memory of each if a lane holds `items` experts.
+const fn blocks(tokens: u32, items: u32) -> (u32, u32) {
+    let warps = RouteParams::THREADS / 32;
+    (tokens.div_ceil(warps), warps * RouteParams::warp_bytes(items))
+}
+
 impl Gpu {
+    pub(crate) fn describe_routing(&self, shape: RouterShape, tokens: u32) -> GpuPlan {
+        let (kernel, items, _) = kernel(shape);
+        let (blocks, shared_bytes_per_block) = blocks(tokens, items);
+        GpuPlan {
+            compute_capability: self.planner.capability,
+            backend: Backend::Baseline,
+            why: "a warp holds the experts of a token",
+            worker: "a warp per token",
+            kernel: kernel.entry,
+            keys_per_worker: (32 * items).into(),
+            blocks,
+            threads_per_block: RouteParams::THREADS,
+            cluster_width: 1,
+            shared_bytes_per_block,
+            cluster: None,
+            grid: None,
+            order: None,
+            further_kernels: Vec::new(),
+            workspace_bytes: 0,
+            wanted_workspace: None,
+        }
+    }
+
     /// Loads the kernel, so that calls can be captured.
     pub(crate) fn prepare_routing(&self, shape: RouterShape) -> Result<(), Error> {
         self.prepare_kernel(kernel(shape).0)
@@ -77,8 +107,8 @@ impl Gpu {
         let firsts = (params.scores / width as u64) | (params.bias / 4) | u64::from(params.group_size);
         params.is_aligned = firsts.is_multiple_of(4).into();
         launch.begin(&Scratch::NONE)?;
-        let block = [RouteParams::THREADS, RouteParams::THREADS / 32 * RouteParams::warp_bytes(items)];
+        let (blocks, shared_bytes) = blocks(tokens, items);
         // SAFETY: a warp for each token, with the memory that the kernel asks for. A `RouteCall` has buffers that are long enough.
-        unsafe { launch.launch(tokens.div_ceil(RouteParams::THREADS / 32), block, &params) }
+        unsafe { launch.launch(blocks, [RouteParams::THREADS, shared_bytes], &params) }
     }
 }

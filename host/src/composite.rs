@@ -1,0 +1,77 @@
+//! Jobs in device memory that consist of selections and small kernels of their own, and share one workspace.
+
+use crate::call::{Call, Spec};
+use crate::env::Engine;
+use crate::error::Error;
+use crate::gpu::{DeviceMemory, Gpu};
+use crate::key::Key;
+use crate::plan::{EnginePlan, Plan};
+use cluster_topk_abi::plan::KernelName;
+
+/// The parts of a checked job, without any memory.
+pub(crate) struct Outline<'i, K: Key> {
+    pub(crate) spec: Spec,
+    pub(crate) first: Call<'i, 'static, K, DeviceMemory>,
+    pub(crate) later: Vec<Call<'i, 'static, K, DeviceMemory>>,
+    pub(crate) kernels: [Option<KernelName>; 2],
+    pub(crate) workspace_bytes: usize,
+}
+
+impl<K: Key> Outline<'_, K> {
+    pub(crate) fn plan(self, gpu: &Gpu) -> Result<Plan, Error> {
+        let mut plan = Engine::plan(gpu, &self.first, &self.spec)?;
+        if let EnginePlan::Gpu(of_gpu) = &mut plan.engine {
+            of_gpu.further_kernels.extend(self.kernels.iter().flatten().map(|kernel| kernel.entry));
+            of_gpu.workspace_bytes = self.workspace_bytes as u64;
+        }
+        Ok(plan)
+    }
+
+    pub(crate) fn prepare(self, gpu: &Gpu) -> Result<(), Error> {
+        [&self.first].into_iter().chain(&self.later).try_for_each(|call| gpu.prepare(call, &self.spec))?;
+        self.kernels.into_iter().flatten().try_for_each(|kernel| gpu.prepare_kernel(kernel))
+    }
+}
+
+/// Gives a type the methods of a [`Job`](crate::Job), from its `outline` and its `enqueue`.
+macro_rules! composite {
+    ([$($generics:tt)*] $job:ty: $w:lifetime) => {
+        #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
+        impl<$($generics)*> $job {
+            /// [`Job::plan`](crate::Job::plan).
+            pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<$crate::plan::Plan, Error> {
+                self.outline(&env.engine, env.contract)?.plan(&env.engine)
+            }
+
+            /// [`Job::workspace_bytes`](crate::Job::workspace_bytes): what lies between the steps, and what the selections need.
+            pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
+                Ok(self.outline(&env.engine, env.contract)?.workspace_bytes)
+            }
+
+            /// [`Job::prepare`](crate::Job::prepare).
+            pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+                self.outline(&env.engine, env.contract)?.prepare(&env.engine)
+            }
+
+            /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It has the errors of a job in host memory that the host can
+            /// tell, and writes no output then.
+            pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+                // SAFETY: nothing is captured.
+                unsafe { self.enqueue(&env.engine, env.contract, Lifetimes::Ordered) }
+            }
+
+            /// [`Job::capture`](crate::Job::capture).
+            ///
+            /// # Safety
+            ///
+            /// That of [`Request::capture`](crate::Request::capture).
+            pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+                // SAFETY: the caller's promise.
+                unsafe { self.enqueue(&env.engine, env.contract, Lifetimes::Captured) }
+            }
+        }
+
+        $crate::job::job!([$($generics)*, R, A, D, B] $job: $w, DeviceMemory, Env<Gpu, R, A, D, B>, workspace_bytes, prepare, capture);
+    };
+}
+pub(crate) use composite;

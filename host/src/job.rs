@@ -1,0 +1,125 @@
+//! What every kind of call can do.
+#![allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
+
+use crate::args::Argument;
+use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
+use crate::error::Error;
+use crate::key::Key;
+use crate::memory::{HostMemory, Memory, Output};
+use crate::plan::Plan;
+use crate::request::Request;
+use crate::requirement::Requirements;
+
+/// A call that an environment of type `V` can run, with a workspace that lives for `'w`: a [`Request`], or a job of [`sampling`](crate::sampling),
+/// [`routing`](crate::routing) or [`merging`](crate::merging). Sealed.
+///
+/// The methods mean what those of [`Request`] do, and have their errors. Code for any job is written once:
+///
+/// ```
+/// use cluster_topk::sampling::{Draw, sample};
+/// use cluster_topk::{Error, Job, prelude::*};
+///
+/// fn logged<'w, V>(job: impl Job<'w, V>, env: &V) -> Result<(), Error> {
+///     println!("{}\n{} bytes of workspace", job.plan(env)?, job.workspace_bytes(env)?);
+///     job.run(env)
+/// }
+/// let (logits, mut best, mut token) = ([0.5f32, 9.0, 1.0], [0u32], [0]);
+/// logged(max_indices(&logits, 1, &mut best), &Env::cpu())?;
+/// logged(sample(&logits, 1, Draw { seed: 1, position: 0 }, &mut token), &Env::cpu())?;
+/// assert_eq!((best, token), ([1], [1]));
+/// # Ok::<(), Error>(())
+/// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is no job for the environment `{V}`",
+    note = "the CPU engine and `best_available` take slices, vectors and arrays; the GPU engine takes cudarc's slices and views"
+)]
+#[allow(clippy::missing_errors_doc, reason = "those of `Request`")]
+pub trait Job<'w, V>: Sized + Sealed<V> {
+    /// Where its buffers are.
+    type Memory: Memory;
+
+    /// What [`run`](Self::run) would do, and why. For a job with several selections it is the plan of the first.
+    fn plan(&self, env: &V) -> Result<Plan, Error>;
+
+    /// The size of the [workspace](Self::workspace) in bytes. Buffers in host memory need none.
+    fn workspace_bytes(&self, env: &V) -> Result<usize, Error> {
+        self.plan(env).map(|_| 0)
+    }
+
+    /// Provides the workspace.
+    #[must_use]
+    fn workspace(self, bytes: impl Output<'w, Elem = u8, Memory = Self::Memory>) -> Self;
+
+    /// Loads the kernels, so that no later call waits for the compiler, and the job can be captured.
+    fn prepare(&self, env: &V) -> Result<(), Error> {
+        self.plan(env).map(drop)
+    }
+
+    /// Does the work, or on the GPU engine enqueues it.
+    fn run(self, env: &V) -> Result<(), Error>;
+
+    /// Adds the job to the CUDA graph that the stream of the GPU engine is being captured into. Other engines give [`Error::NotCapturing`].
+    ///
+    /// # Safety
+    ///
+    /// Until the last launch of the graph has completed, the engine and all buffers exist, and nothing else writes the inputs or uses the outputs and
+    /// the workspace during a launch.
+    unsafe fn capture(self, _env: &V) -> Result<(), Error> {
+        Err(Error::NotCapturing)
+    }
+}
+
+pub(crate) use sealed::Sealed;
+mod sealed {
+    pub trait Sealed<V> {}
+}
+
+/// Implements [`Job`] by the type's own `plan`, `workspace` and `run`, and by the further methods that are named.
+macro_rules! job {
+    ([$($generics:tt)*] $job:ty: $w:lifetime, $memory:ty, $env:ty $(, $method:ident)* $({ $($own:tt)* })?) => {
+        impl<$($generics)*> $crate::job::Sealed<$env> for $job {}
+
+        impl<$($generics)*> $crate::job::Job<$w, $env> for $job {
+            type Memory = $memory;
+
+            fn plan(&self, env: &$env) -> Result<$crate::plan::Plan, Error> {
+                self.plan(env)
+            }
+
+            fn workspace(self, bytes: impl $crate::memory::Output<$w, Elem = u8, Memory = $memory>) -> Self {
+                self.workspace(bytes)
+            }
+
+            fn run(self, env: &$env) -> Result<(), Error> {
+                self.run(env)
+            }
+
+            $($crate::job::job!($method $env);)*
+            $($($own)*)?
+        }
+    };
+    (workspace_bytes $env:ty) => {
+        fn workspace_bytes(&self, env: &$env) -> Result<usize, Error> {
+            self.workspace_bytes(env)
+        }
+    };
+    (prepare $env:ty) => {
+        fn prepare(&self, env: &$env) -> Result<(), Error> {
+            self.prepare(env)
+        }
+    };
+    (capture $env:ty) => {
+        #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
+        unsafe fn capture(self, env: &$env) -> Result<(), Error> {
+            // SAFETY: both methods ask for the same.
+            unsafe { self.capture(env) }
+        }
+    };
+}
+pub(crate) use job;
+
+job!(
+    ['i, 'o, K: Key, S: Argument<'i, HostMemory>, O, E: Engine<HostMemory>,
+     R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
+    Request<'i, 'o, K, HostMemory, S, O>: 'o, HostMemory, Env<E, R, A, D, B>, workspace_bytes, prepare
+);
