@@ -51,6 +51,8 @@
 
 pub mod args;
 mod call;
+#[cfg(feature = "gpu")]
+mod composite;
 mod cpu;
 mod entry;
 pub mod env;
@@ -59,6 +61,7 @@ mod error;
 pub mod gpu;
 #[cfg(feature = "gpu")]
 mod graph;
+mod job;
 mod key;
 mod logit;
 pub mod manual;
@@ -88,12 +91,15 @@ pub use error::{ArgumentName, BufferName, Error, ShardError, ShardTerm, ThreadPo
 #[cfg(feature = "gpu")]
 pub use gpu::Gpu;
 pub use half;
+pub use job::Job;
 pub use key::{Direction, Key, KeyType, NanOrder};
 pub use logit::Logit;
-pub use owned::{MaskBits, Ragged, Top, topk};
+#[allow(deprecated, reason = "it is released")]
+pub use owned::topk;
+pub use owned::{MaskBits, Ragged, Top};
 pub use payload::{Index, Payload};
 pub use plan::Plan;
-pub use request::Request;
+pub use request::{Request, select};
 pub use segments::Segments;
 pub use table::{Mask, MaskWord, PageTable};
 

@@ -16,12 +16,14 @@
 //!
 //! For each token:
 //!
-//! 1. [`route_logits`](GroupedRouter::route_logits) turns logits into scores, by a softmax or a sigmoid. [`route`](GroupedRouter::route) takes scores.
+//! 1. [`route_logits`](GroupedRouter::route_logits) turns logits into scores, by an [`Activation`]. [`route`](GroupedRouter::route) takes scores.
 //! 2. The [`bias`](Routing::bias) is added to the scores. It balances the load between experts, and counts for the selection only.
 //! 3. The [score of a group](Routing::group_score) is the sum of its two best experts' scores, or that of its best or only expert.
 //! 4. The best groups are selected, and the `k` best experts of these groups.
 //! 5. The weight of a selected expert is its score without the bias. [`weight_sum`](Routing::weight_sum) or
 //!    [`weight_factor`](Routing::weight_factor) scales the weights of a token.
+//!
+//! With [`select_by_logits`](Routing::select_by_logits) steps 2 to 4 use the logits, and only the selected experts get scores.
 //!
 //! Experts are written best first. Ties between groups and between experts go to the smaller number. So the CPU and the GPU engine select the same
 //! experts, with the same weights bit for bit, except for NaNs.
@@ -35,14 +37,16 @@ use crate::args::Integer;
 use crate::call::RouteCall;
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::{ArgumentName, BufferName, Error};
-use crate::key::KeyType;
+use crate::job::job;
+use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
-use crate::memory::{Input, Memory, Output};
-use crate::requirement::Requirements;
+use crate::memory::{HostMemory, Input, Memory, Output};
+use crate::plan::Plan;
+use crate::requirement::{Contract, Requirements};
 use crate::validate::long_enough;
 use cluster_topk_abi::params::{RouterRule, RouterShape, ScalarType, Scaling, Scoring};
 
-/// How logits become scores, in `f32`. A NaN gets the score 0, as −∞ does.
+/// How logits become scores, in `f32`. Except by `Identity`, a NaN gets the score 0, as −∞ does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Activation {
@@ -50,6 +54,10 @@ pub enum Activation {
     Softmax,
     /// The sigmoid of each logit, as in DeepSeek-V3.
     Sigmoid,
+    /// The square root of the softplus of each logit, √ln(1 + e^x), as in DeepSeek-V4.
+    SqrtSoftplus,
+    /// The numbers are the scores already, as for [`route`](GroupedRouter::route).
+    Identity,
 }
 
 /// What the groups are selected by.
@@ -119,6 +127,8 @@ impl GroupedRouter {
         let scoring = match activation {
             Activation::Softmax => Scoring::Softmax,
             Activation::Sigmoid => Scoring::Sigmoid,
+            Activation::SqrtSoftplus => Scoring::SqrtSoftplus,
+            Activation::Identity => Scoring::Given,
         };
         let experts = M::cast_mut::<i32, u32>(experts_out.into_view_mut());
         self.routing(logits, tokens, scoring, experts, weights_out.into_view_mut())
@@ -133,8 +143,13 @@ impl GroupedRouter {
         weights: M::ViewMut<'o, f32>,
     ) -> Routing<'i, 'o, M> {
         let (scores, score_type) = (M::bytes::<K>(scores.into_view()), K::TYPE);
-        let is_bf16 = score_type == KeyType::BF16;
-        let rule = RouterRule { scale: 1.0, scaling: Scaling::None, scoring, is_by_best: false, is_bf16 };
+        let rule = RouterRule {
+            scale: 1.0,
+            scaling: Scaling::None,
+            scoring,
+            is_by_best: false,
+            is_by_logits: false,
+        };
         Routing {
             router: self,
             tokens,
@@ -165,7 +180,7 @@ impl GroupedRouter {
         let best_groups = within(ArgumentName::BestGroups, self.best_groups, 1, groups)?;
         let most = (experts / groups * best_groups).min(RouterShape::MAX_K);
         let k = within(ArgumentName::K, self.k, 0, most)?;
-        Ok(RouterShape { experts, groups, best_groups, k })
+        Ok(RouterShape { experts, groups, best_groups, k }.simplified())
     }
 }
 
@@ -208,6 +223,25 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         Self { rule: RouterRule { is_by_best: score == GroupScore::Best, ..self.rule }, ..self }
     }
 
+    /// Selects groups and experts by the logits, and activates only the selected ones. The bias is then added to the logits.
+    ///
+    /// Large logits stay apart whose sigmoids are equal. A softmax is that over the `k` selected experts, as in Mixtral and gpt-oss.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// use cluster_topk::routing::{Activation, GroupedRouter};
+    ///
+    /// let router = GroupedRouter { experts: 3, groups: 1, best_groups: 1, k: 2 };
+    /// let (mut experts, mut weights) = ([0; 2], [0.0; 2]);
+    /// let routing = router.route_logits(&[20.0f32, 25.0, 30.0], 1, Activation::Sigmoid, &mut experts, &mut weights);
+    /// routing.select_by_logits().run(&Env::cpu())?;
+    /// assert_eq!((experts, weights), ([2, 1], [1.0, 1.0]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn select_by_logits(self) -> Self {
+        Self { rule: RouterRule { is_by_logits: true, ..self.rule }, ..self }
+    }
+
     /// Routes only as many tokens as the first number of `count` says when the work runs, such as in a CUDA graph for a larger batch.
     ///
     /// The others are padding: their scores are not read, their experts are −1 (`u32::MAX` in a `u32`), and their weights 0.
@@ -241,8 +275,44 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         env.engine.route(self.checked()?)
     }
 
-    fn checked(self) -> Result<RouteCall<'i, 'o, M>, Error> {
-        let Self { router, tokens, scores, score_type, bias, experts, weights, rule, unpadded } = self;
+    /// The [plan](crate::Job::plan): tokens are its segments, and experts its keys.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`run`](Self::run), except those about the buffers' addresses or the driver.
+    pub fn plan<E: Engine<M>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
+        let shape = self.check()?;
+        Ok(Plan {
+            contract: Contract::DEFAULT,
+            direction: Direction::Largest,
+            key_type: self.score_type,
+            num_segments: self.tokens as u64,
+            max_segment_size: shape.experts.into(),
+            max_length_assumed: false,
+            max_k: shape.k.into(),
+            output_pitch: shape.k.into(),
+            engine: env.engine.plan_routing(shape, self.tokens as u32),
+            reason: "tokens are routed where their buffers are".into(),
+        })
+    }
+
+    /// Ignores a [workspace](crate::Job::workspace): routing needs none.
+    pub fn workspace(self, _bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        self
+    }
+
+    fn check(&self) -> Result<RouterShape, Error> {
+        let &Self {
+            router,
+            tokens,
+            ref scores,
+            score_type,
+            ref bias,
+            ref experts,
+            ref weights,
+            ref unpadded,
+            ..
+        } = self;
         let shape = router.shape()?;
         let within = i32::try_from(tokens).is_ok();
         if !within {
@@ -250,29 +320,40 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             return Err(Error::OutOfBounds { argument: ArgumentName::Tokens, segment: None, lo, hi, value });
         }
         let of_all = |each: u32| tokens as u128 * u128::from(each);
-        let given = M::view_len::<u8>(&scores) / score_type.width().bytes() as usize;
+        let given = M::view_len::<u8>(scores) / score_type.width().bytes() as usize;
         long_enough(BufferName::Scores, of_all(shape.experts), given)?;
-        if let Some((count, _)) = &unpadded {
+        if let Some((count, _)) = unpadded {
             long_enough(BufferName::UnpaddedTokens, 1, M::view_len::<u8>(count))?;
         }
-        if let Some(bias) = &bias {
+        if let Some(bias) = bias {
             long_enough(BufferName::Bias, shape.experts.into(), M::view_len::<u8>(bias) / 4)?;
         }
-        long_enough(BufferName::Experts, of_all(shape.k), M::view_mut_len::<u32>(&experts))?;
-        long_enough(BufferName::Weights, of_all(shape.k), M::view_mut_len::<f32>(&weights))?;
-        Ok(RouteCall {
-            shape,
-            tokens: tokens as u32,
-            scores,
-            score_type,
-            bias,
-            experts,
-            weights,
-            rule,
-            unpadded,
-        })
+        long_enough(BufferName::Experts, of_all(shape.k), M::view_mut_len::<u32>(experts))?;
+        long_enough(BufferName::Weights, of_all(shape.k), M::view_mut_len::<f32>(weights))?;
+        Ok(shape)
+    }
+
+    fn checked(self) -> Result<RouteCall<'i, 'o, M>, Error> {
+        let (shape, tokens) = (self.check()?, self.tokens as u32);
+        let Self { scores, score_type, bias, experts, weights, rule, unpadded, .. } = self;
+        Ok(RouteCall { shape, tokens, scores, score_type, bias, experts, weights, rule, unpadded })
     }
 }
+
+job!(
+    ['o, E: Engine<HostMemory>, R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
+    Routing<'_, 'o, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>
+);
+
+#[cfg(feature = "gpu")]
+job!(
+    ['o, R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
+    Routing<'_, 'o, crate::gpu::DeviceMemory>: 'o, crate::gpu::DeviceMemory, Env<crate::Gpu, R, A, D, B>, capture {
+        fn prepare(&self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
+            env.engine.prepare_routing(self.check()?)
+        }
+    }
+);
 
 #[cfg(feature = "gpu")]
 impl Routing<'_, '_, crate::gpu::DeviceMemory> {
@@ -281,8 +362,9 @@ impl Routing<'_, '_, crate::gpu::DeviceMemory> {
     /// # Errors
     ///
     /// Those of [`run`](Self::run).
+    #[deprecated(note = "write `Job::prepare(&routing, &env)`, after which the routing can still be run")]
     pub fn prepare<R, A, D, B>(self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
-        env.engine.prepare_routing(self.checked()?.score_type)
+        env.engine.prepare_routing(self.check()?)
     }
 
     /// Adds the call to the CUDA graph that the engine's stream is being captured into, as [`Request::capture`](crate::Request::capture) does.

@@ -13,7 +13,8 @@ const LIBRARY: &[&[&str]] = &[
     &["cpu", "gpu"],
     &["env"],
     &["request", "rows"],
-    &["entry", "graph", "routing", "sharded"],
+    &["job"],
+    &["composite", "entry", "graph", "routing", "sharded"],
     &["owned", "sampling", "merging"],
     &["manual"],
     &["lib"],
@@ -26,7 +27,7 @@ const CPU: &[&[&str]] = &[
     &["io"],
     &["segment"],
     &["batch"],
-    &["rows", "route"],
+    &["rows", "route", "draw"],
     &["plan"],
     &["mod"],
 ];

@@ -4,12 +4,34 @@ use super::accumulator::lists_of_chunk;
 use super::lists::IdMap;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
 use crate::call::Spec;
+use crate::cpu::filled;
 use crate::env::{Engine, Env};
 use crate::error::Error;
+use crate::job::job;
 use crate::key::Key;
 use crate::memory::HostMemory;
+use crate::plan::Plan;
+
+job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Merging<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
+job!(['a, K: Key, E: Engine<HostMemory>, R, A, D, B] Adding<'a, '_, '_, K, HostMemory>: 'a, HostMemory, Env<E, R, A, D, B>);
 
 impl<K: Key> Merging<'_, '_, K, HostMemory> {
+    /// The [plan](crate::Job::plan) of the selection from the joined lists, if all their places hold items.
+    ///
+    /// # Errors
+    ///
+    /// Those of `run`, except those about ids.
+    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
+        self.check()?;
+        let (Goal { queries, k, .. }, places) = (self.goal, self.lists.places() as usize);
+        let (ids, lengths) = (filled(0, queries * places)?, filled(places as u32, queries)?);
+        let (mut keys_out, mut ids_out) = (filled(K::zeroed(), queries * k)?, filled(0, queries * k)?);
+        env.engine.plan(
+            &self.goal.selection(places, self.lists.keys, &ids, &lengths, &mut keys_out, &mut ids_out),
+            &spec(env.contract),
+        )
+    }
+
     /// Merges, and selects on the engine of `env`.
     ///
     /// # Errors
@@ -17,11 +39,23 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
     /// Those of [`Request::run`](crate::Request::run), and [`Error::OutOfBounds`] for an id. Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         self.check()?;
-        join(&env.engine, &spec(env.contract), self.goal, (&mut self.best, 0), self.lists)
+        join(&env.engine, &spec(env.contract), self.goal, &mut self.best, 0, self.lists)
     }
 }
 
 impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
+    /// The [plan](crate::Job::plan) of the selection from the chunk.
+    ///
+    /// # Errors
+    ///
+    /// Those of `run`.
+    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
+        let goal = self.accumulator.goal;
+        let k = goal.k.min(self.checked()?);
+        let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
+        env.engine.plan(&self.chunk.selection(goal, k, &mut keys, &mut columns), &spec(env.contract))
+    }
+
     /// Selects from the chunk on the engine of `env`, and merges the result with those so far.
     ///
     /// # Errors
@@ -33,10 +67,10 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let Self { accumulator, chunk, .. } = self;
         let (goal, held, spec) = (accumulator.goal, accumulator.held(), spec(env.contract));
         let k = goal.k.min(length);
-        let (mut keys, mut columns) = (vec![K::zeroed(); goal.queries * k], vec![0; goal.queries * k]);
+        let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
         env.engine.run(chunk.selection(goal, k, &mut keys, &mut columns), &spec)?;
-        let lists = lists_of_chunk((chunk.ids, chunk.first_id), [goal.queries, k], &keys, &columns);
-        join(&env.engine, &spec, goal, (&mut accumulator.best, held), lists)?;
+        let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
+        join(&env.engine, &spec, goal, &mut accumulator.best, held, lists)?;
         accumulator.advance(length);
         Ok(())
     }
@@ -47,7 +81,8 @@ fn join<K: Key>(
     engine: &impl Engine<HostMemory>,
     spec: &Spec,
     goal: Goal,
-    (best, held): (&mut Best<'_, K, HostMemory>, usize),
+    best: &mut Best<'_, K, HostMemory>,
+    held: usize,
     lists: Lists<'_, K, HostMemory>,
 ) -> Result<(), Error> {
     if goal.is_empty() {
@@ -55,8 +90,8 @@ fn join<K: Key>(
     }
     let [parts, queries, length] = lists.shape;
     let places = held + parts * length;
-    let (mut keys, mut ids) = (vec![K::zeroed(); queries * places], vec![0; queries * places]);
-    let mut lengths = vec![0u32; queries];
+    let (mut keys, mut ids) = (filled(K::zeroed(), queries * places)?, filled(0, queries * places)?);
+    let mut lengths = filled(0u32, queries)?;
     for (query, count) in lengths.iter_mut().enumerate() {
         let mut push = |key: K, id: i64| {
             let at = query * places + *count as usize;

@@ -1,5 +1,6 @@
 //! A call and the kernels that select for it.
 
+use super::choices;
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
@@ -43,7 +44,7 @@ impl Gpu {
             && shape.axis.inner <= 1
             && !writes_twice(&numbers, &shape);
         let direct = (has_options || layout.is_none())
-            .then(|| self.choose(&numbers, shape, (spec.backend, workspace), has_options))
+            .then(|| self.choose(&numbers, shape, spec.backend, workspace, has_options))
             .transpose()?;
         let layout = match (direct, layout) {
             (Some(items), _) if layout.is_none() || items.choice.demand.has_options => {
@@ -54,7 +55,7 @@ impl Gpu {
         };
         let workspace = workspace.saturating_sub(layout.rest_offset);
         let inner = |call: DeviceCall, backend| {
-            self.choose(&call, DeviceShape::of(&call)?, (backend, workspace), false)
+            self.choose(&call, DeviceShape::of(&call)?, backend, workspace, false)
         };
         let items = inner(layout.selection(&numbers, &shape, None), spec.backend)?;
         let places = layout
@@ -68,7 +69,8 @@ impl Gpu {
         &self,
         call: &DeviceCall,
         shape: DeviceShape,
-        (backend, workspace): (BackendOverride, u64),
+        backend: BackendOverride,
+        workspace: u64,
         has_options: bool,
     ) -> Result<Selection, Error> {
         let demand = Demand {
@@ -83,7 +85,10 @@ impl Gpu {
                 .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
             ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
         };
-        Ok(Selection { shape, choice: self.planner.choose(&demand, backend, workspace).map_err(refused)? })
+        Ok(Selection {
+            shape,
+            choice: choices::choose(&self.planner, &demand, backend, workspace).map_err(refused)?,
+        })
     }
 
     /// The kernels of a call with the workspace that it has.
