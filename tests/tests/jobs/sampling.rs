@@ -1,6 +1,6 @@
 use crate::{outside, too_short};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Among, Draw, sample, sample_all};
+use cluster_topk::sampling::{Among, Draw, IntoParameter, sample, sample_all};
 use cluster_topk::{ArgumentName, BufferName, Error};
 use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
@@ -114,7 +114,7 @@ fn frequencies_pass_a_chi_squared_test() {
     let expected = weights.map(|weight| DRAWS as f64 * weight / weights.iter().sum::<f64>());
     for (shift, counts_seeds) in [(0, true), (32, true), (0, false), (32, false)] {
         let counted = Vec::from_iter((0..DRAWS as u64).map(|number| number << shift));
-        let (mut seed, mut position) = (DeferredSequence::new(&counted), Deferred::new(&[5]));
+        let (mut seed, mut position) = (DeferredSequence::new(&counted).into_parameter(), Deferred::new(&[5]).into_parameter());
         if !counts_seeds {
             (seed, position) = (position, seed);
         }

@@ -260,10 +260,9 @@ impl<K: Key> KeyOrder<K> {
         }
         if self.masks.negative_zero == K::ZERO {
             let flip = self.masks.m2.widened() ^ self.direction.widened();
-            each(keys, |key| key.widened() ^ flip)
-        } else if self.is_shifted() {
-            each(keys, |key| self.ordered(opaque_key(key)))
-        } else if self.direction == K::ZERO {
+            return each(keys, |key| key.widened() ^ flip);
+        }
+        let mut ordered = if self.direction == K::ZERO {
             each(keys, |key| {
                 // Otherwise the compiler moves what both directions compute ahead of the branch, where it takes twice the registers.
                 let key = if const { N >= 64 } { opaque_key(key) } else { key };
@@ -271,7 +270,18 @@ impl<K: Key> KeyOrder<K> {
             })
         } else {
             each(keys, K::descending)
+        };
+        if self.is_shifted() {
+            // Floats have one ordered key less than they have values, so the shift is a rotation of so many. In place it takes no register.
+            let (count, shift) = (K::ONES.widen(), opaque_key(self.shift).widen());
+            let by = K::Ordered::truncate(shift - (shift >> (8 * K::BYTES - 1)));
+            let first_wrapped = K::Ordered::truncate(count).minus(by);
+            for ordered in &mut ordered {
+                let back = if *ordered >= first_wrapped { first_wrapped } else { K::Ordered::BEST.minus(by) };
+                *ordered = ordered.minus(back);
+            }
         }
+        ordered
     }
 
     /// A key's value in IEEE 754's total order, in which −0.0 and +0.0 are neighbours, not equal. This takes two instructions less than

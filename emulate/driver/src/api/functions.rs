@@ -173,7 +173,7 @@ pub unsafe extern "C" fn cuLaunchKernelEx(
     // SAFETY: the driver's own rule.
     match unsafe { read(config) } {
         // SAFETY: as above.
-        Ok(of) => unsafe { launch(function, of, params) },
+        Ok((shape, stream)) => unsafe { launch(function, shape, stream, params) },
         Err(error) => error,
     }
 }
