@@ -13,13 +13,12 @@
 //! shared memory, by the module `write_sorted`. If there is no room for the keys beside the indices, a bitonic network sorts the indices, and loads the
 //! keys again.
 //!
-//! If few keys are within the bound, the module `few` replaces steps 2 to 4. Few means up to 256 keys for k up to 128 (96 keys in the kernels for few
+//! If few keys are within the bound, the modules `write_best` replace steps 2 to 4. Few means up to 256 keys for k up to 128 (96 keys in the kernels for few
 //! segments). For larger k it means up to 512 keys, unless the output is sorted and larger indices are preferred.
 //!
 //! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the sort
 //! loads the selected keys once more, and derives both its buckets and their limits from that one load.
 
-mod few;
 mod pass;
 #[cfg(feature = "cluster")]
 pub mod pipelined;
@@ -30,15 +29,19 @@ mod write_sorted;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
 use crate::arch::{Scalar, begin_stage, block};
+use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
 use crate::primitives::sort::sort;
+use crate::select::warp::candidates::Candidates;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::BlockMemory;
-use few::Few;
 use tile::{Partitioned, Tile};
 use write_sorted::write_selected;
+
+/// The part of the candidates' capacity that delegates may take: there are some more keys within the bound than delegates. In sixteenths.
+const DELEGATES: u32 = 13;
 
 /// Selects from segment `block index`.
 ///
@@ -81,21 +84,63 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
     let memory = const { BlockMemory::of(<K::Ordered as Scalar>::BYTES, THREADS, ITEMS as u32) };
     let selects = k < len;
     let mut sorted = params.flags.contains(Flags::SORTED);
-    // All threads sort by key and index, so that ties with smaller indices come first.
-    let all_can_select = !(sorted && params.flags.contains(Flags::PREFER_LARGER_INDEX));
-    let (selected, stored) = (Shared::<u16>::carve(memory.selected, k), Stored::<K>::carve());
+    let prefers_larger = params.flags.contains(Flags::PREFER_LARGER_INDEX);
+    let selected = Shared::<u16>::carve(memory.selected, k);
+    let stored = Stored::<K>::carve();
     let has_list = selects || sorted;
     if has_list {
         let key_order = KeyOrder::of(params);
         stored.store(&segment, key_order);
-        let (held, left) = (load(key_order), segment.left(thread::index()));
-        let tile = Tile::<_, ITEMS, GROUPS, THREADS> { held, len, left };
+        let tile = Tile::<_, ITEMS, GROUPS, THREADS> {
+            held: load(key_order),
+            len,
+            left: segment.left(thread::index()),
+        };
         let items = if selects {
-            let few = Few::<K, ITEMS, GROUPS, THREADS>::start(k, all_can_select);
+            // All threads sort by key and index, so that ties with smaller indices come first.
+            let all_can =
+                Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::BY_BLOCK > 0 && !(sorted && prefers_larger);
+            let by_warp = k <= Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_of_warp(all_can);
+            let candidates = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidates(by_warp);
+            if thread::index() == 0 {
+                candidates.clear();
+            }
             let bound = tile.bound(k, u32::MAX, K::ONES.widened());
             let staged = tile.stage(&bound, KeyOrder::<K>::least_worst());
-            if few.write_best(&segment, stored, &bound, &staged) {
-                return;
+            if let Some(staged) = &staged
+                && (by_warp || all_can)
+                && bound.delegates <= candidates.capacity * DELEGATES / 16
+            {
+                candidates.add(staged, thread::index());
+                block::sync();
+                begin_stage!("select");
+                let mut count = candidates.count();
+                // With fewer keys in a thread this saves nothing, and costs registers.
+                if ITEMS >= 64 && count > candidates.capacity {
+                    count = complete::<K, THREADS>(candidates, &segment, stored, bound.interval, count);
+                }
+                if count <= candidates.capacity {
+                    if by_warp && thread::warp_index() > 0 {
+                        return;
+                    }
+                    let (segment, _) = segment.load(stored.segment);
+                    let key_order = stored.key_order();
+                    if by_warp {
+                        candidates.write_best(&segment, key_order, count, k, bound.interval.greatest);
+                    } else {
+                        let (pass, memory) = Tile::<K::Ordered, ITEMS, GROUPS, THREADS>::among_candidates();
+
+                        candidates.write_best_by_block(
+                            &segment,
+                            key_order,
+                            count,
+                            bound.interval,
+                            pass,
+                            memory,
+                        );
+                    }
+                    return;
+                }
             }
             tile.best(&bound, staged, k, params.flags).items
         } else {
@@ -105,21 +150,41 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
         block::sync();
         let flags;
         (segment, flags) = segment.load(stored.segment);
-        (sorted, k) = (flags.contains(Flags::SORTED), segment.selected());
+        sorted = flags.contains(Flags::SORTED);
+        k = segment.selected();
     }
     if sorted && k <= memory.sorted_capacity() {
-        return write_selected::<K, THREADS>(&segment, stored.key_order(), selected, memory);
+        write_selected::<K, THREADS>(&segment, stored.key_order(), selected, memory);
+        return;
     }
     if sorted {
         sort_indices::<K, THREADS>(&segment, stored.key_order(), selected, k);
     }
+    let index = |own| if has_list { selected.load(own).into() } else { own };
     begin_stage!("write");
-    segment.write_listed(
-        thread::index(),
-        THREADS,
-        k,
-        |own| if has_list { selected.load(own).into() } else { own },
-    );
+    segment.write_listed(thread::index(), THREADS, k, index);
+}
+
+/// Sorts `k` indices by their keys with a bitonic network, which loads the keys again.
+///
+/// # Safety
+///
+/// All threads of the block call it together, after a barrier that follows the stores of the indices.
+#[inline(always)]
+unsafe fn sort_indices<K: Key, const THREADS: u32>(
+    segment: &Segment<'_, K>,
+    key_order: KeyOrder<K>,
+    selected: Shared<u16>,
+    k: u32,
+) {
+    sort::<THREADS>(k, |low, high| {
+        let (at_low, at_high) = (selected.load(low), selected.load(high));
+        let of = |index: u16| (segment.ordered(index.into(), key_order), index);
+        if of(at_high) < of(at_low) {
+            selected.store(low, at_high);
+            selected.store(high, at_low);
+        }
+    });
 }
 
 /// The segment and the order of keys, at the front of shared memory. There they take up no registers, which the keys need.
@@ -154,24 +219,21 @@ impl<K: Key> Stored<K> {
     }
 }
 
-/// Sorts `k` indices by their keys with a bitonic network, which loads the keys again.
+/// [`Candidates::complete`] with keys that are loaded again. Those that have changed stay within the bound.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after a barrier that follows the stores of the indices.
+/// All threads of the block call it together, with the same count.
 #[inline(always)]
-unsafe fn sort_indices<K: Key, const THREADS: u32>(
+unsafe fn complete<K: Key, const THREADS: u32>(
+    candidates: Candidates<K::Ordered>,
     segment: &Segment<'_, K>,
-    key_order: KeyOrder<K>,
-    selected: Shared<u16>,
-    k: u32,
-) {
-    sort::<THREADS>(k, |low, high| {
-        let (at_low, at_high) = (selected.load(low), selected.load(high));
-        let of = |index: u16| (segment.ordered(index.into(), key_order), index);
-        if of(at_high) < of(at_low) {
-            selected.store(low, at_high);
-            selected.store(high, at_low);
-        }
-    });
+    stored: Stored<K>,
+    bound: KeyInterval<K::Ordered>,
+    count: u32,
+) -> u32 {
+    let (segment, _) = segment.load(stored.segment);
+    candidates.complete::<THREADS>(count, |index| {
+        segment.ordered(index, stored.key_order()).max(bound.least).min(bound.greatest)
+    })
 }

@@ -96,7 +96,8 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     let (len, k) = (segment.len(), segment.selected());
     let (thread_of_cluster, threads_of_cluster) = (rank * threads + thread::index(), width * threads);
     segment.fill(thread_of_cluster, threads_of_cluster);
-    let memory = Memory::<K, T>::carve(params.launch.stages);
+    // SAFETY: the launch provides the memory.
+    let memory = unsafe { Memory::<K, T>::carve(params.launch.stages) };
     let destination = Destination::of(params, memory, k);
     if k == len && !destination.sorts() {
         // All keys are selected, or there are none.
@@ -109,7 +110,21 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
         return;
     }
 
-    let (split, partition) = divide::<K, T>(params, &segment, k == len, width);
+    let geometry = const { Memory::<K, T>::GEOMETRY };
+    let split = if segment.is_contiguous() {
+        SegmentSplit::aligned(&geometry, segment.address(), len)
+    } else {
+        SegmentSplit::generic(&geometry, len)
+    };
+    let is_single = k == len
+        || fits_single_block(&geometry, len, params.launch.stages, params.launch.single_block_max_seg_size);
+    let scan = scan_order(params.flags);
+    let partition = ClusterPartition::new(
+        &split,
+        if is_single { 1 } else { width },
+        params.launch.min_chunks_per_block,
+        scan,
+    );
     if partition.is_idle(rank) {
         // The cluster barrier does not wait for threads that have exited, and no other block uses this one's memory.
         return;
@@ -119,7 +134,16 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     let range = ChunkRange::of(&segment, &split, &partition, rank, KeyOrder::of(params), memory);
     let group = Group::of(&partition, rank, memory);
     if k == len {
-        store_all(&segment, &range, &group, &destination, memory, k);
+        // All keys are selected, and sorted by one block.
+        for offset in strided(thread::index(), k, threads) {
+            let key = segment.load_key(offset);
+            destination.store(&segment, range.key_order, &group, offset, offset, key);
+        }
+        if thread::index() == 0 {
+            segment.store(memory.segment());
+        }
+        // SAFETY: the whole block is here: what was branched on is the same for all its threads.
+        unsafe { block::sync() };
     } else {
         let remaining = select(&segment, &range, &group, &destination, k, key_groups);
         if remaining == Remaining::Nothing || !destination.sorts() {
@@ -134,29 +158,6 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     begin_stage!("order");
     // SAFETY: the whole block is here, after a barrier.
     unsafe { destination.write_sorted(&range.segment(), range.key_order) };
-}
-
-/// The chunks of a segment, and the blocks that get them: one alone if the segment is short, or if all keys are selected.
-#[inline(always)]
-fn divide<K: Key, T: Tuning>(
-    params: &KernelParams,
-    segment: &Segment<'_, K>,
-    selects_all: bool,
-    width: u32,
-) -> (SegmentSplit, ClusterPartition) {
-    let (geometry, len, launch) = (const { Memory::<K, T>::GEOMETRY }, segment.len(), &params.launch);
-    let split = if segment.is_contiguous() {
-        SegmentSplit::aligned(&geometry, segment.address(), len)
-    } else {
-        SegmentSplit::generic(&geometry, len)
-    };
-    let is_single =
-        selects_all || fits_single_block(&geometry, len, launch.stages, launch.single_block_max_seg_size);
-    let scan = scan_order(params.flags);
-    (
-        split,
-        ClusterPartition::new(&split, if is_single { 1 } else { width }, launch.min_chunks_per_block, scan),
-    )
 }
 
 /// Steps 1 to 4.
@@ -184,29 +185,6 @@ unsafe fn select<K: Key, T: Tuning>(
     let start = bound::find(range, group, destination, k, key_groups);
     begin_stage!("refine");
     passes::select(range, group, destination, start)
-}
-
-/// Stores all `k` keys of a segment where they are sorted.
-///
-/// # Safety
-///
-/// All threads of the segment's only block call it together.
-#[inline(always)]
-unsafe fn store_all<K: Key, T: Tuning>(
-    segment: &Segment<'_, K>,
-    range: &ChunkRange<'_, K, T>,
-    group: &Group<K, T>,
-    destination: &Destination<K, T>,
-    memory: Memory<K, T>,
-    k: u32,
-) {
-    for offset in strided(thread::index(), k, const { T::POLICY.threads_per_block }) {
-        destination.store(segment, range.key_order, group, offset, offset, segment.load_key(offset));
-    }
-    if thread::index() == 0 {
-        segment.store(memory.segment());
-    }
-    block::sync();
 }
 
 /// The order in which blocks get their output offsets: [`ScanOrder::of`] of the contract that the flags stand for.

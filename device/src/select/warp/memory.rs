@@ -1,14 +1,10 @@
-//! The shared memory of a warp, and the list of its selected items there.
+//! The shared memory of a warp.
 
 use super::candidates::Candidates;
-use super::tile::Tile;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
-use crate::arch::warp;
 use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
-use crate::primitives::sort::sort;
-use crate::primitives::ties::Preference;
 use cluster_topk_abi::policy::WarpMemory;
 
 /// The staged keys, and after their last use the selected indices or the items to be sorted, have the same place.
@@ -17,7 +13,7 @@ pub(super) struct Memory<W: OrderedKey, const ITEMS: usize> {
     front: u32,
     pub(super) staging: Shared<W>,
     pub(super) selected: Shared<u32>,
-    items: Items<W>,
+    pub(super) items: Items<W>,
 }
 
 impl<W: OrderedKey, const ITEMS: usize> Memory<W, ITEMS> {
@@ -44,29 +40,6 @@ impl<W: OrderedKey, const ITEMS: usize> Memory<W, ITEMS> {
             candidates.clear();
         }
         candidates
-    }
-
-    /// Lists the `k` best keys of a tile, which are within `bound`.
-    ///
-    /// # Safety
-    ///
-    /// All lanes call it together, and the candidates are not looked at again.
-    #[inline(always)]
-    pub(super) unsafe fn list_best(
-        self,
-        tile: &Tile<W, ITEMS>,
-        bound: W,
-        k: u32,
-        preference: Preference,
-        sorted: bool,
-    ) {
-        tile.select(bound, k, preference, |offset, index, ordered| {
-            if sorted { self.items.set(offset, ordered, index) } else { self.selected.store(offset, index) }
-        });
-        warp::sync(warp::ALL);
-        if sorted {
-            sort::<WARP>(k, |low, high| self.items.exchange(low, high));
-        }
     }
 
     /// The index of the item at an output offset. Without a list all keys are selected.

@@ -26,6 +26,7 @@ use crate::output::list::write_of_warp;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
+use crate::primitives::sort::sort;
 use crate::primitives::ties::Preference;
 use candidates::{FEW, Staged};
 use cluster_topk_abi::params::{Flags, KernelParams};
@@ -88,7 +89,7 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
     segment.fill(thread::lane(), WARP);
     let sorted = params.flags.contains(Flags::SORTED);
     let preference = Preference::of(params.flags, len);
-    let memory = Memory::<K::Ordered, ITEMS>::carve(front);
+    let memory @ Memory { selected, items, .. } = Memory::<K::Ordered, ITEMS>::carve(front);
     let selects = k < len;
     if selects || sorted {
         if k == 0 {
@@ -112,7 +113,7 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
                 thread::lane(),
             );
             if is_best {
-                return write_equal::<K, ITEMS>(&segment, staged.items, k, preference, memory.selected);
+                return write_equal::<K, ITEMS>(&segment, staged.items, k, preference, selected);
             }
             candidates.add(&staged, thread::lane());
             warp::sync(warp::ALL);
@@ -128,7 +129,14 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
         if count <= candidates.capacity {
             return candidates.write_best(&segment, key_order, count, k, bound);
         }
-        memory.list_best(&tile, bound, k, preference, sorted);
+        let store = |offset, index, ordered| {
+            if sorted { items.set(offset, ordered, index) } else { selected.store(offset, index) }
+        };
+        tile.select(bound, k, preference, store);
+        warp::sync(warp::ALL);
+        if sorted {
+            sort::<WARP>(k, |low, high| items.exchange(low, high));
+        }
     }
     segment.write_listed(thread::lane(), WARP, k, |offset| memory.index(offset, sorted, selects));
 }
