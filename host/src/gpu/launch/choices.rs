@@ -9,10 +9,12 @@ const KEPT: usize = 32;
 
 /// All that a choice depends on.
 type Question = (Demand, BackendOverride, u64, Planner);
+/// An array, since a call allocates nothing.
+type Answers = [Option<(Question, Choice)>; KEPT];
 
 thread_local! {
-    /// With the place of the oldest. An array, since a call allocates nothing.
-    static LATEST: RefCell<([Option<(Question, Choice)>; KEPT], usize)> = const { RefCell::new(([None; KEPT], 0)) };
+    /// With the place of the oldest.
+    static LATEST: RefCell<(Answers, usize)> = const { RefCell::new(([None; KEPT], 0)) };
 }
 
 /// [`Planner::choose`].
