@@ -209,7 +209,7 @@ fn time(shape: LaunchShape, filter: Option<[u32; 2]>, demand: &Demand, limits: &
     let computing = blocks.saturating_mul(of_block + of_block * 256 / (at_once * threads));
     // The memory sends 64 bytes for a sampled key.
     let (bytes, waves) = (len * u64::from(demand.key_width.bytes()) + 64 * sampled, blocks.div_ceil(at_once));
-    let of_device = (demand.num_segments.saturating_mul(bytes * mebibyte >> 10) >> 10).saturating_mul(132)
+    let of_device = (demand.num_segments.saturating_mul((bytes * mebibyte) >> 10) >> 10).saturating_mul(132)
         / u64::from(limits.multiprocessors);
     let reading = of_device.max(waves.saturating_mul(batch * bytes / (64 * threads * width)));
     let waiting = searches * (search + exchange * u64::from(width.ilog2() + 2) * u64::from(width > 1));

@@ -107,7 +107,7 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         // The lanes of a warp have the same turn.
         let turn = |next: u32| {
             if self.is_shuffled {
-                next ^ (scrambled(next & !(self.members * WARP - 1)) >> 28 & (self.members - 1)) * WARP
+                next ^ ((scrambled(next & !(self.members * WARP - 1)) >> 28 & (self.members - 1)) * WARP)
             } else {
                 next
             }

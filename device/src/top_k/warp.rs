@@ -39,8 +39,7 @@ impl<W: OrderedKey> WarpTopK<W> {
     pub unsafe fn insert(&mut self, item: Option<(W, u32)>) {
         let item = item.unwrap_or(Self::NONE);
         let last = self.k.wrapping_sub(1) & (WARP - 1);
-        let (key, index) =
-            (warp::shuffle(ALL, self.own.0, last), unsafe { warp::shuffle(ALL, self.own.1, last) });
+        let (key, index) = (warp::shuffle(ALL, self.own.0, last), warp::shuffle(ALL, self.own.1, last));
         if self.k == 0 || warp::all(ALL, item >= (key, index)) {
             return;
         }

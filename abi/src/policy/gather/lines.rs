@@ -84,7 +84,7 @@ impl SegmentLines {
     #[must_use]
     #[inline(always)]
     pub const fn rotated(self, key: u32) -> u32 {
-        let random = (scrambled(key % Self::STRETCH / self.line) as u64 * self.blocks as u64 >> 32) as u32;
+        let random = ((scrambled(key % Self::STRETCH / self.line) as u64 * self.blocks as u64) >> 32) as u32;
         match (self.rank + random + key / Self::STRETCH).checked_rem(self.blocks) {
             Some(turn) => turn,
             None => 0,

@@ -250,7 +250,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         {
             // The order of the turns changes, so that no period of the keys puts the best ones into one block.
             let turn =
-                TURN * (round * group.size + (group.rank + (scrambled(round) >> 28) & (group.size - 1)));
+                TURN * (round * group.size + ((group.rank + (scrambled(round) >> 28)) & (group.size - 1)));
             let first = turn + lane();
             if first >= vectors.count {
                 continue;

@@ -124,7 +124,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             let rank = [1, 2, 4]
                 .into_iter()
                 .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::ALL, sum, lanes));
-            if lane() % 8 == 0 && at < splitter.count && rank < splitter.rank {
+            if lane().is_multiple_of(8) && at < splitter.count && rank < splitter.rank {
                 list.store(own_items + rank, item as u32);
             }
         }
