@@ -130,7 +130,9 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
                     && shape.cluster_width == params.members
                     && plan.memory.bytes == shape.shared_bytes,
             );
-            holds(plan.capacity % 4 == 0 && plan.memory.slots - plan.memory.list >= 4 * demand.items());
+            holds(
+                plan.capacity.is_multiple_of(4) && plan.memory.slots - plan.memory.list >= 4 * demand.items(),
+            );
         }
         Family::ClusterRadix => holds(has_groups && kernel.min_blocks == planner.policy.min_blocks_per_sm),
     }
