@@ -21,7 +21,7 @@ pub use indices::WithIndices;
 pub use pitch::WithTwoOutputs;
 pub use selection::{Selection, select};
 
-/// One call: what to select, from which buffers, into which. Made by [`select`](crate::select), or by a shorthand such as [`max_keys`](crate::max_keys).
+/// One call: what to select, from which buffers, into which. Made by [`select`], or by a shorthand such as [`max_keys`](crate::max_keys).
 ///
 /// Inputs are borrowed for `'i`, outputs for `'o`. The two lifetimes are independent.
 ///

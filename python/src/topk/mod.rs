@@ -149,7 +149,8 @@ pub(crate) fn topk<'py>(
 
         let (outputs, fill) =
             (&outcomes.buffers()?, fill.as_ref().map(|fill| fill.each_ref().map(|fill| fill.bytes)));
-        let direction = if is_largest { cluster_topk::Direction::Largest } else { cluster_topk::Direction::Smallest };
+        let direction =
+            if is_largest { cluster_topk::Direction::Largest } else { cluster_topk::Direction::Smallest };
         let selection = Selection { direction, nans, keys, rows, ragged, k, tables, fill, outputs };
         let goal = if only_plans { Goal::Plan } else { Goal::Results };
         // SAFETY: the arrays live until this function returns. An output is new, or `prepare` and `buffers` have found no overlap.

@@ -114,7 +114,8 @@ fn frequencies_pass_a_chi_squared_test() {
     let expected = weights.map(|weight| DRAWS as f64 * weight / weights.iter().sum::<f64>());
     for (shift, counts_seeds) in [(0, true), (32, true), (0, false), (32, false)] {
         let counted = Vec::from_iter((0..DRAWS as u64).map(|number| number << shift));
-        let (mut seed, mut position) = (DeferredSequence::new(&counted).into_parameter(), Deferred::new(&[5]).into_parameter());
+        let (mut seed, mut position) =
+            (DeferredSequence::new(&counted).into_parameter(), Deferred::new(&[5]).into_parameter());
         if !counts_seeds {
             (seed, position) = (position, seed);
         }
