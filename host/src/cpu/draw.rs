@@ -1,11 +1,12 @@
 //! Draws a token from a whole row without sorting it. One histogram serves top-k, top-p and the draw; each then searches one bucket.
 
+use crate::cpu::runtime::scratch::filled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::error::Error;
 use crate::logit::{Logit, largest, widen};
 use cluster_topk_abi::params::{DrawRule, Sums};
 
 /// The logits of a row, and scratch memory for the next ones.
-#[derive(Default)]
 pub(crate) struct Vocabulary {
     logits: Vec<f32>,
     units: Vec<u32>,
@@ -13,15 +14,25 @@ pub(crate) struct Vocabulary {
 }
 
 impl Vocabulary {
-    pub(crate) fn load<K: Logit>(&mut self, logits: &[K]) {
-        self.logits.resize(logits.len(), 0.0);
-        widen(bytemuck::cast_slice(logits), K::TYPE, &mut self.logits);
+    /// Room for rows of `length` logits.
+    pub(crate) fn new(length: usize) -> Result<Self, Error> {
+        Ok(Self { logits: filled(0.0, length)?, units: filled(0, length)?, buckets: filled(0, length)? })
     }
 
-    /// A token that the mask allows, and its log-probability. The best of these has the logit that `rule` says.
+    /// Takes every `stride`-th of these logits, as many as it has room for.
+    pub(crate) fn load<K: Logit>(&mut self, logits: &[K], stride: usize) {
+        if stride == 1 {
+            widen(bytemuck::cast_slice(&logits[..self.logits.len()]), K::TYPE, &mut self.logits);
+        } else {
+            self.logits
+                .iter_mut()
+                .zip(logits.iter().step_by(stride))
+                .for_each(|(to, &logit)| *to = logit.into());
+        }
+    }
+
+    /// A token that the mask allows, and its log-probability. The best allowed token has the logit that `rule` says.
     pub(crate) fn draw(&mut self, rule: DrawRule, mask: Option<&[u32]>, k: u32, random: u64) -> (u32, f32) {
-        self.units.resize(self.logits.len(), 0);
-        self.buckets.resize(self.logits.len(), 0);
         dispatch(Weigh { rule, mask, of: self });
         let Self { logits, units, buckets } = &*self;
         let mut histogram = vec![Sums::default(); DrawRule::BUCKETS as usize];

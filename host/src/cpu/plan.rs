@@ -21,7 +21,7 @@ pub(crate) fn plan<K: Key>(
     let shape = HostShape::resolve(call)?;
     let eligibility = Eligibility::of(&call.eligible, K::TYPE, shape.num_segments);
     let rules = Rules::new(call.needed(spec.contract));
-    let path = Path::of(call, &shape, (&eligibility, rules), threads(cpu, &shape));
+    let path = Path::of(call, &shape, &eligibility, rules, threads(cpu, &shape));
     let Needs { strategy, filled, .. } = Needs::of::<K>(&shape, path, &eligibility);
     let engine = EnginePlan::Cpu(CpuPlan {
         threads: cpu.threads(),

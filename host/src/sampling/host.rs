@@ -13,6 +13,7 @@ use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::validate::known_k;
 use cluster_topk_abi::params::DrawRule;
+use std::sync::OnceLock;
 
 /// What a row has drawn.
 #[derive(Clone, Copy)]
@@ -67,11 +68,15 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
             min_p: self.min_p.of(row),
             top_p: self.top_p.of(row),
         };
-        let (mut drawn, wants_log_softmax) = (vec![Drawn::NOTHING; rows], self.wants_log_softmax());
-        let read = if is_sorted && !wants_log_softmax { selected } else { length };
-        let cpu = env.engine.cpu();
+        let (mut drawn, wants_log_softmax) = (filled(Drawn::NOTHING, rows)?, self.wants_log_softmax());
+        let copied = if is_sorted && !wants_log_softmax { 0 } else { length };
+        let (cpu, read, refused) = (env.engine.cpu(), copied.max(selected), OnceLock::new());
         cpu.share(&mut drawn, (rows * read) as u64, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
-            let (mut units, mut vocabulary) = (Vec::new(), Vocabulary::default());
+            let (mut units, mut vocabulary) =
+                match filled(0, selected).and_then(|units| Ok((units, Vocabulary::new(copied)?))) {
+                    Ok(scratch) => scratch,
+                    Err(error) => return drop(refused.set(error)),
+                };
             for (row, drawn) in (first..).zip(drawn) {
                 let (rule, (logits, candidates)) = (rule_of(row), of_row(row));
                 let k = rule.candidates(ks[row] as i64, max_k as u32);
@@ -100,6 +105,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
                 }
             }
         });
+        refused.into_inner().map_or(Ok(()), Err)?;
 
         for (row, &Drawn { token, log_probability, survivors: (count, total) }) in drawn.iter().enumerate() {
             self.tokens[row] = token;
@@ -132,11 +138,7 @@ impl<K: Logit> Candidates<'_, K, HostMemory> {
     fn load(&self, row: usize, length: usize, to: &mut Vocabulary) {
         let (logits, Form::Rows { pitch, starts, .. }, stride) = self.logits.lower() else { return };
         let start = starts.and_then(|starts| starts.get(row)).unwrap_or(0) as usize;
-        let logits = &logits[row * pitch.unwrap_or(length) + start * stride..];
-        match stride {
-            1 => to.load(&logits[..length]),
-            _ => to.load(&Vec::from_iter(logits.iter().copied().step_by(stride).take(length))),
-        }
+        to.load(&logits[row * pitch.unwrap_or(length) + start * stride..], stride);
     }
 }
 

@@ -25,8 +25,10 @@ impl<K: Key> RowsOut<'_, K> {
     pub(crate) fn write_batch(
         &mut self,
         pitches: Pitches,
-        (items, keys): (BatchItems<'_>, &[K]),
-        (inputs, values): (&[HostSegment], StridedValues<'_>),
+        items: BatchItems<'_>,
+        keys: &[K],
+        inputs: &[HostSegment],
+        values: StridedValues<'_>,
     ) {
         if let Some(out) = self.keys.as_deref_mut() {
             items.write_keys(out, self.row.keys, pitches.keys, keys);

@@ -54,7 +54,7 @@ impl<'a, K: Key> Finish<'a, K> {
         if let (Some(keys), true) = (&mut out.keys, items < ends.keys) {
             keys[out.row.keys..][items..ends.keys].fill(self.fill_key);
         }
-        self.steps.apply(segment, (&out.row, items..ends.payload), &mut out.payload, &mut out.beside);
+        self.steps.apply(segment, &out.row, items..ends.payload, &mut out.payload, &mut out.beside);
     }
 }
 
@@ -63,7 +63,8 @@ impl Steps<'_> {
     fn apply(
         &self,
         segment: usize,
-        (row, rest): (&Row, Range<usize>),
+        row: &Row,
+        rest: Range<usize>,
         payload: &mut RowPayload<'_>,
         beside: &mut Beside<'_>,
     ) {

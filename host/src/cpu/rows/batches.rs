@@ -29,7 +29,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         out: &mut RowsOut<'_, K>,
     ) {
         out.row = Row::of(first - task_start, self.pitches);
-        out.write_batch(self.pitches, (items, keys), (inputs, values));
+        out.write_batch(self.pitches, items, keys, inputs, values);
         if self.finish.is_some() {
             for (number, segment) in (first..).zip(inputs) {
                 out.row = Row::of(number - task_start, self.pitches);

@@ -53,7 +53,7 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
 ) -> Result<(), Error> {
     let rules = Rules::new(call.needed(contract));
     let eligibility = Eligibility::of(&call.eligible, key, shape.num_segments);
-    let path = Path::of(&call, shape, (&eligibility, rules), threads);
+    let path = Path::of(&call, shape, &eligibility, rules, threads);
     let axis_rows = AxisOut::rows(shape);
     let pitches = match axis_rows {
         Some(rows) => rows,

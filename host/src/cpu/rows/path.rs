@@ -39,7 +39,8 @@ impl Path {
     pub(crate) fn of<K: Key>(
         call: &Call<'_, '_, K, HostMemory>,
         shape: &HostShape<'_>,
-        (eligibility, rules): (&Eligibility<'_>, Rules),
+        eligibility: &Eligibility<'_>,
+        rules: Rules,
         threads: usize,
     ) -> Self {
         let is_contiguous = call.element_stride == 1;

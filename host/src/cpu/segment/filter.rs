@@ -18,7 +18,8 @@ const TILE: usize = 16 * BLOCK;
 /// Appends every key above `bound`. If there are more than `most`, it may stop at any greater number.
 pub(crate) fn above<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     ranks: Ranks<'_, K>,
-    (bound, most): (K::Ordered, usize),
+    bound: K::Ordered,
+    most: usize,
     rules: Rules,
     workers: Workers,
     out: &mut Vec<W>,

@@ -29,17 +29,18 @@ pub(super) fn bound<K: Key>(
     slack: u32,
     sample: &mut Vec<K::Ordered>,
 ) -> Option<K::Ordered> {
-    bound_by(ranks, |keys| ranks.range(keys), k, (slack, usize::MAX), sample)
+    bound_by(ranks, |keys| ranks.range(keys), k, slack, usize::MAX, sample)
 }
 
 /// The same for the keys that are allowed, from a sample of at most `most` keys.
 pub(super) fn bound_of_allowed<K: Key>(
     allowed: Allowed<'_, K>,
     k: usize,
-    (slack, most): (u32, usize),
+    slack: u32,
+    most: usize,
     sample: &mut Vec<K::Ordered>,
 ) -> Option<K::Ordered> {
-    bound_by(allowed.ranks, |keys| keys.map(|i| allowed.rank_or_zero(i)), k, (slack, most), sample)
+    bound_by(allowed.ranks, |keys| keys.map(|i| allowed.rank_or_zero(i)), k, slack, most, sample)
 }
 
 /// `of` gives the ranks of neighbouring keys.
@@ -48,7 +49,8 @@ fn bound_by<K: Key, I: Iterator<Item = K::Ordered>>(
     ranks: Ranks<'_, K>,
     of: impl Fn(Range<usize>) -> I,
     k: usize,
-    (slack, most): (u32, usize),
+    slack: u32,
+    most: usize,
     sample: &mut Vec<K::Ordered>,
 ) -> Option<K::Ordered> {
     let len = ranks.len();

@@ -69,7 +69,7 @@ pub(crate) fn select_allowed<K: Key<Ordered: Pooled>>(
     let (Ranks { keys, order, .. }, k) = (allowed.ranks, indices.len());
     let mut out = RowsOut::of_indices(indices);
     let mut sink = RowSink { out: &mut out, keys, values: StridedValues::NONE, order };
-    K::Ordered::with_scratch(|scratch| streamed::select(scratch, allowed, k, (rules, workers), &mut sink))
+    K::Ordered::with_scratch(|scratch| streamed::select(scratch, allowed, k, rules, workers, &mut sink))
 }
 
 /// Selects few items, or all. Returns false if no method for these applies; the caller selects again and overwrites the row.
@@ -142,7 +142,7 @@ fn select_with<K: Key<Ordered: Pooled>>(
             (Gathered::TooMany, _) => {
                 // Their memory is not needed beside that of the next attempt.
                 (scratch.indexed, scratch.key_only) = (Vec::new(), Vec::new());
-                streamed::select(scratch, Allowed::all(ranks), k, (rules, workers), &mut sink);
+                streamed::select(scratch, Allowed::all(ranks), k, rules, workers, &mut sink);
                 return;
             }
             (Gathered::TooFew, Bound::Guessed { slack, .. }) => bound = guess(ranks, k, slack + 2, scratch),
@@ -228,7 +228,8 @@ fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
         {
             filter::above(
                 ranks,
-                (K::Ordered::from_u64(bound.to_u64() - 1), usize::MAX),
+                K::Ordered::from_u64(bound.to_u64() - 1),
+                usize::MAX,
                 rules,
                 workers,
                 candidates,
@@ -249,7 +250,7 @@ fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
             });
         }
         Bound::Guessed { bound, .. } => {
-            filter::above(ranks, (bound, most_candidates(k)), rules, workers, candidates);
+            filter::above(ranks, bound, most_candidates(k), rules, workers, candidates);
             let missing = k.saturating_sub(candidates.len());
             filter::equal_to(ranks, 0..ranks.len(), bound, missing, rules.ties, |i| {
                 candidates.push(W::new(rules, bound, i));

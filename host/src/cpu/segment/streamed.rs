@@ -40,7 +40,8 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
     scratch: &mut Scratch<K::Ordered>,
     allowed: Allowed<'_, K>,
     k: usize,
-    (rules, workers): (Rules, Workers),
+    rules: Rules,
+    workers: Workers,
     sink: &mut RowSink<'_, '_, K>,
 ) -> usize {
     let Scratch { sample, indexed: candidates, .. } = scratch;
@@ -48,7 +49,7 @@ pub(super) fn select<K: Key<Ordered: Pooled>>(
     candidates.reserve_exact(capacity(k).min(allowed.ranks.len()));
     for slack in (0..).step_by(2) {
         let least =
-            sample::bound_of_allowed(allowed, k, (slack, MOST_SAMPLED), sample).unwrap_or(K::Ordered::ZERO);
+            sample::bound_of_allowed(allowed, k, slack, MOST_SAMPLED, sample).unwrap_or(K::Ordered::ZERO);
         candidates.clear();
         let best = Mutex::new(Best { candidates, k, kth: None });
         workers.for_each_part(&mut vec![(); allowed.blocks()], STRIPE / BLOCK, |first, steps| {

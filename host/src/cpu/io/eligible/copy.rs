@@ -164,7 +164,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
                 if stride == 1 {
                     copy_word(simd, keys, start, word.bits, out);
                 } else {
-                    copy_strided_word(keys, (start, stride), word.bits, out);
+                    copy_strided_word(keys, start, stride, word.bits, out);
                 }
             }
         }
@@ -202,7 +202,8 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
 #[inline(always)]
 fn copy_strided_word<R: Pooled, K: Key<Ordered = R>>(
     keys: Ranks<'_, K>,
-    (start, stride): (usize, usize),
+    start: usize,
+    stride: usize,
     mut bits: u32,
     out: &mut [R; WORD],
 ) {
