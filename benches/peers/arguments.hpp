@@ -30,11 +30,10 @@ enum class Distribution {
     PlateauZero,
     PlateauInf
 };
-inline const std::string DISTRIBUTIONS[] = {"normal",      "uniform-bits", "sorted",       "reversed",
-                                            "all-equal",   "clustered",    "few-distinct", "masked",
-                                            "running-sum", "period-64",    "period-1024",  "period-4096",
-                                            "period-520",  "ramp",         "window",       "plateau-zero",
-                                            "plateau-inf"};
+inline const std::string DISTRIBUTIONS[] = {
+    "normal",       "uniform-bits", "sorted",      "reversed",     "all-equal",   "clustered",
+    "few-distinct", "masked",       "running-sum", "period-64",    "period-1024", "period-4096",
+    "period-520",   "ramp",         "window",      "plateau-zero", "plateau-inf"};
 
 // nondet: any set; det: a reproducible one; smaller: ties go to the smaller index. Unsorted where nothing is
 // said of the order.

@@ -129,7 +129,9 @@ std::string fault(const Buffers<T>& buffers, Writes writes) {
     for (long segment : std::set<long>{0, shape.segments - 1, shortest - lengths, longest - lengths}) {
         std::vector<T> input(lengths[segment]), keys(shape.k);
         std::vector<int> indices(shape.k);
-        auto copy = [](auto& to, auto* from) { return download(to, from) == cudaSuccess; };
+        auto copy = [](auto& to, auto* from) {
+            return download(to, from) == cudaSuccess;
+        };
         if (!copy(input, buffers.input(buffers.rotations - 1) + segment * shape.length) ||
             !copy(keys, buffers.keys + segment * shape.k) ||
             !copy(indices, buffers.indices + segment * shape.k)) {

@@ -18,7 +18,9 @@ float bias_of(long expert) {
 template <class T>
 std::string fault_of_token(const Shape& shape, const std::vector<T>& logits, const std::vector<int>& experts,
                            const std::vector<T>& weights) {
-    auto biased = [&](long expert) { return 1 / (1 + exp(-double(logits[expert]))) + bias_of(expert); };
+    auto biased = [&](long expert) {
+        return 1 / (1 + exp(-double(logits[expert]))) + bias_of(expert);
+    };
     long groups = groups_of(shape), size = shape.length / groups;
     std::vector<std::vector<double>> of_groups(groups);
     for (long expert = 0; expert < groups * size; expert++) {
@@ -60,8 +62,8 @@ double run(const Shape& shape, std::string& fault) {
     long groups = groups_of(shape);
     double time = time_graph(buffers.rotations, [&](int rotation, cudaStream_t stream) {
         tensorrt_llm::kernels::invokeNoAuxTc<T, float, T, int32_t>(
-            buffers.input(rotation), bias, buffers.keys, buffers.indices, shape.segments, shape.length, groups,
-            (groups + 1) / 2, shape.k, WEIGHT_SUM, false, stream, nullptr);
+            buffers.input(rotation), bias, buffers.keys, buffers.indices, shape.segments, shape.length,
+            groups, (groups + 1) / 2, shape.k, WEIGHT_SUM, false, stream, nullptr);
         return cudaGetLastError();
     });
     cudaFree(bias);

@@ -1,6 +1,6 @@
-// FlashInfer's sampling from logits, with the numbers of `gpu-bench --job sample`. It launches the kernels that
-// `top_k_top_p_sampling_from_logits` chooses, or without top-k `softmax` and `top_p_sampling_from_probs`.
-// FlashInfer's softmax stands in for torch's, and applies the temperature.
+// FlashInfer's sampling from logits, with the numbers of `gpu-bench --job sample`. It launches the kernels
+// that `top_k_top_p_sampling_from_logits` chooses, or without top-k `softmax` and
+// `top_p_sampling_from_probs`. FlashInfer's softmax stands in for torch's, and applies the temperature.
 #include <flashinfer/sampling.cuh>
 
 #include "rows.hpp"
@@ -55,18 +55,20 @@ double run(const Shape& shape, std::string& fault) {
         float* logits = buffers.input(rotation);
         uint32_t width = selects ? k : length;
         if (selects) {
-            FLASHINFER_CUDA_CALL((sampling::TopKDispatch<float, int>(logits, buffers.indices, buffers.keys, rows, k,
-                length, states, true, true, sampling::TopKTieBreak::None, stream)));
+            FLASHINFER_CUDA_CALL((sampling::TopKDispatch<float, int>(logits, buffers.indices, buffers.keys,
+                                                                     rows, k, length, states, true, true,
+                                                                     sampling::TopKTieBreak::None, stream)));
             logits = buffers.keys;
         } else if (k < length) {
-            FLASHINFER_CUDA_CALL((sampling::RadixTopKMaskLogitsMultiCTA<float, int>(logits, masked, nullptr, rows,
-                k, length, states, stream)));
+            FLASHINFER_CUDA_CALL((sampling::RadixTopKMaskLogitsMultiCTA<float, int>(
+                logits, masked, nullptr, rows, k, length, states, stream)));
             logits = masked;
         }
-        FLASHINFER_CUDA_CALL(sampling::OnlineSoftmax<float>(logits, probabilities, rows, width, nullptr,
-            TEMPERATURE, workspace, STATE_BYTES, false, stream));
-        FLASHINFER_CUDA_CALL((sampling::TopPSamplingFromProb<float, int>(probabilities, drawn,
-            is_valid, nullptr, nullptr, rows, TOP_P, width, true, nullptr, 1, nullptr, 0, stream)));
+        FLASHINFER_CUDA_CALL(sampling::OnlineSoftmax<float>(
+            logits, probabilities, rows, width, nullptr, TEMPERATURE, workspace, STATE_BYTES, false, stream));
+        FLASHINFER_CUDA_CALL((
+            sampling::TopPSamplingFromProb<float, int>(probabilities, drawn, is_valid, nullptr, nullptr, rows,
+                                                       TOP_P, width, true, nullptr, 1, nullptr, 0, stream)));
         if (selects) {
             ranks_to_tokens<<<rows, 1, 0, stream>>>(drawn, buffers.indices, k);
         }
