@@ -75,7 +75,7 @@ fn the_stage_clock_counts_the_stages_of_each_block() {
         assert!(text.contains(&format!("-clocked {shape}")), "{text}");
         text
     };
-    let (short, long) = (of("f32,1,20000,10"), of("f32,1,400000,10"));
+    let (short, long) = (of("f32,1,100000,10"), of("f32,1,400000,10"));
     // All blocks filter, and one selects.
     assert_eq!(["start", "filter", "select"].map(|name| stage(&long, name).1), [8.0, 8.0, 1.0], "{long}");
     // Only the filter reads all keys.
@@ -105,9 +105,12 @@ fn every_launch_is_checked_once_for_the_fit() {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-written.csv");
     let text = benchmark(&["--fit", file.to_str().unwrap(), "bf16,1,17000,10"]);
     let launches: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# choice ")).collect();
-    let all = "held-cluster-short-w8 held-cluster-w2 held-cluster-w8 held-cluster-w4 held-cluster-long-w1 held-cluster-long-w8 \
-               held-cluster-long-w4 held-cluster-long-w2 held-workspace delegates-workspace sampled-cluster-w4 sampled-cluster-w8 \
-               sampled-cluster-w2 sampled-cluster-w1 sampled-block sampled-cooperative cluster-radix-w4-s1";
+    let all = "held-cluster-w2 held-cluster-w8 held-cluster-w4 held-cluster-long-w1 held-cluster-long-w8 held-cluster-long-w4 \
+               held-cluster-long-w2 held-workspace delegates-workspace sampled-cluster-w8 sampled-cluster-w4 sampled-cluster-w2 \
+               sampled-cluster-w1 sampled-block sampled-cooperative cluster-radix-w4-s1 serving-t256 serving-t512 serving-t1024 \
+               serving-cluster-t256-w8 serving-cluster-t256-w16 serving-cluster-t256-w4 serving-cluster-t256-w2 \
+               serving-cluster-t512-w8 serving-cluster-t512-w16 serving-cluster-t512-w4 serving-cluster-t512-w2 \
+               serving-cluster-t1024-w8 serving-cluster-t1024-w4 serving-cluster-t1024-w2";
     assert_eq!(launches.join(" "), all);
     assert_eq!(text.matches("# checked").count(), launches.len());
     assert!(!file.exists(), "nothing was timed");

@@ -38,24 +38,24 @@ fn the_grid_takes_few_long_segments_and_many_with_small_k() {
         (8, 1 << 24, 1024, true),
         (16, 1 << 20, 1024, true),
         (256, 1 << 17, 1024, false),
-        (128, 1 << 20, 1024, false),
-        (264, 1 << 15, 256, true),
-        (263, 1 << 15, 256, false),
-        (264, 1 << 15, 2048, false),
+        (128, 1 << 20, 1024, true),
+        (270, 1 << 16, 256, true),
+        (256, 1 << 17, 64, false),
+        (512, 1 << 15, 2048, false),
     ] {
         let family = choice(&Planner::H200, &demand(segments, size, k, false)).launch.family;
         assert_eq!(family.words().1 == Backend::Grid, by_grid, "{segments} x {size}, {k}");
     }
 }
 
-/// From two segments for each multiprocessor on, unless a small block cannot sort what it selects.
+/// If k is small, as measured, and a small block can sort what it selects.
 #[test]
 fn many_segments_get_a_small_block_each() {
     for (segments, size, k, sorts, family) in [
-        (263, 1 << 17, 2048, false, Family::SampledCooperative),
-        (264, 1 << 17, 2048, false, Family::SampledBlock),
-        (264, 1 << 17, 1024, true, Family::SampledBlock),
-        (264, 1 << 17, 1025, true, Family::SampledCooperative),
+        (512, 1 << 17, 2048, false, Family::SampledCooperative),
+        (256, 1 << 17, 64, false, Family::SampledBlock),
+        (1024, 1 << 15, 1024, true, Family::SampledBlock),
+        (1024, 1 << 15, 1025, true, Family::SampledCooperative),
         // What there is no key for needs no room to sort.
         (264, 1000, 1 << 20, true, Family::SampledBlock),
     ] {
