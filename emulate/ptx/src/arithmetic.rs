@@ -98,6 +98,16 @@ pub(crate) fn compare(comparison: Comparison, of: Type, a: u64, b: u64) -> bool 
     }
 }
 
+/// `prmt`: each hexadecimal digit names a byte of `low` or `high`, or with its highest bit the sign of that byte.
+pub(crate) fn permute(low: u64, high: u64, digits: u64) -> u64 {
+    let bytes = (high << 32 | low & 0xffff_ffff).to_le_bytes();
+    let chosen = [0, 4, 8, 12].map(|shift| {
+        let byte = bytes[(digits >> shift & 7) as usize];
+        if digits >> shift & 8 == 0 { byte } else { (byte as i8 >> 7) as u8 }
+    });
+    u32::from_le_bytes(chosen).into()
+}
+
 /// `len` bits from bit `first` on, the missing ones zero, or copies of the sign.
 pub(crate) fn extract_bits(of: Type, a: u64, first: u64, len: u64) -> u64 {
     let (a, first, len) = (a & of.mask(), first & 0xff, len & 0xff);
@@ -142,6 +152,10 @@ mod tests {
         assert_eq!(binary(Binary::MultiplyWide, of("u32"), 1 << 31, 4), 1 << 33);
         assert_eq!(binary(Binary::MultiplyHigh, of("u64"), 1 << 63, 4), 2);
         assert_eq!((s32(Binary::Divide, -7, 2), s32(Binary::Remainder, -7, 2)), (-3, -1));
+        assert_eq!(
+            [0x5410, 0x7b0f].map(|digits| permute(0x4433_2211, 0x8877_6655, digits)),
+            [0x6655_2211, 0x8800_11ff]
+        );
         assert_eq!(unary(Unary::ReverseBits, of("b32"), 0b1101), 0xb000_0000);
         assert_eq!(unary(Unary::LeadingZeros, of("b32"), 1), 31);
         assert_eq!(unary(Unary::LeadingZeros, of("b64"), 0), 64);

@@ -168,6 +168,8 @@ pub(crate) enum Operation {
     MultiplyAdd(Target, [Source; 3]),
     /// The upper half of two 32-bit words, the second above the first, shifted left by the third modulo 32.
     FunnelShiftLeft(Target, [Source; 3]),
+    /// Four of the eight bytes of two words, by the hexadecimal digits of the third.
+    Permute(Target, [Source; 3]),
     ExtractBits(Type, Target, [Source; 3]),
     /// To the first type from the second.
     Convert(Type, Type, Target, Source),

@@ -110,7 +110,7 @@ impl<'t> Names<'t> {
         if word == SHARED_MEMORY || word.ends_with("_param_0") {
             return Some(Source::Immediate(0));
         }
-        if let Some(bits) = word.strip_prefix("0f") {
+        if let Some(bits) = word.strip_prefix("0f").or_else(|| word.strip_prefix("0x")?.strip_suffix('U')) {
             return u64::from_str_radix(bits, 16).ok().map(Source::Immediate);
         }
         word.parse().ok().map(|number: i128| Source::Immediate(number as u64))
@@ -211,6 +211,9 @@ impl<'t> Names<'t> {
                 "mad" => Operation::MultiplyAdd(target(0)?, [source(1)?, source(2)?, source(3)?]),
                 "shf" if rest == "l.wrap.b32" => {
                     Operation::FunnelShiftLeft(target(0)?, [source(1)?, source(2)?, source(3)?])
+                }
+                "prmt" if rest == "b32" => {
+                    Operation::Permute(target(0)?, [source(1)?, source(2)?, source(3)?])
                 }
                 "bfe" => Operation::ExtractBits(of?, target(0)?, [source(1)?, source(2)?, source(3)?]),
                 "cvt" => {

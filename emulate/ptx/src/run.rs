@@ -1,6 +1,6 @@
 //! A thread that executes a kernel, instruction by instruction, within a launch of the emulator.
 
-use crate::arithmetic::{binary, compare, convert, extract_bits, unary};
+use crate::arithmetic::{binary, compare, convert, extract_bits, permute, unary};
 use crate::instruction::{Address, Instruction, Memory, Operation, Shuffle, Source, Special, Target};
 use crate::path::Path;
 use crate::{Kernel, profile};
@@ -138,6 +138,10 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
             Operation::FunnelShiftLeft(to, sources) => {
                 let [low, high, by] = self.all(sources);
                 self.set(to, (high << 32 | low & 0xffff_ffff) << (by % 32) >> 32);
+            }
+            Operation::Permute(to, sources) => {
+                let [low, high, digits] = self.all(sources);
+                self.set(to, permute(low, high, digits));
             }
             Operation::ExtractBits(of, to, sources) => {
                 let [a, first, len] = self.all(sources);
