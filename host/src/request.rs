@@ -19,7 +19,7 @@ mod selection;
 
 pub use indices::WithIndices;
 pub use pitch::WithTwoOutputs;
-pub use selection::{Selection, select};
+pub use selection::{Selecting, select};
 
 /// One call: what to select, from which buffers, into which. Made by [`select`], or by a shorthand such as [`max_keys`](crate::max_keys).
 ///

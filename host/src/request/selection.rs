@@ -9,7 +9,7 @@ use crate::payload::{Index, Payload, payload_width};
 use crate::segments::{IntoSegments, Segments};
 use core::marker::PhantomData;
 
-/// Selects the `k` best keys of each segment in a direction. A method of [`Selection`] names the outputs, and gives the [`Request`].
+/// Selects the `k` best keys of each segment in a direction. A method of [`Selecting`] names the outputs, and gives the [`Request`].
 ///
 /// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
 /// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
@@ -30,19 +30,19 @@ pub fn select<'i, G: IntoSegments<'i>>(
     direction: Direction,
     segments: G,
     k: impl KArg<'i, G::Memory>,
-) -> Selection<'i, G::Key, G::Memory, G::Bound> {
-    Selection { direction, segments: segments.into_segments(), k: k.lower() }
+) -> Selecting<'i, G::Key, G::Memory, G::Bound> {
+    Selecting { direction, segments: segments.into_segments(), k: k.lower() }
 }
 
 /// A selection that has no outputs yet. Made by [`select`].
 #[must_use = "name the outputs, such as by `.indices(&mut out)`"]
-pub struct Selection<'i, K: Key, M: Memory, S> {
+pub struct Selecting<'i, K: Key, M: Memory, S> {
     direction: Direction,
     segments: Segments<'i, K, M, S>,
     k: Lowered<'i, M>,
 }
 
-impl<'i, K: Key, M: Memory, S> Selection<'i, K, M, S> {
+impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
     /// Writes the keys.
     pub fn keys<'o>(self, keys_out: impl Output<'o, Elem = K, Memory = M>) -> Request<'i, 'o, K, M, S, Keys> {
         self.request(Some(keys_out.into_view_mut()), PayloadOut::None)
@@ -116,9 +116,9 @@ impl<'i, K: Key, M: Memory, S> Selection<'i, K, M, S> {
     }
 }
 
-impl<K: Key, M: Memory, S> core::fmt::Debug for Selection<'_, K, M, S> {
+impl<K: Key, M: Memory, S> core::fmt::Debug for Selecting<'_, K, M, S> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Selection")
+        f.debug_struct("Selecting")
             .field("direction", &self.direction)
             .field("k", &self.k.source)
             .finish_non_exhaustive()

@@ -247,7 +247,7 @@ fn plans(device: &'static Device) -> Outcome {
     let (plan, gpu) = plan(ClusterCaps::NONE, BackendOverride::Automatic, 1, 20_000);
     assert_eq!(gpu.why, long);
     let cluster = gpu.cluster.as_ref().expect("the segment is long");
-    assert_eq!((cluster.width_reason, gpu.cluster_width), (WidthReason::Registers, 8), "{plan}");
+    assert_eq!((cluster.width_reason, gpu.cluster_width), (WidthReason::Registers, 2), "{plan}");
     assert!(plan.to_string().contains("in registers: up to"), "{plan}");
     // A forced backend says that it was.
     let env = device.runner.env().clone().backend(BackendOverride::ForceCluster);

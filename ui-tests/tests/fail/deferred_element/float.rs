@@ -4,6 +4,6 @@
 use cluster_topk::prelude::*;
 
 fn main() {
-    let numbers = [2.0, 3.0];
-    let _sizes = DeferredSequence::new(&numbers);
+    let numbers = [2.0f32, 3.0];
+    let _sizes = DeferredSequence::new(&numbers).bounds(0..=3);
 }
