@@ -84,7 +84,12 @@ fn of<K: TestKey>(device: &Device) {
         let gpu = runner.gpu().clone().with_max_multiprocessors(multiprocessors).expect("there are some");
         let forced = runner.with(gpu.with_forced_family(family));
         for len in (6..15).map(|log| (1 << log) - 1).chain([20_000]) {
-            let k = if family == Family::Subwarp { 8 } else { (len / 9).min(200) };
+            let k = match family {
+                Family::Subwarp => 8,
+                // More items take more blocks than a small GPU has.
+                Family::HeldWorkspace => 50,
+                _ => (len / 9).min(200),
+            };
             let launch =
                 family.launch(&Planner::H200, &Demand::rows(width, count as u64, len as u64, k as u64));
             if launch.is_some_and(|launch| planned.insert(launch.kernel.entry)) {

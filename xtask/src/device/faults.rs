@@ -33,10 +33,10 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// of the scatter (four on sm_120), and up to nine in those of passes (29 on sm_120, 16 for keys of 64 bits); they were slower with what would have
 /// removed them. The wide kernel for keys of 64 bits, the pipelined kernels, and on some architectures kernels for short segments, spill a few values
 /// once or twice a segment: their loops over keys are unrolled. The grid and batch kernels, which have 64 registers a thread, spill outside of the
-/// loops over keys, but for those that go over all keys again when a sample was misleading. So do the filter kernels: up to 14 times a warp for a
-/// segment, with keys of 8 bits up to 104 times in 2,400 instructions. The kernels that sort by groups spill about 60 times a
+/// loops over keys, but for those that go over all keys again when a sample was misleading. So does `sampled_cluster`, whose loops that sample and
+/// filter have no spill. The kernels that sort by groups spill about 60 times a
 /// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they rewrite keys, too.
-/// Look again before raising a limit.
+/// The serving kernels spill only on sm_120. Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),
@@ -56,19 +56,22 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("held_workspace_", "sm_", 1000),
     ("sampled_block_", "sm_", 880),
     ("sampled_block_8", "sm_80", 990),
-    ("sampled_cluster_", "sm_", 500),
-    ("sampled_cluster_8", "sm_", 1000),
+    ("sampled_cluster_", "sm_", 780),
+    ("sampled_cluster_8", "sm_", 1260),
     ("sort_grid_", "sm_", 640),
     ("sort_grid_64", "sm_120", 1200),
     ("held_cluster_8", "sm_", 200),
     ("held_cluster_8", "sm_120", 300),
-    ("held_cluster_16", "sm_", 64),
+    ("held_cluster_16", "sm_", 112),
     ("held_cluster_32x64", "sm_", 48),
-    ("warp_32x32", "sm_", 16),
-    ("sampled_cluster_64", "sm_", 560),
+    ("warp_32x32", "sm_", 24),
+    ("warp_16x32", "sm_", 24),
     ("warp_options_", "sm_", 200),
+    ("warp_options_16_by_length", "sm_", 380),
+    ("warp_options_32_by_length", "sm_", 380),
+    ("serving_", "sm_120", 104),
     ("delegates_workspace_options_", "sm_", 1100),
-    ("sampled_cooperative_options_", "sm_", 2800),
+    ("sampled_cooperative_options_", "sm_", 1300),
 ];
 
 /// Faults that ptxas reports.
