@@ -33,9 +33,10 @@ impl<K: Key> Outline<'_, K> {
     }
 }
 
-/// Gives a type the methods of a [`Job`](crate::Job), from its `outline` and its `enqueue`.
+/// Gives a type the methods of a [`Job`](crate::Job), from its `outline` and its `enqueue`. The type stands twice: the trait names the
+/// lifetime of the workspace.
 macro_rules! composite {
-    ([$($generics:tt)*] $job:ty: $w:lifetime) => {
+    ([$($generics:tt)*] $job:ty; [$($with_workspace:tt)*] $named:ty: $w:lifetime) => {
         #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
         impl<$($generics)*> $job {
             /// [`Job::plan`](crate::Job::plan).
@@ -71,7 +72,7 @@ macro_rules! composite {
             }
         }
 
-        $crate::job::job!([$($generics)*, R, A, D, B] $job: $w, DeviceMemory, Env<Gpu, R, A, D, B>, workspace_bytes, prepare, capture);
+        $crate::job::job!([$($with_workspace)*, R, A, D, B] $named: $w, DeviceMemory, Env<Gpu, R, A, D, B>, workspace_bytes, prepare, capture);
     };
 }
 pub(crate) use composite;

@@ -164,6 +164,9 @@ impl Planner {
             let mut choice = self
                 .by(Backend::Grid, demand, why, |demand| family.launch(&planner, demand).ok_or(()))
                 .ok()?;
+            // The estimates are those of plain kernels. Their forms with options take 1.4 times as long in the mean.
+            choice.launch.time =
+                choice.launch.time.map(|time| if demand.has_options { time + time * 2 / 5 } else { time });
             choice.launch.params.list = choice.launch.shape.shared_bytes.next_multiple_of(16);
             choice.launch.shape.shared_bytes = choice.launch.params.list + list;
             return (!demand.has_options || choice.sort.is_none()).then_some(choice);

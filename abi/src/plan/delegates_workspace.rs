@@ -20,6 +20,10 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
     let (key_bytes, word) = (demand.key_width.bytes(), word_bytes(demand.key_width));
     let threads = Prefilter::POLICY.threads;
     let blocks = (limits.multiprocessors / segments).min(MAX_BLOCKS).min(len / (16 / key_bytes) / threads);
+    // For narrow keys the form with options would take five times as long to compile as `sampled_cluster_32`.
+    if demand.has_options && key_bytes != 4 {
+        return None;
+    }
     if policy.read_once_max_k == 0 || blocks < 2 || k > GridPolicy::MAX_LISTED {
         return None;
     }

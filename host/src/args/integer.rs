@@ -12,7 +12,7 @@ use crate::memory::Memory;
     label = "sizes, counts, offsets and k are integers",
     note = "use i8, i16, i32, i64, isize, u8, u16, u32, u64 or usize"
 )]
-pub trait Integer: sealed::Sealed + Number + Copy + Send + Sync + core::fmt::Debug + 'static {
+pub trait Integer: sealed::Sealed + Copy + Send + Sync + core::fmt::Debug + 'static {
     /// The largest value of the type.
     const MAX: i128;
     /// The value, exactly.
@@ -32,6 +32,7 @@ pub trait Number: sealed::Sealed + Copy + Send + Sync + core::fmt::Debug + 'stat
 
 impl sealed::Sealed for f32 {}
 impl Number for f32 {}
+impl<T: Integer> Number for T {}
 
 /// An integer type whose whole range is within the limit, so that it needs no bound: `u8`, `i8`, `u16`, `i16`.
 #[diagnostic::on_unimplemented(
@@ -45,7 +46,6 @@ pub trait NarrowInteger: Integer {}
 macro_rules! integers {
     ($($t:ty => $variant:ident),*) => {$(
         impl sealed::Sealed for $t {}
-        impl Number for $t {}
         impl Integer for $t {
             const MAX: i128 = <$t>::MAX as i128;
             fn widen(self) -> i128 {

@@ -157,7 +157,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
     }
 }
 
-composite!(['i, 'o, K: Key] Merging<'i, 'o, K, DeviceMemory>: 'o);
+composite!(['i, K: Key] Merging<'i, '_, K, DeviceMemory>; ['o, K: Key] Merging<'_, 'o, K, DeviceMemory>: 'o);
 
 impl<'i, K: Key> Merging<'i, '_, K, DeviceMemory> {
     fn join<'g>(&self, gpu: &'g Gpu, contract: Contract) -> Result<Join<'g, 'i, K>, Error> {
@@ -178,7 +178,7 @@ impl<'i, K: Key> Merging<'i, '_, K, DeviceMemory> {
     }
 }
 
-composite!(['a, 'i, 'o, K: Key] Adding<'a, 'i, 'o, K, DeviceMemory>: 'a);
+composite!(['i, K: Key] Adding<'_, 'i, '_, K, DeviceMemory>; ['a, K: Key] Adding<'a, '_, '_, K, DeviceMemory>: 'a);
 
 impl<'i, K: Key> Adding<'_, 'i, '_, K, DeviceMemory> {
     /// The call with `held` earlier places of a query, and the length of the chunk's rows.

@@ -78,7 +78,7 @@ fn vocabulary<'s, K: Logit>(
     Ok(vocabulary)
 }
 
-composite!(['i, 'o, K: Logit] Sampling<'i, 'o, K, DeviceMemory>: 'o);
+composite!([K: Logit] Sampling<'_, '_, K, DeviceMemory>; ['o, K: Logit] Sampling<'_, 'o, K, DeviceMemory>: 'o);
 
 impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     const LOG_SOFTMAX: KernelName = kernel_for!(K::TYPE.width(), "draw", "_log_softmax");

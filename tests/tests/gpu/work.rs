@@ -182,10 +182,11 @@ impl Call<'_> {
     /// Each of the `alone` options, and all together, take one launch and no workspace. Keys are read once, a sample and the selected ones again.
     fn options_cost_nothing(self, family: &str, alone: &[&str]) {
         let stream = &stream();
-        for options in alone.chunks(1).chain([&OPTIONS[..]]) {
+        // With the order of NaNs alone a call is a plain one.
+        for options in alone.chunks(1).filter(|options| *options != ["nans"]).chain([&OPTIONS[..]]) {
             let work = Call { options, ..self }.of_normal_keys(stream);
-            // Every kernel can fill, and order NaNs.
-            let family = if options == ["fill"] || options == ["nans"] { "" } else { family };
+            // Every kernel can fill.
+            let family = if options == ["fill"] { "" } else { family };
             assert!(
                 matches!(&work.steps[..], [kernel] if kernel.starts_with(family)),
                 "{options:?}: {work:?}"
@@ -322,7 +323,8 @@ fn no_keys_are_slow() {
     for (call, some, most) in [
         (Call::plain(1, 131_072, 2048), 11, 1.5),
         (Call::plain(1, 1 << 20, 1024), 3, 1.5),
-        (of_batch(Family::ServingCluster, 1, 132), 9, 1.5),
+        // A ramp takes a second pass.
+        (of_batch(Family::ServingCluster, 1, 132), 9, 1.6),
         (of_batch(Family::ServingCluster, 1, 2), 11, 1.6),
         // It takes a second attempt.
         (of_batch(Family::SampledCluster, 3, 7), 5, 1.7),
@@ -358,7 +360,12 @@ fn second_attempts() {
     let stream = &stream();
     for (call, lines, reads, most) in [
         (Call::plain(1, 131_072, 2048), SegmentLines::shuffled(131_072, 3, 8, 16), 3.0..5.1, 4.0),
-        (Call::plain(1, 300_000, 256), SegmentLines::short(300_000, 3, 19, 4), 1.05..1.1, 4.0),
+        (
+            Call { forced: Some((Family::HeldWorkspace, 132)), ..Call::plain(1, 300_000, 256) },
+            SegmentLines::short(300_000, 3, 19, 4),
+            1.05..1.1,
+            4.0,
+        ),
     ] {
         let mut is_high = vec![false; call.pitch];
         (0..lines.keys).step_by(5).for_each(|key| is_high[lines.index(key) as usize] = true);
