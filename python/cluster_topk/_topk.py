@@ -184,7 +184,7 @@ def plan(
     axis: int | None = None,
     **options: Unpack[Options],
 ) -> str:
-    """Prints what `topk` would run for the same arguments, and why, to `file` or the standard output, and returns that text."""
+    """Returns what `topk` would run for the same arguments, and why, and prints it to `file` or the standard output."""
     x, dim = _by_other_names(x, dim, input, axis)
     text = str(_native.topk(looked_up("x", x), x, k, dim, largest, sorted, out, options, True))
     print(text, file=file)

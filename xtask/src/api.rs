@@ -55,11 +55,13 @@ fn with_sorted_bounds(line: &str) -> (&str, Vec<&str>) {
 fn compare(released: &str, today: &BTreeSet<String>) -> Result<()> {
     let sorted: BTreeSet<_> = today.iter().map(|line| with_sorted_bounds(line)).collect();
     let is_there = |line: &str| sorted.contains(&with_sorted_bounds(line));
-    // Every `Integer` is a `Number`, so an item that takes any `Number` serves the programs that gave it an `Integer`.
-    let gone: Vec<&str> = released
-        .lines()
-        .filter(|line| !is_there(line) && !is_there(&line.replace(" Integer,", " Number,")))
-        .collect();
+    // The deferred forms take any `Number`, which every `Integer` is, and their methods for integers say so themselves.
+    let is_widened = |line: &str| {
+        line.contains("Deferred")
+            && (is_there(&line.replace("Integer,", "Number,"))
+                || is_there(&format!("{line} where T: Integer")))
+    };
+    let gone: Vec<&str> = released.lines().filter(|line| !is_there(line) && !is_widened(line)).collect();
     if !gone.is_empty() {
         bail!("these released items were removed or changed; keep them, deprecated:\n{}", gone.join("\n"));
     }

@@ -22,19 +22,23 @@ macro_rules! deferred {
             pub fn new(values: impl Input<'a, Elem = T, Memory = M>) -> Self {
                 Self { view: values.into_view(), bounds: Unbounded }
             }
-        }
 
-        impl<'a, T: Integer, M: Memory> $name<'a, T, M> {
             /// States bounds that the type system knows: `LO ≤ value ≤ HI`. `HI` below 0 or below `LO` does not compile.
             #[must_use]
-            pub fn static_bounds<const LO: i32, const HI: i32>(self) -> $name<'a, T, M, StaticBounds<LO, HI>> {
+            pub fn static_bounds<const LO: i32, const HI: i32>(self) -> $name<'a, T, M, StaticBounds<LO, HI>>
+            where
+                T: Integer,
+            {
                 $name { view: self.view, bounds: StaticBounds::new() }
             }
 
             /// States bounds known at run time, within 0 ≤ upper ≤ 2^31 − 1. The lower bound may be negative, as lengths may be; a negative `k` is an
             /// error where the host knows it, and counts as 0 otherwise.
             #[must_use]
-            pub fn bounds<N: Integer>(self, bounds: RangeInclusive<N>) -> $name<'a, T, M, RuntimeBounds> {
+            pub fn bounds<N: Integer>(self, bounds: RangeInclusive<N>) -> $name<'a, T, M, RuntimeBounds>
+            where
+                T: Integer,
+            {
                 let (lo, hi) = bounds.into_inner();
                 $name { view: self.view, bounds: RuntimeBounds(lo.widen()..=hi.widen()) }
             }

@@ -185,16 +185,16 @@ impl Call<'_> {
         // With the order of NaNs alone a call is a plain one.
         for options in alone.chunks(1).filter(|options| *options != ["nans"]).chain([&OPTIONS[..]]) {
             let work = Call { options, ..self }.of_normal_keys(stream);
-            // Every kernel can fill.
-            let family = if options == ["fill"] { "" } else { family };
+            // Every kernel can fill, so that is the plain call.
+            let (family, most_read) = match options {
+                ["fill"] => ("", self.of_normal_keys(stream).read),
+                _ => (family, self.rows * (self.pitch * 9 / 2 + 16 * self.k)),
+            };
             assert!(
                 matches!(&work.steps[..], [kernel] if kernel.starts_with(family)),
                 "{options:?}: {work:?}"
             );
-            assert!(
-                work.workspace == 0 && work.read <= self.rows * (self.pitch * 9 / 2 + 16 * self.k),
-                "{options:?}: {work:?}"
-            );
+            assert!(work.workspace == 0 && work.read <= most_read, "{options:?}: {work:?}");
         }
     }
 }
@@ -208,7 +208,9 @@ fn options_cost_no_launch() {
 
 fn options_cost_no_launch_of_a_group() {
     Call::plain(1, 40_000, 50).options_cost_nothing("serving_cluster", &OPTIONS);
-    Call::plain(1, 300_000, 512).options_cost_nothing("serving_cluster", &[]);
+    // With a workspace the planner expects more blocks than a cluster has to be faster.
+    Call { forced: Some((Family::ServingCluster, 132)), ..Call::plain(1, 300_000, 512) }
+        .options_cost_nothing("serving_cluster", &[]);
 }
 
 fn the_order_of_nans_is_free() {
