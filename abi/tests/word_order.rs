@@ -1,6 +1,6 @@
 //! The serving kernel's order of keys against that of the other kernels, for every key of 16 bits.
 
-use cluster_topk_abi::key_order::{Direction, KeyMasks, KeyType};
+use cluster_topk_abi::key_order::{Direction, KeyMasks, KeyType, NanOrder};
 use cluster_topk_abi::params::{KernelParams, WordOrder};
 use cluster_topk_abi::requirement::Contract;
 
@@ -31,6 +31,37 @@ fn the_quick_test_admits_the_keys_within_a_bound() {
                         );
                     }
                 }
+            }
+        }
+    }
+}
+
+/// The NaNs next to an infinity are the last to wrap around.
+#[test]
+fn all_nans_of_a_sign_move_to_the_other_end() {
+    for (key_type, infinity) in
+        [(KeyType::F16, 0x7c00), (KeyType::BF16, 0x7f80), (KeyType::F32, 0x7f80_0000u32)]
+    {
+        let unused = 32 - key_type.width().bits();
+        let sign = 1 << (31 - unused);
+        let numbers = [sign | infinity, sign | 1, 0, 1, infinity];
+        let (positive, negative) = ([infinity + 1, sign - 1], [sign | (sign - 1), sign | (infinity + 1)]);
+        for (nans, ascending) in [
+            (NanOrder::Largest, [&numbers[..], &positive, &negative].concat()),
+            (NanOrder::Smallest, [&positive[..], &negative, &numbers].concat()),
+        ] {
+            for direction in [Direction::Largest, Direction::Smallest] {
+                let mut call = KernelParams::empty(key_type, direction, Contract::WEAKEST);
+                call.set_order(nans, 0);
+                let order = WordOrder::of(&call);
+                let mut ordered = Vec::from_iter(ascending.iter().map(|key| order.ordered(key << unused)));
+                if direction == Direction::Largest {
+                    ordered.reverse();
+                }
+                assert!(
+                    ordered.is_sorted_by(|one, next| one < next),
+                    "{key_type:?} {nans:?} {direction:?} {ordered:x?}"
+                );
             }
         }
     }

@@ -109,8 +109,10 @@ impl WordOrder {
         let is_largest = call.flags.direction() == Direction::Largest;
         let (is_float, factor) = (key_type.kind() == KeyKind::Float, if is_largest { u32::MAX } else { 1 });
         let middle = if key_type.kind() == KeyKind::Unsigned { 0 } else { 1u32 << 31 };
-        let zero = (middle ^ if is_largest { u32::MAX << unused } else { 0 })
-            .wrapping_add((call.key_shift as u32) << unused);
+        // Floats leave one ordered key unused. It must lie at the end that the moved NaNs do not wrap around, or one of them would stay behind.
+        let shift = (call.key_shift as u32) << unused;
+        let starts_at_zero = if shift == 0 { is_largest } else { shift.cast_signed() < 0 };
+        let zero = (middle ^ if starts_at_zero { u32::MAX << unused } else { 0 }).wrapping_add(shift);
         let power_of_two = (key_type.nans_of_a_sign() as u32).wrapping_add(1) << unused;
         let worst = zero.wrapping_add(middle.wrapping_sub(power_of_two));
         Self {
