@@ -44,16 +44,25 @@ pub const fn number_of(descending: u32) -> f32 {
     f32::from_bits(signed.unsigned_abs() | (signed & i32::MIN) as u32)
 }
 
-/// e^`x` for `x` ≤ 0. It is 0 for a NaN, and from −87 down, where it would soon be subnormal.
+/// Below this logit a sigmoid and a softplus are e^logit, as far as an `f32` can tell.
+pub const TAIL: f32 = -20.0;
+
+/// e^`x` for `x` ≤ 0. It is 0 for a NaN, and from −87 down: subnormal numbers are slow on some CPUs, and no draw could tell them from 0.
 #[must_use]
 #[inline(always)]
 pub const fn exp(x: f32) -> f32 {
-    decay(-x)
+    scaled_decay(-x, 0, 87.0)
 }
 
-/// [`exp`] of −`x`.
+/// e^−`x` for `x` ≥ 0, subnormal where it has to be. It is 0 for a NaN.
 #[inline(always)]
 const fn decay(x: f32) -> f32 {
+    scaled_decay(x, 64, 104.0) * f32::from_bits((127 - 64) << 23)
+}
+
+/// e^−`x` × 2^`doublings`, which is a normal number for `x` from 0 to `end`; else 0.
+#[inline(always)]
+const fn scaled_decay(x: f32, doublings: u32, end: f32) -> f32 {
     /// A sum with it has no bits for a fraction, and the integer in its low bits.
     const ROUNDS: f32 = (3 << 22) as f32;
     /// ln 2 in two parts. The first has so few bits that its multiples are exact.
@@ -65,15 +74,15 @@ const fn decay(x: f32) -> f32 {
     let tail = 1.0 / 24.0 + r * (1.0 / 120.0 + r * (1.0 / 720.0 + r * (1.0 / 5040.0)));
     let series = 1.0 + r * (1.0 + r * (0.5 + r * (1.0 / 6.0 + r * tail)));
     // Without a branch a thread works on several logits at once.
-    let power = series.to_bits().wrapping_add(rounded.to_bits() << 23);
-    f32::from_bits(if x < 87.0 { power } else { 0 })
+    let power = series.to_bits().wrapping_add(rounded.to_bits().wrapping_add(doublings) << 23);
+    f32::from_bits(if x < end { power } else { 0 })
 }
 
 /// The term of `logit` in a softmax whose largest logit is `best`: from 0 to 1. Logits of +∞ share all probability.
 #[must_use]
 #[inline(always)]
 pub const fn softmax_term(logit: f32, best: f32) -> f32 {
-    if logit == f32::INFINITY { 1.0 } else { exp(logit - best) }
+    if logit == f32::INFINITY { 1.0 } else { decay(best - logit) }
 }
 
 /// 1 / (1 + e^−`logit`), and 0 for a NaN.
@@ -105,11 +114,14 @@ pub const fn ln(x: f32) -> f32 {
 #[must_use]
 #[inline(always)]
 pub const fn sqrt_softplus(logit: f32) -> f32 {
-    let x = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p(decay(logit.abs()));
+    // In the tail the root is e^(logit / 2), which an `f32` holds twice as far as the softplus.
+    let small = decay(if logit < TAIL { -0.5 * logit } else { logit.abs() });
+    let x = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p(small);
     // Half the exponent, negated, gives 1 / √x to four bits. Each step of Newton's method doubles them.
     let (half, mut inverse) = (0.5 * x, f32::from_bits(0x5f37_59df - (x.to_bits() >> 1)));
     inverse *= 1.5 - half * inverse * inverse;
     inverse *= 1.5 - half * inverse * inverse;
     let root = x * inverse;
-    if x == f32::INFINITY { x } else { root + root * (0.5 - half * inverse * inverse) }
+    let root = if x == f32::INFINITY { x } else { root + root * (0.5 - half * inverse * inverse) };
+    if logit < TAIL { small } else { root }
 }

@@ -1,6 +1,8 @@
 //! The arithmetic on logits against that of the standard library, in `f64`.
 
-use cluster_topk_abi::logits::{descending, exp, ln, number_of, sigmoid, sqrt_softplus, widened};
+use cluster_topk_abi::logits::{
+    descending, exp, ln, number_of, sigmoid, softmax_term, sqrt_softplus, widened,
+};
 
 #[test]
 fn exp_and_sigmoid_are_accurate() {
@@ -24,13 +26,24 @@ fn ln_and_the_root_of_softplus_are_accurate() {
     for x in (0..f32::MAX.to_bits()).step_by(16_411).map(f32::from_bits) {
         let (wide, tail) = (f64::from(x), f64::from(-x).exp().ln_1p());
         assert!(near(sqrt_softplus(x), (wide + tail).sqrt()), "{x}");
-        assert!(x >= 86.0 || near(sqrt_softplus(-x), tail.sqrt()), "{x}");
+        assert!(x >= 174.0 || near(sqrt_softplus(-x), tail.sqrt()), "{x}");
         assert!(x < 1.0 || near(ln(x), wide.ln()), "{x}");
     }
     assert_eq!(
-        [f32::INFINITY, -90.0, f32::NEG_INFINITY, f32::NAN].map(sqrt_softplus),
+        [f32::INFINITY, -210.0, f32::NEG_INFINITY, f32::NAN].map(sqrt_softplus),
         [f32::INFINITY, 0.0, 0.0, 0.0]
     );
+}
+
+#[test]
+fn scores_underflow_only_where_an_f32_does() {
+    for x in (80f32.to_bits()..110f32.to_bits()).step_by(101).map(f32::from_bits) {
+        let exact = f64::from(-x).exp();
+        let slack = f64::from(f32::EPSILON) * exact + f64::from(f32::from_bits(1)) / 2.0;
+        for found in [sigmoid(-x), softmax_term(-x, 0.0), sqrt_softplus(-2.0 * x)] {
+            assert!((f64::from(found) - exact).abs() <= slack, "{found} for {x}");
+        }
+    }
 }
 
 #[test]

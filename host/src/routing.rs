@@ -47,6 +47,9 @@ use crate::validate::long_enough;
 use cluster_topk_abi::params::{RouterRule, RouterShape, ScalarType, Scaling, Scoring};
 
 /// How logits become scores, in `f32`. Except by `Identity`, a NaN gets the score 0, as −∞ does.
+///
+/// Without a bias, the experts of a token keep their order however low all its logits are. Only those whose logits lie more than 67 below the best
+/// can tie by underflow; [`select_by_logits`](Routing::select_by_logits) keeps them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Activation {
@@ -207,8 +210,8 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
 
     /// Scales the weights of each token to the sum `sum`, up to rounding.
     ///
-    /// Weights whose sum is 0 stay as they are: a sigmoid reaches 0, and a bias can select such experts. Any other finite sum is scaled, however
-    /// small.
+    /// Weights whose sum is exactly 0 stay as they are, such as those of logits of −∞. Any other finite sum is scaled, even if the scores of the
+    /// logits are too small for an `f32`.
     pub fn weight_sum(self, sum: f32) -> Self {
         Self { rule: RouterRule { scale: sum, scaling: Scaling::Sum, ..self.rule }, ..self }
     }

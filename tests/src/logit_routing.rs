@@ -76,6 +76,45 @@ impl Case {
         }
     }
 
+    /// Logits whose scores are tiny or below all of `f32`, each with its two experts. For [`check`](Self::check) such scores are all close.
+    #[must_use]
+    pub fn of_faint_scores() -> Vec<(Self, [i32; 2])> {
+        let mut cases = Vec::new();
+        let each = |activation| [(activation, false), (activation, true)];
+        for (activation, renormalises) in ACTIVATIONS[..3].iter().copied().flat_map(each) {
+            let mut add = |logits: [f32; 4], bias: [f32; 4], groups, is_by_logits, experts| {
+                let router = GroupedRouter { experts: 4, groups, best_groups: 1, k: 2 };
+                let (logits, bias, group_score) = (logits.into(), bias.into(), GroupScore::BestTwo);
+                let (tokens, unpadded) = (1, 1);
+                let case = Self {
+                    router,
+                    tokens,
+                    unpadded,
+                    logits,
+                    bias,
+                    activation,
+                    group_score,
+                    renormalises,
+                    is_by_logits,
+                };
+                cases.push((case, experts));
+            };
+            for low in [-30.0, -88.0, -250.0, -500.0] {
+                let logits = [f32::NAN, low - 1.0, low, low + 1.0];
+                add(logits, [0.0; 4], 1, false, [3, 2]);
+                add(logits, [0.0; 4], 1, true, [3, 2]);
+                // The best group does not have the best expert.
+                add([low + 1.25, low - 9.0, low + 0.5, low + 1.0], [0.0; 4], 2, false, [3, 2]);
+                // A bias is far more than such scores.
+                add(logits, [0.0, 2.0, 1.0, 0.0], 1, false, [1, 2]);
+                add([0.0, 0.0, low, low + 1.0], [0.0, 0.0, 3.0, 2.0], 1, false, [2, 3]);
+            }
+            add([-89.0, 0.0, -88.0, -87.5], [0.0; 4], 1, false, [1, 3]);
+            add([-89.0, 0.0, -88.0, -87.5], [0.0, -2.0, 0.0, 0.0], 1, false, [3, 2]);
+        }
+        cases
+    }
+
     /// Sets the options that are no buffers.
     pub fn options<'i, 'o, M: Memory>(&self, routing: Routing<'i, 'o, M>) -> Routing<'i, 'o, M> {
         let routing = routing.group_score(self.group_score);
@@ -141,6 +180,8 @@ impl Case {
                     (true, _) => score * f64::from(SCALE) / sum,
                     (false, _) => score * f64::from(SCALE),
                 };
+                // No `f32` is closer to a smaller weight than 0.
+                let expected = if expected as f32 == 0.0 { 0.0 } else { expected };
                 assert!(
                     (f64::from(weight) - expected).abs() <= 1e-5 * expected.abs(),
                     "{weight} for {expected}"

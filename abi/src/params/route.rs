@@ -1,4 +1,5 @@
 use super::ScalarSource;
+use crate::logits::{TAIL, is_possible};
 
 /// How the experts of a mixture lie in groups, and how many of them serve a token. 16 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +90,37 @@ pub struct RouterRule {
 }
 
 impl RouterRule {
+    /// Whether logits whose largest is `best` all lie in the [tail](TAIL), and so can be [lifted](Self::lifted). A softmax needs no lift.
+    #[must_use]
+    #[inline(always)]
+    pub const fn can_lift(self, best: f32) -> bool {
+        matches!(self.scoring, Scoring::Sigmoid | Scoring::SqrtSoftplus) && best < TAIL && is_possible(best)
+    }
+
+    /// One of such logits, with the best moved to where the tail begins. All scores grow by one factor, out of the reach of underflow.
+    ///
+    /// That changes neither a selection without a bias, nor weights that are scaled to a sum.
+    #[must_use]
+    #[inline(always)]
+    pub const fn lifted(logit: f32, best: f32) -> f32 {
+        logit - best + TAIL
+    }
+
+    /// If this holds for all selected scores, they may have been lifted or have underflowed, and are made again from the selected logits.
+    ///
+    /// `best` is the largest of all the token's logits. If it is +∞, the zeros of a softmax are exact.
+    #[must_use]
+    #[inline(always)]
+    pub const fn is_faint(self, score: f32, best: f32) -> bool {
+        let needs_only_selected = match self.scoring {
+            Scoring::Given => false,
+            Scoring::Softmax => matches!(self.scaling, Scaling::Sum) && best < f32::INFINITY,
+            Scoring::Sigmoid | Scoring::SqrtSoftplus => true,
+        };
+        // Just above the largest lifted score, e^(TAIL / 2).
+        needs_only_selected && score < 5e-5
+    }
+
     /// The weight for one of the selected scores, whose sum is `sum`. No factor scales a sum of 0 to another, so the score then stays.
     #[must_use]
     #[inline(always)]

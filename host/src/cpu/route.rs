@@ -6,7 +6,7 @@ use crate::key::Key;
 use crate::logit::{largest, widen};
 use crate::memory::HostMemory;
 use cluster_topk_abi::logits::{sigmoid, softmax_term, sqrt_softplus};
-use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, ScalarType, Scoring};
+use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, ScalarType, Scaling, Scoring};
 
 /// Tokens that a thread takes at a time.
 const TOKENS: usize = 64;
@@ -20,6 +20,7 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
         return;
     }
     let bias = bias.map(bytemuck::cast_slice::<u8, f32>);
+    let has_no_bias = bias.is_none_or(|bias| bias[..row].iter().all(|&bias| bias == 0.0));
     let routed =
         unpadded.map_or(tokens, |(count, scalar)| first(count, scalar).clamp(0, tokens.into()) as u32);
     let (of_all, with_padding) = (routed as usize * k, tokens as usize * k);
@@ -35,8 +36,9 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
             rows.zip(experts.chunks_exact_mut(k).zip(weights.chunks_exact_mut(k)))
         {
             widen(given, score_type, &mut scores);
+            let mut best = f32::NEG_INFINITY;
             if !rule.is_by_logits {
-                activate(rule.scoring, &mut scores);
+                best = activate(rule, &mut scores, has_no_bias);
             }
             let with_bias = |(score, bias): (&f32, &f32)| RouterShape::sum(*score, *bias);
             match bias {
@@ -46,9 +48,14 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
                 None => biased.iter_mut().zip(&scores).for_each(|(to, score)| *to = with_bias((score, &0.0))),
             }
             select(shape, rule, &biased, experts);
-            experts.iter().zip(&mut *weights).for_each(|(expert, weight)| *weight = scores[*expert as usize]);
-            if rule.is_by_logits {
-                activate(rule.scoring, weights);
+            gather(experts, &scores, weights);
+            let is_faint = !rule.is_by_logits && weights.iter().all(|&score| rule.is_faint(score, best));
+            if is_faint {
+                widen(given, score_type, &mut scores);
+                gather(experts, &scores, weights);
+            }
+            if rule.is_by_logits || is_faint {
+                activate(rule, weights, rule.scaling == Scaling::Sum);
             }
             // From 0.0 on, one after the other, as on the GPU.
             let sum = weights.iter().fold(0.0, |sum, weight| sum + weight);
@@ -70,14 +77,21 @@ fn first(bytes: &[u8], scalar: ScalarType) -> i64 {
     })
 }
 
-/// Turns logits into scores.
-fn activate(scoring: Scoring, scores: &mut [f32]) {
-    match scoring {
+fn gather(experts: &[u32], of_all: &[f32], to: &mut [f32]) {
+    experts.iter().zip(to).for_each(|(&expert, to)| *to = of_all[expert as usize]);
+}
+
+/// Turns logits into scores, or if it `may_lift`, into a multiple of them. Returns the largest logit, unless the scores are given.
+fn activate(rule: RouterRule, scores: &mut [f32], may_lift: bool) -> f32 {
+    let best = if rule.scoring == Scoring::Given { f32::NAN } else { largest(scores) };
+    if may_lift && rule.can_lift(best) {
+        scores.iter_mut().for_each(|logit| *logit = RouterRule::lifted(*logit, best));
+    }
+    match rule.scoring {
         Scoring::Given => {}
         Scoring::Sigmoid => scores.iter_mut().for_each(|score| *score = sigmoid(*score)),
         Scoring::SqrtSoftplus => scores.iter_mut().for_each(|score| *score = sqrt_softplus(*score)),
         Scoring::Softmax => {
-            let best = largest(scores);
             scores.iter_mut().for_each(|score| *score = softmax_term(*score, best));
             // In the order of the lanes of a warp, which changes the last bits.
             let mut sums = [0.0; 32];
@@ -91,6 +105,7 @@ fn activate(scoring: Scoring, scores: &mut [f32]) {
             scores.iter_mut().for_each(|score| *score /= sum);
         }
     }
+    best
 }
 
 /// Writes the numbers of a token's experts.

@@ -18,6 +18,15 @@ fn logits_are_routed_as_by_a_reference_in_f64() {
 }
 
 #[test]
+fn faint_scores_keep_their_order_and_their_shares() {
+    for (case, experts) in Case::of_faint_scores() {
+        let routed = case.on_cpu(|logit| logit);
+        assert_eq!(routed.0, experts, "{case:?}");
+        case.check(&routed);
+    }
+}
+
+#[test]
 fn logits_keep_apart_what_their_sigmoids_do_not() {
     let router = GroupedRouter { experts: 2, groups: 1, best_groups: 1, k: 1 };
     for (is_by_logits, expected) in [(false, 0), (true, 1)] {
