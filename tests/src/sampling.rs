@@ -73,6 +73,36 @@ impl Case {
         }
     }
 
+    /// A row of the logit 0 and `tail` times `logit`, and the token that it draws, by a sum in `f64`.
+    ///
+    /// The seed is the `nth` whose `random` number falls into the tail.
+    #[must_use]
+    pub fn with_tail(tail: usize, logit: f32, nth: usize, random: fn(u64, u64) -> u64) -> (Self, i32) {
+        let weight = f64::from(logit).exp();
+        let total = 1.0 + tail as f64 * weight;
+        let from_the_end = |seed| !random(seed, 0) as f64 / 2f64.powi(64) * total / weight;
+        // Clear of the ends of a token, and of the tail, whose weights are rounded to 24 bits.
+        let is_clear = |at: f64| at < 0.99 * tail as f64 && (at.fract() - 0.5).abs() < 0.1;
+        let seed = (0..).filter(|&seed| is_clear(from_the_end(seed))).nth(nth).expect("seeds do not end");
+        let mut logits = vec![logit; tail + 2];
+        logits[0] = 0.0;
+        let case = Self {
+            length: tail + 1,
+            logits,
+            max_k: tail + 1,
+            ks: vec![-1],
+            allowed: None,
+            temperatures: vec![1.0],
+            min_ps: vec![0.0],
+            top_ps: vec![1.0],
+            seeds: vec![seed],
+            positions: vec![0],
+            among: Among::Survivors,
+            ..Self::random(0, 1, 1, 1)
+        };
+        (case, (tail - from_the_end(seed) as usize) as i32)
+    }
+
     /// The same with few equal logits, which only an `f32` holds.
     #[must_use]
     pub fn spread(mut self) -> Self {

@@ -17,8 +17,6 @@ pub struct DrawRule {
 }
 
 impl DrawRule {
-    /// The units of the weight 1. Those of 2^31 candidates fit 64 bits.
-    const ONE: f32 = (1u32 << 31) as f32;
     /// The number of [buckets](Self::bucket).
     pub const BUCKETS: u32 = 1024;
 
@@ -68,28 +66,28 @@ impl DrawRule {
         is_possible(logit) && (rank == 0 || !is_too_light)
     }
 
-    /// The weight of a candidate as an integer.
+    /// The weight of a candidate in units of 2^−63, rounded down. The longest row loses less than 2^−32 of its probability by that.
     #[must_use]
     #[inline(always)]
     pub const fn units(self, logit: f32) -> u64 {
-        (self.weight(logit) * Self::ONE) as u32 as u64
+        fixed(self.weight(logit))
     }
 
     /// The units of a candidate that min-p leaves, and else 0.
     #[must_use]
     #[inline(always)]
-    pub const fn admitted_units(self, logit: f32) -> u32 {
+    pub const fn admitted_units(self, logit: f32) -> u64 {
         let weight = self.weight(logit);
-        if weight < self.min_p { 0 } else { (weight * Self::ONE) as u32 }
+        if weight < self.min_p { 0 } else { fixed(weight) }
     }
 
-    /// A bucket that does not fall as the logit does. All logits with any units are spread over the buckets evenly.
+    /// A bucket that does not fall as the logit does. Weights down to e^−22 are spread over the buckets evenly.
     #[must_use]
     #[inline(always)]
     pub const fn bucket(self, logit: f32) -> u32 {
         /// A sum with it has an integer in its low bits.
         const ROUNDS: f32 = (1 << 23) as f32;
-        // Units end at the weight e^−21.5. A NaN gives the last bucket; if it is that of the best logit, so do all others.
+        // Lighter ones, which are seldom searched, and NaNs give the last bucket; if the best logit does, so do all others.
         let scaled = (self.best - logit) * (Self::BUCKETS as f32 / 22.0 / self.temperature);
         let bucket = (scaled + ROUNDS).to_bits().wrapping_sub(ROUNDS.to_bits());
         if bucket < Self::BUCKETS { bucket } else { Self::BUCKETS - 1 }
@@ -111,76 +109,110 @@ impl DrawRule {
         self,
         (k, all): (u32, Sums),
         random: u64,
-        mut find: impl FnMut(Measure, u64) -> (u64, u64),
+        mut find: impl FnMut(Measure, Mass) -> (u64, Mass),
     ) -> (u32, f32) {
         let logit = |place: u64| number_of((place >> 32) as u32);
-        let through = |(place, before): (u64, u64)| before + self.units(logit(place));
+        let through = |(place, before): (u64, Mass)| before.and(Mass::of(self.units(logit(place))));
         let mut total = all.units;
         if k < all.tokens {
-            total = through(find(Measure::Tokens, u64::from(k) - 1));
+            total = through(find(Measure::Tokens, Mass::of(u64::from(k) - 1)));
         }
-        if self.nucleus(total) < total {
-            total = through(find(Measure::Units, self.nucleus(total) - 1));
+        if self.top_p < 1.0 {
+            total = through(find(Measure::Units, self.nucleus(total)));
         }
-        let (place, _) = find(Measure::Units, Self::drawn(total, random));
+        let (place, _) = find(Measure::Units, total.share(random));
         (place as u32, self.log_probability(logit(place), total))
     }
 
-    /// Of admitted candidates with `total` units, one survives if those before it have fewer units than this. The first always does.
+    /// Of admitted candidates with `total` units, one survives unless those before it exceed this. So the first always does.
     #[must_use]
     #[inline(always)]
-    pub const fn nucleus(self, total: u64) -> u64 {
+    pub const fn nucleus(self, total: Mass) -> Mass {
         if self.top_p < 1.0 {
             // Both top-p and the weights are rounded. A sum that misses it by no more than that has reached it.
-            let fraction = ((self.top_p * Self::ONE) as u32 as u64) << 33;
-            let limit = share(total, fraction - (fraction >> 21));
-            if limit == 0 { 1 } else { limit }
+            let fraction = if self.top_p > 0.0 { fixed(self.top_p) << 1 } else { 0 };
+            total.share(fraction - (fraction >> 21))
         } else {
-            u64::MAX
+            total
         }
     }
 
     /// The probability of one of the survivors, which have `total` units.
     #[must_use]
     #[inline(always)]
-    pub const fn probability(self, logit: f32, total: u64) -> f32 {
-        self.weight(logit) * Self::ONE / total as f32
+    pub const fn probability(self, logit: f32, total: Mass) -> f32 {
+        self.weight(logit) / total.weight()
     }
 
     /// Its logarithm.
     #[must_use]
     #[inline(always)]
-    pub const fn log_probability(self, logit: f32, total: u64) -> f32 {
-        self.exponent(logit) - ln(total as f32 / Self::ONE)
+    pub const fn log_probability(self, logit: f32, total: Mass) -> f32 {
+        self.exponent(logit) - ln(total.weight())
     }
 
-    /// Units that are as much finer as the sum over `length` tokens allows: very many tokens of less than a unit each would be missed.
-    #[must_use]
-    #[inline(always)]
-    pub const fn fine_units(self, logit: f32, length: u32) -> u64 {
-        (self.weight(logit) * (Self::ONE * (1u64 << length.leading_zeros()) as f32)) as u64
-    }
-
-    /// [`log_probability`](Self::log_probability) for a `total` of [fine units](Self::fine_units).
-    #[must_use]
-    #[inline(always)]
-    pub const fn fine_log_probability(self, logit: f32, total: u64, length: u32) -> f32 {
-        self.log_probability(logit, total >> length.leading_zeros())
-    }
-
-    /// The random number of a row.
+    /// The random number of a row. It draws the unit that is this [share](Mass::share) of the survivors'.
     #[must_use]
     #[inline(always)]
     pub const fn random(seed: u64, position: u64) -> u64 {
         let [low, high, ..] = philox([position as u32, (position >> 32) as u32, 0, 0], seed);
         (high as u64) << 32 | low as u64
     }
+}
 
-    /// Which of the survivors' `total` units it draws.
+/// `number` × 2^63, rounded down, for a number from +0 to 1. Vector units and most GPUs are slow to convert to 64 bits.
+#[inline(always)]
+const fn fixed(number: f32) -> u64 {
+    let bits = number.to_bits();
+    (((bits << 8 | 1 << 31) as u64) << 32).unbounded_shr(127u32.wrapping_sub(bits >> 23))
+}
+
+/// A sum of up to 2^31 numbers of 64 bits, as the sums of their high and of their low halves. So no addition has a carry.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Mass(pub [u64; 2]);
+
+impl Mass {
+    /// One number.
     #[must_use]
     #[inline(always)]
-    pub const fn drawn(total: u64, random: u64) -> u64 {
-        share(total, random)
+    pub const fn of(number: u64) -> Self {
+        Self([number >> 32, number as u32 as u64])
+    }
+
+    /// The sum of both.
+    #[must_use]
+    #[inline(always)]
+    pub const fn and(self, other: Self) -> Self {
+        Self([self.0[0].wrapping_add(other.0[0]), self.0[1].wrapping_add(other.0[1])])
+    }
+
+    /// The bits from 32 on, and those below.
+    #[inline(always)]
+    const fn carried(self) -> (u64, u32) {
+        (self.0[0].wrapping_add(self.0[1] >> 32), self.0[1] as u32)
+    }
+
+    /// Whether it is more than `other`.
+    #[must_use]
+    #[inline(always)]
+    pub const fn exceeds(self, other: Self) -> bool {
+        let ((high, low), (other_high, other_low)) = (self.carried(), other.carried());
+        high > other_high || (high == other_high && low > other_low)
+    }
+
+    /// `fraction` / 2^64 of it, rounded down, or 1 less. So it exceeds its shares, unless it is 0.
+    #[must_use]
+    #[inline(always)]
+    pub const fn share(self, fraction: u64) -> Self {
+        let (high, low) = self.carried();
+        let [of_high, of_low] = [high as u128 * fraction as u128, low as u128 * fraction as u128];
+        Self([(of_high >> 64) as u64, (high.wrapping_mul(fraction) >> 32) + (of_low >> 64) as u64])
+    }
+
+    /// The weight of so many [units](DrawRule::units), if that is at least 1.
+    #[inline(always)]
+    const fn weight(self) -> f32 {
+        self.carried().0 as f32 / (1u32 << 31) as f32
     }
 }
 
@@ -199,29 +231,23 @@ pub struct Sums {
     /// Their number.
     pub tokens: u32,
     /// Their units.
-    pub units: u64,
+    pub units: Mass,
 }
 
 impl Sums {
     /// One of them.
     #[must_use]
     #[inline(always)]
-    pub const fn by(self, measure: Measure) -> u64 {
-        if matches!(measure, Measure::Tokens) { self.tokens as u64 } else { self.units }
+    pub const fn by(self, measure: Measure) -> Mass {
+        if matches!(measure, Measure::Tokens) { Mass::of(self.tokens as u64) } else { self.units }
     }
 
     /// Those of these tokens and others.
     #[must_use]
     #[inline(always)]
     pub const fn and(self, others: Self) -> Self {
-        Self { tokens: self.tokens.wrapping_add(others.tokens), units: self.units.wrapping_add(others.units) }
+        Self { tokens: self.tokens.wrapping_add(others.tokens), units: self.units.and(others.units) }
     }
-}
-
-/// `total` × `fraction` / 2^64, rounded down.
-#[inline(always)]
-const fn share(total: u64, fraction: u64) -> u64 {
-    ((total as u128 * fraction as u128) >> 64) as u64
 }
 
 /// The counter-based generator Philox4x32-10 of Salmon, Moraes, Dror and Shaw (Parallel random numbers: as easy as 1, 2, 3, 2011).
@@ -314,10 +340,10 @@ pub struct DrawParams {
 impl DrawParams {
     /// The most threads, and those of a block that reads a whole row: one for each bucket.
     pub const THREADS: u32 = DrawRule::BUCKETS;
-    /// Dynamic shared memory at the front: for each of four reductions a `u64` of each warp.
-    pub const REDUCTION_BYTES: u32 = 4 * 8 * 32;
-    /// All of it: also three words for each bucket of two histograms, and three `u64` for a bucket that is found.
-    pub const SHARED_BYTES: u32 = Self::REDUCTION_BYTES + 2 * 12 * DrawRule::BUCKETS + 3 * 8;
+    /// Dynamic shared memory at the front: for each of four reductions three `u64` of each warp.
+    pub const REDUCTION_BYTES: u32 = 4 * 24 * 32;
+    /// All of it for a draw from unsorted tokens: also four words for each bucket of two histograms, and four `u64` for a bucket that is found.
+    pub const SHARED_BYTES: u32 = Self::REDUCTION_BYTES + 2 * 16 * DrawRule::BUCKETS + 4 * 8;
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ mod serving;
 mod value;
 
 pub use axis::Axis;
-pub use draw::{DrawParams, DrawRule, Measure, RowParameter, Sums, Vocabulary};
+pub use draw::{DrawParams, DrawRule, Mass, Measure, RowParameter, Sums, Vocabulary};
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
 pub use flags::Flags;
 pub use join::JoinParams;

@@ -4,12 +4,12 @@ use crate::cpu::runtime::scratch::filled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::{Logit, largest, widen};
-use cluster_topk_abi::params::{DrawRule, Sums};
+use cluster_topk_abi::params::{DrawRule, Mass, Sums};
 
 /// The logits of a row, and scratch memory for the next ones.
 pub(crate) struct Vocabulary {
     logits: Vec<f32>,
-    units: Vec<u32>,
+    units: Vec<u64>,
     buckets: Vec<u16>,
 }
 
@@ -38,14 +38,14 @@ impl Vocabulary {
         let mut histogram = vec![Sums::default(); DrawRule::BUCKETS as usize];
         for (&units, &bucket) in units.iter().zip(buckets).filter(|(units, _)| **units > 0) {
             let sums = &mut histogram[usize::from(bucket)];
-            *sums = sums.and(Sums { tokens: 1, units: units.into() });
+            *sums = sums.and(Sums { tokens: 1, units: Mass::of(units) });
         }
         let all = histogram.iter().fold(Sums::default(), |all, &sums| all.and(sums));
 
         let mut members = Vec::new();
         rule.draw_unsorted((k, all), random, |measure, target| {
             let (mut before, mut bucket) = (Sums::default(), 0);
-            while before.and(histogram[usize::from(bucket)]).by(measure) <= target {
+            while !before.and(histogram[usize::from(bucket)]).by(measure).exceeds(target) {
                 before = before.and(histogram[usize::from(bucket)]);
                 bucket += 1;
             }
@@ -65,10 +65,10 @@ impl Vocabulary {
                 let half = left.len() / 2;
                 left.select_nth_unstable(half);
                 let (better, worse) = left.split_at_mut(half);
-                let units = better.iter().map(|&(_, units)| u64::from(units)).sum();
+                let units = better.iter().map(|&(_, units)| Mass::of(units)).fold(Mass::default(), Mass::and);
                 let through = before.and(Sums { tokens: half as u32, units });
                 (left, before) =
-                    if target < through.by(measure) { (better, before) } else { (worse, through) };
+                    if through.by(measure).exceeds(target) { (better, before) } else { (worse, through) };
             }
             (left[0].0, before.units)
         })
@@ -76,9 +76,9 @@ impl Vocabulary {
 
     /// The log-probability of a token under the softmax of the logits as they are.
     pub(crate) fn log_softmax(&self, token: usize) -> f32 {
-        let (rule, length) = (DrawRule::plain(largest(&self.logits)), self.logits.len() as u32);
-        let total = self.logits.iter().map(|&logit| rule.fine_units(logit, length)).sum();
-        rule.fine_log_probability(self.logits[token], total, length)
+        let rule = DrawRule::plain(largest(&self.logits));
+        let units = self.logits.iter().map(|&logit| Mass::of(rule.units(logit)));
+        rule.log_probability(self.logits[token], units.fold(Mass::default(), Mass::and))
     }
 }
 
@@ -99,7 +99,9 @@ impl Vectorized for Weigh<'_> {
             (*units, *bucket) = (rule.admitted_units(logit), rule.bucket(logit) as u16);
         }
         for (units, word) in units.chunks_mut(32).zip(mask.unwrap_or_default()) {
-            (0..).zip(units).for_each(|(bit, units): (u32, _)| *units &= (word >> bit & 1).wrapping_neg());
+            (0..)
+                .zip(units)
+                .for_each(|(bit, units): (u32, _)| *units &= u64::from(word >> bit & 1).wrapping_neg());
         }
     }
 }

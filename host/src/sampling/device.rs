@@ -146,13 +146,14 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         launch.begin(&scratch)?;
         // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
         unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
+        let shared = if shape.is_sorted { DrawParams::REDUCTION_BYTES } else { DrawParams::SHARED_BYTES };
         // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found all buffers long enough.
-        unsafe { launch.launch(rows as u32, [params.threads, DrawParams::SHARED_BYTES], &params) }?;
+        unsafe { launch.launch(rows as u32, [params.threads, shared], &params) }?;
         if wants_log_softmax {
             launch.turn_to(Self::LOG_SOFTMAX)?;
             let params = DrawParams { threads: DrawParams::THREADS, ..params };
             // SAFETY: as above, behind the draw.
-            unsafe { launch.launch(rows as u32, [params.threads, DrawParams::SHARED_BYTES], &params) }?;
+            unsafe { launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &params) }?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::validate::known_k;
-use cluster_topk_abi::params::DrawRule;
+use cluster_topk_abi::params::{DrawRule, Mass};
 use std::sync::OnceLock;
 
 /// What a row has drawn.
@@ -21,11 +21,11 @@ struct Drawn {
     token: i32,
     log_probability: f32,
     /// The number of survivors and their units, if the candidates are sorted.
-    survivors: (usize, u64),
+    survivors: (usize, Mass),
 }
 
 impl Drawn {
-    const NOTHING: Self = Self { token: -1, log_probability: f32::NEG_INFINITY, survivors: (0, 0) };
+    const NOTHING: Self = Self { token: -1, log_probability: f32::NEG_INFINITY, survivors: (0, Mass::of(0)) };
 }
 
 job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Sampling<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
@@ -72,11 +72,12 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
         let copied = if is_sorted && !wants_log_softmax { 0 } else { length };
         let (cpu, read, refused) = (env.engine.cpu(), copied.max(selected), OnceLock::new());
         cpu.share(&mut drawn, (rows * read) as u64, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
-            let (mut units, mut vocabulary) =
-                match filled(0, selected).and_then(|units| Ok((units, Vocabulary::new(copied)?))) {
-                    Ok(scratch) => scratch,
-                    Err(error) => return drop(refused.set(error)),
-                };
+            let (mut units, mut vocabulary) = match filled(Mass::default(), selected)
+                .and_then(|units| Ok((units, Vocabulary::new(copied)?)))
+            {
+                Ok(scratch) => scratch,
+                Err(error) => return drop(refused.set(error)),
+            };
             for (row, drawn) in (first..).zip(drawn) {
                 let (rule, (logits, candidates)) = (rule_of(row), of_row(row));
                 let k = rule.candidates(ks[row] as i64, max_k as u32);
@@ -90,8 +91,8 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
                 }
                 if is_sorted {
                     let total = survive(rule, &logits[..k as usize], &mut units);
-                    let unit = DrawRule::drawn(total, random);
-                    let rank = units.partition_point(|&up_to| up_to <= unit);
+                    let unit = total.share(random);
+                    let rank = units.partition_point(|&up_to| !up_to.exceeds(unit));
                     let log_probability = rule.log_probability(logits[rank].into(), total);
                     *drawn =
                         Drawn { token: candidates[rank], log_probability, survivors: (units.len(), total) };
@@ -143,15 +144,15 @@ impl<K: Logit> Candidates<'_, K, HostMemory> {
 }
 
 /// Leaves in `units`, for each survivor, those of it and all before it, and returns the last of these sums.
-fn survive<K: Logit>(rule: DrawRule, logits: &[K], units: &mut Vec<u64>) -> u64 {
+fn survive<K: Logit>(rule: DrawRule, logits: &[K], units: &mut Vec<Mass>) -> Mass {
     let logits = (0..).zip(logits.iter().map(|&logit| logit.into()));
-    let mut total = 0;
+    let mut total = Mass::default();
     units.clear();
     units.extend(logits.take_while(|&(rank, logit)| rule.admits(rank, logit)).map(|(_, logit)| {
-        total += rule.units(logit);
+        total = total.and(Mass::of(rule.units(logit)));
         total
     }));
     let limit = rule.nucleus(total);
-    units.truncate(1 + units.partition_point(|&up_to| up_to < limit));
-    units.last().copied().unwrap_or(0)
+    units.truncate(1 + units.partition_point(|&up_to| !up_to.exceeds(limit)));
+    units.last().copied().unwrap_or_default()
 }

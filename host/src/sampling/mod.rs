@@ -21,7 +21,7 @@
 //! 2. The `k` largest logits are the candidates, equal ones by smaller token. For [`sample_all`] all tokens are.
 //! 3. They get probabilities by a softmax of the logits divided by the [`temperature`](Sampling::temperature). Logits of +∞ share all probability.
 //! 4. [`min_p`](Sampling::min_p), then [`top_p`](Sampling::top_p) remove the least likely. The most likely always survives.
-//! 5. One survivor is drawn, by its probability. One that is less than 2^−31 times as likely as the first is never drawn.
+//! 5. One survivor is drawn, by its probability. One that is less than 2^−63 times as likely as the first is never drawn.
 //!
 //! The result depends only on the row's logits and parameters, and is the same on every engine, bit for bit. Penalties and a logit bias are the
 //! caller's: apply them to the logits first.

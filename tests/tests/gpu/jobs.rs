@@ -8,6 +8,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
 use cluster_topk::sampling::{Among, Draw, sample, sample_all};
 use cluster_topk::{BufferName, Direction, Error, Gpu, Job, Key, Logit, Mask, gpu::DeviceMemory};
+use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::{logit_routing, merging, sampling};
 use half::{bf16, f16};
 
@@ -25,6 +26,8 @@ pub(crate) fn add(tests: &mut Tests) {
         }
     });
     tests.add("few::routers_of_every_size", |device| routers_of_every_size(device.runner.gpu()));
+    tests.add("few::faint_scores", |device| faint_scores(device.runner.gpu()));
+    tests.add("few::draws_from_a_long_tail", |device| draws_from_a_long_tail(device.runner.gpu()));
     tests.add("few::draws_without_a_sort", |device| draws_without_a_sort(device.runner.gpu()));
     tests.add("few::draws_at_the_edges", |device| draws_at_the_edges(device.runner.gpu()));
     tests.add("few::draws_from_scattered_rows", |device| draws_from_scattered_rows(device.runner.gpu()));
@@ -105,6 +108,14 @@ fn draws_without_a_sort(gpu: &Gpu) {
     check_draw(gpu, &long, |logit| logit);
     let sorted = all_filters(1, 4200);
     assert!(drawn(gpu, &sorted, |logit| logit) == sorted.on_cpu(|logit| logit), "other survivors");
+}
+
+fn draws_from_a_long_tail(gpu: &Gpu) {
+    for (tail, logit) in [(4000, -20.9), (151_936, -20.9), (20_000, -23.0)] {
+        let (case, token) = sampling::Case::with_tail(tail, logit, 0, DrawRule::random);
+        assert_eq!(case.on_cpu(|logit| logit).0, [token]);
+        check_draw(gpu, &case, |logit| logit);
+    }
 }
 
 /// Rows of finite logits, from which top-k and top-p each remove some.
@@ -283,6 +294,27 @@ fn routers_of_every_size(gpu: &Gpu) {
             check_route(gpu, &case, f16::from_f32);
             check_route(gpu, &logit_routing::Case { is_by_logits: true, ..case }, bf16::from_f32);
         }
+    }
+}
+
+fn faint_scores(gpu: &Gpu) {
+    for (case, experts) in logit_routing::Case::of_faint_scores() {
+        assert_eq!(case.on_cpu(|logit| logit).0, experts);
+        check_route(gpu, &case, |logit| logit);
+        check_route(gpu, &case, f16::from_f32);
+    }
+    // In each kernel, with lanes that are not full, and with a bias in the last lane alone.
+    for (seed, experts) in (0..).zip([61, 168, 370, 507, 999, 1023]) {
+        let router =
+            GroupedRouter { experts, groups: 1 + 2 * usize::from(experts == 1023), best_groups: 1, k: 8 };
+        let mut case =
+            logit_routing::Case::of(router, logit_routing::ACTIVATIONS[1 + seed as usize % 2], seed);
+        (case.unpadded, case.renormalises, case.is_by_logits) = (9, true, false);
+        case.logits.iter_mut().for_each(|logit| *logit -= 300.0);
+        case.bias.fill(0.0);
+        check_route(gpu, &case, |logit| logit);
+        case.bias[experts - 1] = -1e-30;
+        check_route(gpu, &case, |logit| logit);
     }
 }
 

@@ -2,6 +2,7 @@ use crate::{outside, too_short};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, IntoParameter, sample, sample_all};
 use cluster_topk::{ArgumentName, BufferName, Error};
+use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
 
@@ -37,7 +38,38 @@ fn a_draw_without_a_sort_gives_the_tokens_of_one_with() {
     }
 }
 
-/// Tokens that are too unlikely to be drawn still count in a softmax.
+#[test]
+fn a_long_tail_is_drawn_as_often_as_its_probabilities_say() {
+    for (tail, logit) in [(4000, -20.9), (151_936, -20.9), (151_936, -23.0)] {
+        for nth in 0..3 {
+            let (case, token) = Case::with_tail(tail, logit, nth, DrawRule::random);
+            let drawn = case.on_cpu(|logit| logit);
+            assert_eq!(drawn.0, [token], "{tail} of {logit}");
+            case.check(&drawn);
+            let (unsorted, expected) = case.without_survivors(drawn);
+            assert!(unsorted.on_cpu(|logit| logit) == expected, "{tail} of {logit}, without a sort");
+        }
+    }
+}
+
+/// Sums of 64 bits would have to weigh so many tokens more coarsely.
+#[test]
+fn the_length_of_a_row_costs_no_precision() {
+    let (case, token) = Case::with_tail(1 << 23, -25.0, 0, DrawRule::random);
+    let mut found = [9];
+    let draw = Draw { seed: case.seeds[0], position: 0 };
+    sample_all(&case.logits[..case.length], draw, &mut found).run(&Env::cpu()).unwrap();
+    assert!(found[0].abs_diff(token) <= 2, "{found:?} for {token}");
+}
+
+#[test]
+fn a_small_top_p_is_not_rounded() {
+    let (logits, mut token, mut found) = (vec![3f32; 100_000], [9], [9.0]);
+    let sampling = sample_all(&logits, DRAW, &mut token).top_p(1.000_005e-5);
+    sampling.log_probabilities(Among::Survivors, &mut found).run(&Env::cpu()).unwrap();
+    assert_eq!((-found[0]).exp().round(), 2.0);
+}
+
 #[test]
 fn the_log_softmax_counts_a_long_tail() {
     let (mut logits, mut token, mut found) = (vec![-21.6f32; 200_000], [9], [9.0]);

@@ -1,6 +1,6 @@
 //! Draws a token for each row, behind a selection of its candidates or of the best one alone. One block serves a row.
 //!
-//! Every kernel is launched with a block of [`DrawParams::threads`] threads for each row, and [`DrawParams::SHARED_BYTES`] of dynamic shared memory.
+//! Every kernel is launched with a block of [`DrawParams::threads`] threads for each row, and [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more.
 //! Each thread reads the row's parameters for itself, so nobody may write them meanwhile.
 
 pub mod sorted;
@@ -16,6 +16,7 @@ use crate::primitives::segment::read;
 use crate::primitives::warp_reduce;
 use cluster_topk_abi::logits::widened;
 use cluster_topk_abi::params::{DrawParams, DrawRule, RowParameter};
+use core::array::from_fn;
 
 /// The bits of the token −1.
 const NO_TOKEN: u32 = u32::MAX;
@@ -86,42 +87,52 @@ fn logit<K: Scalar>(params: &DrawParams, bits: K) -> f32 {
     widened(bits.widen() as u32, K::BYTES, params.is_bf16 != 0)
 }
 
-/// In each lane the value of the last thread of the warp with the lane's number, or `neutral` if there is no such warp. One block barrier.
+/// In each lane the values of the last thread of the warp with the lane's number, or `neutral` if there is no such warp. One block barrier.
 ///
 /// # Safety
 ///
-/// The whole block calls it together, with a `number` below 4. A barrier has followed the last call with that number.
+/// The whole block calls it together, with a `number` below 4 and at most three values. A barrier has followed the last call with that number.
 #[inline(always)]
-unsafe fn of_warps(params: &DrawParams, number: u32, value: u64, neutral: u64) -> u64 {
-    let values = Shared::<u64>::carve(8 * WARP * number, WARP);
-    if thread::lane() == WARP - 1 {
-        values.store(thread::warp_index(), value);
+unsafe fn of_warps<const N: usize>(
+    params: &DrawParams,
+    number: u32,
+    values: [u64; N],
+    neutral: u64,
+) -> [u64; N] {
+    let (all, lane) = (Shared::<u64>::carve(24 * WARP * number, 3 * WARP), thread::lane());
+    if lane == WARP - 1 {
+        (0..N).for_each(|nth| all.store(nth as u32 * WARP + thread::warp_index(), values[nth]));
     }
     block::sync();
-    values.load_below(thread::lane(), thread::lane(), params.threads / WARP, neutral)
+    from_fn(|nth| all.load_below(nth as u32 * WARP + lane, lane, params.threads / WARP, neutral))
 }
 
-/// The sum of the values of the threads below this one, and that of all.
+/// For each of the values, the sum of those of the threads below this one, and that of all.
 ///
 /// # Safety
 ///
 /// As for [`of_warps`].
 #[inline(always)]
-unsafe fn prefix_sum(params: &DrawParams, number: u32, value: u64) -> (u64, u64) {
-    let inclusive = |mut sum: u64| {
+unsafe fn prefix_sums<const N: usize>(params: &DrawParams, number: u32, values: [u64; N]) -> [[u64; N]; 2] {
+    let inclusive = |mut sums: [u64; N]| {
         for step in 0..WARP.ilog2() {
-            let below = warp::shuffle_up(ALL, sum, 1 << step);
-            sum += if thread::lane() >= 1 << step { below } else { 0 };
+            for sum in &mut sums {
+                let below = warp::shuffle_up(ALL, *sum, 1 << step);
+                *sum += if thread::lane() >= 1 << step { below } else { 0 };
+            }
         }
-        sum
+        sums
     };
-    let within = inclusive(value);
+    let within = inclusive(values);
     let of_warp = of_warps(params, number, within, 0);
     let through = inclusive(of_warp);
-    (
-        warp::shuffle(ALL, through - of_warp, thread::warp_index()) + within - value,
-        warp::shuffle(ALL, through, WARP - 1),
-    )
+    let (mut before, mut all) = ([0; N], [0; N]);
+    for nth in 0..N {
+        before[nth] =
+            warp::shuffle(ALL, through[nth] - of_warp[nth], thread::warp_index()) + within[nth] - values[nth];
+        all[nth] = warp::shuffle(ALL, through[nth], WARP - 1);
+    }
+    [before, all]
 }
 
 /// The least of all threads' values.
@@ -131,5 +142,5 @@ unsafe fn prefix_sum(params: &DrawParams, number: u32, value: u64) -> (u64, u64)
 /// As for [`of_warps`].
 #[inline(always)]
 unsafe fn least(params: &DrawParams, number: u32, value: u64) -> u64 {
-    warp_reduce(of_warps(params, number, warp_reduce(value, u64::min), u64::MAX), u64::min)
+    warp_reduce(of_warps(params, number, [warp_reduce(value, u64::min)], u64::MAX)[0], u64::min)
 }

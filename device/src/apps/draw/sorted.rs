@@ -4,11 +4,11 @@
 //! 2. A prefix sum of their weights tells where top-p ends them.
 //! 3. One unit of the survivors' weights is drawn. The thread that has it writes the token.
 
-use super::{NO_TOKEN, Row, of_warps, prefix_sum};
+use super::{NO_TOKEN, Row, of_warps, prefix_sums};
 use crate::arch::warp::{self, ALL};
 use crate::arch::{Scalar, thread};
 use crate::primitives::strided;
-use cluster_topk_abi::params::{DrawParams, DrawRule};
+use cluster_topk_abi::params::{DrawParams, Mass};
 
 /// # Safety
 ///
@@ -23,40 +23,43 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let each = k.div_ceil(params.threads.max(1));
     let first = (thread::index() * each).min(k);
     let end = (first + each).min(k);
+    let with = |units: Mass, rank: u32| units.and(Mass::of(rule.units(logit(rank))));
 
-    let (mut admitted, mut units) = (first, 0);
+    let (mut admitted, mut units) = (first, Mass::default());
     while admitted < end && rule.admits(admitted, logit(admitted)) {
-        units += rule.units(logit(admitted));
+        units = with(units, admitted);
         admitted += 1;
     }
     let refused = warp::reduce_min(ALL, if admitted < end { admitted } else { k });
-    if warp::reduce_min(ALL, of_warps(params, 0, refused.into(), k.into()) as u32) < first {
-        (admitted, units) = (first, 0);
+    if warp::reduce_min(ALL, of_warps(params, 0, [refused.into()], k.into())[0] as u32) < first {
+        (admitted, units) = (first, Mass::default());
     }
-    let (before, total) = prefix_sum(params, 1, units);
+    let [before, total] = prefix_sums(params, 1, units.0).map(Mass);
 
     // Only one thread has the end of the nucleus within its run.
     let (limit, mut surviving) = (rule.nucleus(total), admitted);
-    if before + units >= limit {
-        (surviving, units) = (first, 0);
-        while surviving < admitted && before + units < limit {
-            units += rule.units(logit(surviving));
+    if before.and(units).exceeds(limit) {
+        (surviving, units) = (first, Mass::default());
+        while surviving < admitted && !before.and(units).exceeds(limit) {
+            units = with(units, surviving);
             surviving += 1;
         }
     }
-    let (_, total) = prefix_sum(params, 2, units);
+    let total = Mass(prefix_sums(params, 2, units.0)[1]);
 
-    // For the threads behind the drawn unit this wraps around, to more than any has.
-    let mut ahead = DrawRule::drawn(total, random).wrapping_sub(before);
-    if ahead < units {
-        let mut rank = first;
-        while rank + 1 < surviving && ahead >= rule.units(logit(rank)) {
-            ahead -= rule.units(logit(rank));
+    let drawn = total.share(random);
+    if before.and(units).exceeds(drawn) && !before.exceeds(drawn) {
+        let (mut rank, mut through) = (first, before);
+        while rank + 1 < surviving {
+            through = with(through, rank);
+            if through.exceeds(drawn) {
+                break;
+            }
             rank += 1;
         }
         row.write((candidates.load(rank.into()), rule.log_probability(logit(rank), total)));
     }
-    if total == 0 && thread::index() == 0 {
+    if !total.exceeds(Mass::default()) && thread::index() == 0 {
         row.write((NO_TOKEN, f32::NEG_INFINITY));
     }
     if params.survivors != 0 {

@@ -8,17 +8,17 @@
 //! If logits change while the kernel runs, the token is wrong, but each round still narrows the places.
 
 use super::vocabulary::{Logits, Tiles};
-use super::{NO_TOKEN, Row, least, prefix_sum};
+use super::{NO_TOKEN, Row, least, prefix_sums};
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, opaque, thread};
 use cluster_topk_abi::logits::is_possible;
-use cluster_topk_abi::params::{DrawParams, DrawRule, Measure, Sums};
+use cluster_topk_abi::params::{DrawParams, DrawRule, Mass, Measure, Sums};
 
 const BUCKETS: u32 = DrawRule::BUCKETS;
 
 /// # Safety
 ///
-/// Launched as [the module](super) says, with a thread for each bucket; `params` describes live device memory.
+/// Launched as [the module](super) says, with a thread for each bucket and [`DrawParams::SHARED_BYTES`]; `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let row = Row::<K>::of(params);
@@ -35,7 +35,7 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     }
     let [coarse, fine] = [0, 1].map(|number| Histogram::new(params, number));
     coarse.clear();
-    if thread::index() < 3 {
+    if thread::index() < 4 {
         coarse.found.store(thread::index(), 0);
     }
     block::sync();
@@ -87,7 +87,7 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
 /// The tokens and the units of each bucket.
 struct Histogram<'p> {
     params: &'p DrawParams,
-    /// The tokens, the low words of the units, and their high words.
+    /// The tokens, and the three words of the units from the lowest on.
     words: Shared<u32>,
     /// The bucket that was found last in either histogram, and the sums before it.
     found: Shared<u64>,
@@ -99,24 +99,27 @@ impl<'p> Histogram<'p> {
     /// The launch provides the shared memory, and `number` is 0 or 1.
     #[inline(always)]
     unsafe fn new(params: &'p DrawParams, number: u32) -> Self {
-        let words = Shared::carve(DrawParams::REDUCTION_BYTES + 12 * BUCKETS * number, 3 * BUCKETS);
-        let found = Shared::carve(DrawParams::REDUCTION_BYTES + 24 * BUCKETS, 3);
+        let words = Shared::carve(DrawParams::REDUCTION_BYTES + 16 * BUCKETS * number, 4 * BUCKETS);
+        let found = Shared::carve(DrawParams::REDUCTION_BYTES + 32 * BUCKETS, 4);
         Self { params, words, found }
     }
 
     /// Empties this thread's bucket. A barrier is to follow.
     #[inline(always)]
     fn clear(&self) {
-        (0..3).for_each(|part| self.words.store(part * BUCKETS + thread::index(), 0));
+        (0..4).for_each(|part| self.words.store(part * BUCKETS + thread::index(), 0));
     }
 
     /// Adds a token if it has any units, and says whether it has.
     #[inline(always)]
-    fn add(&self, bucket: u32, units: u32) -> bool {
+    fn add(&self, bucket: u32, units: u64) -> bool {
         if units > 0 {
             self.words.add(bucket, 1);
-            if self.words.fetch_add(BUCKETS + bucket, units) > !units {
-                self.words.add(2 * BUCKETS + bucket, 1);
+            let overflows =
+                |part: u32, word: u32| self.words.fetch_add(part * BUCKETS + bucket, word) > !word;
+            let middle = ((units >> 32) as u32).wrapping_add(overflows(1, units as u32).into());
+            if middle > 0 && overflows(2, middle) {
+                self.words.add(3 * BUCKETS + bucket, 1);
             }
         }
         units > 0
@@ -130,15 +133,11 @@ impl<'p> Histogram<'p> {
     #[inline(always)]
     unsafe fn sums(&self) -> [Sums; 3] {
         block::sync();
-        let [tokens, low, high] = [0, 1, 2].map(|part| self.words.load(part * BUCKETS + thread::index()));
-        let own = Sums { tokens, units: u64::from(high) << 32 | u64::from(low) };
-        let (tokens, units) =
-            (prefix_sum(self.params, 0, tokens.into()), prefix_sum(self.params, 1, own.units));
-        [
-            Sums { tokens: tokens.0 as u32, units: units.0 },
-            own,
-            Sums { tokens: tokens.1 as u32, units: units.1 },
-        ]
+        let [tokens, low, middle, high] =
+            [0, 1, 2, 3].map(|part| u64::from(self.words.load(part * BUCKETS + thread::index())));
+        let own = [tokens, high << 32 | middle, low];
+        let [before, all] = prefix_sums(self.params, 0, own);
+        [before, own, all].map(sums_of)
     }
 
     /// The bucket that holds the target, and the sums before it. `outside` are those before all buckets.
@@ -147,15 +146,21 @@ impl<'p> Histogram<'p> {
     ///
     /// The whole block calls it together.
     #[inline(always)]
-    unsafe fn find(&self, outside: Sums, measure: Measure, target: u64) -> (u32, Sums) {
+    unsafe fn find(&self, outside: Sums, measure: Measure, target: Mass) -> (u32, Sums) {
         let [before, own, _] = self.sums();
         let before = outside.and(before);
-        if target.wrapping_sub(before.by(measure)) < own.by(measure) {
+        if before.and(own).by(measure).exceeds(target) && !before.by(measure).exceeds(target) {
+            let Sums { tokens, units: Mass([high, low]) } = before;
             (0..)
-                .zip(&[thread::index().into(), before.tokens.into(), before.units])
+                .zip(&[thread::index().into(), tokens.into(), high, low])
                 .for_each(|(at, &word)| self.found.store(at, word));
         }
         block::sync();
-        (self.found.load(0) as u32, Sums { tokens: self.found.load(1) as u32, units: self.found.load(2) })
+        (self.found.load(0) as u32, sums_of([1, 2, 3].map(|at| self.found.load(at))))
     }
+}
+
+#[inline(always)]
+const fn sums_of([tokens, high, low]: [u64; 3]) -> Sums {
+    Sums { tokens: tokens as u32, units: Mass([high, low]) }
 }

@@ -1,13 +1,13 @@
 //! Passes over all logits of a row, by [`DrawParams::THREADS`] threads.
 
-use super::{least, logit, prefix_sum};
+use super::{least, logit, prefix_sums};
 use crate::arch::global::Global;
 use crate::arch::{Scalar, thread};
 use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
 use crate::primitives::strided;
 use cluster_topk_abi::logits::{descending, number_of, widened};
-use cluster_topk_abi::params::{DrawParams, DrawRule};
+use cluster_topk_abi::params::{DrawParams, DrawRule, Mass};
 use cluster_topk_abi::sanitize::keys_from;
 use core::array::from_fn;
 
@@ -100,22 +100,21 @@ impl<'p, K: Scalar> Logits<'p, K> {
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
     let logits = Logits::<K> { mask: None, ..Logits::of(params) };
-    let (mut best, mut units) = (f32::NEG_INFINITY, 0);
+    let (mut best, mut units) = (f32::NEG_INFINITY, Mass::default());
     logits.visit(Tiles::MAX, |logit, _| {
         best = if logit > best { logit } else { best };
         true
     });
     let rule = DrawRule::plain(number_of(least(params, 0, descending(best).into()) as u32));
     logits.visit(Tiles::MAX, |logit, _| {
-        units += rule.fine_units(logit, logits.length);
+        units = units.and(Mass::of(rule.units(logit)));
         true
     });
-    let (_, total) = prefix_sum(params, 1, units);
+    let total = Mass(prefix_sums(params, 1, units.0)[1]);
     let of_row = |address: u64| Global::<u32>::new(address + 4 * u64::from(thread::block_index()), 1);
     let token = of_row(params.tokens).load(0);
     if thread::index() == 0 && token < logits.length {
         let logit = logit(params, logits.elements.load(u64::from(token) * params.vocabulary.stride));
-        of_row(params.log_probabilities)
-            .store(0, rule.fine_log_probability(logit, total, logits.length).to_bits());
+        of_row(params.log_probabilities).store(0, rule.log_probability(logit, total).to_bits());
     }
 }
