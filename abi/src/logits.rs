@@ -57,24 +57,32 @@ pub const fn exp(x: f32) -> f32 {
 /// e^−`x` for `x` ≥ 0, subnormal where it has to be. It is 0 for a NaN.
 #[inline(always)]
 const fn decay(x: f32) -> f32 {
-    scaled_decay(x, 64, 104.0) * f32::from_bits((127 - 64) << 23)
+    raised_decay(x) * (1.0 / RAISED_ONE)
+}
+
+const RAISED_ONE: f32 = (1u128 << 64) as f32;
+
+/// [`decay`] × [`RAISED_ONE`], which is never subnormal.
+#[inline(always)]
+const fn raised_decay(x: f32) -> f32 {
+    scaled_decay(x, 64, 104.0)
 }
 
 /// e^−`x` × 2^`doublings`, which is a normal number for `x` from 0 to `end`; else 0.
 #[inline(always)]
 const fn scaled_decay(x: f32, doublings: u32, end: f32) -> f32 {
-    /// A sum with it has no bits for a fraction, and the integer in its low bits.
-    const ROUNDS: f32 = (3 << 22) as f32;
     /// ln 2 in two parts. The first has so few bits that its multiples are exact.
     const LN_2: (f32, f32) = (355.0 / 512.0, -2.121_944_4e-4);
-    let rounded = ROUNDS - x * core::f32::consts::LOG2_E;
-    let twos = rounded - ROUNDS;
+    // A sum with it has no bits for a fraction, and the integer, with the doublings, in its low bits.
+    let rounds = ((3 << 22) + doublings) as f32;
+    let rounded = rounds - x * core::f32::consts::LOG2_E;
+    let twos = rounded - rounds;
     let r = twos * -LN_2.0 - x - twos * LN_2.1;
     // Taylor's series, for |r| ≤ ln 2 / 2.
     let tail = 1.0 / 24.0 + r * (1.0 / 120.0 + r * (1.0 / 720.0 + r * (1.0 / 5040.0)));
     let series = 1.0 + r * (1.0 + r * (0.5 + r * (1.0 / 6.0 + r * tail)));
     // Without a branch a thread works on several logits at once.
-    let power = series.to_bits().wrapping_add(rounded.to_bits().wrapping_add(doublings) << 23);
+    let power = series.to_bits().wrapping_add(rounded.to_bits() << 23);
     f32::from_bits(if x < end { power } else { 0 })
 }
 
@@ -89,8 +97,8 @@ pub const fn softmax_term(logit: f32, best: f32) -> f32 {
 #[must_use]
 #[inline(always)]
 pub const fn sigmoid(logit: f32) -> f32 {
-    let small = decay(logit.abs());
-    (if logit >= 0.0 { 1.0 } else { small }) / (1.0 + small)
+    let small = raised_decay(logit.abs());
+    (if logit >= 0.0 { RAISED_ONE } else { small }) / (RAISED_ONE + small)
 }
 
 /// ln(1 + `x`) for `x` from 0 to 1, by the series of 2 artanh(`x` / (2 + `x`)).

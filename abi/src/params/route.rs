@@ -90,11 +90,14 @@ pub struct RouterRule {
 }
 
 impl RouterRule {
-    /// Whether logits whose largest is `best` all lie in the [tail](TAIL), and so can be [lifted](Self::lifted). A softmax needs no lift.
+    /// A little more than the largest [lifted](Self::lifted) score, e^([`TAIL`] / 2).
+    pub const FAINT: f32 = 5e-5;
+
+    /// Whether the logits of a sigmoid or a softplus, whose largest is `best`, all lie in the [tail](TAIL), and so can be [lifted](Self::lifted).
     #[must_use]
     #[inline(always)]
-    pub const fn can_lift(self, best: f32) -> bool {
-        matches!(self.scoring, Scoring::Sigmoid | Scoring::SqrtSoftplus) && best < TAIL && is_possible(best)
+    pub const fn can_lift(best: f32) -> bool {
+        best < TAIL && is_possible(best)
     }
 
     /// One of such logits, with the best moved to where the tail begins. All scores grow by one factor, out of the reach of underflow.
@@ -106,19 +109,17 @@ impl RouterRule {
         logit - best + TAIL
     }
 
-    /// If this holds for all selected scores, they may have been lifted or have underflowed, and are made again from the selected logits.
+    /// Whether selected scores that are all below [`FAINT`](Self::FAINT) are made again from their logits: they may have been lifted, or have underflowed.
     ///
-    /// `best` is the largest of all the token's logits. If it is +∞, the zeros of a softmax are exact.
+    /// If a logit of +∞ `takes_all` of a softmax, the zeros of the others are exact.
     #[must_use]
     #[inline(always)]
-    pub const fn is_faint(self, score: f32, best: f32) -> bool {
-        let needs_only_selected = match self.scoring {
+    pub const fn remakes_faint(self, takes_all: bool) -> bool {
+        match self.scoring {
             Scoring::Given => false,
-            Scoring::Softmax => matches!(self.scaling, Scaling::Sum) && best < f32::INFINITY,
+            Scoring::Softmax => matches!(self.scaling, Scaling::Sum) && !takes_all,
             Scoring::Sigmoid | Scoring::SqrtSoftplus => true,
-        };
-        // Just above the largest lifted score, e^(TAIL / 2).
-        needs_only_selected && score < 5e-5
+        }
     }
 
     /// The weight for one of the selected scores, whose sum is `sum`. No factor scales a sum of 0 to another, so the score then stays.

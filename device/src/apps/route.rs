@@ -14,7 +14,7 @@ use crate::primitives::segment::read;
 use crate::primitives::set::Set;
 use crate::primitives::{warp_exclusive_sum, warp_reduce};
 use crate::select::warp::bound::{bisect_within, kth_distinct, repeat};
-use cluster_topk_abi::logits::{descending, number_of, sigmoid, softmax_term, sqrt_softplus, widened};
+use cluster_topk_abi::logits::{TAIL, descending, number_of, sigmoid, softmax_term, sqrt_softplus, widened};
 use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 use core::array::from_fn;
 
@@ -80,10 +80,11 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     if lane == 0 {
         ranked.store(WARP, 0);
     }
-    let mut best = f32::NEG_INFINITY;
+    let mut takes_all = false;
     if !rule.is_by_logits {
         let has_no_bias = || warp::all(ALL, bias.iter().fold(0, |all, bits| all | bits) << 1 == 0);
-        (scores, best) = activated(rule, scores, [first, count, shape.experts], slots, has_no_bias);
+        (scores, takes_all) =
+            activated(rule.scoring, scores, [first, count, shape.experts], slots, has_no_bias);
     }
     let mut keys: [u32; ITEMS] =
         from_fn(|item| descending(RouterShape::sum(scores[item], f32::from_bits(bias[item]))));
@@ -129,18 +130,22 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     let slot = ranked.load(lane.min(shape.k - 1));
     let expert = warp::shuffle(ALL, first, slot / items) + slot % items;
     let mut score = f32::from_bits(slots.load(WARP * items + slot));
-    let is_faint = !rule.is_by_logits && warp::all(ALL, rule.is_faint(score, best));
-    if is_faint {
-        let at = u64::from(token) * u64::from(shape.experts) + u64::from(expert);
-        let [bits] = match params.bytes {
-            4 => load::<u32, 1>(params.scores + 4 * at, 1, false),
-            _ => load::<u16, 1>(params.scores + 2 * at, 1, false),
-        };
-        score = widened(bits, params.bytes, params.is_bf16 != 0);
-    }
-    if rule.is_by_logits || is_faint {
-        let (place, may_lift) = ([lane, u32::from(lane < shape.k), shape.k], || rule.scaling == Scaling::Sum);
-        ([score], _) = activated(rule, [score], place, slots, may_lift);
+    // One vote lets the usual token skip all of this.
+    if warp::all(ALL, rule.is_by_logits || score < RouterRule::FAINT) {
+        let is_faint = !rule.is_by_logits && rule.remakes_faint(takes_all);
+        if is_faint {
+            let at = u64::from(token) * u64::from(shape.experts) + u64::from(expert);
+            let [bits] = match params.bytes {
+                4 => load::<u32, 1>(params.scores + 4 * at, 1, false),
+                _ => load::<u16, 1>(params.scores + 2 * at, 1, false),
+            };
+            score = widened(bits, params.bytes, params.is_bf16 != 0);
+        }
+        if rule.is_by_logits || is_faint {
+            let (place, may_lift) =
+                ([lane, u32::from(lane < shape.k), shape.k], || rule.scaling == Scaling::Sum);
+            ([score], _) = activated(rule.scoring, [score], place, slots, may_lift);
+        }
     }
     let mut sum = 0.0;
     if rule.scaling == Scaling::Sum {
@@ -185,33 +190,41 @@ unsafe fn load<T: Scalar, const ITEMS: usize>(address: u64, count: u32, is_align
 
 /// The scores for a lane's `count` logits, which are those from `first` on of `all`. Its other logits repeat some of `all`.
 ///
-/// If it `may_lift`, they may be a multiple of the scores. Also returns the largest of all logits, unless the scores are given.
+/// If it `may_lift`, they may be a multiple of the scores. Also returns whether a logit of +∞ takes all of a softmax.
 ///
 /// # Safety
 ///
 /// All 32 lanes call it together. `may_lift` gives all the same answer. Nobody uses the first 33 × `ITEMS` words of `scratch`, which are free again afterwards.
 #[inline(always)]
 unsafe fn activated<const ITEMS: usize>(
-    rule: RouterRule,
-    mut logits: [f32; ITEMS],
+    scoring: Scoring,
+    logits: [f32; ITEMS],
     [first, count, all]: [u32; 3],
     scratch: Shared<u32>,
     may_lift: impl Fn() -> bool,
-) -> ([f32; ITEMS], f32) {
-    if rule.scoring == Scoring::Given {
-        return (logits, f32::NAN);
-    }
+) -> ([f32; ITEMS], bool) {
     // A NaN is never the larger.
     let larger = |best, &logit| if logit > best { logit } else { best };
-    let best = number_of(warp::reduce_min(ALL, descending(logits.iter().fold(f32::NEG_INFINITY, larger))));
-    if rule.can_lift(best) && may_lift() {
-        logits = logits.map(|logit| RouterRule::lifted(logit, best));
+    let largest =
+        || number_of(warp::reduce_min(ALL, descending(logits.iter().fold(f32::NEG_INFINITY, larger))));
+    let lifted = || {
+        // One logit of each lane rules it out for the usual token.
+        let is_above = logits[0] >= TAIL;
+        if warp::all(ALL, !is_above) {
+            let best = largest();
+            if RouterRule::can_lift(best) && may_lift() {
+                return logits.map(|logit| RouterRule::lifted(logit, best));
+            }
+        }
+        logits
+    };
+    match scoring {
+        Scoring::Given => return (logits, false),
+        Scoring::Sigmoid => return (mapped(lifted(), scratch, sigmoid), false),
+        Scoring::SqrtSoftplus => return (mapped(lifted(), scratch, sqrt_softplus), false),
+        Scoring::Softmax => {}
     }
-    match rule.scoring {
-        Scoring::Sigmoid => return (mapped(logits, scratch, sigmoid), best),
-        Scoring::SqrtSoftplus => return (mapped(logits, scratch, sqrt_softplus), best),
-        Scoring::Given | Scoring::Softmax => {}
-    }
+    let best = largest();
     let terms = mapped(logits, scratch, |logit| softmax_term(logit, best));
     // Whatever the groups are, each lane adds every 32nd term, as the CPU engine does. A gap after 32 terms spreads the stores over the banks.
     for (item, term) in (0..).zip(&terms) {
@@ -227,7 +240,7 @@ unsafe fn activated<const ITEMS: usize>(
         (f32::from_bits(one) + f32::from_bits(other)).to_bits()
     }));
     warp::sync(ALL);
-    (mapped(terms, scratch, |term| term / if sum == 0.0 { 1.0 } else { sum }), best)
+    (mapped(terms, scratch, |term| term / if sum == 0.0 { 1.0 } else { sum }), best == f32::INFINITY)
 }
 
 /// A function of each number. The largest kernel, which few routers need, has a loop for this: unrolled, it takes twice as long to compile.

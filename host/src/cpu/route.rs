@@ -5,7 +5,7 @@ use crate::cpu::engine::Cpu;
 use crate::key::Key;
 use crate::logit::{largest, widen};
 use crate::memory::HostMemory;
-use cluster_topk_abi::logits::{sigmoid, softmax_term, sqrt_softplus};
+use cluster_topk_abi::logits::{TAIL, sigmoid, softmax_term, sqrt_softplus};
 use cluster_topk_abi::params::{RouteParams, RouterRule, RouterShape, ScalarType, Scaling, Scoring};
 
 /// Tokens that a thread takes at a time.
@@ -36,10 +36,7 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
             rows.zip(experts.chunks_exact_mut(k).zip(weights.chunks_exact_mut(k)))
         {
             widen(given, score_type, &mut scores);
-            let mut best = f32::NEG_INFINITY;
-            if !rule.is_by_logits {
-                best = activate(rule, &mut scores, has_no_bias);
-            }
+            let takes_all = !rule.is_by_logits && activate(rule.scoring, &mut scores, has_no_bias);
             let with_bias = |(score, bias): (&f32, &f32)| RouterShape::sum(*score, *bias);
             match bias {
                 Some(bias) => {
@@ -49,13 +46,15 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
             }
             select(shape, rule, &biased, experts);
             gather(experts, &scores, weights);
-            let is_faint = !rule.is_by_logits && weights.iter().all(|&score| rule.is_faint(score, best));
+            let is_faint = weights.iter().all(|&score| score < RouterRule::FAINT)
+                && !rule.is_by_logits
+                && rule.remakes_faint(takes_all);
             if is_faint {
                 widen(given, score_type, &mut scores);
                 gather(experts, &scores, weights);
             }
             if rule.is_by_logits || is_faint {
-                activate(rule, weights, rule.scaling == Scaling::Sum);
+                activate(rule.scoring, weights, rule.scaling == Scaling::Sum);
             }
             // From 0.0 on, one after the other, as on the GPU.
             let sum = weights.iter().fold(0.0, |sum, weight| sum + weight);
@@ -81,17 +80,23 @@ fn gather(experts: &[u32], of_all: &[f32], to: &mut [f32]) {
     experts.iter().zip(to).for_each(|(&expert, to)| *to = of_all[expert as usize]);
 }
 
-/// Turns logits into scores, or if it `may_lift`, into a multiple of them. Returns the largest logit, unless the scores are given.
-fn activate(rule: RouterRule, scores: &mut [f32], may_lift: bool) -> f32 {
-    let best = if rule.scoring == Scoring::Given { f32::NAN } else { largest(scores) };
-    if may_lift && rule.can_lift(best) {
-        scores.iter_mut().for_each(|logit| *logit = RouterRule::lifted(*logit, best));
+/// Turns logits into scores, or if it `may_lift`, into a multiple of them. Returns whether a logit of +∞ takes all of a softmax.
+fn activate(scoring: Scoring, scores: &mut [f32], may_lift: bool) -> bool {
+    if may_lift
+        && matches!(scoring, Scoring::Sigmoid | Scoring::SqrtSoftplus)
+        && !scores.iter().any(|&logit| logit >= TAIL)
+    {
+        let best = largest(scores);
+        if RouterRule::can_lift(best) {
+            scores.iter_mut().for_each(|logit| *logit = RouterRule::lifted(*logit, best));
+        }
     }
-    match rule.scoring {
+    match scoring {
         Scoring::Given => {}
         Scoring::Sigmoid => scores.iter_mut().for_each(|score| *score = sigmoid(*score)),
         Scoring::SqrtSoftplus => scores.iter_mut().for_each(|score| *score = sqrt_softplus(*score)),
         Scoring::Softmax => {
+            let best = largest(scores);
             scores.iter_mut().for_each(|score| *score = softmax_term(*score, best));
             // In the order of the lanes of a warp, which changes the last bits.
             let mut sums = [0.0; 32];
@@ -103,9 +108,10 @@ fn activate(rule: RouterRule, scores: &mut [f32], may_lift: bool) -> f32 {
             }
             let sum = if sums[0] == 0.0 { 1.0 } else { sums[0] };
             scores.iter_mut().for_each(|score| *score /= sum);
+            return best == f32::INFINITY;
         }
     }
-    best
+    false
 }
 
 /// Writes the numbers of a token's experts.

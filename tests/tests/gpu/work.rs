@@ -395,7 +395,7 @@ fn a_router_reads_once() {
     let router = GroupedRouter { experts: 256, groups: 8, best_groups: 4, k: 8 };
     let routing = router.route_logits(&logits, 4, Activation::Sigmoid, &mut experts, &mut weights);
     let work = counted(stream, &logits, || routing.bias(&bias).weight_sum(2.5).run(&env).unwrap());
-    assert!(work.read == 4 * 256 * 4 && work.busiest <= 4.0 * 800.0 && work.path[2] == 1, "{work:?}");
+    assert!(work.read == 4 * 256 * 4 && work.busiest <= 4.0 * 810.0 && work.path[2] == 1, "{work:?}");
 }
 
 fn a_draw_without_top_k_sorts_nothing() {
