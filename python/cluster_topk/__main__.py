@@ -1,4 +1,4 @@
-"""Checks cluster-topk on this machine, and times it beside torch.topk. Exits with 1 on a wrong answer."""
+"""Checks cluster-topk on this machine, and times it beside torch.topk. Exits with 1 on a wrong answer or an error."""
 
 import argparse
 import importlib
@@ -83,12 +83,14 @@ def _times(torch: Any, numpy: Any, gpu: int | None, seconds: float) -> int:
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m cluster_topk", description=__doc__)
-    parser.add_argument("--gpu", type=int, default=0, metavar="N", help="the number of the GPU (default: 0)")
+    parser.add_argument(
+        "--gpu", type=int, metavar="N", help="the GPU to check (default: 0, or the CPU if that is unusable)"
+    )
     parser.add_argument("--cpu", action="store_true", help="use the CPU even if there is a GPU")
     parser.add_argument("--seconds", type=float, default=60, help="about how long it may take (default: 60)")
     parser.add_argument("--no-times", action="store_true", help="only check")
     options = parser.parse_args(arguments)
-    if options.gpu not in range(2**31) or not options.seconds >= 0:
+    if (options.gpu or 0) not in range(2**31) or not options.seconds >= 0:
         parser.error("--gpu and --seconds must not be negative")
 
     _progress(0, "imports")
@@ -96,16 +98,20 @@ def main(arguments: list[str] | None = None) -> int:
     versions = [f"{name} {module.__version__}" if module else f"no {name}" for name, module in modules.items()]
     _say(", ".join([f"cluster-topk {_native.VERSION}", f"Python {platform.python_version()}", *versions]))
     _say(platform.platform())
-    gpu = None if options.cpu else options.gpu
+    gpu = None if options.cpu else options.gpu or 0
     try:
         _say("The CPU is used." if gpu is None else f"GPU {gpu}: {_native.describe(gpu)}")
     except RuntimeError as error:
+        if options.gpu is not None:
+            _say(f"\nFAILED: GPU {gpu} cannot be used: {error}")
+            return 1
         _say(f"The CPU is used, since GPU {gpu} cannot be: {error}")
         gpu = None
     wrong = _checks(gpu, _OF_CHECKS * options.seconds)
     if not options.no_times:
         wrong += _times(modules["torch"], modules["numpy"], gpu, options.seconds / 10)
-    _say(f"\nFAILED: wrong answers or errors: {wrong}" if wrong else "\nAll answers are right.")
+    success = "All answers are right." + (" No GPU was checked." if gpu is None else "")
+    _say(f"\nFAILED: wrong answers or errors: {wrong}" if wrong else f"\n{success}")
     return int(wrong > 0)
 
 

@@ -9,6 +9,7 @@ use cluster_topk::cudarc::driver::sys;
 use cluster_topk::env::BestAvailable;
 use cluster_topk::half::bf16;
 use cluster_topk::plan::EnginePlan;
+use cluster_topk::requirement::{Contract, OutputOrdering, TieBreak};
 use cluster_topk::{Env, Error, Gpu, Key, KeyType, Mask, Segments, max_keys_and_indices};
 use cluster_topk_abi::plan::Family;
 use pyo3::exceptions::PyRuntimeError;
@@ -42,10 +43,13 @@ pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
 pub(crate) struct Case {
     rows: usize,
     length: usize,
+    pitch: usize,
     k: usize,
     keys: Vec<u8>,
     lengths: Option<Vec<u32>>,
     mask: Option<Vec<u32>>,
+    prefers_larger: bool,
+    is_sorted: bool,
 }
 
 /// The kernel or the method, the bytes of the values, and the indices.
@@ -73,13 +77,23 @@ pub(crate) fn trial(
 
 impl Case {
     fn run<K: Key>(&self, gpu: Option<Gpu>, is_forced: bool) -> Result<Option<Answer>, Error> {
-        let (has_gpu, &Self { rows, length, k, .. }) = (gpu.is_some(), self);
-        let env = Env::new(BestAvailable::with(gpu.ok_or(Error::NoDriver)));
+        let (has_gpu, &Self { rows, length, pitch, k, .. }) = (gpu.is_some(), self);
+        let contract = Contract {
+            tie_break: if self.prefers_larger {
+                TieBreak::PreferLargerIndex
+            } else {
+                TieBreak::PreferSmallerIndex
+            },
+            ordering: if self.is_sorted { OutputOrdering::StableSorted } else { OutputOrdering::Unsorted },
+            ..Contract::DEFAULT
+        };
+        let env = Env::new(BestAvailable::with(gpu.ok_or(Error::NoDriver))).require_contract(contract)?;
         let keys: Vec<K> = self.keys.chunks_exact(size_of::<K>()).map(bytemuck::pod_read_unaligned).collect();
+        // They are copied to the GPU, so a slot that is not written stays as it is here.
         let (mut values, mut indices) = (vec![K::zeroed(); rows * k], vec![-1; rows * k]);
         let lengths =
             self.lengths.as_ref().map(|each| DeferredSequence::new(each).bounds(0..=length).lower());
-        let segments = Segments::rows(&keys, rows, lengths.unwrap_or(length.lower()));
+        let segments = Segments::rows(&keys, rows, lengths.unwrap_or(length.lower())).pitch(pitch);
         let mut request = max_keys_and_indices(segments, k, &mut values, &mut indices);
         if let Some(words) = &self.mask {
             request = request.mask(Mask::shared(words));

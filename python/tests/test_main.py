@@ -25,12 +25,41 @@ def small(monkeypatch):
 
 @pytest.mark.only("emulated")
 def test_every_family_is_checked():
-    done = python("-m", "cluster_topk", "--seconds", "0", "--no-times")
+    # The emulator would take a minute to give the longest rows to each.
+    program = "import cluster_topk.__main__ as m; del m._check.RUNS[0]; raise SystemExit(m.main())"
+    done = python("-c", program, "--seconds", "0", "--no-times")
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"cluster-topk {__version__}" in done.stdout
     assert "GPU 0: emulated GPU, compute capability 9.0" in done.stdout
-    verdicts = dict(line.split()[:2] for line in done.stdout.splitlines() if line.startswith("  "))
-    assert {family: verdicts[family] for family in _native.families()} == dict.fromkeys(_native.families(), "right")
+    lines = [line for line in done.stdout.splitlines() if line.startswith("  ")]
+    for is_run in (False, True):
+        verdicts = dict(line.split()[:2] for line in lines if ("a run of ties" in line) == is_run)
+        assert {family: verdicts[family] for family in _native.families()} == dict.fromkeys(_native.families(), "right")
+    of_the_fault = "sampled_block_32 for a run of ties in float32, 8 x 262,144, k = 64"
+    assert _check.RunOfTies("sampled-block").run(0) == (of_the_fault, True)
+
+
+@pytest.mark.only("emulated")
+def test_a_slot_that_is_not_written_gives_status_1(small, monkeypatch, capsys):
+    def wrong(case, ordinal, family, trial=_native.trial):
+        answer = trial(case, ordinal, family)
+        if answer and getattr(case, "prefers_larger", False):
+            answer[2][5 * case.k] = -1
+        return answer
+
+    monkeypatch.setattr(_native, "trial", wrong)
+    monkeypatch.setattr(_native, "families", lambda: ["warp"])
+    assert main(["--seconds", "0", "--no-times"]) == 1
+    assert capsys.readouterr().out.count("WRONG") == 1
+
+
+@pytest.mark.only("numpy")
+def test_a_gpu_that_is_named_and_missing_gives_status_1():
+    for number, variables in (("99", {}), ("0", {"LD_LIBRARY_PATH": "", "CUDA_VISIBLE_DEVICES": ""})):
+        done = python("-m", "cluster_topk", "--gpu", number, "--seconds", "0", "--no-times", **variables)
+        assert done.returncode == 1
+        assert f"FAILED: GPU {number} cannot be used: " in done.stdout
+        assert "right" not in done.stdout
 
 
 @pytest.mark.only("numpy", "torch")
@@ -38,9 +67,11 @@ def test_without_a_gpu_it_says_why_and_uses_the_cpu(kind, small, monkeypatch, ca
     if kind.name == "numpy":
         monkeypatch.setattr("cluster_topk.__main__._imported", lambda name: np if name == "numpy" else None)
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-    assert main(["--gpu", "99"]) == 0
+    monkeypatch.setattr(_native, "describe", lambda gpu, describe=_native.describe: describe(99))
+    assert main([]) == 0
     out, progress = capsys.readouterr()
-    assert "The CPU is used, since GPU 99 cannot be: " in out
+    assert "The CPU is used, since GPU 0 cannot be: " in out
+    assert "No GPU was checked" in out
     assert "32 of 32 are right" in out
     assert ("torch.topk" in out) == kind.is_torch
     assert "3 x 100, 5" in out
