@@ -9,16 +9,22 @@ if TYPE_CHECKING:
     from ._frameworks import Framework
 
 
-def _leaves(numbers: Any) -> list[Any]:
-    return [leaf for each in numbers for leaf in _leaves(each)] if isinstance(numbers, (list, tuple)) else [numbers]
+def leaves_of(numbers: Any) -> list[Any]:
+    return [leaf for each in numbers for leaf in leaves_of(each)] if isinstance(numbers, (list, tuple)) else [numbers]
+
+
+def is_bool(value: Any) -> bool:
+    """Whether it is one of Python or of NumPy."""
+    # The compiler of older versions of torch knows no names of classes.
+    return isinstance(value, bool) if isinstance(value, (int, float)) else type(value).__name__ in ("bool", "bool_")
 
 
 def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], dtype: str) -> Any:
     """An array of the numbers in a list, on the device of `like`."""
-    leaves = _leaves(numbers)
+    leaves = leaves_of(numbers)
     if framework.is_capturing(like):
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
-    if name == "mask" and leaves and all(type(leaf).__name__ in ("bool", "bool_") for leaf in leaves):
+    if name == "mask" and leaves and all(is_bool(leaf) for leaf in leaves):
         return framework.moved(framework.on_host(numbers, "bool"), like)
     refusal = f"{name} is a list that does not make an array of {dtype}"
     # The frameworks would cut off a fraction, and read a number from a text.
@@ -63,6 +69,19 @@ def mask_words(framework: Framework, mask: Any, along: tuple[Sequence[int], int]
     return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
 
 
+def refuse_flags(framework: Framework, mask: Any, has_shape_of_keys: bool) -> None:
+    """Refuses integers that stand for booleans, in a mask that has one for each key of a row.
+
+    Unless it has the shape of the keys, it may be words for longer rows. Only the numbers tell, for which a GPU is
+    waited for. A capture cannot wait, but follows a call that could.
+    """
+    if has_shape_of_keys or (not framework.is_capturing(mask) and set(leaves_of(mask.tolist())) - {0} == {1}):
+        raise TypeError(
+            "mask has an integer for each key, but integers are words of 32 keys: pass booleans, such as mask != 0, "
+            "or pack_mask of them"
+        )
+
+
 def stacked(framework: Framework, name: str, parts: Sequence[Any]) -> Any:
     """The `values` or `ids` of several parts in one array. Shorter parts end in empty places."""
     first = parts[0]
@@ -78,7 +97,7 @@ def stacked(framework: Framework, name: str, parts: Sequence[Any]) -> Any:
             raise ValueError(f"{name} has parts on {first.device} and on {part.device}: they must be on one device")
     length, dtype = max([part.shape[-1] for part in parts]), framework.dtype_name(first.dtype)
     with framework.working(first):
-        if all(part.shape[-1] == length for part in parts):
+        if all(part.shape[-1] == length for part in parts) and framework.can_stack(parts):
             return framework.module.stack(list(parts))
         empty = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}.get(dtype, 0)
         whole = framework.allocate(first, (len(parts), *first.shape[:-1], length), dtype, empty)

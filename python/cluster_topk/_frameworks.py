@@ -2,11 +2,13 @@
 
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from types import SimpleNamespace
 from typing import Any
 
 from . import _conversions
+from ._versions import is_before, require
 
 
 class Framework(ABC):
@@ -20,6 +22,7 @@ class Framework(ABC):
 
     listed = _conversions.listed
     mask_words = _conversions.mask_words
+    refuse_flags = _conversions.refuse_flags
 
     @abstractmethod
     def stream(self, x: Any) -> int:
@@ -73,8 +76,18 @@ class Framework(ABC):
         """A view in which `dim` is the last dimension."""
         return self.module.moveaxis(x, dim, -1)
 
+    def can_stack(self, parts: Sequence[Any]) -> bool:
+        """Whether the framework's `stack` may join these arrays."""
+        return True
+
+    def export_read_only(self, x: Any) -> object | None:
+        """A capsule for an array that `export` has refused only because it must not be written."""
+        return None
+
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
         """What is raised for the framework's `error` in the export of an argument."""
+        if isinstance(error, AttributeError):
+            require(self.module, f"the export of {name} by DLPack")
         cause = str(error).partition("\n")[0]
         return type(error)(f"{name} cannot be exported by DLPack: {cause}")
 
@@ -90,12 +103,19 @@ class Framework(ABC):
 class NumPy(Framework):
     def __init__(self, module: Any) -> None:
         self.module, self.array = module, module.ndarray
+        # Only a capsule with a version can say that an array is read-only.
+        self.has_versions = not is_before(module, (2, 1))
 
     def export(self, x: Any) -> object:
-        try:
-            return x.__dlpack__(max_version=(1, 0))
-        except TypeError:  # before NumPy 2.1
-            return x.__dlpack__()
+        return x.__dlpack__(max_version=(1, 0)) if self.has_versions else x.__dlpack__()
+
+    def export_read_only(self, x: Any) -> object | None:
+        if self.has_versions or x.flags.writeable:
+            return None
+        # The same memory as another array, which keeps `x` alive.
+        interface = x.__array_interface__
+        alias = SimpleNamespace(__array_interface__={**interface, "data": (interface["data"][0], False)}, owner=x)
+        return self.export(self.module.asarray(alias))
 
     def stream(self, x: Any) -> int:
         raise TypeError("a NumPy array over the memory of a GPU has no stream: pass it as a CuPy array")
@@ -132,20 +152,46 @@ class NumPy(Framework):
 class CuPy(NumPy):
     """CuPy works on its current device, which need not be that of the arrays."""
 
+    # Its `packbits` counts elements in an int32.
+    most_packed = 2**30
+
     def __init__(self, module: Any) -> None:
-        super().__init__(module)
+        self.module, self.array = module, module.ndarray
         # Its pool knows nothing of graphs, and would give their memory to other arrays. Nothing tells when one ends.
         self.of_graphs: list[object] = []
 
     def export(self, x: Any) -> object:
         return x.__dlpack__(stream=-1)
 
+    def export_read_only(self, x: Any) -> None:
+        return None
+
+    def _stream(self, x: Any) -> Any:
+        try:
+            return self.module.cuda.get_current_stream(x.device.id)
+        except TypeError:
+            require(self.module, "a call with its arrays")
+            raise
+
     def stream(self, x: Any) -> int:
-        return int(self.module.cuda.get_current_stream(x.device.id).ptr)
+        return int(self._stream(x).ptr)
 
     def is_capturing(self, like: Any) -> bool:
-        stream = self.module.cuda.get_current_stream(like.device.id)
+        stream = self._stream(like)
         return bool(stream.ptr and stream.is_capturing())
+
+    def can_stack(self, parts: Sequence[Any]) -> bool:
+        # For more it copies their addresses from the host.
+        return len(parts) <= 8 or not self.is_capturing(parts[0])
+
+    def packed(self, bits: Any) -> Any:
+        flat, step = bits.reshape((-1, 32)), self.most_packed // 32
+        if flat.shape[0] <= step:
+            return super().packed(flat).reshape(bits.shape[:-1])
+        words = self.allocate(bits, flat.shape[:1], "int32", None)
+        for first in range(0, flat.shape[0], step):
+            words[first : first + step] = super().packed(flat[first : first + step])
+        return words.reshape(bits.shape[:-1])
 
     def working(self, like: Any) -> Any:
         return self._keeping(like) if self.is_capturing(like) else like.device
@@ -186,6 +232,13 @@ def _adapter(name: str, array: type) -> Framework:
 FRAMEWORKS: dict[type, Framework] = {}
 
 
+def is_compiling() -> bool:
+    """Whether `torch.compile` traces this call."""
+    compiler = getattr(sys.modules.get("torch"), "compiler", None)
+    # Before torch 2.3 nothing tells.
+    return bool(compiler and hasattr(compiler, "is_dynamo_compiling") and compiler.is_dynamo_compiling())
+
+
 def looked_up(name: str, x: Any) -> Framework:
     """The framework of an argument, for a call that `torch.compile` does not trace."""
     return FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
@@ -193,7 +246,7 @@ def looked_up(name: str, x: Any) -> Framework:
 
 def framework_of(name: str, x: Any) -> Framework:
     """The same for any call."""
-    if (torch := sys.modules.get("torch")) and torch.compiler.is_dynamo_compiling() and isinstance(x, torch.Tensor):
+    if is_compiling() and isinstance(x, sys.modules["torch"].Tensor):
         from ._torch import TORCH
 
         return TORCH
@@ -202,8 +255,8 @@ def framework_of(name: str, x: Any) -> Framework:
 
 def direct(name: str, x: Any, out: Any = None) -> Framework | None:
     """The same, unless the call needs torch's operator, which takes much more of the host's time."""
-    # Every call passes here, so it calls neither of the two.
-    if (torch := sys.modules.get("torch")) and torch.compiler.is_dynamo_compiling() and isinstance(x, torch.Tensor):
+    # Every call passes here, so it calls as little as it can.
+    if "torch" in sys.modules and is_compiling() and isinstance(x, sys.modules["torch"].Tensor):
         return None
     framework = FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
     return None if framework.needs_operator(x, out) else framework

@@ -4,18 +4,32 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch._C import _are_functorch_transforms_active, _increment_version, _len_torch_dispatch_stack
 from torch.autograd import forward_ad
 from torch.utils.dlpack import to_dlpack
 
 from ._frameworks import Framework
+from ._versions import is_before, require
 
+try:
+    from torch._C import _are_functorch_transforms_active, _increment_version, _len_torch_dispatch_stack
+except ImportError:
+    require(torch, "a call with tensors")
+    raise
+
+# Older versions lack it.
+_is_compiling = getattr(getattr(torch, "compiler", None), "is_compiling", lambda: False)
 # It belongs to `torch.jit.trace`, which newer versions lack.
 _is_tracing = getattr(torch._C, "_is_tracing", lambda: False)
 # What the code of torch's compiler allocates with, on the current device. They take half the time of `new_empty`.
 _guards = getattr(getattr(torch._C, "_dynamo", None), "guards", None)
 _empty_on_cpu, _empty_on_gpu = (getattr(_guards, f"_empty_strided_{device}", None) for device in ("cpu", "cuda"))
 _current_gpu = getattr(torch._C, "_cuda_getDevice", lambda: None)
+
+
+def _increment_each(out: Any) -> None:
+    for tensor in out:
+        if not tensor.is_inference():
+            _increment_version(tensor)
 
 
 class Torch(Framework):
@@ -61,11 +75,13 @@ class Torch(Framework):
         return str(dtype).removeprefix("torch.")
 
     def is_capturing(self, like: Tensor) -> bool:
-        return like.is_cuda and not torch.compiler.is_compiling() and bool(torch.cuda.is_current_stream_capturing())
+        return like.is_cuda and not _is_compiling() and bool(torch.cuda.is_current_stream_capturing())
 
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
         if x.is_quantized:
             return TypeError(f"{name} is quantized: pass its dequantize(), or its int_repr()")
+        if x.layout != torch.strided:
+            return RuntimeError(f"{name} cannot be exported by DLPack: its storage is not strided. Pass its to_dense()")
         return super().refusal(name, x, error)
 
     def needs_operator(self, x: Tensor, out: Any) -> Any:
@@ -83,7 +99,7 @@ class Torch(Framework):
         except (AttributeError, LookupError, TypeError):
             return False  # the native module says what is wrong with it
 
-    mark_written = staticmethod(_increment_version)
+    mark_written = staticmethod(_increment_each if is_before(torch, (2, 5)) else _increment_version)
 
 
 TORCH = Torch()

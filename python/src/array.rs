@@ -3,9 +3,9 @@
 use crate::buffer::Buffer;
 use crate::dtype;
 use cluster_topk::KeyType;
+use dlpark::TensorRef;
 use dlpark::ffi::DLDeviceType;
 use dlpark::python::ImportedDlpack;
-use dlpark::{DlpackFlags, TensorRef};
 use pyo3::exceptions::{PyBufferError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use smallvec::SmallVec;
@@ -47,6 +47,7 @@ pub(crate) struct Described<'py> {
     pub(crate) contiguous: Option<Buffer>,
     /// The export, if it came in a capsule. Else `object` keeps the memory alive.
     pub(crate) export: Option<ImportedDlpack>,
+    pub(crate) is_read_only: bool,
 }
 
 impl<'py> Described<'py> {
@@ -87,6 +88,7 @@ impl<'py> Described<'py> {
             buffer: None,
             contiguous: None,
             export: None,
+            is_read_only: false,
         });
         // In place: to move numbers that were just written shows in the benchmark.
         for (&length, &stride) in view.shape().iter().zip(&*view.strides_or_compact().map_err(invalid)?) {
@@ -97,10 +99,6 @@ impl<'py> Described<'py> {
             (array.buffer, array.contiguous) = (Some(buffer), is_contiguous.then_some(buffer));
         }
         Ok(array)
-    }
-
-    pub(crate) fn is_read_only(&self) -> bool {
-        self.export.as_ref().is_some_and(|export| export.flags().contains(DlpackFlags::READ_ONLY))
     }
 
     /// Refuses any other shape.

@@ -6,9 +6,9 @@ use crate::buffer::Buffer;
 use crate::dtype;
 use crate::exchange::Exchange;
 use cluster_topk::KeyType;
-use dlpark::TensorRef;
 use dlpark::ffi::{DLDevice, DLDeviceType};
 use dlpark::python::from_dlpack;
+use dlpark::{DlpackFlags, TensorRef};
 use pyo3::call::PyCallArgs;
 use pyo3::exceptions::{PyBufferError, PyTypeError, PyValueError};
 use pyo3::intern;
@@ -72,9 +72,16 @@ impl<'py> Import<'py> {
                 Described::new(name, object, unsafe { TensorRef::from_raw(&tensor) }, allowed)
             }
             Export::Capsule(export) => {
-                let export =
-                    from_dlpack(export.call1((object,)).map_err(explained)?.as_borrowed(), None, None)?;
+                let (capsule, is_read_only) = match export.call1((object,)) {
+                    Ok(capsule) => (capsule, false),
+                    Err(error) => match self.adapter.call_method1("export_read_only", (object,)) {
+                        Ok(capsule) if !capsule.is_none() => (capsule, true),
+                        _ => return Err(explained(error)),
+                    },
+                };
+                let export = from_dlpack(capsule.as_borrowed(), None, None)?;
                 let mut array = Described::new(name, object, export.validate(), allowed)?;
+                array.is_read_only = is_read_only || export.flags().contains(DlpackFlags::READ_ONLY);
                 array.export = Some(export);
                 Ok(array)
             }
@@ -144,7 +151,7 @@ impl<'py> Framework<'py> {
         let array = self.import(name, object, allowed)?;
         array.expect_shape(shape)?;
         let repeats = shape.iter().zip(&array.strides).any(|(&length, &stride)| length > 1 && stride == 0);
-        if array.is_read_only() || repeats && !shape.contains(&0) {
+        if array.is_read_only || repeats && !shape.contains(&0) {
             return Err(PyValueError::new_err(format!("{name} is read-only or broadcast")));
         }
         Ok(array)
@@ -177,6 +184,11 @@ impl<'py> Framework<'py> {
     ) -> PyResult<Option<Object<'py>>> {
         let words = self.call(intern!(self.py(), "mask_words"), (mask, along, has_row_map))?;
         Ok(Some(words).filter(|words| !words.is_none()))
+    }
+
+    /// Refuses a mask of integers, one for each key of a row, that stands for booleans.
+    pub(crate) fn refuse_flags(&self, mask: &Array<'py>, has_shape_of_keys: bool) -> PyResult<()> {
+        self.call(intern!(self.py(), "refuse_flags"), (&mask.object, has_shape_of_keys)).map(drop)
     }
 
     /// A new array from the framework's allocator, full of `value` if there is one.

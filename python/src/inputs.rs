@@ -49,6 +49,15 @@ impl Elements {
         Self { given: &[KeyType::I32, KeyType::U32], read: dtype::INTEGERS, to: KeyType::I32 };
 }
 
+/// The keys that a mask is for.
+#[derive(Clone, Copy)]
+pub(crate) struct Masked<'s> {
+    pub(crate) shape: &'s [usize],
+    pub(crate) dim: usize,
+    /// Whether each row begins where that dimension does.
+    pub(crate) counts_along: bool,
+}
+
 /// A mask or a page table.
 #[derive(Clone, Copy)]
 pub(crate) struct Table {
@@ -181,20 +190,39 @@ impl<'f, 'py> Inputs<'f, 'py> {
         Ok((self.contiguous(array)?, is_shared))
     }
 
-    /// A mask of words, or of booleans for the keys of an array of some shape along one of its dimensions, if the rows are such.
+    /// A mask of words, or of booleans if it counts along the keys' dimension.
     pub(crate) fn mask(
         &mut self,
         (mask, row_map): (Argument<'py>, Option<Argument<'py>>),
         rows: &[usize],
-        along: Option<(&[usize], usize)>,
+        Masked { shape, dim, counts_along }: Masked<'_>,
     ) -> PyResult<Table> {
         let Argument { name, value } = self.listed(mask, Elements::WORDS)?;
         let import = |object| self.framework.import(name, object, Elements::WORDS.given);
         let words = match import(value.clone()) {
-            Err(error) if error.is_instance_of::<PyTypeError>(value.py()) => {
-                import(self.framework.packed(&value, along, row_map.is_some())?.ok_or(error)?)?
+            Ok(words) => {
+                // For a single key both readings agree. With a row map, the first dimension of a mask is not that of the keys.
+                let length = shape.get(dim).copied().unwrap_or(1);
+                let is_as_wide = words.shape.last() == Some(&length);
+                let has_shape = *words.shape == *shape && (is_as_wide || row_map.is_none());
+                if length > 1 && (has_shape || is_as_wide) {
+                    self.framework.refuse_flags(&words, has_shape)?;
+                }
+                words
             }
-            words => words?,
+            Err(error) => {
+                let along = counts_along.then_some((shape, dim));
+                match self.framework.packed(&value, along, row_map.is_some())? {
+                    Some(packed) => import(packed)?,
+                    None if error.is_instance_of::<PyTypeError>(value.py()) => {
+                        let cause = error.value(value.py());
+                        return Err(PyTypeError::new_err(format!(
+                            "{cause}. For a flag of each key pass booleans"
+                        )));
+                    }
+                    None => return Err(error),
+                }
+            }
         };
         let is_shared = words.shape.len() == 1;
         self.table(words, is_shared, row_map, rows)

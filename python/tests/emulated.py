@@ -18,8 +18,9 @@ from cluster_topk import _frameworks
 
 driver = ctypes.CDLL("libcuda.so")
 dtype = np.dtype
-# `steps` are those of the graph that is being captured.
-state = SimpleNamespace(stream=0, steps=None, allocations=[], pool=[], allocator=None)
+__version__ = "13.0.0"
+# `steps` are those of the graph that is being captured. `wrap` stands for 2^31, which no test can afford.
+state = SimpleNamespace(stream=0, steps=None, allocations=[], pool=[], allocator=None, wrap=2**31)
 
 
 def call(name, *arguments):
@@ -224,6 +225,13 @@ class ndarray:
         self.memory.block.download()
         return self.view_.copy()
 
+    def __bool__(self):
+        return bool(self.tolist())
+
+    def tolist(self):
+        assert state.steps is None, "a capture cannot wait"
+        return self.get().tolist()
+
     def set(self, values):
         assert state.steps is None, "a graph would read the host's memory when it is launched"
         self.get()
@@ -273,10 +281,12 @@ def indices(shape):
 
 
 def stack(parts):
+    assert len(parts) <= 8 or state.steps is None, "CuPy would copy the addresses of so many parts from the host"
     return computed(lambda *parts: np.stack(parts), *parts)
 
 
 def packbits(bits, bitorder):
+    assert bits.view_.size < state.wrap, "CuPy counts the elements in an int32"
     return computed(lambda bits: np.packbits(bits, bitorder=bitorder), bits)
 
 

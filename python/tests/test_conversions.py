@@ -72,3 +72,34 @@ def test_a_list_of_results_is_merged(kind, cut, index):
         merge(*zip(*parts, strict=True), 5, **offsets),
     ):
         assert_same(kind, merged, expected(x, 5))
+
+
+@pytest.mark.parametrize("form", ["list", "int32", "int64", "uint8", "float32"])
+def test_a_mask_of_zeros_and_ones_is_not_read_as_words(kind, form):
+    def mask(flags):
+        return flags if form == "list" else kind.put(flags, form)
+
+    x, flags = kind.put([[1, 2, 3], [6, 5, 4]], "float32"), [[1, 1, 1], [0, 1, 1]]
+    for call in (
+        lambda: topk(x[0], 2, mask=mask(flags[0])),
+        lambda: topk(x[0], 2, mask=mask(flags[0]), offsets=[0, 3]),
+        lambda: topk(x, 2, mask=mask(flags)),
+        lambda: topk(x, 2, 0, mask=mask(flags)),
+        lambda: topk(x, 2, mask=mask(flags[1])),
+        lambda: topk(x, 2, mask=mask(flags[1:]), mask_rows=[0, 0]),
+        lambda: topk(x, 2, mask=mask(flags), starts=[0, 0], lengths=[3, 3]),
+        lambda: sample(x, seed=0, position=0, mask=mask(flags)),
+        lambda: Accumulator(2).add(x, mask=mask(flags)),
+    ):
+        with pytest.raises(TypeError, match="pass booleans"):
+            call()
+
+
+def test_words_that_only_resemble_such_a_mask(kind):
+    x = kind.put([[1, 2, 3], [6, 5, 4]], "float32")
+    for words, indices in [([3, 0, 0], [1, 0]), ([0, 0, 0], [-1, -1]), ([[1, 1], [0, 1]], [0, -1]), ([1], [0, 0])]:
+        assert kind.get(topk(x, 1, mask=kind.put(words, "int32")).indices)[:, 0].tolist() == indices
+    assert kind.get(topk(x[:, :1], 1, mask=[[1], [0]]).indices).tolist() == [[0], [-1]]
+    # 64 masks of two words, for two columns of 64 keys.
+    columns, words = kind.put(np.ones((64, 2), "float32")), kind.put(np.ones((64, 2), "int32"))
+    assert kind.get(topk(columns, 2, 0, mask=words, mask_rows=[5, 9]).indices).tolist() == [[0, 0], [32, 32]]

@@ -4,7 +4,7 @@ import cupy
 import pytest
 from oracle import assert_same, expected, keys
 
-from cluster_topk import topk
+from cluster_topk import merge, pack_mask, topk
 
 pytestmark = pytest.mark.only("cupy")
 
@@ -38,3 +38,18 @@ def test_graph(kind):
         graph.launch(stream)
         assert_same(kind, out, expected(later[:, ::-1], 20))
         assert all((other.get() == 77).all() for other in others)
+
+
+def test_a_merge_of_many_parts_in_a_graph(kind):
+    with cupy.cuda.Stream(non_blocking=True) as stream:
+        x, offsets = keys((2, 90)), kind.put(range(0, 90, 10))
+        parts = [topk(kind.put(x[:, at : at + 10]), 5) for at in range(0, 90, 10)]
+        merge(parts, 5, id_offsets=offsets)
+        stream.begin_capture()
+        merged = merge(parts, 5, id_offsets=offsets)
+        stream.end_capture().launch(stream)
+        assert_same(kind, merged, expected(x, 5))
+
+
+def test_more_than_two_to_the_31_booleans():
+    assert (pack_mask(cupy.ones((3, 2**30), bool)) == -1).all()

@@ -63,6 +63,7 @@ CAPTURED = {
     "booleans": lambda x, allowed: topk(x, 5, mask=allowed).indices,
     "sample": lambda x, allowed: sample(FLOATS, 5, seed=1, position=1, temperature=x[:, 0], mask=allowed).tokens,
     "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5).indices,
+    "merge of many": lambda x, allowed: merge([topk(x[:, at:], 2) for at in range(9)], 5).indices,
     "accumulator": lambda x, allowed: Accumulator(5).add(x).indices,
     "token_mask": lambda x, allowed: token_mask(topk(x, 5).indices, 100, allowed=True),
 }
@@ -83,6 +84,33 @@ def test_the_memory_of_a_graph_is_given_to_no_other_array(kind, name):
     assert result.get().tolist() == wanted.tolist()
     assert len(others) > 2
     assert all((other.get() == 77).all() for other in others)
+
+
+@pytest.mark.parametrize("shape", [(5, 70), (2, 64), (3, 1000)])
+def test_more_booleans_than_cupy_packs_at_once(kind, shape, monkeypatch):
+    monkeypatch.setattr(emulated.state, "wrap", 2**31 >> 24)
+    monkeypatch.setattr(_frameworks.CuPy, "most_packed", getattr(_frameworks.CuPy, "most_packed", 2**31) >> 24, False)
+    allowed = keys(shape) > 0
+    wanted = np.packbits(np.pad(allowed, [(0, 0), (0, -shape[1] % 32)]), axis=-1, bitorder="little").view("int32")
+    assert pack_mask(kind.put(allowed)).get().tolist() == wanted.tolist()
+
+
+def test_a_capture_does_not_wait_for_a_look_at_words(kind):
+    x, words = kind.put([[1, 3, 2]] * 2, "float32"), kind.put([5, 0, 0], "int32")
+    topk(x, 1, mask=words)
+    with emulated.graph() as replay:
+        indices = topk(x, 1, mask=words).indices
+    replay()
+    assert indices.get().tolist() == [[2], [2]]
+
+
+def test_an_old_cupy_is_named(kind, monkeypatch):
+    x = kind.put([1, 2])
+    monkeypatch.setattr(emulated, "__name__", "cupy")
+    monkeypatch.setattr(emulated, "__version__", "12.3.0")
+    monkeypatch.setattr(emulated.cuda, "get_current_stream", lambda: None)
+    with pytest.raises(RuntimeError, match=r"needs cupy 13\.0 or newer: this is 12\.3\.0"):
+        topk(x, 1)
 
 
 def test_a_graph_cannot_read_a_list(kind):

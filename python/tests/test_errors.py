@@ -55,6 +55,15 @@ CASES = [
     ({"lengths": ROWS, "fill_value": "x"}, TypeError, "str"),
     ({"nans": "first"}, ValueError, "nans is 'first': it must be one of by_sign_and_payload, largest"),
     ({"determinism": "run_to_run", "tie_break": "prefer_larger_index"}, ValueError, "requires gpu_to_gpu"),
+    ({"nans": 1}, ValueError, "nans is '1'"),
+    ({"order": True}, ValueError, "order is 'True'"),
+    ({"skip_negative_infinity": 1}, TypeError, "skip_negative_infinity is of <class 'int'>"),
+    ({"index_dtype": 3}, TypeError, "index_dtype is of <class 'int'>"),
+    ({"k": ROWS}, TypeError, "k is of"),
+    ({"k": 2**63}, ValueError, "k is 9223372036854775808"),
+    ({"index_offsets": 2**63}, ValueError, "int64 cannot hold it"),
+    ({"x": np.ones((2, 40), np.int32), "lengths": ROWS, "fill_value": 0.5}, TypeError, "fill_value is of"),
+    ({"mask": np.ones((2, 40), np.int32)}, TypeError, "pass booleans"),
     ({"sorted": False, "order": "sorted"}, ValueError, "but sorted is False"),
 ]
 

@@ -28,6 +28,27 @@ def test_read_only_arrays_are_only_read(kind):
         topk(x.copy(), 3, out=(x, np.empty(3, np.int64)))
 
 
+def test_read_only_arrays_are_not_copied(kind):
+    x = np.broadcast_to(np.arange(100_000.0), (3, 100_000))
+    references = sys.getrefcount(x)
+    tracemalloc.start()
+    assert kind.lists(topk(x, 1, lengths=np.broadcast_to(5, 3))) == [[[4]] * 3] * 2
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < 100_000
+    assert (sys.getrefcount(x), x.flags.writeable) == (references, False)
+
+
+def test_a_torch_that_is_too_old_does_not_disturb():
+    program = """
+import sys, types, numpy, cluster_topk
+sys.modules["torch"] = types.SimpleNamespace(Tensor=type("Tensor", (), {}))
+x = numpy.arange(3)
+print(cluster_topk.topk(x, 1, mask=x < 2).indices, cluster_topk.pack_mask(x < 2))
+"""
+    assert run(program) == "[1] [3]\n"
+
+
 def test_unaligned_arrays(kind):
     x, values = np.zeros(25, np.uint8)[1:].view(np.float64), np.zeros(17, np.uint8)[1:].view(np.float64)
     x[:] = 1, 3, 2

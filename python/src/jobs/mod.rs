@@ -51,7 +51,7 @@ pub(crate) mod sample;
 use crate::argument::Argument;
 use crate::array::{Array, Dims};
 use crate::buffer::{Addressed, Buffer};
-use crate::inputs::{Inputs, Table};
+use crate::inputs::{Inputs, Masked, Table};
 use crate::topk::rows::{Reading, Rows};
 use cluster_topk::{Key, KeyType, Mask, Segments};
 use pyo3::exceptions::PyValueError;
@@ -80,8 +80,8 @@ impl MaskedRows {
     /// The rows along the last dimension, which `x` has, and their mask.
     fn of<'py>(inputs: &mut Inputs<'_, 'py>, x: Array<'py>, mask: Option<Argument<'py>>) -> PyResult<Self> {
         let (shape, _) = split(&x)?;
-        let mask =
-            mask.map(|mask| inputs.mask((mask, None), &shape, Some((&x.shape, shape.len())))).transpose()?;
+        let keys = Masked { shape: &x.shape, dim: shape.len(), counts_along: true };
+        let mask = mask.map(|mask| inputs.mask((mask, None), &shape, keys)).transpose()?;
         let (rows, keys, copy) = Rows::of(inputs.framework, &x, shape.len(), Reading::Rows)?;
         let Rows::Pitched { count, length, pitch, stride } = rows else { unreachable!("rows are pitched") };
         inputs.keep(copy.unwrap_or(x));

@@ -13,7 +13,7 @@ use crate::array::{Device, Dims};
 use crate::dtype::INDICES;
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
-use crate::inputs::{Inputs, with_last};
+use crate::inputs::{Inputs, Masked, with_last};
 use cluster_topk::{ArgumentName, Error, KeyType, NanOrder};
 use fill::Fill;
 use options::{Options, Tables, nan_order, needs, read};
@@ -77,7 +77,11 @@ pub(crate) fn topk<'py>(
         let tables = &if given.is_empty() {
             Tables::default()
         } else {
-            options.tables(inputs, &of_rows, ragged.is_none().then_some((&x.shape, dim)))?
+            options.tables(
+                inputs,
+                &of_rows,
+                Masked { shape: &x.shape, dim, counts_along: ragged.is_none() },
+            )?
         };
         let reading = match (tables.starts, tables.lengths) {
             (Some(_), _) => Reading::FromStarts,

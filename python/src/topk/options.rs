@@ -2,7 +2,7 @@
 
 use crate::argument::Argument;
 use crate::buffer::Buffer;
-use crate::inputs::{Elements, Inputs, Table, is_array};
+use crate::inputs::{Elements, Inputs, Masked, Table, is_array};
 use cluster_topk::NanOrder;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use pyo3::exceptions::{PyTypeError, PyValueError};
@@ -101,22 +101,26 @@ impl<'py> Options<'py> {
         Ok(Contract { determinism, tie_break, ordering })
     }
 
-    /// Imports the arrays. `rows` is the shape of the rows; `along` is that of `x` and its dimension, unless the rows are ragged.
+    /// Imports the arrays. `rows` is the shape of the rows.
     pub(super) fn tables(
         &mut self,
         inputs: &mut Inputs<'_, 'py>,
         rows: &[usize],
-        along: Option<(&[usize], usize)>,
+        keys: Masked<'_>,
     ) -> PyResult<Tables> {
-        needs(&self.lengths, along.is_some(), "rows: offsets, or begins and ends, give the lengths already")?;
+        needs(
+            &self.lengths,
+            keys.counts_along,
+            "rows: offsets, or begins and ends, give the lengths already",
+        )?;
         needs(&self.starts, self.lengths.is_some(), "lengths")?;
         needs(&self.mask_rows, self.mask.is_some(), "a mask")?;
         needs(&self.page_rows, self.page_table.is_some(), "a page_table")?;
         let mut numbers = |option| read(option, |each| inputs.of_shape(each, rows, Elements::INTEGERS));
         let (lengths, starts, ks) =
             (numbers(&mut self.lengths)?, numbers(&mut self.starts)?, numbers(&mut self.ks)?);
-        let along = along.filter(|_| starts.is_none());
-        let mask = read(&mut self.mask, |mask| inputs.mask((mask, self.mask_rows.take()), rows, along))?;
+        let keys = Masked { counts_along: keys.counts_along && starts.is_none(), ..keys };
+        let mask = read(&mut self.mask, |mask| inputs.mask((mask, self.mask_rows.take()), rows, keys))?;
         let pages = match (self.page_table.take(), read(&mut self.page_size, |size| size.count())?) {
             (None, None) => None,
             (Some(table), Some(size)) => Some((inputs.pages((table, self.page_rows.take()), rows)?, size)),
