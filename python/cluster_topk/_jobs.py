@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import Any, NamedTuple, overload
 
 from . import _native
-from ._conversions import stacked
-from ._frameworks import direct, framework_of, looked_up
+from ._conversions import is_bool, leaves_of, stacked
+from ._frameworks import direct, framework_of, is_compiling, looked_up
 from ._options import REQUIRED
 
 
@@ -39,6 +40,27 @@ class Merged(NamedTuple):
 
     values: Any
     indices: Any
+
+
+# As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
+_MISREAD = {"top_p": False, "min_p": True, "weight_sum": False, "weight_factor": False}
+
+
+def _is_bool_array(value: Any) -> bool:
+    return getattr(value, "shape", None) == () and "bool" in str(value.dtype)
+
+
+def _check_for_bools(numbers: dict[str, Any]) -> None:
+    for name, given in numbers.items():
+        if type(given) is float or given is None:
+            continue
+        for value in leaves_of(given):
+            if is_bool(value) or (not is_compiling() and _is_bool_array(value)):
+                text = f"{name} is of {type(value)}: it must be a number, not a bool. Leave it out to turn it off"
+                if bool(value) is _MISREAD.get(name):
+                    raise TypeError(text)
+                if not is_compiling():
+                    warnings.warn(text, DeprecationWarning, stacklevel=3)
 
 
 def _run(job: str, name: str, first: Any, arguments: dict[str, Any]) -> Any:
@@ -125,8 +147,9 @@ def sample(
         log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
             among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """
-    parameters = {"seed": seed, "position": position, "temperature": temperature, "min_p": min_p, "top_p": top_p}
-    arguments = {"k": k, "ks": ks, "mask": mask, "survivors": survivors, **parameters}
+    floats = {"temperature": temperature, "min_p": min_p, "top_p": top_p}
+    _check_for_bools(floats)
+    arguments = {"k": k, "ks": ks, "mask": mask, "survivors": survivors, "seed": seed, "position": position, **floats}
     results = _run("sample", "logits", logits, {"log_probabilities": log_probabilities, **arguments})
     return Sampled(*results) if log_probabilities is None else Scored(*results)
 
@@ -165,6 +188,7 @@ def route(
     """
     rule = {"activation": activation, "groups": groups, "best_groups": best_groups, "group_score": group_score}
     scales = {"weight_sum": weight_sum, "weight_factor": weight_factor}
+    _check_for_bools(scales)
     arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, "select_by_logits": select_by_logits}
     return Routed(*_run("route", "logits", logits, {**arguments, **rule, **scales}))
 

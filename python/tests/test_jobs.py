@@ -75,6 +75,41 @@ def test_other_scores(kind, activation, by_logits, experts, weights):
     np.testing.assert_allclose(kind.get(found.weights), weights, rtol=1e-5)
 
 
+@pytest.mark.parametrize("low", [-88, -1000])
+@pytest.mark.parametrize(("activation", "power"), [("sqrt_softplus", 0.5), ("sigmoid", 1), ("softmax", 1)])
+def test_scores_that_underflow(kind, activation, power, low):
+    experts, weights = route(kind.put([[low, low + 1]], "float32"), 2, activation=activation, weight_sum=1.0)
+    assert kind.get(experts).tolist() == [[1, 0]]
+    np.testing.assert_allclose(kind.get(weights), 1 / (1 + np.exp([[-power, power]])), rtol=1e-5)
+
+
+@pytest.mark.only("numpy")
+def test_a_long_tail_has_its_probability():
+    logits = np.float32([0] + [-20.9] * 151_936)
+    tail = 1 / (1 + np.exp(20.9) / 151_936)
+    found = sample(logits, seed=0, position=0, survivors=True, log_probabilities="survivors")
+    np.testing.assert_allclose([1 - found.probabilities[0], -found.log_probabilities], tail, rtol=2e-3)
+    np.testing.assert_allclose(found.probabilities.sum(dtype="float64"), 1, rtol=2e-7)
+
+
+def test_a_bool_is_no_number(kind):
+    logits, draw = kind.put(LOGITS), {"seed": 0, "position": 0}
+    for no, yes in ((False, True), (np.False_, np.True_)):
+        for name in ("weight_sum", "weight_factor"):
+            for value in (no, kind.put(no)):
+                with pytest.raises(TypeError, match=f"{name} is of .*: it must be a number"):
+                    route(logits, 2, activation="softmax", **{name: value})
+        for name, value in (("top_p", no), ("top_p", [0.5, no]), ("min_p", yes)):
+            with pytest.raises(TypeError, match=f"{name} is of .*: it must be a number"):
+                sample(logits, **draw, **{name: value})
+    # What has done as it says still does.
+    with pytest.warns(DeprecationWarning, match="weight_sum"):
+        weights = route(logits, 1, activation="softmax", weight_sum=True).weights
+    with pytest.warns(DeprecationWarning, match="temperature"):
+        tokens = sample(logits, temperature=False, **draw).tokens
+    assert kind.lists([weights, tokens]) == [[[1], [1]], [1, 0]]
+
+
 def test_a_mask_leaves_one_token_or_none(kind):
     sampled = sample(kind.put(LOGITS), 2, seed=0, position=0, mask=kind.put([[8], [0]], "int32"))
     assert (kind.get(sampled.tokens).tolist(), sampled.survivors) == ([3, -1], None)
@@ -128,10 +163,10 @@ def test_masks_from_booleans_and_tokens(kind):
         pack_mask(tokens)
 
 
-def test_wrong_arguments(kind):
-    logits, draw, accumulator = kind.put(LOGITS), {"seed": 0, "position": 0}, Accumulator(2)
-    before = kind.lists(accumulator.add(logits))
-    for call, error, message in [
+def wrong_calls(kind, logits):
+    """Each with its error and its message."""
+    draw = {"seed": 0, "position": 0}
+    return [
         (lambda: sample(logits, 5, **draw), ValueError, "k is 5"),
         (lambda: sample(logits, log_probabilities="all", **draw), ValueError, "log_probabilities is 'all'"),
         (lambda: sample(logits, log_probabilities=True, **draw), ValueError, "log_probabilities is 'True'"),
@@ -165,6 +200,23 @@ def test_wrong_arguments(kind):
         (lambda: route(logits, 2**60, activation="sigmoid"), ValueError, "k is"),
         (lambda: merge(kind.put([1]), kind.put([1]), 1), ValueError, "must have the shape"),
         (lambda: merge(logits, kind.put([1]), 1), ValueError, "ids has the shape"),
+        (lambda: sample(logits, 2, min_p=None, **draw), TypeError, "min_p is of <class 'NoneType'>"),
+        (lambda: sample(logits, 2, seed=1.0, position=0), TypeError, "seed is of <class 'float'>"),
+        (lambda: sample(logits, 2**63, **draw), ValueError, "k is 9223372036854775808"),
+        (lambda: route(logits, 1, activation=None), ValueError, "activation is 'None'"),
+        (lambda: route(logits, 1, activation="sigmoid", group_score=2), ValueError, "group_score is '2'"),
+        (lambda: route(logits, 1, activation="sigmoid", weight_sum="1"), TypeError, "weight_sum is of <class 'str'>"),
+        (lambda: route(logits, 1, activation="sigmoid", weight_factor=[1]), TypeError, "weight_factor is of <class"),
+        (lambda: merge(logits, None, 1), TypeError, "ids is of <class 'NoneType'>"),
+        (lambda: merge(logits, kind.put([[1] * 4] * 2), 1, nans=None), ValueError, "nans is 'None'"),
+    ]
+
+
+def test_wrong_arguments(kind):
+    logits, accumulator = kind.put(LOGITS), Accumulator(2)
+    before = kind.lists(accumulator.add(logits))
+    for call, error, message in [
+        *wrong_calls(kind, logits),
         (lambda: accumulator.add(logits[:1]), ValueError, "best.values has the shape"),
         (lambda: accumulator.add(accumulator.best.values), ValueError, "shares memory"),
     ]:
