@@ -83,7 +83,7 @@ def topk(
         max_length: No such row is longer. It helps a GPU to plan.
         ks: Integers of shape `rows`: how many items each row gives, at most `k`.
         mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
-            word `i // 32` is set. Or booleans in the shape of `x`, or of one row.
+            word `i // 32` is set. Or booleans in the shape of `x`, or of one row; not integers of 0 and 1.
         mask_rows: Integers of shape `rows`: the row of a `mask` of two dimensions that each uses. Negative for none.
         skip_negative_infinity: Treats elements equal to -inf as masked.
         always_first: So many elements at the front of each row are selected whatever their value, and come first.
@@ -109,7 +109,7 @@ def topk(
         OverflowError: 64 bits cannot hold a number.
         MemoryError: The CPU engine cannot allocate its scratch memory.
         BufferError: DLPack cannot describe an array.
-        RuntimeError: The GPU or its driver cannot do the work.
+        RuntimeError: The GPU or its driver cannot do the work, or the framework is too old.
     """
     if input is not None or axis is not None:
         x, dim = _by_other_names(x, dim, input, axis)
@@ -182,10 +182,25 @@ def plan(
     file: TextIO | None = None,
     input: Any = None,
     axis: int | None = None,
+    values: Any = None,
+    indices: Any = None,
+    raw_indices: Any = None,
+    item_counts: Any = None,
+    kth_values: Any = None,
+    better_counts: Any = None,
+    tie_counts: Any = None,
     **options: Unpack[Options],
 ) -> str:
-    """Returns what `topk` would run for the same arguments, and why, and prints it to `file` or the standard output."""
+    """Returns what `topk` would run for the same arguments, and why, and prints it to `file` or the standard output.
+
+    With the keyword of any result, such as `values=False`, it is what `select` would run.
+    """
     x, dim = _by_other_names(x, dim, input, axis)
-    text = str(_native.topk(looked_up("x", x), x, k, dim, largest, sorted, out, options, True))
+    given, wanted = (values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts), None
+    if any(one is not None for one in given):
+        if out is not None:
+            raise TypeError("out is an argument of topk, and the keywords of results are those of select: give either")
+        wanted = tuple(place < 2 if one is None else one for place, one in enumerate(given))
+    text = str(_native.topk(looked_up("x", x), x, k, dim, largest, sorted, out, options, True, wanted))
     print(text, file=file)
     return text

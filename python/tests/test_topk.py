@@ -122,3 +122,15 @@ def test_plan_prints_and_writes_nothing(kind, capsys):
     assert "2 smallest of 1 segment of up to 3 keys, i32" in text
     assert f"engine    {'CPU' if kind.device == 'cpu' else 'GPU'}" in text
     assert kind.lists(out) == [[[9, 9]], [[9, 9]]]
+
+
+def test_the_plan_of_select(kind):
+    x, out = kind.put(np.ones((2, 40), "float32")), kind.put([[7] * 50] * 2, "int32")
+    indexer = {"sorted": False, "values": False, "index_dtype": kind.dtype("int32"), "lengths": [9, 40]}
+    assert "unsorted" in planned(x, 50, indices=out, raw_indices=True, **indexer)
+    assert kind.get(out).tolist() == [[7] * 50] * 2
+    assert planned(x, 5, values=True) == planned(x, 5)
+    with pytest.raises(ValueError, match="no result is wanted"):
+        plan(x, 5, values=False, indices=False)
+    with pytest.raises(TypeError, match="out is an argument of topk"):
+        plan(x, 5, values=False, out=topk(x, 5))
