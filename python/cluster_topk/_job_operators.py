@@ -1,17 +1,32 @@
 """The operators `sample`, `route` and `merge`, and the calls that go through them."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, List  # noqa: UP035
 
 import torch
 from torch import Tensor
 from torch.nn.functional import softplus
 
 from . import _native
-from ._operands import array, expect_k, flag, integer, is_array, needs_transform, without_gradient
+from ._operands import (
+    array,
+    bits,
+    computed,
+    expect_k,
+    flag,
+    integer,
+    is_array,
+    needs_transform,
+    number,
+    varies,
+    without_gradient,
+    word,
+)
 from ._torch import TORCH
 
-_INTEGERS, _FLOATS = ("seed", "position"), ("temperature", "min_p", "top_p")
+_INTEGERS = ("seed", "position")
+# With their largest values.
+_FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
 
 
 def _sample(
@@ -32,7 +47,7 @@ def _sample(
     top_p: float = 1.0,
     survivors: bool = False,
     log_probabilities: str | None = None,
-) -> list[Tensor]:
+) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
     given = dict(locals())
     for name in (*_INTEGERS, *_FLOATS):
         if (each := given[f"{name}_array"]) is not None:
@@ -120,6 +135,8 @@ def _route_backward(ctx: Any, of_weights: Tensor, of_experts: Tensor | None) -> 
     elif activation == "sigmoid":
         of_selected = of_logs * (-selected).sigmoid().nan_to_num(0)
     elif activation == "sqrt_softplus":
+        # The quotient has reached 1 long before its terms underflow.
+        selected = selected.clamp(min=-20)
         of_selected = of_logs * (selected.sigmoid() / softplus(selected) / 2).nan_to_num(0, 0)
     elif weight_sum:
         of_selected = of_logs
@@ -138,20 +155,29 @@ _routing.register_fake(lambda logits, k, *arrays, **rule: _items(logits, k)[::-1
 _routing.register_autograd(_route_backward, setup_context=_remember_route)
 
 
+def _with_sign(value: Any) -> Any:
+    """An operator has no integers without a sign, and only their bits count."""
+    return value - 2**64 if type(value) is int and value >= 2**63 else value
+
+
 def sample(
     logits: Tensor, k: int | None, ks: Any, mask: Any, survivors: bool, log_probabilities: str | None, **parameters: Any
 ) -> Any:
     arrays, numbers = [array("ks", ks, logits), array("mask", mask, logits)], {}
     for name in (*_INTEGERS, *_FLOATS):
         value = parameters[name]
-        arrays.append(
-            array(name, value, logits, "float32" if name in _FLOATS else "int64") if is_array(value) else None
-        )
-        if not is_array(value):
-            # An operator has no integers without a sign, and only their bits count.
-            wraps = name in _INTEGERS and integer(name, value, 2**64) >= 2**63
-            numbers[name] = int(value) - 2**64 if wraps else value
-    wanted = {"survivors": flag("survivors", survivors), "log_probabilities": log_probabilities}
+        if is_array(value):
+            arrays.append(array(name, value, logits, "float32" if name in _FLOATS else "int64"))
+        elif type(value) not in (int, float) and hasattr(value, "__dlpack__"):
+            raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
+        # A wrong number stays one: a GPU does not check a tensor.
+        elif name in _FLOATS and varies(value) and 0 <= value <= _FLOATS[name]:
+            arrays.append(computed(name, value, logits))
+        else:
+            arrays.append(None)
+            numbers[name] = number(name, value) if name in _FLOATS else _with_sign(bits(name, value))
+    among = None if log_probabilities is None else word(log_probabilities)
+    wanted = {"survivors": flag("survivors", survivors), "log_probabilities": among}
     logits = without_gradient("logits", logits, "the probabilities") if any(wanted.values()) else logits.detach()
     k = None if k is None else integer("k", k)
     return torch.ops.cluster_topk.sample.default(logits, k, *arrays, **wanted, **numbers)
@@ -162,14 +188,35 @@ def route(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, groups: int, 
         raise TypeError("the weights have no gradient in forward mode or in torch.func: pass logits.detach()")
     arrays = array("bias", bias, logits, "float32"), array("unpadded_tokens", unpadded_tokens, logits)
     rule["select_by_logits"] = flag("select_by_logits", rule["select_by_logits"])
-    counts = {"groups": integer("groups", groups), "best_groups": integer("best_groups", best_groups)}
-    return torch.ops.cluster_topk.route.default(logits, integer("k", k), *arrays, **counts, **rule)[::-1]
+    rule["activation"], rule["group_score"] = word(rule["activation"]), word(rule["group_score"])
+    rule["groups"], rule["best_groups"], k = (
+        integer("groups", groups),
+        integer("best_groups", best_groups),
+        integer("k", k),
+    )
+    scales = {name: number(name, rule[name]) for name in ("weight_sum", "weight_factor") if rule[name] is not None}
+
+    def routed(**scales: Any) -> Any:
+        return torch.ops.cluster_topk.route.default(logits, k, *arrays, **{**rule, **scales})[::-1]
+
+    if len(scales) != 1 or not varies(*scales.values()):
+        return routed(**scales)
+    # The scale is the last factor of a weight, so this gives the same bits.
+    ((name, scale),) = scales.items()
+    experts, weights = routed(**{name: 1.0})
+    is_scaled = experts >= 0
+    if name == "weight_sum" and rule["activation"] == "identity":
+        # Scores of the sum 0 are not scaled, not even to 0.
+        is_scaled = is_scaled & (routed(**{name: 0.0})[1] == 0).all(-1, keepdim=True)
+    return experts, (weights * computed(name, scale, logits)).where(is_scaled, weights)
 
 
 def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, largest: bool, nans: str) -> Any:
+    if ids is None:
+        raise TypeError(f"ids is of {type(ids)}: it must be of {Tensor}")
     values = without_gradient("values", values, "merged values")
     operands = values, array("ids", ids, values), integer("k", k), array("id_offsets", id_offsets, values)
-    return torch.ops.cluster_topk.merge.default(*operands, largest=flag("largest", largest), nans=nans)
+    return torch.ops.cluster_topk.merge.default(*operands, largest=flag("largest", largest), nans=word(nans))
 
 
 JOBS: dict[str, Callable[..., Any]] = {"sample": sample, "route": route, "merge": merge}

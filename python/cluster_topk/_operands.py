@@ -1,26 +1,71 @@
 """Arguments as torch's operators take them. Errors are those of a call without an operator."""
 
+from contextlib import suppress
+from operator import index
 from typing import Any
 
 import torch
 from torch import Tensor
-from torch._C import _are_functorch_transforms_active
 from torch.autograd import forward_ad
+from torch.fx.experimental import symbolic_shapes
 
+from ._conversions import is_bool, leaves_of
 from ._torch import TORCH
+from ._versions import require
+
+require(torch, "a gradient, a trace or an operator")
 
 
-def integer(name: str, value: Any, end: int = 2**63) -> Any:
-    if isinstance(value, bool) or not (isinstance(value, int) or hasattr(value, "__index__")):
-        raise TypeError(f"{name} is of {type(value)}: it must be an integer")
+def bits(name: str, value: Any) -> Any:
+    """An integer of 64 bits, with or without a sign."""
     # A comparison would put a condition on a symbol.
-    if type(value) is int and not -(2**63) <= value < end:
+    if isinstance(value, torch.SymInt):
+        return value
+    if not isinstance(value, int):
+        with suppress(TypeError):
+            value = index(value)
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise TypeError(f"{name} is of {type(value)}: it must be an integer")
+    if type(value) is int and not -(2**63) <= value < 2**64:
         raise OverflowError(f"{name} is too large: 64 bits cannot hold it")
     return value
 
 
+def integer(name: str, value: Any) -> Any:
+    if type(value := bits(name, value)) is int and value >= 2**63:
+        raise ValueError(f"{name} is {value}: int64 cannot hold it")
+    return value
+
+
+def number(name: str, value: Any) -> Any:
+    if type(value) is float or isinstance(value, torch.SymFloat):
+        return value
+    if not (isinstance(value, (int, float)) or hasattr(value, "__float__") or hasattr(value, "__index__")):
+        raise TypeError(f"{name} is of {type(value)}: it must be a number")
+    return float(value)
+
+
+def varies(value: Any) -> bool:
+    """Whether `torch.compile` has a symbol for this float. Given to an operator, each value would be compiled anew."""
+    if not (type(value) is float and torch.compiler.is_dynamo_compiling()) or torch._dynamo.config.specialize_float:
+        return False
+    return not (hasattr(symbolic_shapes, "has_static_value") and symbolic_shapes.has_static_value(value))
+
+
+def computed(name: str, value: Any, like: Tensor, dtype: torch.dtype = torch.float32) -> Tensor:
+    """A tensor of numbers that may vary. Only arithmetic keeps their symbols."""
+    if isinstance(value, (list, tuple)):
+        return torch.stack([computed(name, each, like, dtype) for each in value])
+    return like.new_ones((), dtype=dtype) * number(name, value)
+
+
+def word(value: Any) -> str:
+    """The native module says which it must be."""
+    return value if isinstance(value, str) else str(value)
+
+
 def flag(name: str, value: Any) -> bool:
-    if type(value).__name__ not in ("bool", "bool_"):
+    if not is_bool(value):
         raise TypeError(f"{name} is of {type(value)}: it must be a bool")
     return bool(value)
 
@@ -28,6 +73,8 @@ def flag(name: str, value: Any) -> bool:
 def array(name: str, value: Any, like: Tensor, dtype: str = "int64") -> Any:
     """A tensor without a gradient for a tensor or a list, and None for None."""
     if isinstance(value, (list, tuple)):
+        if dtype == "float32" and any(varies(leaf) for leaf in leaves_of(value)):
+            return computed(name, value, like)
         return TORCH.listed(like, name, value, "int32" if name == "mask" else dtype)
     if value is not None and not isinstance(value, Tensor):
         raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
@@ -45,7 +92,7 @@ def needs_backward(x: Tensor) -> Any:
 def needs_transform(x: Tensor) -> Any:
     """Whether `x` may have a derivative that an operator would drop: in forward mode, or in `torch.func`."""
     may_have_tangent = forward_ad._current_level >= 0 and x.is_floating_point()
-    return may_have_tangent or (x.requires_grad and _are_functorch_transforms_active())
+    return may_have_tangent or (x.requires_grad and torch._C._are_functorch_transforms_active())
 
 
 def without_gradient(name: str, x: Tensor, results: str) -> Tensor:

@@ -11,7 +11,21 @@ import torch
 from torch import Tensor
 
 from . import _native
-from ._operands import array, expect_k, flag, integer, is_array, needs_backward, needs_transform, without_gradient
+from ._operands import (
+    array,
+    bits,
+    computed,
+    expect_k,
+    flag,
+    integer,
+    is_array,
+    needs_backward,
+    needs_transform,
+    number,
+    varies,
+    without_gradient,
+    word,
+)
 from ._torch import TORCH
 
 _FIRST = ("x", "k", "dim", "largest", "sorted")
@@ -144,6 +158,24 @@ _register("topk", _schema(_ARRAYS, _OTHERS, ()), _run_topk, _fake_topk).register
 )
 
 
+def _other(name: str, value: Any, x: Tensor) -> Any:
+    """An option that is no array."""
+    kind = _ALL_OTHERS[name]
+    if kind == "Scalar":
+        return number(name, value) if x.is_floating_point() else bits(name, value)
+    if kind == "ScalarType" and not isinstance(value, torch.dtype):
+        raise TypeError(f"{name} is of {type(value)}: it must be a dtype of the framework of the arrays")
+    if kind == "ScalarType":
+        return value
+    return word(value) if kind == "str" else flag(name, value) if kind == "bool" else integer(name, value)
+
+
+def _index_dtype(name: str, out: Tensor) -> torch.dtype:
+    if out.dtype not in (torch.int64, torch.int32, torch.uint32):
+        raise TypeError(f"{name} has the dtype {out.dtype}: it must be int64 or int32 or uint32")
+    return out.dtype
+
+
 def _operands(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Mapping[str, Any]) -> Any:
     given = {}
     for name, value in options.items():
@@ -156,20 +188,28 @@ def _operands(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options:
         elif name in _ALL_ARRAYS:
             given[name] = array(name, value, x)
         else:
-            given[name] = integer(name, value) if _ALL_OTHERS[name] == "SymInt" else value
+            given[name] = _other(name, value, x)
     dim = _from_front(x, integer("dim", dim))
     return (integer("k", k), dim, flag("largest", largest), flag("sorted", sorted)), given
+
+
+def _is_item(dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
+    """Which of the values that were found are no filling."""
+    values, along = found["values"], dim if _begins(options) is None else 1
+    if not values.dim():
+        return found["item_counts"] > 0
+    shape = [1] * values.dim()
+    shape[along] = values.shape[along]
+    return torch.arange(shape[along], device=values.device).view(shape) < found["item_counts"].unsqueeze(along)
 
 
 def _gathered(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
     """The values that were found, as a function of `x`."""
     values, places = found["values"], found["raw_indices"].long()
-    begins, shape = _begins(options), [1] * values.dim()
+    begins, is_item = _begins(options), _is_item(dim, found, options)
     if not x.dim() or not x.numel():
-        return values + x.sum() if x.dim() else x.where(found["item_counts"] > 0, values)
+        return values + x.sum() if x.dim() else x.where(is_item, values)
     along, starts = (dim, options.get("starts")) if begins is None else (1, begins)
-    shape[along] = values.shape[along]
-    is_item = torch.arange(shape[along], device=x.device).view(shape) < found["item_counts"].unsqueeze(along)
     places = (places if starts is None else places + starts.long().unsqueeze(along)).where(is_item, 0)
     return (x.gather(dim, places) if begins is None else x[places]).where(is_item, values)
 
@@ -178,10 +218,16 @@ def _written(results: list[Any], out: dict[str, Any]) -> list[Any]:
     """Copies results to the tensors that were given for them."""
     # `copy_` would convert, broadcast and move.
     for (name, to), result in zip(out.items(), results, strict=True):
-        if isinstance(to, Tensor) and to.dtype != result.dtype:
-            raise TypeError(f"{name} has the dtype {to.dtype}: it must be {result.dtype}")
-        if isinstance(to, Tensor) and (to.shape != result.shape or to.device != result.device):
-            raise ValueError(f"{name} must have the shape {list(result.shape)}, and be on {result.device}")
+        if not isinstance(to, Tensor):
+            continue
+        if to.dtype != result.dtype:
+            raise TypeError(f"{name} has the dtype {to.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
+        if to.device != result.device:
+            raise ValueError(f"{name} is on {to.device}: it must be on {result.device}")
+        if to.shape != result.shape:
+            raise ValueError(f"{name} has the shape {list(to.shape)}: it must be {list(result.shape)}")
+        if to.numel() and any(to.stride(dim) == 0 and to.size(dim) > 1 for dim in range(to.dim())):
+            raise ValueError(f"{name} is read-only or broadcast")
     return [to.copy_(one) if isinstance(to, Tensor) else one for to, one in zip(out.values(), results, strict=True)]
 
 
@@ -192,11 +238,20 @@ def select(
     wanted = {name: isinstance(to, Tensor) or flag(name, to) for name, to in out.items()}
     for name in ("indices", "raw_indices"):
         if isinstance(out[name], Tensor):
-            given.setdefault("index_dtype", out[name].dtype)
+            given.setdefault("index_dtype", _index_dtype(name, out[name]))
     has_gradient = wanted["values"] and (needs_backward(x) or needs_transform(x))
     flags = {**wanted, "indices": True, "raw_indices": True, "item_counts": True} if has_gradient else wanted
+    fill = given.pop("fill_value") if varies(given.get("fill_value")) else None
+    if fill is not None:
+        flags = {**flags, "item_counts": True, "tie_counts": wanted["tie_counts"] or wanted["kth_values"]}
     keys = without_gradient("x", x, "kth_values") if wanted["kth_values"] else x.detach()
     found = dict(zip(_RESULTS, torch.ops.cluster_topk.select.default(keys, *numbers, **given, **flags), strict=True))
+    if fill is not None:
+        fill = computed("fill_value", fill, x, torch.float64).to(x.dtype)
+        if wanted["values"]:
+            found["values"] = found["values"].where(_is_item(numbers[1], found, given), fill)
+        if wanted["kth_values"]:
+            found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
     if has_gradient:
         found["values"] = _gathered(x, numbers[1], found, given)
     return _written([found[name] if wanted[name] else None for name in _RESULTS], out)
@@ -207,11 +262,12 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
     if out is not None:
         if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):
             raise TypeError("out must be a tuple of two arrays: values and indices")
-        given.setdefault("index_dtype", out[1].dtype)
+        given.setdefault("index_dtype", _index_dtype("out[1]", out[1]))
     hides_places = needs_backward(x) and ("page_table" in given or "fill_index" in given)
-    if hides_places or needs_transform(x) or any(name not in _ARRAYS and name not in _OTHERS for name in given):
+    is_plain = all(name in _ARRAYS or name in _OTHERS for name in given) and not varies(given.get("fill_value"))
+    if hides_places or needs_transform(x) or not is_plain:
         length = x.shape[numbers[1]] if x.dim() else 1
-        if _begins(given) is None and k > length:
+        if _begins(given) is None and numbers[0] > length:
             raise ValueError(f"k is {k}: it must lie within 0..={length}")
         results = select(x, k, dim, largest, sorted, {name: name in _RESULTS[:2] for name in _RESULTS}, given)[:2]
     else:

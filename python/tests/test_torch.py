@@ -93,8 +93,10 @@ def test_autograd_sees_that_out_is_written(kind):
 def test_out_through_the_operator(kind):
     x, out = torch.nn.Parameter(distinct(kind, 2, 9)), (distinct(kind, 2, 3), distinct(kind, 2, 3).int())
     with torch.no_grad():
-        with pytest.raises(ValueError, match=r"out\[1\] must have the shape \[2, 3\]"):
+        with pytest.raises(ValueError, match=r"out\[1\] has the shape \[3\]: it must be \[2, 3\]"):
             topk(x, 3, out=(out[0], out[1][0]))
+        with pytest.raises(ValueError, match=r"out\[1\] is read-only or broadcast"):
+            topk(x, 3, out=(out[0], out[1][0].expand(2, 3)))
         with pytest.raises(TypeError, match=r"out\[0\] has the dtype torch.float64"):
             topk(x, 3, out=(out[0].double(), out[1]))
         with pytest.raises(TypeError, match="unexpected keyword argument 'lenghts'"):
@@ -174,6 +176,21 @@ def test_compile_with_options_and_out(kind):
     out = torch.zeros(2, 2, device=kind.device), torch.zeros(2, 2, dtype=torch.int32, device=kind.device)
     select(torch.ones(2, 5, device=kind.device), kind.put([1, 4]), out)
     assert kind.lists(out) == [[[1, -torch.inf], [1, 1]], [[0, -1], [2, 3]]]
+
+
+@pytest.mark.only("torch")
+def test_an_old_torch_works_or_is_named():
+    program = """
+import cluster_topk, torch
+torch.__version__ = "2.4.1"
+torch._C._increment_version = lambda one, several=torch._C._increment_version: several([one])
+x = torch.tensor([1.0, 3, 2])
+print(cluster_topk.topk(x, 1, out=cluster_topk.topk(-x, 1)).indices.item())
+cluster_topk.topk(x.requires_grad_(), 1)
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert done.stdout == "1\n", done.stderr
+    assert "needs torch 2.5 or newer: this is 2.4.1" in done.stderr
 
 
 @pytest.mark.only("torch")

@@ -1,8 +1,12 @@
 """`select`, `sample`, `route` and `merge` as operators of torch, and the rule for `vmap`."""
 
+import numpy as np
 import pytest
 import torch
+from test_errors import CASES, assert_refused
+from test_jobs import LOGITS, wrong_calls
 from test_torch import assert_equal, distinct
+from torch._dynamo.testing import CompileCounterWithBackend
 from torch.autograd import forward_ad
 from torch.testing import assert_close
 from torch.utils.flop_counter import FlopCounterMode
@@ -28,7 +32,7 @@ def everything(x, position, offsets):
     merged = merge([topk(x, 2), topk(x[:, 1:], 4, mask=x[:, 1:] > 0.3)], 5, id_offsets=[0, 1])
     found = select(x[0], 4, offsets=offsets, index_offsets=3, values=False, raw_indices=True, tie_counts=True)
     tokens = sample(x, 9, seed=offsets, position=3, top_p=0.9).tokens
-    scored = sample(x, seed=offsets, position=3, ks=[-1, 5, 99], log_probabilities="vocabulary")[:2]
+    scored = tuple(sample(x, seed=offsets, position=3, ks=[-1, 5, 99], log_probabilities="vocabulary"))[:2]
     scored += route(x, 2, activation="sqrt_softplus", select_by_logits=True)
     return *drawn, *routed, *merged, found.indices, found.raw_indices, found.tie_counts, tokens, *scored
 
@@ -38,6 +42,34 @@ def test_compile_without_a_break(kind):
     x, offsets = distinct(kind, 3, 40) / 120, kind.put([0, 2, 30])
     for position in range(3):
         assert_equal(compiled(x, position, offsets), everything(x, position, offsets))
+
+
+DRAW = {"seed": 1, "position": 2, "survivors": True}
+WITH_A_FLOAT = {
+    "temperature": lambda x, t: sample(x, 9, temperature=t, **DRAW),
+    "filters": lambda x, t: sample(x, 9, min_p=t, top_p=1 - t / 2, **DRAW),
+    "list": lambda x, t: sample(x, 9, temperature=[t, 1, 2 * t], **DRAW),
+    "weight_sum": lambda x, t: route(x, 3, activation="sigmoid", weight_sum=t),
+    "weight_factor": lambda x, t: route(x, 3, activation="softmax", weight_factor=t),
+    "sum of 0": lambda x, t: route(x[:, :2] - x[0, :2].flip(0), 2, activation="identity", weight_sum=t),
+    "fill_value": lambda x, t: topk(x, 3, lengths=[0, 2, 9], fill_value=t),
+    "kth_values": lambda x, t: select(x, 3, lengths=[0, 2, 9], fill_value=t, kth_values=True),
+}
+
+
+@pytest.mark.parametrize("name", WITH_A_FLOAT)
+def test_compile_once_for_all_floats(kind, name):
+    torch._dynamo.reset()
+    x, counter = (distinct(kind, 3, 40) / 128), CompileCounterWithBackend("aot_eager")
+    compiled = torch.compile(WITH_A_FLOAT[name], fullgraph=True, backend=counter)
+    # torch 2.5 makes a constant of every float, whatever is done with it.
+    has_symbols = not torch._dynamo.config.specialize_float
+    for step in range(1, 12 if has_symbols else 3):
+        assert_equal(compiled(x, step / 13), WITH_A_FLOAT[name](x, step / 13))
+    assert counter.frame_count == 2
+    if name == "temperature":
+        with pytest.raises(ValueError, match="the temperature is -1"):
+            compiled(x, -1.0)
 
 
 def test_a_dispatch_mode_sees_the_calls(kind):
@@ -81,6 +113,14 @@ def test_the_gradient_of_weights(kind, by_logits, activation, scale):
     )
     assert_close(weights[:3], plain * factor)
     assert_close(torch.autograd.grad(weights, x, factors), torch.autograd.grad(plain * factor, x, factors[:3]))
+
+
+@pytest.mark.parametrize("activation", ["sigmoid", "sqrt_softplus"])
+def test_the_gradient_of_scores_that_underflow(kind, activation):
+    x = kind.put([[-88, -87], [-120, -119], [-300, -301]], "float32").requires_grad_()
+    experts, weights = route(x, 2, activation=activation, weight_sum=1.0)
+    plain = ACTIVATIONS[activation](x.double()).gather(1, experts.long())
+    assert_close(*(torch.autograd.grad(one[:, 0].sum(), x) for one in (weights, plain / plain.sum(1, keepdim=True))))
 
 
 def test_a_gradient_is_not_dropped_silently(kind):
@@ -150,3 +190,27 @@ def test_errors_name_their_argument_through_an_operator_too(kind):
     ]:
         with pytest.raises(error, match=message):
             call()
+
+
+@pytest.mark.parametrize(("arguments", "error", "message"), CASES, ids=[case[2] for case in CASES])
+def test_the_operators_refuse_as_a_direct_call_does(kind, arguments, error, message):
+    x = arguments.get("x", np.ones((2, 40), np.float32))
+    if isinstance(x, np.ndarray):
+        x = torch.nn.Parameter(kind.put(x), requires_grad=x.dtype == np.float32)
+    assert_refused(kind, {**arguments, "x": x}, error, message)
+
+
+def test_the_operators_of_jobs_refuse_as_a_direct_call_does(kind):
+    with torch.no_grad():
+        for call, error, message in wrong_calls(kind, kind.put(LOGITS).requires_grad_()):
+            with pytest.raises(error, match=message):
+                call()
+
+
+def test_the_operators_take_the_numbers_that_a_direct_call_takes(kind):
+    def calls(x):
+        found = topk(x, np.int8(3), lengths=[1, 9], fill_value=np.float32(0.5), always_first=torch.tensor(1))
+        tokens = sample(x, np.int64(2), seed=np.uint64(2**63), position=0, temperature=np.float16(2)).tokens
+        return *found, tokens, *route(x, 2, activation="sigmoid", weight_sum=np.float32(2))
+
+    assert_equal(calls(distinct(kind, 2, 9).requires_grad_()), calls(distinct(kind, 2, 9)))
