@@ -1,4 +1,4 @@
-"""What a program could use in commit 90f4c7d is still there. Names, words and optional parameters may be added."""
+"""What a program could use in commit b275264 is still there. Names, words and optional parameters may be added."""
 
 from inspect import Parameter, signature
 from operator import attrgetter
@@ -13,30 +13,65 @@ pytestmark = pytest.mark.only("numpy")
 STARRED = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 CALLS = {
-    "topk": "x, k, dim=-1, largest=True, sorted=True, *, out=None, **options",
-    "plan": "x, k, dim=-1, largest=True, sorted=True, *, out=None, file=None, **options",
-    "sample": "logits, k, *, seed, position, temperature=1.0, min_p=0.0, top_p=1.0, ks=None, mask=None, "
-    "survivors=False",
+    "topk": "x=None, k=None, dim=-1, largest=True, sorted=True, *, out=None, input=None, axis=None, **options",
+    "select": "x, k, dim=-1, largest=True, sorted=True, *, values=True, indices=True, raw_indices=False, "
+    "item_counts=False, kth_values=False, better_counts=False, tie_counts=False, axis=None, **options",
+    "plan": "x=None, k=None, dim=-1, largest=True, sorted=True, *, out=None, file=None, input=None, axis=None, "
+    "**options",
+    "sample": "logits, k=None, *, seed, position, temperature=1.0, min_p=0.0, top_p=1.0, ks=None, mask=None, "
+    "survivors=False, log_probabilities=None",
     "route": "logits, k, *, activation, groups=1, best_groups=1, group_score='best_two', bias=None, weight_sum=None, "
-    "weight_factor=None, unpadded_tokens=None",
-    "merge": "values, ids, k, *, largest=True, id_offsets=None, nans='largest'",
+    "weight_factor=None, unpadded_tokens=None, select_by_logits=False",
+    "merge": "values, ids=None, k=None, *, largest=True, id_offsets=None, nans='largest'",
     "pack_mask": "allowed",
     "token_mask": "tokens, length, *, allowed",
+    "prepare": "dtype, device",
     "Accumulator": "k, *, largest=True, nans='largest'",
     "Accumulator.add": "self, x, *, ids=None, mask=None",
 }
 TUPLES = {
     "TopK": "values, indices",
+    "Selected": "values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts",
     "Sampled": "tokens, survivors=None, probabilities=None",
+    "Scored": "tokens, log_probabilities, survivors=None, probabilities=None",
     "Routed": "experts, weights",
     "Merged": "values, indices",
 }
-OPTIONS = {"lengths", "ks", "mask", "page_table", "page_size", "fill_value", "fill_index", "index_dtype"}
+OPTIONS = {
+    *("lengths", "starts", "offsets", "begins", "ends", "max_length", "ks", "mask", "mask_rows"),
+    *("skip_negative_infinity", "always_first", "always_last", "index_offsets", "page_table", "page_rows", "page_size"),
+    *("fill_value", "fill_index", "index_dtype"),
+}
 WORDS = {
     "nans": {"largest", "smallest", "last", "by_sign_and_payload"},
     "determinism": {"gpu_to_gpu", "run_to_run", "not_guaranteed"},
     "tie_break": {"prefer_smaller_index", "prefer_larger_index", "unspecified"},
     "order": {"stable_sorted", "sorted", "unsorted", "sorted_by_index"},
+}
+_FIRST = (
+    "Tensor x, SymInt k, SymInt dim=-1, bool largest=True, bool sorted=True, Tensor? lengths=None, Tensor? ks=None, "
+    "Tensor? mask=None, Tensor? page_table=None"
+)
+_NAMED = (
+    "SymInt? page_size=None, Scalar? fill_value=None, SymInt? fill_index=None, ScalarType? index_dtype=None, "
+    "str? nans=None, str? determinism=None, str? tie_break=None, str? order=None"
+)
+OPERATORS = {
+    "topk": f"({_FIRST}, *, {_NAMED}) -> (Tensor, Tensor)",
+    "select": f"({_FIRST}, Tensor? starts=None, Tensor? index_offsets=None, Tensor? mask_rows=None, "
+    f"Tensor? page_rows=None, Tensor? offsets=None, Tensor? begins=None, Tensor? ends=None, *, {_NAMED}, "
+    "SymInt? max_length=None, SymInt? always_first=None, SymInt? always_last=None, bool? skip_negative_infinity=None, "
+    "bool values=True, bool indices=True, bool raw_indices=False, bool item_counts=False, bool kth_values=False, "
+    "bool better_counts=False, bool tie_counts=False) -> (Tensor, Tensor, Tensor, Tensor, Tensor, Tensor, Tensor)",
+    "sample": "(Tensor logits, SymInt? k, Tensor? ks=None, Tensor? mask=None, Tensor? seed_array=None, "
+    "Tensor? position_array=None, Tensor? temperature_array=None, Tensor? min_p_array=None, Tensor? top_p_array=None, "
+    "*, SymInt seed=0, SymInt position=0, float temperature=1., float min_p=0., float top_p=1., bool survivors=False, "
+    "str? log_probabilities=None) -> Tensor[]",
+    "route": "(Tensor logits, SymInt k, Tensor? bias=None, Tensor? unpadded_tokens=None, *, str activation, "
+    "SymInt groups=1, SymInt best_groups=1, str group_score='best_two', float? weight_sum=None, "
+    "float? weight_factor=None, bool select_by_logits=False) -> (Tensor, Tensor)",
+    "merge": "(Tensor values, Tensor ids, SymInt k, Tensor? id_offsets=None, *, bool largest=True, str nans='largest') "
+    "-> (Tensor, Tensor)",
 }
 
 
@@ -83,3 +118,13 @@ def test_options():
     assert not cluster_topk.Options.__required_keys__
     for name, words in WORDS.items():
         assert words <= {word for choice in get_args(today[name]) for word in get_args(choice)}, name
+
+
+@pytest.mark.only("torch")
+@pytest.mark.parametrize("name", OPERATORS)
+def test_operators(kind, name):
+    """An exported program names them."""
+    import cluster_topk.ops  # noqa: F401
+
+    released = kind.xp._C.parse_schema(f"cluster_topk::{name}{OPERATORS[name]}")
+    assert getattr(kind.xp.ops.cluster_topk, name).default._schema.is_backward_compatible_with(released)
