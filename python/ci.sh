@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# ci.sh [--torch]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
+# ci.sh [--torch | --oldest]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
 # Needs stable Rust, python3, and the network for crates and PyPI. `--torch` adds torch's tests, for which pip fetches gigabytes.
+# `--oldest` also tests the wheel with the oldest Python, torch and NumPy, which micromamba installs from conda-forge.
 set -euo pipefail
 case $* in
-"") arrays=numpy,emulated frameworks=(numpy) ;;
+"" | --oldest) arrays=numpy,emulated frameworks=(numpy) ;;
 --torch) arrays=numpy,emulated,torch frameworks=(numpy torch) ;;
-*) echo "usage: $0 [--torch]" >&2; exit 2 ;;
+*) echo "usage: $0 [--torch | --oldest]" >&2; exit 2 ;;
 esac
 cd "$(dirname "$0")"
 package=$PWD work=$(mktemp -d)
@@ -41,6 +42,16 @@ beside() {
     step driver
 }
 
+# The versions of `_versions.py` and `pyproject.toml`.
+oldest() {
+    micromamba create --yes --quiet --no-pyc --prefix "$work/oldest" --channel conda-forge \
+        python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26 hypothesis pytest pytest-timeout
+    install --no-index --target "$work/site" "$work"/wheel/*.whl
+    # That build of torch finds its headers by the prefix.
+    CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 \
+        "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays numpy,torch tests
+}
+
 python3 -m venv "$work/env"
 install maturin
 beside &
@@ -52,5 +63,11 @@ wait "$others"
 install --no-index "$work"/wheel/*.whl
 cp -r "$package/tests" "$work"
 cd "$work"
+# Side by side, since each keeps one core busy.
+if [[ $* == --oldest ]]; then step oldest >oldest.log 2>&1; fi &
+others=$! failed=0
 LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
+wait "$others" || failed=$?
+[[ ! -e oldest.log ]] || cat oldest.log
+((failed == 0)) || exit "$failed"
 echo "The Python package passed in $SECONDS s"
