@@ -28,8 +28,10 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     let toolchain = Toolchain::find()?;
     let source_hash = source_hash(workspace::root())?;
     let compiler = toolchain.compiler();
-    let flags: Vec<String> =
-        TARGETS.iter().flat_map(|target| [flags(target), target.features(features)].concat()).collect();
+    let flags: Vec<String> = TARGETS
+        .iter()
+        .flat_map(|target| [flags(target), optimisations(target), target.features(features)].concat())
+        .collect();
     if let Some(manifest) = Manifest::read().filter(|_| !force)
         && manifest.source_hash == source_hash
         && manifest.compiler == compiler
@@ -62,15 +64,11 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
 fn compile(toolchain: &Toolchain, library: &Path, target: &Target, features: &[&str]) -> Result<String> {
     let started = Instant::now();
     let mut cargo = cargo(toolchain, library, target, features, "rustc");
-    process::run(cargo.args([
-        "--lib",
-        "--features",
-        "entry-points",
-        "--crate-type",
-        "cdylib",
-        "--",
-        "--emit=asm",
-    ]))?;
+    process::run(
+        cargo
+            .args(["--lib", "--features", "entry-points", "--crate-type", "cdylib", "--", "--emit=asm"])
+            .args(optimisations(target)),
+    )?;
     let assembly = target_dir(target).join("nvptx64-nvidia-cuda/release/deps/cluster_topk_device.s");
     let text = fs::read_to_string(&assembly).with_context(|| format!("no PTX at {}", assembly.display()))?;
     println!("{}: compiled in {:.1} s", target.name, started.elapsed().as_secs_f64());
@@ -83,7 +81,11 @@ pub(crate) fn example() -> Result<String> {
     let mut cargo = cargo(&toolchain, &rust_src::find(&toolchain)?, target, &[], "rustc");
     let assembly = workspace::device_dir().join("nearest.ptx");
     let emit = format!("--emit=asm={}", assembly.display());
-    process::run(cargo.args(["--example", "nearest", "--crate-type", "cdylib", "--", &emit]))?;
+    process::run(
+        cargo
+            .args(["--example", "nearest", "--crate-type", "cdylib", "--", &emit])
+            .args(optimisations(target)),
+    )?;
     Ok(fs::read_to_string(&assembly)?)
 }
 
@@ -109,24 +111,26 @@ fn target_dir(target: &Target) -> PathBuf {
 
 /// The compiler's flags. They go by the environment, so that they reach `core`, too.
 fn flags(target: &Target) -> Vec<String> {
-    // The serving kernel is one loop around many steps. What LLVM computes ahead of that loop takes registers from all of them.
-    let keeps_in_loops =
-        target.serving.then(|| "-Cllvm-args=-opt-disable=licm -disable-machine-licm".to_owned());
-    let all = [
+    vec![
         format!("-Ctarget-cpu={}", target.arch),
         format!("-Ctarget-feature=+{}", target.ptx),
-        // rustc has no unroll pragma, and LLVM's default threshold leaves loops over a thread's keys rolled, which puts the keys in
-        // local memory. So does a closure that is called from two places and not inlined; LLVM has thresholds of their own for calls in
-        // loops and in unlikely branches. Loops whose trip count is known at run time only stay rolled: they are cold, and copies of them cost registers.
-        "-Cllvm-args=-unroll-threshold=20000 -unroll-runtime=false -inline-threshold=100000 \
-         -locally-hot-callsite-threshold=100000 -inline-cold-callsite-threshold=100000"
-            .to_owned(),
         // Nothing is linked: the assembly is what is wanted.
         "-Clinker=true".to_owned(),
         // Jump threading has moved a barrier into both branches before it: rust-lang/rust#137086.
         "-Zmir-enable-passes=-JumpThreading".to_owned(),
-    ];
-    all.into_iter().chain(keeps_in_loops).collect()
+    ]
+}
+
+/// Flags for the device crate alone. With them `core` would take minutes to compile.
+fn optimisations(target: &Target) -> Vec<String> {
+    // rustc has no unroll pragma, and LLVM's default threshold leaves loops over a thread's keys rolled, which puts the keys in
+    // local memory. So does a closure that is called from two places and not inlined; LLVM has thresholds of their own for calls in
+    // loops and in unlikely branches. Loops whose trip count is known at run time only stay rolled: they are cold, and copies of them cost registers.
+    let unrolls = "-Cllvm-args=-unroll-threshold=20000 -unroll-runtime=false -inline-threshold=100000 \
+                   -locally-hot-callsite-threshold=100000 -inline-cold-callsite-threshold=100000";
+    // The serving kernel is one loop around many steps. What LLVM computes ahead of that loop takes registers from all of them.
+    let keeps_in_loops = target.serving.then_some("-Cllvm-args=-opt-disable=licm -disable-machine-licm");
+    [unrolls].into_iter().chain(keeps_in_loops).map(str::to_owned).collect()
 }
 
 /// The command line, up to what is particular to `verb`, of a cargo that works on the device crate for `target`.
