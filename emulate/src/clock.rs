@@ -97,8 +97,13 @@ impl View {
 
 /// The greater of each pair; one of the two where that is it.
 fn merged(a: &Chunk, b: &Chunk) -> Chunk {
-    if Rc::ptr_eq(&a.clocks, &b.clocks) || a.clocks.iter().zip(b.clocks.iter()).all(|(a, b)| a >= b) {
+    // No early end, so that the comparison is one of vectors.
+    let covers =
+        |a: &Chunk, b: &Chunk| a.clocks.iter().zip(b.clocks.iter()).fold(true, |all, (a, b)| all & (a >= b));
+    if Rc::ptr_eq(&a.clocks, &b.clocks) || covers(a, b) {
         a.clone()
+    } else if covers(b, a) {
+        b.clone()
     } else {
         Chunk::new(a.key, a.clocks.iter().zip(b.clocks.iter()).map(|(a, b)| *a.max(b)).collect())
     }

@@ -13,7 +13,7 @@ pub enum Use {
     Output,
     /// Read and write it.
     Scratch,
-    /// Read and write it, and only see accesses beyond its end: for what a driver allocates, of which nobody says what a launch does with it.
+    /// For what a driver allocates, of which nobody says what a launch does with it: an input until the launch first writes it, and then scratch.
     Device,
     /// Read it while something outside the launch writes it: see [`Memory::add_changing`].
     Changing,
@@ -93,7 +93,7 @@ impl Memory {
         freed.name.push_str(", freed");
         freed.bytes = Vec::new();
         freed.written = Vec::new();
-        freed.shadow = None;
+        (freed.shadow, freed.used_as, freed.others) = (None, Use::Device, Vec::new());
     }
 
     fn add_vec(&mut self, name: &str, used_as: Use, bytes: Vec<u8>, past: u64) -> Buffer {
@@ -129,8 +129,14 @@ impl Memory {
             "versions of `{name}` differ in length"
         );
         let buffer = self.add_at(name, Use::Changing, first, past);
-        self.allocations[buffer.0].others = others.iter().map(|other| other.to_vec()).collect();
+        self.change(buffer, others.iter().map(|other| other.to_vec()).collect());
         buffer
+    }
+
+    /// Makes a buffer [one that changes](Self::add_changing), to `others` of its length and back.
+    pub fn change(&mut self, buffer: Buffer, others: Vec<Vec<u8>>) {
+        let allocation = &mut self.allocations[buffer.0];
+        (allocation.used_as, allocation.others) = (Use::Changing, others);
     }
 
     /// Whether an input changes while a launch runs.
@@ -164,6 +170,7 @@ impl Memory {
     /// Forgets what former launches did: they happen before the next one.
     pub(crate) fn begin(&mut self) {
         for allocation in &mut self.allocations {
+            allocation.shadow = None;
             if matches!(allocation.used_as, Use::Output | Use::Scratch) {
                 allocation.written.clear();
                 allocation.written.resize(allocation.bytes.len(), false);

@@ -15,10 +15,12 @@ pub enum Mode {
     LeaderLast,
     /// One block of every cluster (of every few blocks, where clusters have one) runs whenever it can, and starts first.
     OneBlockAhead,
+    /// A thread runs until it waits, and then the one that was woken last. That keeps a warp in the processor's cache, and is several times as fast.
+    WarpByWarp,
 }
 
 impl Mode {
-    /// All modes.
+    /// All modes that switch threads at any operation.
     pub const ALL: [Self; 5] =
         [Self::Random, Self::RoundRobin, Self::StarveOneWarp, Self::LeaderLast, Self::OneBlockAhead];
 }
@@ -101,7 +103,7 @@ impl Ranking {
     /// Whether a thread runs only when those that are not deferred cannot.
     pub(crate) const fn defers(self, block: u32, thread: u32) -> bool {
         match self.schedule.mode {
-            Mode::Random | Mode::RoundRobin => false,
+            Mode::Random | Mode::RoundRobin | Mode::WarpByWarp => false,
             Mode::StarveOneWarp => {
                 thread / 32 == (mix(self.schedule.seed ^ block as u64) % self.warps as u64) as u32
             }

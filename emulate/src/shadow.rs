@@ -99,12 +99,16 @@ enum Word {
 /// The shadow of a range of memory.
 #[derive(Debug)]
 pub(crate) struct Shadow {
-    words: Vec<Word>,
+    /// A page is made when it is first accessed: a launch touches little of most memories.
+    pages: Vec<Option<Box<[Word]>>>,
 }
+
+/// The words of a page.
+const PAGE: usize = 256;
 
 impl Shadow {
     pub(crate) fn new(bytes: usize) -> Self {
-        Self { words: vec![Word::Whole(Cell::default()); bytes.div_ceil(4)] }
+        Self { pages: vec![None; bytes.div_ceil(4 * PAGE)] }
     }
 
     /// Notes an access to `len` bytes from byte `from` on.
@@ -160,7 +164,8 @@ impl Shadow {
         let mut at = from;
         while at < end {
             let until = (at / 4 * 4 + 4).min(end);
-            let word = &mut self.words[at / 4];
+            let new = || (0..PAGE).map(|_| Word::Whole(Cell::default())).collect();
+            let word = &mut self.pages[at / 4 / PAGE].get_or_insert_with(new)[at / 4 % PAGE];
             match word {
                 Word::Whole(cell) if until - at == 4 => f(cell)?,
                 Word::Whole(cell) => {

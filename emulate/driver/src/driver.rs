@@ -2,6 +2,7 @@
 
 use crate::capture::Capture;
 use crate::launch::Function;
+use crate::mutation::Tries;
 use crate::stream::{Event, Op, Stream};
 use cluster_topk_emulate::{Buffer, Memory, Use};
 use cudarc::driver::sys::CUresult;
@@ -27,38 +28,13 @@ pub(crate) fn hang(why: &str) -> ! {
     std::process::abort()
 }
 
-/// The device as programs see it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Device {
-    /// Compute capability times ten: `EMULATED_CAPABILITY`.
-    pub(crate) capability: u32,
-    /// Few, since a launch that takes the whole device is emulated thread by thread: `EMULATED_MULTIPROCESSORS`.
-    pub(crate) multiprocessors: u32,
-    /// The most blocks of a cluster: `EMULATED_CLUSTER_WIDTH`.
-    pub(crate) cluster_width: u32,
-    /// How many such devices there are: `EMULATED_DEVICES`.
-    pub(crate) count: u32,
-}
-
-impl Device {
-    pub(crate) fn get() -> Self {
-        static DEVICE: OnceLock<Device> = OnceLock::new();
-        *DEVICE.get_or_init(|| Self {
-            capability: setting("EMULATED_CAPABILITY", 90),
-            multiprocessors: setting("EMULATED_MULTIPROCESSORS", 8),
-            cluster_width: setting("EMULATED_CLUSTER_WIDTH", 16),
-            count: setting("EMULATED_DEVICES", 1),
-        })
-    }
-}
-
 /// A buffer in use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allocation {
     pub(crate) context: usize,
     /// In bytes.
     len: usize,
-    buffer: Buffer,
+    pub(crate) buffer: Buffer,
 }
 
 /// Everything that the driver keeps. Handles are numbers that are never used twice.
@@ -86,6 +62,7 @@ pub(crate) struct Driver {
     pub(crate) graphs: HashMap<usize, Arc<[Op]>>,
     /// Launches so far: each runs under a schedule of its own.
     pub(crate) launches: u64,
+    pub(crate) tries: Tries,
     /// The first error of enqueued work. Later calls return it.
     pub(crate) lost: Option<CUresult>,
     handles: usize,

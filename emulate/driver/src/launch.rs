@@ -1,17 +1,15 @@
 //! Launches: what the driver checks when it is asked, and the launch itself.
 
-use crate::driver::{Device, Driver, Refused, hang, setting};
-use crate::work;
-use cluster_topk_emulate::{self as emulate, Options, Schedule, launch};
+use crate::device::Device;
+use crate::driver::{Driver, Refused, hang, setting};
+use crate::{mutation, work};
+use cluster_topk_emulate::{self as emulate, Mode, Options, Schedule, launch};
 use cluster_topk_emulated_ptx::{Kernel, Module, profile};
 use core::ffi::c_void;
 use cudarc::driver::sys::CUresult;
 use std::sync::Arc;
 
-/// Shared memory of a multiprocessor, and the most that a block may have of it, in bytes.
-const SHARED_BYTES: u32 = 228 << 10;
-pub(crate) const SHARED_BYTES_PER_BLOCK: u32 = 227 << 10;
-/// The same without opting in.
+/// The shared memory that a block may have without opting in, in bytes.
 const SHARED_BYTES_ALLOWED: u32 = 48 << 10;
 /// Clusters that need no opting in.
 const PORTABLE_WIDTH: u32 = 8;
@@ -73,8 +71,9 @@ pub(crate) struct Shape {
 impl Shape {
     /// Blocks of this shape that the device runs at once.
     fn resident(&self, kernel: &Kernel) -> u32 {
-        let by_shared = SHARED_BYTES / (self.shared + 1024);
-        let by_threads = 2048 / self.threads.next_multiple_of(32).max(1);
+        let (shared, threads) = Device::get().multiprocessor();
+        let by_shared = shared / (self.shared + 1024);
+        let by_threads = threads / self.threads.next_multiple_of(32).max(1);
         Device::get().multiprocessors * by_shared.min(by_threads).min(kernel.min_blocks)
     }
 
@@ -106,6 +105,9 @@ impl Shape {
         if self.dependent && (!clusters || self.cooperative || !kernel.waits_first()) {
             eprintln!("emulated driver: {} may not start before its predecessor ends", kernel.name());
             return Err(CUresult::CUDA_ERROR_INVALID_VALUE);
+        }
+        if self.cooperative && setting("EMULATED_COOPERATIVE_LAUNCH", 1) == 0 {
+            return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED);
         }
         if self.cooperative && self.blocks > self.resident(kernel) {
             return Err(CUresult::CUDA_ERROR_COOPERATIVE_LAUNCH_TOO_LARGE);
@@ -161,26 +163,43 @@ impl Driver {
             return Err(CUresult::CUDA_ERROR_ILLEGAL_ADDRESS);
         }
         let Body::Kernel(kernel) = of.function.body else { return Ok(()) };
+        if setting("EMULATED_RUNS_KERNELS", 1) == 0 {
+            return Ok(());
+        }
         self.launches += 1;
         let Shape { blocks, threads, shared, width, cooperative, .. } = of.shape;
         let shape = emulate::Launch { blocks, threads, cluster_width: width, shared_bytes: shared };
-        let usual = Options::new(Schedule::nth(self.launches));
+        // Races are found under any schedule. The slow ones find what else depends on the order, on small launches.
+        let is_thorough = self.launches.is_multiple_of(3) && blocks * threads <= 4096;
+        let fast = Schedule { mode: Mode::WarpByWarp, seed: self.launches };
+        let usual = Options::new(if is_thorough { Schedule::nth(self.launches / 3) } else { fast });
         // Loads change nothing, and a larger device has more threads that load their keys at once.
         let patience = usual.patience * u64::from(Device::get().multiprocessors);
         let options = Options { cooperative, patience, ..usual };
         let parameter = of.parameter.clone();
         let body = move || kernel.run(&parameter);
         let buffers: Vec<u64> = self.buffers.keys().copied().collect();
-        let run = || launch(&mut self.memory, shape, options, body);
+        let before = mutation::file().map(|_| self.contents());
+        let mut run = || launch(&mut self.memory, shape, options, body.clone());
         let result = if work::is_counted() {
-            let (result, profile) = profile(kernel, &buffers, run);
+            let (result, profile) = profile(kernel, &buffers, &mut run);
             work::launched(kernel.name(), cooperative, &profile);
             result
         } else {
             run()
         };
         match result {
-            Ok(_) => Ok(()),
+            Ok(report) => {
+                if let Some(before) = before {
+                    // Without a barrier a loop may never end.
+                    let max_operations = 10 * report.operations + 100_000;
+                    self.mutate(kernel.name(), &report, &before, |driver, mutation| {
+                        let options = Options { mutation: Some(mutation), max_operations, ..options };
+                        launch(&mut driver.memory, shape, options, body.clone()).is_err()
+                    });
+                }
+                Ok(())
+            }
             Err(fault) => {
                 eprintln!(
                     "emulated driver: {}, line {} of the PTX: {fault}",

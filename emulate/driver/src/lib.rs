@@ -2,17 +2,21 @@
 //!
 //! A program loads this library in place of `libcuda.so`, and of NCCL. It runs the PTX that a program
 //! loads, by `cluster-topk-emulated-ptx`, in launches of `cluster-topk-emulate`. That checks shared memory and barriers in full, and accesses to
-//! device memory for their bounds. If `EMULATED_PROFILE` names a directory, it prints how many
+//! device memory for their bounds and, from a launch's first write to a buffer on, for races. If `EMULATED_PROFILE` names a directory, it prints how many
 //! instructions each launch has executed, and writes there how often each line of the kernel was: `cargo xtask device sass KERNEL --profile FILE`
 //! prints the machine code with these counts.
 //!
 //! | variable | default | what it sets |
 //! | --- | --- | --- |
 //! | `EMULATED_DEVICES` | 1 | the number of devices |
-//! | `EMULATED_CAPABILITY` | 90 | their compute capability |
+//! | `EMULATED_GPU` | | one of [`GPUS`], which sets the defaults of the next three |
+//! | `EMULATED_CAPABILITY` | 90 | their compute capability, from which their shared memory follows |
 //! | `EMULATED_MULTIPROCESSORS` | 8 | their multiprocessors |
-//! | `EMULATED_FREE_MULTIPROCESSORS` | all | those that no other kernel holds for ever |
 //! | `EMULATED_CLUSTER_WIDTH` | 16 | the most blocks of a cluster |
+//! | `EMULATED_FREE_MULTIPROCESSORS` | all | those that no other kernel holds for ever |
+//! | `EMULATED_COOPERATIVE_LAUNCH` | 1 | whether they have cooperative launches |
+//! | `EMULATED_RUNS_KERNELS` | 1 | with 0 launches are only checked, so their buffers need not exist |
+//! | `EMULATED_MUTATIONS` | | a file: launches run again without each barrier, as `mutation.rs` says |
 //! | `EMULATED_DRIVER_VERSION` | 13000 | the driver's version |
 //! | `EMULATED_JIT_FAILS` | | a text: PTX that contains it is not compiled |
 //! | `EMULATED_PEERS` | | how the other ranks of NCCL fail: `api/nccl.rs` |
@@ -29,10 +33,10 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `api` | the exported functions |
-//! | `driver` | the device's state: memory, modules, contexts |
+//! | `device`, `driver` | what the device allows; its state: memory, modules, contexts |
 //! | `stream` | streams, events, and when work is done |
 //! | `capture` | captures into graphs |
-//! | `launch` | checks of a launch, and the launch itself |
+//! | `launch`, `mutation` | checks of a launch, and the launch itself; the same without a barrier |
 //! | `work` | what launches execute and read, for profiles and tests |
 //! | `place` | how a program gets this driver |
 //!
@@ -45,11 +49,14 @@
 
 mod api;
 mod capture;
+mod device;
 mod driver;
 mod launch;
+mod mutation;
 mod place;
 mod stream;
 mod work;
+pub use device::{Device, GPUS};
 pub use place::{library, place};
 
 #[cfg(test)]

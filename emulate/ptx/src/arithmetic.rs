@@ -12,12 +12,25 @@ fn float(bits: u64) -> f32 {
     f32::from_bits(bits as u32)
 }
 
+/// What `.ftz` makes of a number.
+fn flushed(number: f32) -> f32 {
+    if number.is_subnormal() { 0f32.copysign(number) } else { number }
+}
+
+/// `fma`. With `.sat` a NaN becomes 0.
+pub(crate) fn fused_multiply_add([a, b, c]: [u64; 3], saturates: bool) -> u64 {
+    let sum = float(a).mul_add(float(b), float(c));
+    let cut = if sum > 0.0 { sum.clamp(0.0, 1.0) } else { 0.0 };
+    if saturates { cut } else { sum }.to_bits().into()
+}
+
 pub(crate) fn unary(function: Unary, of: Type, a: u64) -> u64 {
     let a = extend(of, a);
     match function {
         Unary::Not => !a,
         Unary::Negate if of.kind == Kind::Float => (-float(a)).to_bits().into(),
         Unary::Absolute if of.kind == Kind::Float => float(a).abs().to_bits().into(),
+        Unary::Reciprocal => flushed(flushed(float(a)).recip()).to_bits().into(),
         Unary::Negate => a.wrapping_neg(),
         Unary::Absolute => (a as i64).wrapping_abs() as u64,
         Unary::CountOnes => a.count_ones().into(),
@@ -26,6 +39,7 @@ pub(crate) fn unary(function: Unary, of: Type, a: u64) -> u64 {
     }
 }
 
+#[inline(always)]
 pub(crate) fn binary(function: Binary, of: Type, a: u64, b: u64) -> u64 {
     if of.kind == Kind::Float {
         let (a, b) = (float(a), float(b));
@@ -34,9 +48,11 @@ pub(crate) fn binary(function: Binary, of: Type, a: u64, b: u64) -> u64 {
             Binary::Subtract => a - b,
             Binary::Multiply => a * b,
             Binary::Divide => a / b,
-            // A NaN loses, and +0 is the larger zero.
-            Binary::Max if b.is_nan() || !a.is_nan() && a.total_cmp(&b).is_gt() => a,
-            Binary::Max => b,
+            // Without `.NaN` a NaN loses; +0 is the larger zero.
+            Binary::MaxOrNan if a.is_nan() || b.is_nan() => f32::from_bits(0x7fff_ffff),
+            Binary::Max | Binary::MaxOrNan if b.is_nan() || !a.is_nan() && a.total_cmp(&b).is_gt() => a,
+            Binary::Min if b.is_nan() || !a.is_nan() && a.total_cmp(&b).is_lt() => a,
+            Binary::Max | Binary::MaxOrNan | Binary::Min => b,
             other => panic!("{other:?} of floats"),
         };
         return result.to_bits().into();
@@ -71,10 +87,11 @@ pub(crate) fn binary(function: Binary, of: Type, a: u64, b: u64) -> u64 {
         Binary::And => a & b,
         Binary::Or => a | b,
         Binary::Xor => a ^ b,
-        Binary::ShiftLeft | Binary::ShiftRight => unreachable!("above"),
+        Binary::ShiftLeft | Binary::ShiftRight | Binary::MaxOrNan => unreachable!("above"),
     }
 }
 
+#[inline(always)]
 pub(crate) fn compare(comparison: Comparison, of: Type, a: u64, b: u64) -> bool {
     let order = match of.kind {
         Kind::Float => float(a).partial_cmp(&float(b)),
@@ -91,6 +108,7 @@ pub(crate) fn compare(comparison: Comparison, of: Type, a: u64, b: u64) -> bool 
         Comparison::EqualOrNan => order.is_none_or(|order| order.is_eq()),
         Comparison::LessOrNan => order.is_none_or(|order| order.is_lt()),
         Comparison::LessOrEqualOrNan => order.is_none_or(|order| order.is_le()),
+        Comparison::GreaterOrNan => order.is_none_or(|order| order.is_gt()),
         Comparison::GreaterOrEqualOrNan => order.is_none_or(|order| order.is_ge()),
         Comparison::NotEqualOrNan => order.is_none_or(|order| order.is_ne()),
         Comparison::NoNan => order.is_some(),
@@ -112,15 +130,18 @@ pub(crate) fn permute(low: u64, high: u64, digits: u64) -> u64 {
 pub(crate) fn extract_bits(of: Type, a: u64, first: u64, len: u64) -> u64 {
     let (a, first, len) = (a & of.mask(), first & 0xff, len & 0xff);
     let last = u64::from(of.bits) - 1;
-    let bit = |at: u64| a >> at & 1;
-    let sign = if of.kind == Kind::Signed && len > 0 { bit((first + len - 1).min(last)) } else { 0 };
-    let bits = (0..=last).map(|at| if at < len && first + at <= last { bit(first + at) } else { sign } << at);
-    bits.sum()
+    let is_negative = of.kind == Kind::Signed && len > 0 && a >> (first + len - 1).min(last) & 1 == 1;
+    let taken = len.min((last + 1).saturating_sub(first));
+    let others = u64::MAX.checked_shl(taken as u32).unwrap_or(0);
+    (a >> first.min(last) & !others | if is_negative { others } else { 0 }) & of.mask()
 }
 
 /// Converts between integers, and between them and `f32`.
 pub(crate) fn convert(to: Type, from: Type, a: u64) -> u64 {
     match (to.kind, from.kind) {
+        (Kind::Float, Kind::Float) if from.bits == 16 => {
+            half::f16::from_bits(a as u16).to_f32().to_bits().into()
+        }
         (Kind::Float, Kind::Float) => a,
         (Kind::Float, Kind::Signed) => (extend(from, a) as i64 as f32).to_bits().into(),
         (Kind::Float, _) => (extend(from, a) as f32).to_bits().into(),

@@ -86,6 +86,7 @@ pub(crate) enum Unary {
     CountOnes,
     LeadingZeros,
     ReverseBits,
+    Reciprocal,
 }
 
 /// Functions of two operands.
@@ -101,6 +102,7 @@ pub(crate) enum Binary {
     Remainder,
     Min,
     Max,
+    MaxOrNan,
     And,
     Or,
     Xor,
@@ -120,6 +122,7 @@ pub(crate) enum Comparison {
     EqualOrNan,
     LessOrNan,
     LessOrEqualOrNan,
+    GreaterOrNan,
     GreaterOrEqualOrNan,
     NotEqualOrNan,
     NoNan,
@@ -166,6 +169,8 @@ pub(crate) enum Operation {
     Unary(Unary, Type, Target, Source),
     Binary(Binary, Type, Target, [Source; 2]),
     MultiplyAdd(Target, [Source; 3]),
+    /// Of floats, rounded once, and cut to the range from 0 to 1 if that is asked for.
+    FusedMultiplyAdd(Target, [Source; 3], bool),
     /// The upper half of two 32-bit words, the second above the first, shifted left by the third modulo 32.
     FunnelShiftLeft(Target, [Source; 3]),
     /// Four of the eight bytes of two words, by the hexadecimal digits of the third.

@@ -190,6 +190,12 @@ impl<'t> Names<'t> {
             "cp.async.bulk.shared::cluster.global.mbarrier::complete_tx::bytes" => {
                 Operation::BulkCopy(address(0)?, address(1)?, source(2)?, address(3)?)
             }
+            "fma.rn.f32" | "fma.rn.sat.f32" => Operation::FusedMultiplyAdd(
+                target(0)?,
+                [source(1)?, source(2)?, source(3)?],
+                name.contains("sat"),
+            ),
+            "rcp.approx.ftz.f32" => Operation::Unary(Unary::Reciprocal, of?, target(0)?, source(1)?),
             "prefetch.global.L1" => Operation::Prefetch(address(0)?),
             "cp.async.bulk.prefetch.L2.global" => Operation::BulkPrefetch(address(0)?, source(1)?),
             "ld.relaxed.gpu.global.u32" => Operation::LoadRelaxed(of?, target(0)?, address(1)?),
@@ -315,6 +321,7 @@ fn comparison(name: &str) -> Option<Comparison> {
     Some(match name {
         "eq" => Comparison::Equal,
         "ne" => Comparison::NotEqual,
+        "gtu" => Comparison::GreaterOrNan,
         "lt" => Comparison::Less,
         "le" => Comparison::LessOrEqual,
         "gt" => Comparison::Greater,
@@ -340,6 +347,7 @@ fn binary(first: &str, rest: &str) -> Option<Binary> {
         "div" => Binary::Divide,
         "rem" => Binary::Remainder,
         "min" => Binary::Min,
+        "max" if rest.starts_with("NaN") => Binary::MaxOrNan,
         "max" => Binary::Max,
         "and" => Binary::And,
         "or" => Binary::Or,

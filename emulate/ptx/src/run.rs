@@ -1,6 +1,6 @@
 //! A thread that executes a kernel, instruction by instruction, within a launch of the emulator.
 
-use crate::arithmetic::{binary, compare, convert, extract_bits, permute, unary};
+use crate::arithmetic::{binary, compare, convert, extract_bits, fused_multiply_add, permute, unary};
 use crate::instruction::{Address, Instruction, Memory, Operation, Shuffle, Source, Special, Target};
 use crate::path::Path;
 use crate::{Kernel, profile};
@@ -29,7 +29,7 @@ fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
     let mut thread =
         Thread::<PROFILES> { registers: vec![0; kernel.registers], path, parameter, executed: 0 };
     let mut counts = vec![0; if PROFILES { kernel.code.len() } else { 0 }];
-    let mut at = 0;
+    let (mut at, mut arrival) = (0, 0);
     while let Some(Instruction { guard, operation, line }) = kernel.code.get(at) {
         if PROFILES {
             counts[at] += 1;
@@ -44,9 +44,14 @@ fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
             Operation::Branch(to) => at = *to,
             Operation::BranchTable(index, table) => at = table[thread.get(*index) as usize],
             Operation::Return => break,
+            other if thread.compute(other) => {}
             other => {
-                set_line(*line);
-                thread.execute(other);
+                // A wait counts as a part of its arrival, so that a mutation takes out both.
+                if matches!(other, Operation::ClusterArrive | Operation::ClusterArriveRelaxed) {
+                    arrival = *line;
+                }
+                set_line(if matches!(other, Operation::ClusterWait) { arrival } else { *line });
+                thread.access(other);
             }
         }
         if PROFILES {
@@ -103,9 +108,10 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
         self.address(address) as u32
     }
 
-    fn execute(&mut self, operation: &Operation) {
+    /// Returns false for what it leaves to [`access`](Self::access).
+    #[inline(always)]
+    fn compute(&mut self, operation: &Operation) -> bool {
         match *operation {
-            Operation::Branch(_) | Operation::BranchTable(..) | Operation::Return => unreachable!("jumps"),
             Operation::Move(to, from) => self.set(to, self.get(from)),
             Operation::Pack(to, ref parts, bits) => {
                 let joined = parts.iter().rev().fold(0, |wide, &part| wide << bits | self.get(part));
@@ -135,6 +141,9 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 let [a, b, c] = self.all(sources);
                 self.set(to, a.wrapping_mul(b).wrapping_add(c));
             }
+            Operation::FusedMultiplyAdd(to, sources, saturates) => {
+                self.set(to, fused_multiply_add(self.all(sources), saturates));
+            }
             Operation::FunnelShiftLeft(to, sources) => {
                 let [low, high, by] = self.all(sources);
                 self.set(to, (high << 32 | low & 0xffff_ffff) << (by % 32) >> 32);
@@ -156,11 +165,13 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 bytes[..count].copy_from_slice(&self.parameter[offset..offset + count]);
                 self.set(to, u64::from_le_bytes(bytes));
             }
-            _ => self.access(operation),
+            _ => return false,
         }
+        true
     }
 
     /// What involves memory or other threads.
+    #[inline(never)]
     fn access(&mut self, operation: &Operation) {
         match *operation {
             Operation::Load(memory, of, ref targets, address) => {

@@ -5,7 +5,7 @@ use super::{Machine, Outcome, Slot};
 use crate::clock::ENGINE;
 use crate::fault::{Place, Rule};
 use crate::memory::Use;
-use crate::shadow::{Access, How};
+use crate::shadow::{Access, How, Shadow};
 use crate::shared::value;
 
 /// Which memory an address is in.
@@ -167,6 +167,9 @@ impl Machine {
                 written.fill(true);
             }
             return Ok(());
+        }
+        if !reads && found.shadow.is_none() {
+            found.shadow = Some(Shadow::new(found.bytes.len()));
         }
         if let Some(shadow) = &mut found.shadow
             && let Err(old) = shadow.access(offset, len as usize, how, &by)

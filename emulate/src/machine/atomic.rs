@@ -78,7 +78,7 @@ impl Machine {
     /// The scope that a mutation leaves of `scope`.
     fn weakened(&mut self, scope: Scope) -> Scope {
         let site = self.me().site;
-        let call = (site.op, std::ptr::from_ref(site.at).addr());
+        let call = (site.op, std::ptr::from_ref(site.at).addr(), site.line);
         if scope != Scope::Block && !self.seen.contains(&call) {
             self.seen.push(call);
             self.report.scoped.insert(site);

@@ -139,7 +139,7 @@ pub(crate) struct Machine {
     /// Operations since something last changed.
     idle: u64,
     /// Which call sites the report has.
-    seen: Vec<(Op, usize)>,
+    seen: Vec<(Op, usize, u32)>,
     /// Accesses to a changing input from one change to the next, about; 0 where no input changes.
     change_interval: u32,
 }
@@ -193,7 +193,7 @@ impl Machine {
         self.threads[current as usize].site = site;
         self.report.operations += 1;
         self.idle += 1;
-        let gives_way = self.queue.takes_turns() || self.rng.one_in(self.switch_interval);
+        let gives_way = self.queue.switches(current, self.switch_interval, &mut self.rng);
         if gives_way {
             self.queue.ready(current);
         }
@@ -203,14 +203,18 @@ impl Machine {
     /// Whether a mutation takes the operation out; notes that it is there if not.
     pub(crate) fn removed(&mut self, site: Site) -> bool {
         // By address first: comparing file names takes longer than most operations.
-        let address = (site.op, std::ptr::from_ref(site.at).addr());
+        let address = (site.op, std::ptr::from_ref(site.at).addr(), site.line);
         if site.op.orders() && !self.seen.contains(&address) {
             self.seen.push(address);
             self.report.sites.insert(site);
         }
         match self.options.mutation {
             // `cluster::sync` is two operations at one place.
-            Some(Mutation::Remove(out)) => out.at == site.at && out.op.pair() == site.op.pair(),
+            Some(Mutation::Remove(out)) => {
+                out.line == site.line
+                    && out.op.pair() == site.op.pair()
+                    && (site.line > 0 || out.at == site.at)
+            }
             _ => false,
         }
     }

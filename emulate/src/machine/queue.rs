@@ -68,6 +68,17 @@ impl Queue {
         matches!(self.mode, Mode::RoundRobin)
     }
 
+    /// Whether a thread that can go on gives way, if others do so once in `interval` operations.
+    #[inline]
+    pub(super) fn switches(&self, tid: Tid, interval: u32, rng: &mut Rng) -> bool {
+        match self.mode {
+            Mode::RoundRobin => true,
+            // A loop that never ends must come back to the scheduler, too.
+            Mode::WarpByWarp => self.spinning[tid as usize] || rng.one_in(1 << 12),
+            _ => rng.one_in(interval),
+        }
+    }
+
     pub(super) const fn cluster_ended(&mut self) {
         self.room += 1;
     }
@@ -115,11 +126,11 @@ impl Queue {
         let out_of_turn = rng.one_in(64);
         let order = if out_of_turn { [2, 0, 1] } else { [0, 1, 2] };
         let class = order.into_iter().find(|class| !self.classes[*class].is_empty())?;
-        let class = &mut self.classes[class];
-        let tid = if matches!(self.mode, Mode::RoundRobin) {
-            class.pop_front()
-        } else {
-            class.swap_remove_back(rng.below(class.len() as u32) as usize)
+        let (spins, class) = (class == 2, &mut self.classes[class]);
+        let tid = match self.mode {
+            Mode::RoundRobin => class.pop_front(),
+            Mode::WarpByWarp if !spins => class.pop_back(),
+            _ => class.swap_remove_back(rng.below(class.len() as u32) as usize),
         };
         tid.map(Step::Run)
     }

@@ -1,8 +1,8 @@
 //! The driver, its device, and contexts.
 
 use super::{answer, give};
-use crate::driver::{CONTEXT, Device, Driver, TOTAL_BYTES, setting};
-use crate::launch::SHARED_BYTES_PER_BLOCK;
+use crate::device::Device;
+use crate::driver::{CONTEXT, Driver, TOTAL_BYTES, setting};
 use crate::stream::Stream;
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use cudarc::driver::sys::{CUcontext, CUdevice, CUdevice_attribute as Attribute, CUresult};
@@ -22,13 +22,13 @@ pub unsafe extern "C" fn cuInit(_flags: c_uint) -> CUresult {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDeviceGetCount(count: *mut c_int) -> CUresult {
     // SAFETY: the driver's own rule.
-    unsafe { give(count, Device::get().count as c_int) };
+    unsafe { give(count, setting("EMULATED_DEVICES", 1) as c_int) };
     CUresult::CUDA_SUCCESS
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDeviceGet(device: *mut CUdevice, ordinal: c_int) -> CUresult {
-    if !(0..Device::get().count as c_int).contains(&ordinal) {
+    if !(0..setting("EMULATED_DEVICES", 1) as c_int).contains(&ordinal) {
         return CUresult::CUDA_ERROR_INVALID_DEVICE;
     }
     // SAFETY: the driver's own rule.
@@ -58,7 +58,8 @@ pub unsafe extern "C" fn cuDeviceGetAttribute(
         Attribute::CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MAJOR => device.capability / 10,
         Attribute::CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR => device.capability % 10,
         Attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT => device.multiprocessors,
-        Attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN => SHARED_BYTES_PER_BLOCK,
+        Attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN => device.shared_bytes(),
+        Attribute::CU_DEVICE_ATTRIBUTE_COOPERATIVE_LAUNCH => setting("EMULATED_COOPERATIVE_LAUNCH", 1),
         Attribute::CU_DEVICE_ATTRIBUTE_MEMORY_POOLS_SUPPORTED => 1,
         other => {
             eprintln!("emulated driver: {other:?} is not known");

@@ -1,8 +1,9 @@
 //! Modules, functions and launches.
 
 use super::{answer, give};
+use crate::device::Device;
 use crate::driver::Refused;
-use crate::launch::{Function, Launch, SHARED_BYTES_PER_BLOCK, Shape};
+use crate::launch::{Function, Launch, Shape};
 use crate::stream::Op;
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use cudarc::driver::sys::{
@@ -19,6 +20,9 @@ pub unsafe extern "C" fn cuModuleLoadData(module: *mut CUmodule, image: *const c
         let text = unsafe { CStr::from_ptr(image.cast()) }.to_string_lossy();
         if !text.contains(".version") {
             return Err(CUresult::CUDA_ERROR_INVALID_IMAGE);
+        }
+        if text.contains(".target sm_90") && Device::get().capability < 90 {
+            return Err(CUresult::CUDA_ERROR_INVALID_PTX);
         }
         if std::env::var("EMULATED_JIT_FAILS").is_ok_and(|part| text.contains(&part)) {
             return Err(CUresult::CUDA_ERROR_JIT_COMPILER_NOT_FOUND);
@@ -72,7 +76,7 @@ pub unsafe extern "C" fn cuFuncSetAttribute(
             driver.functions.get_mut(&(function as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
         match attribute {
             Attribute::CU_FUNC_ATTRIBUTE_MAX_DYNAMIC_SHARED_SIZE_BYTES => {
-                let bytes = u32::try_from(value).ok().filter(|bytes| *bytes <= SHARED_BYTES_PER_BLOCK);
+                let bytes = u32::try_from(value).ok().filter(|bytes| *bytes <= Device::get().shared_bytes());
                 found.shared_bytes = bytes.ok_or(CUresult::CUDA_ERROR_INVALID_VALUE)?;
             }
             Attribute::CU_FUNC_ATTRIBUTE_NON_PORTABLE_CLUSTER_SIZE_ALLOWED => found.non_portable = value != 0,

@@ -236,3 +236,17 @@ pub unsafe extern "C" fn cuMemsetD32Async(
     }
     fill(to, &value.to_le_bytes(), count, stream)
 }
+
+/// No function of CUDA. From now on the buffer at `address` changes while kernels read it: between what it holds, and what `count` other buffers hold.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn emulatedChange(address: u64, others: *const u64, count: usize) -> CUresult {
+    // SAFETY: the program passes so many addresses.
+    let others = unsafe { core::slice::from_raw_parts(others, count) };
+    answer(|driver| {
+        driver.finish_all(None)?;
+        let bytes = |&other: &u64| Ok(driver.memory.bytes(driver.buffer_at(other)?.1.buffer).to_vec());
+        let others = others.iter().map(bytes).collect::<Result<_, _>>()?;
+        driver.memory.change(driver.buffer_at(address)?.1.buffer, others);
+        Ok(())
+    })
+}
