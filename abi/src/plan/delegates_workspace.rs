@@ -27,7 +27,7 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
     if policy.read_once_max_k == 0 || blocks < 2 || k > GridPolicy::MAX_LISTED {
         return None;
     }
-    // The rows of a matrix are often a power of two long. Each of an odd number of blocks has as much of a column as the others.
+    // An odd number is what was timed.
     let blocks = if blocks > 8 { (blocks - 1) | 1 } else { blocks };
     let prefilter = Prefilter::of(key_bytes, k, blocks);
     let bytes = |candidates| GridMemory::of(Prefilter::POLICY, word, candidates, k).bytes;

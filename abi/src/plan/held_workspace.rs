@@ -21,7 +21,7 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
         let lines = SegmentLines::of(len, 0, *blocks);
         lines.keys <= tile.capacity() && lines.candidates(k, len) <= GridTileWorkspace::MAX_CANDIDATES
     };
-    // The rows of a matrix are often a power of two long. Each of an odd number of blocks has as much of a column as the others.
+    // An odd number is what was timed.
     let blocks = (least | 1..=most).step_by(2).find(serves).or_else(|| (least..=most).find(serves))?;
 
     let shape = LaunchShape::of(segments * blocks, tile.threads, GridTileWorkspace::shared_bytes(tile, k));

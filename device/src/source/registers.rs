@@ -94,38 +94,19 @@ impl<K: Key> Segment<'_, K> {
         }
         let (left, worst) = (lines.keys.saturating_sub(thread::index()), key_order.worst());
         let first_of = |item: usize| item as u32 * THREADS;
-        let address = |item| {
-            self.keys.slice(self.range.element(lines.index(first_of(item) + thread::index())), u64::MAX)
-        };
-        if lines.round > 0 || THREADS != SegmentLines::STRETCH {
-            return core::array::from_fn(|item| {
-                address(item).load_once_below(0, first_of(item), left, worst)
-            });
-        }
-        let mut keys = [K::ZERO; ITEMS];
-        // From one item to the next the turn grows by one, and wraps around.
-        let (mut turn, round) = (lines.rotated(thread::index()) * lines.line, lines.blocks * lines.line);
-        let mut of_round = lines.index(thread::index()) - turn;
-        let mut next = || {
-            let index = of_round + turn;
-            (turn, of_round) = (
-                (turn + lines.line).min((turn + lines.line).wrapping_sub(round)),
-                of_round + lines.blocks * THREADS,
-            );
-            self.keys.slice(self.range.element(index), u64::MAX)
-        };
+        // The remainder lets the compiler separate what follows from the item and from the thread.
+        let own = if lines.is_rotated { thread::index() % THREADS } else { thread::index() };
+        let index = |item| lines.index(first_of(item) + own);
+        let address = |item| self.keys.slice(self.range.element(index(item)), u64::MAX);
+        let tested = |item| address(item).load_once_below(0, first_of(item), left, worst);
         // Of each thread at most the last key is missing.
-        if lines.keys >= first_of(ITEMS - 1) && self.range.stride == 1 {
-            for key in &mut keys[..ITEMS - 1] {
-                *key = next().load_once(0);
-            }
-            keys[ITEMS - 1] = next().load_once_below(0, first_of(ITEMS - 1), left, worst);
+        if lines.is_rotated && lines.keys >= first_of(ITEMS - 1) && self.range.stride == 1 {
+            core::array::from_fn(
+                |item| if item + 1 < ITEMS { address(item).load_once(0) } else { tested(item) },
+            )
         } else {
-            for (item, key) in keys.iter_mut().enumerate() {
-                *key = next().load_once_below(0, first_of(item), left, worst);
-            }
+            core::array::from_fn(tested)
         }
-        keys
     }
 
     /// [`load_lines`](Self::load_lines) of contiguous keys that are shuffled among `BLOCKS` blocks: one address for each turn, and constant offsets.

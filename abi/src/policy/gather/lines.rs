@@ -18,7 +18,7 @@ pub struct SegmentLines {
     pub round: u32,
     /// Keys of a line: a power of two, at most [`LEN`](Self::LEN).
     pub line: u32,
-    /// Whether the turns are [rotated](Self::short).
+    /// Whether the turns are [rotated](Self::rotated).
     pub is_rotated: bool,
 }
 
@@ -26,7 +26,7 @@ impl SegmentLines {
     /// Keys of a whole line: one for each lane of a warp.
     pub const LEN: u32 = 32;
 
-    /// The keys of a block after which rotated turns repeat: one for each of its threads.
+    /// The keys that a block loads at once: one for each of its threads.
     pub const STRETCH: u32 = 512;
 
     /// The lines that block `rank` of `blocks` takes of a segment of `len` keys.
@@ -39,20 +39,18 @@ impl SegmentLines {
     /// The same for many blocks, each of which has room for few candidates. A line of keys of `key_bytes` is a sector of the cache then, or 8 keys: with
     /// whole lines, every second running sum gives some block more of the best than it has room for.
     ///
-    /// So would a period of the keys that is a multiple of the lines of one round. Against that the turns are rotated: pseudorandomly from one line of
-    /// a block to the next, and by one more after every [`STRETCH`](Self::STRETCH) keys.
+    /// So would a period of the keys, if the turns were not rotated.
     #[must_use]
     #[inline(always)]
     pub const fn short(len: u32, rank: u32, blocks: u32, key_bytes: u32) -> Self {
-        Self {
-            rank,
-            blocks,
-            keys: 0,
-            round: 0,
-            line: if key_bytes < 4 { 32 / key_bytes } else { 8 },
-            is_rotated: true,
-        }
-        .counted(len)
+        Self::rotating(len, rank, blocks, if key_bytes < 4 { 32 / key_bytes } else { 8 })
+    }
+
+    /// Lines of `line` keys, or vectors, whose turns are [rotated](Self::rotated).
+    #[must_use]
+    #[inline(always)]
+    pub const fn rotating(len: u32, rank: u32, blocks: u32, line: u32) -> Self {
+        Self { rank, blocks, keys: 0, round: 0, line, is_rotated: true }.counted(len)
     }
 
     /// Whole lines if the order of the turns changes after each `round` lines of a block, for a number of blocks that is a power of two. Otherwise
@@ -81,14 +79,23 @@ impl SegmentLines {
     }
 
     /// The rotated turn of the line with the block's key `key`. The first line has that of its rank.
+    ///
+    /// One pseudorandom amount belongs to the thread and one to the [stretch](Self::STRETCH), of which eight share most of the work. If the second grew
+    /// in equal steps, some period would follow it.
     #[must_use]
     #[inline(always)]
     pub const fn rotated(self, key: u32) -> u32 {
-        let random = ((scrambled(key % Self::STRETCH / self.line) as u64 * self.blocks as u64) >> 32) as u32;
-        match (self.rank + random + key / Self::STRETCH).checked_rem(self.blocks) {
-            Some(turn) => turn,
-            None => 0,
-        }
+        let (of_eight, nth) = (scrambled(key / (8 * Self::STRETCH)), scrambled(key / Self::STRETCH % 8));
+        let of_thread = self.later(self.rank, scrambled(key % Self::STRETCH / self.line));
+        self.later(of_thread, of_eight.wrapping_mul(nth | 1).wrapping_add(nth))
+    }
+
+    /// The turn that lies a `share` of a round, in units of 2^−32, behind `turn`.
+    #[inline(always)]
+    const fn later(self, turn: u32, share: u32) -> u32 {
+        let sum = turn + ((share as u64 * self.blocks as u64) >> 32) as u32;
+        let wrapped = sum.wrapping_sub(self.blocks);
+        if wrapped < sum { wrapped } else { sum }
     }
 
     /// The index in the segment of the block's key `key`.

@@ -5,8 +5,8 @@
 //! 3. *Reload.* The block loads the vectors of the delegates within the cutoff again, and keeps their keys within it. It loads a whole group only
 //!    if a second vector of it may have such keys.
 //!
-//! Blocks take turns by lines of the cache, so that no block has many of the best keys if the best lie side by side. Vectors are counted from the end of
-//! the segment whose ties are preferred: this number is a vector's *position*.
+//! Blocks take rotated turns by lines of the cache, so that no block has many of the best keys if the best lie side by side or have a period. A block
+//! counts its vectors from the end of the segment whose ties are preferred: this number is a vector's *position*.
 
 use super::sample::{Sampled, bound, reached_by};
 use crate::arch::shared::Shared;
@@ -19,10 +19,9 @@ use crate::primitives::ties::Preference;
 use crate::source::{Keys, Source};
 use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::{Search, refine};
-use cluster_topk_abi::policy::Prefilter;
+use cluster_topk_abi::policy::{Prefilter, SegmentLines};
 
 const GROUPS: usize = Prefilter::DELEGATES as usize;
-const LINE: u32 = Prefilter::LINE;
 
 /// Counters at the front of the list: single vectors to reload, whole groups to reload, and candidates of the first and the second
 /// attempt.
@@ -56,19 +55,19 @@ pub unsafe fn keep_best<K: Key, const THREADS: u32, const BUCKETS: u32>(
     if thread::index() < COUNTERS {
         list.store(thread::index(), 0);
     }
-    let positions = preference.among(keys.vectors());
+    let positions = Positions::of(keys, preference);
     let delegates = Delegates::read(keys, positions);
     // SAFETY: what is branched on is the same in the whole block.
     unsafe { block::sync() };
-    let Sampled { least, cutoff: last } = delegates.bound(block, keys, policy.rank);
+    let Sampled { least, cutoff: last } = delegates.bound(block, policy.rank);
     begin_stage!("reload");
     delegates.list(last, list);
     block::sync();
 
     let mut cutoff = last;
-    if last.preference < positions.greatest() {
+    if last.preference < positions.lines.keys.saturating_sub(1) {
         // Ties are within the cutoff up to the end of the delegate's vector.
-        let first = keys.index_of(positions.index_of(last.preference));
+        let first = keys.index_of(positions.vector(last.preference));
         let other_end = first + const { K::PER_VEC16 as u32 - 1 };
         cutoff.preference = preference.of_index(first).max(preference.of_index(other_end));
     } else {
@@ -87,35 +86,54 @@ pub unsafe fn keep_best<K: Key, const THREADS: u32, const BUCKETS: u32>(
     (reloaded.cutoff, count)
 }
 
-/// What a thread knows of its groups. Group `g` has the vectors at `first + g × step`, and every `GROUPS × step` positions from there on.
-struct Delegates<W> {
+/// The map from a block's positions to the numbers of vectors.
+#[derive(Clone, Copy)]
+struct Positions {
+    lines: SegmentLines,
+    preference: Preference,
+}
+
+impl Positions {
+    #[inline(always)]
+    fn of<K: Key, const THREADS: u32>(keys: &Keys<'_, K, THREADS>, preference: Preference) -> Self {
+        let lines = SegmentLines::rotating(keys.vectors(), keys.rank(), keys.members(), Prefilter::LINE);
+        Self { lines, preference: preference.among(keys.vectors()) }
+    }
+
+    /// Beyond the end it is the last vector. To load that again needs no branch, so all loads are in flight together.
+    #[inline(always)]
+    fn vector(self, position: u32) -> u32 {
+        self.preference.index_of(self.lines.index(position).min(self.preference.greatest()))
+    }
+}
+
+/// What a thread knows of its groups. Group `g` of thread `t` has the position `t + g × THREADS`, and every `GROUPS × THREADS` from there on.
+struct Delegates<W, const THREADS: u32> {
     best: [W; GROUPS],
     /// The position of the first vector with the best key.
     position: [u32; GROUPS],
     /// The best key of the other vectors.
     second: [W; GROUPS],
-    first: u32,
-    step: u32,
-    /// Vectors of the segment.
+    /// Vectors of the block.
     vectors: u32,
 }
 
-impl<W: OrderedKey> Delegates<W> {
+impl<W: OrderedKey, const THREADS: u32> Delegates<W, THREADS> {
     /// Reads this thread's vectors.
     #[inline(always)]
-    fn read<K: Key<Ordered = W>, const THREADS: u32>(
-        keys: &Keys<'_, K, THREADS>,
-        positions: Preference,
-    ) -> Self {
-        let (step, vectors) = (keys.members() * THREADS, keys.vectors());
-        let first = first_position(keys);
-        let from = |next: u32| -> [u32; GROUPS] { core::array::from_fn(|group| next + group as u32 * step) };
+    fn read<K: Key<Ordered = W>>(keys: &Keys<'_, K, THREADS>, positions: Positions) -> Self {
+        let vectors = positions.lines.keys;
+        // In this form the compiler sees which bits of a position follow from the batch, the group and the thread.
+        let of_batch = |batch: u32| -> [u32; GROUPS] {
+            core::array::from_fn(|group| {
+                (batch * GROUPS as u32 + group as u32) * THREADS + thread::index() % THREADS
+            })
+        };
         let (mut best, mut second) = ([W::WORST; GROUPS], [W::WORST; GROUPS]);
-        let mut position = from(first);
-        for next in strided(first, vectors, GROUPS as u32 * step) {
-            let own = from(next);
-            // Beyond the end the last vector is loaded again: without a branch all loads are in flight together.
-            let loaded = keys.load(own.map(|at| positions.index_of(at.min(positions.greatest()))));
+        let mut position = of_batch(0);
+        for batch in 0..vectors.div_ceil(GROUPS as u32 * THREADS) {
+            let own = of_batch(batch);
+            let loaded = keys.load(own.map(|at| positions.vector(at)));
             for group in 0..GROUPS {
                 let ordered = keys.key_order.best_of(loaded[group]);
                 let ordered = if own[group] < vectors { ordered } else { W::WORST };
@@ -126,7 +144,7 @@ impl<W: OrderedKey> Delegates<W> {
                 best[group] = best[group].min(ordered);
             }
         }
-        Self { best, position, second, first, step, vectors }
+        Self { best, position, second, vectors }
     }
 
     /// The block's delegate of rank `rank` or slightly more, with its position as its preference. All are within it if the block has too few.
@@ -135,21 +153,14 @@ impl<W: OrderedKey> Delegates<W> {
     ///
     /// As for [`keep_best`].
     #[inline(always)]
-    unsafe fn bound<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
-        &self,
-        block: &mut Block<THREADS, BUCKETS>,
-        keys: &Keys<'_, K, THREADS>,
-        rank: u32,
-    ) -> Sampled<W> {
+    unsafe fn bound<const BUCKETS: u32>(&self, block: &mut Block<THREADS, BUCKETS>, rank: u32) -> Sampled<W> {
         begin_stage!("bound");
-        let in_whole_lines =
-            (self.vectors / LINE).saturating_sub(keys.rank()).div_ceil(keys.members().max(1)) * LINE;
-        if in_whole_lines < rank {
+        if self.vectors < rank {
             return Sampled::NOTHING;
         }
         let (mut least, mut greatest) = (W::WORST, W::BEST);
         self.each(|ordered, _| (least, greatest) = (least.min(ordered), greatest.max(ordered)));
-        if rank <= THREADS && in_whole_lines >= THREADS {
+        if rank <= THREADS && self.vectors >= THREADS {
             // SAFETY: the branch is the same in the whole block.
             greatest = unsafe { reached_by::<W, THREADS>(least, rank) };
         }
@@ -161,10 +172,10 @@ impl<W: OrderedKey> Delegates<W> {
     #[inline(always)]
     fn list(&self, last: Cutoff<W>, list: Shared<u32>) {
         for group in 0..GROUPS {
-            let (start, position) = (self.first + group as u32 * self.step, self.position[group]);
+            let (start, position) = (thread::index() + group as u32 * THREADS, self.position[group]);
             if start < self.vectors && last.admits(self.best[group], position) {
                 // The least position that the second best key can have. It keeps equal keys from being reloaded all.
-                let other = if position == start { start + GROUPS as u32 * self.step } else { start };
+                let other = if position == start { start + GROUPS as u32 * THREADS } else { start };
                 let is_whole = other < self.vectors && last.admits(self.second[group], other);
                 let nth = list.fetch_add(if is_whole { WHOLE_GROUPS } else { VECTORS }, 1);
                 if is_whole {
@@ -177,7 +188,7 @@ impl<W: OrderedKey> Delegates<W> {
     }
 }
 
-impl<W: OrderedKey> Source<W> for Delegates<W> {
+impl<W: OrderedKey, const THREADS: u32> Source<W> for Delegates<W, THREADS> {
     #[inline(always)]
     fn each(&self, mut each: impl FnMut(W, u32)) {
         for group in 0..GROUPS {
@@ -192,8 +203,7 @@ impl<W: OrderedKey> Source<W> for Delegates<W> {
 struct Reloaded<'a, 'p, K: Key, const THREADS: u32> {
     keys: &'a Keys<'p, K, THREADS>,
     list: Shared<u32>,
-    /// The map from the numbers of vectors to their positions.
-    positions: Preference,
+    positions: Positions,
     preference: Preference,
     cutoff: Cutoff<K::Ordered>,
 }
@@ -227,26 +237,20 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for Reloaded<'_, '_, K, THRE
             }
         };
         let (single, whole) = (list.load(VECTORS), list.load(WHOLE_GROUPS));
-        let step = (GROUPS as u32 * THREADS * keys.members()).max(1);
-        let of_group = keys.vectors().div_ceil(step).max(1);
+        let step = GROUPS as u32 * THREADS;
+        let of_group = positions.lines.keys.div_ceil(step).max(1);
         for nth in strided(thread::index(), single + whole * of_group, THREADS) {
             let position = match nth.checked_sub(single) {
                 None => list.load(COUNTERS + nth),
                 Some(nth) => list.load(list.len() - 1 - nth / of_group) + nth % of_group * step,
             };
-            if position < keys.vectors() {
-                let number = positions.index_of(position);
+            if position < positions.lines.keys {
+                let number = positions.vector(position);
                 keys.each_key(keys.load([number])[0], number, &mut within);
             }
         }
         keys.each_edge(within);
     }
-}
-
-/// The position of this thread's first vector. The blocks take lines in turns, in the order of preference.
-#[inline(always)]
-fn first_position<K: Key, const THREADS: u32>(keys: &Keys<'_, K, THREADS>) -> u32 {
-    (thread::index() / LINE * keys.members() + keys.rank()) * LINE + thread::index() % LINE
 }
 
 /// The keys that [`keep_best`] reads with the first two arguments. Those that are worse than the third may be left out.
@@ -262,15 +266,14 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for KeysOfBlock<'_, K, THREA
     fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
         const BATCH: usize = 4;
         let Self(keys, preference, greatest) = self;
-        let (positions, step) = (preference.among(keys.vectors()), keys.members() * THREADS);
-        for next in strided(first_position(keys), keys.vectors(), BATCH as u32 * step) {
-            // Beyond the end the last vector is loaded again: without a branch all loads are in flight together.
-            let number = |nth: u32| positions.index_of((next + nth * step).min(positions.greatest()));
+        let positions = Positions::of(keys, *preference);
+        for next in strided(thread::index(), positions.lines.keys, BATCH as u32 * THREADS) {
+            let number = |nth: u32| positions.vector(next + nth * THREADS);
             let numbers: [u32; BATCH] = core::array::from_fn(|nth| number(nth as u32));
             let matter =
                 Set::matching(&keys.load(numbers), |vector| keys.key_order.best_of(vector) <= *greatest);
             matter.each_while(|nth| {
-                (next + nth * step < keys.vectors())
+                (next + nth * THREADS < positions.lines.keys)
                     .then(|| keys.each_key(keys.load([number(nth)])[0], number(nth), &mut each))
                     .is_some()
             });
