@@ -6,7 +6,9 @@ use crate::apps::compact::{collect, kth, write_items};
 use crate::apps::{draw, join_lists, map_indices, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
-use crate::select::{gather, serving, warp};
+#[cfg(target_arch = "nvptx64")]
+use crate::select::serving;
+use crate::select::{gather, warp};
 use crate::sort;
 use cluster_topk_abi::params::*;
 use cluster_topk_abi::policy::tunables::*;
@@ -67,7 +69,7 @@ macro_rules! kernels {
     (@is_serving $params:ident) => { false };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
-    (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = $params; crate::arch::parameter::of_kernel!($name) }};
+    (@argument ServingParams, $params:ident, $name:expr) => { (crate::arch::parameter::of_kernel!($name), &$params.usual) };
     (@argument $type:ident, $params:ident, $name:expr) => { &$params };
     (@key 8) => { u8 };
     (@key 16) => { u16 };

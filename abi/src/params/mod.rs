@@ -33,6 +33,7 @@ mod route;
 mod samples;
 mod scalar;
 mod serving;
+mod usual;
 mod value;
 
 pub use axis::Axis;
@@ -48,8 +49,9 @@ pub use order::{GroupOrderParams, OrderParams};
 pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
-pub use serving::{Assignment, ServingParams, ServingPlan, WordOrder};
+pub use serving::{Assignment, ServingParams, ServingPlan, Start, WordOrder};
 use static_assertions::{assert_impl_all, const_assert_eq};
+pub use usual::{UsualFlags, UsualRows};
 pub use value::ValueKind;
 
 use crate::key_order::{Direction, KeyMasks, KeyType, NanOrder};

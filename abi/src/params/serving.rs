@@ -1,6 +1,6 @@
 //! What the serving kernel is told.
 
-use super::{Flags, KernelParams, Options};
+use super::{Flags, KernelParams, Options, UsualRows};
 use crate::key_order::{Direction, KeyKind};
 use crate::policy::ServingMemory;
 
@@ -8,6 +8,8 @@ use crate::policy::ServingMemory;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ServingParams {
+    /// What its usual path is told.
+    pub usual: UsualRows,
     /// The call.
     pub call: KernelParams,
     /// The order of its keys.
@@ -28,6 +30,7 @@ impl ServingParams {
             call,
             order: if plan.has_gap == 1 { order } else { WordOrder { kept_around_zero: u32::MAX, ..order } },
             plan,
+            usual: UsualRows::of(&call, &plan),
         }
     }
 }
@@ -42,12 +45,26 @@ pub enum Assignment {
     ByLength = 1,
 }
 
+/// How a launch begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum Start {
+    /// On the general path.
+    General = 0,
+    /// On the usual path if the call has [`UsualRows`]. It loads a row's length, and then its keys.
+    AfterLength = 1,
+    /// The same, but it loads both at once.
+    Early = 2,
+}
+
 /// What the planner has decided for a launch of the serving kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ServingPlan {
     /// Which rows it serves.
     pub assignment: Assignment,
+    /// Its first steps.
+    pub start: Start,
     /// The adjacent rows that a block looks at, if they are assigned by length.
     pub rows_of_block: u32,
     /// [`NEVER_LONG`](Self::NEVER_LONG) if another launch serves the long rows, otherwise more than any length.
@@ -136,14 +153,15 @@ impl WordOrder {
         flipped.wrapping_mul(self.factor).wrapping_add(sign.wrapping_mul(self.carry).wrapping_add(self.zero))
     }
 
-    /// A test for the keys up to the ordered key `greatest`: `key × [0] + [1]` is at most `[2]`, whatever its `unused` bits are. If there is no such
-    /// key, the best one may pass. None if NaNs have moved, or an absent key would pass.
+    /// A test for the keys up to the ordered key `greatest`: `key × [0] + [1]` is at most `[2]`, whatever its `unused` bits are. None if
+    /// there is no such key, if NaNs have moved, or if an absent key would pass.
     #[must_use]
     #[inline(always)]
     pub fn within(&self, greatest: u32, unused: u32) -> Option<[u32; 3]> {
         // The bits of the better half of the floats, from zero on, are followed by those of the worse half.
-        let (better, distance) =
-            (!self.factor & 1 << 31, (greatest & !unused).abs_diff(self.zero).min(self.magnitude & !unused));
+        let (better, distance) = (!self.factor & 1 << 31, (greatest & !unused).abs_diff(self.zero));
+        let is_before_all = self.magnitude != 0 && greatest < self.zero && distance > self.magnitude;
+        let distance = distance.min(self.magnitude & !unused);
         let (first, span) = if greatest < self.zero {
             (better + distance, self.magnitude - distance)
         } else {
@@ -151,7 +169,7 @@ impl WordOrder {
         };
         let of_integers = [self.factor, self.zero | self.factor >> 1 & unused, greatest | unused];
         let is_simple = self.shift == 0 && (self.skipped == 0 || self.ordered(self.skipped) > greatest);
-        is_simple.then_some(if self.magnitude == 0 {
+        (is_simple && !is_before_all).then_some(if self.magnitude == 0 {
             of_integers
         } else {
             [1, first.wrapping_neg(), span | unused]

@@ -129,19 +129,30 @@ impl Planner {
         };
         let all = SERVING.into_iter().filter(is_allowed).filter_map(|family| self.serving(family, demand));
         let all = all.map(|choice| if is_free { choice } else { Choice { why: plain.why, ..choice } });
+        // Without clusters only the grid gives a long row more than one block.
+        let has_clusters = self.gathering_width(demand).is_some();
+        let is_plain_enough = family == Family::HeldWorkspace || family == Family::DelegatesWorkspace;
+        let is_plain_enough =
+            is_plain_enough && !has_clusters && is_free && (!demand.has_options || demand.only_maps);
+        let mapping = if demand.has_options { self.limits.costs.serving.launch } else { 0 };
+        let launch = Launch { time: plain.launch.time.map(|time| time + mapping), ..plain.launch };
+        let all = all.chain(is_plain_enough.then_some(Choice { launch, ..plain }));
         // Short rows are not to pay for a fill and a cooperative launch, or for a second launch unless that is much faster for full rows.
         let all = all.filter(|choice| {
             !(is_free && demand.lengths_vary && choice.workspace_bytes() > 0)
-                || !choice.launch.is_cooperative && choice.launch.params.members >= 8
+                || !choice.launch.is_cooperative && (choice.launch.params.members >= 8 || !has_clusters)
         });
         let all = all.filter(|choice| {
             !is_free || choice.launch.family != Family::SampledCooperative || choice.launch.is_cooperative
         });
         let time = |choice: &Choice| {
-            choice
-                .launch
-                .time
-                .map(|time| if demand.lengths_vary && choice.workspace_bytes() > 0 { 2 * time } else { time })
+            choice.launch.time.map(|time| {
+                if demand.lengths_vary && has_clusters && choice.workspace_bytes() > 0 {
+                    2 * time
+                } else {
+                    time
+                }
+            })
         };
         let fastest = |has_workspace| {
             all.clone().filter(|choice| has_workspace || choice.workspace_bytes() == 0).min_by_key(time)
@@ -322,10 +333,9 @@ impl Planner {
             }
             launch => launch,
         };
-        let reading = [sampled, of(Family::SampledBlock), of(Family::DelegatesWorkspace)]
-            .into_iter()
-            .flatten()
-            .min_by_key(|launch| launch.time);
+        // `SampledBlock` serves only if it is forced: it has left slots of the output unwritten on an H200, and the cause is not known.
+        let reading =
+            [sampled, of(Family::DelegatesWorkspace)].into_iter().flatten().min_by_key(|launch| launch.time);
         of(Family::HeldWorkspace).or(reading).ok_or(NoPlan::NothingLaunchable)
     }
 

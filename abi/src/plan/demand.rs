@@ -50,6 +50,8 @@ pub struct Demand {
     pub by_index: bool,
     /// Whether one of these leaves keys out: a mask, or skipping −∞.
     pub has_absent_keys: bool,
+    /// Whether they only translate indices, which a launch behind a plain kernel can do.
+    pub only_maps: bool,
 }
 
 impl Demand {
@@ -68,6 +70,7 @@ impl Demand {
             has_options: false,
             by_index: false,
             has_absent_keys: false,
+            only_maps: false,
         }
     }
 

@@ -13,7 +13,7 @@ pub(super) const SMEM_RESERVED_PER_BLOCK: u32 = 1024;
 pub struct DeviceLimits {
     /// Most dynamic shared memory of one thread block after an opt-in, in bytes.
     pub smem_per_block_optin_bytes: u32,
-    /// The widest cluster that may run. Kernels that stage chunks ask the driver about each width up to it; the others have at most 8 blocks.
+    /// The widest cluster that the driver runs even if each block fills a multiprocessor.
     pub max_cluster_width: u32,
     /// Multiprocessors: at least 1.
     pub multiprocessors: u32,

@@ -1,7 +1,7 @@
 //! The serving kernel: a block or a cluster for each segment, for lengths on the device and options.
 
 use super::{Demand, DeviceLimits, Family, KernelName, Launch, LaunchShape, Loads, Planner, ServingCosts};
-use crate::params::{Assignment, LaunchParams, ServingPlan};
+use crate::params::{Assignment, LaunchParams, ServingPlan, Start, UsualRows};
 use crate::policy::{GridPolicy, ServingMemory};
 
 /// The threads that a multiprocessor has registers for.
@@ -11,17 +11,23 @@ const MAX_ROWS_TO_SHARE: u64 = 8192;
 /// Slots beyond `k` that a filter needs: for the keys that tie with its bound, and for those of the bound's bucket.
 const MARGIN: u32 = 2112;
 
-/// Choices of the serving kernel that only a measurement can judge.
+/// Choices of the serving kernel that only a measurement can judge. All but the first two leave out the usual path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingVariant {
     /// What the library does.
     Usual,
+    /// No key is loaded before the length of its row is known.
+    AfterLength,
+    /// The general path as it is.
+    General,
     /// A quarter of the buckets: less to clear and to add up, and more keys to rank.
     FewerBuckets,
     /// The buckets divide the whole range of the keys evenly, also around zero.
     WholeRange,
     /// A block of more than 8,192 keys samples and filters, even if it could hold them.
     Filters,
+    /// The same, with a sample that misleads in every other attempt. For tests.
+    Misled,
 }
 
 pub(super) fn by_block<const THREADS: u32>(planner: &Planner, demand: &Demand) -> Option<Launch> {
@@ -53,12 +59,10 @@ fn cluster(threads: u32, width: u32, planner: &Planner, demand: &Demand) -> Opti
         512 => (Family::ServingCluster, kernel_for!(demand.key_width, "serving_cluster", "_t512")),
         _ => (Family::ServingClusterLarge, kernel_for!(demand.key_width, "serving_cluster", "_t1024")),
     };
-    let launch = launch(kind, threads, width, planner, demand)?;
-    // Sixteen blocks, two of which share a multiprocessor, fit wherever eight others do.
-    let allows_16 =
-        planner.limits.max_cluster_width.min(planner.policy.max_cluster_width.unwrap_or(16)) >= 16;
-    let doubles = allows_16 && blocks_at_once(launch.shape, &planner.limits) > 1;
-    (width <= planner.gathering_width(demand)? << u32::from(doubles)).then_some(launch)
+    // Unlike the kernels that gather, this one takes more than the portable width.
+    let widest = planner.limits.max_cluster_width.min(planner.policy.max_cluster_width.unwrap_or(width));
+    planner.gathering_width(demand).filter(|_| width <= widest)?;
+    launch(kind, threads, width, planner, demand)
 }
 
 /// Makes a launch of single blocks leave the long rows to clusters, and returns the launch of the clusters. None if no row can be long.
@@ -120,28 +124,47 @@ fn launch(
     };
     // So many keys take one block less time than its cluster.
     let alone_len = 24 * threads;
-    let for_all = if demand.lengths_vary {
+    let for_all = if demand.lengths_vary || width > 1 {
         for_all.max((demand.len().min(alone_len) / 2 + ServingMemory::PADDING).min(room(most)))
     } else {
         for_all
     };
     let holds = for_all <= room(most).max(k + MARGIN)
-        && (planner.variant != ServingVariant::Filters || share <= 8192);
+        && (!matches!(planner.variant, ServingVariant::Filters | ServingVariant::Misled) || share <= 8192);
     let capacity = if holds { for_all } else { room(most / 4 * 3).min(4096 + 6 * k).max(k + MARGIN) }
+        // The usual path keeps a page entry for each thread there.
+        .max(threads / 2)
         .next_multiple_of(4);
     // The blocks of a cluster have like shares of the keys within a bound.
     let (sample_step, sample_rank) =
         sample(k, demand.usual_len() / (threads * width / 2), capacity * (width / 2).max(1));
+    let sample_rank =
+        if planner.variant == ServingVariant::Misled { k / sample_step + 1 } else { sample_rank };
+    let alone_len =
+        (if are_adjacent { 2 * capacity - ServingMemory::PADDING } else { capacity }).min(alone_len);
+    let shape = LaunchShape { blocks, threads, shared_bytes: memory(capacity).bytes, cluster_width: width };
+    // The peers of a row that one block has in its registers leave at once, so the general path must not need them either.
+    let in_registers = threads * UsualRows::KEYS_OF_THREAD;
+    let may_be_usual = are_adjacent
+        && !is_ordered
+        && (demand.lengths_vary || share <= in_registers)
+        && (width == 1 || alone_len >= in_registers.min(demand.len()));
+    let runs_at_once = blocks <= limits.usable_by(width) * blocks_at_once(shape, limits);
+    let start = match planner.variant {
+        ServingVariant::Usual if may_be_usual && runs_at_once => Start::Early,
+        ServingVariant::Usual | ServingVariant::AfterLength if may_be_usual => Start::AfterLength,
+        _ => Start::General,
+    };
     let plan = ServingPlan {
         assignment: Assignment::Own,
+        start,
         rows_of_block: 1,
         never_long: u32::MAX,
         multiprocessors: limits.multiprocessors.min(ServingMemory::MAX_ROWS),
         length_shift: (demand.num_segments.saturating_mul(demand.len().into()) | 1)
             .ilog2()
             .saturating_sub(29),
-        alone_len: (if are_adjacent { 2 * capacity - ServingMemory::PADDING } else { capacity })
-            .min(alone_len),
+        alone_len,
         capacity,
         buckets,
         has_gap: (planner.variant != ServingVariant::WholeRange).into(),
@@ -149,14 +172,15 @@ fn launch(
         sample_rank,
         memory: memory(capacity),
     };
-    let shape = LaunchShape { blocks, threads, shared_bytes: plan.memory.bytes, cluster_width: width };
     let params = LaunchParams { groups: blocks / width, members: width, ..LaunchParams::NONE };
-    let time = Some(time(
-        shape,
-        (!holds).then_some([sample_step * sample_rank, demand.usual_len() / sample_step]),
-        demand,
-        limits,
-    ));
+    let path = if start != Start::General && share <= in_registers && demand.mean_length.is_none() {
+        Path::Usual
+    } else if holds {
+        Path::Holds
+    } else {
+        Path::Filters { kept: sample_step * sample_rank, sampled: demand.usual_len() / sample_step }
+    };
+    let time = Some(time(shape, path, demand, limits));
     (shape.shared_bytes <= most).then_some(Launch {
         time,
         serving: Some(plan),
@@ -182,31 +206,52 @@ fn blocks_at_once(shape: LaunchShape, limits: &DeviceLimits) -> u32 {
         .unwrap_or(1)
 }
 
-/// What a launch takes by estimate if all rows are full, in nanoseconds. `filter` has the keys of a row that a filter leaves, and those of its sample.
-fn time(shape: LaunchShape, filter: Option<[u32; 2]>, demand: &Demand, limits: &DeviceLimits) -> u64 {
+/// The way of a full row through the kernel.
+#[derive(Clone, Copy)]
+enum Path {
+    Usual,
+    Holds,
+    /// With the keys that the filter leaves, and those of its sample.
+    Filters {
+        kept: u32,
+        sampled: u32,
+    },
+}
+
+/// What a launch takes by estimate if all rows are full, in nanoseconds.
+fn time(shape: LaunchShape, path: Path, demand: &Demand, limits: &DeviceLimits) -> u64 {
     let ServingCosts {
         launch,
         search,
         exchange,
         batch,
         kilo_thread,
+        usual_kilo_thread,
         kilo_slot,
         kilo_key,
         kilo_item,
         mebibyte,
     } = limits.costs.serving;
     let [threads, width, len] = [shape.threads, shape.cluster_width, demand.usual_len()].map(u64::from);
-    let (searches, [kept, sampled]) =
-        (1 + u64::from(filter.is_some()), filter.unwrap_or([0; 2]).map(u64::from));
-    let of_row =
-        if filter.is_some() { len * kilo_key + 3 * (kept + sampled) * kilo_slot } else { len * kilo_slot }
-            + u64::from(demand.items()) * kilo_item;
+    let (searches, kilo_thread, of_keys, sampled) = match path {
+        Path::Usual => (1, usual_kilo_thread, len * kilo_key, 0),
+        Path::Holds => (1, kilo_thread, len * kilo_slot, 0),
+        Path::Filters { kept, sampled } => {
+            (2, kilo_thread, len * kilo_key + 3 * u64::from(kept + sampled) * kilo_slot, sampled.into())
+        }
+    };
+    let of_row = of_keys + u64::from(demand.items()) * kilo_item;
     let kilo_thread = if width > 1 { kilo_thread * 4 / 3 } else { kilo_thread };
     let of_block = (searches * threads * kilo_thread + of_row / width) / 1024;
     let blocks = u64::from(shape.blocks.div_ceil(limits.usable_by(shape.cluster_width))).max(1);
     let at_once = blocks.min(blocks_at_once(shape, limits).into());
     // Few warps cannot keep a multiprocessor busy.
-    let computing = blocks.saturating_mul(of_block + of_block * 256 / (at_once * threads));
+    let busy = if let Path::Usual = path {
+        (len / width).div_ceil(UsualRows::KEYS_OF_THREAD.into()).max(256)
+    } else {
+        threads
+    };
+    let computing = blocks.saturating_mul(of_block + of_block * 256 / (at_once * busy));
     // The memory sends 64 bytes for a sampled key.
     let (bytes, waves) = (len * u64::from(demand.key_width.bytes()) + 64 * sampled, blocks.div_ceil(at_once));
     let of_device = (demand.num_segments.saturating_mul((bytes * mebibyte) >> 10) >> 10).saturating_mul(132)

@@ -30,11 +30,11 @@ impl ServingMemory {
     pub const RECORD: u32 = 512;
     /// Six words of 64 bits that say where the row lies.
     pub const ROW: u32 = Self::RECORD + 16;
-    /// Four words that say what becomes of its indices.
+    /// Four words that say what becomes of its indices. The usual path has its splitter here.
     pub const MAP: u32 = Self::ROW + 48;
     /// Four arrays of `FINE` sums over the blocks of a cluster.
     pub const SUMS: u32 = Self::MAP + 16;
-    /// The rows that are assigned by length.
+    /// The rows that are assigned by length. The usual path has the translated indices of its splitter here.
     pub const ROWS: u32 = Self::SUMS + 16 * Self::FINE;
     /// The items of the splitter.
     pub const UNDECIDED: u32 = Self::ROWS + 4 * Self::MAX_ROWS;

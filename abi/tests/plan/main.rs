@@ -90,12 +90,7 @@ fn the_default_policy_on_every_device() {
                                 loads,
                                 max_k,
                                 sorts,
-                                mean_length: None,
-                                lengths_vary: false,
-                                has_options: false,
-                                by_index: false,
-                                has_absent_keys: false,
-                                is_known: true,
+                                ..Demand::rows(key_width, 0, 0, 0)
                             };
                             agrees(device, &ClusterPolicy::DEFAULT, &demand);
                         }
@@ -163,7 +158,7 @@ proptest! {
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
-        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, is_known: true });
+        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, only_maps: false, is_known: true });
     }
 }
 
@@ -184,6 +179,7 @@ fn the_longest_segment_fits_but_a_shorter_one_does_not() {
         has_options: false,
         by_index: false,
         has_absent_keys: false,
+        only_maps: false,
         is_known: true,
     };
     agrees(&DEVICES[0], &policy, &demand);
@@ -203,6 +199,7 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
         has_options: false,
         by_index: false,
         has_absent_keys: false,
+        only_maps: false,
         is_known: true,
     };
     let plan = plan(&DEVICES[device], policy, &demand).unwrap();
@@ -254,6 +251,7 @@ fn what_was_measured() {
             has_options: false,
             by_index: false,
             has_absent_keys: false,
+            only_maps: false,
             is_known: true,
         };
         // What that device's driver answers, where a multiprocessor has room for one block and for two.
@@ -324,6 +322,7 @@ fn grids_have_an_end() {
         has_options: false,
         by_index: false,
         has_absent_keys: false,
+        only_maps: false,
         is_known: true,
     };
     // A device that launches one width only.
@@ -357,6 +356,7 @@ fn no_plan() {
         has_options: false,
         by_index: false,
         has_absent_keys: false,
+        only_maps: false,
         is_known: true,
     };
     let policy = ClusterPolicy::DEFAULT;

@@ -45,19 +45,16 @@ impl<'p> SegmentMap<'p> {
         })
     }
 
-    /// The same map in arithmetic of 32 bits, if offset and table are as servers have them.
+    /// The words of a [`NarrowMap`], for other threads. The last is 0 unless offset and table are as servers have them, and it `is_wanted`.
     #[inline(always)]
-    pub fn narrow(&self) -> Option<NarrowMap<'p>> {
+    pub fn narrow(&self, is_wanted: bool) -> [u32; 4] {
         let PageTable { page_size, scalar, rows, address, .. } = self.table;
         let is_narrow = *page_size == 0
             || page_size.is_power_of_two()
                 && scalar.bytes() == 4
                 && (self.offset as u64 | rows.pitch) < 1 << 31;
-        is_narrow.then_some(NarrowMap {
-            table: self.table,
-            row: address.wrapping_add(4 * self.row),
-            offset: self.offset as u32,
-        })
+        let row = address.wrapping_add(4 * self.row);
+        [row as u32, (row >> 32) as u32, self.offset as u32, (is_narrow && is_wanted).into()]
     }
 
     /// Asks for the first entries of the `len` keys from index `first` on to be brought to the cache. All lanes of a warp.
@@ -97,15 +94,9 @@ pub struct NarrowMap<'p> {
 }
 
 impl<'p> NarrowMap<'p> {
-    /// As words, for other threads. Zeros stand for no map.
-    #[inline(always)]
-    pub fn words(self) -> [u32; 4] {
-        [self.row as u32, (self.row >> 32) as u32, self.offset, 1]
-    }
-
     /// # Safety
     ///
-    /// These are the [`words`](Self::words) of a map with this table, or zeros.
+    /// These are the words that [`SegmentMap::narrow`] has given for this table.
     #[inline(always)]
     pub unsafe fn of_words(table: &'p PageTable, [low, high, offset, is_map]: [u32; 4]) -> Option<Self> {
         (is_map != 0).then_some(Self { table, row: u64::from(high) << 32 | u64::from(low), offset })

@@ -7,7 +7,7 @@
 //! | [`block`] | a thread block | up to 16,384 keys |
 //! | [`gather`] | any number of blocks | longer segments, mostly with k up to 4,096 |
 //! | `cluster_radix` | a thread-block cluster (sm_90) | longer segments, mostly with larger k |
-//! | [`serving`] | a thread block or a cluster | lengths on the device and options, with k up to 4,096 |
+//! | `serving` | a thread block or a cluster | lengths on the device and options, with k up to 4,096 |
 //!
 //! A *segment* is one of the arrays of keys in a call. Its *best* keys, the smallest or the largest, go to its *output row*. An *item* is a key with
 //! its index. An *ordered key* is a key mapped to an unsigned integer, so that the best key is the least. *Ties* are keys that equal the k-th best.
@@ -17,6 +17,7 @@ pub mod block;
 #[cfg(feature = "cluster")]
 pub mod cluster_radix;
 pub mod gather;
+#[cfg(target_arch = "nvptx64")]
 pub mod serving;
 pub mod subwarp;
 pub mod warp;

@@ -48,10 +48,9 @@ pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
             let alone = ptx.module(&[(entry, String::new())])?;
             found.entry(target.name.to_owned()).or_default().insert(entry.clone(), sites::count(&alone));
         }
-        let arches = target
-            .assembled_for
-            .iter()
-            .filter(|&&arch| all || arch == "sm_90" || module.name.contains("32") && !target.options);
+        let arches = target.assembled_for.iter().filter(|&&arch| {
+            all || arch == "sm_90" || target.serving || module.name.contains("32") && !target.options
+        });
         assemblies.extend(arches.map(|arch| (module, *arch, text.contains("cp.async.bulk.shared"))));
     }
     let assembled: Vec<_> = assemblies

@@ -50,7 +50,7 @@ pub(crate) enum Command {
         /// Write the counts found to `device/expected-barriers.toml` instead of comparing.
         #[arg(long)]
         bless: bool,
-        /// Assemble every kernel for every architecture. Otherwise only the plain ones for 32-bit keys are; the others for sm_90.
+        /// Assemble every kernel for every architecture. Otherwise only the serving kernels and the plain ones for 32-bit keys are; the others for sm_90.
         #[arg(long)]
         all: bool,
     },

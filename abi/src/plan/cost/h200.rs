@@ -59,6 +59,7 @@ pub(super) const MODEL: CostModel = CostModel {
         exchange: 300,
         batch: 650,
         kilo_thread: 3400,
+        usual_kilo_thread: 1400,
         kilo_slot: 130,
         kilo_key: 55,
         kilo_item: 115,

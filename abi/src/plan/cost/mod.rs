@@ -57,9 +57,11 @@ pub struct ServingCosts {
     pub batch: u64,
     /// The instructions of 1,024 threads in a search, without those for keys.
     pub kilo_thread: u64,
+    /// The same on the usual path.
+    pub usual_kilo_thread: u64,
     /// 1,024 keys in shared memory.
     pub kilo_slot: u64,
-    /// 1,024 keys that pass a filter.
+    /// 1,024 keys that pass a filter, or the usual path.
     pub kilo_key: u64,
     /// 1,024 selected items.
     pub kilo_item: u64,
@@ -154,6 +156,7 @@ impl CostModel {
                     exchange,
                     batch,
                     kilo_thread,
+                    usual_kilo_thread,
                     kilo_slot,
                     kilo_key,
                     kilo_item,
@@ -172,6 +175,17 @@ impl CostModel {
             .flat_map(|Time { alone, sharing }| [alone, sharing])
             .chain(reads)
             .chain([unit, held_workspace, unlisted_kilo_item, overflow_kib])
-            .chain([launch, search, exchange, batch, kilo_thread, kilo_slot, kilo_key, kilo_item, mebibyte])
+            .chain([
+                launch,
+                search,
+                exchange,
+                batch,
+                kilo_thread,
+                usual_kilo_thread,
+                kilo_slot,
+                kilo_key,
+                kilo_item,
+                mebibyte,
+            ])
     }
 }

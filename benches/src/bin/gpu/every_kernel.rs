@@ -8,6 +8,7 @@ use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{EnginePlan, Plan};
+use cluster_topk_abi::plan::ServingVariant::{AfterLength, FewerBuckets, Filters, General, WholeRange};
 use cluster_topk_abi::plan::{CLUSTER_WIDTHS, Family, ServingVariant};
 use cluster_topk_abi::selector::Backend;
 use cluster_topk_benches::bench_key::BenchKey;
@@ -107,7 +108,7 @@ pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
         times.extend(time(family, width, ServingVariant::Usual)?.map(|time| (time, family, width)));
     }
     if let Some((_, family, width)) = times.into_iter().min_by(|one, other| one.0.total_cmp(&other.0)) {
-        for variant in [ServingVariant::FewerBuckets, ServingVariant::WholeRange, ServingVariant::Filters] {
+        for variant in [AfterLength, General, FewerBuckets, WholeRange, Filters] {
             time(family, width, variant)?;
         }
     }

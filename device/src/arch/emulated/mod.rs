@@ -19,7 +19,6 @@ pub mod grid;
 #[cfg(feature = "cluster")]
 pub mod mbarrier;
 pub(super) mod opaque;
-pub mod parameter;
 pub mod shared;
 pub mod thread;
 pub mod warp;

@@ -157,6 +157,20 @@ impl<T: Scalar> Global<T> {
     }
 }
 
+impl Global<u32> {
+    /// Element `index` if it `is_wanted`, else `otherwise`, without a branch: PTX `ld.global`. The compiler does not move it to where it is used. Any
+    /// thread.
+    #[inline(always)]
+    pub fn load_here_if(self, index: u64, is_wanted: bool, mut otherwise: u32) -> u32 {
+        // SAFETY: the promise made with the handle.
+        unsafe {
+            asm!("{{", ".reg .pred wanted;", "setp.ne.u32 wanted, {}, 0;", "@wanted ld.global.u32 {}, [{}];", "}}",
+                 in(reg32) u32::from(is_wanted), inout(reg32) otherwise, in(reg64) self.address(index), options(readonly, nostack, preserves_flags));
+        }
+        otherwise
+    }
+}
+
 /// Relaxed atomic operations among all threads of the GPU.
 impl Global<u32> {
     /// Adds to element `index`, as one step for the GPU's threads: PTX `red.relaxed.gpu.global.add.u32`. Any thread.

@@ -37,7 +37,7 @@ impl<T: Copy> Parameter<T> {
     /// Reads it anew: PTX `ld.param` for each word that is used, which the assembler makes an operand of other instructions. Any thread.
     #[inline(always)]
     pub fn get(self) -> T {
-        const { assert!(size_of::<T>() <= 768) };
+        const { assert!(size_of::<T>() <= 1024) };
         let address: u64;
         // A loop would stay one, and put the words into local memory.
         macro_rules! words {
@@ -53,7 +53,7 @@ impl<T: Copy> Parameter<T> {
         // SAFETY: the host has copied the parameter from a `T`. Loads behind it are not used, so they are dropped. The move is not `pure`, so it stays here.
         unsafe {
             asm!("mov.u64 {}, {};", out(reg64) address, in(reg64) self.address, options(nomem, nostack, preserves_flags));
-            core::mem::transmute_copy(&[words!(0, 16, 4, 1), words!(64, 16, 4, 1), words!(128, 16, 4, 1)])
+            core::mem::transmute_copy(&words!(0, 64, 16, 4, 1))
         }
     }
 }

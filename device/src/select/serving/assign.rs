@@ -15,17 +15,11 @@ use cluster_topk_abi::params::{Assignment, SegmentForm, ServingParams, ServingPl
 /// Ends a list of rows that is not full.
 pub(super) const END: u32 = u32::MAX;
 
-/// The number of a block's cluster in the launch.
-#[inline(always)]
-fn number<const THREADS: u32, const IN_CLUSTER: bool>() -> u32 {
-    thread::block_index() >> Group::<THREADS, IN_CLUSTER>::whole().size.trailing_zeros()
-}
-
 /// Row `nth` of this block's cluster, after [`list_rows`].
 #[inline(always)]
 pub(super) fn row<const THREADS: u32, const IN_CLUSTER: bool>(plan: &ServingPlan, nth: u32) -> u32 {
     match plan.assignment {
-        Assignment::Own if nth == 0 => number::<THREADS, IN_CLUSTER>(),
+        Assignment::Own if nth == 0 => Group::<THREADS, IN_CLUSTER>::number(),
         Assignment::ByLength if nth < Memory::MAX_ROWS => shared(Memory::ROWS, Memory::MAX_ROWS).load(nth),
         _ => END,
     }
@@ -38,7 +32,8 @@ pub(super) fn row<const THREADS: u32, const IN_CLUSTER: bool>(plan: &ServingPlan
 /// All threads of the block call it together.
 #[inline(always)]
 pub(super) unsafe fn list_rows<const THREADS: u32, const IN_CLUSTER: bool>(params: &ServingParams) {
-    let (plan, rows, number) = (&params.plan, params.call.num_segments, number::<THREADS, IN_CLUSTER>());
+    let (plan, rows, number) =
+        (&params.plan, params.call.num_segments, Group::<THREADS, IN_CLUSTER>::number());
     if plan.assignment == Assignment::Own {
         return;
     }

@@ -310,7 +310,7 @@ pub(super) fn load_key<K: Key>(window: &Segment<'_, K>, index: u32) -> u32 {
 
 /// Element `nth % 4`. An index would put the array into local memory.
 #[inline(always)]
-fn picked([a, b, c, d]: [u32; 4], nth: u32) -> u32 {
+pub(super) fn picked([a, b, c, d]: [u32; 4], nth: u32) -> u32 {
     use core::hint::select_unpredictable as select;
     select(nth & 2 == 0, select(nth & 1 == 0, a, b), select(nth & 1 == 0, c, d))
 }

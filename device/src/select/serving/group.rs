@@ -6,7 +6,7 @@ use super::{Memory, lane, own, shared};
 use crate::arch::cluster;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
-use crate::arch::{Scalar, Vec16, block, warp};
+use crate::arch::{Scalar, Vec16, block, opaque, thread, warp};
 use crate::primitives::strided;
 
 /// A block as a member of its group. All threads of the group call the unsafe methods together.
@@ -38,6 +38,14 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         Self::ALONE
     }
 
+    /// The number of the block's cluster in the launch.
+    #[inline(always)]
+    pub(super) fn number() -> u32 {
+        // The assembler would divide for `%clusterid`. Opaque, so that no path keeps the number for another.
+        opaque(thread::block_index())
+            .wrapping_shr((opaque(Self::whole().size) - 1).count_ones() * u32::from(IN_CLUSTER))
+    }
+
     #[inline(always)]
     pub(super) fn has_peers(self) -> bool {
         IN_CLUSTER && self.size > 1
@@ -56,6 +64,21 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
             return cluster::sync();
         }
         block::sync();
+    }
+
+    /// [`sync`](Self::sync), with `work` that waits only for the block.
+    #[inline(always)]
+    pub(super) unsafe fn sync_around(self, work: impl FnOnce()) {
+        #[cfg(feature = "cluster")]
+        if self.has_peers() {
+            cluster::arrive();
+        }
+        block::sync();
+        work();
+        #[cfg(feature = "cluster")]
+        if self.has_peers() {
+            cluster::wait();
+        }
     }
 
     /// Sets an element of the leader's array. The leader has passed a barrier of the group, and waits at another one before it exits.

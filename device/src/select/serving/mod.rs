@@ -1,5 +1,5 @@
 //! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. A call with few rows spends its time on barriers and
-//! dependent loads, so this kernel has few of both.
+//! dependent loads, so this kernel has few of both. It tries the [`usual`] path first. All other rows take the general one:
 //!
 //! ```text
 //! for each row of this group:                          assign
@@ -20,6 +20,7 @@ mod assign;
 mod fill;
 mod group;
 mod search;
+mod usual;
 mod write;
 
 use crate::arch::parameter::Parameter;
@@ -31,7 +32,7 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
 use crate::stages::cutoff::Cutoff;
-use cluster_topk_abi::params::ServingParams;
+use cluster_topk_abi::params::{ServingParams, UsualRows};
 use cluster_topk_abi::policy::ServingMemory as Memory;
 use cluster_topk_abi::sanitize::SegmentRange;
 use core::marker::PhantomData;
@@ -46,7 +47,12 @@ use search::Splitter;
 /// Launched as the planner says: with blocks of `THREADS` threads, in clusters only if `IN_CLUSTER`, and with the shared memory of
 /// [`ServingMemory`](Memory). `params` describes live device memory.
 #[inline(always)]
-pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
+pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    (parameter, usual): (Parameter<ServingParams>, &UsualRows),
+) {
+    if usual.k != 0 && usual::select::<K, THREADS, IN_CLUSTER>(usual, parameter) {
+        return;
+    }
     assign::list_rows::<THREADS, IN_CLUSTER>(&parameter.get());
     for nth in 0.. {
         let (params, cluster) = (parameter.get(), Group::<THREADS, IN_CLUSTER>::whole());
@@ -94,7 +100,7 @@ enum Stage {
     Sample,
     /// The keys within the bound.
     Filter,
-    /// Nothing: samples have failed, so each pass of the search for a bound reads the keys again.
+    /// Nothing: samples have failed, so each pass and the listing read the keys again. No slots can overflow.
     Reread,
 }
 
@@ -140,10 +146,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             let is_complete = filled.most <= plan.capacity && (filled.all >= k || bound == Cutoff::ALL);
             // Without slack the search is the last one. No key has the rank `u32::MAX`.
             let (rank, slack) = match stage {
-                Stage::Filter if is_complete || attempt == ATTEMPTS => (k.min(filled.all), 0),
-                Stage::Filter => (u32::MAX, 1),
                 Stage::Sample => (plan.sample_rank, plan.sample_rank / 8 + 1),
-                Stage::Reread => (k, (plan.capacity - k) / 2),
+                Stage::Filter if !is_complete => (u32::MAX, 1),
+                Stage::Filter | Stage::Reread => (k.min(filled.all), 0),
             };
             let mut splitter = Splitter::NONE;
             if (1..=filled.all).contains(&rank) {

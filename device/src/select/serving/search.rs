@@ -165,22 +165,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// Calls `each` with the value of each of this thread's keys in global memory, if no slots hold them.
+    /// Calls `each` with the value and the preference of each of this thread's keys in global memory, if no slots hold them.
     #[inline(always)]
-    fn each_unread(&self, slots: Slots, splitter: &Splitter, mut each: impl FnMut(u32)) {
+    pub(super) fn each_unread(&self, slots: Slots, splitter: &Splitter, mut each: impl FnMut(u32, u32)) {
         if slots.are_unread {
-            self.each_loose::<1>(
-                self.window().len(),
-                1,
-                |index| index,
-                |ordered, preference| {
-                    each(if splitter.is_tied {
-                        among_ties(splitter.tied, ordered, preference)
-                    } else {
-                        ordered
-                    });
-                },
-            );
+            let value = |ordered, preference| {
+                if splitter.is_tied { among_ties(splitter.tied, ordered, preference) } else { ordered }
+            };
+            let each = |ordered, preference| each(value(ordered, preference), preference);
+            self.each_loose::<1>(self.window().len(), 1, |index| index, each);
         }
     }
 
@@ -202,7 +195,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             let counts = self.counts();
             let count = |value| counts.add(buckets.counter(value), 1);
             self.each_four(slots, |_, values| values.into_iter().for_each(count));
-            self.afresh().each_unread(slots, &splitter, count);
+            self.afresh().each_unread(slots, &splitter, |value, _| count(value));
             let is_counted = self.afresh().narrow(&mut splitter, &buckets);
             let is_small =
                 splitter.count <= if slack == 0 { Memory::ranked(THREADS) } else { splitter.rank + slack };

@@ -48,11 +48,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let (map, share) = (SegmentMap::of(&options.map, number), self.group.share(call.size.max as u32));
         map.prefetch(self.group.rank * share, share, lane());
         let has_indices = matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
-        let is_usual =
+        let is_narrow =
             has_indices && options.raw_indices == 0 && options.eligible.first | options.eligible.last == 0;
         if lane() == 0 {
-            let narrow = map.narrow().filter(|_| is_usual).map_or([0; 4], NarrowMap::words);
-            shared::<u32>(Memory::MAP, 4).store16(0, Vec16(narrow));
+            shared::<u32>(Memory::MAP, 4).store16(0, Vec16(map.narrow(is_narrow)));
         }
     }
 
@@ -100,34 +99,37 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 group.send(undecided, place, u64::from(values.load(at)) << 32 | u64::from(preference_of(at)));
             });
         }
+        // Keys that are read again may have changed, so no count of the search can be trusted from here on.
+        self.afresh().each_unread(slots, &splitter, |value, preference| {
+            if value < splitter.least {
+                let at = listed.fetch_add(0, 1);
+                if at < all {
+                    list.store(at, preference);
+                }
+            } else if value <= splitter.greatest {
+                let place = splitter.ahead + self.counter(Memory::SENT).fetch_add(0, 1);
+                if place < undecided.len() {
+                    group.send(undecided, place, u64::from(value) << 32 | u64::from(preference));
+                }
+            }
+        });
         // The leader's items come first, with those of the splitter.
         let (first, is_gathered) =
-            (splitter.rank + splitter.better_ahead, self.is_ordered() || self.tells_kth());
+            ((splitter.rank + splitter.better_ahead).min(all), self.is_ordered() || self.tells_kth());
+        let own_items = || listed.load(0).min(all - first);
         if is_gathered && group.rank > 0 {
             block::sync();
-            strided(own(), listed.load(0), THREADS)
-                .for_each(|at| group.send(list, first + at, list.load(at)));
+            strided(own(), own_items(), THREADS).for_each(|at| group.send(list, first + at, list.load(at)));
         }
         group.sync();
-        let own_items = listed.load(0);
+        let own_items = own_items();
         if group.rank > 0 {
             return Part { first: first.max(1), len: if is_gathered { 0 } else { own_items }, all };
         }
-        begin_stage!("rank");
-        // Eight lanes for each item.
-        for first in strided(own() / WARP * 4, splitter.count, const { THREADS / 8 }) {
-            let at = first + lane() / 8;
-            let item = undecided.load(at.min(splitter.count - 1));
-            let before = strided(lane() % 8, splitter.count, 8)
-                .map(|other| u32::from(undecided.load(other) < item))
-                .sum();
-            let rank = [1, 2, 4]
-                .into_iter()
-                .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::ALL, sum, lanes));
-            if lane().is_multiple_of(8) && at < splitter.count && rank < splitter.rank {
-                list.store(own_items + rank, item as u32);
-            }
-        }
+        let count = splitter.count.min(undecided.len());
+        rank_undecided::<THREADS>(undecided, count, splitter.rank, |rank, _, preference| {
+            list.store(own_items + rank, preference)
+        });
         block::sync();
         Part { first: 0, len: if is_gathered { all } else { own_items + splitter.rank }, all }
     }
@@ -136,7 +138,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     pub(super) unsafe fn write(&self, part: Part) {
         let (list, preference) = (self.listed(), self.preference());
-        let index = |at| preference.index_of(list.load(at));
+        let index = |at| preference.index_of(list.load(at).min(preference.greatest()));
         let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
         if self.tells_kth() && part.all > 0 {
             Team::<THREADS, false>::new().write_kth(&self.window(), part.all, index, ordered);
@@ -153,7 +155,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
         begin_stage!("write");
         let row = || row::Row { first: self.whole().row(), step: 1 };
-        if part.len == 0 || !self.write_usual(part, index) {
+        if part.len == 0 || !self.write_narrow(part, index) {
             let always_first = self.params.call.options.eligible.first;
             self.whole()
                 .write_row::<1>(row(), own(), THREADS, part, |at| index(at).wrapping_add(always_first));
@@ -166,7 +168,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// Writes the items, and returns true, if they are what servers ask for: indices of 32 bits, with or without keys. That takes a third of the
     /// instructions.
     #[inline(always)]
-    unsafe fn write_usual(&self, part: Part, index: impl Fn(u32) -> u32) -> bool {
+    unsafe fn write_narrow(&self, part: Part, index: impl Fn(u32) -> u32) -> bool {
         let (window, words) = (&self.window(), shared::<u32>(Memory::MAP, 4).load16(0).0);
         let Some(map) = NarrowMap::of_words(&self.params.call.options.map.pages, words) else { return false };
         let first = window.row().wrapping_add(part.first.into());
@@ -195,6 +197,33 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             written(&|nth| indices_out.store(nth as u64 * u64::from(THREADS), mapped[nth]));
         }
         true
+    }
+}
+
+/// Calls `each` with the rank, the place and the preference of the `wanted` best of `count` items.
+///
+/// # Safety
+///
+/// All threads of the block call it together.
+#[inline(always)]
+pub(super) unsafe fn rank_undecided<const THREADS: u32>(
+    undecided: Shared<u64>,
+    count: u32,
+    wanted: u32,
+    each: impl Fn(u32, u32, u32),
+) {
+    begin_stage!("rank");
+    // Eight lanes for each item.
+    for first in strided(own() / WARP * 4, count, const { THREADS / 8 }) {
+        let at = first + lane() / 8;
+        let item = undecided.load(at.min(count - 1));
+        let before = strided(lane() % 8, count, 8).map(|other| u32::from(undecided.load(other) < item)).sum();
+        let rank = [1, 2, 4]
+            .into_iter()
+            .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::ALL, sum, lanes));
+        if lane().is_multiple_of(8) && at < count && rank < wanted {
+            each(rank, at, item as u32);
+        }
     }
 }
 

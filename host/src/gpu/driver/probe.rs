@@ -3,7 +3,7 @@
 use super::modules::Modules;
 use crate::error::Error;
 use crate::gpu::driver::{self, LaunchShape, failed};
-use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH, MAX_PORTABLE_CLUSTER_WIDTH};
+use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
 use cluster_topk_abi::plan::CostModel;
 use cluster_topk_abi::plan::DeviceLimits;
 use cudarc::driver::CudaContext;
@@ -53,22 +53,19 @@ pub(in crate::gpu) fn limits(
     // An engine may be made while a stream is being captured.
     let empty = driver::relaxed(|| modules.own("empty", || empty_kernel(capability)))??;
 
-    // Small GPUs and MIG slices run fewer than 8 blocks in a cluster. Blocks that fill a multiprocessor are the worst case.
-    let mut width = if capability.cluster_capable() { MAX_PORTABLE_CLUSTER_WIDTH } else { 1 };
+    // GPUs of one architecture differ in the clusters that they run, and so do their MIG slices. Blocks that fill a multiprocessor are the worst case.
+    let unknown = if capability.cluster_capable() { MAX_CLUSTER_WIDTH } else { 1 };
+    let mut width = capability.limits().map_or(unknown, |limits| limits.max_cluster_width);
     let shape =
         |cluster_width| LaunchShape { blocks: cluster_width, threads: 1024, shared_bytes, cluster_width };
     while width > 1 && empty.max_active_clusters(shape(width))? == 0 {
         width /= 2;
     }
-    if width == MAX_PORTABLE_CLUSTER_WIDTH {
-        // A device that the table does not know is asked for every width.
-        width = capability.limits().map_or(MAX_CLUSTER_WIDTH, |limits| limits.max_cluster_width);
-    }
     Ok(DeviceLimits {
         smem_per_block_optin_bytes: shared_bytes,
         max_cluster_width: width,
         multiprocessors,
-        cooperative: true,
+        cooperative: attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_COOPERATIVE_LAUNCH)? != 0,
         costs: CostModel::H200,
     })
 }

@@ -81,6 +81,7 @@ impl Gpu {
             has_options,
             by_index: has_options && call.contract.is_by_index(),
             has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
+            only_maps: has_options && WorkspaceLayout::of(call, &shape).is_none(),
             mean_length: matches!(call.segments, SegmentsForm::Ragged { .. })
                 .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
             ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)

@@ -1,0 +1,129 @@
+//! The usual path: a row of floats that fits the registers of its group, and that one pass decides. [`UsualRows`] says which calls have such rows.
+//!
+//! ```text
+//! load keys, length and page entries, all at once       tile
+//! count the keys in buckets of equal width
+//! one warp finds the splitter                           splitter
+//! list the keys that are better; send the splitter's to the leader
+//! each block writes its list, while the leader ranks    output
+//! ```
+//!
+//! The buckets only have to keep the order of the keys, since those of the splitter are ranked exactly. So their range is an estimate, and a key's
+//! bucket takes two multiplications. A row with a NaN, or with too many keys in its splitter, is left to the general path, and nothing is written.
+
+mod output;
+mod splitter;
+mod tile;
+
+use super::Memory;
+use super::group::Group;
+use super::write::{each_bit, rank_undecided};
+use crate::arch::global::Global;
+use crate::arch::parameter::Parameter;
+use crate::arch::shared::Shared;
+use crate::arch::{Vec16, begin_stage, block, thread};
+use crate::primitives::ordered_key::Key;
+use crate::primitives::strided;
+use crate::primitives::ties::Preference;
+use cluster_topk_abi::params::{Flags, ServingParams, UsualRows};
+use output::Output;
+use splitter::{BUCKETS, Splitter};
+use tile::Tile;
+
+/// Selects from the row of this block's cluster. Returns false if the general path must.
+///
+/// # Safety
+///
+/// All threads of the cluster call it together, before anything else. The parameter describes live device memory, and has these `rows`.
+#[inline(always)]
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    rows: &UsualRows,
+    parameter: Parameter<ServingParams>,
+) -> bool {
+    begin_stage!("load");
+    let (cluster, own) = (Group::<THREADS, IN_CLUSTER>::whole(), thread::index());
+    let (number, held) =
+        (Group::<THREADS, IN_CLUSTER>::number(), const { THREADS * UsualRows::KEYS_OF_THREAD });
+    let first = cluster.rank * held;
+    let load_length = || {
+        Global::<u32>::new(rows.lengths, u64::MAX).load_here_if(number.into(), rows.lengths != 0, rows.bound)
+    };
+    let length = |given: u32| if given & rows.negative == 0 { given.min(rows.bound) } else { 0 };
+    // A branch, so that early loads do not wait for the length.
+    let loaded = if rows.early_len == 0 { length(load_length()) } else { rows.early_len };
+    let vectors = Tile::<K>::load(rows, number, first, loaded);
+    let output = Output::<K, THREADS>::of(rows, parameter, number, first);
+    let (given, entry) = (load_length(), output.load_entry(loaded));
+    let (len, k) = (length(given), rows.k);
+    if len > cluster.size * held {
+        return false;
+    }
+    let group = if len > held { cluster } else { Group::ALONE };
+    if cluster.rank >= group.size {
+        return true;
+    }
+    output.keep_entry(entry);
+    if len <= k {
+        block::sync();
+        strided(own, len, THREADS).for_each(|index| output.write(index, index, output.translated(index)));
+        output.finish(len);
+        return true;
+    }
+    let counts = Shared::<u32>::carve(Memory::COUNTERS, (Memory::HISTOGRAM - Memory::COUNTERS) / 4 + BUCKETS);
+    strided(4 * own, counts.len(), 4 * THREADS).for_each(|at| counts.store16(at, Vec16([0; 4])));
+    let tile = Tile::<K>::of(rows.has, vectors, len.saturating_sub(first));
+    let splitter = match tile.buckets(group, rows.huge) {
+        Some(buckets) => {
+            tile.count(buckets);
+            Splitter::find(group, k).map(|splitter| (splitter, tile.marks(buckets, splitter.bucket)))
+        }
+        None => None,
+    };
+    let Some((splitter, [better, within])) = splitter else {
+        // The general path clears what other threads may still be reading.
+        group.sync();
+        return false;
+    };
+
+    begin_stage!("list");
+    let counter = |nth| Shared::<u32>::carve(Memory::COUNTERS, 4).slice(nth, 1);
+    let (list, preference) = (
+        Shared::<u32>::carve(rows.memory[0], k),
+        Preference::of(Flags::from_bits_retain(rows.has.bits()), len),
+    );
+    let (undecided, translated) = (
+        Shared::<u64>::carve(Memory::UNDECIDED, UsualRows::RANKED),
+        Shared::<u32>::carve(Memory::ROWS, UsualRows::RANKED),
+    );
+    let mut next = if better == 0 { 0 } else { counter(Memory::LISTED).fetch_add(0, better.count_ones()) };
+    each_bit(better, |bit| {
+        list.store(next, own << 5 | bit);
+        next += 1;
+    });
+    each_bit(within, |bit| {
+        let (at, place) =
+            (Tile::<K>::place(own, bit), splitter.ahead + counter(Memory::SENT).fetch_add(0, 1));
+        group.send(
+            undecided,
+            place,
+            u64::from(tile.ordered(bit)) << 32 | u64::from(preference.of_index(first + at)),
+        );
+        group.send(translated, place, output.translated(at));
+    });
+    group.sync_around(|| {
+        begin_stage!("write");
+        // The splitter's items come first. The last threads begin, since the first ones rank.
+        for nth in strided(THREADS - 1 - own, counter(Memory::LISTED).load(0), THREADS) {
+            let mark = list.load(nth);
+            let at = Tile::<K>::place(mark >> 5, mark & 31);
+            output.write(splitter.rank + splitter.better_ahead + nth, first + at, output.translated(at));
+        }
+    });
+    if group.rank == 0 {
+        rank_undecided::<THREADS>(undecided, splitter.count, splitter.rank, |rank, at, item| {
+            output.write(rank, preference.index_of(item), translated.load(at));
+        });
+        output.finish(k);
+    }
+    true
+}

@@ -1,0 +1,98 @@
+//! The bucket of the k-th key. One warp of each block finds it, in two steps of 32 counts.
+
+use super::super::Memory;
+use super::super::group::Group;
+use crate::arch::shared::Shared;
+use crate::arch::thread::{self, WARP};
+use crate::arch::{Vec16, begin_stage, block, warp};
+use crate::primitives::warp_inclusive_sum;
+use cluster_topk_abi::params::UsualRows;
+
+pub(super) const BUCKETS: u32 = WARP * WARP;
+const _: () = assert!(BUCKETS == UsualRows::BUCKETS);
+
+/// The block's counts.
+///
+/// # Safety
+///
+/// As for [`Shared::carve`].
+#[inline(always)]
+pub(super) unsafe fn histogram() -> Shared<u32> {
+    Shared::carve(Memory::HISTOGRAM, BUCKETS)
+}
+
+/// A bucket, as a block of the group sees it.
+#[derive(Clone, Copy)]
+pub(super) struct Splitter {
+    pub(super) bucket: u32,
+    /// The group's keys in it, and the rank of the k-th among them.
+    pub(super) count: u32,
+    pub(super) rank: u32,
+    /// How many keys the blocks of a lower rank have in better buckets, and in this one.
+    pub(super) better_ahead: u32,
+    pub(super) ahead: u32,
+}
+
+impl Splitter {
+    /// That of the group's histograms, which hold more than `k` keys. None if it is the last bucket, or has more keys than the leader ranks.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, once they have counted. The group has another barrier before a block exits.
+    #[inline(always)]
+    pub(super) unsafe fn find<const THREADS: u32, const IN_CLUSTER: bool>(
+        group: Group<THREADS, IN_CLUSTER>,
+        k: u32,
+    ) -> Option<Self> {
+        begin_stage!("scan");
+        let (coarse, found) =
+            (Shared::<u32>::carve(Memory::COARSE, WARP), Shared::<u32>::carve(Memory::MAP, 4));
+        let (is_first_warp, lane) = (thread::index() < WARP, thread::index() % WARP);
+        block::sync();
+        if is_first_warp {
+            // Each lane begins with other banks.
+            let four =
+                |nth: u32| histogram().load16(WARP * lane + (lane + nth) % 8 * 4).0.iter().sum::<u32>();
+            coarse.store(lane, (0..8).map(four).sum());
+        }
+        if group.has_peers() {
+            group.sync();
+        }
+        let (mut rank, mut better_ahead) = (k, 0);
+        let mut narrow = |sums: Shared<u32>, level: u32| {
+            let count = sums.load(lane);
+            let ahead = if group.has_peers() {
+                Group::<THREADS, IN_CLUSTER>::sums(sums, 2 * level + 1).load(lane)
+            } else {
+                0
+            };
+            let is_before = warp_inclusive_sum(count) < rank;
+            rank -= warp::reduce_add(warp::ALL, if is_before { count } else { 0 });
+            better_ahead += if is_before { ahead } else { 0 };
+            (warp::ballot(warp::ALL, is_before).count_ones(), count, ahead)
+        };
+        // Four warps add up the counts of a cluster.
+        let (sums, helpers) = (group.add_up(coarse, 0), if group.has_peers() { 4 * WARP } else { WARP });
+        let part = if thread::index() < helpers { narrow(sums, 0).0 } else { 0 };
+        let sums = group.add_up(histogram().slice(WARP * part, WARP), 1);
+        if is_first_warp {
+            let (fine, count, ahead) = narrow(sums, 1);
+            let better_ahead = if IN_CLUSTER { warp::reduce_add(warp::ALL, better_ahead) } else { 0 };
+            if lane == fine {
+                let bucket = WARP * part + fine;
+                let count = if bucket == BUCKETS - 1 { u32::MAX } else { count };
+                found.store16(0, Vec16([bucket | ahead << 16, count, rank, better_ahead]));
+            }
+        }
+        block::sync();
+        let Vec16([both, count, rank, better_ahead]) = found.load16(0);
+        let [ahead, better_ahead] = if IN_CLUSTER { [both >> 16, better_ahead] } else { [0; 2] };
+        (count <= UsualRows::RANKED).then_some(Self {
+            bucket: both & 0xffff,
+            count,
+            rank,
+            better_ahead,
+            ahead,
+        })
+    }
+}

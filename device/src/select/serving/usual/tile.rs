@@ -1,0 +1,170 @@
+//! The keys that a thread holds, as `f32` of which the largest are the best. A warp holds adjacent keys, so only one warp meets the end of a row.
+
+use super::super::fill::{Extremes, picked};
+use super::super::group::Group;
+use super::splitter::{BUCKETS, histogram};
+use crate::arch::float::{max_or_nan, multiply_add, multiply_add_saturated, of_half, reciprocal};
+use crate::arch::global::Global;
+use crate::arch::thread::{self, WARP};
+use crate::arch::{Vec16, begin_stage, opaque};
+use crate::primitives::ordered_key::Key;
+use cluster_topk_abi::key_order::{KeyMasks, KeyType};
+use cluster_topk_abi::params::{UsualFlags, UsualRows};
+use core::array::from_fn;
+use core::marker::PhantomData;
+
+const KEYS: usize = UsualRows::KEYS_OF_THREAD as usize;
+const ORDER: KeyMasks<u32> = KeyMasks::<u32>::narrowed(KeyType::F32.masks());
+/// 2^23. A sum with it is rounded to an integer, which stands in its lowest bits.
+const ROUNDING: f32 = 8_388_608.0;
+
+/// A thread's keys. Those beyond the row are −∞, if its warp has any.
+pub(super) struct Tile<K> {
+    keys: [f32; KEYS],
+    /// Whether its warp has any of the row.
+    has_keys: bool,
+    of: PhantomData<K>,
+}
+
+/// Buckets of equal width. Bucket 0 is the best, and the last has all keys below the range.
+#[derive(Clone, Copy)]
+pub(super) struct Buckets {
+    scale: f32,
+    offset: f32,
+}
+
+impl Buckets {
+    /// The bucket of a key, plus [`ROUNDING`].
+    #[inline(always)]
+    fn of(self, key: f32) -> f32 {
+        let last = (BUCKETS - 1) as f32;
+        multiply_add(multiply_add_saturated(key, self.scale, self.offset), -last, ROUNDING + last)
+    }
+}
+
+impl<K: Key> Tile<K> {
+    const PER_VECTOR: u32 = K::PER_VEC16 as u32;
+
+    /// The place in its block of the key of thread `own` that has this `bit` of the [marks](Self::marks).
+    #[inline(always)]
+    pub(super) fn place(own: u32, bit: u32) -> u32 {
+        let nth = bit / 2;
+        (own / WARP * WARP * KEYS as u32 + own % WARP * Self::PER_VECTOR)
+            + (nth / Self::PER_VECTOR * WARP * Self::PER_VECTOR + nth % Self::PER_VECTOR)
+    }
+
+    /// Starts the loads of a block whose keys begin with key `first` of row `number`. It loads the vectors that begin before key `end`.
+    ///
+    /// # Safety
+    ///
+    /// There is such a row, and `end` is at most its bound.
+    #[inline(always)]
+    pub(super) unsafe fn load(rows: &UsualRows, number: u32, first: u32, end: u32) -> [Vec16; 4] {
+        let index = first + Self::place(thread::index(), 0);
+        let start = u64::from(number) * rows.pitch + u64::from(index);
+        let keys = Global::<K>::new(rows.keys, u64::MAX).slice(start, u64::MAX);
+        from_fn(|nth| match nth as u32 * WARP * Self::PER_VECTOR {
+            ahead if ahead < WARP * KEYS as u32 => keys.load16_once_below(ahead.into(), index + ahead, end),
+            _ => Vec16([0; 4]),
+        })
+    }
+
+    /// The keys of these vectors, if the row has `len` keys from the block's first on.
+    #[inline(always)]
+    pub(super) fn of(has: UsualFlags, vectors: [Vec16; 4], len: u32) -> Self {
+        let word = |nth: usize| vectors[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4];
+        let mut keys: [f32; KEYS] = if K::BYTES == 4 {
+            from_fn(|nth| f32::from_bits(word(nth)))
+        } else if has.contains(UsualFlags::HALVES) {
+            from_fn(|nth| of_half((word(nth) >> (nth % 2 * 16)) as u16))
+        } else {
+            from_fn(|nth| {
+                f32::from_bits(if nth % 2 == 0 { word(nth) << 16 } else { word(nth) & 0xffff_0000 })
+            })
+        };
+        // Opaque, so that these stay branches that most warps skip.
+        if has.contains(UsualFlags::SMALLEST) {
+            let sign = opaque(1 << 31);
+            keys = keys.map(|key| f32::from_bits(key.to_bits() ^ sign));
+        }
+        let (own, first) = (thread::index(), thread::warp_index() * WARP * KEYS as u32);
+        if len > first && len < first + WARP * KEYS as u32 {
+            let left = opaque(len.saturating_sub(Self::place(own, 0)));
+            keys = from_fn(
+                |nth| if Self::place(0, 2 * nth as u32) < left { keys[nth] } else { f32::NEG_INFINITY },
+            );
+        }
+        Self { keys, has_keys: first < len, of: PhantomData }
+    }
+
+    /// Divides the range of the group's keys. None if that is empty, or if a key is a NaN.
+    ///
+    /// Keys of a magnitude from `huge` on stand for masks or for forced choices, and would stretch the range. Its lower end comes from a quarter of
+    /// the keys, with a margin.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    pub(super) unsafe fn buckets<const THREADS: u32, const IN_CLUSTER: bool>(
+        &self,
+        group: Group<THREADS, IN_CLUSTER>,
+        huge: u32,
+    ) -> Option<Buckets> {
+        let (huge, mut extremes) = (f32::from_bits(huge), Extremes::NONE);
+        if self.has_keys {
+            let greatest = self.keys.into_iter().fold(-huge, max_or_nan);
+            let greatest = if greatest >= huge { -huge } else { greatest };
+            let some = [0, 5, 10, 15].map(|nth| if self.keys[nth] > -huge { self.keys[nth] } else { huge });
+            let least = some.into_iter().fold(huge, f32::min);
+            // Opaque, so that this stays a branch.
+            let [least, biased] = [least, greatest].map(|key| ORDER.ordered(opaque(key.to_bits())));
+            extremes = Extremes { least, biased };
+        }
+        let Extremes { least, biased } = group.exchange(extremes, || 0).extremes;
+        begin_stage!("count");
+        let [least, greatest] = [least, biased].map(|ordered| f32::from_bits(ORDER.bits(ordered)));
+        let scale = 0.875 * reciprocal(greatest - least);
+        (scale > 0.0 && scale < f32::INFINITY)
+            .then(|| Buckets { scale, offset: multiply_add(-greatest, scale, 1.0) })
+    }
+
+    /// Adds the keys to the block's histogram.
+    ///
+    /// # Safety
+    ///
+    /// A barrier has followed its clearing.
+    #[inline(always)]
+    pub(super) unsafe fn count(&self, buckets: Buckets) {
+        if self.has_keys {
+            let counts = histogram().slice(ROUNDING.to_bits().wrapping_neg(), u32::MAX);
+            self.keys.into_iter().for_each(|key| counts.add(buckets.of(key).to_bits(), 1));
+        }
+    }
+
+    /// The keys of better buckets than `splitter`, and those of that one. Key `n` has bit `2n + 1` of the former or bit `2n` of the latter.
+    #[inline(always)]
+    pub(super) fn marks(&self, buckets: Buckets, splitter: u32) -> [u32; 2] {
+        if !self.has_keys {
+            return [0; 2];
+        }
+        // Opaque, so that the buckets are computed again: there are no registers to keep them in.
+        let buckets = Buckets { scale: f32::from_bits(opaque(buckets.scale.to_bits())), ..buckets };
+        // Floats are exact here, and have units of twice the integers' rate. A key gives 1, ½ or 0.
+        let middle = multiply_add(f32::from_bits(ROUNDING.to_bits() + splitter), 0.5, 0.5);
+        let [low, high] = [0, KEYS / 2].map(|first| {
+            let mark = |nth: usize| multiply_add_saturated(buckets.of(self.keys[first + nth]), -0.5, middle);
+            (0..KEYS / 2)
+                .fold(ROUNDING, |sum, nth| multiply_add(mark(nth), (2 << (2 * nth)) as f32, sum))
+                .to_bits()
+        });
+        [0xaaaa_aaaa, 0x5555_5555].map(|bits| (high << 16 | low & 0xffff) & bits)
+    }
+
+    /// The ordered key that has this `bit` of the marks. The least is the best.
+    #[inline(always)]
+    pub(super) fn ordered(&self, bit: u32) -> u32 {
+        let fours = from_fn(|four| picked(from_fn(|nth| self.keys[4 * four + nth].to_bits()), bit / 2));
+        !ORDER.ordered(picked(fours, bit / 8))
+    }
+}
