@@ -1,7 +1,7 @@
 //! `fuzz`: more seeds of the fuzzer in `tests/tests/gpu/fuzz.rs`.
 
 use crate::process;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use rayon::prelude::*;
 
@@ -16,7 +16,7 @@ pub(crate) struct Fuzz {
 }
 
 /// Seeds of one process. The emulated driver never reuses an address, so a process does not run for ever.
-const BATCH: u64 = 250;
+const BATCH: u64 = 100;
 
 pub(crate) fn run(&Fuzz { cases, from }: &Fuzz) -> Result<()> {
     let tests = || {
@@ -24,17 +24,18 @@ pub(crate) fn run(&Fuzz { cases, from }: &Fuzz) -> Result<()> {
         cargo.args(["test", "--quiet", "--package", "cluster-topk-tests", "--test", "gpu"]);
         cargo
     };
-    process::run(tests().arg("--no-run"))?;
+    let listed = process::stdout(tests().args(["--", "--emulated", "--list", "fuzz::on_"]))?;
+    let gpus: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+    ensure!(!gpus.is_empty(), "the GPU tests list no fuzzer");
     let end = from.saturating_add(cases);
     (from / BATCH..end.div_ceil(BATCH)).par_bridge().try_for_each(|batch| {
-        // It follows from the seed, so that a failure is replayed on the same architecture.
-        let architecture = if batch % 5 == 4 { "sm_86" } else { "sm_90" };
+        // It follows from the seed, so that a failure is replayed on the same GPU.
+        let test = gpus[batch as usize % gpus.len()];
         let seeds = format!("{}..{}", from.max(batch * BATCH), end.min((batch + 1) * BATCH));
-        let test = format!("fuzz::on_emulated_{architecture}");
         process::output(
-            tests().args(["--", "--emulated", "--exact", &test]).env("CLUSTER_TOPK_SEEDS", &seeds),
+            tests().args(["--", "--emulated", "--exact", test]).env("CLUSTER_TOPK_SEEDS", &seeds),
         )?;
-        println!("seeds {seeds} pass on {architecture}");
+        println!("seeds {seeds} pass {test}");
         Ok(())
     })
 }

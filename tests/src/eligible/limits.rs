@@ -1,7 +1,7 @@
 //! Cases of a given shape that go to the limits of a GPU's kernels, and the parts that a case can do without.
 
-use super::{Case, Form};
-use crate::generators::{log_uniform, pick, rng};
+use super::{Case, Form, Pages, negative_infinity};
+use crate::generators::{log_uniform, pick, rng, scores, specials};
 use crate::key::TestKey;
 use crate::request::Direction;
 use cluster_topk::NanOrder;
@@ -65,8 +65,8 @@ impl<K: TestKey> Case<K> {
         let (of_keys, rng) = (&mut rng(seed), &mut rng(!seed));
         let form = pick(rng, &[Form::Rows, Form::Rows, Form::Rows, Form::Ragged, Form::Windows, Form::Axis]);
         let inner = if form == Form::Axis { shape.segments } else { 1 };
-        let [states_bound, are_mixed, is_mask_short, has_worst_keys] =
-            [0.6, 0.6, 0.3, 0.3].map(|p| rng.random_bool(p));
+        let [states_bound, are_mixed, is_mask_short, has_an_end] =
+            [0.6, 0.6, 0.3, 0.4].map(|p| rng.random_bool(p));
         let mut case = Self { states_bound, ..Self::generate(seed, of_keys, form, inner, shape) };
         if form == Form::Rows && case.starts.is_none() && states_bound && are_mixed {
             for (begin, end) in case.begins.iter().zip(&mut case.ends).filter(|_| of_keys.random_bool(0.7)) {
@@ -83,19 +83,67 @@ impl<K: TestKey> Case<K> {
             });
             case.mask_pitch = words;
         }
-        if has_worst_keys {
-            // Kernels take this pattern for a key that is absent.
+        if has_an_end {
+            // Kernels take the worst pattern for a key that is absent, and no bound lies before the best.
             let top = 1 << (K::BITS - 1);
-            let ends = [0, top - 1, top, u64::MAX].map(K::from_bits64).into_iter();
-            let worst = match case.direction {
-                Direction::Largest => ends.min_by(|&one, &other| one.order(other)),
-                Direction::Smallest => ends.max_by(|&one, &other| one.order(other)),
-            };
-            let share = pick(rng, &[0.01, 0.5, 0.99]);
-            let keys = case.keys.iter_mut().filter(|_| rng.random_bool(share));
-            keys.for_each(|key| *key = worst.expect("there are four"));
+            let mut ends = [0, top - 1, top, u64::MAX].map(K::from_bits64);
+            ends.sort_by(|&one, &other| one.order(other));
+            let (end, share) = (pick(rng, &[ends[0], ends[3]]), pick(rng, &[0.01, 0.5, 0.99, 1.0]));
+            case.keys.iter_mut().filter(|_| rng.random_bool(share)).for_each(|key| *key = end);
         }
         case
+    }
+
+    /// Full rows of adjacent scores with their lengths on the device, unsorted output, and no option that changes which keys are selected.
+    #[must_use]
+    pub fn of_full_rows(seed: u64, shape: Shape) -> Self {
+        let (Shape { segments, row, k }, rng) = (shape, &mut rng(seed));
+        let any = Self::generate(seed, rng, Form::Rows, 1, Shape { row: 1, ..shape });
+        let (page_size, pitch) = (pick(rng, &[1, 8, 16, 64, 64, 1 << 14]), k + pick(rng, &[0, 0, 3]));
+        let pages = rng.random_bool(0.7).then(|| {
+            let pitch = row / page_size + 1;
+            Pages { len: segments * pitch, pitch, page_size, row_map: None }
+        });
+        let mut case = Self {
+            keys: scores(rng, segments * row),
+            begins: (0..segments).map(|segment| (segment * row) as u32).collect(),
+            ends: (1..=segments).map(|segment| (segment * row) as u32).collect(),
+            stride: 1,
+            ks: Vec::new(),
+            keys_pitch: pitch,
+            offset: any.offset.filter(|_| pages.is_none()),
+            states_bound: true,
+            starts: None,
+            k,
+            pitch,
+            row,
+            pages,
+            ..any
+        };
+        case.contract.ordering = OutputOrdering::Unsorted;
+        [Part::Mask, Part::Always, Part::SkipNegativeInfinity, Part::Kth]
+            .into_iter()
+            .for_each(|part| case.remove(part));
+        case
+    }
+
+    /// The call of a server's indexer: [such rows](Self::of_full_rows) of any length, behind which lie keys that would spoil the answer.
+    #[must_use]
+    pub fn of_indexer(seed: u64, shape: Shape) -> Self {
+        let (mut case, rng, specials) = (Self::of_full_rows(seed, shape), &mut rng(!seed), specials::<K>());
+        let (strange, masked) = (pick(rng, &[0, 0, 0, 1, 5]), pick(rng, &[0.0, 0.0, 0.0, 0.1, 0.9]));
+        let mask = K::from_bits64(
+            negative_infinity::<K>() ^ u64::from(case.direction == Direction::Smallest) << (K::BITS - 1),
+        );
+        for (keys, end) in case.keys.chunks_mut(shape.row.max(1)).zip(&mut case.ends) {
+            let lengths = [shape.row, rng.random_range(0..=shape.row), shape.k + log_uniform(rng, shape.row)];
+            let len = pick(rng, &lengths).min(shape.row);
+            *end -= (shape.row - len) as u32;
+            keys.iter_mut().filter(|_| rng.random_bool(masked)).for_each(|key| *key = mask);
+            (0..strange).for_each(|_| keys[rng.random_range(0..shape.row)] = pick(rng, &specials));
+            keys[len..].iter_mut().for_each(|key| *key = pick(rng, &specials));
+        }
+        Self { states_bound: rng.random_bool(0.8), ..case }
     }
 
     /// Takes a part away.

@@ -312,16 +312,25 @@ impl<K: TestKey> Case<K> {
         assert_eq!(raw_indices, raw, "{self:?}");
     }
 
+    /// Checks that nothing beside the output rows was written.
+    ///
+    /// # Panics
+    ///
+    /// When something was.
+    pub fn check_rest(&self, keys: &[K], indices: &[u32]) {
+        let (of_keys, of_indices) =
+            (keys.iter().map(|key| key.bits()), indices.iter().map(|&index| index.into()));
+        assert!(self.is_rest_untouched(of_keys.collect(), self.keys_pitch, 0), "{self:?}");
+        assert!(self.is_rest_untouched(of_indices.collect(), self.pitch, UNTOUCHED.into()), "{self:?}");
+    }
+
     /// Checks the outputs.
     ///
     /// # Panics
     ///
     /// When they are wrong.
     pub fn check(&self, keys: &[K], indices: &[u32], (kth, better, ties): (&[K], &[u32], &[u32])) {
-        let (of_keys, of_indices) =
-            (keys.iter().map(|key| key.bits()), indices.iter().map(|&index| index.into()));
-        assert!(self.is_rest_untouched(of_keys.collect(), self.keys_pitch, 0), "{self:?}");
-        assert!(self.is_rest_untouched(of_indices.collect(), self.pitch, UNTOUCHED.into()), "{self:?}");
+        self.check_rest(keys, indices);
         for (segment, (&begin, &end)) in self.begins.iter().zip(&self.ends).enumerate() {
             let (len, k) = ((end - begin) as usize, self.k_of(segment));
             let key = |index: usize| self.keys[self.element(segment, index)];

@@ -169,3 +169,20 @@ pub(crate) fn generate<K: TestKey>(rng: &mut StdRng, distribution: Distribution,
     }
     some
 }
+
+/// `n` scores as a model gives them: bell-shaped, of any scale, some with a trend or in steps.
+pub fn scores<K: TestKey>(rng: &mut StdRng, n: usize) -> Vec<K> {
+    let (scale, mean) = (pick(rng, &[1.0, 1.0, 1e-3, 300.0, 1e-38]), pick(rng, &[0.0, 0.0, 5.0, -40.0]));
+    let (trend, steps) = (pick(rng, &[0.0, 0.0, 6.0, -6.0]) / n as f32, pick(rng, &[1e6, 1e6, 200.0]));
+    let score = |index| {
+        let bell = rng.random::<u32>().to_le_bytes().map(f32::from).iter().sum::<f32>() + rng.random::<f32>();
+        let score = (((bell - 510.5) / 148.0 + trend * index as f32 + mean) * steps).round() / steps * scale;
+        K::from_bits64(match K::NAME {
+            "f16" => half::f16::from_f32(score).to_bits().into(),
+            "bf16" => half::bf16::from_f32(score).to_bits().into(),
+            "f64" => f64::from(score).to_bits(),
+            _ => u64::from(score.to_bits()) << 32 >> (64 - K::BITS),
+        })
+    };
+    (0..n).map(score).collect()
+}

@@ -2,6 +2,7 @@
 
 use super::device::Device;
 use super::harness::Tests;
+use super::hostile;
 use cluster_topk::env::BestAvailable;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable, cudarc};
@@ -61,7 +62,7 @@ pub(crate) fn run_case<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, cas
     };
     let none = [K::default()];
     let keys = stream.clone_htod(if case.keys.is_empty() { &none[..] } else { &case.keys[..] });
-    let keys = keys.expect("the GPU has room");
+    let keys = hostile::changing(keys.expect("the GPU has room"));
     let (offsets, ends, ks) = (copied(&case.offsets()), copied(&case.ends), copied(&case.ks));
     let mask = copied(case.mask.as_deref().unwrap_or_default());
     let mask = mask.slice(..case.mask.as_ref().map_or(0, Vec::len));
@@ -81,6 +82,11 @@ pub(crate) fn run_case<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, cas
         assert!(bytes > 0 || !(case.tells_kth && case.tells_ties) || case.keys.is_empty() || case.k == 0);
         workspace = stream.alloc_zeros::<u8>(bytes.max(1)).expect("the GPU has room");
         request.workspace(&mut workspace).run(&env).expect("it is in order");
+        if hostile::are_changing() {
+            let failed = format!("{kernel} failed");
+            case.check_rest(&stream.clone_dtoh(&keys_out).expect(&failed), &stream.clone_dtoh(&indices_out).expect(&failed));
+            return kernel;
+        }
     });
     let keys = stream.clone_dtoh(&keys_out).expect("the GPU failed");
     let indices = stream.clone_dtoh(&indices_out).expect("the GPU failed");

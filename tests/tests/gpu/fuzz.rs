@@ -8,7 +8,7 @@ use super::harness::{Tests, quietly};
 use super::jobs;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
-use cluster_topk_abi::plan::Family;
+use cluster_topk_abi::plan::{Family, ServingVariant};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
 use cluster_topk_tests::generators::{case, log_uniform, pick, rng, with_mapped_indices};
 use cluster_topk_tests::harness::run;
@@ -27,11 +27,9 @@ pub(crate) fn add(tests: &mut Tests) {
         assert!(failure.ends_with(&format!("seed 7: [{list}, {list}], k 3")), "{failure}");
     });
     tests.add("quick::fuzz", |device| fuzz(device, 0..150));
-    // Blocks of sm_86 have less than half the shared memory.
-    for (capability, seeds) in [("90", 0..240), ("86", 1000..1060)] {
-        let settings = [("EMULATED_CAPABILITY", capability), ("EMULATED_MULTIPROCESSORS", "132")];
-        let test = move || fuzz(Device::get().unwrap(), seeds.clone());
-        tests.add_on_emulated(&format!("fuzz::on_emulated_sm_{capability}"), &settings, test);
+    for (first, (name, _)) in (0..).step_by(28).zip(emulated_driver::GPUS) {
+        let test = move || fuzz(Device::get().unwrap(), first..first + 28);
+        tests.add_on_emulated(&format!("fuzz::on_{name}"), &[("EMULATED_GPU", name)], test);
     }
 }
 
@@ -57,6 +55,8 @@ fn fuzz(device: &Device, usual: Range<u64>) {
 enum Job {
     /// Keys and indices, with options.
     Options,
+    /// The same as a server asks for them, from scores.
+    Indexer,
     /// Any outputs and any form of the arguments.
     Arguments,
     Draw,
@@ -75,6 +75,7 @@ struct Recipe {
     multiprocessors: u32,
     has_clusters: bool,
     forced: Option<Family>,
+    variant: ServingVariant,
 }
 
 /// A power of two of at most `most`, or its neighbour: kernels and methods change there. Now and then any number.
@@ -87,13 +88,39 @@ fn threshold(rng: &mut StdRng, most: usize) -> usize {
 impl Recipe {
     fn of(seed: u64) -> Self {
         let rng = &mut rng(seed << 1 | 1 << 63);
+        let any = Self::of_any_job(seed, rng);
+        if seed.is_multiple_of(3) { any.with_long_rows(rng) } else { any }
+    }
+
+    /// Rows that no block holds, so that kernels sample, attempt again, read again and form clusters.
+    fn with_long_rows(self, rng: &mut StdRng) -> Self {
+        let row = pick(rng, &[16_385, 20_000, 32_768, 32_768, 40_000, 65_536, 131_072]);
+        let row = row + pick(rng, &[0, 0, 1, 8]) * rng.random_range(0..1000);
+        let serving = Family::ALL.iter().filter(|family| family.words().0.starts_with("serving"));
+        let families =
+            if rng.random_bool(0.6) { serving.copied().collect() } else { Family::ALL[5..].to_vec() };
+        let (k, segments) = (threshold(rng, 4096).max(1), pick(rng, &[1, 1, 2, 3]).min(1 + 70_000 / row));
+        Self {
+            job: pick(rng, &[Job::Options, Job::Options, Job::Options, Job::Indexer, Job::Arguments]),
+            shape: Shape { segments, row, k },
+            multiprocessors: pick(rng, &[2, 4, 4, 8, 20]),
+            forced: rng.random_bool(0.8).then(|| pick(rng, &families)),
+            variant: pick(
+                rng,
+                &[
+                    ServingVariant::Usual,
+                    ServingVariant::Filters,
+                    ServingVariant::Misled,
+                    ServingVariant::Misled,
+                ],
+            ),
+            ..self
+        }
+    }
+
+    fn of_any_job(seed: u64, rng: &mut StdRng) -> Self {
         let multiprocessors = pick(rng, &[1, 2, 8, 20, 132, 132]);
-        // Large cases are rare, since the emulated driver takes seconds for them.
-        let budget = match rng.random_range(0..100) {
-            0 => 1 << 18,
-            1..10 => 1 << 16,
-            _ => 1 << 14,
-        };
+        let budget = if rng.random_bool(0.03) { 1 << 16 } else { 1 << 14 };
         let row = if rng.random_bool(0.3) {
             budget / pick(rng, &[1, 2]) + rng.random_range(0..2)
         } else {
@@ -114,13 +141,15 @@ impl Recipe {
                 1 => Job::Route,
                 2 => Job::Merge,
                 3..7 => Job::Arguments,
+                7..13 => Job::Indexer,
                 _ => Job::Options,
             },
             key: pick(rng, &["f32", "f32", "f32", "u32", "i32", "bf16", "f16", "u16", "i8", "f64"]),
             shape: Shape { segments, row, k },
             without,
             multiprocessors,
-            has_clusters: rng.random_bool(0.8),
+            has_clusters: rng.random_bool(0.9),
+            variant: ServingVariant::Usual,
             forced: rng.random_bool(0.3).then(|| pick(rng, Family::ALL)),
         }
     }
@@ -147,7 +176,13 @@ impl Recipe {
     }
 
     fn run(&self, device: &Device) {
-        let gpu = device.runner.gpu().clone().with_max_multiprocessors(self.multiprocessors).unwrap();
+        let gpu = device
+            .runner
+            .gpu()
+            .clone()
+            .with_max_multiprocessors(self.multiprocessors)
+            .unwrap()
+            .with_serving_variant(self.variant);
         let gpu = if self.has_clusters { gpu } else { gpu.treated_as(8, 0) };
         let gpu = self.forced.into_iter().fold(gpu, Gpu::with_forced_family);
         let Shape { segments, row, k } = self.shape;
@@ -172,6 +207,10 @@ impl Recipe {
         if let Job::Arguments = self.job {
             let case = case::<K>(self.seed, self.shape.row);
             run(&GpuRunner::on(gpu), &with_mapped_indices(case.request, case.keys.len()), &case.keys);
+        } else if let Job::Indexer = self.job {
+            // Mostly whole vectors.
+            let row = self.shape.row.max(1).next_multiple_of(if self.seed.is_multiple_of(7) { 1 } else { 8 });
+            run_case(&gpu, &Case::<K>::of_indexer(self.seed, Shape { row, ..self.shape }));
         } else {
             let mut case = Case::<K>::of_shape(self.seed, self.shape);
             self.without.iter().for_each(|&part| case.remove(part));

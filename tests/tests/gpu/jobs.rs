@@ -1,6 +1,7 @@
 //! Sampling, routing from logits and merging on a GPU: against their references, and bit for bit against the CPU engine.
 
 use super::harness::Tests;
+use super::hostile::changing;
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
 use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr};
 use cluster_topk::merging::{Accumulator, Lists, merge};
@@ -190,7 +191,7 @@ fn drawn<K: Logit + DeviceRepr + Default>(
     case: &sampling::Case,
     convert: fn(f32) -> K,
 ) -> sampling::Drawn {
-    let logits = upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert)));
+    let logits = changing(upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert))));
     let [temperatures, min_ps, top_ps] =
         [&case.temperatures, &case.min_ps, &case.top_ps].map(|each| upload(gpu, each));
     let (ks, seeds, positions) =
@@ -323,7 +324,7 @@ fn check_route<K: Logit + DeviceRepr + Default>(
     case: &logit_routing::Case,
     convert: fn(f32) -> K,
 ) {
-    let logits = upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert)));
+    let logits = changing(upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert))));
     let (bias, unpadded, items) =
         (upload(gpu, &case.bias), upload(gpu, &[case.unpadded]), case.tokens * case.router.k);
     let (mut experts, mut weights) = (upload(gpu, &vec![-7; items]), upload(gpu, &vec![-7.0; items]));

@@ -1,0 +1,107 @@
+//! The PTX that ships, without each of its barriers in turn, and on keys that change while it runs.
+
+use super::device::Device;
+use super::eligible::run_case;
+use super::harness::{Tests, quietly};
+use super::{jobs, kernels};
+use cluster_topk::Gpu;
+use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr, DeviceRepr, ValidAsZeroBits};
+use cluster_topk_tests::generators::{Distribution, keys, rng, some};
+use cluster_topk_tests::key::TestKey;
+use half::bf16;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::{env, fs};
+
+const CHANGING: &str = "CLUSTER_TOPK_KEYS_CHANGE";
+
+pub(crate) fn add(tests: &mut Tests) {
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/mutations.csv");
+    tests.add_on_emulated("hostile::barriers_are_needed", &[("EMULATED_MUTATIONS", file)], || barriers(file));
+    tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change);
+}
+
+fn select<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, seeds: Range<u64>) {
+    for call in kernels::calls::<K>(gpu) {
+        seeds.clone().for_each(|seed| _ = run_case(&call.gpu, &call.case::<K>(seed)));
+    }
+}
+
+/// The router, the draw and a merge.
+fn jobs(gpu: &Gpu, seed: u64) {
+    let shapes = [(2, 300, 50), (1, 4200, 4096), (2, 4097, 4097)];
+    let all: [&dyn Fn(); 3] =
+        [&|| jobs::draw(gpu, seed, shapes[seed as usize / 2 % 3]), &|| jobs::route(gpu, seed), &|| {
+            jobs::merge_parts(gpu, seed, 300, 140)
+        }];
+    for job in all {
+        let result = quietly(job);
+        gpu.stream().synchronize().expect("no kernel faults");
+        assert!(are_changing() || result.is_ok(), "{result:?}");
+    }
+}
+
+/// Whether a missing barrier is a fault. `mutations.txt` has for each kernel how many are, and how many were reached. `BLESS=1` writes it.
+fn barriers(file: &str) {
+    fs::write(file, "").unwrap();
+    let gpu = Device::get().unwrap().runner.gpu();
+    select::<f32>(gpu, 0..12);
+    (0..12).for_each(|seed| jobs(gpu, seed));
+    let (rows, mut kernels) = (fs::read_to_string(file).unwrap(), BTreeMap::<_, BTreeMap<_, bool>>::new());
+    for row in rows.lines() {
+        let [kernel, line, _, noticed] = row.split(',').collect::<Vec<_>>()[..] else { panic!("{row}") };
+        *kernels.entry(kernel).or_default().entry(line).or_default() |= noticed == "true";
+    }
+    let count = |(kernel, lines): (&&str, &BTreeMap<_, bool>)| {
+        format!("{kernel}: {} of {}\n", lines.values().filter(|&&noticed| noticed).count(), lines.len())
+    };
+    let (found, path) = (
+        kernels.iter().map(count).collect::<String>(),
+        concat!(env!("CARGO_MANIFEST_DIR"), "/mutations.txt"),
+    );
+    if env::var_os("BLESS").is_some() {
+        fs::write(path, &found).unwrap();
+    }
+    assert!(found == fs::read_to_string(path).unwrap(), "{file} has the lines of the PTX:\n{found}");
+}
+
+/// No answer is right then. But each kernel must end, stay within its buffers, and write only to the output rows.
+fn keys_change() {
+    let gpu = Device::get().unwrap().runner.gpu();
+    select::<f32>(gpu, 0..some(24));
+    select::<bf16>(gpu, 6..6 + some(12));
+    select::<u8>(gpu, 9..9 + some(8));
+    select::<f64>(gpu, 11..11 + some(8));
+    (0..some(48)).for_each(|seed| jobs(gpu, seed));
+}
+
+pub(crate) fn are_changing() -> bool {
+    env::var_os(CHANGING).is_some()
+}
+
+/// Returns `buffer`. In that test it changes from now on: to other keys, to a few other keys, and to its first key throughout.
+pub(crate) fn changing<K: DeviceRepr + Copy>(buffer: CudaSlice<K>) -> CudaSlice<K> {
+    if !are_changing() {
+        return buffer;
+    }
+    let (stream, width) = (buffer.stream().clone(), size_of::<K>());
+    // SAFETY: keys are plain numbers.
+    let own = stream.clone_dtoh(&unsafe { buffer.transmute::<u8>(buffer.num_bytes()) }.unwrap()).unwrap();
+    let rng = &mut rng(own.iter().map(|&byte| u64::from(byte)).sum());
+    let distribution = Distribution::random(rng);
+    let other: Vec<u8> =
+        bytemuck::cast_slice(&keys::<u64>(rng, distribution, own.len() / 8 + 1))[..own.len()].to_vec();
+    let mixed = (0..own.len()).map(|at| if at / width % 10 == 3 { other[at] } else { own[at] }).collect();
+    let tied = own[..width].repeat(buffer.len());
+    let others = [other, mixed, tied].map(|bytes| stream.clone_htod(&bytes).unwrap());
+    let addresses = others.each_ref().map(|other| other.device_ptr(&stream).0);
+    // SAFETY: the driver is loaded already.
+    let driver = unsafe { libloading::Library::new("libcuda.so") }.unwrap();
+    // SAFETY: the emulated driver defines it so.
+    let change =
+        unsafe { driver.get::<unsafe extern "C" fn(u64, *const u64, usize) -> u32>(b"emulatedChange") }
+            .unwrap();
+    // SAFETY: there are so many addresses.
+    assert_eq!(unsafe { change(buffer.device_ptr(&stream).0, addresses.as_ptr(), addresses.len()) }, 0);
+    buffer
+}

@@ -1,0 +1,104 @@
+//! Calls that together reach every kernel that selects or sorts, each on few enough keys for the emulated driver.
+
+use cluster_topk::Gpu;
+use cluster_topk::gpu::{ClusterCaps, Streaming};
+use cluster_topk::requirement::OutputOrdering;
+use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::plan::{Demand, Family, Planner, ServingVariant};
+use cluster_topk_tests::eligible::{Case, Part, Shape};
+use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::key::TestKey;
+use std::collections::BTreeSet;
+
+/// An engine that takes a certain kernel for a shape.
+pub(crate) struct Call {
+    pub(crate) gpu: Gpu,
+    pub(crate) shape: Shape,
+    has_options: bool,
+}
+
+impl Call {
+    /// Each seed has other keys, another contract and another `k`.
+    pub(crate) fn case<K: TestKey>(&self, seed: u64) -> Case<K> {
+        let Shape { row, k, .. } = self.shape;
+        let k = [k, k, k.div_ceil(8), k, 1, k][seed as usize % 6].min(row - 1);
+        let mut case = Case::<K>::of_full_rows(seed, Shape { k, ..self.shape });
+        if !seed.is_multiple_of(12) {
+            let distribution = Distribution::ALL[seed as usize % Distribution::ALL.len()];
+            case.keys = keys(&mut rng(seed), distribution, case.keys.len());
+        }
+        case.contract.ordering = [OutputOrdering::Unsorted, OutputOrdering::StableSorted][seed as usize % 2];
+        Part::ALL.into_iter().for_each(|part| case.remove(part));
+        if self.has_options {
+            (case.offset, case.tells_kth) = (Some(3), seed % 4 == 2);
+            case.mask = (seed % 3 == 1).then(|| (0..row.div_ceil(32) as u32).map(|word| !word).collect());
+            (case.each, case.mask_pitch) = (false, row.div_ceil(32));
+            case.contract.ordering =
+                if seed % 8 == 5 { OutputOrdering::SortedByIndex } else { case.contract.ordering };
+        }
+        Case { states_bound: false, ..case }
+    }
+}
+
+/// Those for keys of type `K`.
+pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
+    let width = KeyWidth::ALL.into_iter().find(|width| width.bits() == K::BITS).expect("a key has one");
+    let (mut all, mut planned) = (Vec::new(), BTreeSet::new());
+    let mut add = |gpu: Gpu, (segments, row, k), has_options| {
+        all.push(Call { gpu, shape: Shape { segments, row, k }, has_options })
+    };
+    let forced = |family| gpu.clone().with_max_multiprocessors(4).unwrap().with_forced_family(family);
+    for (&family, has_options) in Family::ALL.iter().flat_map(|family| [(family, false), (family, true)]) {
+        let is_serving = family.words().0.starts_with("serving");
+        // Only warps and the grid have a form with options beside the serving kernel.
+        let has_form =
+            matches!(family, Family::Warp | Family::DelegatesWorkspace | Family::SampledCooperative);
+        let lengths = match family.words().0.split('-').next() {
+            Some("subwarp" | "warp" | "block") => Vec::from_iter((6..15).map(|log| (1 << log) - 1)),
+            _ if is_serving => vec![5000],
+            _ => vec![20_000],
+        };
+        for row in lengths.into_iter().filter(|_| has_options == is_serving || has_form) {
+            let k = match family {
+                Family::Subwarp => 8,
+                // More items take more blocks than a small GPU has.
+                Family::HeldWorkspace => 50,
+                _ => (row / 9).min(200),
+            };
+            let demand = Demand { has_options, ..Demand::rows(width, 1, row as u64, k as u64) };
+            let launch =
+                family.launch(&Planner::H200, &demand).filter(|_| matches!(K::BITS, 16 | 32) || !has_options);
+            if launch.is_some_and(|launch| planned.insert(launch.kernel.entry)) {
+                match family {
+                    // More segments than run at once.
+                    Family::BlockPipelined => {
+                        add(forced(family).with_max_multiprocessors(1).unwrap(), (5, row, k), false)
+                    }
+                    _ if is_serving => {
+                        add(forced(family), (1, row, k), true);
+                        add(
+                            forced(family).with_serving_variant(ServingVariant::Misled),
+                            (1, 36_000, k),
+                            true,
+                        );
+                    }
+                    _ => add(forced(family), (1, row, k), has_options),
+                }
+            }
+        }
+    }
+    let capped = |caps| {
+        forced(Family::ClusterRadix)
+            .with_cluster_caps(ClusterCaps { max_cluster_width: Some(2), ..caps })
+            .unwrap()
+    };
+    let through_ring =
+        ClusterCaps { streaming: Streaming::Always, max_resident_chunks: Some(2), ..ClusterCaps::NONE };
+    // More bytes than the ring holds at once.
+    let row = (80_000 / size_of::<K>()).max(20_000);
+    add(capped(through_ring), (1, row, 50), false);
+    // Too many items for delegates. More than one block sorts them.
+    add(capped(ClusterCaps::NONE), (1, row, 15_000), false);
+    add(capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(), (1, row, 3000), false);
+    all
+}

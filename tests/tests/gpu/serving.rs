@@ -1,0 +1,69 @@
+//! Rows that the serving kernel takes each of its ways through.
+
+use super::device::Device;
+use super::eligible::run_case;
+use super::harness::Tests;
+use cluster_topk::NanOrder;
+use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
+use cluster_topk::requirement::Contract;
+use cluster_topk_abi::plan::{Family, ServingVariant};
+use cluster_topk_tests::eligible::{Case, Shape};
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::Direction;
+use half::{bf16, f16};
+
+pub(crate) fn add(tests: &mut Tests) {
+    tests.add("few::rows_of_the_best_bits", |device| {
+        rows_of_the_best_bits::<f16>(device);
+        rows_of_the_best_bits::<bf16>(device);
+        rows_of_the_best_bits::<f32>(device);
+    });
+    tests.add("few::usual_rows", |device| usual_rows(device, 0..4));
+    tests.add("quick::usual_rows", |device| usual_rows(device, 4..8));
+    tests.add("serving::usual_rows", |device| usual_rows(device, 8..200));
+}
+
+/// In each kernel, with keys that are loaded early and late.
+fn usual_rows(device: &Device, seeds: core::ops::Range<u64>) {
+    for (first, (family, row, k)) in (0..).step_by(1000).zip([
+        (Family::ServingSmall, 4096, 512),
+        (Family::Serving, 8192, 2048),
+        (Family::ServingLarge, 16_384, 100),
+        (Family::ServingClusterSmall, 16_000, 4096),
+        (Family::ServingCluster, 24_000, 1),
+        (Family::ServingClusterLarge, 20_000, 2048),
+    ]) {
+        for seed in seeds.clone().map(|seed| first + seed) {
+            let variant = if seed % 4 == 3 { ServingVariant::AfterLength } else { ServingVariant::Usual };
+            let gpu = device.runner.gpu().clone().with_forced_family(family).with_serving_variant(variant);
+            let shape = Shape { segments: 2, row, k };
+            run_case(&gpu, &Case::<f32>::of_indexer(seed, shape));
+            match seed % 2 {
+                0 => run_case(&gpu, &Case::<bf16>::of_indexer(seed + 500, shape)),
+                _ => run_case(&gpu, &Case::<f16>::of_indexer(seed + 500, shape)),
+            };
+        }
+    }
+}
+
+/// No key is better than these, so a filter that drops their ties must let none pass.
+fn rows_of_the_best_bits<K: TestKey + DeviceRepr + ValidAsZeroBits>(device: &Device) {
+    let gpu = device.runner.gpu().clone().with_max_multiprocessors(2).unwrap();
+    for (direction, bits) in [(Direction::Smallest, u64::MAX), (Direction::Largest, (1 << (K::BITS - 1)) - 1)]
+    {
+        for (row, has_mask) in [(40_000, true), (70_000, false)] {
+            let case = Case {
+                keys: vec![K::from_bits64(bits); 3 * row],
+                mask: has_mask.then(|| vec![u32::MAX; row.div_ceil(32)]),
+                mask_pitch: row.div_ceil(32),
+                each: false,
+                nans: NanOrder::BySignAndPayload,
+                skips_negative_infinity: false,
+                contract: Contract::DEFAULT,
+                direction,
+                ..Case::<K>::of_full_rows(0, Shape { segments: 3, row, k: 2 })
+            };
+            assert!(run_case(&gpu, &case).starts_with("serving"));
+        }
+    }
+}
