@@ -8,7 +8,6 @@ use crate::primitives::options::has_options;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use crate::primitives::set::Set;
-use crate::primitives::strided;
 use cluster_topk_abi::policy::SegmentLines;
 
 impl<K: Key> Segment<'_, K> {
@@ -181,8 +180,10 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for Lines<'_, '_, K, THREADS
     fn each(&self, mut each: impl FnMut(K::Ordered, u32)) {
         const BATCH: usize = 8;
         let (segment, key_order) = (self.segment, KeyOrder::of(self.segment.params));
-        for next in strided(thread::index(), self.lines.keys, BATCH as u32 * THREADS) {
-            let (index, left) = (|nth| self.lines.index(next + nth * THREADS), self.lines.keys - next);
+        for batch in 0..self.lines.keys.div_ceil(BATCH as u32 * THREADS) {
+            // In this form the compiler sees which bits of a key's number follow from the batch and from the thread.
+            let key = |nth: u32| (batch * BATCH as u32 + nth) * THREADS + thread::index() % THREADS;
+            let (index, left) = (|nth| self.lines.index(key(nth)), self.lines.keys.saturating_sub(key(0)));
             // Without a branch all loads are in flight together.
             let keys: [K; BATCH] = core::array::from_fn(|nth| {
                 segment.keys.load_once_below(

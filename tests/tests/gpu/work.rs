@@ -348,14 +348,17 @@ fn no_keys_are_slow() {
         forced: Some((family, multiprocessors)),
         ..Call::plain(rows, 131_072, 2048)
     };
-    for (call, some, most) in [
-        (Call::plain(1, 131_072, 2048), 11, 1.5),
-        (Call::plain(1, 1 << 20, 1024), 3, 1.5),
-        // A ramp takes a second pass.
-        (of_batch(Family::ServingCluster, 1, 132), 9, 1.6),
-        (of_batch(Family::ServingCluster, 1, 2), 11, 1.6),
+    let general = |call| Call { variant: ServingVariant::General, ..call };
+    for (call, most, most_on_plateaus) in [
+        (Call::plain(1, 131_072, 2048), 1.5, 1.5),
+        (Call::plain(1, 1 << 20, 1024), 1.5, 1.5),
+        // A ramp takes a second pass, and so do ties.
+        (general(of_batch(Family::ServingCluster, 1, 132)), 1.6, 1.9),
+        // A plateau at the k-th key takes the usual path in vain, and then that general one, which has 2.6 times the instructions.
+        (of_batch(Family::ServingCluster, 1, 132), 1.6, 1.0 + 1.9 * 2.6),
+        (of_batch(Family::ServingCluster, 1, 2), 1.6, 1.6),
         // It takes a second attempt.
-        (of_batch(Family::SampledCluster, 3, 7), 5, 1.7),
+        (of_batch(Family::SampledCluster, 3, 7), 1.7, 1.7),
     ] {
         let (len, mut sum) = (call.pitch, 0.0);
         type Keys<'k> = &'k mut dyn FnMut(usize, f32) -> f32;
@@ -376,10 +379,9 @@ fn no_keys_are_slow() {
             ("−∞", &mut |i, z| if i < 1000 { z } else { f32::NEG_INFINITY }),
         ];
         let normal = call.of_normal_keys(stream);
-        for (name, key) in all.into_iter().take(some + 11) {
-            let work = call.work(stream, key);
-            eprintln!("{call:?} {name} {} {}", work.busiest / normal.busiest, normal.busiest);
-            let _ = most;
+        for (nth, (name, key)) in all.into_iter().enumerate() {
+            let (work, most) = (call.work(stream, key), if nth < 9 { most } else { most_on_plateaus });
+            assert!(work.busiest <= most * normal.busiest, "{name}: {work:?}, {normal:?}");
         }
     }
 }
