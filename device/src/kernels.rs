@@ -168,6 +168,7 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "draw" "_sorted", 1024: draw::sorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_unsorted", 1024: draw::unsorted::run::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_log_softmax", 1024: draw::vocabulary::log_softmax::<K>[DrawParams], 16 => 1, 32 => 1;
+    any "draw" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
     any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     // It reads no keys, and serves those of any width.
     any "map_indices" "", 256: map_indices::run::<256>[MapParams], 32 => 4;

@@ -1,6 +1,7 @@
 //! A call as plain data: what [`request`](crate::request) and [`env`](crate::env) lower their types to, and what an engine gets.
 
 use crate::args::{IntView, LIMIT, Lowered};
+use crate::error::BufferName;
 use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::{HostMemory, Memory};
 use crate::payload::IndexOut;
@@ -212,7 +213,13 @@ pub(crate) struct Fill<K> {
 pub(crate) enum Form<'a, M: Memory> {
     /// Rows at a common pitch (that of the size's upper bound where none is given). With `starts`, key `j` of row `i` is element
     /// `i * pitch + (starts[i] + j) * element_stride`.
-    Rows { count: i128, size: Lowered<'a, M>, pitch: Option<usize>, starts: Option<IntView<'a, M>> },
+    Rows {
+        count: i128,
+        size: Lowered<'a, M>,
+        pitch: Option<usize>,
+        starts: Option<IntView<'a, M>>,
+        rule: SizeRule,
+    },
     /// The lines of an array of shape [outer, length, inner] along its middle axis, with `element_stride` elements from one to the next. The
     /// length is declared to be at most `max_length`.
     Axis { outer: i128, length: i128, inner: i128, element_stride: usize, max_length: i128 },
@@ -220,6 +227,25 @@ pub(crate) enum Form<'a, M: Memory> {
     Ragged { offsets: IntView<'a, M>, max_length: Option<i128> },
     /// Segment i lies between begin i and end i.
     Windows { begins: IntView<'a, M>, ends: IntView<'a, M>, max_length: Option<i128> },
+}
+
+/// How the lengths of rows follow from the sizes that are given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SizeRule {
+    /// Whether the start of a row is subtracted.
+    pub(crate) are_ends: bool,
+    /// So many adjacent rows share a size. It is that of the last, and each has a key more than the one before.
+    pub(crate) next_n: usize,
+}
+
+impl SizeRule {
+    /// Each row has a size, which is its length.
+    pub(crate) const PLAIN: Self = Self { are_ends: false, next_n: 1 };
+
+    /// What errors call the sizes.
+    pub(crate) const fn buffer(self) -> BufferName {
+        if self.are_ends { BufferName::Ends } else { BufferName::Sizes }
+    }
 }
 
 /// Tokens that are routed to experts; the numbers and the buffers are checked.
@@ -236,6 +262,10 @@ pub(crate) struct RouteCall<'i, 'o, M: Memory> {
     pub(crate) rule: RouterRule,
     /// Its first number is that of the tokens before the padding.
     pub(crate) unpadded: Option<(M::View<'i, u8>, ScalarType)>,
+    /// Not 0 for each token that is padding.
+    pub(crate) padding: Option<M::View<'i, u8>>,
+    /// Elements from a token's experts, and weights, to the next one's.
+    pub(crate) pitch: usize,
 }
 
 /// What the types of the environment say.

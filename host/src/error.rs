@@ -137,7 +137,7 @@ pub enum Error {
         /// The number of groups.
         groups: u32,
     },
-    /// A parameter of [`sampling`](crate::sampling) lies outside its range.
+    /// A parameter of [`sampling`](crate::sampling), or [`next_n`](crate::Segments::next_n), lies outside its range.
     #[error("{argument}{} is {value}: it must {required}", of_segment(*.segment))]
     BadParameter {
         /// Which parameter.
@@ -453,6 +453,10 @@ names! {
         IdsOut = "the output of ids",
         /// The log-probabilities of the tokens drawn.
         LogProbabilities = "the output of log-probabilities",
+        /// The flags of the tokens that are padding.
+        Padding = "the buffer of padding flags",
+        /// The output of filtered logits.
+        Filtered = "the output of filtered logits",
     }
 }
 
@@ -503,6 +507,8 @@ names! {
         Id = "an id",
         /// An index that a mask is made from.
         MaskedIndex = "an index of the mask",
+        /// The number of rows that share a size.
+        NextN = "next_n",
     }
 }
 

@@ -43,7 +43,7 @@ use crate::logit::Logit;
 use crate::memory::{HostMemory, Input, Memory, Output};
 use crate::plan::Plan;
 use crate::requirement::{Contract, Requirements};
-use crate::validate::long_enough;
+use crate::validate::{long_enough, pitched_rows};
 use cluster_topk_abi::params::{RouterRule, RouterShape, ScalarType, Scaling, Scoring};
 
 /// How logits become scores, in `f32`. Except by `Identity`, a NaN gets the score 0, as −∞ does.
@@ -163,6 +163,8 @@ impl GroupedRouter {
             weights,
             rule,
             unpadded: None,
+            padding: None,
+            pitch: None,
         }
     }
 
@@ -200,6 +202,8 @@ pub struct Routing<'i, 'o, M: Memory> {
     weights: M::ViewMut<'o, f32>,
     rule: RouterRule,
     unpadded: Option<(M::View<'i, u8>, ScalarType)>,
+    padding: Option<M::View<'i, u8>>,
+    pitch: Option<usize>,
 }
 
 impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
@@ -258,6 +262,27 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         Self { unpadded: Some((M::bytes::<T>(count.into_view()), scalar)), ..self }
     }
 
+    /// Treats each token whose flag is not 0 as [padding](Self::unpadded_tokens), wherever it stands.
+    ///
+    /// ```
+    /// use cluster_topk::{prelude::*, routing::GroupedRouter};
+    ///
+    /// let router = GroupedRouter { experts: 2, groups: 1, best_groups: 1, k: 1 };
+    /// let (mut experts, mut weights) = ([7; 3], [7.0; 3]);
+    /// let routing = router.route(&[0.1, 0.9, /**/ 0.2, 0.8], 2, &mut experts, &mut weights);
+    /// routing.padding(&[1, 0]).output_pitch(2).run(&Env::cpu())?;
+    /// assert_eq!((experts, weights), ([u32::MAX, 7, 1], [0.0, 7.0, 0.8]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn padding(self, flags: impl Input<'i, Elem = u8, Memory = M>) -> Self {
+        Self { padding: Some(flags.into_view()), ..self }
+    }
+
+    /// The distance between the rows of both outputs, in elements: at least `k`, the default. What lies between them stays as it is.
+    pub fn output_pitch(self, elements: usize) -> Self {
+        Self { pitch: Some(elements), ..self }
+    }
+
     /// Routes the tokens on the engine of `env`. Its requirement, target architectures and backend are ignored.
     ///
     /// The GPU engine launches one kernel, and returns when it is enqueued on its stream. Buffers in host memory are always routed on the CPU, since
@@ -265,7 +290,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfBounds`] and [`Error::UnequalGroups`] for the router's numbers, [`Error::BufferTooShort`], and those of the GPU engine that
+    /// [`Error::OutOfBounds`] and [`Error::UnequalGroups`] for the router's numbers, [`Error::BufferTooShort`], [`Error::PitchTooSmall`], and those of the GPU engine that
     /// [`Request::run`](crate::Request::run) has, too.
     pub fn run<E, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error>
     where
@@ -293,7 +318,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             max_segment_size: shape.experts.into(),
             max_length_assumed: false,
             max_k: shape.k.into(),
-            output_pitch: shape.k.into(),
+            output_pitch: self.pitch() as u64,
             engine: env.engine.plan_routing(shape, self.tokens as u32),
             reason: "tokens are routed where their buffers are".into(),
         })
@@ -302,6 +327,10 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// Ignores a [workspace](crate::Job::workspace): routing needs none.
     pub fn workspace(self, _bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         self
+    }
+
+    fn pitch(&self) -> usize {
+        self.pitch.unwrap_or(self.router.k)
     }
 
     fn check(&self) -> Result<RouterShape, Error> {
@@ -322,24 +351,39 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             let (lo, hi, value) = (0, i32::MAX.into(), tokens as i128);
             return Err(Error::OutOfBounds { argument: ArgumentName::Tokens, segment: None, lo, hi, value });
         }
-        let of_all = |each: u32| tokens as u128 * u128::from(each);
         let given = M::view_len::<u8>(scores) / score_type.width().bytes() as usize;
-        long_enough(BufferName::Scores, of_all(shape.experts), given)?;
+        long_enough(BufferName::Scores, tokens as u128 * u128::from(shape.experts), given)?;
         if let Some((count, _)) = unpadded {
             long_enough(BufferName::UnpaddedTokens, 1, M::view_len::<u8>(count))?;
         }
         if let Some(bias) = bias {
             long_enough(BufferName::Bias, shape.experts.into(), M::view_len::<u8>(bias) / 4)?;
         }
-        long_enough(BufferName::Experts, of_all(shape.k), M::view_mut_len::<u32>(experts))?;
-        long_enough(BufferName::Weights, of_all(shape.k), M::view_mut_len::<f32>(weights))?;
+        if let Some(flags) = &self.padding {
+            long_enough(BufferName::Padding, tokens as u128, M::view_len::<u8>(flags))?;
+        }
+        let written = pitched_rows(tokens, shape.k as usize, self.pitch())?;
+        long_enough(BufferName::Experts, written, M::view_mut_len::<u32>(experts))?;
+        long_enough(BufferName::Weights, written, M::view_mut_len::<f32>(weights))?;
         Ok(shape)
     }
 
     fn checked(self) -> Result<RouteCall<'i, 'o, M>, Error> {
-        let (shape, tokens) = (self.check()?, self.tokens as u32);
-        let Self { scores, score_type, bias, experts, weights, rule, unpadded, .. } = self;
-        Ok(RouteCall { shape, tokens, scores, score_type, bias, experts, weights, rule, unpadded })
+        let (shape, tokens, pitch) = (self.check()?, self.tokens as u32, self.pitch());
+        let Self { scores, score_type, bias, experts, weights, rule, unpadded, padding, .. } = self;
+        Ok(RouteCall {
+            shape,
+            tokens,
+            scores,
+            score_type,
+            bias,
+            experts,
+            weights,
+            rule,
+            unpadded,
+            padding,
+            pitch,
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Rows of one length, for the calls that size buffers of their own before a selection has checked anything.
 
 use crate::args::Source;
-use crate::call::Form;
+use crate::call::{Form, SizeRule};
 use crate::error::{BufferName, Error};
 use crate::key::Key;
 use crate::memory::Memory;
@@ -12,7 +12,8 @@ use crate::validate::{known_size, long_enough, row_elements, segment_count};
 pub(crate) fn dimensions<K: Key, M: Memory>(
     segments: Segments<'_, K, M, WholeBuffer>,
 ) -> Result<[usize; 2], Error> {
-    let (keys, Form::Rows { count, size, pitch, .. }, stride) = segments.lower() else {
+    let (keys, Form::Rows { count, size, pitch, rule: SizeRule::PLAIN, .. }, stride) = segments.lower()
+    else {
         return Err(Error::NotRows);
     };
     let Source::Immediate(length) = size.source else { return Err(Error::NotRows) };

@@ -1,7 +1,7 @@
 //! Where the segments are: fixed-length rows, padded rows, ragged segments, segments by begin and end, or the whole buffer as one.
 
 use crate::args::{Argument, Constant, Integer, LIMIT, Lowered, SegmentCount, SizeArg, Source};
-use crate::call::Form;
+use crate::call::{Form, SizeRule};
 use crate::key::Key;
 use crate::memory::{Input, Memory};
 use core::marker::PhantomData;
@@ -17,7 +17,8 @@ mod array;
 /// | rows of one length | `Segments::rows(&keys, rows, length)` |
 /// | rows with gaps between them | `Segments::rows(&keys, rows, length).pitch(pitch)` |
 /// | a padded batch: rows of one pitch, each with a length of its own | `Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=pitch))` |
-/// | a part of each row | rows with [`starts`](Segments::starts) |
+/// | a part of each row | rows with [`starts`](Segments::starts), and lengths or [`ends`](Segments::ends) |
+/// | several queries of each sequence, each of which sees a key more | a padded batch with [`next_n`](Segments::next_n) |
 /// | segments of any length, one behind the other | `Segments::ragged(&keys, &offsets)` |
 /// | segments that overlap, leave gaps or come in any order | `Segments::windows(&keys, &begins, &ends)` |
 /// | lines of an array along any axis | `Segments::axis(&keys, [outer, length, inner])` |
@@ -204,8 +205,13 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// upper bound of `size` unless [`pitch`](Self::pitch) says otherwise.
     #[must_use]
     pub fn rows(keys: impl Input<'a, Elem = K, Memory = M>, count: impl SegmentCount, size: S) -> Self {
-        let layout =
-            Layout::Form(Form::Rows { count: count.count(), size: size.lower(), pitch: None, starts: None });
+        let layout = Layout::Form(Form::Rows {
+            count: count.count(),
+            size: size.lower(),
+            pitch: None,
+            starts: None,
+            rule: SizeRule::PLAIN,
+        });
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
@@ -245,6 +251,52 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         }
         self
     }
+
+    /// Lets row `i` end before key `ends[i]` of its pitch, wherever it [starts](Self::starts). Of the rows' `size` only the upper bound counts then.
+    ///
+    /// A row that ends at its start, or before, is empty. Has no effect on segments of other forms. On a GPU this is an option like a
+    /// [mask](crate::Request::mask): it takes further launches and a workspace where that does.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// let rows = Segments::rows(&[9, 1, 4, 2, /**/ 5, 2, 6, 9], 2, 4).starts(&[1, 0]).ends(&[4, 3]);
+    /// let mut place = [0u32; 2];
+    /// max_indices(rows, 1, &mut place).run(&Env::cpu())?;
+    /// assert_eq!(place, [1, 2]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    #[must_use]
+    pub fn ends<T: Integer>(mut self, ends: impl Input<'a, Elem = T, Memory = M>) -> Self {
+        if let Layout::Form(Form::Rows { size, rule, .. }) = &mut self.layout {
+            let hi = if let Source::Immediate(size) = size.source { size.max(0) } else { size.hi };
+            *size = Lowered { source: Source::Sequence(T::int_view::<M>(ends.into_view())), lo: 0, hi };
+            rule.are_ends = true;
+        }
+        self
+    }
+
+    /// Lets each `rows` adjacent rows share one of the sizes, or of the [`ends`](Self::ends), as the queries of a sequence do in speculative decoding.
+    /// It is that of the last of them; each of the others ends a key before the next.
+    ///
+    /// `rows` is 1 to 2^31 − 1. More than 1 needs sizes in a [`DeferredSequence`](crate::args::DeferredSequence), or else is
+    /// [`Error::BadParameter`](crate::Error::BadParameter). The rest is as for `ends`.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// let lengths = DeferredSequence::new(&[4, 1]).bounds(0..=4);
+    /// let rows = Segments::rows(&[1, 2, 3, 4], 4, lengths).pitch(0).next_n(2); // of 3, 4, 0 and 1 keys
+    /// let mut best = [0; 4];
+    /// max_keys(rows, 1, &mut best).fill_with(-1).run(&Env::cpu())?;
+    /// assert_eq!(best, [3, 4, -1, 1]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    #[must_use]
+    pub fn next_n(mut self, rows: usize) -> Self {
+        if let Layout::Form(Form::Rows { rule, .. }) = &mut self.layout {
+            rule.next_n = rows;
+        }
+        self
+    }
 }
 
 impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
@@ -280,7 +332,7 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
                     let size = Lowered { source: Source::Immediate(length as i128), lo, hi };
                     return (
                         keys,
-                        Form::Rows { count: outer as i128, size, pitch, starts: None },
+                        Form::Rows { count: outer as i128, size, pitch, starts: None, rule: SizeRule::PLAIN },
                         element_stride,
                     );
                 }
@@ -293,7 +345,7 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
                 let length = M::view_len::<K>(&keys).div_ceil(element_stride.max(1));
                 let hi = max_length.unwrap_or(LIMIT.into());
                 let size = Lowered { source: Source::Immediate(length as i128), lo: 0, hi };
-                Form::Rows { count: 1, size, pitch: None, starts: None }
+                Form::Rows { count: 1, size, pitch: None, starts: None, rule: SizeRule::PLAIN }
             }
         };
         (keys, form, element_stride)
@@ -313,9 +365,9 @@ impl<K: Key, M: Memory, S> core::fmt::Debug for Segments<'_, K, M, S> {
         out.field("key_type", &K::TYPE).field("keys", &M::view_len::<K>(&self.keys));
         match &self.layout {
             Layout::Single { max_length } => out.field("form", &"single").field("max_length", max_length),
-            Layout::Form(Form::Rows { count, size, pitch, starts }) => {
+            Layout::Form(Form::Rows { count, size, pitch, starts, rule }) => {
                 out.field("rows", count).field("size", &size.source).field("pitch", pitch);
-                out.field("starts", &starts.map(|starts| starts.len()))
+                out.field("starts", &starts.map(|starts| starts.len())).field("rule", rule)
             }
             Layout::Axis { shape, max_length } => out.field("shape", shape).field("max_length", max_length),
             Layout::Form(Form::Axis { outer, length, inner, .. }) => {

@@ -2,7 +2,7 @@
 
 use crate::generators::{pick, rng};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Among, Draw, sample};
+use cluster_topk::sampling::{Among, Draw, filter_logits, filter_logits_in_place, sample};
 use cluster_topk::{Logit, MaskBits};
 use rand::RngExt;
 
@@ -28,6 +28,12 @@ pub struct Case {
 
 /// The tokens, the survivors, their probabilities, and the log-probabilities of the tokens.
 pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>, Vec<f32>);
+
+/// The bits of logits as `f32`.
+#[must_use]
+pub fn bits_of<K: Logit>(logits: &[K]) -> Vec<u32> {
+    logits.iter().map(|&logit| Into::<f32>::into(logit).to_bits()).collect()
+}
 
 impl Case {
     /// Rows of `length` logits, of which many are equal; now and then some that are not finite. The first row has the largest `k`.
@@ -169,7 +175,7 @@ impl Case {
     }
 
     /// The candidates of a row with their weights, by a full sort and in `f64`.
-    fn candidates(&self, row: usize) -> Vec<(i32, f64)> {
+    fn candidates(&self, row: usize, keeps_ties: bool) -> Vec<(i32, f64)> {
         let logit = |token: usize| self.logit(row, token);
         let is_allowed =
             |token| self.allowed.as_ref().is_none_or(|allowed| allowed[row * self.length + token]);
@@ -179,12 +185,71 @@ impl Case {
         tokens.sort_by(|&one, &other| logit(other).partial_cmp(&logit(one)).expect("numbers"));
         let temperature = f64::from(self.temperatures[row]);
         let k = usize::try_from(self.ks[row]).map_or(self.max_k, |k| k.min(self.max_k));
+        let kth = k.checked_sub(1).and_then(|rank| tokens.get(rank)).filter(|_| keeps_ties);
+        let k = kth.map_or(k, |&kth| tokens.iter().filter(|&&token| logit(token) >= logit(kth)).count());
         tokens.truncate(if temperature == 0.0 { k.min(1) } else { k });
         let weight = |token| match (logit(token), logit(tokens[0])) {
             (own, best) if own == best => 1.0,
             (own, best) => ((own - best) / temperature).exp(),
         };
         tokens.iter().map(|&token| (token as i32, weight(token))).collect()
+    }
+
+    /// The fewest and the most of these candidates that may survive.
+    fn surviving(&self, row: usize, candidates: &[(i32, f64)]) -> [usize; 2] {
+        let (min_p, top_p) = (f64::from(self.min_ps[row]), f64::from(self.top_ps[row]));
+        // A candidate that is within rounding of a limit may be on either side.
+        [-1e-5, 1e-5].map(|slack| {
+            let left =
+                candidates.iter().take_while(|(_, weight)| *weight == 1.0 || weight * (1.0 + slack) >= min_p);
+            let (total, mut before) = (left.clone().map(|(_, weight)| weight).sum::<f64>(), 0.0);
+            let nucleus = left.take_while(|(_, weight)| {
+                let is_in = top_p == 1.0 || before == 0.0 || before < (top_p + slack) * total;
+                before += weight;
+                is_in
+            });
+            nucleus.count()
+        })
+    }
+
+    /// What the CPU engine makes of logits of type `K` without the mask, with their gaps. In place and into a copy it must make the same.
+    #[must_use]
+    pub fn filtered_on_cpu<K: Logit>(&self, convert: fn(f32) -> K, keeps_ties: bool) -> Vec<u32> {
+        let (logits, pitch) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.length + 1);
+        let (mut copy, mut in_place) = (vec![convert(99.0); logits.len()], logits.clone());
+        let ks = || DeferredSequence::new(&self.ks).bounds(0..=self.max_k);
+        for filtering in [
+            filter_logits(Segments::rows(&logits, self.rows, self.length).pitch(pitch), ks(), &mut copy),
+            filter_logits_in_place(&mut in_place, [self.rows, self.length], ks()),
+        ] {
+            let filtering = if keeps_ties { filtering.keep_ties() } else { filtering }
+                .temperature(DeferredSequence::new(&self.temperatures))
+                .min_p(DeferredSequence::new(&self.min_ps))
+                .top_p(DeferredSequence::new(&self.top_ps));
+            filtering.output_pitch(pitch).run(&Env::cpu()).expect("the case is valid");
+        }
+        assert!(bits_of(&copy) == bits_of(&in_place), "another result in place");
+        bits_of(&copy)
+    }
+
+    /// Checks that the survivors and the gaps have their bits, and that all else is −∞.
+    ///
+    /// # Panics
+    ///
+    /// If not.
+    pub fn check_filtered(&self, filtered: &[u32], keeps_ties: bool) {
+        let (case, gone) = (Self { allowed: None, ..self.clone() }, f32::NEG_INFINITY.to_bits());
+        for (row, found) in filtered.chunks(self.length + 1).enumerate() {
+            let (candidates, given) = (case.candidates(row, keeps_ties), &self.logits[row * found.len()..]);
+            let [fewest, most] = self.surviving(row, &candidates);
+            let count = found[..self.length].iter().filter(|&&bits| bits != gone).count();
+            assert!((fewest..=most).contains(&count), "row {row}: {count} survivors for {fewest} to {most}");
+            let mut expected = vec![gone; found.len()];
+            for at in candidates[..count].iter().map(|&(token, _)| token as usize).chain([self.length]) {
+                expected[at] = given[at].to_bits();
+            }
+            assert!(found == expected, "row {row} has other survivors");
+        }
     }
 
     /// Checks the survivors and their probabilities, that the token is one of them, and its log-probability.
@@ -194,21 +259,8 @@ impl Case {
     /// If they are wrong.
     pub fn check(&self, (tokens, survivors, probabilities, log_probabilities): &Drawn) {
         for (row, token) in tokens.iter().enumerate() {
-            let candidates = self.candidates(row);
-            let (min_p, top_p) = (f64::from(self.min_ps[row]), f64::from(self.top_ps[row]));
-            // A candidate that is within rounding of a limit may be on either side.
-            let [fewest, most] = [-1e-5, 1e-5].map(|slack| {
-                let left = candidates
-                    .iter()
-                    .take_while(|(_, weight)| *weight == 1.0 || weight * (1.0 + slack) >= min_p);
-                let (total, mut before) = (left.clone().map(|(_, weight)| weight).sum::<f64>(), 0.0);
-                let nucleus = left.take_while(|(_, weight)| {
-                    let is_in = top_p == 1.0 || before == 0.0 || before < (top_p + slack) * total;
-                    before += weight;
-                    is_in
-                });
-                nucleus.count()
-            });
+            let candidates = self.candidates(row, false);
+            let [fewest, most] = self.surviving(row, &candidates);
             let places = row * self.max_k..(row + 1) * self.max_k;
             let (survivors, probabilities) = (&survivors[places.clone()], &probabilities[places]);
             let count = survivors.iter().take_while(|&&token| token != -1).count();

@@ -32,14 +32,19 @@ impl DrawRule {
     #[inline(always)]
     pub const fn candidates(self, k: i64, max_k: u32) -> u32 {
         let k = if k as u64 > max_k as u64 { max_k } else { k as u32 };
-        let is_greedy = self.temperature <= 0.0 || self.temperature.is_nan() || self.min_p > 1.0;
         if !is_possible(self.best) {
             0
-        } else if is_greedy && k > 1 {
+        } else if self.is_greedy() && k > 1 {
             1
         } else {
             k
         }
+    }
+
+    /// Whether only the first candidate survives.
+    #[inline(always)]
+    pub(super) const fn is_greedy(self) -> bool {
+        self.temperature <= 0.0 || self.temperature.is_nan() || self.min_p > 1.0
     }
 
     /// The logarithm of a [weight](Self::weight). Logits of +∞ share all probability.
@@ -342,8 +347,8 @@ impl DrawParams {
     pub const THREADS: u32 = DrawRule::BUCKETS;
     /// Dynamic shared memory at the front: for each of four reductions three `u64` of each warp.
     pub const REDUCTION_BYTES: u32 = 4 * 24 * 32;
-    /// All of it for a draw from unsorted tokens: also four words for each bucket of two histograms, and four `u64` for a bucket that is found.
-    pub const SHARED_BYTES: u32 = Self::REDUCTION_BYTES + 2 * 16 * DrawRule::BUCKETS + 4 * 8;
+    /// All of it for a draw from unsorted tokens: also four words for each bucket of two histograms, and six `u64` for a target and its bucket.
+    pub const SHARED_BYTES: u32 = Self::REDUCTION_BYTES + 2 * 16 * DrawRule::BUCKETS + 6 * 8;
 }
 
 #[cfg(test)]

@@ -31,6 +31,8 @@ bitflags! {
         const BY_INDEX = 1 << 9;
         /// The selecting kernel serves the [options](super::Options).
         const OPTIONS = 1 << 10;
+        /// The sizes of strided rows count from the front of the row, not from its start. Plain selecting kernels ignore it.
+        const ENDS = 1 << 11;
     }
 }
 

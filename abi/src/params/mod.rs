@@ -22,6 +22,7 @@
 mod axis;
 mod draw;
 mod eligible;
+mod filter;
 mod flags;
 mod join;
 mod kth;
@@ -39,6 +40,7 @@ mod value;
 pub use axis::Axis;
 pub use draw::{DrawParams, DrawRule, Mass, Measure, RowParameter, Sums, Vocabulary};
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
+pub use filter::{FilterParams, FilterRule};
 pub use flags::Flags;
 pub use join::JoinParams;
 pub use kth::KthParams;
@@ -129,6 +131,9 @@ pub struct KernelParams {
     pub segment_form: SegmentForm,
     /// The type of the keys. Kernels go by [`key_masks`](Self::key_masks); this is for reports.
     pub key_type: KeyType,
+    /// So many adjacent strided rows share an element of the sizes: it is the last one's, and each has a key more than the one before. At least 1. Plain
+    /// selecting kernels ignore it.
+    pub next_n: u32,
     /// What the planner has decided.
     pub launch: LaunchParams,
     /// What the call asks beyond plain selection.
@@ -163,6 +168,7 @@ impl KernelParams {
             value_kind: ValueKind::None,
             segment_form: SegmentForm::Strided,
             key_type,
+            next_n: 1,
             launch: LaunchParams::NONE,
             options: Options::NONE,
         }

@@ -134,7 +134,7 @@ impl RouterRule {
     }
 }
 
-/// Parameters of the kernel `route`. 120 bytes, aligned to 8.
+/// Parameters of the kernel `route`. 136 bytes, aligned to 8.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct RouteParams {
@@ -152,6 +152,10 @@ pub struct RouteParams {
     pub rule: RouterRule,
     /// The tokens from this one on are padding.
     pub unpadded: ScalarSource,
+    /// Device address of a byte for each token, which is not 0 if it is padding, too; 0 without such flags.
+    pub padding: u64,
+    /// Elements from a token's experts, and weights, to the next one's.
+    pub pitch: u64,
     /// The number of tokens.
     pub tokens: u32,
     /// The [experts of a group](RouterShape::group_size).
@@ -182,6 +186,6 @@ impl RouteParams {
 
 const _: () = {
     use core::mem::{align_of, offset_of, size_of};
-    assert!(size_of::<RouteParams>() == 120 && align_of::<RouteParams>() == 8);
+    assert!(size_of::<RouteParams>() == 136 && align_of::<RouteParams>() == 8);
     assert!(offset_of!(RouteParams, shape) == 32 && offset_of!(RouteParams, unpadded) == 56);
 };

@@ -34,6 +34,10 @@ pub struct UsualRows {
     pub early_len: u32,
     /// The sign bit if the lengths have one.
     pub negative: u32,
+    /// As in [`KernelParams`].
+    pub next_n: u32,
+    /// 2^31 / `next_n`, rounded up. A division would delay the load of the length.
+    pub reciprocal: u32,
     /// A page has two to this power of keys. Without a page table a row counts as one page.
     pub page_shift: u32,
     /// The bits of an `f32`: the least magnitude of the keys that models use as masks.
@@ -83,7 +87,14 @@ impl UsualRows {
         let writes_indices = matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32)
             && !call.flags.intersects(Flags::SORTED.union(Flags::BY_INDEX))
             && options.kth_keys | options.better_counts == 0;
-        if !(is_planned && takes_any && writes_indices && are_vectors(call) && is_simple(call)) {
+        let divides_exactly = u64::from(call.num_segments) * u64::from(call.next_n) <= 1 << 31;
+        if !(is_planned
+            && takes_any
+            && writes_indices
+            && divides_exactly
+            && are_vectors(call)
+            && is_simple(call))
+        {
             return Self::default();
         }
         let filled = if call.flags.contains(Flags::FILL) { options.filled_len.max(k) } else { 0 };
@@ -105,6 +116,8 @@ impl UsualRows {
             out_pitch: call.output_pitch,
             early_len: if plan.start == Start::Early { call.size.max as u32 } else { 0 },
             negative: u32::from(call.size.scalar.is_signed()) << 31,
+            next_n: call.next_n,
+            reciprocal: (1u32 << 31).div_ceil(call.next_n.max(1)),
             page_shift: map.pages.page_size.trailing_zeros().min(31),
             memory: [plan.memory.list, plan.memory.slots],
             has,
@@ -116,6 +129,14 @@ impl UsualRows {
                 u32::MAX
             },
         }
+    }
+
+    /// Which of the lengths row `number` has, and by how many keys it is shorter than that.
+    #[must_use]
+    #[inline(always)]
+    pub const fn length_of(&self, number: u32) -> (u32, u32) {
+        let shared = (((number << 1) as u64 * self.reciprocal as u64) >> 32) as u32;
+        (shared, (shared + 1) * self.next_n - 1 - number)
     }
 }
 

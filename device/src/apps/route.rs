@@ -35,14 +35,16 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
         return;
     }
     let write = |expert: u32, weight: f32| {
-        let to = 4 * (u64::from(token) * u64::from(shape.k) + u64::from(lane));
+        let to = 4 * (u64::from(token) * params.pitch + u64::from(lane));
         if lane < shape.k {
             Global::new(params.experts + to, 1).store(0, expert);
             Global::new(params.weights + to, 1).store(0, weight.to_bits());
         }
     };
-    // By a vote the warp stays together even if the number changes while its lanes read it. All later branches around collectives are uniform.
-    if warp::all(ALL, i64::from(token) >= read(&params.unpadded, 0)) {
+    let is_flagged =
+        params.padding != 0 && Global::<u8>::new(params.padding + u64::from(token), 1).load(0) != 0;
+    // By a vote the warp stays together even if the numbers change while its lanes read them. All later branches around collectives are uniform.
+    if warp::all(ALL, is_flagged || i64::from(token) >= read(&params.unpadded, 0)) {
         return write(RouteParams::NO_EXPERT, 0.0);
     }
     let group = lane.wrapping_shr(params.lanes_log2);

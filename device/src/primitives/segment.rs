@@ -36,6 +36,23 @@ pub fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
     scalar.value(bits)
 }
 
+/// Reads the size of segment `segment`, which may be [shared](KernelParams::next_n), or an [end](Flags::ENDS). It can be any number. Any thread.
+#[inline(always)]
+pub fn derived_size(params: &KernelParams, segment: u64) -> i64 {
+    let (next_n, mut shared, mut fewer) = (params.next_n, segment, 0);
+    if next_n > 1 {
+        (shared, fewer) = ((segment as u32 / next_n).into(), next_n - 1 - segment as u32 % next_n);
+    }
+    let size = (read(&params.size, shared).max(0) - i64::from(fewer)).max(0);
+    if params.flags.contains(Flags::ENDS) { size - read(&params.offsets, segment).max(0) } else { size }
+}
+
+/// Whether [`derived_size`] is needed. To the host that is an option, so no plain kernel gets such a call.
+#[inline(always)]
+fn derives_sizes(params: &KernelParams) -> bool {
+    params.next_n > 1 || params.flags.contains(Flags::ENDS)
+}
+
 /// A segment, as the threads that work on it see it.
 #[derive(Clone, Copy, Debug)]
 pub struct Segment<'p, K> {
@@ -74,6 +91,10 @@ impl<'p, K: Key> Segment<'p, K> {
     /// As for [`of`](Self::of).
     #[inline(always)]
     pub unsafe fn whole(params: &'p KernelParams, segment: u64) -> Self {
+        #[cfg(any(feature = "options", feature = "serving", not(target_arch = "nvptx64")))]
+        if derives_sizes(params) {
+            return Self::derived(params, segment);
+        }
         if params.flags.contains(Flags::CHECKED) {
             // The common case, in which sanitizing would take as long as selecting from a short segment.
             return Self::checked(params, segment);
@@ -99,6 +120,28 @@ impl<'p, K: Key> Segment<'p, K> {
         let range = sanitize::segment_range(params, segment, size, begin, end);
         let row_len = sanitize::row_len(params, read(&params.k, segment));
         Self { params, keys, range, number: segment, row_len, mask: Mask::none(), list: params.launch.list }
+    }
+
+    /// [`whole`](Self::whole) for the kernels that serve options around a plain one.
+    ///
+    /// # Safety
+    ///
+    /// As for [`of`](Self::of).
+    #[inline(always)]
+    pub unsafe fn of_any_call(params: &'p KernelParams, segment: u64) -> Self {
+        if derives_sizes(params) { Self::derived(params, segment) } else { Self::whole(params, segment) }
+    }
+
+    /// A strided row of a call that derives its sizes.
+    #[inline(always)]
+    unsafe fn derived(params: &'p KernelParams, segment: u64) -> Self {
+        let (size, start) = (derived_size(params, segment), read(&params.offsets, segment));
+        let range = sanitize::strided_segment(params, segment, size, start);
+        Self {
+            range,
+            row_len: sanitize::row_len(params, read(&params.k, segment)),
+            ..Self::checked(params, segment)
+        }
     }
 
     /// [`of`](Self::of) for a call that is [`Flags::CHECKED`]. Any thread.

@@ -1,10 +1,11 @@
-//! Draws a token from a whole row without sorting it. One histogram serves top-k, top-p and the draw; each then searches one bucket.
+//! Draws a token from a whole row, or filters it, without sorting it. One histogram serves top-k, top-p and the draw; each then searches one bucket.
 
 use crate::cpu::runtime::scratch::filled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::error::Error;
 use crate::logit::{Logit, largest, widen};
-use cluster_topk_abi::params::{DrawRule, Mass, Sums};
+use cluster_topk_abi::logits::{descending, is_possible};
+use cluster_topk_abi::params::{DrawRule, FilterRule, Mass, Measure, Sums};
 
 /// The logits of a row, and scratch memory for the next ones.
 pub(crate) struct Vocabulary {
@@ -20,7 +21,7 @@ impl Vocabulary {
     }
 
     /// Takes every `stride`-th of these logits, as many as it has room for.
-    pub(crate) fn load<K: Logit>(&mut self, logits: &[K], stride: usize) {
+    pub(crate) fn load<K: Logit>(&mut self, (logits, stride): (&[K], usize)) {
         if stride == 1 {
             widen(bytemuck::cast_slice(&logits[..self.logits.len()]), K::TYPE, &mut self.logits);
         } else {
@@ -34,16 +35,34 @@ impl Vocabulary {
     /// A token that the mask allows, and its log-probability. The best allowed token has the logit that `rule` says.
     pub(crate) fn draw(&mut self, rule: DrawRule, mask: Option<&[u32]>, k: u32, random: u64) -> (u32, f32) {
         dispatch(Weigh { rule, mask, of: self });
-        let Self { logits, units, buckets } = &*self;
+        let (all, find) = self.search(|token| self.units[token] > 0);
+        rule.draw_unsorted((k, all), random, find)
+    }
+
+    /// The place of the last token that a filter leaves.
+    pub(crate) fn last_place(&mut self, rule: FilterRule) -> u64 {
+        dispatch(Weigh { rule: rule.draw, mask: None, of: self });
+        let (all, find) = self.search(|token| is_possible(self.logits[token]));
+        rule.last_place(all, find, |place| {
+            let behind = &self.logits[place as u32 as usize + 1..];
+            behind.iter().filter(|&&logit| u64::from(descending(logit)) == place >> 32).count() as u32
+        })
+    }
+
+    /// The sums of the weighed tokens that count, and the selection among them that [`DrawRule::draw_unsorted`] describes.
+    fn search(&self, counts: impl Fn(usize) -> bool) -> (Sums, impl FnMut(Measure, Mass) -> (u64, Mass)) {
+        let Self { logits, units, buckets } = self;
         let mut histogram = vec![Sums::default(); DrawRule::BUCKETS as usize];
-        for (&units, &bucket) in units.iter().zip(buckets).filter(|(units, _)| **units > 0) {
+        for (_, (&units, &bucket)) in
+            units.iter().zip(buckets).enumerate().filter(|&(token, _)| counts(token))
+        {
             let sums = &mut histogram[usize::from(bucket)];
             *sums = sums.and(Sums { tokens: 1, units: Mass::of(units) });
         }
         let all = histogram.iter().fold(Sums::default(), |all, &sums| all.and(sums));
 
         let mut members = Vec::new();
-        rule.draw_unsorted((k, all), random, |measure, target| {
+        let find = move |measure, target| {
             let (mut before, mut bucket) = (Sums::default(), 0);
             while !before.and(histogram[usize::from(bucket)]).by(measure).exceeds(target) {
                 before = before.and(histogram[usize::from(bucket)]);
@@ -54,7 +73,7 @@ impl Vocabulary {
             for (first, chunk) in (0..).step_by(32).zip(buckets.chunks(32)) {
                 if chunk.iter().fold(false, |any, &other| any | (other == bucket)) {
                     let tokens = (first..first + chunk.len())
-                        .filter(|&token| buckets[token] == bucket && units[token] > 0);
+                        .filter(|&token| buckets[token] == bucket && counts(token));
                     members.extend(
                         tokens.map(|token| (DrawRule::place(logits[token], token as u32), units[token])),
                     );
@@ -71,7 +90,8 @@ impl Vocabulary {
                     if through.by(measure).exceeds(target) { (better, before) } else { (worse, through) };
             }
             (left[0].0, before.units)
-        })
+        };
+        (all, find)
     }
 
     /// The log-probability of a token under the softmax of the logits as they are.
@@ -79,6 +99,33 @@ impl Vocabulary {
         let rule = DrawRule::plain(largest(&self.logits));
         let units = self.logits.iter().map(|&logit| Mass::of(rule.units(logit)));
         rule.log_probability(self.logits[token], units.fold(Mass::default(), Mass::and))
+    }
+}
+
+/// Replaces the logits of a row that do not survive by −∞.
+pub(crate) fn keep_survivors<K: Logit>(logits: &mut [K], rule: FilterRule, last: u64) {
+    dispatch(Keep { logits, rule, last });
+}
+
+struct Keep<'a, K> {
+    logits: &'a mut [K],
+    rule: FilterRule,
+    last: u64,
+}
+
+impl<K: Logit> Vectorized for Keep<'_, K> {
+    type Output = ();
+
+    #[inline(always)]
+    fn call<S: Simd>(self, _simd: S) {
+        const CHUNK: usize = 256;
+        let (Self { logits, rule, last }, mut wide) = (self, [0.0; CHUNK]);
+        for (first, chunk) in (0u32..).step_by(CHUNK).zip(logits.chunks_mut(CHUNK)) {
+            widen(bytemuck::cast_slice(chunk), K::TYPE, &mut wide[..chunk.len()]);
+            for (at, (given, &logit)) in chunk.iter_mut().zip(&wide).enumerate() {
+                *given = if rule.keeps(logit, first + at as u32, last) { *given } else { K::IMPOSSIBLE };
+            }
+        }
     }
 }
 

@@ -26,7 +26,7 @@ mod rules;
 mod runtime;
 mod segment;
 
-pub(crate) use draw::Vocabulary;
+pub(crate) use draw::{Vocabulary, keep_survivors};
 pub use engine::Cpu;
 pub(crate) use plan::plan;
 pub(crate) use route::route;

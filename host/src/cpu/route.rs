@@ -14,7 +14,19 @@ const TOKENS: usize = 64;
 const MOST: usize = RouterShape::MAX_K as usize;
 
 pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
-    let RouteCall { shape, tokens, scores, score_type, bias, experts, weights, rule, unpadded } = call;
+    let RouteCall {
+        shape,
+        tokens,
+        scores,
+        score_type,
+        bias,
+        experts,
+        weights,
+        rule,
+        unpadded,
+        padding,
+        pitch,
+    } = call;
     let (row, k) = (shape.experts as usize, shape.k as usize);
     if tokens == 0 || k == 0 {
         return;
@@ -23,18 +35,24 @@ pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) {
     let has_no_bias = bias.is_none_or(|bias| bias[..row].iter().all(|&bias| bias == 0.0));
     let routed =
         unpadded.map_or(tokens, |(count, scalar)| first(count, scalar).clamp(0, tokens.into()) as u32);
-    let (of_all, with_padding) = (routed as usize * k, tokens as usize * k);
-    experts[of_all..with_padding].fill(RouteParams::NO_EXPERT);
-    weights[of_all..with_padding].fill(0.0);
+    // A single token may have any pitch.
+    let pitch = if tokens == 1 { k } else { pitch };
+    let (written, of_part) = ((tokens as usize - 1) * pitch + k, pitch.saturating_mul(TOKENS));
     let row_bytes = row * score_type.width().bytes() as usize;
-    let parts = experts[..of_all].chunks_mut(TOKENS * k).zip(weights[..of_all].chunks_mut(TOKENS * k));
+    let parts = experts[..written].chunks_mut(of_part).zip(weights[..written].chunks_mut(of_part));
     let mut parts: Vec<_> = parts.collect();
     let route = |part: usize, (experts, weights): &mut (&mut [u32], &mut [f32])| {
-        let rows = scores[part * TOKENS * row_bytes..].chunks_exact(row_bytes);
+        let rows = (part * TOKENS..).zip(scores[part * TOKENS * row_bytes..].chunks_exact(row_bytes));
         let (mut biased, mut scores) = (vec![0.0; row], vec![0.0; row]);
-        for (given, (experts, weights)) in
-            rows.zip(experts.chunks_exact_mut(k).zip(weights.chunks_exact_mut(k)))
+        for ((token, given), (experts, weights)) in
+            rows.zip(experts.chunks_mut(pitch).zip(weights.chunks_mut(pitch)))
         {
+            let (experts, weights) = (&mut experts[..k], &mut weights[..k]);
+            if token >= routed as usize || padding.is_some_and(|flags| flags[token] != 0) {
+                experts.fill(RouteParams::NO_EXPERT);
+                weights.fill(0.0);
+                continue;
+            }
             widen(given, score_type, &mut scores);
             let takes_all = !rule.is_by_logits && activate(rule.scoring, &mut scores, has_no_bias);
             let with_bias = |(score, bias): (&f32, &f32)| RouterShape::sum(*score, *bias);

@@ -2,7 +2,7 @@
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
 use super::parameter::Place;
-use super::{Candidates, Parameter, SPEC, Sampling, Shape, Survivors};
+use super::{Candidates, Parameter, Rule, SPEC, Sampling, Shape, Survivors};
 use crate::args::IntView;
 use crate::call::{Call, Form};
 use crate::composite::{Outline, composite};
@@ -38,11 +38,11 @@ impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
     }
 }
 
-/// Where a kernel finds the rows that the selection reads. The selection checks the lengths of the buffers.
-fn vocabulary<'s, K: Logit>(
+/// Where a kernel finds rows that [`dimensions`](crate::rows::dimensions) has checked. The selection checks the mask.
+pub(super) fn vocabulary<'s, K: Logit>(
     (logits, form, stride): &'s (DeviceView<'_, K>, Form<'_, DeviceMemory>, usize),
     mask: &'s Option<Mask<'_, DeviceMemory>>,
-    Shape { rows, length, .. }: Shape,
+    [rows, length]: [usize; 2],
     launch: &mut Beside<'s>,
 ) -> Result<Vocabulary, Error> {
     let Form::Rows { pitch, starts, .. } = form else { return Err(Error::NotRows) };
@@ -101,7 +101,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
     unsafe fn enqueue(mut self, gpu: &Gpu, _: Contract, lifetimes: Lifetimes) -> Result<(), Error> {
-        let shape @ Shape { rows, max_k, .. } = self.checked()?;
+        let shape @ Shape { rows, length, max_k, .. } = self.checked()?;
         if rows == 0 {
             return gpu.check_capture(lifetimes);
         }
@@ -120,7 +120,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             ],
             None => [0; 2],
         };
-        let float = |value: f32| value.to_bits().into();
+        let (k, [temperature, min_p, top_p]) = self.rule.lower(&mut launch, rows)?;
         let params = DrawParams {
             logits,
             candidates,
@@ -131,13 +131,13 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
                 Some((_, out)) => launch.write(BufferName::LogProbabilities, out, rows)?.address,
                 None => 0,
             },
-            vocabulary: vocabulary(&whole_rows, &self.candidates.mask, shape, &mut launch)?,
-            k: launch.number(BufferName::Ks, &self.candidates.k, rows)?,
+            vocabulary: vocabulary(&whole_rows, &self.candidates.mask, [rows, length], &mut launch)?,
+            k,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,
-            temperature: self.temperature.lower(&mut launch, BufferName::Temperatures, rows, float)?,
-            min_p: self.min_p.lower(&mut launch, BufferName::MinPs, rows, float)?,
-            top_p: self.top_p.lower(&mut launch, BufferName::TopPs, rows, float)?,
+            temperature,
+            min_p,
+            top_p,
             max_k: max_k as u32,
             pitch: shape.selected() as u32,
             threads: (max_k as u32).next_multiple_of(32).clamp(32, DrawParams::THREADS),
@@ -156,6 +156,23 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             unsafe { launch.launch(rows as u32, [params.threads, DrawParams::REDUCTION_BYTES], &params) }?;
         }
         Ok(())
+    }
+}
+
+impl Rule<'_, DeviceMemory> {
+    /// `k`, and temperature, min-p and top-p.
+    pub(super) fn lower<'s>(
+        &'s self,
+        launch: &mut Beside<'s>,
+        rows: usize,
+    ) -> Result<(ScalarSource, [RowParameter; 3]), Error> {
+        let float = |value: f32| value.to_bits().into();
+        let floats = [
+            self.temperature.lower(launch, BufferName::Temperatures, rows, float)?,
+            self.min_p.lower(launch, BufferName::MinPs, rows, float)?,
+            self.top_p.lower(launch, BufferName::TopPs, rows, float)?,
+        ];
+        Ok((launch.number(BufferName::Ks, &self.k, rows)?, floats))
     }
 }
 

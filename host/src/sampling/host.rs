@@ -1,8 +1,6 @@
 //! Sampling from logits in host memory.
 
-use super::parameter::Place;
-use super::{Candidates, SPEC, Sampling, Shape, Survivors, within};
-use crate::args::{Lowered, Source};
+use super::{Candidates, SPEC, Sampling, Shape, Survivors};
 use crate::call::Form;
 use crate::cpu::{Vocabulary, filled};
 use crate::env::{Engine, Env};
@@ -11,7 +9,6 @@ use crate::job::job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
-use crate::validate::known_k;
 use cluster_topk_abi::params::{DrawRule, Mass};
 use std::sync::OnceLock;
 
@@ -50,11 +47,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run). Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let shape @ Shape { rows, length, max_k, is_sorted } = self.checked()?;
-        for (parameter, _, range) in self.floats() {
-            let is_each = matches!(parameter.0, Place::Rows(_));
-            (0..rows).try_for_each(|row| within(range, is_each.then_some(row), parameter.of(row)))?;
-        }
-        let ks = (0..rows).map(|row| self.candidates.k_of(row)).collect::<Result<Vec<_>, _>>()?;
+        let ks = self.rule.ks(rows)?;
         let selected = shape.selected().min(ks.iter().copied().max().unwrap_or(0));
         let (mut logits, mut candidates) =
             (filled(K::IMPOSSIBLE, rows * selected)?, filled(-1, rows * selected)?);
@@ -62,12 +55,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
 
         let of_row =
             |row: usize| (&logits[row * selected..][..selected], &candidates[row * selected..][..selected]);
-        let rule_of = |row: usize| DrawRule {
-            best: of_row(row).0.first().map_or(f32::NEG_INFINITY, |&best| best.into()),
-            temperature: self.temperature.of(row),
-            min_p: self.min_p.of(row),
-            top_p: self.top_p.of(row),
-        };
+        let rule_of = |row: usize| self.rule.of_row(row, of_row(row).0);
         let (mut drawn, wants_log_softmax) = (filled(Drawn::NOTHING, rows)?, self.wants_log_softmax());
         let copied = if is_sorted && !wants_log_softmax { 0 } else { length };
         let (cpu, read, refused) = (env.engine.cpu(), copied.max(selected), OnceLock::new());
@@ -87,7 +75,7 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
                 }
                 let is_sorted = is_sorted || k == 1;
                 if !is_sorted || wants_log_softmax {
-                    self.candidates.load(row, length, &mut vocabulary);
+                    vocabulary.load(self.candidates.row(row, length));
                 }
                 if is_sorted {
                     let total = survive(rule, &logits[..k as usize], &mut units);
@@ -127,19 +115,12 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
     }
 }
 
-impl<K: Logit> Candidates<'_, K, HostMemory> {
-    /// The `k` of a row of a checked call.
-    fn k_of(&self, row: usize) -> Result<usize, Error> {
-        let Lowered { source, lo, hi } = self.k;
-        let k = source.get(row).filter(|k| (0..=hi).contains(k)).unwrap_or(hi);
-        known_k(matches!(source, Source::Sequence(_)).then_some(row), k, lo, hi)
-    }
-
-    /// Copies a row that the selection has checked.
-    fn load(&self, row: usize, length: usize, to: &mut Vocabulary) {
-        let (logits, Form::Rows { pitch, starts, .. }, stride) = self.logits.lower() else { return };
+impl<'i, K: Logit> Candidates<'i, K, HostMemory> {
+    /// The elements from the first logit of a row on, and their stride. The selection has checked the row.
+    pub(super) fn row(&self, row: usize, length: usize) -> (&'i [K], usize) {
+        let (logits, Form::Rows { pitch, starts, .. }, stride) = self.logits.lower() else { return (&[], 1) };
         let start = starts.and_then(|starts| starts.get(row)).unwrap_or(0) as usize;
-        to.load(&logits[row * pitch.unwrap_or(length) + start * stride..], stride);
+        (&logits[row * pitch.unwrap_or(length) + start * stride..], stride)
     }
 }
 

@@ -26,21 +26,26 @@
 //! The result depends only on the row's logits and parameters, and is the same on every engine, bit for bit. Penalties and a logit bias are the
 //! caller's: apply them to the logits first.
 //!
+//! [`filter_logits`] stops before the draw, for a program that has its own.
+//!
 //! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few passes over the row, without a sort, unless
 //! the [`survivors`](Sampling::survivors) are wanted. The GPU engine always needs a [`workspace`](Sampling::workspace).
 
 #[cfg(feature = "gpu")]
 mod device;
+mod filtering;
 mod host;
 mod parameter;
+mod rule;
 
+pub use filtering::{Filtering, filter_logits, filter_logits_in_place};
 pub use parameter::{IntoParameter, Parameter};
 
-use crate::args::{KArg, Lowered, Source};
+use crate::args::KArg;
 use crate::call::{Call, Spec};
 use crate::entry::max_keys_and_indices;
 use crate::env::BackendOverride;
-use crate::error::{ArgumentName, BufferName, Error};
+use crate::error::{BufferName, Error};
 use crate::key::NanOrder;
 use crate::logit::Logit;
 use crate::memory::{Memory, Output};
@@ -48,8 +53,9 @@ use crate::requirement::Contract;
 use crate::rows::dimensions;
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::Mask;
-use crate::validate::{known_k, long_enough, usable_bounds};
+use crate::validate::long_enough;
 use cluster_topk_abi::params::DrawRule;
+use rule::Rule;
 
 /// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the batch.
 const SPEC: Spec = Spec { contract: Contract::DEFAULT, backend: BackendOverride::Automatic };
@@ -108,12 +114,10 @@ pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     tokens_out: impl Output<'o, Elem = i32, Memory = G::Memory>,
 ) -> Sampling<'i, 'o, G::Key, G::Memory> {
     Sampling {
-        candidates: Candidates { logits: logits.into_segments().unbounded(), k: k.lower(), mask: None },
+        candidates: Candidates { logits: logits.into_segments().unbounded(), mask: None },
+        rule: Rule::of(k.lower()),
         seed: draw.seed.into_parameter(),
         position: draw.position.into_parameter(),
-        temperature: 1.0.into_parameter(),
-        min_p: 0.0.into_parameter(),
-        top_p: 1.0.into_parameter(),
         tokens: tokens_out.into_view_mut(),
         survivors: None,
         log_probabilities: None,
@@ -157,9 +161,7 @@ pub struct Sampling<'i, 'o, K: Logit, M: Memory> {
     candidates: Candidates<'i, K, M>,
     seed: Parameter<'i, u64, M>,
     position: Parameter<'i, u64, M>,
-    temperature: Parameter<'i, f32, M>,
-    min_p: Parameter<'i, f32, M>,
-    top_p: Parameter<'i, f32, M>,
+    rule: Rule<'i, M>,
     tokens: M::ViewMut<'o, i32>,
     survivors: Option<Survivors<'o, M>>,
     log_probabilities: Option<(Among, M::ViewMut<'o, f32>)>,
@@ -187,7 +189,6 @@ impl Shape {
 #[derive(Clone, Copy)]
 struct Candidates<'i, K: Logit, M: Memory> {
     logits: Segments<'i, K, M, WholeBuffer>,
-    k: Lowered<'i, M>,
     mask: Option<Mask<'i, M>>,
 }
 
@@ -195,9 +196,6 @@ struct Survivors<'o, M: Memory> {
     tokens: M::ViewMut<'o, i32>,
     probabilities: M::ViewMut<'o, f32>,
 }
-
-/// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
-type Range = (ArgumentName, f32, &'static str);
 
 impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// Allows only the tokens whose bit is set.
@@ -208,19 +206,19 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
 
     /// Divides the logits by a finite number; by default 1. With 0 the row is greedy: its most likely token is the only survivor.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { temperature: temperature.into_parameter(), ..self }
+        Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
     }
 
     /// Removes the candidates that are less than `min_p` times as likely as the first. From 0, the default, to 1.
     pub fn min_p(self, min_p: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { min_p: min_p.into_parameter(), ..self }
+        Self { rule: Rule { min_p: min_p.into_parameter(), ..self.rule }, ..self }
     }
 
     /// Keeps the fewest candidates that have the share `top_p` of the probability which top-k and min-p have left. From 0 to 1, the default.
     ///
     /// A share that misses `top_p` by less than 2^−21 of it has reached it: 0.8 keeps four of five equal logits.
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { top_p: top_p.into_parameter(), ..self }
+        Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
     }
 
     /// Also writes the survivors, the most likely first, and the probabilities with which they are drawn.
@@ -246,15 +244,6 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
-    fn floats(&self) -> [(Parameter<'i, f32, M>, BufferName, Range); 3] {
-        let temperature = (ArgumentName::Temperature, f32::MAX, "be finite and not negative");
-        [
-            (self.temperature, BufferName::Temperatures, temperature),
-            (self.min_p, BufferName::MinPs, (ArgumentName::MinP, 1.0, "lie within 0..=1")),
-            (self.top_p, BufferName::TopPs, (ArgumentName::TopP, 1.0, "lie within 0..=1")),
-        ]
-    }
-
     const fn wants_log_softmax(&self) -> bool {
         matches!(self.log_probabilities, Some((Among::Vocabulary, _)))
     }
@@ -262,26 +251,9 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// Checks what the host knows in any memory.
     fn checked(&self) -> Result<Shape, Error> {
         let [rows, length] = dimensions(self.candidates.logits)?;
-        let Lowered { source, lo, hi } = self.candidates.k;
-        let max_k = match source {
-            Source::Immediate(k) => known_k(None, k, lo, hi)?,
-            _ => usable_bounds(ArgumentName::K, lo, hi)? as usize,
-        };
-        if max_k > length {
-            let (hi, value) = (length as i128, max_k as i128);
-            return Err(Error::OutOfBounds { argument: ArgumentName::K, segment: None, lo: 0, hi, value });
-        }
-        match source {
-            Source::Immediate(_) => {}
-            Source::Deferred(k) => long_enough(BufferName::Ks, rows.min(1) as u128, k.len())?,
-            Source::Sequence(ks) => long_enough(BufferName::Ks, rows as u128, ks.len())?,
-        }
+        let max_k = self.rule.checked([rows, length])?;
         self.seed.covers(BufferName::Seeds, rows)?;
         self.position.covers(BufferName::Positions, rows)?;
-        for (parameter, buffer, range) in self.floats() {
-            parameter.covers(buffer, rows)?;
-            parameter.immediate().map_or(Ok(()), |value| within(range, None, value))?;
-        }
         long_enough(BufferName::Tokens, rows as u128, M::view_mut_len::<i32>(&self.tokens))?;
         if let Some(Survivors { tokens, probabilities }) = &self.survivors {
             let all = rows as u128 * max_k as u128;
@@ -293,14 +265,6 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         }
         Ok(Shape { rows, length, max_k, is_sorted: max_k <= MOST_SORTED || self.survivors.is_some() })
     }
-}
-
-#[inline]
-fn within((argument, most, required): Range, segment: Option<usize>, value: f32) -> Result<(), Error> {
-    if (0.0..=most).contains(&value) {
-        return Ok(());
-    }
-    Err(Error::BadParameter { argument, segment, required, value: value.to_string() })
 }
 
 impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
@@ -323,8 +287,8 @@ impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
 impl<K: Logit, M: Memory> core::fmt::Debug for Sampling<'_, '_, K, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut out = f.debug_struct("Sampling");
-        out.field("logits", &self.candidates.logits).field("k", &self.candidates.k.source);
-        out.field("temperature", &self.temperature).field("min_p", &self.min_p).field("top_p", &self.top_p);
+        out.field("logits", &self.candidates.logits);
+        self.rule.describe(&mut out);
         out.finish_non_exhaustive()
     }
 }

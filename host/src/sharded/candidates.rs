@@ -259,7 +259,13 @@ impl Candidates {
         let is_index = self.payload.is_index();
         Call {
             keys,
-            form: Form::Rows { count: self.segments as i128, size, pitch: Some(self.row()), starts: None },
+            form: Form::Rows {
+                count: self.segments as i128,
+                size,
+                pitch: Some(self.row()),
+                starts: None,
+                rule: crate::call::SizeRule::PLAIN,
+            },
             element_stride: 1,
             direction: call.direction,
             k: number(self.k),

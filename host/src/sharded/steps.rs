@@ -213,6 +213,7 @@ impl Copying<'_> {
                 size: items,
                 pitch: Some(own),
                 starts: None,
+                rule: crate::call::SizeRule::PLAIN,
             },
             element_stride: step,
             direction: self.direction,

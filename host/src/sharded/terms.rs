@@ -102,7 +102,7 @@ impl Terms {
         if let Form::Axis { .. } = &call.form {
             return Err(ShardError::Unsupported { method: "Segments::axis" }.into());
         }
-        let Form::Rows { count, size, starts, .. } = &call.form else {
+        let Form::Rows { count, size, starts, rule, .. } = &call.form else {
             return Err(ShardError::NotOneNumber { argument: ArgumentName::SegmentSize }.into());
         };
         let Eligible { mask, first, last, nans, skips_negative_infinity } = &call.eligible;
@@ -119,6 +119,8 @@ impl Terms {
             (*nans != NanOrder::BySignAndPayload, "nan_order"),
             (*skips_negative_infinity, "skip_negative_infinity"),
             (starts.is_some(), "starts"),
+            (rule.are_ends, "ends"),
+            (rule.next_n != 1, "next_n"),
             (call.raw_indices.is_some(), "raw_indices"),
             (call.item_counts.is_some(), "item_counts"),
             (call.fills_to_pitch, "fill_to_pitch"),

@@ -23,6 +23,23 @@ pub(crate) fn usable_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Resul
     }
 }
 
+/// How many sizes `segments` rows need, `next_n` of which share one.
+#[inline]
+pub(crate) fn shared_sizes(segments: u64, next_n: usize, is_sequence: bool) -> Result<u64, Error> {
+    let (argument, value) = (ArgumentName::NextN, next_n as i128);
+    match next_n {
+        1 => Ok(segments),
+        _ if !(1..=LIMIT.into()).contains(&value) => {
+            Err(Error::OutOfBounds { argument, segment: None, lo: 1, hi: LIMIT.into(), value })
+        }
+        _ if is_sequence => Ok(segments.div_ceil(next_n as u64)),
+        _ => {
+            let (required, value) = ("be 1, unless the sizes are a sequence", value.to_string());
+            Err(Error::BadParameter { argument, segment: None, required, value })
+        }
+    }
+}
+
 /// The bound of the longest segment: that declared, else the largest there may be.
 pub(crate) fn declared_length(max_length: Option<i128>) -> Result<u64, Error> {
     max_length.map_or(Ok(LIMIT as u64), |bound| usable_bounds(ArgumentName::SegmentSize, 0, bound))
@@ -74,6 +91,15 @@ pub(crate) fn row_elements(rows: u64, pitch: u64, size: u64, stride: usize) -> u
         return 0;
     }
     u128::from(rows - 1) * u128::from(pitch) + u128::from(size - 1) * stride as u128 + 1
+}
+
+/// The elements of an output whose `rows` get `length` each.
+pub(crate) fn pitched_rows(rows: usize, length: usize, pitch: usize) -> Result<u128, Error> {
+    let [rows, required, given] = [rows, length, pitch].map(|count| count as u64);
+    if rows > 1 && given < required {
+        return Err(Error::PitchTooSmall { argument: ArgumentName::OutputPitch, required, given });
+    }
+    Ok(row_elements(rows, given, required, 1))
 }
 
 /// The output rows of a request.

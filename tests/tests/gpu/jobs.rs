@@ -7,7 +7,7 @@ use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
-use cluster_topk::sampling::{Among, Draw, sample, sample_all};
+use cluster_topk::sampling::{Among, Draw, filter_logits, filter_logits_in_place, sample, sample_all};
 use cluster_topk::{BufferName, Direction, Error, Gpu, Job, Key, Logit, Mask, gpu::DeviceMemory};
 use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::{logit_routing, merging, sampling};
@@ -34,6 +34,11 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("few::draws_from_scattered_rows", |device| draws_from_scattered_rows(device.runner.gpu()));
     tests.add("few::draws_in_a_graph", |device| draws_in_a_graph(device.runner.gpu()));
     tests.add("few::draws_with_wrong_numbers", |device| draws_with_wrong_numbers(device.runner.gpu()));
+    tests.add("few::filters", |device| filters(device.runner.gpu()));
+    tests.add("few::filters_in_a_graph", |device| filters_in_a_graph(device.runner.gpu()));
+    tests.add("few::routes_with_flags_and_a_pitch", |device| {
+        routes_with_flags_and_a_pitch(device.runner.gpu())
+    });
     tests.add("few::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
     tests.add("few::every_job", |device| every_job(device.runner.gpu()));
     tests.add("few::unsigned_indices", |device| unsigned_indices(device.runner.gpu()));
@@ -236,6 +241,11 @@ fn draws_with_wrong_numbers(gpu: &Gpu) {
         ..valid.clone()
     };
     assert_eq!(drawn(gpu, &wrong, |logit| logit), valid.on_cpu(|logit| logit));
+    let [valid, wrong] = [valid, wrong].map(with_gaps);
+    assert_eq!(
+        filtered(gpu, &wrong, |logit| logit, false, false),
+        valid.filtered_on_cpu(|logit| logit, false)
+    );
 }
 
 fn draws_in_a_graph(gpu: &Gpu) {
@@ -274,6 +284,121 @@ fn draws_in_a_graph(gpu: &Gpu) {
         sampling!(&host, step, &mut expected).run(&Env::cpu()).unwrap();
         assert_eq!(download(gpu, &tokens), expected);
     }
+}
+
+fn filters(gpu: &Gpu) {
+    // A `k` that the threads' best logits bound, and others; one tile, and several.
+    let shapes = [(4, 40, 40), (4, 1500, 50), (3, 9000, 1023), (3, 5000, 5000), (2, 5, 0)];
+    for seed in 0..20 {
+        let (rows, length, k) = shapes[seed as usize % 5];
+        let (case, keeps_ties) = (sampling::Case::random(seed, rows, length, k), seed % 2 == 0);
+        match seed % 3 {
+            0 => check_filter(gpu, &case.spread(), |logit| logit, keeps_ties),
+            1 => check_filter(gpu, &case, f16::from_f32, keeps_ties),
+            _ => check_filter(gpu, &case, bf16::from_f32, keeps_ties),
+        }
+    }
+    // Top-p ends among the ties of the k-th; top-k among logits that are too low to have a weight; exactly `k` logits are within the bound.
+    let mut case = sampling::Case { ks: vec![300, 300, 300, 4], ..all_filters(4, 4200) };
+    (case.top_ps, case.temperatures[2]) = (vec![0.95, 1.0, 1.0, 1.0], 1e-3);
+    case.logits[3 * 4201..][..4].fill(9.0);
+    for keeps_ties in [false, true] {
+        check_filter(gpu, &case, |logit| logit, keeps_ties);
+    }
+}
+
+/// The same case, whose gaps hold what those of a filter's output do.
+fn with_gaps(mut case: sampling::Case) -> sampling::Case {
+    case.logits.iter_mut().skip(case.length).step_by(case.length + 1).for_each(|gap| *gap = 99.0);
+    case
+}
+
+fn check_filter<K: Logit + DeviceRepr + Default>(
+    gpu: &Gpu,
+    case: &sampling::Case,
+    convert: fn(f32) -> K,
+    keeps_ties: bool,
+) {
+    let case = with_gaps(case.clone());
+    let expected = case.filtered_on_cpu(convert, keeps_ties);
+    case.check_filtered(&expected, keeps_ties);
+    for is_in_place in [false, true] {
+        assert!(filtered(gpu, &case, convert, keeps_ties, is_in_place) == expected, "other survivors");
+    }
+}
+
+fn filtered<K: Logit + DeviceRepr + Default>(
+    gpu: &Gpu,
+    case: &sampling::Case,
+    convert: fn(f32) -> K,
+    keeps_ties: bool,
+    is_in_place: bool,
+) -> Vec<u32> {
+    let (host, pitch) = (Vec::from_iter(case.logits.iter().copied().map(convert)), case.length + 1);
+    let (mut logits, mut copy) = (upload(gpu, &host), upload(gpu, &vec![convert(99.0); host.len()]));
+    let [temperatures, min_ps, top_ps] =
+        [&case.temperatures, &case.min_ps, &case.top_ps].map(|each| upload(gpu, each));
+    let ks = upload(gpu, &case.ks);
+    let ks = DeferredSequence::new(&ks).bounds(0..=case.max_k);
+    let filtering = if is_in_place {
+        filter_logits_in_place(&mut logits, [case.rows, case.length], ks)
+    } else {
+        logits = changing(logits);
+        filter_logits(Segments::rows(&logits, case.rows, case.length).pitch(pitch), ks, &mut copy)
+    };
+    let filtering = if keeps_ties { filtering.keep_ties() } else { filtering }
+        .temperature(DeferredSequence::new(&temperatures))
+        .min_p(DeferredSequence::new(&min_ps))
+        .top_p(DeferredSequence::new(&top_ps));
+    filtering.output_pitch(pitch).run(&env(gpu)).unwrap();
+    sampling::bits_of(&download(gpu, if is_in_place { &logits } else { &copy }))
+}
+
+/// With starts and a stride, too.
+fn filters_in_a_graph(gpu: &Gpu) {
+    let (env, gone) = (env(gpu), f32::NEG_INFINITY);
+    let logits = upload(gpu, &[9.0f32, 9.0, 1.0, 9.0, 2.0, 9.0, /**/ 3.0, 9.0, 3.0, 9.0, 9.0]);
+    let (starts, mut k, mut out) = (upload(gpu, &[1, 0]), upload(gpu, &[0]), upload(gpu, &[7.0; 4]));
+    let rows = Segments::rows(&logits, 2, 2).pitch(6).starts(&starts).element_stride(2);
+    let filtering = filter_logits(rows, Deferred::new(&k).bounds(0..=2), &mut out);
+    filtering.prepare(&env).unwrap();
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    let graph = captured(gpu, || unsafe { filtering.capture(&env) }.unwrap());
+    for (now, expected) in [(1, [gone, 2.0, 3.0, gone]), (0, [gone; 4]), (-1, [1.0, 2.0, 3.0, 3.0])] {
+        gpu.stream().memcpy_htod(&[now], &mut k).unwrap();
+        graph.launch().unwrap();
+        assert_eq!(download(gpu, &out), expected);
+    }
+}
+
+fn routes_with_flags_and_a_pitch(gpu: &Gpu) {
+    // More tokens than a part of the CPU engine has. The best experts of a token are its number and the next, modulo 8.
+    let (tokens, router) = (70, GroupedRouter { experts: 8, groups: 1, best_groups: 1, k: 2 });
+    let scores = Vec::from_iter((0..tokens * 8).map(|at| (8 - (at + 800 - at / 8) % 8) as f32));
+    let flags = Vec::from_iter((0..tokens).map(|token| [0u8, 1, 0, 0, 128][token % 5]));
+    let of_token = |token: usize| match flags[token] == 0 && token < 68 {
+        true => [(token as u32 % 8, 8.0), ((token as u32 + 1) % 8, 7.0), (77, 77.0)],
+        false => [(u32::MAX, 0.0), (u32::MAX, 0.0), (77, 77.0)],
+    };
+    let expected: (Vec<u32>, Vec<f32>) = (0..tokens).flat_map(of_token).take(3 * tokens - 1).unzip();
+    macro_rules! routing {
+        ($scores:expr, $flags:expr, $count:expr, $out:expr) => {
+            router.route($scores, tokens, &mut $out.0, &mut $out.1).padding($flags).unpadded_tokens($count)
+        };
+    }
+    let mut out = (vec![77; 3 * tokens - 1], vec![77.0; 3 * tokens - 1]);
+    let (on_gpu, count) = ((upload(gpu, &scores), upload(gpu, &flags)), upload(gpu, &[68]));
+    let mut found = (upload(gpu, &out.0), upload(gpu, &out.1));
+    let refused = routing!(&scores, &flags[1..], &[68], out).run(&Env::cpu());
+    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Padding, .. })));
+    let refused = routing!(&scores, &flags, &[68], out).output_pitch(1).run(&Env::cpu());
+    assert!(matches!(refused, Err(Error::PitchTooSmall { required: 2, given: 1, .. })));
+    let refused = routing!(&on_gpu.0, &on_gpu.1, &count, found).output_pitch(4).run(&env(gpu));
+    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Experts, .. })));
+    routing!(&scores, &flags, &[68], out).output_pitch(3).run(&Env::cpu()).unwrap();
+    routing!(&on_gpu.0, &on_gpu.1, &count, found).output_pitch(3).run(&env(gpu)).unwrap();
+    assert_eq!(out, expected);
+    assert_eq!((download(gpu, &found.0), download(gpu, &found.1)), expected);
 }
 
 pub(crate) fn route(gpu: &Gpu, seed: u64) {

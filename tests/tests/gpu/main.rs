@@ -15,6 +15,7 @@ mod beyond;
 mod clusters;
 mod contracts;
 mod dependent;
+mod derived_lengths;
 mod device;
 mod eligible;
 mod emulated;
@@ -82,6 +83,7 @@ fn main() -> ExitCode {
     order::add(&mut tests);
     eligible::add(&mut tests);
     options::add(&mut tests);
+    derived_lengths::add(&mut tests);
     serving::add(&mut tests);
     fuzz::add(&mut tests);
     hostile::add(&mut tests);

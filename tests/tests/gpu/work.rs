@@ -130,7 +130,10 @@ impl Call<'_> {
 
         let size =
             length.map_or(pitch.lower(), |_| DeferredSequence::new(&lengths).bounds(0..=pitch).lower());
-        let mut request = max_indices(Segments::rows(&keys, rows, size).pitch(pitch), k, &mut indices);
+        let segments = Segments::rows(&keys, rows, size)
+            .pitch(pitch)
+            .next_n(if options.contains(&"next_n") { 3 } else { 1 });
+        let mut request = max_indices(segments, k, &mut indices);
         let mut contract = Contract::WEAKEST;
         let has = |option| options.contains(&option);
         macro_rules! add {
@@ -250,6 +253,11 @@ fn the_usual_path() {
             [f32::NEG_INFINITY, -1e9, f32::INFINITY].get(i % 1000).map_or(z, |&key| key)
         });
         assert!(masked.path == work.path, "{masked:?}");
+        let shared = Call { options: &["pages", "fill", "next_n"], ..call }.of_normal_keys(stream);
+        assert!(
+            shared.steps == work.steps && shared.path == work.path && shared.busiest <= most,
+            "{shared:?}"
+        );
     }
 }
 

@@ -1,6 +1,7 @@
 //! What is built on the selection, on the CPU engine. `gpu` compares the GPU engine with the same references.
 
 mod every_job;
+mod filtering;
 mod merging;
 mod routing;
 mod sampling;

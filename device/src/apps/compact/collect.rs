@@ -29,7 +29,7 @@ const BATCH: usize = 4;
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let number = u64::from(thread::block_index() / blocks_per_segment);
-    let segment = Segment::<K>::of(&params.call, number).along(params.axis);
+    let segment = Segment::<K>::of_any_call(&params.call, number).along(params.axis);
     let mask = Eligible::of(segment);
 
     // A tile has a word of the mask for each thread. An empty segment has one, too: its block writes that there are no keys.

@@ -18,7 +18,7 @@ unsafe fn row<'p, K: Key>(
     params: &'p KthParams,
     number: u64,
 ) -> (Segment<'p, K>, SelectedRow, impl Fn(u32) -> K::Ordered) {
-    let segment = Segment::<K>::of(&params.call, number).along(params.axis);
+    let segment = Segment::<K>::of_any_call(&params.call, number).along(params.axis);
     let rows = (params.selected, params.selected_pitch);
     let row = SelectedRow::of(&segment, number, &params.from, rows);
     // SAFETY: there are so many keys.

@@ -22,7 +22,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteParams) {
     if number >= call.num_segments.into() {
         return;
     }
-    let segment = Segment::<K>::of(call, number).along(params.axis);
+    let segment = Segment::<K>::of_any_call(call, number).along(params.axis);
     let items = SelectedRow::of(&segment, number, &params.from, (params.selected, params.selected_pitch));
     let row =
         Row { first: params.axis.first_item(number, segment.output_pitch()), step: params.axis.inner.into() };

@@ -1,8 +1,11 @@
-//! Draws a token for each row, behind a selection of its candidates or of the best one alone. One block serves a row.
+//! Draws a token for each row, behind a selection of its candidates or of the best one alone. One block serves a row. [`filter`] stops
+//! before the draw, and needs no selection.
 //!
 //! Every kernel is launched with a block of [`DrawParams::threads`] threads for each row, and [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more.
 //! Each thread reads the row's parameters for itself, so nobody may write them meanwhile.
 
+pub mod filter;
+mod search;
 pub mod sorted;
 pub mod unsorted;
 pub mod vocabulary;
@@ -11,7 +14,7 @@ use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
 use crate::arch::warp::{self, ALL};
-use crate::arch::{Scalar, block};
+use crate::arch::{Scalar, block, opaque};
 use crate::primitives::segment::read;
 use crate::primitives::warp_reduce;
 use cluster_topk_abi::logits::widened;
@@ -41,17 +44,9 @@ impl<'p, K: Scalar> Row<'p, K> {
     unsafe fn of(params: &'p DrawParams) -> Self {
         let (number, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
         let logits = Global::<K>::new(params.logits + number * pitch * u64::from(K::BYTES), pitch);
-        let address = |of: &RowParameter| of.address + number * of.step;
-        let float = |of: &RowParameter| {
-            f32::from_bits(if of.address == 0 { of.bits as u32 } else { Global::new(address(of), 1).load(0) })
-        };
-        let integer =
-            |of: &RowParameter| if of.address == 0 { of.bits } else { Global::new(address(of), 1).load(0) };
-        let (temperature, min_p, top_p) =
-            (float(&params.temperature), float(&params.min_p), float(&params.top_p));
-        let (seed, position, k) = (integer(&params.seed), integer(&params.position), read(&params.k, number));
+        let (seed, position, k) = (own(&params.seed), own(&params.position), read(&params.k, number));
         let best = if pitch > 0 { logit(params, logits.load(0)) } else { f32::NEG_INFINITY };
-        let rule = DrawRule { best, temperature, min_p, top_p };
+        let rule = rule_of(best, [&params.temperature, &params.min_p, &params.top_p]);
         Self {
             params,
             number,
@@ -82,6 +77,34 @@ impl<'p, K: Scalar> Row<'p, K> {
     }
 }
 
+/// The bits of a parameter of this block's row.
+///
+/// # Safety
+///
+/// It describes live device memory, and is of this size.
+#[inline(always)]
+unsafe fn own<T: Scalar>(of: &RowParameter) -> T {
+    let address = of.address + u64::from(thread::block_index()) * of.step;
+    if of.address == 0 { T::truncate(of.bits) } else { Global::new(address, 1).load(0) }
+}
+
+/// The rule of this block's row, by its temperature, min-p and top-p.
+///
+/// # Safety
+///
+/// They describe live device memory.
+#[inline(always)]
+unsafe fn rule_of(best: f32, floats: [&RowParameter; 3]) -> DrawRule {
+    let [temperature, min_p, top_p] = floats.map(|of| f32::from_bits(own(of)));
+    DrawRule { best, temperature, min_p, top_p }
+}
+
+/// The thread's index. The compiler does not compute what follows from it ahead of the passes over a row, where that would take registers.
+#[inline(always)]
+fn own_index() -> u32 {
+    opaque(thread::index())
+}
+
 #[inline(always)]
 fn logit<K: Scalar>(params: &DrawParams, bits: K) -> f32 {
     widened(bits.widen() as u32, K::BYTES, params.is_bf16 != 0)
@@ -91,20 +114,16 @@ fn logit<K: Scalar>(params: &DrawParams, bits: K) -> f32 {
 ///
 /// # Safety
 ///
-/// The whole block calls it together, with a `number` below 4 and at most three values. A barrier has followed the last call with that number.
+/// The whole block of `threads` calls it together, with a `number` below 4 and at most three values. A barrier has followed the last call with that number.
 #[inline(always)]
-unsafe fn of_warps<const N: usize>(
-    params: &DrawParams,
-    number: u32,
-    values: [u64; N],
-    neutral: u64,
-) -> [u64; N] {
-    let (all, lane) = (Shared::<u64>::carve(24 * WARP * number, 3 * WARP), thread::lane());
+unsafe fn of_warps<const N: usize>(threads: u32, number: u32, values: [u64; N], neutral: u64) -> [u64; N] {
+    let (all, index) = (Shared::<u64>::carve(24 * WARP * number, 3 * WARP), own_index());
+    let lane = index % WARP;
     if lane == WARP - 1 {
-        (0..N).for_each(|nth| all.store(nth as u32 * WARP + thread::warp_index(), values[nth]));
+        (0..N).for_each(|nth| all.store(nth as u32 * WARP + index / WARP, values[nth]));
     }
     block::sync();
-    from_fn(|nth| all.load_below(nth as u32 * WARP + lane, lane, params.threads / WARP, neutral))
+    from_fn(|nth| all.load_below(nth as u32 * WARP + lane, lane, threads / WARP, neutral))
 }
 
 /// For each of the values, the sum of those of the threads below this one, and that of all.
@@ -113,23 +132,24 @@ unsafe fn of_warps<const N: usize>(
 ///
 /// As for [`of_warps`].
 #[inline(always)]
-unsafe fn prefix_sums<const N: usize>(params: &DrawParams, number: u32, values: [u64; N]) -> [[u64; N]; 2] {
+unsafe fn prefix_sums<const N: usize>(threads: u32, number: u32, values: [u64; N]) -> [[u64; N]; 2] {
+    let index = own_index();
     let inclusive = |mut sums: [u64; N]| {
         for step in 0..WARP.ilog2() {
             for sum in &mut sums {
                 let below = warp::shuffle_up(ALL, *sum, 1 << step);
-                *sum += if thread::lane() >= 1 << step { below } else { 0 };
+                *sum += if index % WARP >= 1 << step { below } else { 0 };
             }
         }
         sums
     };
     let within = inclusive(values);
-    let of_warp = of_warps(params, number, within, 0);
+    let of_warp = of_warps(threads, number, within, 0);
     let through = inclusive(of_warp);
     let (mut before, mut all) = ([0; N], [0; N]);
     for nth in 0..N {
         before[nth] =
-            warp::shuffle(ALL, through[nth] - of_warp[nth], thread::warp_index()) + within[nth] - values[nth];
+            warp::shuffle(ALL, through[nth] - of_warp[nth], index / WARP) + within[nth] - values[nth];
         all[nth] = warp::shuffle(ALL, through[nth], WARP - 1);
     }
     [before, all]
@@ -141,6 +161,6 @@ unsafe fn prefix_sums<const N: usize>(params: &DrawParams, number: u32, values: 
 ///
 /// As for [`of_warps`].
 #[inline(always)]
-unsafe fn least(params: &DrawParams, number: u32, value: u64) -> u64 {
-    warp_reduce(of_warps(params, number, [warp_reduce(value, u64::min)], u64::MAX)[0], u64::min)
+unsafe fn least(threads: u32, number: u32, value: u64) -> u64 {
+    warp_reduce(of_warps(threads, number, [warp_reduce(value, u64::min)], u64::MAX)[0], u64::min)
 }

@@ -31,10 +31,10 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
         admitted += 1;
     }
     let refused = warp::reduce_min(ALL, if admitted < end { admitted } else { k });
-    if warp::reduce_min(ALL, of_warps(params, 0, [refused.into()], k.into())[0] as u32) < first {
+    if warp::reduce_min(ALL, of_warps(params.threads, 0, [refused.into()], k.into())[0] as u32) < first {
         (admitted, units) = (first, Mass::default());
     }
-    let [before, total] = prefix_sums(params, 1, units.0).map(Mass);
+    let [before, total] = prefix_sums(params.threads, 1, units.0).map(Mass);
 
     // Only one thread has the end of the nucleus within its run.
     let (limit, mut surviving) = (rule.nucleus(total), admitted);
@@ -45,7 +45,7 @@ pub unsafe fn run<K: Scalar>(params: &DrawParams) {
             surviving += 1;
         }
     }
-    let total = Mass(prefix_sums(params, 2, units.0)[1]);
+    let total = Mass(prefix_sums(params.threads, 2, units.0)[1]);
 
     let drawn = total.share(random);
     if before.and(units).exceeds(drawn) && !before.exceeds(drawn) {

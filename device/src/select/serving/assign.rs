@@ -8,7 +8,7 @@ use super::group::Group;
 use super::{Memory, own, shared};
 use crate::arch::thread;
 use crate::output::team::Team;
-use crate::primitives::segment::read;
+use crate::primitives::segment::{derived_size, read};
 use crate::primitives::strided;
 use cluster_topk_abi::params::{Assignment, SegmentForm, ServingParams, ServingPlan};
 
@@ -99,7 +99,7 @@ fn length(params: &ServingParams, row: u32) -> u32 {
     let end = if call.segment_form == SegmentForm::Offsets {
         read(&call.offsets, row + 1)
     } else {
-        read(&call.size, row)
+        derived_size(call, row)
     };
     let begin = if call.segment_form == SegmentForm::Strided { 0 } else { read(&call.offsets, row) };
     (end.max(0) - begin.max(0)).min(call.size.max).max(0) as u32

@@ -130,8 +130,8 @@ impl<'o> Staging<'_, 'o> {
 
     fn form(&mut self, form: Form<'_, HostMemory>) -> Result<Form<'static, DeviceMemory>, Error> {
         Ok(match form {
-            Form::Rows { count, size, pitch, starts } => {
-                Form::Rows { count, size: self.number(&size)?, pitch, starts: self.optional(starts)? }
+            Form::Rows { count, size, pitch, starts, rule } => {
+                Form::Rows { count, size: self.number(&size)?, pitch, starts: self.optional(starts)?, rule }
             }
             Form::Axis { outer, length, inner, element_stride, max_length } => {
                 Form::Axis { outer, length, inner, element_stride, max_length }

@@ -8,6 +8,7 @@ use crate::gpu::driver::Function;
 use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
 use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu};
 use crate::key::Key;
+use crate::plan::{Backend, GpuPlan};
 use crate::validate::{long_enough, no_overlap};
 use arrayvec::ArrayVec;
 use cluster_topk_abi::params::{ScalarSource, ScalarType};
@@ -30,6 +31,34 @@ impl Gpu {
     /// Loads a kernel, so that its launches can be captured.
     pub(crate) fn prepare_kernel(&self, kernel: KernelName) -> Result<(), Error> {
         self.function(kernel).map(drop)
+    }
+
+    /// The plan of a job that is this one launch.
+    pub(crate) fn describe_alone(
+        &self,
+        kernel: KernelName,
+        shape: LaunchShape,
+        [worker, why]: [&'static str; 2],
+        keys_per_worker: u64,
+    ) -> GpuPlan {
+        GpuPlan {
+            compute_capability: self.planner.capability,
+            backend: Backend::Baseline,
+            why,
+            worker,
+            kernel: kernel.entry,
+            keys_per_worker,
+            blocks: shape.blocks,
+            threads_per_block: shape.threads,
+            cluster_width: 1,
+            shared_bytes_per_block: shape.shared_bytes,
+            cluster: None,
+            grid: None,
+            order: None,
+            further_kernels: Vec::new(),
+            workspace_bytes: 0,
+            wanted_workspace: None,
+        }
     }
 
     /// Begins a launch of `kernel`.

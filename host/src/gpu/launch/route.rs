@@ -7,9 +7,9 @@ use crate::error::{BufferName, Error};
 use crate::gpu::driver::stream_order::Lifetimes;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::KeyType;
-use crate::plan::{Backend, GpuPlan};
+use crate::plan::GpuPlan;
 use cluster_topk_abi::params::{RouteParams, RouterShape, ScalarSource};
-use cluster_topk_abi::plan::KernelName;
+use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
 /// The kernel for a router, the experts of its lanes, and the logarithm of the lanes of a group.
 fn kernel(shape: RouterShape) -> (KernelName, u32, u32) {
@@ -35,25 +35,10 @@ const fn blocks(tokens: u32, items: u32) -> (u32, u32) {
 impl Gpu {
     pub(crate) fn describe_routing(&self, shape: RouterShape, tokens: u32) -> GpuPlan {
         let (kernel, items, _) = kernel(shape);
-        let (blocks, shared_bytes_per_block) = blocks(tokens, items);
-        GpuPlan {
-            compute_capability: self.planner.capability,
-            backend: Backend::Baseline,
-            why: "a warp holds the experts of a token",
-            worker: "a warp per token",
-            kernel: kernel.entry,
-            keys_per_worker: (32 * items).into(),
-            blocks,
-            threads_per_block: RouteParams::THREADS,
-            cluster_width: 1,
-            shared_bytes_per_block,
-            cluster: None,
-            grid: None,
-            order: None,
-            further_kernels: Vec::new(),
-            workspace_bytes: 0,
-            wanted_workspace: None,
-        }
+        let (blocks, shared_bytes) = blocks(tokens, items);
+        let shape = LaunchShape::of(blocks, RouteParams::THREADS, shared_bytes);
+        let words = ["a warp per token", "a warp holds the experts of a token"];
+        self.describe_alone(kernel, shape, words, (32 * items).into())
     }
 
     /// Loads the kernel, so that calls can be captured.
@@ -71,16 +56,17 @@ impl Gpu {
         mut call: RouteCall<'_, '_, DeviceMemory>,
         lifetimes: Lifetimes,
     ) -> Result<(), Error> {
-        let RouteCall { shape, tokens, rule, score_type, .. } = call;
+        let RouteCall { shape, tokens, rule, score_type, pitch, .. } = call;
         if tokens == 0 || shape.k == 0 {
             return self.check_capture(lifetimes);
         }
-        let of_all = |each: u32| tokens as usize * each as usize;
+        let (read, written) =
+            (tokens as usize * shape.experts as usize, (tokens as usize - 1) * pitch + shape.k as usize);
         let (kernel, items, lanes_log2) = kernel(shape);
         let mut launch = self.beside(kernel, lifetimes)?;
         let width = score_type.width().bytes() as usize;
         let mut params = RouteParams {
-            scores: launch.read_as(BufferName::Scores, &call.scores, [of_all(shape.experts), width])?,
+            scores: launch.read_as(BufferName::Scores, &call.scores, [read, width])?,
             bias: match &call.bias {
                 Some(bias) => launch.read_as(BufferName::Bias, bias, [shape.experts as usize, 4])?,
                 None => 0,
@@ -93,8 +79,13 @@ impl Gpu {
                 }
                 None => ScalarSource::immediate(tokens.into()),
             },
-            experts: launch.write(BufferName::Experts, &mut call.experts, of_all(shape.k))?.address,
-            weights: launch.write(BufferName::Weights, &mut call.weights, of_all(shape.k))?.address,
+            experts: launch.write(BufferName::Experts, &mut call.experts, written)?.address,
+            weights: launch.write(BufferName::Weights, &mut call.weights, written)?.address,
+            padding: match &call.padding {
+                Some(flags) => launch.read(BufferName::Padding, flags, tokens as usize)?,
+                None => 0,
+            },
+            pitch: pitch as u64,
             shape,
             rule,
             tokens,

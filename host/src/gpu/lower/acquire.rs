@@ -55,8 +55,8 @@ pub(in crate::gpu) fn acquire<'s, K: Key>(
         to.address = out.source.address(streams, BufferName::ItemCounts)?;
     }
     match (&call.form, &mut numbers.segments) {
-        (Form::Rows { size, .. }, SegmentsForm::Rows { size: to, .. }) => {
-            number(size, to, BufferName::Sizes, streams)?;
+        (Form::Rows { size, rule, .. }, SegmentsForm::Rows { size: to, .. }) => {
+            number(size, to, rule.buffer(), streams)?;
         }
         (Form::Ragged { offsets, .. }, SegmentsForm::Ragged { offsets: to, .. }) => {
             integers(offsets, to, BufferName::Offsets, streams)?;

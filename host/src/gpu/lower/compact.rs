@@ -77,7 +77,10 @@ impl WorkspaceLayout {
     /// The layout for a call of that shape; `None` if a plain selecting kernel writes its items.
     pub(in crate::gpu) fn of(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
         let tells_kth = call.kth != KthRegions::NONE;
-        let collects = tells_kth || !call.eligible.keeps_indices() || shape.axis.inner > 1;
+        let collects = tells_kth
+            || !call.eligible.keeps_indices()
+            || shape.axis.inner > 1
+            || call.indexer.derives_lengths();
         let by_index = call.contract.is_by_index();
         if shape.output_elements == 0
             || !(collects || by_index || call.indexer.writes() || writes_twice(call, shape))

@@ -19,7 +19,7 @@ pub use params::{Lowered, lower};
 pub use shape::DeviceShape;
 
 use crate::args::{self, IntView};
-use crate::call::{Call, Eligible, Form, Pages, PayloadOut};
+use crate::call::{Call, Eligible, Form, Pages, PayloadOut, SizeRule};
 use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
@@ -248,6 +248,8 @@ pub struct Fill {
 pub struct Indexer {
     /// The first key of each row.
     pub starts: Option<Integers>,
+    /// How their lengths follow from the sizes.
+    pub(crate) sizes: SizeRule,
     /// The row of the mask that each segment has.
     pub mask_rows: Option<Integers>,
     /// Likewise of the page table.
@@ -264,6 +266,7 @@ impl Indexer {
     /// Nothing.
     pub const NONE: Self = Self {
         starts: None,
+        sizes: SizeRule::PLAIN,
         mask_rows: None,
         page_rows: None,
         raw_indices: None,
@@ -272,12 +275,13 @@ impl Indexer {
     };
 
     fn of<K: Key, M: Memory>(call: &Call<'_, '_, K, M>) -> Self {
+        let (starts, sizes) = match &call.form {
+            Form::Rows { starts, rule, .. } => (starts.as_ref().map(integers), *rule),
+            _ => (None, SizeRule::PLAIN),
+        };
         Self {
-            starts: if let Form::Rows { starts, .. } = &call.form {
-                starts.as_ref().map(integers)
-            } else {
-                None
-            },
+            starts,
+            sizes,
             mask_rows: call.eligible.mask.as_ref().and_then(|mask| mask.row_map.as_ref()).map(integers),
             page_rows: call
                 .index_map
@@ -289,6 +293,16 @@ impl Indexer {
             item_counts: call.item_counts.as_ref().map(|out| Region::of_len(M::view_mut_len::<u32>(out))),
             fills_to_pitch: call.fills_to_pitch,
         }
+    }
+
+    /// Whether a row's start is subtracted from its size.
+    pub(in crate::gpu) const fn has_ends(&self) -> bool {
+        self.sizes.are_ends && self.starts.is_some()
+    }
+
+    /// Whether lengths follow from the sizes in a way that no plain kernel knows.
+    pub(in crate::gpu) const fn derives_lengths(&self) -> bool {
+        self.has_ends() || self.sizes.next_n > 1
     }
 
     /// Whether it writes more than a plain kernel does.

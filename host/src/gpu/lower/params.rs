@@ -44,7 +44,9 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
     params.k = scalar(&mut buffers, BufferName::Ks, &call.k)?;
     match &call.segments {
         SegmentsForm::Rows { size, .. } => {
-            params.size = scalar(&mut buffers, BufferName::Sizes, size)?;
+            params.size = scalar(&mut buffers, call.indexer.sizes.buffer(), size)?;
+            params.next_n = call.indexer.sizes.next_n as u32;
+            params.flags.set(Flags::ENDS, call.indexer.has_ends());
             params.segment_stride = shape.row_pitch;
             if let Some(starts) = &call.indexer.starts {
                 params.offsets = sequence(&mut buffers, BufferName::Starts, starts, i64::MAX)?;

@@ -5,7 +5,8 @@ use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::validate::{
     IndexRange, OutputRows, along_axis, declared_length, elements_along, known_k, known_size, long_enough,
-    mask_words, output_along, pages_per_segment, row_elements, segment_count, usable_bounds, whole_rows,
+    mask_words, output_along, pages_per_segment, row_elements, segment_count, shared_sizes, usable_bounds,
+    whole_rows,
 };
 use cluster_topk_abi::params::{Axis, ValueKind};
 
@@ -54,7 +55,10 @@ impl DeviceShape {
         let (num_segments, max_size, row_pitch) = match &call.segments {
             SegmentsForm::Rows { count, size, pitch } => {
                 let segments = segment_count(*count, 1)?;
-                let bound = upper_bound(ArgumentName::SegmentSize, BufferName::Sizes, size, segments)?;
+                let rule = call.indexer.sizes;
+                let sizes =
+                    shared_sizes(segments, rule.next_n, matches!(size.source, NumberSource::Sequence(_)))?;
+                let bound = upper_bound(ArgumentName::SegmentSize, rule.buffer(), size, sizes)?;
                 let (is_stated, pitch) = (pitch.is_some(), pitch.map_or(bound, |pitch| pitch as u64));
                 match size.source {
                     NumberSource::Immediate(_) => {

@@ -72,6 +72,24 @@ impl core::fmt::Debug for Layout<'_> {
 enum Values<'a> {
     Same(usize),
     Each(IntView<'a, HostMemory>),
+    Derived(Derived<'a>),
+}
+
+/// Lengths that follow from the sizes by a [`SizeRule`](crate::call::SizeRule).
+#[derive(Clone, Copy)]
+struct Derived<'a> {
+    sizes: IntView<'a, HostMemory>,
+    next_n: usize,
+    /// If the sizes are ends.
+    starts: Option<IntView<'a, HostMemory>>,
+}
+
+impl Derived<'_> {
+    fn get(&self, i: usize) -> i128 {
+        let fewer = (self.next_n - 1 - i % self.next_n) as i128;
+        let start = self.starts.and_then(|starts| starts.get(i)).unwrap_or(0);
+        self.sizes.get(i / self.next_n).unwrap_or(0) - fewer - start.max(0)
+    }
 }
 
 impl Values<'_> {
@@ -80,6 +98,7 @@ impl Values<'_> {
         match self {
             Self::Same(value) => *value,
             Self::Each(view) => view.get(i).and_then(|value| usize::try_from(value).ok()).unwrap_or(0),
+            Self::Derived(lengths) => usize::try_from(lengths.get(i)).unwrap_or(0),
         }
     }
 }
@@ -88,7 +107,7 @@ impl core::fmt::Debug for Values<'_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Self::Same(value) => write!(f, "{value}"),
-            Self::Each(_) => f.write_str("one per segment"),
+            Self::Each(_) | Self::Derived(_) => f.write_str("one per segment"),
         }
     }
 }
@@ -99,11 +118,11 @@ impl HostShape<'_> {
         let longest = i128::from(self.max_size);
         match (form, self.layout) {
             (
-                Form::Rows { count, size, starts, .. },
+                Form::Rows { count, size, starts, rule, .. },
                 Layout::Rows { pitch, .. } | Layout::StartedRows { pitch, .. },
             ) => {
                 let size = Lowered { lo: size.lo.min(longest), hi: longest, ..size };
-                Form::Rows { count, size, pitch: Some(pitch), starts }
+                Form::Rows { count, size, pitch: Some(pitch), starts, rule }
             }
             (Form::Ragged { offsets, .. }, _) => Form::Ragged { offsets, max_length: Some(longest) },
             (Form::Windows { begins, ends, .. }, _) => {

@@ -1,15 +1,15 @@
 //! The checks of a call whose numbers all lie in host memory.
 
-use super::{HostSegment, HostShape, Layout, Values, window};
+use super::{Derived, HostSegment, HostShape, Layout, Values, window};
 use crate::args::{IntView, Lowered, Source};
-use crate::call::{Call, Form, KthOut, Pages, PayloadOut};
+use crate::call::{Call, Form, KthOut, Pages, PayloadOut, SizeRule};
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::table::Mask;
 use crate::validate::{
     along_axis, declared_length, elements_along, known_k, known_size, long_enough, mask_words, output_along,
-    pages_per_segment, row_elements, segment_count, usable_bounds, whole_rows,
+    pages_per_segment, row_elements, segment_count, shared_sizes, usable_bounds, whole_rows,
 };
 use cluster_topk_abi::params::Axis;
 
@@ -36,6 +36,25 @@ fn resolve<'a>(
     }
 }
 
+/// The same for the lengths of rows.
+fn resolve_sizes<'a>(
+    size: &Lowered<'a, HostMemory>,
+    rule: SizeRule,
+    starts: Option<IntView<'a, HostMemory>>,
+    segments: usize,
+) -> Result<Values<'a>, Error> {
+    let needed = shared_sizes(segments as u64, rule.next_n, matches!(size.source, Source::Sequence(_)))?;
+    let sizes = match size.source {
+        Source::Sequence(sizes) if rule != SizeRule::PLAIN => sizes,
+        _ => return resolve(size, segments, BufferName::Sizes, known_size),
+    };
+    long_enough(rule.buffer(), needed.into(), sizes.len())?;
+    long_enough(BufferName::Starts, segments as u128, starts.map_or(segments, |starts| starts.len()))?;
+    let lengths = Derived { sizes, next_n: rule.next_n, starts: starts.filter(|_| rule.are_ends) };
+    (0..segments).try_for_each(|i| known_size(Some(i), lengths.get(i), size.lo, size.hi).map(drop))?;
+    Ok(Values::Derived(lengths))
+}
+
 impl<'a> HostShape<'a> {
     /// Checks everything there is to check about a call in host memory.
     pub(crate) fn resolve<K: Key>(call: &Call<'a, '_, K, HostMemory>) -> Result<Self, Error> {
@@ -57,10 +76,10 @@ impl<'a> HostShape<'a> {
                 let length = *length as usize;
                 (lines as usize, length as u64, Layout::Axis { axis, length })
             }
-            Form::Rows { count, size, pitch, starts } => {
+            Form::Rows { count, size, pitch, starts, rule } => {
                 let segments = segment_count(*count, 1)? as usize;
                 let mut bound = usable_bounds(ArgumentName::SegmentSize, size.lo, size.hi)?;
-                let sizes = resolve(size, segments, BufferName::Sizes, known_size)?;
+                let sizes = resolve_sizes(size, *rule, *starts, segments)?;
                 if let Source::Immediate(_) = size.source {
                     bound = sizes.get(0) as u64;
                 }

@@ -45,10 +45,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let (number, held) =
         (Group::<THREADS, IN_CLUSTER>::number(), const { THREADS * UsualRows::KEYS_OF_THREAD });
     let first = cluster.rank * held;
+    let (shared, fewer) = rows.length_of(number);
     let load_length = || {
-        Global::<u32>::new(rows.lengths, u64::MAX).load_here_if(number.into(), rows.lengths != 0, rows.bound)
+        Global::<u32>::new(rows.lengths, u64::MAX).load_here_if(shared.into(), rows.lengths != 0, rows.bound)
     };
-    let length = |given: u32| if given & rows.negative == 0 { given.min(rows.bound) } else { 0 };
+    let length =
+        |given: u32| if given & rows.negative == 0 { given.saturating_sub(fewer).min(rows.bound) } else { 0 };
     // A branch, so that early loads do not wait for the length.
     let loaded = if rows.early_len == 0 { length(load_length()) } else { rows.early_len };
     let vectors = Tile::<K>::load(rows, number, first, loaded);

@@ -1,0 +1,111 @@
+use super::{DrawRule, Mass, Measure, RowParameter, ScalarSource, Sums, Vocabulary};
+use crate::logits::{descending, is_possible, number_of};
+
+/// Which tokens of a row a filter leaves: those that min-p leaves, up to a last [place](DrawRule::place).
+#[derive(Clone, Copy, Debug)]
+pub struct FilterRule {
+    /// The weights, min-p and top-p.
+    pub draw: DrawRule,
+    /// The number of candidates.
+    pub k: u32,
+    /// Whether the tokens that tie with the k-th are candidates, too.
+    pub keeps_ties: bool,
+}
+
+impl FilterRule {
+    /// A place before that of every token.
+    pub const NO_TOKEN: u64 = 0;
+
+    /// That of a row whose `k` is as given.
+    #[must_use]
+    #[inline(always)]
+    pub const fn of(draw: DrawRule, k: i64, max_k: u32, keeps_ties: bool) -> Self {
+        let k = draw.candidates(k, max_k);
+        if draw.is_greedy() {
+            Self { draw: DrawRule::plain(draw.best), k, keeps_ties: false }
+        } else {
+            Self { draw, k, keeps_ties }
+        }
+    }
+
+    /// The last place, if it takes no search among the `length` tokens.
+    #[must_use]
+    #[inline(always)]
+    pub const fn evident(self, length: u32) -> Option<u64> {
+        match self.k {
+            0 => Some(Self::NO_TOKEN),
+            k if k < length || self.draw.top_p < 1.0 => None,
+            _ => Some(u64::MAX),
+        }
+    }
+
+    /// The place behind all tokens that tie with the one at `place`.
+    #[must_use]
+    #[inline(always)]
+    pub const fn behind_ties(place: u64) -> u64 {
+        place | u32::MAX as u64
+    }
+
+    /// The last place among tokens that are not sorted. `all` are the sums of the possible ones, or of more than `k` of the best.
+    ///
+    /// `find` is that of [`DrawRule::draw_unsorted`]. `ties_behind` counts the tokens behind a place that have its logit.
+    #[inline(always)]
+    pub fn last_place(
+        self,
+        all: Sums,
+        mut find: impl FnMut(Measure, Mass) -> (u64, Mass),
+        ties_behind: impl FnOnce(u64) -> u32,
+    ) -> u64 {
+        let (mut last, mut total, has_top_p) = (u64::MAX, all.units, self.draw.top_p < 1.0);
+        if self.k < all.tokens {
+            let (kth, before) = find(Measure::Tokens, Mass::of(u64::from(self.k) - 1));
+            let ties = if self.keeps_ties && has_top_p { u64::from(ties_behind(kth)) } else { 0 };
+            let Mass([high, low]) = Mass::of(self.units_at(kth));
+            total = before.and(Mass([high * (1 + ties), low * (1 + ties)]));
+            last = if self.keeps_ties { Self::behind_ties(kth) } else { kth };
+        }
+        if has_top_p { find(Measure::Units, self.draw.nucleus(total)).0 } else { last }
+    }
+
+    /// The [units](DrawRule::admitted_units) of the token at `place`.
+    #[must_use]
+    #[inline(always)]
+    pub const fn units_at(self, place: u64) -> u64 {
+        self.draw.admitted_units(number_of((place >> 32) as u32))
+    }
+
+    /// Whether a token survives if the last place is `last`.
+    #[must_use]
+    #[inline(always)]
+    pub const fn keeps(self, logit: f32, token: u32, last: u64) -> bool {
+        // By halves, which vector units compare faster.
+        let (own, least) = (descending(logit), (last >> 32) as u32);
+        let is_within = (own < least) | (own == least) & (token <= last as u32);
+        let is_too_light = self.draw.min_p > 0.0 && self.draw.weight(logit) < self.draw.min_p;
+        is_possible(logit) & is_within & !is_too_light
+    }
+}
+
+/// Parameters of the kernel that filters logits. A block of [`THREADS`](super::DrawParams::THREADS) threads and [`SHARED_BYTES`](super::DrawParams::SHARED_BYTES) serves a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct FilterParams {
+    /// The logits.
+    pub vocabulary: Vocabulary,
+    /// Device address of the filtered rows. They are the logits themselves, or share no byte with them.
+    pub out: u64,
+    /// Elements from one of them to the next.
+    pub out_pitch: u64,
+    /// The [candidates](DrawRule::candidates) of a row.
+    pub k: ScalarSource,
+    /// Temperature, min-p and top-p.
+    pub floats: [RowParameter; 3],
+    /// The upper bound of `k`.
+    pub max_k: u32,
+    /// See [`FilterRule`]: 0 or 1.
+    pub keeps_ties: u32,
+    /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
+    pub is_bf16: u32,
+    /// The bits of −∞.
+    pub impossible: u32,
+}

@@ -1,0 +1,161 @@
+//! The steps of sampling before the draw.
+
+#[cfg(feature = "gpu")]
+mod device;
+mod host;
+
+use super::{IntoParameter, Rule};
+use crate::args::{KArg, LIMIT};
+use crate::error::{BufferName, Error};
+use crate::logit::Logit;
+use crate::memory::{Memory, Output};
+use crate::rows::dimensions;
+use crate::segments::{IntoSegments, Segments, WholeBuffer};
+use crate::validate::{known_size, long_enough, pitched_rows, segment_count};
+
+/// Copies each row of `logits` to `filtered_out`, with −∞ for the tokens that would not [survive](super) in [`sample`](super::sample).
+///
+/// `logits` and `k` are as there; for no top-k pass the length of a row. Survivors keep their bits: the temperature counts for min-p and top-p only.
+/// NaNs become −∞. No vocabulary is sorted. A GPU takes one launch, of a block for each row, and no workspace.
+///
+/// ```
+/// use cluster_topk::prelude::*;
+/// use cluster_topk::sampling::filter_logits;
+///
+/// let (logits, mut filtered, gone) = ([1.0f32, 4.0, 3.0, 3.0], [0.0; 4], f32::NEG_INFINITY);
+/// filter_logits(&logits, 2, &mut filtered).run(&Env::cpu())?;
+/// assert_eq!(filtered, [gone, 4.0, 3.0, gone]);
+/// filter_logits(&logits, 2, &mut filtered).keep_ties().run(&Env::cpu())?;
+/// assert_eq!(filtered, [gone, 4.0, 3.0, 3.0]);
+/// # Ok::<(), cluster_topk::Error>(())
+/// ```
+pub fn filter_logits<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
+    logits: G,
+    k: impl KArg<'i, G::Memory>,
+    filtered_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
+) -> Filtering<'i, 'o, G::Key, G::Memory> {
+    let (logits, out) = (Logits::Apart(logits.into_segments().unbounded()), filtered_out.into_view_mut());
+    Filtering { logits, rule: Rule::of(k.lower()), keeps_ties: false, out, pitch: None }
+}
+
+/// [`filter_logits`] for an array of the `shape` `[rows, length]` that is its own output.
+///
+/// ```
+/// use cluster_topk::prelude::*;
+/// use cluster_topk::sampling::filter_logits_in_place;
+///
+/// let mut logits = [9.0f32, 1.0, /**/ 2.0, 2.1];
+/// filter_logits_in_place(&mut logits, [2, 2], 2).top_p(0.9).run(&Env::cpu())?;
+/// assert_eq!(logits, [9.0, f32::NEG_INFINITY, 2.0, 2.1]);
+/// # Ok::<(), cluster_topk::Error>(())
+/// ```
+pub fn filter_logits_in_place<'i, 'o, K: Logit, M: Memory>(
+    logits: impl Output<'o, Elem = K, Memory = M>,
+    shape: [usize; 2],
+    k: impl KArg<'i, M>,
+) -> Filtering<'i, 'o, K, M> {
+    let out = logits.into_view_mut();
+    Filtering {
+        logits: Logits::InPlace(shape),
+        rule: Rule::of(k.lower()),
+        keeps_ties: false,
+        out,
+        pitch: None,
+    }
+}
+
+/// Logits to be filtered, by `run`. Made by [`filter_logits`] or [`filter_logits_in_place`].
+///
+/// The environment, and parameters outside their ranges, count as they do for [`Sampling`](super::Sampling).
+#[must_use = "nothing is filtered before `run`"]
+pub struct Filtering<'i, 'o, K: Logit, M: Memory> {
+    logits: Logits<'i, K, M>,
+    rule: Rule<'i, M>,
+    keeps_ties: bool,
+    out: M::ViewMut<'o, K>,
+    pitch: Option<usize>,
+}
+
+#[derive(Clone, Copy)]
+enum Logits<'i, K: Logit, M: Memory> {
+    Apart(Segments<'i, K, M, WholeBuffer>),
+    /// In the output, which has this shape.
+    InPlace([usize; 2]),
+}
+
+/// The numbers of a valid call.
+#[derive(Clone, Copy)]
+struct Shape {
+    rows: usize,
+    length: usize,
+    max_k: usize,
+    pitch: usize,
+    /// The elements from the first that is written to the last.
+    written: usize,
+}
+
+impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
+    /// As [`Sampling::temperature`](super::Sampling::temperature). A greedy row keeps one token, whatever ties with it.
+    pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
+        Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
+    }
+
+    /// As [`Sampling::min_p`](super::Sampling::min_p).
+    pub fn min_p(self, min_p: impl IntoParameter<'i, f32, M>) -> Self {
+        Self { rule: Rule { min_p: min_p.into_parameter(), ..self.rule }, ..self }
+    }
+
+    /// As [`Sampling::top_p`](super::Sampling::top_p).
+    pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
+        Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
+    }
+
+    /// Lets top-k keep every token whose logit equals the k-th. Top-p may still end among equal ones, and then keeps the smaller tokens.
+    pub fn keep_ties(self) -> Self {
+        Self { keeps_ties: true, ..self }
+    }
+
+    /// The distance between the rows of the output, in elements: at least their length, the default. What lies between them stays as it is.
+    pub fn output_pitch(self, elements: usize) -> Self {
+        Self { pitch: Some(elements), ..self }
+    }
+
+    /// Ignores a [workspace](crate::Job::workspace): a filter needs none.
+    pub fn workspace(self, _bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        self
+    }
+
+    /// Checks what the host knows in any memory.
+    fn checked(&self) -> Result<Shape, Error> {
+        let [rows, length] = match self.logits {
+            Logits::Apart(logits) if logits.lower().2 == 0 => return Err(Error::ZeroStride),
+            Logits::Apart(logits) => dimensions(logits)?,
+            Logits::InPlace([rows, length]) => {
+                [segment_count(rows as i128, 1)? as usize, known_size(None, length as i128, 0, LIMIT.into())?]
+            }
+        };
+        let max_k = self.rule.checked([rows, length])?;
+        let pitch = self.pitch.unwrap_or(length);
+        let written = pitched_rows(rows, length, pitch)?;
+        long_enough(BufferName::Filtered, written, M::view_mut_len::<K>(&self.out))?;
+        Ok(Shape {
+            rows,
+            length,
+            max_k,
+            pitch: if rows > 1 { pitch } else { length },
+            written: written as usize,
+        })
+    }
+}
+
+impl<K: Logit, M: Memory> core::fmt::Debug for Filtering<'_, '_, K, M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let mut out = f.debug_struct("Filtering");
+        match &self.logits {
+            Logits::Apart(logits) => out.field("logits", logits),
+            Logits::InPlace(shape) => out.field("shape", shape),
+        };
+        self.rule.describe(&mut out);
+        out.field("keeps_ties", &self.keeps_ties).finish_non_exhaustive()
+    }
+}

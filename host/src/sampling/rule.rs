@@ -1,0 +1,103 @@
+//! The parameters that say which tokens of a row survive.
+
+use super::parameter::{IntoParameter, Parameter, Place};
+use crate::args::{Lowered, Source};
+use crate::error::{ArgumentName, BufferName, Error};
+use crate::logit::Logit;
+use crate::memory::{HostMemory, Memory};
+use crate::validate::{known_k, long_enough, usable_bounds};
+use cluster_topk_abi::params::DrawRule;
+
+#[derive(Clone, Copy)]
+pub(super) struct Rule<'i, M: Memory> {
+    pub(super) k: Lowered<'i, M>,
+    pub(super) temperature: Parameter<'i, f32, M>,
+    pub(super) min_p: Parameter<'i, f32, M>,
+    pub(super) top_p: Parameter<'i, f32, M>,
+}
+
+/// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
+type Range = (ArgumentName, f32, &'static str);
+
+impl<'i, M: Memory> Rule<'i, M> {
+    /// Top-k alone.
+    pub(super) fn of(k: Lowered<'i, M>) -> Self {
+        Self {
+            k,
+            temperature: 1.0.into_parameter(),
+            min_p: 0.0.into_parameter(),
+            top_p: 1.0.into_parameter(),
+        }
+    }
+
+    fn floats(&self) -> [(Parameter<'i, f32, M>, BufferName, Range); 3] {
+        let temperature = (ArgumentName::Temperature, f32::MAX, "be finite and not negative");
+        [
+            (self.temperature, BufferName::Temperatures, temperature),
+            (self.min_p, BufferName::MinPs, (ArgumentName::MinP, 1.0, "lie within 0..=1")),
+            (self.top_p, BufferName::TopPs, (ArgumentName::TopP, 1.0, "lie within 0..=1")),
+        ]
+    }
+
+    /// Checks what the host knows in any memory, and returns the upper bound of `k`.
+    pub(super) fn checked(&self, [rows, length]: [usize; 2]) -> Result<usize, Error> {
+        let Lowered { source, lo, hi } = self.k;
+        let max_k = match source {
+            Source::Immediate(k) => known_k(None, k, lo, hi)?,
+            _ => usable_bounds(ArgumentName::K, lo, hi)? as usize,
+        };
+        if max_k > length {
+            let (hi, value) = (length as i128, max_k as i128);
+            return Err(Error::OutOfBounds { argument: ArgumentName::K, segment: None, lo: 0, hi, value });
+        }
+        match source {
+            Source::Immediate(_) => {}
+            Source::Deferred(k) => long_enough(BufferName::Ks, rows.min(1) as u128, k.len())?,
+            Source::Sequence(ks) => long_enough(BufferName::Ks, rows as u128, ks.len())?,
+        }
+        for (parameter, buffer, range) in self.floats() {
+            parameter.covers(buffer, rows)?;
+            parameter.immediate().map_or(Ok(()), |value| within(range, None, value))?;
+        }
+        Ok(max_k)
+    }
+
+    pub(super) fn describe(&self, out: &mut core::fmt::DebugStruct<'_, '_>) {
+        out.field("k", &self.k.source).field("temperature", &self.temperature);
+        out.field("min_p", &self.min_p).field("top_p", &self.top_p);
+    }
+}
+
+impl Rule<'_, HostMemory> {
+    /// Checks the numbers in the buffers of a checked rule, and returns the `k` of each row.
+    pub(super) fn ks(&self, rows: usize) -> Result<Vec<usize>, Error> {
+        for (parameter, _, range) in self.floats() {
+            let is_each = matches!(parameter.0, Place::Rows(_));
+            (0..rows).try_for_each(|row| within(range, is_each.then_some(row), parameter.of(row)))?;
+        }
+        let Lowered { source, lo, hi } = self.k;
+        let k_of = |row| {
+            let k = source.get(row).filter(|k| (0..=hi).contains(k)).unwrap_or(hi);
+            known_k(matches!(source, Source::Sequence(_)).then_some(row), k, lo, hi)
+        };
+        (0..rows).map(k_of).collect()
+    }
+
+    /// That of a row whose largest logits are `sorted`.
+    pub(super) fn of_row<K: Logit>(&self, row: usize, sorted: &[K]) -> DrawRule {
+        DrawRule {
+            best: sorted.first().map_or(f32::NEG_INFINITY, |&best| best.into()),
+            temperature: self.temperature.of(row),
+            min_p: self.min_p.of(row),
+            top_p: self.top_p.of(row),
+        }
+    }
+}
+
+#[inline]
+fn within((argument, most, required): Range, segment: Option<usize>, value: f32) -> Result<(), Error> {
+    if (0.0..=most).contains(&value) {
+        return Ok(());
+    }
+    Err(Error::BadParameter { argument, segment, required, value: value.to_string() })
+}
