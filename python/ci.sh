@@ -1,13 +1,21 @@
 #!/usr/bin/env bash
-# ci.sh [--torch | --oldest]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
-# Needs stable Rust, python3, and the network for crates and PyPI. `--torch` adds torch's tests, for which pip fetches gigabytes.
-# `--oldest` also tests the wheel with the oldest Python, torch and NumPy, which micromamba installs from conda-forge.
+# ci.sh [OPTION...]: builds the wheel, installs it into a fresh environment outside the checkout, and lints and tests it.
+# Needs stable Rust, python3, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
+#   --torch          adds torch's tests, for which pip fetches gigabytes
+#   --oldest         also tests the wheel with the oldest Python, torch and NumPy
+#   --transformers   also tests that adapter, which downloads distilgpt2
+#   --integrations   tests the adapters for transformers, SGLang and vLLM, in place of the first tests
 set -euo pipefail
-case $* in
-"" | --oldest) arrays=numpy,emulated frameworks=(numpy) ;;
---torch) arrays=numpy,emulated,torch frameworks=(numpy torch) ;;
-*) echo "usage: $0 [--torch | --oldest]" >&2; exit 2 ;;
-esac
+arrays=numpy,emulated frameworks=(numpy) with_oldest='' adapters=()
+for option; do
+    case $option in
+    --torch) arrays+=,torch frameworks+=(torch) ;;
+    --oldest) with_oldest=1 ;;
+    --transformers) adapters[0]=transformers ;;
+    --integrations) arrays='' adapters=(transformers sglang vllm) ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--transformers] [--integrations]" >&2; exit 2 ;;
+    esac
+done
 cd "$(dirname "$0")"
 package=$PWD work=$(mktemp -d)
 trap 'wait; rm -rf "$work"' EXIT
@@ -42,11 +50,30 @@ beside() {
     step driver
 }
 
+# torch for the CPU, and no more of the servers' requirements than their modules import.
+projects() {
+    local vision=() install=("$work/projects/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile)
+    ((${#adapters[@]} == 1)) || vision=('torchvision=*=cpu*')
+    micromamba create --yes --quiet --no-pyc --prefix "$work/projects" --channel conda-forge \
+        python=3.12 'pytorch=2.13.*=cpu_generic*' "${vision[@]}" numpy pip hypothesis pytest pytest-timeout
+    "${install[@]}" 'transformers==5.27.*'
+    if ((${#adapters[@]} > 1)); then
+        "${install[@]}" --requirement tests/servers.txt
+        "${install[@]}" --no-deps 'sglang==1.0.*' 'vllm==0.36.*' 'xgrammar==0.2.*'
+    fi
+}
+
+# A process for each, since a plugin stays loaded.
+adapter() {
+    mkdir "$work/$1"
+    PYTHONPATH=$work/site LD_LIBRARY_PATH=$work/driver EMULATED_PROFILE=$work/$1 EMULATED_MULTIPROCESSORS=132 OMP_NUM_THREADS=1 \
+        "$work/projects/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays torch --adapter "$1" tests
+}
+
 # The versions of `_versions.py` and `pyproject.toml`.
 oldest() {
     micromamba create --yes --quiet --no-pyc --prefix "$work/oldest" --channel conda-forge \
         python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26 hypothesis pytest pytest-timeout
-    install --no-index --target "$work/site" "$work"/wheel/*.whl
     # That build of torch finds its headers by the prefix.
     CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 \
         "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays numpy,torch tests
@@ -56,17 +83,22 @@ python3 -m venv "$work/env"
 install maturin
 beside &
 others=$!
+if ((${#adapters[@]})); then step projects; fi &
+projects=$!
 # Not optimised: that would take most of the time, and this way arithmetic is checked for overflow.
 step maturin build --quiet --profile dev --out "$work/wheel"
 wait "$others"
+wait "$projects"
 
 install --no-index "$work"/wheel/*.whl
+install --no-index --target "$work/site" "$work"/wheel/*.whl
 cp -r "$package/tests" "$work"
 cd "$work"
 # Side by side, since each keeps one core busy.
-if [[ $* == --oldest ]]; then step oldest >oldest.log 2>&1; fi &
+if [[ $with_oldest ]]; then step oldest >oldest.log 2>&1; fi &
 others=$! failed=0
-LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
+[[ -z $arrays ]] || LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
+for project in "${adapters[@]}"; do step adapter "$project"; done
 wait "$others" || failed=$?
 [[ ! -e oldest.log ]] || cat oldest.log
 ((failed == 0)) || exit "$failed"

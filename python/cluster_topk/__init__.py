@@ -3,10 +3,10 @@
 import os
 
 from . import _native
-from ._jobs import Accumulator, Merged, Routed, Sampled, Scored, merge, route, sample
+from ._jobs import Accumulator, Merged, Routed, Sampled, Scored, filter_logits, merge, route, sample
 from ._masks import pack_mask, token_mask
 from ._options import Options
-from ._prepare import prepare
+from ._prepare import prepare, set_dependent_launches
 from ._topk import Selected, TopK, plan, select, topk
 
 __all__ = [
@@ -18,6 +18,7 @@ __all__ = [
     "Scored",
     "Selected",
     "TopK",
+    "filter_logits",
     "merge",
     "pack_mask",
     "plan",
@@ -25,6 +26,7 @@ __all__ = [
     "route",
     "sample",
     "select",
+    "set_dependent_launches",
     "token_mask",
     "topk",
 ]

@@ -24,13 +24,13 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
     leaves = leaves_of(numbers)
     if framework.is_capturing(like):
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
-    if name == "mask" and leaves and all(is_bool(leaf) for leaf in leaves):
+    if (dtype == "bool" or (name == "mask" and leaves)) and all(is_bool(leaf) for leaf in leaves):
         return framework.moved(framework.on_host(numbers, "bool"), like)
     refusal = f"{name} is a list that does not make an array of {dtype}"
     # The frameworks would cut off a fraction, and read a number from a text.
     classes, method = ((int, float), "__float__") if dtype == "float32" else (int, "__index__")
     for leaf in leaves:
-        if not isinstance(leaf, classes) and not hasattr(leaf, method):
+        if not is_bool(leaf) if dtype == "bool" else not isinstance(leaf, classes) and not hasattr(leaf, method):
             raise TypeError(f"{refusal}: it holds a {type(leaf)}")
     try:
         host = framework.on_host(numbers, dtype)
@@ -67,6 +67,17 @@ def mask_words(framework: Framework, mask: Any, along: tuple[Sequence[int], int]
         raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
     packed = words(framework, framework.moved_last(mask, dim))
     return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
+
+
+def bytes_of_flags(framework: Framework, like: Any, name: str, flags: Any) -> Any:
+    """Booleans as uint8, in the same memory."""
+    if isinstance(flags, (list, tuple)):
+        flags = listed(framework, like, name, flags, "bool")
+    if not issubclass(type(flags), framework.array):
+        raise TypeError(f"{name} is of {type(flags)}: it must be of {framework.array}")
+    if framework.dtype_name(flags.dtype) != "bool":
+        raise TypeError(f"{name} has the dtype {flags.dtype}: it must be bool")
+    return flags.view(framework.module.uint8)
 
 
 def refuse_flags(framework: Framework, mask: Any, has_shape_of_keys: bool) -> None:

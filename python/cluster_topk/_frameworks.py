@@ -22,6 +22,7 @@ class Framework(ABC):
 
     listed = _conversions.listed
     mask_words = _conversions.mask_words
+    bytes_of_flags = _conversions.bytes_of_flags
     refuse_flags = _conversions.refuse_flags
 
     @abstractmethod

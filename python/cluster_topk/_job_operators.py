@@ -1,4 +1,4 @@
-"""The operators `sample`, `route` and `merge`, and the calls that go through them."""
+"""The operators `sample`, `filter_logits`, `route` and `merge`, and the calls that go through them."""
 
 from collections.abc import Callable
 from typing import Any, List  # noqa: UP035
@@ -16,11 +16,13 @@ from ._operands import (
     flag,
     integer,
     is_array,
+    needs_backward,
     needs_transform,
     number,
     varies,
     without_gradient,
     word,
+    written,
 )
 from ._torch import TORCH
 
@@ -48,11 +50,29 @@ def _sample(
     survivors: bool = False,
     log_probabilities: str | None = None,
 ) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
-    given = dict(locals())
-    for name in (*_INTEGERS, *_FLOATS):
-        if (each := given[f"{name}_array"]) is not None:
-            given[name] = each
-    return _native.sample(TORCH, logits, given)
+    return _native.sample(TORCH, logits, _arrays_first(locals()))
+
+
+def _filter_logits(
+    logits: Tensor,
+    k: int | None,
+    ks: Tensor | None = None,
+    temperature_array: Tensor | None = None,
+    min_p_array: Tensor | None = None,
+    top_p_array: Tensor | None = None,
+    *,
+    temperature: float = 1.0,
+    min_p: float = 0.0,
+    top_p: float = 1.0,
+    keep_ties: bool = False,
+) -> Tensor:
+    return _native.filter_logits(TORCH, logits, {**_arrays_first(locals()), "out": None})
+
+
+def _arrays_first(given: dict[str, Any]) -> dict[str, Any]:
+    """The arguments, with each parameter's array in place of its number."""
+    arrays = {name.removesuffix("_array"): each for name, each in given.items() if name.endswith("_array")}
+    return given | {name: each for name, each in arrays.items() if each is not None}
 
 
 def _route(
@@ -69,9 +89,14 @@ def _route(
     weight_factor: float | None = None,
     select_by_logits: bool = False,
 ) -> tuple[Tensor, Tensor]:
-    experts, weights = _native.route(TORCH, logits, locals())
+    experts, weights = _native.route(TORCH, logits, {**locals(), "padding": None, "out": None})
     # `opcheck` can check a gradient only if the first result is of floats.
     return weights, experts
+
+
+def _route_padded(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, padding: Tensor, **rule: Any) -> Any:
+    arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, "padding": padding, "out": None}
+    return tuple(_native.route(TORCH, logits, arguments | rule)[::-1])
 
 
 def _merge(
@@ -103,6 +128,11 @@ def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = 
     return [*(logits.new_empty(logits.shape[:-1], dtype=dtype) for dtype in dtypes), *(items if survivors else ())]
 
 
+def _fake_filter(logits: Tensor, k: int | None, *arrays: Any, **options: Any) -> Tensor:
+    _items(logits, k)
+    return logits.new_empty(logits.shape)
+
+
 def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: Any) -> tuple[Tensor, Tensor]:
     if values.dim() < 2:
         raise ValueError("values must have the shape (parts, *rows, length)")
@@ -112,7 +142,7 @@ def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: A
 
 
 def _remember_route(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
-    ctx.rule = keyword_only_inputs
+    ctx.rule, ctx.others = keyword_only_inputs, len(inputs) - 1
     ctx.save_for_backward(inputs[0], *output)
 
 
@@ -145,14 +175,25 @@ def _route_backward(ctx: Any, of_weights: Tensor, of_experts: Tensor | None) -> 
     else:
         of_selected, gradient = of_logs, -logits.float().softmax(-1).nan_to_num(0) * of_all
     # The logits of padding may be anything.
-    return gradient.scatter_add(-1, places, of_selected.where(experts >= 0, 0)).to(logits.dtype), None, None, None
+    gradient = gradient.scatter_add(-1, places, of_selected.where(experts >= 0, 0)).to(logits.dtype)
+    return gradient, *[None] * ctx.others
 
 
 torch.library.custom_op("cluster_topk::sample", _sample, mutates_args=()).register_fake(_fake_sample)
 torch.library.custom_op("cluster_topk::merge", _merge, mutates_args=()).register_fake(_fake_merge)
-_routing = torch.library.custom_op("cluster_topk::route", _route, mutates_args=())
-_routing.register_fake(lambda logits, k, *arrays, **rule: _items(logits, k)[::-1])
-_routing.register_autograd(_route_backward, setup_context=_remember_route)
+torch.library.custom_op("cluster_topk::filter_logits", _filter_logits, mutates_args=()).register_fake(_fake_filter)
+# A further tensor in `route` would move the parameters that exported programs have.
+_PADDED = (
+    "(Tensor logits, SymInt k, Tensor? bias, Tensor? unpadded_tokens, Tensor padding, *, str activation, "
+    "SymInt groups, SymInt best_groups, str group_score, float? weight_sum, float? weight_factor, "
+    "bool select_by_logits) -> (Tensor, Tensor)"
+)
+for _routing in (
+    torch.library.custom_op("cluster_topk::route", _route, mutates_args=()),
+    torch.library.custom_op("cluster_topk::route_padded", _route_padded, mutates_args=(), schema=_PADDED),
+):
+    _routing.register_fake(lambda logits, k, *arrays, **rule: _items(logits, k)[::-1])
+    _routing.register_autograd(_route_backward, setup_context=_remember_route)
 
 
 def _with_sign(value: Any) -> Any:
@@ -160,12 +201,11 @@ def _with_sign(value: Any) -> Any:
     return value - 2**64 if type(value) is int and value >= 2**63 else value
 
 
-def sample(
-    logits: Tensor, k: int | None, ks: Any, mask: Any, survivors: bool, log_probabilities: str | None, **parameters: Any
-) -> Any:
-    arrays, numbers = [array("ks", ks, logits), array("mask", mask, logits)], {}
-    for name in (*_INTEGERS, *_FLOATS):
-        value = parameters[name]
+def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    """The array or None for each of these parameters, and the numbers of those without one."""
+    arrays, numbers = [], {}
+    for name in [name for name in (*_INTEGERS, *_FLOATS) if name in given]:
+        value = given[name]
         if is_array(value):
             arrays.append(array(name, value, logits, "float32" if name in _FLOATS else "int64"))
         elif type(value) not in (int, float) and hasattr(value, "__dlpack__"):
@@ -176,17 +216,53 @@ def sample(
         else:
             arrays.append(None)
             numbers[name] = number(name, value) if name in _FLOATS else _with_sign(bits(name, value))
+    return arrays, numbers
+
+
+def sample(
+    logits: Tensor, k: int | None, ks: Any, mask: Any, survivors: bool, log_probabilities: str | None, **parameters: Any
+) -> Any:
+    tables = array("ks", ks, logits), array("mask", mask, logits)
+    arrays, numbers = _parameters(logits, parameters)
     among = None if log_probabilities is None else word(log_probabilities)
     wanted = {"survivors": flag("survivors", survivors), "log_probabilities": among}
     logits = without_gradient("logits", logits, "the probabilities") if any(wanted.values()) else logits.detach()
     k = None if k is None else integer("k", k)
-    return torch.ops.cluster_topk.sample.default(logits, k, *arrays, **wanted, **numbers)
+    return torch.ops.cluster_topk.sample.default(logits, k, *tables, *arrays, **wanted, **numbers)
 
 
-def route(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, groups: int, best_groups: int, **rule: Any) -> Any:
+def filter_logits(logits: Tensor, k: int | None, ks: Any, keep_ties: bool, out: Any, **parameters: Any) -> Any:
+    arrays, numbers = _parameters(logits, parameters)
+    operands = logits.detach(), None if k is None else integer("k", k), array("ks", ks, logits), *arrays
+    kept = torch.ops.cluster_topk.filter_logits.default(*operands, keep_ties=flag("keep_ties", keep_ties), **numbers)
+    if needs_backward(logits) or needs_transform(logits):
+        kept = logits.where(kept > -torch.inf, kept)
+    if out is not None and not isinstance(out, Tensor):
+        raise TypeError(f"out is of {type(out)}: it must be of {Tensor}")
+    return written([kept], {"out": out})[0]
+
+
+def route(logits: Tensor, out: Any, **arguments: Any) -> Any:
+    if out is None:
+        return _routed(logits, **arguments)
+    if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):
+        raise TypeError("out must be a tuple of two arrays: experts and weights")
+    experts, weights = _routed(logits, **arguments)
+    experts = experts.view(torch.uint32) if out[0].dtype == torch.uint32 else experts
+    experts = experts.long() if out[0].dtype == torch.int64 else experts
+    return written([experts, weights], {"out[0]": out[0], "out[1]": out[1]})
+
+
+def _routed(
+    logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, padding: Any, groups: int, best_groups: int, **rule: Any
+) -> Any:
     if needs_transform(logits):
         raise TypeError("the weights have no gradient in forward mode or in torch.func: pass logits.detach()")
-    arrays = array("bias", bias, logits, "float32"), array("unpadded_tokens", unpadded_tokens, logits)
+    arrays = [array("bias", bias, logits, "float32"), array("unpadded_tokens", unpadded_tokens, logits)]
+    operator = torch.ops.cluster_topk.route.default
+    if padding is not None:
+        operator = torch.ops.cluster_topk.route_padded.default
+        arrays.append(array("padding", padding, logits, "bool"))
     rule["select_by_logits"] = flag("select_by_logits", rule["select_by_logits"])
     rule["activation"], rule["group_score"] = word(rule["activation"]), word(rule["group_score"])
     rule["groups"], rule["best_groups"], k = (
@@ -197,7 +273,7 @@ def route(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, groups: int, 
     scales = {name: number(name, rule[name]) for name in ("weight_sum", "weight_factor") if rule[name] is not None}
 
     def routed(**scales: Any) -> Any:
-        return torch.ops.cluster_topk.route.default(logits, k, *arrays, **{**rule, **scales})[::-1]
+        return operator(logits, k, *arrays, **{**rule, **scales})[::-1]
 
     if len(scales) != 1 or not varies(*scales.values()):
         return routed(**scales)
@@ -219,4 +295,4 @@ def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, largest: bool, nans
     return torch.ops.cluster_topk.merge.default(*operands, largest=flag("largest", largest), nans=word(nans))
 
 
-JOBS: dict[str, Callable[..., Any]] = {"sample": sample, "route": route, "merge": merge}
+JOBS: dict[str, Callable[..., Any]] = {"sample": sample, "filter_logits": filter_logits, "route": route, "merge": merge}

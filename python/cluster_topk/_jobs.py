@@ -1,4 +1,4 @@
-"""What is built on the selection: sampling, routing and merging."""
+"""What is built on the selection: sampling, filtering, routing and merging."""
 
 from __future__ import annotations
 
@@ -63,13 +63,16 @@ def _check_for_bools(numbers: dict[str, Any]) -> None:
                     warnings.warn(text, DeprecationWarning, stacklevel=3)
 
 
-def _run(job: str, name: str, first: Any, arguments: dict[str, Any]) -> Any:
-    """The results of a job whose first argument has this name."""
-    if (framework := direct(name, first)) is None:
+def _run(job: str, name: str, first: Any, arguments: dict[str, Any], written: Any = None) -> Any:
+    """The results of a job whose first argument has this name. `written` are the given results, floats first."""
+    if (framework := direct(name, first, written)) is None:
         from ._job_operators import JOBS
 
         return JOBS[job](first, **arguments)
-    return getattr(_native, job)(framework, first, arguments)
+    results = getattr(_native, job)(framework, first, arguments)
+    if written is not None:
+        framework.mark_written(written)
+    return results
 
 
 @overload
@@ -154,6 +157,42 @@ def sample(
     return Sampled(*results) if log_probabilities is None else Scored(*results)
 
 
+def filter_logits(
+    logits: Any,
+    k: int | None = None,
+    *,
+    ks: Any = None,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    keep_ties: bool = False,
+    out: Any = None,
+) -> Any:
+    """The logits, with -inf for the tokens that `sample` would leave out, for a program that has its own draw.
+
+    The other logits stay as they are: the temperature counts for `min_p` and `top_p` only. NaNs become -inf. No
+    vocabulary is sorted. With torch the result has a gradient.
+
+    >>> import numpy as np
+    >>> filter_logits(np.array([1, 4, 3, 3], "float32"), 2).tolist()
+    [-inf, 4.0, 3.0, -inf]
+
+    Args:
+        logits: As for `sample`, and so are the next five.
+        k: The number of candidates. None turns top-k off.
+        ks: Those of each row.
+        temperature: With 0 a row keeps one token.
+        min_p: Removes candidates first.
+        top_p: Of the probability that is left. Of equal logits it keeps the smaller tokens.
+        keep_ties: Whether top-k also keeps every token whose logit equals the k-th.
+        out: The array to write to. It may be `logits`.
+    """
+    floats = {"temperature": temperature, "min_p": min_p, "top_p": top_p}
+    _check_for_bools(floats)
+    arguments = {"k": k, "ks": ks, "keep_ties": keep_ties, "out": out, **floats}
+    return _run("filter_logits", "logits", logits, arguments, None if out is None else (out,))
+
+
 def route(
     logits: Any,
     k: int,
@@ -167,6 +206,8 @@ def route(
     weight_factor: float | None = None,
     unpadded_tokens: Any = None,
     select_by_logits: bool = False,
+    padding: Any = None,
+    out: tuple[Any, Any] | None = None,
 ) -> Routed:
     """The `k` best experts of each token's best groups as int32, and their scores without the bias as float32.
 
@@ -185,12 +226,15 @@ def route(
         unpadded_tokens: An integer array without dimensions. Tokens from that one on get the experts -1 and weights 0.
         select_by_logits: Selects by the logits plus the bias, and activates only the selected ones. A softmax is
             then that over these `k`.
+        padding: Booleans of shape `tokens`. Those that are true get the experts -1 and weights 0, too.
+        out: The arrays to write experts and weights to. Experts may also be uint32, or at the cost of a copy int64.
     """
     rule = {"activation": activation, "groups": groups, "best_groups": best_groups, "group_score": group_score}
     scales = {"weight_sum": weight_sum, "weight_factor": weight_factor}
     _check_for_bools(scales)
     arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, "select_by_logits": select_by_logits}
-    return Routed(*_run("route", "logits", logits, {**arguments, **rule, **scales}))
+    arguments = {**arguments, "padding": padding, "out": out, **rule, **scales}
+    return Routed(*_run("route", "logits", logits, arguments, out[::-1] if isinstance(out, tuple) else None))
 
 
 def merge(

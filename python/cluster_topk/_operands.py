@@ -104,3 +104,20 @@ def without_gradient(name: str, x: Tensor, results: str) -> Tensor:
 def expect_k(k: int, most: int) -> None:
     torch._check_value(k >= 0, lambda: f"k is {k}: it must not be negative")
     torch._check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
+
+
+def written(results: list[Any], out: dict[str, Any]) -> list[Any]:
+    """Copies results to the tensors that were given for them."""
+    # `copy_` would convert, broadcast and move.
+    for (name, to), result in zip(out.items(), results, strict=True):
+        if not isinstance(to, Tensor):
+            continue
+        if to.dtype != result.dtype:
+            raise TypeError(f"{name} has the dtype {to.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
+        if to.device != result.device:
+            raise ValueError(f"{name} is on {to.device}: it must be on {result.device}")
+        if to.shape != result.shape:
+            raise ValueError(f"{name} has the shape {list(to.shape)}: it must be {list(result.shape)}")
+        if to.numel() and any(to.stride(dim) == 0 and to.size(dim) > 1 for dim in range(to.dim())):
+            raise ValueError(f"{name} is read-only or broadcast")
+    return [to.copy_(one) if isinstance(to, Tensor) else one for to, one in zip(out.values(), results, strict=True)]

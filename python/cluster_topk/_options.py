@@ -15,6 +15,7 @@ class Options(TypedDict, total=False):
     begins: Any
     ends: Any
     max_length: int | None
+    next_n: int | None
     ks: Any
     mask: Any
     mask_rows: Any

@@ -1,4 +1,4 @@
-"""The compilation of kernels ahead of the calls."""
+"""Which kernels calls use, and their compilation ahead of the calls."""
 
 import sys
 from typing import Any
@@ -22,6 +22,15 @@ def _ordinal(device: Any) -> Any:
     if (torch := sys.modules.get("torch")) and torch.cuda.is_initialized():
         return torch.cuda.current_device()
     return cupy.cuda.Device().id if (cupy := sys.modules.get("cupy")) else 0
+
+
+def set_dependent_launches(enabled: bool) -> bool:
+    """Turns programmatic dependent launch on or off for all later calls of the process, and returns what it was.
+
+    From sm_90 on a GPU then sets a kernel up while the one before it in the stream still runs. The order of all work
+    is the same. These kernels are compiled apart from the others, so turn it on before `prepare` or a warm-up.
+    """
+    return _native.set_dependent_launches(enabled)
 
 
 def prepare(dtype: Any, device: Any) -> None:

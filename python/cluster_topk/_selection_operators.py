@@ -25,6 +25,7 @@ from ._operands import (
     varies,
     without_gradient,
     word,
+    written,
 )
 from ._torch import TORCH
 
@@ -35,7 +36,7 @@ _ALL_ARRAYS = (*_ARRAYS, "starts", "index_offsets", "mask_rows", "page_rows", "o
 _OTHERS = {"page_size": "SymInt", "fill_value": "Scalar", "fill_index": "SymInt", "index_dtype": "ScalarType"}
 _OTHERS |= dict.fromkeys(("nans", "determinism", "tie_break", "order"), "str")
 _ALL_OTHERS = _OTHERS | dict.fromkeys(("max_length", "always_first", "always_last"), "SymInt")
-_ALL_OTHERS["skip_negative_infinity"] = "bool"
+_ALL_OTHERS |= {"skip_negative_infinity": "bool", "next_n": "SymInt"}
 # The results of `select`, which are flags of its operator. One that is not wanted is an empty tensor.
 _RESULTS = ("values", "indices", "raw_indices", "item_counts", "kth_values", "better_counts", "tie_counts")
 
@@ -44,7 +45,9 @@ def _schema(arrays: tuple[str, ...], others: dict[str, str], flags: tuple[str, .
     parameters = ["Tensor x, SymInt k, SymInt dim=-1, bool largest=True, bool sorted=True"]
     parameters += [f"Tensor? {name}=None" for name in arrays]
     parameters += ["*", *(f"{kind}? {name}=None" for name, kind in others.items())]
-    parameters += [f"bool {name}={name in _RESULTS[:2]}" for name in flags]
+    # Exported programs need newer parameters to follow the older ones.
+    newer = [parameters.pop()] if "next_n" in others else []
+    parameters += [*(f"bool {name}={name in _RESULTS[:2]}" for name in flags), *newer]
     return f"({', '.join(parameters)}) -> ({', '.join(['Tensor'] * max(len(flags), 2))})"
 
 
@@ -58,12 +61,12 @@ def _named(*arguments: Any, **options: Any) -> tuple[list[Any], list[bool], Any]
 
 def _run_topk(*arguments: Any, **options: Any) -> Any:
     (x, k, dim, largest, sorted), _, given = _named(*arguments, **options)
-    return _native.topk(TORCH, x, k, dim, largest, sorted, None, given, False)
+    return _native.topk(TORCH, (x, k, dim, largest, sorted, given), None)
 
 
 def _run_select(*arguments: Any, **options: Any) -> Any:
     (x, k, dim, largest, sorted), wanted, given = _named(*arguments, **options)
-    results = _native.topk(TORCH, x, k, dim, largest, sorted, None, given, False, tuple(wanted))
+    results = _native.select(TORCH, (x, k, dim, largest, sorted, given), tuple(wanted))
     return tuple(x.new_empty(0) if result is None else result for result in results)
 
 
@@ -214,23 +217,6 @@ def _gathered(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, 
     return (x.gather(dim, places) if begins is None else x[places]).where(is_item, values)
 
 
-def _written(results: list[Any], out: dict[str, Any]) -> list[Any]:
-    """Copies results to the tensors that were given for them."""
-    # `copy_` would convert, broadcast and move.
-    for (name, to), result in zip(out.items(), results, strict=True):
-        if not isinstance(to, Tensor):
-            continue
-        if to.dtype != result.dtype:
-            raise TypeError(f"{name} has the dtype {to.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
-        if to.device != result.device:
-            raise ValueError(f"{name} is on {to.device}: it must be on {result.device}")
-        if to.shape != result.shape:
-            raise ValueError(f"{name} has the shape {list(to.shape)}: it must be {list(result.shape)}")
-        if to.numel() and any(to.stride(dim) == 0 and to.size(dim) > 1 for dim in range(to.dim())):
-            raise ValueError(f"{name} is read-only or broadcast")
-    return [to.copy_(one) if isinstance(to, Tensor) else one for to, one in zip(out.values(), results, strict=True)]
-
-
 def select(
     x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: dict[str, Any], options: Mapping[str, Any]
 ) -> list[Any]:
@@ -254,7 +240,7 @@ def select(
             found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
     if has_gradient:
         found["values"] = _gathered(x, numbers[1], found, given)
-    return _written([found[name] if wanted[name] else None for name in _RESULTS], out)
+    return written([found[name] if wanted[name] else None for name in _RESULTS], out)
 
 
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
@@ -272,4 +258,4 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
         results = select(x, k, dim, largest, sorted, {name: name in _RESULTS[:2] for name in _RESULTS}, given)[:2]
     else:
         results = list(torch.ops.cluster_topk.topk.default(x, *numbers, **given))
-    return results if out is None else _written(results, {"out[0]": out[0], "out[1]": out[1]})
+    return results if out is None else written(results, {"out[0]": out[0], "out[1]": out[1]})

@@ -71,16 +71,20 @@ def topk(
         dim: The dimension to select along. Below, `rows` is the shape of `x` without it.
         largest: Whether the largest elements are selected, or the smallest.
         sorted: Whether the best comes first, or the order is unspecified.
-        out: The arrays to write values and indices to, in the shape of the results.
+        out: The arrays to write values and indices to, in the shape of the results. Slices of wider arrays are written
+            in place if both have the same distance between their rows, and there are no `ks`.
         input: Another name of `x`.
         axis: Another name of `dim`.
         lengths: Integers of shape `rows`: only so many elements at the front of each row count.
-        starts: With `lengths`, integers of shape `rows`: where each row begins. Indices and mask count from there.
+        starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and mask count from
+            there.
+        next_n: So many adjacent rows share a length or an end, which is that of the last. Each of the others ends an
+            element before the next. The last dimension of `lengths` or `ends` is so many times shorter.
         offsets: Cuts an `x` of one dimension into the rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed their
             lengths, and indices count from the start of each.
         begins: With `ends`, cuts it into the rows `x[begins[i]:ends[i]]`, which may overlap.
-        ends: See `begins`.
-        max_length: No such row is longer. It helps a GPU to plan.
+        ends: See `begins`. With `starts`, integers of shape `rows`: where each row ends, counted from its front.
+        max_length: No row of `lengths`, `offsets` or `ends` is longer. It helps a GPU to plan.
         ks: Integers of shape `rows`: how many items each row gives, at most `k`.
         mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
             word `i // 32` is set. Or booleans in the shape of `x`, or of one row; not integers of 0 and 1.
@@ -117,7 +121,7 @@ def topk(
         from . import _selection_operators
 
         return TopK(*_selection_operators.topk(x, k, dim, largest, sorted, out, options))
-    results = _native.topk(framework, x, k, dim, largest, sorted, out, options, False)
+    results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
     if out is not None:
         framework.mark_written(out)
     return _new_tuple(TopK, results)
@@ -166,7 +170,7 @@ def select(
 
         given = dict(zip(Selected._fields, wanted, strict=True))
         return Selected(*_selection_operators.select(x, k, dim, largest, sorted, given, options))
-    results = _native.topk(framework, x, k, dim, largest, sorted, None, options, False, wanted)
+    results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
     framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
     return _new_tuple(Selected, results)
 
@@ -201,6 +205,6 @@ def plan(
         if out is not None:
             raise TypeError("out is an argument of topk, and the keywords of results are those of select: give either")
         wanted = tuple(place < 2 if one is None else one for place, one in enumerate(given))
-    text = str(_native.topk(looked_up("x", x), x, k, dim, largest, sorted, out, options, True, wanted))
+    text = _native.plan(looked_up("x", x), (x, k, dim, largest, sorted, options), out, wanted)
     print(text, file=file)
     return text

@@ -110,6 +110,15 @@ impl<'py> Described<'py> {
         Err(PyValueError::new_err(format!("{name} has the shape {shape:?}: it must be {required:?}")))
     }
 
+    /// The distance between the rows along the last dimension, if these are evenly spaced, have no gaps within, and do not overlap.
+    pub(crate) fn pitch(&self) -> Option<usize> {
+        let last = self.shape.len().checked_sub(1)?;
+        if self.contiguous.is_some() {
+            return Some(self.shape[last]);
+        }
+        self.step(0..last).filter(|&pitch| pitch >= self.shape[last] && self.step(last..=last) == Some(1))
+    }
+
     /// The distance between the elements of the dimensions `dims`, taken as one, if it is the same everywhere.
     pub(crate) fn step(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
         if self.shape.contains(&0) {

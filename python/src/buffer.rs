@@ -14,6 +14,11 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
+    /// One of the same type that is long enough for any call. Only for calls that load kernels, and access nothing.
+    pub(crate) const fn endless(self) -> Self {
+        Self { len: usize::MAX >> 16, ..self }
+    }
+
     pub(crate) fn overlaps(self, other: Self) -> bool {
         let end = |buffer: Self| buffer.address + buffer.len * crate::dtype::size(buffer.dtype);
         self.address.max(other.address) < end(self).min(end(other))

@@ -11,10 +11,14 @@ use cluster_topk::{Error, Gpu, KeyType};
 use pyo3::prelude::*;
 use std::collections::BTreeMap;
 use std::ptr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
-/// By device and stream. An engine is never dropped: a CUDA graph may hold its kernels.
-static ENGINES: Mutex<BTreeMap<(Device, usize), Engine>> = Mutex::new(BTreeMap::new());
+/// By device and stream, and by whether its launches are dependent. An engine is never dropped: a CUDA graph may hold its kernels.
+static ENGINES: Mutex<Engines> = Mutex::new(BTreeMap::new());
+type Engines = BTreeMap<(Device, usize, bool), Engine>;
+
+static DEPENDENT_LAUNCHES: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy)]
 pub(crate) enum Engine {
@@ -23,7 +27,7 @@ pub(crate) enum Engine {
 }
 
 /// Only under the GIL, so that no thread holds the lock when another forks.
-fn engines(_: Python<'_>) -> MutexGuard<'static, BTreeMap<(Device, usize), Engine>> {
+fn engines(_: Python<'_>) -> MutexGuard<'static, Engines> {
     ENGINES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -39,7 +43,8 @@ impl Engine {
 
     /// `stream` is 0, or the current stream of a framework.
     fn on(py: Python<'_>, device: Device, stream: usize) -> PyResult<Self> {
-        if let Some(&engine) = engines(py).get(&(device, stream)) {
+        let is_dependent = device != Device::Cpu && DEPENDENT_LAUNCHES.load(Ordering::Relaxed);
+        if let Some(&engine) = engines(py).get(&(device, stream, is_dependent)) {
             return Ok(engine);
         }
         let engine = py.detach(|| match device {
@@ -49,11 +54,12 @@ impl Engine {
                 // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and is used only while a
                 // framework names this handle as a live stream of this device.
                 unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) }
+                    .map(|gpu| if is_dependent { gpu.with_dependent_launches() } else { gpu })
                     .map(|gpu| Self::Gpu(Box::leak(gpu.into())))
             }),
         });
         let engine = engine.map_err(raised)?;
-        Ok(*engines(py).entry((device, stream)).or_insert(engine))
+        Ok(*engines(py).entry((device, stream, is_dependent)).or_insert(engine))
     }
 }
 
@@ -99,10 +105,16 @@ pub(crate) fn prepare(dtype: Object<'_>, ordinal: Option<Object<'_>>) -> PyResul
     })
 }
 
+/// Says whether later calls use programmatic dependent launch, and returns whether earlier ones did.
+#[pyfunction]
+pub(crate) fn set_dependent_launches(enabled: Object<'_>) -> PyResult<bool> {
+    Ok(DEPENDENT_LAUNCHES.swap(Argument::new("enabled", enabled).flag()?, Ordering::Relaxed))
+}
+
 /// For the child of a fork, which would wait for ever for the parent's threads.
 #[pyfunction]
 pub(crate) fn forget_threads(py: Python<'_>) {
-    engines(py).remove(&(Device::Cpu, 0));
+    engines(py).remove(&(Device::Cpu, 0, false));
 }
 
 /// Calls a GPU engine, which makes its context current, and restores the caller's: that is the framework's current device.

@@ -186,6 +186,11 @@ impl<'py> Framework<'py> {
         Ok(Some(words).filter(|words| !words.is_none()))
     }
 
+    /// A view of booleans as uint8.
+    pub(crate) fn bytes_of_flags(&self, flags: &Argument<'py>) -> PyResult<Object<'py>> {
+        self.call(intern!(self.py(), "bytes_of_flags"), (&self.first, flags.name, &flags.value))
+    }
+
     /// Refuses a mask of integers, one for each key of a row, that stands for booleans.
     pub(crate) fn refuse_flags(&self, mask: &Array<'py>, has_shape_of_keys: bool) -> PyResult<()> {
         self.call(intern!(self.py(), "refuse_flags"), (&mask.object, has_shape_of_keys)).map(drop)

@@ -69,6 +69,11 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// See [`Buffer::endless`].
+    pub(crate) fn endless(self) -> Self {
+        Self { elements: self.elements.endless(), row_map: self.row_map.map(Buffer::endless), ..self }
+    }
+
     /// # Safety
     ///
     /// The buffers are as [`Addressed::read`] requires.
@@ -175,6 +180,12 @@ impl<'f, 'py> Inputs<'f, 'py> {
         let array = self.array(argument, elements)?;
         array.expect_shape(shape)?;
         self.contiguous(array)
+    }
+
+    /// Booleans of the shape `rows`, as bytes.
+    pub(crate) fn flags(&mut self, argument: Argument<'py>, rows: &[usize]) -> PyResult<Buffer> {
+        let value = self.framework.bytes_of_flags(&argument)?;
+        self.of_shape(Argument { value, ..argument }, rows, Elements::INTEGERS)
     }
 
     /// An array of the shape `rows`, or one without dimensions for all rows, and whether it is that.

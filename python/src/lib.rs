@@ -3,8 +3,9 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `topk` | that function and `select`: their arguments, and the request that they become |
-//! | `jobs` | sampling, routing and merging |
+//! | `jobs` | sampling, filtering, routing and merging |
 //! | `trial` | the selections of `python -m cluster_topk` |
+//! | `outcome` | a result, and the memory that the engine writes for it |
 //! | `inputs` | the arrays that a call reads beside its keys |
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
 //! | `engine` | the engines that are kept, and how a request gets to one |
@@ -24,6 +25,7 @@ mod exchange;
 mod framework;
 mod inputs;
 mod jobs;
+mod outcome;
 mod topk;
 mod trial;
 
@@ -31,11 +33,13 @@ mod trial;
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use crate::jobs::{merge::accumulate, merge::merge, route::route, sample::sample};
+    use crate::engine::{forget_threads, prepare, set_dependent_launches};
+    #[pymodule_export]
+    use crate::jobs::{filter::filter_logits, merge::accumulate, merge::merge, route::route, sample::sample};
+    #[pymodule_export]
+    use crate::topk::{plan, prepare_select, select, topk};
     #[pymodule_export]
     use crate::trial::{describe, families, trial};
-    #[pymodule_export]
-    use crate::{engine::forget_threads, engine::prepare, topk::topk};
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

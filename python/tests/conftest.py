@@ -1,4 +1,4 @@
-"""`--arrays` names the kinds of array to test. One that is not available fails; nothing is skipped."""
+"""`--arrays` names the kinds of array to test, and `--adapter` a project. One that is not available fails."""
 
 import importlib
 from dataclasses import dataclass
@@ -9,6 +9,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy")
+ADAPTERS = ("transformers", "sglang", "vllm")
 
 settings.register_profile(
     "tests", deadline=None, derandomize=True, database=None, suppress_health_check=list(HealthCheck)
@@ -49,6 +50,7 @@ class Kind:
 
 def pytest_addoption(parser):
     parser.addoption("--arrays", default="numpy", help=f"some of {','.join(KINDS)}")
+    parser.addoption("--adapter", choices=ADAPTERS, help="tests only that one, with the kind torch")
 
 
 def pytest_configure(config):
@@ -58,6 +60,10 @@ def pytest_configure(config):
 
 
 def pytest_ignore_collect(collection_path, config):
+    if collection_path.name.startswith("test_"):
+        project = collection_path.stem.removeprefix("test_")
+        if (project if project in ADAPTERS else None) != config.getoption("adapter"):
+            return True
     # These files import what they are named after.
     for module in ("torch", "emulated", "cupy"):
         if collection_path.name.startswith(f"test_{module}") and module not in config.getoption("arrays"):

@@ -17,7 +17,7 @@ import numpy as np
 from cluster_topk import _frameworks
 
 driver = ctypes.CDLL("libcuda.so")
-dtype = np.dtype
+dtype, uint8 = np.dtype, np.uint8
 __version__ = "13.0.0"
 # `steps` are those of the graph that is being captured. `wrap` stands for 2^31, which no test can afford.
 state = SimpleNamespace(stream=0, steps=None, allocations=[], pool=[], allocator=None, wrap=2**31)

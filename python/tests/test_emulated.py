@@ -10,7 +10,18 @@ import numpy as np
 import pytest
 from oracle import assert_same, expected, keys
 
-from cluster_topk import Accumulator, _frameworks, merge, pack_mask, route, sample, token_mask, topk
+from cluster_topk import (
+    Accumulator,
+    _frameworks,
+    filter_logits,
+    merge,
+    pack_mask,
+    route,
+    sample,
+    set_dependent_launches,
+    token_mask,
+    topk,
+)
 
 pytestmark = pytest.mark.only("emulated")
 NOT_READY = 600
@@ -62,6 +73,7 @@ CAPTURED = {
     "copies": lambda x, allowed: topk(x[:, ::-1], 5, ks=KS, out=OUT).indices,
     "booleans": lambda x, allowed: topk(x, 5, mask=allowed).indices,
     "sample": lambda x, allowed: sample(FLOATS, 5, seed=1, position=1, temperature=x[:, 0], mask=allowed).tokens,
+    "filter": lambda x, allowed: filter_logits(FLOATS, 5, temperature=x[:, 0], top_p=x[:, 1], ks=KS),
     "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5).indices,
     "merge of many": lambda x, allowed: merge([topk(x[:, at:], 2) for at in range(9)], 5).indices,
     "accumulator": lambda x, allowed: Accumulator(5).add(x).indices,
@@ -111,6 +123,26 @@ def test_an_old_cupy_is_named(kind, monkeypatch):
     monkeypatch.setattr(emulated.cuda, "get_current_stream", lambda: None)
     with pytest.raises(RuntimeError, match=r"needs cupy 13\.0 or newer: this is 12\.3\.0"):
         topk(x, 1)
+
+
+def test_dependent_launches_have_kernels_of_their_own(kind, request):
+    # Each run of this test takes a kernel that no other has loaded as a dependent one.
+    x = keys((2, 100), ("int16", "int8")[request.node.callspec.params["protocol"] is _frameworks.CuPy])
+    on_device = kind.put(x)
+    topk(on_device, 5)
+    assert set_dependent_launches(True) is False
+    try:
+        with emulated.graph(), pytest.raises(RuntimeError, match="these kernels are not loaded yet"):
+            topk(on_device, 5)
+        topk(on_device, 5)
+        with emulated.graph() as replay:
+            results = topk(on_device, 5)
+    finally:
+        assert set_dependent_launches(False) is True
+    replay()
+    assert_same(kind, results, expected(x, 5))
+    with pytest.raises(TypeError, match="enabled is of <class 'int'>"):
+        set_dependent_launches(1)
 
 
 def test_a_graph_cannot_read_a_list(kind):

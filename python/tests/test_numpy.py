@@ -135,7 +135,7 @@ def test_no_framework_is_imported():
 
 def test_docstrings():
     assert tuple(doctest.testmod(cluster_topk._topk)) == (0, 5)
-    assert tuple(doctest.testmod(cluster_topk._jobs)) == (0, 11)
+    assert tuple(doctest.testmod(cluster_topk._jobs)) == (0, 13)
 
 
 def test_a_masked_array_is_refused():

@@ -1,4 +1,4 @@
-"""The table in the docs from the calls of FlashInfer, SGLang and vLLM to ours: a test for each line.
+"""The calls of FlashInfer, SGLang and vLLM, written with `select`.
 
 The expected results follow what those projects document. None of their code runs here.
 """
@@ -23,7 +23,7 @@ def best(place=lambda row, at: at, starts=(0,) * 4, lengths=LENGTHS):
 
 @pytest.fixture
 def indexer(kind):
-    """`indexer` of the docs, with its results in the order of `best`."""
+    """Unsorted indices of 32 bits, with the results in the order of `best`."""
 
     def call(**options):
         options = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in options.items()}

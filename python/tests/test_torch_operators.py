@@ -2,6 +2,8 @@
 
 import numpy as np
 import pytest
+import test_filter
+import test_slices
 import torch
 from test_errors import CASES, assert_refused
 from test_jobs import LOGITS, wrong_calls
@@ -12,7 +14,7 @@ from torch.testing import assert_close
 from torch.utils.flop_counter import FlopCounterMode
 
 import cluster_topk.ops
-from cluster_topk import merge, route, sample, select, token_mask, topk
+from cluster_topk import filter_logits, merge, route, sample, select, token_mask, topk
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 OPERATORS = torch.ops.cluster_topk
@@ -49,6 +51,7 @@ WITH_A_FLOAT = {
     "temperature": lambda x, t: sample(x, 9, temperature=t, **DRAW),
     "filters": lambda x, t: sample(x, 9, min_p=t, top_p=1 - t / 2, **DRAW),
     "list": lambda x, t: sample(x, 9, temperature=[t, 1, 2 * t], **DRAW),
+    "filter_logits": lambda x, t: [filter_logits(x, 9, top_p=t, ks=[3, -1, 5], keep_ties=True)],
     "weight_sum": lambda x, t: route(x, 3, activation="sigmoid", weight_sum=t),
     "weight_factor": lambda x, t: route(x, 3, activation="softmax", weight_factor=t),
     "sum of 0": lambda x, t: route(x[:, :2] - x[0, :2].flip(0), 2, activation="identity", weight_sum=t),
@@ -70,6 +73,35 @@ def test_compile_once_for_all_floats(kind, name):
     if name == "temperature":
         with pytest.raises(ValueError, match="the temperature is -1"):
             compiled(x, -1.0)
+
+
+def into_buffers(x, padding, ends):
+    logits, experts, weights = x.clone(), x.new_zeros((3, 5), dtype=torch.int64), x.new_zeros((3, 5))
+    filter_logits(logits, 9, min_p=0.9, out=logits)
+    route(x, 2, activation="softmax", padding=padding, out=(experts[:, :2], weights[:, 1:3]))
+    return logits, experts, weights, *topk(x, 4, starts=padding.int(), ends=ends, next_n=3, max_length=20)
+
+
+def test_compile_calls_that_write_into_buffers(kind):
+    arguments = distinct(kind, 3, 40) / 120, kind.put([False, True, False]), kind.put([5])
+    compiled = torch.compile(into_buffers, fullgraph=True, backend="aot_eager")
+    assert_equal(compiled(*arguments), into_buffers(*arguments))
+
+
+def test_gradients_of_a_filter_and_of_padded_routes(kind):
+    x = kind.put([[1, 4, 2], [5, 0, 3]], "float32").requires_grad_()
+    filter_logits(x, 2).exp().sum().backward()
+    assert_close(x.grad, x.detach().exp() * kind.put([[0, 1, 1], [1, 0, 1]]))
+    x.grad = None
+    route(x, 2, activation="identity", padding=[True, False]).weights.sum().backward()
+    assert x.grad.tolist() == [[0, 0, 0], [1, 0, 1]]
+
+
+def test_errors_of_filters_and_of_given_arrays(kind):
+    for module, cases in ((test_filter, test_filter.WRONG), (test_slices, test_slices.WRONG_ROUTES)):
+        for case in cases:
+            with FlopCounterMode(display=False):
+                module.assert_refused(kind, *case)
 
 
 def test_a_dispatch_mode_sees_the_calls(kind):

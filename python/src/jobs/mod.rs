@@ -1,4 +1,4 @@
-//! What is built on the selection: sampling, routing and merging. `_jobs.py` describes the arguments.
+//! What is built on the selection: sampling, filtering, routing and merging. `_jobs.py` describes the arguments.
 
 /// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call `with_workspace` gets one on a GPU.
 ///
@@ -44,7 +44,9 @@ macro_rules! run {
     };
 }
 
+pub(crate) mod filter;
 pub(crate) mod merge;
+mod parameters;
 pub(crate) mod route;
 pub(crate) mod sample;
 

@@ -1,16 +1,17 @@
 //! `route`.
 
 use super::{LOGITS, split};
-use crate::argument::{Arguments, Object};
+use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
-use crate::dtype::with_type;
+use crate::dtype::{INDICES, with_type};
 use crate::error::without_panic;
 use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, with_last};
+use crate::outcome::{Layout, Outcome, Target, common_pitch, given};
 use cluster_topk::KeyType;
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::routing::{Activation, GroupScore, GroupedRouter, Routing};
-use pyo3::exceptions::PyValueError;
+use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -47,9 +48,10 @@ pub(crate) fn route<'py>(
         let bias = arguments.optional("bias", |bias| inputs.of_shape(bias, &[experts], Elements::FLOAT32))?;
         let unpadded =
             arguments.optional("unpadded_tokens", |count| inputs.of_shape(count, &[], Elements::INTEGERS))?;
+        let padding = arguments.optional("padding", |flags| inputs.flags(flags, &shape))?;
         // The library refuses a larger `k`.
-        let result = |dtype| framework.allocate(&with_last(&shape, k.min(experts)), dtype, None);
-        let results = [result(KeyType::I32)?, result(KeyType::F32)?];
+        let of_results = with_last(&shape, k.min(experts));
+        let (results, pitch) = outcomes(inputs, arguments.optional("out", Ok)?, &of_results, logits)?;
         let call = Call {
             router: GroupedRouter { experts, groups, best_groups, k },
             tokens: shape.iter().fold(1usize, |all, &length| all.saturating_mul(length)),
@@ -61,12 +63,43 @@ pub(crate) fn route<'py>(
             logits,
             bias,
             unpadded,
-            results: results.each_ref().map(|held| held.buffer),
+            padding,
+            results: results.each_ref().map(|outcome| outcome.buffer),
+            pitch: pitch.unwrap_or(k),
         };
-        // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
+        // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results overlap nothing.
         run!(&framework, M => unsafe { call.routing::<M>() })?;
-        Ok(results.map(|held| held.array.object))
+        Ok([results[0].finish(&framework)?, results[1].finish(&framework)?])
     })
+}
+
+/// The experts and the weights, and the distance between their rows if they are slices of wider arrays.
+fn outcomes<'py>(
+    inputs: &Inputs<'_, 'py>,
+    out: Option<Argument<'py>>,
+    shape: &[usize],
+    logits: Buffer,
+) -> PyResult<([Outcome<'py>; 2], Option<usize>)> {
+    let (mut experts, mut weights) = (None, None);
+    if let Some(out) = out {
+        let not_a_pair = |_| PyTypeError::new_err("out must be a tuple of two arrays: experts and weights");
+        let (first, second) = out.value.extract().map_err(not_a_pair)?;
+        experts = Some(Target::Given(inputs.framework.output("out[0]", first, shape, INDICES)?));
+        weights = Some(Target::Given(inputs.framework.output("out[1]", second, shape, &[KeyType::F32])?));
+    }
+    // The engine writes 32 bits, whatever their sign. Wider experts are copied.
+    let dtype = given(&experts).map(|array| array.dtype).filter(|&dtype| dtype != KeyType::I64);
+    let layout = Layout {
+        shape,
+        moved: None,
+        pitch: dtype.and(common_pitch(&[&experts, &weights], &[], inputs, logits)),
+    };
+    let prepare = |target: Option<_>, dtype| {
+        Outcome::prepare(inputs, target.unwrap_or(Target::New), (layout, dtype), None, logits)
+    };
+    let both = [prepare(experts, dtype.unwrap_or(KeyType::I32))?, prepare(weights, KeyType::F32)?];
+    both[0].expect_apart(&both[1])?;
+    Ok((both, layout.pitch))
 }
 
 struct Call {
@@ -80,7 +113,9 @@ struct Call {
     logits: Buffer,
     bias: Option<Buffer>,
     unpadded: Option<Buffer>,
+    padding: Option<Buffer>,
     results: [Buffer; 2],
+    pitch: usize,
 }
 
 impl Call {
@@ -103,6 +138,10 @@ impl Call {
             // SAFETY: as above.
             call = with_type!(count.dtype, T in integers => call.unpadded_tokens(unsafe { M::read::<T>(count) }));
         }
+        if let Some(flags) = self.padding {
+            // SAFETY: as above.
+            call = call.padding(unsafe { M::read(flags) });
+        }
         if self.is_by_logits {
             call = call.select_by_logits();
         }
@@ -111,5 +150,6 @@ impl Call {
             (None, factor) => call.weight_factor(factor.unwrap_or(1.0)),
         }
         .group_score(self.group_score)
+        .output_pitch(self.pitch)
     }
 }

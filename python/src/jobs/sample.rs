@@ -1,16 +1,16 @@
 //! `sample`.
 
+use super::parameters::{Filters, Given};
 use super::{LOGITS, MaskedRows, split};
 use crate::argument::{Argument, Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
-use crate::error::{raised, without_panic};
+use crate::error::without_panic;
 use crate::framework::Framework;
-use crate::inputs::{Elements, Inputs, bounded, is_array, with_last};
-use cluster_topk::args::{Deferred, DeferredSequence, Number};
+use crate::inputs::{Elements, Inputs, with_last};
 use cluster_topk::half::{bf16, f16};
-use cluster_topk::sampling::{self, Among, Draw, IntoParameter, Parameter, Sampling};
-use cluster_topk::{ArgumentName, Error, KeyType, Logit};
+use cluster_topk::sampling::{self, Among, Draw, Sampling};
+use cluster_topk::{KeyType, Logit};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -25,25 +25,16 @@ pub(crate) fn sample<'py>(
         let (framework, logits) = Framework::of(adapter, "logits", logits, LOGITS)?;
         let arguments = Arguments(arguments);
         let (shape, length) = split(&logits)?;
-        let k = arguments.optional("k", |k| k.count())?.unwrap_or(length);
         let words = [("survivors", Among::Survivors), ("vocabulary", Among::Vocabulary)];
         let among =
             arguments.optional("log_probabilities", |among| Ok(among.choice(&words, |(word, _)| word)?.1))?;
         let with_survivors = arguments.get("survivors")?.flag()?;
-        // Before the survivors are allocated.
-        if k > length {
-            let (argument, hi, value) = (ArgumentName::K, length as i128, k as i128);
-            return Err(raised(Error::OutOfBounds { argument, segment: None, lo: 0, hi, value }));
-        }
         let inputs = &mut Inputs::new(&framework);
+        let filters = Filters::of(inputs, &arguments, &shape, length)?;
         // A negative number has the bits that it has in an array of int64.
         let bits = |number: &Argument<'py>| Ok(number.integer()? as u64);
         let mut integer = |name| Given::of(inputs, arguments.get(name)?, &shape, Elements::BITS, bits);
         let integers = [integer("seed")?, integer("position")?];
-        let single = |number: &Argument<'py>| Ok(number.float()? as f32);
-        let mut float = |name| Given::of(inputs, arguments.get(name)?, &shape, Elements::FLOAT32, single);
-        let floats = [float("temperature")?, float("min_p")?, float("top_p")?];
-        let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &shape, Elements::INTEGERS))?;
         let rows = MaskedRows::of(inputs, logits, arguments.optional("mask", Ok)?)?;
 
         let mut results = vec![framework.allocate(&shape, KeyType::I32, None)?];
@@ -53,12 +44,11 @@ pub(crate) fn sample<'py>(
         };
         let log_probabilities =
             among.map(|among| add(&shape, KeyType::F32).map(|out| (among, out))).transpose()?;
-        let survivors = match with_survivors.then(|| with_last(&shape, k)) {
+        let survivors = match with_survivors.then(|| with_last(&shape, filters.k)) {
             Some(shape) => Some([add(&shape, KeyType::I32)?, add(&shape, KeyType::F32)?]),
             None => None,
         };
-        let call =
-            Call { rows, k, ks, integers, floats, tokens: results[0].buffer, log_probabilities, survivors };
+        let call = Call { rows, filters, integers, tokens: results[0].buffer, log_probabilities, survivors };
         with_type!(rows.keys.dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
             run!(&framework, M => unsafe { call.sampling::<K, M>() }, with_workspace)
@@ -67,52 +57,10 @@ pub(crate) fn sample<'py>(
     })
 }
 
-/// A parameter.
-#[derive(Clone, Copy)]
-enum Given<T> {
-    Number(T),
-    Shared(Buffer),
-    Rows(Buffer),
-}
-
-impl<T: Copy> Given<T> {
-    fn of<'py>(
-        inputs: &mut Inputs<'_, 'py>,
-        argument: Argument<'py>,
-        rows: &[usize],
-        elements: Elements,
-        number: fn(&Argument<'py>) -> PyResult<T>,
-    ) -> PyResult<Self> {
-        if !is_array(&argument)? {
-            return number(&argument).map(Self::Number);
-        }
-        let (buffer, is_shared) = inputs.each_or_shared(argument, rows, elements)?;
-        Ok(if is_shared { Self::Shared(buffer) } else { Self::Rows(buffer) })
-    }
-
-    /// # Safety
-    ///
-    /// The buffer is as [`Addressed::read`] requires.
-    unsafe fn read<'a, M: Addressed>(self) -> Parameter<'a, T, M>
-    where
-        T: IntoParameter<'a, T, M> + Number,
-    {
-        match self {
-            Self::Number(number) => number.into_parameter(),
-            // SAFETY: the caller's promise.
-            Self::Shared(buffer) => Deferred::new(unsafe { M::read(buffer) }).into_parameter(),
-            // SAFETY: as above.
-            Self::Rows(buffer) => DeferredSequence::new(unsafe { M::read(buffer) }).into_parameter(),
-        }
-    }
-}
-
 struct Call {
     rows: MaskedRows,
-    k: usize,
-    ks: Option<Buffer>,
+    filters: Filters,
     integers: [Given<u64>; 2],
-    floats: [Given<f32>; 3],
     tokens: Buffer,
     log_probabilities: Option<(Among, Buffer)>,
     survivors: Option<[Buffer; 2]>,
@@ -126,11 +74,9 @@ impl Call {
         // SAFETY: the caller's promise, here and below. The import has checked the other types.
         let (rows, mask) = unsafe { self.rows.read::<K, M>() };
         // SAFETY: as above.
-        let k = unsafe { bounded(self.ks, self.k) };
+        let (k, [temperature, min_p, top_p]) = unsafe { self.filters.read::<M>() };
         // SAFETY: as above.
         let [seed, position] = self.integers.map(|given| unsafe { given.read::<M>() });
-        // SAFETY: as above.
-        let [temperature, min_p, top_p] = self.floats.map(|given| unsafe { given.read::<M>() });
         // SAFETY: as above.
         let call = sampling::sample(rows, k, Draw { seed, position }, unsafe { M::written(self.tokens) });
         let mut call = call.temperature(temperature).min_p(min_p).top_p(top_p);

@@ -1,23 +1,74 @@
 //! What stands in the results behind the items of a short row.
 
-use crate::argument::Argument;
+use super::keys::Keys;
+use super::options::Options;
+use crate::argument::{Argument, Object};
 use crate::dtype::{self, with_type};
-use cluster_topk::KeyType;
 use cluster_topk::half::{bf16, f16};
+use cluster_topk::{Direction, KeyType};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
+/// What a call puts where it has no item, or no k-th key.
+pub(super) struct Filling<'py> {
+    /// The value and the index, if there may be such places.
+    fills: Option<[Fill<'py>; 2]>,
+    /// Whether rows have a `k` of their own. The engine fills a row only up to that.
+    has_ks: bool,
+    /// The count of a row without a k-th key, if there may be one. The engine writes nothing of such a key.
+    zero: Option<Object<'py>>,
+}
+
+impl<'py> Filling<'py> {
+    #[inline]
+    pub(super) fn of(
+        py: Python<'py>,
+        options: &Options<'py>,
+        keys: &Keys<'py>,
+        (direction, index): (Direction, KeyType),
+        has_kth: bool,
+    ) -> PyResult<Self> {
+        let [first, last] = keys.tables.always;
+        let may_lack_kth = has_kth && (keys.may_be_short || keys.k <= first.saturating_add(last));
+        let mut fills = None;
+        if keys.may_be_short || may_lack_kth {
+            let value = Fill::value(
+                py,
+                options.fill_value.as_ref(),
+                keys.buffer.dtype,
+                direction == Direction::Largest,
+            )?;
+            fills = Some([value, Fill::index(py, options.fill_index.as_ref(), index)?]);
+        }
+        let zero = may_lack_kth.then(|| 0.into_bound_py_any(py)).transpose()?;
+        Ok(Self { fills, has_ks: keys.tables.ks.is_some(), zero })
+    }
+
+    /// The value and the index for the engine.
+    pub(super) fn bytes(&self) -> Option<[[u8; 8]; 2]> {
+        self.fills.as_ref().map(|fills| fills.each_ref().map(|fill| fill.bytes))
+    }
+
+    /// What the values, the indices, the k-th values and their counts must hold before the engine runs.
+    pub(super) fn ahead(&self) -> [Option<&Object<'py>>; 4] {
+        let number = |which: usize, is_needed| {
+            self.fills.as_ref().filter(|_| is_needed).map(|fills| &fills[which].number)
+        };
+        [number(0, self.has_ks), number(1, self.has_ks), number(0, self.zero.is_some()), self.zero.as_ref()]
+    }
+}
+
 /// An element of a result, as the engine and as the framework take it.
-pub(super) struct Fill<'py> {
+struct Fill<'py> {
     /// The element is at the front.
-    pub(super) bytes: [u8; 8],
-    pub(super) number: Bound<'py, PyAny>,
+    bytes: [u8; 8],
+    number: Bound<'py, PyAny>,
 }
 
 impl<'py> Fill<'py> {
     /// `fill_value`; by default the worst number of the type.
-    pub(super) fn value(
+    fn value(
         py: Python<'py>,
         given: Option<&Argument<'py>>,
         dtype: KeyType,
@@ -40,7 +91,7 @@ impl<'py> Fill<'py> {
     }
 
     /// `fill_index`; by default all bits are set.
-    pub(super) fn index(py: Python<'py>, given: Option<&Argument<'py>>, dtype: KeyType) -> PyResult<Self> {
+    fn index(py: Python<'py>, given: Option<&Argument<'py>>, dtype: KeyType) -> PyResult<Self> {
         let default = if dtype == KeyType::U32 { u32::MAX.into() } else { -1 };
         Self::integer(py, "fill_index", given.map_or(Ok(default), Argument::integer)?, dtype)
     }
@@ -58,7 +109,7 @@ impl<'py> Fill<'py> {
     }
 }
 
-/// The element in [`Fill::bytes`].
+/// The element at the front of [`Filling::bytes`].
 pub(super) fn element<T: bytemuck::Pod>(bytes: [u8; 8]) -> T {
     bytemuck::pod_read_unaligned(&bytes[..size_of::<T>()])
 }

@@ -1,6 +1,7 @@
 //! The keyword arguments. `Options` in `_options.py` describes them.
 
 use crate::argument::Argument;
+use crate::array::Dims;
 use crate::buffer::Buffer;
 use crate::inputs::{Elements, Inputs, Masked, Table, is_array};
 use cluster_topk::NanOrder;
@@ -15,11 +16,13 @@ macro_rules! options {
         #[derive(Default)]
         pub(super) struct Options<'py> {
             $(pub(super) $name: Option<Argument<'py>>,)*
+            has_any: bool,
         }
 
         impl<'py> Options<'py> {
             pub(super) fn read(&mut self, given: &Bound<'py, PyDict>) -> PyResult<()> {
                 for (name, value) in given {
+                    self.has_any = true;
                     let value = Some(value).filter(|value| !value.is_none());
                     match name.cast::<PyString>()?.to_str()? {
                         $(stringify!($name) => self.$name = value.map(|value| Argument::new(stringify!($name), value)),)*
@@ -32,7 +35,7 @@ macro_rules! options {
     };
 }
 options! {
-    lengths starts offsets begins ends max_length ks
+    lengths starts offsets begins ends max_length next_n ks
     mask mask_rows skip_negative_infinity always_first always_last nans
     index_offsets page_table page_rows page_size index_dtype fill_value fill_index
     determinism tie_break order
@@ -46,10 +49,22 @@ pub(super) enum IndexOffsets {
     Rows(Buffer),
 }
 
+/// How far each row reaches.
+#[derive(Clone, Copy)]
+pub(super) struct Lengths {
+    pub(super) sizes: Buffer,
+    /// Whether they count from the front of a row, and not from its start.
+    pub(super) are_ends: bool,
+    /// So many rows share one.
+    pub(super) next_n: usize,
+    /// No row has more keys.
+    pub(super) most: usize,
+}
+
 /// The options that say which keys are selected, and what becomes of their indices.
 #[derive(Default)]
 pub(super) struct Tables {
-    pub(super) lengths: Option<Buffer>,
+    pub(super) lengths: Option<Lengths>,
     pub(super) starts: Option<Buffer>,
     pub(super) ks: Option<Buffer>,
     pub(super) mask: Option<Table>,
@@ -59,6 +74,28 @@ pub(super) struct Tables {
     pub(super) index_offsets: Option<IndexOffsets>,
     /// With the size of a page.
     pub(super) pages: Option<(Table, usize)>,
+}
+
+impl Tables {
+    /// The same for rows of any number and length. See [`Buffer::endless`].
+    pub(super) fn endless(&self) -> Self {
+        let of_offsets = |offsets| {
+            if let IndexOffsets::Rows(each) = offsets { IndexOffsets::Rows(each.endless()) } else { offsets }
+        };
+        Self {
+            lengths: self.lengths.map(|lengths| Lengths {
+                sizes: lengths.sizes.endless(),
+                most: usize::MAX,
+                ..lengths
+            }),
+            starts: self.starts.map(Buffer::endless),
+            ks: self.ks.map(Buffer::endless),
+            mask: self.mask.map(Table::endless),
+            index_offsets: self.index_offsets.map(of_offsets),
+            pages: self.pages.map(|(table, size)| (table.endless(), size)),
+            ..*self
+        }
+    }
 }
 
 /// Refuses an option without another that it needs.
@@ -101,6 +138,36 @@ impl<'py> Options<'py> {
         Ok(Contract { determinism, tie_break, ordering })
     }
 
+    /// `lengths`, or `ends` beside `starts`, and what says more about them. Ragged rows have taken their options.
+    fn lengths(&mut self, inputs: &mut Inputs<'_, 'py>, rows: &[usize]) -> PyResult<Option<Lengths>> {
+        needs(
+            &self.ends,
+            self.starts.is_some() && self.lengths.is_none(),
+            "begins, or starts and no lengths",
+        )?;
+        let (are_ends, sizes) = (self.ends.is_some(), self.lengths.take().or(self.ends.take()));
+        needs(&self.starts, sizes.is_some(), "lengths or ends")?;
+        needs(&self.next_n, sizes.is_some(), "lengths, or starts and ends")?;
+        needs(&self.max_length, sizes.is_some(), "offsets, ends or lengths")?;
+        let Some(sizes) = sizes else { return Ok(None) };
+        let next_n = read(&mut self.next_n, |rows| rows.count())?.unwrap_or(1);
+        let (mut shape, last) = (Dims::from_slice(rows), rows.last().copied().unwrap_or(1));
+        if next_n == 0 || !last.is_multiple_of(next_n) {
+            let text = format!("next_n is {next_n}: it must divide the last dimension of the rows, {last}");
+            return Err(PyValueError::new_err(text));
+        }
+        if let Some(last) = shape.last_mut() {
+            *last /= next_n;
+        }
+        let most = read(&mut self.max_length, |most| most.count())?.unwrap_or(usize::MAX);
+        Ok(Some(Lengths {
+            sizes: inputs.of_shape(sizes, &shape, Elements::INTEGERS)?,
+            are_ends,
+            next_n,
+            most,
+        }))
+    }
+
     /// Imports the arrays. `rows` is the shape of the rows.
     pub(super) fn tables(
         &mut self,
@@ -108,17 +175,19 @@ impl<'py> Options<'py> {
         rows: &[usize],
         keys: Masked<'_>,
     ) -> PyResult<Tables> {
+        if !self.has_any {
+            return Ok(Tables::default());
+        }
         needs(
             &self.lengths,
             keys.counts_along,
             "rows: offsets, or begins and ends, give the lengths already",
         )?;
-        needs(&self.starts, self.lengths.is_some(), "lengths")?;
         needs(&self.mask_rows, self.mask.is_some(), "a mask")?;
         needs(&self.page_rows, self.page_table.is_some(), "a page_table")?;
+        let lengths = self.lengths(inputs, rows)?;
         let mut numbers = |option| read(option, |each| inputs.of_shape(each, rows, Elements::INTEGERS));
-        let (lengths, starts, ks) =
-            (numbers(&mut self.lengths)?, numbers(&mut self.starts)?, numbers(&mut self.ks)?);
+        let (starts, ks) = (numbers(&mut self.starts)?, numbers(&mut self.ks)?);
         let keys = Masked { counts_along: keys.counts_along && starts.is_none(), ..keys };
         let mask = read(&mut self.mask, |mask| inputs.mask((mask, self.mask_rows.take()), rows, keys))?;
         let pages = match (self.page_table.take(), read(&mut self.page_size, |size| size.count())?) {

@@ -27,9 +27,8 @@ impl Ragged {
         x: &Array<'py>,
     ) -> PyResult<Option<Self>> {
         needs(&options.begins, options.ends.is_some() && options.offsets.is_none(), "ends, and no offsets")?;
-        needs(&options.ends, options.begins.is_some(), "begins")?;
+        needs(&options.ends, options.offsets.is_none(), "begins")?;
         let begins = options.offsets.take().or(options.begins.take());
-        needs(&options.max_length, begins.is_some(), "offsets, or begins and ends")?;
         needs(&begins, x.shape.len() == 1, "an x of one dimension")?;
         let Some(begins @ Argument { name, .. }) = begins else { return Ok(None) };
         let begins = inputs.array(begins, Elements::PLACES)?;

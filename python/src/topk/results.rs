@@ -1,10 +1,13 @@
 //! The arrays that a call returns, and those that the engine writes.
 
+use super::fill::Filling;
+use super::keys::Keys;
 use crate::argument::{Argument, Object};
-use crate::array::Array;
 use crate::buffer::Buffer;
-use crate::framework::{Framework, Held};
-use crate::inputs::Inputs;
+use crate::dtype::INDICES;
+use crate::framework::Framework;
+use crate::inputs::{Inputs, with_last};
+use crate::outcome::{Layout, Outcome, Target, common_pitch, given};
 use cluster_topk::KeyType;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
@@ -77,81 +80,111 @@ impl Wanted<'_> {
     }
 }
 
-/// How the engine writes a result.
-#[derive(Clone, Copy)]
-pub(super) struct Layout<'a> {
-    pub(super) shape: &'a [usize],
-    /// The dimension that the engine writes as the last, and the shape that it writes then.
-    pub(super) moved: Option<(usize, &'a [usize])>,
-}
-
-pub(super) struct Outcome<'py> {
-    pub(super) array: Array<'py>,
-    /// What the engine writes.
-    pub(super) buffer: Buffer,
-    /// The array of that buffer if it is another one, and the dimension of the result that is its last if that is another one.
-    temporary: Option<(Array<'py>, Option<usize>)>,
-}
-
-impl<'py> Outcome<'py> {
-    /// Allocates what is missing. `rest` is for elements that the engine leaves as they are. It reads `inputs` and `keys` meanwhile.
-    #[inline]
-    pub(super) fn prepare(
-        inputs: &Inputs<'_, 'py>,
-        wanted: &mut Wanted<'py>,
-        (Layout { shape, moved }, dtype): (Layout<'_>, KeyType),
-        rest: Option<&Object<'py>>,
-        keys: Buffer,
-    ) -> PyResult<Option<Self>> {
-        let framework = inputs.framework;
-        let array = match (core::mem::take(wanted), moved) {
-            (Wanted::No, _) => return Ok(None),
-            (Wanted::New, None) => {
-                let Held { array, buffer } = framework.allocate(shape, dtype, rest)?;
-                return Ok(Some(Self { array, buffer, temporary: None }));
-            }
-            (Wanted::New, Some(_)) => framework.allocate(shape, dtype, None)?.array,
-            (Wanted::In(Argument { name, value }), _) => framework.output(name, value, shape, &[dtype])?,
-        };
-        // The caller's array is not filled ahead, since the call may still fail.
-        let is_free = |buffer: &Buffer| !keys.overlaps(*buffer) && !inputs.overlaps(*buffer);
-        if let (None, None, Some(buffer)) = (moved, rest, array.contiguous.filter(is_free)) {
-            return Ok(Some(Self { array, buffer, temporary: None }));
-        }
-        let temporary = framework.allocate(moved.map_or(shape, |(_, shape)| shape), dtype, rest)?;
-        Ok(Some(Self {
-            array,
-            buffer: temporary.buffer,
-            temporary: Some((temporary.array, moved.map(|(dim, _)| dim))),
-        }))
+impl<'py> Outputs<Wanted<'py>> {
+    /// Whether anything is wanted of the k-th keys.
+    pub(super) const fn has_kth(&self) -> bool {
+        !(self.kth_values.is_no() && self.better_counts.is_no() && self.tie_counts.is_no())
     }
 
-    /// The result, once the engine has been called.
-    pub(super) fn finish(&self, framework: &Framework<'py>) -> PyResult<Object<'py>> {
-        if let Some((temporary, dim)) = &self.temporary {
-            let moved = dim.map(|dim| framework.moved_last(&self.array, dim)).transpose()?;
-            framework.assign(moved.as_ref().unwrap_or(&self.array), temporary)?;
-        }
-        Ok(self.array.object.clone())
+    /// Imports the caller's arrays. Also returns the type of the indices, which these choose unless it is `named`.
+    #[inline]
+    pub(super) fn imported(
+        self,
+        framework: &Framework<'py>,
+        keys: &Keys<'py>,
+        named: Option<KeyType>,
+    ) -> PyResult<(Outputs<Option<Target<'py>>>, KeyType)> {
+        let import = |wanted, shape: &[usize], allowed: &[KeyType]| match wanted {
+            Wanted::No => Ok(None),
+            Wanted::New => Ok(Some(Target::New)),
+            Wanted::In(Argument { name, value }) => {
+                framework.output(name, value, shape, allowed).map(|array| Some(Target::Given(array)))
+            }
+        };
+        let (mut index, key) = (named, [keys.buffer.dtype]);
+        let mut of_indices = |wanted| {
+            let target = import(wanted, &keys.shape, index.as_ref().map_or(INDICES, core::slice::from_ref))?;
+            index = given(&target).map(|array| array.dtype).or(index);
+            PyResult::Ok(target)
+        };
+        // A request has items or k-th keys.
+        let kth_values = match self.kth_values {
+            Wanted::No if self.values.is_no() && self.indices.is_no() => Wanted::New,
+            wanted => wanted,
+        };
+        let targets = Outputs {
+            values: import(self.values, &keys.shape, &key)?,
+            indices: of_indices(self.indices)?,
+            raw_indices: of_indices(self.raw_indices)?,
+            item_counts: import(self.item_counts, &keys.of_rows, &[KeyType::I32])?,
+            kth_values: import(kth_values, &keys.of_rows, &key)?,
+            better_counts: import(self.better_counts, &keys.of_rows, &[KeyType::I32])?,
+            tie_counts: import(self.tie_counts, &keys.of_rows, &[KeyType::I32])?,
+        };
+        Ok((targets, index.unwrap_or(KeyType::I64)))
+    }
+}
+
+impl<'py> Outputs<Option<Target<'py>>> {
+    /// The distance between the rows of items, if the engine writes them into slices of wider arrays.
+    #[inline]
+    pub(super) fn pitch(&self, inputs: &Inputs<'_, 'py>, keys: &Keys<'py>) -> Option<usize> {
+        let all = self.each();
+        let is_as_written = keys.dim + 1 == keys.shape.len() && keys.tables.ks.is_none();
+        common_pitch(&all[..3], &all[3..], inputs, keys.buffer).filter(|_| is_as_written)
+    }
+
+    /// Allocates what is missing.
+    #[inline]
+    pub(super) fn prepared(
+        self,
+        inputs: &Inputs<'_, 'py>,
+        keys: &Keys<'py>,
+        (index, pitch): (KeyType, Option<usize>),
+        filling: &Filling<'py>,
+    ) -> PyResult<Outputs<Option<Outcome<'py>>>> {
+        let moved = keys.is_moved.then(|| with_last(&keys.of_rows, keys.k));
+        let items =
+            Layout { shape: &keys.shape, moved: moved.as_deref().map(|moved| (keys.dim, moved)), pitch };
+        let each_row = Layout { shape: &keys.of_rows, moved: None, pitch: None };
+        let prepare = |target: Option<_>, layout, dtype, ahead| {
+            target
+                .map(|target| Outcome::prepare(inputs, target, (layout, dtype), ahead, keys.buffer))
+                .transpose()
+        };
+        let ([no_value, no_index, no_kth, zero], key) = (filling.ahead(), keys.buffer.dtype);
+        Ok(Outputs {
+            values: prepare(self.values, items, key, no_value)?,
+            indices: prepare(self.indices, items, index, no_index)?,
+            raw_indices: prepare(self.raw_indices, items, index, no_index)?,
+            item_counts: prepare(self.item_counts, each_row, KeyType::I32, None)?,
+            kth_values: prepare(self.kth_values, each_row, key, no_kth)?,
+            better_counts: prepare(self.better_counts, each_row, KeyType::I32, zero)?,
+            tie_counts: prepare(self.tie_counts, each_row, KeyType::I32, zero)?,
+        })
+    }
+}
+
+impl Outputs<Option<Buffer>> {
+    /// See [`Buffer::endless`].
+    pub(super) fn endless(&self) -> Self {
+        let mut all = Self::default();
+        all.each_mut()
+            .into_iter()
+            .zip(self.each())
+            .for_each(|(to, buffer)| *to = buffer.map(Buffer::endless));
+        all
     }
 }
 
 impl Outputs<Option<Outcome<'_>>> {
-    /// What the engine writes. Refuses results that share memory; views with gaps may interleave without sharing an element.
+    /// What the engine writes. Refuses results that share memory.
     pub(super) fn buffers(&self) -> PyResult<Outputs<Option<Buffer>>> {
         let (mut buffers, all) = (Outputs::default(), self.each());
         for (place, (to, outcome)) in buffers.each_mut().into_iter().zip(all).enumerate() {
-            let Some(Outcome { array, buffer, .. }) = outcome else { continue };
-            let shares = |other: &&Outcome<'_>| {
-                array.contiguous.zip(other.array.contiguous).is_some_and(|(a, b)| a.overlaps(b))
-            };
-            if let Some(other) = all[..place].iter().copied().flatten().find(shares) {
-                return Err(PyValueError::new_err(format!(
-                    "{} and {} share memory",
-                    other.array.name, array.name
-                )));
-            }
-            *to = Some(*buffer);
+            let Some(outcome) = outcome else { continue };
+            all[..place].iter().copied().flatten().try_for_each(|other| other.expect_apart(outcome))?;
+            *to = Some(outcome.buffer);
         }
         Ok(buffers)
     }

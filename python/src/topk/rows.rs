@@ -1,5 +1,6 @@
 //! Where the rows of `x` are, in a form that the library takes.
 
+use super::options::Lengths;
 use crate::array::Array;
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
@@ -69,16 +70,19 @@ impl Rows {
 /// # Safety
 ///
 /// The buffers lie in host memory, and are as [`Addressed::read`] requires.
-pub(super) unsafe fn check_starts(starts: Buffer, lengths: Buffer, length: usize) -> Result<(), Error> {
+pub(super) unsafe fn check_starts(starts: Buffer, lengths: Lengths, length: usize) -> Result<(), Error> {
     let number = |each: Buffer, row: usize| {
         // SAFETY: the caller's promise; the buffer has chosen the type.
         with_type!(each.dtype, T in integers => i128::from(unsafe { HostMemory::read::<T>(each) }.into_view()[row]))
     };
-    (0..starts.len).try_for_each(|segment| match (number(starts, segment), number(lengths, segment)) {
-        (begin, keys) if keys > 0 && begin + keys > length as i128 => {
-            Err(Error::WindowOutOfRange { segment, begin, end: begin + keys, limit: length as u64 })
+    let Lengths { sizes, are_ends, next_n, .. } = lengths;
+    (0..starts.len).try_for_each(|segment| {
+        let (begin, fewer) = (number(starts, segment), next_n - 1 - segment % next_n);
+        let end = number(sizes, segment / next_n) - fewer as i128 + if are_ends { 0 } else { begin };
+        if end > begin && end > length as i128 {
+            return Err(Error::WindowOutOfRange { segment, begin, end, limit: length as u64 });
         }
-        _ => Ok(()),
+        Ok(())
     })
 }
 

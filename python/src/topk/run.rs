@@ -1,7 +1,7 @@
 //! A selection on the engine of its arrays.
 
 use super::selection::{Action, Selection};
-use crate::buffer::{Addressed, Written};
+use crate::buffer::{Addressed, Buffer, Written};
 use crate::engine::{Engine, is_capturing, keeping_context};
 use crate::error::raised;
 use crate::framework::Framework;
@@ -9,7 +9,6 @@ use cluster_topk::args::Argument;
 use cluster_topk::env::Cpu;
 use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::memory::HostMemory;
-use cluster_topk::requirement::Contract;
 use cluster_topk::{Env, Error, Gpu, Key, KeyType, Request};
 use pyo3::prelude::*;
 
@@ -17,21 +16,23 @@ use pyo3::prelude::*;
 pub(super) enum Goal {
     Results,
     Plan,
+    /// To load those that the call needs on a GPU.
+    Kernels,
 }
 
 /// Does the work without the GIL. Returns the text of the plan, if that is the goal.
 ///
 /// # Safety
 ///
-/// The buffers are those of live arrays of `framework`, and the outputs overlap no other buffer.
+/// The buffers are those of live arrays of `framework`, and the outputs overlap no other buffer. For the kernels alone they may be any.
 pub(super) unsafe fn run(
     framework: &Framework<'_>,
     selection: &Selection<'_>,
-    contract: Contract,
     goal: Goal,
 ) -> PyResult<Option<String>> {
-    let py = framework.py();
+    let (py, contract) = (framework.py(), selection.contract);
     let done = match Engine::of(framework)? {
+        Engine::Cpu(_) if goal == Goal::Kernels => Ok(None),
         Engine::Cpu(cpu) => {
             let action = OnCpu(Env::new(cpu.clone()).require_contract(contract).map_err(raised)?, goal);
             // SAFETY: the caller's promise. As with the frameworks' own functions, the user's other threads leave the arrays alone meanwhile.
@@ -40,13 +41,14 @@ pub(super) unsafe fn run(
         Engine::Gpu(gpu) => {
             let env = Env::gpu(gpu.clone()).require_contract(contract).map_err(raised)?;
             // SAFETY: the caller's promise; nothing is accessed.
-            let workspace = match unsafe { selection.apply(WorkspaceBytes(&env)) }.map_err(raised)? {
-                0 => None,
-                bytes => Some(framework.allocate(&[bytes], KeyType::U8, None)?),
-            };
-            let buffer = workspace.as_ref().map(|held| held.buffer);
+            let bytes = unsafe { selection.apply(WorkspaceBytes(&env)) }.map_err(raised)?;
+            let held = (bytes > 0 && goal == Goal::Results)
+                .then(|| framework.allocate(&[bytes], KeyType::U8, None))
+                .transpose()?;
+            let unused = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
+            let buffer = (bytes > 0).then(|| held.as_ref().map_or(unused, |held| held.buffer));
             py.detach(|| {
-                // SAFETY: a new array. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
+                // SAFETY: a new array, or nothing is accessed. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
                 let workspace = buffer.map(|buffer| unsafe { DeviceMemory::written(buffer) });
                 // SAFETY: the caller's promise, and the same order. That with other streams is the user's, as for the framework's kernels.
                 keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, goal)) })
@@ -67,6 +69,7 @@ impl<'a> Action<'a, HostMemory> for OnCpu {
         match self.1 {
             Goal::Plan => request.plan(&self.0).map(|plan| Some(plan.to_string())),
             Goal::Results => request.run(&self.0).map(|()| None),
+            Goal::Kernels => Ok(None),
         }
     }
 }
@@ -97,6 +100,7 @@ impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
         }
         match goal {
             Goal::Plan => request.plan(env).map(|plan| Some(plan.to_string())),
+            Goal::Kernels => request.prepare(env).map(|()| None),
             // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
             Goal::Results if is_capturing(env.engine()) => unsafe { request.capture(env) }.map(|()| None),
             Goal::Results => request.run(env).map(|()| None),

@@ -1,7 +1,7 @@
 //! A call in plain numbers, and the request that it becomes.
 
 use super::fill::element;
-use super::options::{IndexOffsets, Tables};
+use super::options::{IndexOffsets, Lengths, Tables};
 use super::ragged::Ragged;
 use super::results::Outputs;
 use super::rows::Rows;
@@ -10,10 +10,12 @@ use crate::dtype::with_type;
 use crate::inputs::bounded;
 use cluster_topk::args::{Argument, Deferred, DeferredSequence, Lowered, OffsetArg};
 use cluster_topk::request::WithIndices;
+use cluster_topk::requirement::Contract;
 use cluster_topk::{Key, NanOrder, Request, Segments};
 
 pub(super) struct Selection<'t> {
     pub(super) direction: cluster_topk::Direction,
+    pub(super) contract: Contract,
     pub(super) nans: NanOrder,
     pub(super) keys: Buffer,
     pub(super) rows: Rows,
@@ -24,6 +26,8 @@ pub(super) struct Selection<'t> {
     /// The value and the index.
     pub(super) fill: Option<[[u8; 8]; 2]>,
     pub(super) outputs: &'t Outputs<Option<Buffer>>,
+    /// The distance between their rows of items, if it is not `k`.
+    pub(super) pitch: Option<usize>,
 }
 
 /// What is done with a request. It is no closure, since the request's type depends on the arrays.
@@ -63,12 +67,20 @@ impl Selection<'_> {
     unsafe fn with_segments<'a, K: Key, M: Addressed, A: Action<'a, M>>(&self, action: A) -> A::Output {
         let segments = match (self.rows, self.ragged) {
             (Rows::Pitched { count, length, pitch, stride }, None) => {
+                let lengths = self.tables.lengths;
+                let most = lengths.map_or(length, |lengths| lengths.most.min(length));
                 // SAFETY: the caller's promise.
-                let length = unsafe { bounded(self.tables.lengths, length) };
+                let length = unsafe { bounded(lengths.map(|lengths| lengths.sizes), most) };
                 let mut rows =
                     Segments::rows(read!(self.keys, K), count, length).pitch(pitch).element_stride(stride);
                 if let Some(starts) = self.tables.starts {
                     rows = with_type!(starts.dtype, T in integers => rows.starts(read!(starts, T)));
+                }
+                if let Some(Lengths { sizes, are_ends, next_n, .. }) = lengths {
+                    rows = rows.next_n(next_n);
+                    if are_ends {
+                        rows = with_type!(sizes.dtype, T in integers => rows.ends(read!(sizes, T)));
+                    }
                 }
                 // SAFETY: as above.
                 return unsafe { self.with_items(rows, action) };
@@ -154,13 +166,16 @@ impl Selection<'_> {
 
     /// Adds what every request takes. A request is hundreds of bytes, so it is moved only for the options that are given.
     #[inline(always)]
-    unsafe fn with_options<'a, K: Key, M: Addressed, S, O>(
+    unsafe fn with_options<'a, K: Key, M: Addressed, S: Argument<'a, M>, O>(
         &self,
         request: Request<'a, 'a, K, M, S, O>,
     ) -> Request<'a, 'a, K, M, S, O> {
         let (&Tables { mask, always: [first, last], skips_negative_infinity, .. }, outputs) =
             (self.tables, self.outputs);
         let mut request = request.nan_order(self.nans).always_first(first).always_last(last);
+        if let Some(pitch) = self.pitch {
+            request = request.output_pitch(pitch);
+        }
         if let Some(mask) = mask {
             // SAFETY: the caller's promise.
             request = request.mask(unsafe { mask.mask() });

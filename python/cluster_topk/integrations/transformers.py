@@ -1,0 +1,120 @@
+"""`patch(model)` makes a model of transformers filter its logits, and select the keys of sparse attention, with us."""
+
+import copy
+import functools
+import sys
+from collections.abc import Callable
+from types import ModuleType
+from typing import Any, TypeVar
+from weakref import WeakSet
+
+import torch
+import transformers
+from torch import Tensor
+
+from .. import select
+from ._filter import filtered, survivors
+from ._indexer import keys_at
+from ._replacement import Served, expect, fits, is_known, replaced, serve
+
+__all__ = ["patch", "unpatch"]
+
+_Model = TypeVar("_Model")
+_PROCESSORS, _SELECT = "_get_logits_processor", "select_topk_indices"
+# For each module of transformers whose `select_topk_indices` is ours: the original, and the models that have asked.
+_selecting: dict[ModuleType, tuple[Callable[..., Any], WeakSet[Any]]] = {}
+
+
+def patch(model: _Model) -> _Model:
+    """Replaces the top-k, top-p and min-p of this model's `generate`, and its `select_topk_indices` if it has one.
+
+    That function belongs to the architecture, so its other models use ours, too. Returns the model.
+    """
+    if not is_known("transformers", transformers.__version__, "5.27"):
+        return model
+    for part in _parts(model):
+        if hasattr(type(part), _PROCESSORS) and not _is_patched(part):
+            setattr(part, _PROCESSORS, functools.partial(_with_our_warpers, getattr(part, _PROCESSORS)))
+    for module in {sys.modules.get(base.__module__) for part in _parts(model) for base in type(part).__mro__}:
+        if module is None or not module.__name__.startswith("transformers.") or not hasattr(module, _SELECT):
+            continue
+        if module not in _selecting and fits(_SELECT, _select_topk_indices, original := getattr(module, _SELECT)):
+            _selecting[module] = original, WeakSet()
+            setattr(module, _SELECT, replaced(_SELECT, _select_topk_indices, original))
+        if module in _selecting:
+            _selecting[module][1].add(model)
+    return model
+
+
+def unpatch(model: _Model) -> _Model:
+    """Undoes `patch`, and returns the model."""
+    for part in filter(_is_patched, _parts(model)):
+        (original,) = vars(part).pop(_PROCESSORS).args
+        if getattr(part, _PROCESSORS) != original:
+            setattr(part, _PROCESSORS, original)
+    for module, (original, models) in list(_selecting.items()):
+        models.discard(model)
+        if not models:
+            setattr(module, _SELECT, original)
+            del _selecting[module]
+    return model
+
+
+def _parts(model: Any) -> list[Any]:
+    """A wrapper leaves `generate` to a model within it."""
+    if not isinstance(model, torch.nn.Module):
+        raise TypeError(f"model is of {type(model)}: it must be a torch.nn.Module")
+    return list(model.modules())
+
+
+def _is_patched(part: Any) -> bool:
+    return getattr(vars(part).get(_PROCESSORS), "func", None) is _with_our_warpers
+
+
+def _select_topk_indices(scores: Tensor, budget: int, deterministic: bool = False) -> Served:
+    k = min(budget, scores.shape[-1])
+    indices = select(scores.detach(), k, values=False, skip_negative_infinity=True).indices
+
+    def keys(found: Tensor) -> Any:
+        rows = found.flatten(0, -2) if found.dim() > 1 else found[None]
+        return keys_at(scores.detach().reshape(len(rows), scores.shape[-1]), rows, rows)
+
+    return Served(indices, keys)
+
+
+def _with_our_warpers(original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    processors = copy.copy(original(*args, **kwargs))
+    for place, processor in enumerate(processors):
+        if ours := _WARPERS.get(type(processor)):
+            # The processor may be the user's own. As a subclass ours is still found by code that looks for theirs.
+            processors[place] = copy.copy(processor)
+            processors[place].__class__ = ours
+    return processors
+
+
+def _warp(warper: Any, original: Callable[..., Any], input_ids: Tensor, scores: Tensor, **filter: Any) -> Any:
+    def ours(input_ids: Tensor, scores: Tensor) -> Served:
+        expect(warper.filter_value == -torch.inf, "its filter_value is not -inf")
+        # The `top_k` of a warper includes that number.
+        expect("k" in filter or warper.min_tokens_to_keep == 1, "it must keep several tokens, as for beams")
+        return Served(filtered(scores, **filter), survivors)
+
+    return serve(type(warper).__name__, ours, original, input_ids, scores)
+
+
+class TopKLogitsWarper(transformers.TopKLogitsWarper):
+    def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
+        return _warp(self, super().__call__, input_ids, scores, k=min(self.top_k, scores.shape[-1]), keep_ties=True)
+
+
+class TopPLogitsWarper(transformers.TopPLogitsWarper):
+    def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
+        return _warp(self, super().__call__, input_ids, scores, top_p=self.top_p)
+
+
+class MinPLogitsWarper(transformers.MinPLogitsWarper):
+    def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
+        return _warp(self, super().__call__, input_ids, scores, min_p=float(self.min_p))
+
+
+_WARPERS = {ours.__base__: ours for ours in (TopKLogitsWarper, TopPLogitsWarper, MinPLogitsWarper)}

@@ -1,0 +1,98 @@
+//! `filter_logits`.
+
+use super::parameters::Filters;
+use super::{LOGITS, MaskedRows, split};
+use crate::argument::{Argument, Arguments, Object};
+use crate::array::Array;
+use crate::buffer::{Addressed, Buffer};
+use crate::dtype::with_type;
+use crate::error::without_panic;
+use crate::framework::Framework;
+use crate::inputs::Inputs;
+use crate::outcome::{Layout, Outcome, Target, common_pitch};
+use cluster_topk::Logit;
+use cluster_topk::half::{bf16, f16};
+use cluster_topk::sampling::{self, Filtering};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+/// Returns the filtered logits.
+#[pyfunction]
+pub(crate) fn filter_logits<'py>(
+    adapter: &Object<'py>,
+    logits: &Object<'py>,
+    arguments: Bound<'py, PyDict>,
+) -> PyResult<Object<'py>> {
+    without_panic(|| {
+        let ((framework, logits), arguments) =
+            (Framework::of(adapter, "logits", logits, LOGITS)?, Arguments(arguments));
+        let ((of_rows, length), shape, dtype) = (split(&logits)?, logits.shape.clone(), logits.dtype);
+        let keeps_ties = arguments.get("keep_ties")?.flag()?;
+        let inputs = &mut Inputs::new(&framework);
+        let filters = Filters::of(inputs, &arguments, &of_rows, length)?;
+        let out = arguments
+            .optional("out", |Argument { name, value }| framework.output(name, value, &shape, &[dtype]))?;
+        let run = |source, out, pitch| {
+            let call = Call { source, filters: &filters, keeps_ties, out, pitch };
+            with_type!(dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
+                // SAFETY: the arrays live until this function returns, in the memory of the engine. The output overlaps no input but logits that are it.
+                run!(&framework, M => unsafe { call.filtering::<K, M>() })
+            })
+        };
+        if let Some(out) = &out
+            && let Some((buffer, pitch)) =
+                in_place(&logits, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
+        {
+            let count = of_rows.iter().fold(1usize, |all, &length| all.saturating_mul(length));
+            run(Source::InPlace([count, length]), buffer, pitch)?;
+            return Ok(out.object.clone());
+        }
+        let (rows, target) = (MaskedRows::of(inputs, logits, None)?, out.map(Target::Given));
+        let pitch = common_pitch(&[&target], &[], inputs, rows.keys);
+        let layout = Layout { shape: &shape, moved: None, pitch };
+        let outcome =
+            Outcome::prepare(inputs, target.unwrap_or(Target::New), (layout, dtype), None, rows.keys)?;
+        run(Source::Apart(rows), outcome.buffer, pitch.unwrap_or(length))?;
+        outcome.finish(&framework)
+    })
+}
+
+/// The memory and the pitch of both arrays, which have one shape, if they are the same rows.
+fn in_place(logits: &Array<'_>, out: &Array<'_>) -> Option<(Buffer, usize)> {
+    let (buffer, pitch) = (out.buffer?, out.pitch()?);
+    (logits.buffer?.address == buffer.address && logits.pitch()? == pitch).then_some((buffer, pitch))
+}
+
+#[derive(Clone, Copy)]
+enum Source {
+    Apart(MaskedRows),
+    /// The output, which has so many rows of such a length.
+    InPlace([usize; 2]),
+}
+
+struct Call<'f> {
+    source: Source,
+    filters: &'f Filters,
+    keeps_ties: bool,
+    out: Buffer,
+    pitch: usize,
+}
+
+impl Call<'_> {
+    /// # Safety
+    ///
+    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The logits are `K`s.
+    unsafe fn filtering<'a, K: Logit, M: Addressed>(&self) -> Filtering<'a, 'a, K, M> {
+        // SAFETY: the caller's promise, here and below.
+        let out = unsafe { M::written::<K>(self.out) };
+        // SAFETY: as above.
+        let (k, [temperature, min_p, top_p]) = unsafe { self.filters.read::<M>() };
+        let call = match self.source {
+            // SAFETY: as above.
+            Source::Apart(rows) => sampling::filter_logits(unsafe { rows.read::<K, M>() }.0, k, out),
+            Source::InPlace(shape) => sampling::filter_logits_in_place(out, shape, k),
+        };
+        let call = call.temperature(temperature).min_p(min_p).top_p(top_p).output_pitch(self.pitch);
+        if self.keeps_ties { call.keep_ties() } else { call }
+    }
+}

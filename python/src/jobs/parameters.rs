@@ -1,0 +1,90 @@
+//! The parameters of sampling: each is a number, or an array.
+
+use crate::argument::{Argument, Arguments};
+use crate::buffer::{Addressed, Buffer};
+use crate::error::raised;
+use crate::inputs::{Elements, Inputs, bounded, is_array};
+use cluster_topk::args::{Deferred, DeferredSequence, Lowered, Number};
+use cluster_topk::sampling::{IntoParameter, Parameter};
+use cluster_topk::{ArgumentName, Error};
+use pyo3::prelude::*;
+
+/// Those that say which tokens survive.
+pub(super) struct Filters {
+    pub(super) k: usize,
+    ks: Option<Buffer>,
+    /// Temperature, min-p and top-p.
+    floats: [Given<f32>; 3],
+}
+
+impl Filters {
+    /// Those for `rows` of `length` logits.
+    pub(super) fn of<'py>(
+        inputs: &mut Inputs<'_, 'py>,
+        arguments: &Arguments<'py>,
+        rows: &[usize],
+        length: usize,
+    ) -> PyResult<Self> {
+        let k = arguments.optional("k", |k| k.count())?.unwrap_or(length);
+        // Before results of that length are allocated.
+        if k > length {
+            let (argument, hi, value) = (ArgumentName::K, length as i128, k as i128);
+            return Err(raised(Error::OutOfBounds { argument, segment: None, lo: 0, hi, value }));
+        }
+        let single = |number: &Argument<'py>| Ok(number.float()? as f32);
+        let mut float = |name| Given::of(inputs, arguments.get(name)?, rows, Elements::FLOAT32, single);
+        let floats = [float("temperature")?, float("min_p")?, float("top_p")?];
+        let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, rows, Elements::INTEGERS))?;
+        Ok(Self { k, ks, floats })
+    }
+
+    /// # Safety
+    ///
+    /// The buffers are as [`Addressed::read`] requires.
+    pub(super) unsafe fn read<'a, M: Addressed>(&self) -> (Lowered<'a, M>, [Parameter<'a, f32, M>; 3]) {
+        // SAFETY: the caller's promise.
+        let k = unsafe { bounded(self.ks, self.k) };
+        // SAFETY: as above.
+        (k, self.floats.map(|given| unsafe { given.read::<M>() }))
+    }
+}
+
+/// A parameter.
+#[derive(Clone, Copy)]
+pub(super) enum Given<T> {
+    Number(T),
+    Shared(Buffer),
+    Rows(Buffer),
+}
+
+impl<T: Copy> Given<T> {
+    pub(super) fn of<'py>(
+        inputs: &mut Inputs<'_, 'py>,
+        argument: Argument<'py>,
+        rows: &[usize],
+        elements: Elements,
+        number: fn(&Argument<'py>) -> PyResult<T>,
+    ) -> PyResult<Self> {
+        if !is_array(&argument)? {
+            return number(&argument).map(Self::Number);
+        }
+        let (buffer, is_shared) = inputs.each_or_shared(argument, rows, elements)?;
+        Ok(if is_shared { Self::Shared(buffer) } else { Self::Rows(buffer) })
+    }
+
+    /// # Safety
+    ///
+    /// The buffer is as [`Addressed::read`] requires.
+    pub(super) unsafe fn read<'a, M: Addressed>(self) -> Parameter<'a, T, M>
+    where
+        T: IntoParameter<'a, T, M> + Number,
+    {
+        match self {
+            Self::Number(number) => number.into_parameter(),
+            // SAFETY: the caller's promise.
+            Self::Shared(buffer) => Deferred::new(unsafe { M::read(buffer) }).into_parameter(),
+            // SAFETY: as above.
+            Self::Rows(buffer) => DeferredSequence::new(unsafe { M::read(buffer) }).into_parameter(),
+        }
+    }
+}

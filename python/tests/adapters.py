@@ -1,0 +1,82 @@
+"""What the tests of the adapters share."""
+
+import logging
+import os
+import pathlib
+from contextlib import contextmanager
+
+import numpy as np
+import torch
+
+from cluster_topk.integrations import _indexer, _log
+
+
+@contextmanager
+def logged():
+    """The lines that the adapters log, as if they had logged none before."""
+    lines, handler, logger = [], logging.Handler(), _log.logger
+    handler.emit = lambda record: lines.append(record.getMessage().removeprefix("cluster_topk: "))
+    _log._said.clear()
+    logger.setLevel(logging.INFO)
+    logger.addHandler(handler)
+    try:
+        yield lines
+    finally:
+        logger.removeHandler(handler)
+
+
+def complaints(lines):
+    return [line for line in lines if "left to" in line or "differs" in line]
+
+
+def scores(rows, length, pitch=None, seed=0):
+    """Distinct ones, in rows that may be the front of wider ones."""
+    pitch, generator = pitch or length, torch.Generator().manual_seed(seed)
+    ranks = torch.randperm(rows * pitch, generator=generator).view(rows, pitch)
+    return torch.special.ndtri((ranks + 0.5) / ranks.numel()).float()[:, :length]
+
+
+def ints(*numbers):
+    return torch.tensor(numbers, dtype=torch.int32)
+
+
+def as_sets(indices):
+    assert ((indices < 0) == (indices < 0).sort().values).all(), "the padding is at the end"
+    return indices.sort().values.tolist()
+
+
+def by_expert(weights, experts):
+    experts, order = experts.long().sort()
+    return experts, weights.gather(1, order)
+
+
+@contextmanager
+def on_emulated_gpu(monkeypatch):
+    """Moves the indexer's arrays, with all their gaps, to the emulated GPU. Yields what that has run.
+
+    That is for each launch the kernel, and the loads on its longest path that wait for each other. Only the usual
+    path of the serving kernel has a single one. Needs `EMULATED_PROFILE`.
+    """
+    import emulated
+
+    def moved(x):
+        if not isinstance(x, torch.Tensor):
+            return x
+        whole = emulated.asarray(x.as_strided((x.untyped_storage().nbytes() // x.element_size(),), (1,), 0).numpy())
+        strides = [stride * x.element_size() for stride in x.stride()]
+        view = np.lib.stride_tricks.as_strided(whole.view_[x.storage_offset() :], x.shape, strides)
+        return emulated.ndarray(whole.memory, view)
+
+    def run(out, x, prepared_select=_indexer.prepared_select, **options):
+        there = {name: moved(value) for name, value in {"out": out, "scores": x, **options}.items()}
+        profile.write_text("")
+        made = len(emulated.state.allocations)
+        prepared_select(**there)
+        assert len(emulated.state.allocations) == made, "nothing is copied"
+        out.copy_(torch.from_numpy(there["out"].get()))
+        launches.extend((line.split(",")[0], int(line.split(",")[7])) for line in profile.read_text().splitlines())
+
+    launches, profile = [], pathlib.Path(os.environ["EMULATED_PROFILE"], "work.csv")
+    with monkeypatch.context() as patch:
+        patch.setattr(_indexer, "prepared_select", run)
+        yield launches

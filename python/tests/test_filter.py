@@ -1,0 +1,95 @@
+"""`filter_logits`. The library's own tests cover its arithmetic; these cover each argument."""
+
+import numpy as np
+import pytest
+
+from cluster_topk import filter_logits
+
+WEIGHTS = np.array([[2, 8, 2, 1, 3], [8, 1, 0, 6, 1]])
+with np.errstate(divide="ignore"):
+    LOGITS = np.log(WEIGHTS).astype("float32")
+
+
+def kept(*rows):
+    return np.array(
+        [[row[at] if at in tokens else -np.inf for at in range(5)] for row, tokens in zip(LOGITS, rows, strict=True)],
+        "float32",
+    )
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, [range(5), range(5)]),
+        ({"k": 3}, [[1, 4, 0], [0, 3, 1]]),
+        ({"k": 3, "keep_ties": True}, [[1, 4, 0, 2], [0, 3, 1, 4]]),
+        ({"k": 3, "ks": np.int64([0, -1])}, [[], [0, 3, 1]]),
+        ({"ks": [1, 2**30]}, [[1], range(5)]),
+        ({"top_p": 0.6}, [[1, 4], [0, 3]]),
+        ({"top_p": 0.6, "temperature": np.float32([0.5, 100])}, [[1], [0, 3, 1]]),
+        ({"k": 3, "top_p": np.float32([0.8, 0.9]), "keep_ties": True}, [[1, 4, 0], [0, 3, 1]]),
+        ({"k": 3, "top_p": np.float32([0.8, 0.9])}, [[1, 4], [0, 3]]),
+        ({"min_p": np.array(0.3)}, [[1, 4], [0, 3]]),
+        ({"temperature": 0}, [[1], [0]]),
+    ],
+)
+def test_each_parameter(kind, options, expected):
+    options = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in options.items()}
+    logits = kind.put(np.stack([LOGITS[::-1], LOGITS], axis=1))[:, -1, :]
+    np.testing.assert_array_equal(kind.get(filter_logits(logits, **options)), kept(*expected), strict=True)
+    np.testing.assert_array_equal(kind.get(logits), LOGITS)
+
+
+@pytest.mark.parametrize("dtype", ["float32", "float16"])
+@pytest.mark.parametrize(
+    ("logits", "out"),
+    [
+        (np.s_[:2, :5], np.s_[:2, :5]),
+        (np.s_[:2, :5], np.s_[2:, 3:8]),
+        (np.s_[:2, :5], np.s_[:2, 1:6]),
+        (np.s_[:2, :5], np.s_[::2, :5]),
+        (np.s_[:2, ::2], np.s_[:2, ::2]),
+    ],
+    ids=["in place", "apart", "overlapping", "another pitch", "strided"],
+)
+def test_out(kind, logits, out, dtype):
+    expected = np.full((4, 10), 7, dtype)
+    expected[logits] = LOGITS
+    whole = kind.put(expected)
+    expected[out], to = kept([1, 4], [0, 3]), whole[out]
+    assert filter_logits(whole[logits], 2, out=to) is to
+    np.testing.assert_array_equal(kind.get(whole), expected)
+
+
+def test_shapes(kind):
+    for shape in [(5,), (0, 5), (2, 0), (1, 2, 5)]:
+        logits = kind.put(np.ones(shape, "float32"))
+        assert kind.get(filter_logits(logits, top_p=1.0)).tolist() == np.ones(shape).tolist()
+        assert kind.get(filter_logits(logits, 0, out=logits)).tolist() == np.full(shape, -np.inf).tolist()
+
+
+WRONG = [
+    ({"k": 6}, ValueError, r"k is 6: it must lie within 0\.\.=5"),
+    ({"top_p": 1.5}, ValueError, "top-p is 1.5"),
+    ({"top_p": False}, TypeError, "top_p is of <class 'bool'>"),
+    ({"ks": np.int32([1])}, ValueError, r"ks has the shape \[1\]"),
+    ({"keep_ties": 1}, TypeError, "keep_ties is of <class 'int'>"),
+    ({"logits": LOGITS.astype("float64")}, TypeError, "logits has the dtype .*float64"),
+    ({"logits": LOGITS.astype("float16")}, TypeError, "out has the dtype .*float32: it must be float16"),
+    ({"logits": LOGITS[:1]}, ValueError, r"out has the shape \[2, 5\]: it must be \[1, 5\]"),
+    ({"out": [1]}, TypeError, "out is of <class 'list'>"),
+]
+
+
+def assert_refused(kind, arguments, error, message):
+    out = kind.put(np.full((2, 5), 7, "float32"))
+    arguments = {"logits": LOGITS, "k": 2, "out": out, **arguments}
+    arguments = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in arguments.items()}
+    with pytest.raises(error, match=message):
+        filter_logits(**arguments)
+    assert (kind.get(out) == 7).all()
+
+
+@pytest.mark.parametrize(("arguments", "error", "message"), WRONG)
+def test_wrong_calls_write_nothing(kind, arguments, error, message):
+    assert_refused(kind, arguments, error, message)

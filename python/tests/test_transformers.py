@@ -1,0 +1,172 @@
+"""The adapter for transformers, against the same models without it. It downloads distilgpt2."""
+
+import copy
+import subprocess
+import sys
+
+import pytest
+import torch
+import transformers
+from adapters import complaints, logged
+
+from cluster_topk.integrations import transformers as adapter
+from cluster_topk.integrations.transformers import patch, unpatch
+
+pytestmark = pytest.mark.only("torch")
+PROMPT = torch.tensor([[464, 3139, 286, 4881, 318]])
+
+
+@pytest.fixture(scope="module")
+def gpt2():
+    return transformers.AutoModelForCausalLM.from_pretrained("distilbert/distilgpt2").eval()
+
+
+@pytest.fixture
+def calls(monkeypatch):
+    """The names of the package's functions that the adapter has called."""
+    names = []
+    for name in ("filtered", "select"):
+
+        def counted(*args, name=name, function=getattr(adapter, name), **kwargs):  # noqa: B008
+            names.append(name)
+            return function(*args, **kwargs)
+
+        monkeypatch.setattr(adapter, name, counted)
+    return names
+
+
+def generated(model, count, **options):
+    torch.manual_seed(7)
+    fixed = {"do_sample": True, "min_new_tokens": count, "max_new_tokens": count, "pad_token_id": 0}
+    return model.generate(PROMPT, attention_mask=torch.ones_like(PROMPT), **fixed, **options).tolist()
+
+
+@pytest.mark.parametrize(
+    ("filters", "steps"),
+    [
+        ({"top_k": 50}, 1),
+        ({"top_k": 0, "top_p": 0.9}, 1),
+        ({"top_k": 0, "min_p": 0.05, "temperature": 1.5}, 1),
+        ({"top_k": 200, "top_p": 0.95, "min_p": 0.01, "temperature": 1.2}, 3),
+    ],
+)
+def test_the_same_seed_gives_the_same_tokens(gpt2, calls, filters, steps):
+    with logged() as lines:
+        found = generated(patch(patch(gpt2)), 100, **filters)
+    assert (len(calls), lines) == (100 * steps, [])
+    assert generated(unpatch(gpt2), 100, **filters) == found
+    assert len(calls) == 100 * steps
+    assert len(set(found[0])) > 30
+
+
+def test_top_k_keeps_ties(gpt2):
+    own = transformers.LogitsProcessorList([transformers.TopKLogitsWarper(2)])
+    config = transformers.GenerationConfig(do_sample=False)
+    (ours,) = patch(gpt2)._get_logits_processor(config, 1, logits_processor=own)
+    unpatch(gpt2)
+    assert (type(ours), type(own[0])) == (adapter.TopKLogitsWarper, transformers.TopKLogitsWarper)
+    for logits in (torch.tensor([[1.0, 3, 2, 2]]), torch.tensor([[1.0]])):
+        assert ours(PROMPT, logits).equal(own[0](PROMPT, logits))
+
+
+def test_unknown_calls_go_to_the_original(gpt2):
+    options = {"num_beams": 2, "top_k": 5, "top_p": 0.01}
+    with logged() as lines:
+        found = generated(patch(gpt2), 4, **options)
+        warper = adapter.TopKLogitsWarper(1, filter_value=-9.0)
+        assert warper(PROMPT, torch.tensor([[1.0, 3]])).tolist() == [[-9, 3]]
+        assert adapter.MinPLogitsWarper(1.0)(PROMPT, torch.tensor([[1.0, 3]]).double()).tolist() == [[-torch.inf, 3]]
+    assert generated(unpatch(gpt2), 4, **options) == found
+    assert lines == [
+        "TopPLogitsWarper is left to the original: it must keep several tokens, as for beams",
+        "TopKLogitsWarper is left to the original: its filter_value is not -inf",
+        "MinPLogitsWarper is left to the original: logits has the dtype torch.float64: it must be float32 or float16 "
+        "or bfloat16",
+    ]
+
+
+def test_an_unknown_version_is_left_alone(gpt2, monkeypatch):
+    monkeypatch.setattr(adapter.transformers, "__version__", "5.270.0")
+    with logged() as lines:
+        assert "_get_logits_processor" not in vars(patch(gpt2))
+    assert lines == ["transformers 5.270.0 is left as it is: the adapter knows 5.27"]
+
+
+def test_the_check_reports_differences_and_returns_the_original(gpt2, monkeypatch):
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    expected = generated(gpt2, 3, top_k=9, top_p=0.9)
+    with logged() as lines:
+        assert generated(patch(gpt2), 3, top_k=9, top_p=0.9) == expected
+        assert not complaints(lines)
+        assert "TopPLogitsWarper: 0 of 1 checked calls have differed" in lines
+        monkeypatch.setattr(adapter, "filtered", lambda logits, k, real=adapter.filtered, **_: real(logits, k - 1))
+        assert generated(gpt2, 3, top_k=9) == generated(unpatch(gpt2), 3, top_k=9)
+    assert len(complaints(lines)) == 3
+    assert lines[-1].startswith("TopKLogitsWarper differs in 1 of 1 rows. Row 0 has 1 other keys, first -inf for")
+
+
+SMALL = {"vocab_size": 64, "hidden_size": 32, "num_hidden_layers": 2, "num_attention_heads": 2, "index_topk": 4}
+SMALL |= {"moe_intermediate_size": 16, "n_routed_experts": 4, "num_experts_per_tok": 2, "q_lora_rank": 16}
+# With few heads many scores are 0, and `torch.topk` promises nothing about ties.
+SMALL |= {"index_n_heads": 32, "index_head_dim": 16, "initializer_range": 0.3}
+LATENT = {"num_key_value_heads": 2, "kv_lora_rank": 16, "qk_rope_head_dim": 8, "qk_nope_head_dim": 8, "v_head_dim": 8}
+LATENT |= {"intermediate_size": 32, "n_group": 1, "topk_group": 1, "first_k_dense_replace": 1}
+SPARSE = {
+    "deepseek_v32": LATENT,
+    "glm_moe_dsa": LATENT,
+    "deepseek_v4": {
+        "head_dim": 16,
+        "o_groups": 1,
+        "o_lora_rank": 8,
+        "sliding_window": 4,
+        "layer_types": ["compressed_sparse_attention"] * 2,
+    },
+}
+
+
+def tiny(architecture):
+    torch.manual_seed(0)
+    config = transformers.AutoConfig.for_model(architecture, **SMALL, **SPARSE[architecture])
+    return transformers.AutoModelForCausalLM.from_config(config).eval()
+
+
+@pytest.mark.parametrize("architecture", SPARSE)
+def test_sparse_attention_gives_the_same_logits(architecture, calls, monkeypatch):
+    model, tokens = tiny(architecture), torch.randperm(64)[None].repeat(2, 1)
+    mask = (torch.arange(64) >= torch.tensor([[0], [9]])).long()
+    expected = model(tokens, attention_mask=mask).logits
+    with logged() as lines:
+        assert patch(model)(tokens, attention_mask=mask).logits.equal(expected)
+        assert calls == ["select"] * 2
+        with monkeypatch.context() as checked:
+            checked.setenv("CLUSTER_TOPK_CHECK", "1")
+            model(tokens, attention_mask=mask)
+    assert not complaints(lines)
+    # The logits do depend on the selection.
+    monkeypatch.setattr(adapter, "select", lambda x, k, real=adapter.select, **more: real(x.flip(-1), k, **more))
+    assert not model(tokens, attention_mask=mask).logits.allclose(expected)
+    assert unpatch(model)(tokens, attention_mask=mask).logits.equal(expected)
+
+
+def test_the_last_model_of_an_architecture_undoes_its_function():
+    one, other = tiny("deepseek_v32"), tiny("deepseek_v32")
+    module = sys.modules[type(one).__module__]
+    original = module.select_topk_indices
+    twin = copy.deepcopy(patch(one))
+    assert twin._get_logits_processor.args[0].__self__ is twin
+    patch(other)
+    unpatch(one)
+    assert module.select_topk_indices is not original
+    compiled = torch.compile(module.select_topk_indices, fullgraph=True, backend="eager")
+    assert compiled(torch.tensor([[1, -torch.inf, 2]]), 5).tolist() == [[2, 0, -1]]
+    unpatch(other)
+    assert module.select_topk_indices is original
+    assert "_get_logits_processor" not in vars(other)
+
+
+def test_the_entry_points_import_nothing_unasked():
+    program = (
+        "import sys, cluster_topk.integrations as it; it.sglang_plugin(); it.vllm_plugin(); "
+        "print([name for name in sys.modules if name == 'torch' or 'integrations.' in name])"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[]\n"

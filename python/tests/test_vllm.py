@@ -1,0 +1,264 @@
+"""The adapter for vLLM, through its own loader and functions, against its own torch code on the CPU.
+
+The tests stand in for its compiled operators, where a call is to reach the original.
+"""
+
+import sys
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+import torch
+from adapters import as_sets, by_expert, complaints, ints, logged, on_emulated_gpu, scores
+from torch.testing import assert_close
+from vllm import _custom_ops as ops
+from vllm import plugins
+from vllm.model_executor.layers.fused_moe.router import fused_topk_bias_router, fused_topk_router, grouped_topk_router
+from vllm.model_executor.layers.indexer_topk import SparseIndexerTopk, get_indexer_topk
+from vllm.v1.sample.ops import topk_topp_sampler as sampler
+from vllm.v1.sample.ops.topk_topp_sampler import apply_top_k_top_p_pytorch
+from vllm.v1.worker.gpu.sample import states
+
+from cluster_topk.integrations import _indexer, _log, _replacement
+
+pytestmark = pytest.mark.only("torch")
+THEIR_FORWARD, THEIR_FILTER = SparseIndexerTopk.forward, sampler.apply_top_k_top_p
+
+
+def load():
+    plugins.plugins_loaded = False
+    plugins.load_general_plugins()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def loaded():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("CLUSTER_TOPK", raising=False)
+        load()
+        assert "cluster_topk.integrations.vllm" not in sys.modules
+        patch.setenv("CLUSTER_TOPK", "sampler")
+        load()
+        assert (states.apply_top_k_top_p is THEIR_FILTER, SparseIndexerTopk.forward is THEIR_FORWARD) == (False, True)
+        patch.setenv("CLUSTER_TOPK", "indexer,sampler,router")
+        with logged() as lines:
+            load()
+    assert lines == [f"installed as the {part} of vllm" for part in ("indexer", "sampler", "router")]
+    assert (sampler.apply_top_k_top_p.__wrapped__, _log.logger.parent.name) == (THEIR_FILTER, "vllm")
+
+
+@pytest.fixture(params=["plain", "checked"])
+def quiet(request, monkeypatch):
+    """No call goes to the original for a reason, and a check finds no difference."""
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", str(int(request.param == "checked")))
+    with logged() as lines:
+        yield request.param == "checked"
+    assert not complaints(lines)
+
+
+def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
+    from cluster_topk.integrations import vllm as adapter
+
+    def changed(logits, k, p, min_p=None): ...
+
+    monkeypatch.setenv("CLUSTER_TOPK", "sampler")
+    monkeypatch.setattr(adapter, "_installed", set())
+    monkeypatch.setattr(sampler, "apply_top_k_top_p", changed)
+    with logged() as lines:
+        load()
+        monkeypatch.setattr(_replacement.metadata, "version", lambda name: "0.37.0")
+        load()
+    assert sampler.apply_top_k_top_p is changed
+    assert (
+        lines[0] == "apply_top_k_top_p is left to the original: its parameters are unknown, (logits, k, p, min_p=None)"
+    )
+    assert lines[-1] == "vllm 0.37.0 is left as it is: the adapter knows 0.36"
+
+
+def reference(x, seq_lens, next_n, k):
+    out = torch.empty(len(x), k, dtype=torch.int32)
+    THEIR_FORWARD(get_indexer_topk("torch"), x, seq_lens, next_n, out, k, x.shape[1])
+    return out
+
+
+def prefill_reference(x, starts, ends, k):
+    return reference(torch.stack([row.roll(-int(at)) for row, at in zip(x, starts, strict=True)]), ends - starts, 1, k)
+
+
+@pytest.fixture
+def operators(monkeypatch):
+    """In place of their compiled operators for the indexer: the calls that have reached them."""
+    calls = []
+
+    def decode(x, next_n, seq_lens, out, rows, pitch, stride, k):
+        calls.append(out.copy_(reference(x, seq_lens, next_n, k)))
+
+    def prefill(x, starts, ends, out, rows, pitch, stride, k):
+        calls.append(out.copy_(prefill_reference(x, starts, ends, k)))
+
+    monkeypatch.setattr(ops, "top_k_per_row_decode", decode)
+    monkeypatch.setattr(ops, "top_k_per_row_prefill", prefill)
+    return calls
+
+
+X = scores(6, 250, 256)
+
+
+@pytest.mark.parametrize(
+    ("seq_lens", "next_n"),
+    [(ints(200, 0, 9, 130, 16, 17), 1), (ints([200], [1]), 3), (ints([199, 200], [0, 0], [4, 5]), 2)],
+)
+def test_decode(quiet, operators, seq_lens, next_n):
+    buffer = torch.full((8, 20), 7, dtype=torch.int32)
+    get_indexer_topk("auto")(X, seq_lens, next_n, buffer[:6, :16], 16, 200)
+    assert (as_sets(buffer[:6, :16]), len(operators)) == (as_sets(reference(X, seq_lens, next_n, 16)), quiet)
+    assert (buffer[6:] == 7).all()
+    assert (buffer[:, 16:] == 7).all()
+
+
+@pytest.mark.parametrize("starts", [ints(0, 5, 9, 100, 240, 3), None])
+def test_prefill(quiet, operators, starts):
+    ends, out = ints(250, 5, 20, 230, 250, 19), torch.full((6, 20), 7, dtype=torch.int32)[:, :16]
+    get_indexer_topk("auto").forward_prefill(X, starts, ends, out, 16)
+    expected = prefill_reference(X, 0 * ends if starts is None else starts, ends, 16)
+    assert (as_sets(out), len(operators)) == (as_sets(expected), quiet)
+
+
+def test_a_graph_is_not_bound_to_the_lengths_of_its_capture(operators, monkeypatch):
+    monkeypatch.setattr(torch.cuda, "is_initialized", lambda: True)
+    monkeypatch.setattr(torch.cuda, "is_current_stream_capturing", lambda: True)
+    lengths, out = ints(*[250] * 6), torch.empty(6, 16).int()
+    get_indexer_topk("auto")(X, lengths, 1, out, 16, 1)
+    assert (as_sets(out), operators) == (as_sets(reference(X, lengths, 1, 16)), [])
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    with logged() as lines:
+        get_indexer_topk("auto")(X, lengths, 1, out, 16, 1)
+    assert (len(operators), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph" in lines[0]) == (1, True)
+
+
+def test_a_chosen_kernel_is_respected(operators):
+    with logged() as lines:
+        get_indexer_topk("per_row")(X, ints(*[9] * 6), 1, torch.empty(6, 16).int(), 16, 250)
+    assert lines == ["SparseIndexerTopk.forward is left to the original: sparse_indexer_topk_backend names a kernel"]
+    assert len(operators) == 1
+
+
+@pytest.mark.parametrize(("seq_lens", "next_n"), [(ints(8190, 4000), 1), (ints([8190]), 2), (ints([7001], [3]), 3)])
+def test_a_decode_call_takes_the_usual_path(monkeypatch, seq_lens, next_n):
+    x = scores(len(seq_lens) * next_n, 8190, 8192)
+    out = torch.empty(len(x), 2176).int()[:, :2048]
+    with on_emulated_gpu(monkeypatch) as launches:
+        get_indexer_topk("auto")(x, seq_lens, next_n, out, 2048, int(seq_lens.max()))
+    assert [(kernel[:7], loads) for kernel, loads in launches] == [("serving", 1)]
+    assert as_sets(out) == as_sets(reference(x, seq_lens, next_n, 2048))
+
+
+@pytest.mark.parametrize("options", [{}, {"next_n": 2}])
+def test_the_first_call_compiles_what_any_capture_needs(options):
+    import emulated
+
+    def call(rows, length):
+        x = emulated.broadcast_to(emulated.empty((length,), "float16"), (rows, length))
+        arrays = emulated.empty((rows, 512), "int32"), x
+        lengths = emulated.full((rows // options.get("next_n", 1),), 0, "int32")
+        return lambda: _indexer.prepared_select(*arrays, lengths=lengths, **options)
+
+    with logged() as lines:
+        call(2, 100)()
+        call(4, 200)()
+    assert lines[0].startswith("compiling the kernels of the indexer, float16, k=512, lengths")
+    assert [line[:11] for line in lines[1:]] == ["compiled in"]
+    random = np.random.default_rng(0)
+    for rows, length in (2 ** random.uniform(0, [11, 20], (300, 2))).astype(int).tolist():
+        captured = call(2 * rows, length)
+        with emulated.graph():
+            captured()
+    # Not every kernel has been compiled.
+    x = emulated.empty((2, 100), "float64")
+    with emulated.graph(), pytest.raises(RuntimeError, match="not loaded yet"):
+        _indexer.select(x, 5)
+
+
+@pytest.mark.parametrize("k", [ints(1, 50, 5000, 4500), None])
+@pytest.mark.parametrize("p", [torch.tensor([0.9, 0.5, 0.95, 1.0]), None])
+def test_the_filter(quiet, k, p):
+    logits = 3 * scores(4, 5000)
+    # The k-th has a tie.
+    logits[1] = logits[1].where(logits[1] != logits[1].topk(51).values[-1], logits[1].topk(50).values[-1])
+    expected = apply_top_k_top_p_pytorch(logits.clone(), k, p)
+    assert states.apply_top_k_top_p(logits, k, p) is logits
+    assert logits.equal(expected)
+
+
+def test_beside_their_triton_kernel_the_filter_keeps_exactly_k(monkeypatch):
+    monkeypatch.setattr(sampler, "HAS_TRITON", True)
+    monkeypatch.setattr(sampler, "topk_topp_triton", SimpleNamespace(is_supported=lambda _: True), raising=False)
+    assert sampler.apply_top_k_top_p(torch.ones(1, 3), ints(2), None).tolist() == [[1, 1, -torch.inf]]
+
+
+LOGITS, BIAS, PADDING = scores(5, 64), scores(1, 64, seed=1)[0] / 10, torch.tensor([False, True, False, False, True])
+
+
+def routed_by_torch(scoring, groups, best_groups, renormalize, factor, bias, padding=None):
+    function = grouped_topk_router.grouped_topk.__wrapped__
+    return function(LOGITS, LOGITS, 6, renormalize, groups, best_groups, scoring, factor, bias, padding)
+
+
+@pytest.mark.parametrize("dtype", [None, torch.uint32, torch.int64])
+@pytest.mark.parametrize("renormalize", [False, True])
+@pytest.mark.parametrize("scoring", ["softmax", "sigmoid"])
+def test_fused_topk(scoring, renormalize, dtype):
+    weights, experts, sources = fused_topk_router.fused_topk(LOGITS, LOGITS, 6, renormalize, dtype, scoring)
+    assert_close(by_expert(weights, experts), by_expert(*routed_by_torch(scoring, 1, 1, renormalize, 1.0, None)))
+    assert sources.tolist() == [[5 * rank + token for rank in range(6)] for token in range(5)]
+
+
+@pytest.mark.parametrize("renormalize", [False, True])
+@pytest.mark.parametrize("scoring", ["softmax", "sigmoid"])
+def test_fused_topk_with_a_bias_and_padding(quiet, monkeypatch, scoring, renormalize):
+    def operator(weights, experts, sources, logits, renormalize, bias, *more):
+        found = routed_by_torch(scoring, 1, 1, renormalize, more[0] if len(more) > 1 else 1.0, bias, more[-1])
+        # Their kernel gives padding its weights.
+        weights.copy_(found[0] + more[-1][:, None]), experts.copy_(found[1])
+
+    monkeypatch.setattr(torch.ops._moe_C, f"topk_{scoring}", operator if quiet else None, raising=False)
+    monkeypatch.setattr(fused_topk_bias_router, "get_moe_padding_mask", lambda tokens: PADDING)
+    weights, experts = fused_topk_bias_router.fused_topk_bias(
+        LOGITS, LOGITS, scoring, BIAS, 6, renormalize, routed_scaling_factor=2.5
+    )
+    found = by_expert(weights.masked_fill(PADDING[:, None], 0) if quiet else weights, experts)
+    assert_close(found, by_expert(*routed_by_torch(scoring, 1, 1, renormalize, 2.5, BIAS, PADDING)))
+
+
+@pytest.mark.parametrize("compiles", [False, True])
+@pytest.mark.parametrize("renormalize", [False, True])
+@pytest.mark.parametrize("scoring", ["softmax", "sigmoid"])
+def test_grouped_topk(monkeypatch, scoring, renormalize, compiles):
+    expected = by_expert(*routed_by_torch(scoring, 8, 3, renormalize, 2.5, BIAS, PADDING))
+    # Only there does it call the operator. It does so from compiled code.
+    monkeypatch.setattr(grouped_topk_router, "current_platform", SimpleNamespace(is_cuda=lambda: True))
+    function = grouped_topk_router.grouped_topk.__wrapped__
+    function = torch.compile(function, dynamic=True, fullgraph=True, backend="aot_eager") if compiles else function
+    with logged() as lines:
+        found = function(LOGITS, LOGITS, 6, renormalize, 8, 3, scoring, 2.5, BIAS, PADDING)
+    assert_close(by_expert(*found), expected)
+    assert not lines
+
+
+def test_compiled_code_says_why_it_calls_the_original(monkeypatch):
+    monkeypatch.setattr(ops, "current_platform", SimpleNamespace(is_cuda=lambda: True))
+    compiled = torch.compile(ops.grouped_topk, fullgraph=True, backend="eager")
+    with logged() as lines:
+        # Without tokens the original needs no operator.
+        assert compiled(torch.empty(0, 2048), 1, 1, 6, True, 1.0, torch.zeros(2048))[0].shape == (0, 6)
+    assert lines == ["grouped_topk is left to the original: it has more than 1,024 experts, or a k or groups above 32"]
+
+
+def test_the_check_finds_another_expert_and_another_weight(monkeypatch):
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    monkeypatch.setattr(ops, "current_platform", SimpleNamespace(is_cuda=lambda: True, is_xpu=lambda: False))
+    for best_groups, factor, differs in ((3, 1.0, False), (1, 1.0, True), (3, 1.1, True)):
+        theirs = routed_by_torch("sigmoid", 8, best_groups, True, factor, BIAS)
+        monkeypatch.setattr(torch.ops._moe_C, "grouped_topk", lambda *_, theirs=theirs: theirs, raising=False)
+        with logged() as lines:
+            assert ops.grouped_topk(LOGITS, 8, 3, 6, True, 1.0, BIAS, 1) is theirs
+        assert len(complaints(lines)) == differs
