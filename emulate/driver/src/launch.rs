@@ -163,9 +163,6 @@ impl Driver {
             return Err(CUresult::CUDA_ERROR_ILLEGAL_ADDRESS);
         }
         let Body::Kernel(kernel) = of.function.body else { return Ok(()) };
-        if setting("EMULATED_RUNS_KERNELS", 1) == 0 {
-            return Ok(());
-        }
         self.launches += 1;
         let Shape { blocks, threads, shared, width, cooperative, .. } = of.shape;
         let shape = emulate::Launch { blocks, threads, cluster_width: width, shared_bytes: shared };

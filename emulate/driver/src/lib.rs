@@ -15,7 +15,7 @@
 //! | `EMULATED_CLUSTER_WIDTH` | 16 | the most blocks of a cluster |
 //! | `EMULATED_FREE_MULTIPROCESSORS` | all | those that no other kernel holds for ever |
 //! | `EMULATED_COOPERATIVE_LAUNCH` | 1 | whether they have cooperative launches |
-//! | `EMULATED_RUNS_KERNELS` | 1 | with 0 launches are only checked, so their buffers need not exist |
+//! | `EMULATED_RUNS_KERNELS` | 1 | with 0 launches and fills are only checked, so their buffers need not exist |
 //! | `EMULATED_MUTATIONS` | | a file: launches run again without each barrier, as `mutation.rs` says |
 //! | `EMULATED_DRIVER_VERSION` | 13000 | the driver's version |
 //! | `EMULATED_JIT_FAILS` | | a text: PTX that contains it is not compiled |

@@ -1,6 +1,6 @@
 //! Streams and events, and when work is done: see the crate's documentation.
 
-use crate::driver::{CONTEXT, Driver, Refused, hang};
+use crate::driver::{CONTEXT, Driver, Refused, hang, setting};
 use crate::launch::Launch;
 use core::ffi::c_void;
 use cudarc::driver::sys::{CUresult, CUstream};
@@ -256,6 +256,7 @@ impl Driver {
                 let bytes = self.bytes(*from, *len)?.to_vec();
                 self.bytes(*to, *len)?.copy_from_slice(&bytes);
             }
+            Op::Fill { .. } | Op::Launch(_) if setting("EMULATED_RUNS_KERNELS", 1) == 0 => {}
             Op::Fill { to, pattern, count } => {
                 let bytes = self.bytes(*to, pattern.len() * count)?;
                 match pattern[..] {
