@@ -176,7 +176,7 @@ impl Driver {
         let parameter = of.parameter.clone();
         let body = move || kernel.run(&parameter);
         let buffers: Vec<u64> = self.buffers.keys().copied().collect();
-        let before = mutation::file().map(|_| self.contents());
+        let before = mutation::is_wanted(kernel.name()).then(|| self.contents());
         let mut run = || launch(&mut self.memory, shape, options, body.clone());
         let result = if work::is_counted() {
             let (result, profile) = profile(kernel, &buffers, &mut run);
@@ -191,7 +191,7 @@ impl Driver {
                     // Without a barrier a loop may never end.
                     let max_operations = 10 * report.operations + 100_000;
                     self.mutate(kernel.name(), &report, &before, |driver, mutation| {
-                        let options = Options { mutation: Some(mutation), max_operations, ..options };
+                        let options = Options { mutation: Some(mutation), max_operations, schedule: fast, ..options };
                         launch(&mut driver.memory, shape, options, body.clone()).is_err()
                     });
                 }

@@ -17,6 +17,7 @@
 //! | `EMULATED_COOPERATIVE_LAUNCH` | 1 | whether they have cooperative launches |
 //! | `EMULATED_RUNS_KERNELS` | 1 | with 0 launches and fills are only checked, so their buffers need not exist |
 //! | `EMULATED_MUTATIONS` | | a file: launches run again without each barrier, as `mutation.rs` says |
+//! | `EMULATED_MUTATED` | all | a text that names the kernels whose launches do |
 //! | `EMULATED_DRIVER_VERSION` | 13000 | the driver's version |
 //! | `EMULATED_JIT_FAILS` | | a text: PTX that contains it is not compiled |
 //! | `EMULATED_PEERS` | | how the other ranks of NCCL fail: `api/nccl.rs` |

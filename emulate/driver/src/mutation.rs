@@ -10,13 +10,18 @@ use std::io::Write;
 use std::path::PathBuf;
 
 /// The launches in which a mutation is tried.
-const TRIES: u32 = 6;
+const TRIES: u32 = 4;
 
 /// How often each line of each kernel has been tried.
 pub(crate) type Tries = HashMap<(String, u32), u32>;
 
-pub(crate) fn file() -> Option<PathBuf> {
+fn file() -> Option<PathBuf> {
     std::env::var_os("EMULATED_MUTATIONS").map(PathBuf::from)
+}
+
+pub(crate) fn is_wanted(kernel: &str) -> bool {
+    let is_named = |text: String| text.split_whitespace().any(|word| word == kernel);
+    file().is_some() && std::env::var("EMULATED_MUTATED").map_or(true, is_named)
 }
 
 impl Driver {

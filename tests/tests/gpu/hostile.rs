@@ -14,10 +14,13 @@ use std::ops::Range;
 use std::{env, fs};
 
 const CHANGING: &str = "CLUSTER_TOPK_KEYS_CHANGE";
+/// One instance of each kernel: how many of its barriers, fences and scopes cannot be missed, of how many that the calls reach.
+const MUTATIONS: &str = include_str!("../../mutations.txt");
 
 pub(crate) fn add(tests: &mut Tests) {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/mutations.csv");
-    tests.add_on_emulated("hostile::barriers_are_needed", &[("EMULATED_MUTATIONS", file)], || barriers(file));
+    let settings = [("EMULATED_MUTATIONS", file), ("EMULATED_MUTATED", MUTATIONS)];
+    tests.add_on_emulated("hostile::barriers_are_needed", &settings, || barriers(file));
     tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change);
 }
 
@@ -41,11 +44,15 @@ fn jobs(gpu: &Gpu, seed: u64) {
     }
 }
 
-/// Whether a missing barrier is a fault. `mutations.txt` has for each kernel how many are, and how many were reached. `BLESS=1` writes it.
+/// `BLESS=1` writes the counts for the kernels that [`MUTATIONS`] names.
 fn barriers(file: &str) {
     fs::write(file, "").unwrap();
     let gpu = Device::get().unwrap().runner.gpu();
-    select::<f32>(gpu, 0..12);
+    for call in kernels::calls::<f32>(gpu) {
+        if MUTATIONS.split_whitespace().any(|word| word == call.entry) {
+            (0..12).for_each(|seed| _ = run_case(&call.gpu, &call.case::<f32>(seed)));
+        }
+    }
     (0..12).for_each(|seed| jobs(gpu, seed));
     let (rows, mut kernels) = (fs::read_to_string(file).unwrap(), BTreeMap::<_, BTreeMap<_, bool>>::new());
     for row in rows.lines() {
@@ -53,16 +60,13 @@ fn barriers(file: &str) {
         *kernels.entry(kernel).or_default().entry(line).or_default() |= noticed == "true";
     }
     let count = |(kernel, lines): (&&str, &BTreeMap<_, bool>)| {
-        format!("{kernel}: {} of {}\n", lines.values().filter(|&&noticed| noticed).count(), lines.len())
+        format!("{kernel} {} of {}\n", lines.values().filter(|&&noticed| noticed).count(), lines.len())
     };
-    let (found, path) = (
-        kernels.iter().map(count).collect::<String>(),
-        concat!(env!("CARGO_MANIFEST_DIR"), "/mutations.txt"),
-    );
+    let found: String = kernels.iter().map(count).collect();
     if env::var_os("BLESS").is_some() {
-        fs::write(path, &found).unwrap();
+        return fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/mutations.txt"), &found).unwrap();
     }
-    assert!(found == fs::read_to_string(path).unwrap(), "{file} has the lines of the PTX:\n{found}");
+    assert!(found == MUTATIONS, "{file} has the lines of the PTX:\n{found}");
 }
 
 /// No answer is right then. But each kernel must end, stay within its buffers, and write only to the output rows.

@@ -3,6 +3,7 @@
 use cluster_topk::Gpu;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::requirement::OutputOrdering;
+use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{Demand, Family, Planner, ServingVariant};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
@@ -14,6 +15,8 @@ use std::collections::BTreeSet;
 pub(crate) struct Call {
     pub(crate) gpu: Gpu,
     pub(crate) shape: Shape,
+    /// The kernel that selects.
+    pub(crate) entry: &'static str,
     has_options: bool,
 }
 
@@ -28,9 +31,10 @@ impl Call {
             case.keys = keys(&mut rng(seed), distribution, case.keys.len());
         }
         case.contract.ordering = [OutputOrdering::Unsorted, OutputOrdering::StableSorted][seed as usize % 2];
+        let pages = case.pages.take().filter(|_| self.has_options && seed % 4 < 2);
         Part::ALL.into_iter().for_each(|part| case.remove(part));
         if self.has_options {
-            (case.offset, case.tells_kth) = (Some(3), seed % 4 == 2);
+            (case.offset, case.pages, case.tells_kth) = (pages.is_none().then_some(3), pages, seed % 4 == 2);
             case.mask = (seed % 3 == 1).then(|| (0..row.div_ceil(32) as u32).map(|word| !word).collect());
             (case.each, case.mask_pitch) = (false, row.div_ceil(32));
             case.contract.ordering =
@@ -44,8 +48,8 @@ impl Call {
 pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
     let width = KeyWidth::ALL.into_iter().find(|width| width.bits() == K::BITS).expect("a key has one");
     let (mut all, mut planned) = (Vec::new(), BTreeSet::new());
-    let mut add = |gpu: Gpu, (segments, row, k), has_options| {
-        all.push(Call { gpu, shape: Shape { segments, row, k }, has_options })
+    let mut add = |entry, gpu: Gpu, (segments, row, k), has_options| {
+        all.push(Call { gpu, shape: Shape { segments, row, k }, entry, has_options })
     };
     let forced = |family| gpu.clone().with_max_multiprocessors(4).unwrap().with_forced_family(family);
     for (&family, has_options) in Family::ALL.iter().flat_map(|family| [(family, false), (family, true)]) {
@@ -68,22 +72,18 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
             let demand = Demand { has_options, ..Demand::rows(width, 1, row as u64, k as u64) };
             let launch =
                 family.launch(&Planner::H200, &demand).filter(|_| matches!(K::BITS, 16 | 32) || !has_options);
-            if launch.is_some_and(|launch| planned.insert(launch.kernel.entry)) {
-                match family {
-                    // More segments than run at once.
-                    Family::BlockPipelined => {
-                        add(forced(family).with_max_multiprocessors(1).unwrap(), (5, row, k), false)
-                    }
-                    _ if is_serving => {
-                        add(forced(family), (1, row, k), true);
-                        add(
-                            forced(family).with_serving_variant(ServingVariant::Misled),
-                            (1, 36_000, k),
-                            true,
-                        );
-                    }
-                    _ => add(forced(family), (1, row, k), has_options),
-                }
+            let Some(entry) = launch.map(|launch| launch.kernel.entry).filter(|entry| planned.insert(*entry))
+            else {
+                continue;
+            };
+            if family == Family::BlockPipelined {
+                // More segments than run at once.
+                add(entry, forced(family).with_max_multiprocessors(1).unwrap(), (5, row, k), false);
+                continue;
+            }
+            add(entry, forced(family), (1, row, k), has_options);
+            if is_serving {
+                add(entry, forced(family).with_serving_variant(ServingVariant::Misled), (1, 36_000, k), true);
             }
         }
     }
@@ -96,9 +96,10 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
         ClusterCaps { streaming: Streaming::Always, max_resident_chunks: Some(2), ..ClusterCaps::NONE };
     // More bytes than the ring holds at once.
     let row = (80_000 / size_of::<K>()).max(20_000);
-    add(capped(through_ring), (1, row, 50), false);
+    let [ring, large_k] = [kernel_for!(width, "radix_ring"), kernel_for!(width, "radix_large_k")];
+    add(ring.entry, capped(through_ring), (1, row, 50), false);
     // Too many items for delegates. More than one block sorts them.
-    add(capped(ClusterCaps::NONE), (1, row, 15_000), false);
-    add(capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(), (1, row, 3000), false);
+    add(large_k.entry, capped(ClusterCaps::NONE), (1, row, 15_000), false);
+    add(large_k.entry, capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(), (1, row, 3000), false);
     all
 }
