@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # build.sh FOLDER PROGRAM...: fetches a compiler and the peers' sources from PyPI into FOLDER, and builds the programs into FOLDER/bin.
-# PROGRAM is cub, cub-single, flashinfer, flashinfer-route, flashinfer-sample, raft, sglang, sglang-bf16 or vllm.
-# Needs pip, unzip and a C++ compiler, and no GPU.
+# `recipe` below has the programs. Needs pip, unzip and a C++ compiler, and no GPU.
 set -euo pipefail
 mkdir -p "$1/bin" "$1/objects" "$1/wheels"
 to=$(cd "$1" && pwd)
@@ -49,24 +48,33 @@ sm_90=(-std=c++17 -arch=sm_90 "${flags[@]}")
 sm_90a=(-std=c++20 -gencode 'arch=compute_90a,code=sm_90a' --expt-relaxed-constexpr "${flags[@]}")
 # For those whose libraries lie beside the program.
 beside=(-Xlinker "-rpath=\$ORIGIN")
-state=$(cat ./*.cu ./*.cuh ./*.hpp vllm/* build.sh | cksum)
 
-for program in "$@"; do
-    binary=$to/bin/$program
-    # Built from the sources as they are? Their dates change with every checkout.
-    [[ ! -x $binary || $(cat "$to/objects/$program.state" 2>/dev/null) != "$state" ]] || continue
+# A file of this folder, and those that it includes. Other names give nothing.
+with_includes() {
+    [[ $1 != /* && -f $1 ]] || return 0
+    cat "$1"
+    sed -n 's/^#include "\(.*\)"/\1/p' "$1" | while read -r file; do with_includes "$(dirname "$1")/$file"; done
+}
+
+# Runs a command that makes something. In a dry run it prints instead what the result depends on: its words, and our files among them.
+step() {
+    [[ -n $is_dry ]] || { "$@"; return; }
+    for word in "$@"; do echo "${word//"$to"/}" && with_includes "$word"; done | cksum
+}
+
+recipe() {
     case $program in
     cub)
-        nvcc "${sm_90[@]}" -DPART=1 -c -o "$to/objects/constants_1.o" cub_constants.cu &
+        step nvcc "${sm_90[@]}" -DPART=1 -c -o "$to/objects/constants_1.o" cub_constants.cu &
         first=$!
-        nvcc "${sm_90[@]}" -DPART=2 -c -o "$to/objects/constants_2.o" cub_constants.cu
+        step nvcc "${sm_90[@]}" -DPART=2 -c -o "$to/objects/constants_2.o" cub_constants.cu
         wait $first
-        nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub.cu "$to"/objects/constants_[12].o
+        step nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub.cu "$to"/objects/constants_[12].o
         ;;
-    cub-single) nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub_single.cu ;;
+    cub-single) step nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub_single.cu ;;
     flashinfer)
         headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
-        nvcc "${sm_90[@]}" -DVERSION="\"FlashInfer $flashinfer\"" -I"$to/flashinfer/flashinfer/data/include" -o "$binary" flashinfer.cu
+        step nvcc "${sm_90[@]}" -DVERSION="\"FlashInfer $flashinfer\"" -I"$to/flashinfer/flashinfer/data/include" -o "$binary" flashinfer.cu
         ;;
     flashinfer-route)
         headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
@@ -76,14 +84,14 @@ for program in "$@"; do
         csrc=$to/flashinfer-csrc/flashinfer/data/csrc
         own=(-DENABLE_BF16 -DNDEBUG -use_fast_math -I"$to/flashinfer/flashinfer/data/include" -I"$csrc"{,/nv_internal,/nv_internal/include})
         own+=(-I"$to/cublas/nvidia/cu13/include" -I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
-        nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" "${beside[@]}" -o "$binary" flashinfer_route.cu \
+        step nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" "${beside[@]}" -o "$binary" flashinfer_route.cu \
             "$csrc"/nv_internal/cpp/common/{logger,stringUtils,tllmException}.cpp
         ;;
     flashinfer-sample)
         headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
         headers curand 'nvidia-curand==10.4.0.*' nvidia/cu13/include manylinux_2_27_x86_64
         own=(-DNDEBUG -use_fast_math -I"$to/flashinfer/flashinfer/data/include" -I"$to/curand/nvidia/cu13/include")
-        nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" -o "$binary" flashinfer_sample.cu
+        step nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" -o "$binary" flashinfer_sample.cu
         ;;
     raft)
         install raft "libraft-cu13==$raft.*" "librmm-cu13==$raft.*" rapids-logger
@@ -92,7 +100,7 @@ for program in "$@"; do
             [[ ! -d $include ]] || own+=("-I$include")
         done
         cp "$to/raft/librmm/lib64/librmm.so" "$to/raft/rapids_logger/lib64/librapids_logger.so" "$to/bin"
-        nvcc "${sm_90a[@]}" -DVERSION="\"RAFT $raft\"" --extended-lambda "${own[@]}" "${beside[@]}" \
+        step nvcc "${sm_90a[@]}" -DVERSION="\"RAFT $raft\"" --extended-lambda "${own[@]}" "${beside[@]}" \
             -Xlinker "-rpath-link=$to/raft/rapids_logger/lib64" -o "$binary" raft.cu
         ;;
     sglang | sglang-bf16)
@@ -102,15 +110,23 @@ for program in "$@"; do
         own=(-DSGL_CUDA_ARCH=900 -DSGL_TOPK_MODE=1 -DSGL_TOPK_V2_MAX_C8_OCC2=30 -DSGL_TOPK_V2_MAX_C16_OCC1=7)
         [[ $program == sglang ]] || own+=(-DSGL_TOPK_SCORE_BF16)
         own+=(-I"$to"/sglang/sglang/kernels/jit/{include,csrc} -I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
-        nvcc "${sm_90a[@]}" -DVERSION="\"SGLang $sglang\"" "${own[@]}" "${beside[@]}" -o "$binary" sglang.cu
+        step nvcc "${sm_90a[@]}" -DVERSION="\"SGLang $sglang\"" "${own[@]}" "${beside[@]}" -o "$binary" sglang.cu
         ;;
     vllm)
         sources vllm "vllm==$vllm" csrc
-        nvcc "${sm_90a[@]}" -DVERSION="\"vLLM $vllm\"" -DNDEBUG -Ivllm -I"$to/vllm" -o "$binary" vllm.cu \
+        step nvcc "${sm_90a[@]}" -DVERSION="\"vLLM $vllm\"" -DNDEBUG -Ivllm -I"$to/vllm" -o "$binary" vllm.cu \
             "$to"/vllm/attention/dsa/topk/{cooperative_topk,topk}.cu
         ;;
     *) echo "there is no program $program" >&2; exit 2 ;;
     esac
+}
+
+for program in "$@"; do
+    binary=$to/bin/$program
+    # Built from its sources as they are? Their dates change with every checkout.
+    state=$(set -e; is_dry=yes recipe | sort)
+    [[ ! -x $binary || $(cat "$to/objects/$program.steps" 2>/dev/null) != "$state" ]] || continue
+    is_dry="" recipe
     strip "$binary"
-    echo "$state" >"$to/objects/$program.state"
+    echo "$state" >"$to/objects/$program.steps"
 done
