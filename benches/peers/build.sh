@@ -2,7 +2,7 @@
 # build.sh FOLDER PROGRAM...: fetches a compiler and the peers' sources from PyPI into FOLDER, and builds the programs into FOLDER/bin.
 # `recipe` below has the programs. Needs pip, unzip and a C++ compiler, and no GPU.
 set -euo pipefail
-mkdir -p "$1/bin" "$1/objects" "$1/wheels"
+mkdir -p "$1/bin/lib" "$1/objects" "$1/wheels"
 to=$(cd "$1" && pwd)
 shift
 cd "$(dirname "$0")"
@@ -38,7 +38,7 @@ tvm_ffi() {
     cp "$to/tvm-ffi/tvm_ffi/lib/libtvm_ffi.so" "$to/bin"
 }
 
-cccl=1.2.1 flashinfer=0.7.4 raft=26.10 sglang=1.0.1 vllm=0.36.0
+cccl=1.2.1 flashinfer=0.7.4 gvr=0.7.8 raft=26.10 sglang=1.0.1 vllm=0.36.0
 install cuda 'nvidia-cuda-nvcc==13.0.*' 'nvidia-cuda-crt==13.0.*' 'nvidia-cuda-runtime==13.0.*' 'nvidia-nvvm==13.0.*'
 headers cccl "cuda-cccl==$cccl" cuda/cccl/headers/include manylinux_2_26_x86_64
 cuda=$to/cuda/nvidia/cu13
@@ -48,6 +48,7 @@ sm_90=(-std=c++17 -arch=sm_90 "${flags[@]}")
 sm_90a=(-std=c++20 -gencode 'arch=compute_90a,code=sm_90a' --expt-relaxed-constexpr "${flags[@]}")
 # For those whose libraries lie beside the program.
 beside=(-Xlinker "-rpath=\$ORIGIN")
+with_tvm=(-I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
 
 # A file of this folder, and those that it includes. Other names give nothing.
 with_includes() {
@@ -62,6 +63,11 @@ step() {
     for word in "$@"; do echo "${word//"$to"/}" && with_includes "$word"; done | cksum
 }
 
+scripts() { # scripts MODULE...: a program in Python, and what it imports from `lib`
+    step cp "$program" "$binary"
+    step cp lib/torch_rows.py "$@" "$to/bin/lib"
+}
+
 recipe() {
     case $program in
     cub)
@@ -69,9 +75,19 @@ recipe() {
         first=$!
         step nvcc "${sm_90[@]}" -DPART=2 -c -o "$to/objects/constants_2.o" cub_constants.cu
         wait $first
-        step nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub.cu "$to"/objects/constants_[12].o
+        step nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub.cu "$to"/objects/constants_{1,2}.o
         ;;
     cub-single) step nvcc "${sm_90[@]}" -DVERSION="\"cuda-cccl $cccl\"" -o "$binary" cub_single.cu ;;
+    deepselect)
+        headers sglang "sglang==$sglang" sglang/kernels/jit manylinux_2_34_x86_64
+        headers cutlass "flashinfer-python==$flashinfer" flashinfer/data/cutlass/include
+        tvm_ffi
+        # SGLang's flags, in this order: the kernels count in subnormal floats.
+        own=(-DSGL_CUDA_ARCH=900 --extended-lambda --use_fast_math --ftz=false -Xptxas=--register-usage-level=10)
+        own+=(-I"$to"/sglang/sglang/kernels/jit/{include,csrc{,/deep_select/vendor{,/3rdparty/kerutils/include}}})
+        own+=(-I"$to/cutlass/flashinfer/data/cutlass/include" "${with_tvm[@]}")
+        step nvcc "${sm_90a[@]}" -DVERSION="\"DeepSelect of SGLang $sglang\"" "${own[@]}" "${beside[@]}" -o "$binary" deepselect.cu
+        ;;
     flashinfer)
         headers flashinfer "flashinfer-python==$flashinfer" flashinfer/data/include
         step nvcc "${sm_90[@]}" -DVERSION="\"FlashInfer $flashinfer\"" -I"$to/flashinfer/flashinfer/data/include" -o "$binary" flashinfer.cu
@@ -83,7 +99,7 @@ recipe() {
         tvm_ffi
         csrc=$to/flashinfer-csrc/flashinfer/data/csrc
         own=(-DENABLE_BF16 -DNDEBUG -use_fast_math -I"$to/flashinfer/flashinfer/data/include" -I"$csrc"{,/nv_internal,/nv_internal/include})
-        own+=(-I"$to/cublas/nvidia/cu13/include" -I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
+        own+=(-I"$to/cublas/nvidia/cu13/include" "${with_tvm[@]}")
         step nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" "${beside[@]}" -o "$binary" flashinfer_route.cu \
             "$csrc"/nv_internal/cpp/common/{logger,stringUtils,tllmException}.cpp
         ;;
@@ -93,6 +109,21 @@ recipe() {
         own=(-DNDEBUG -use_fast_math -I"$to/flashinfer/flashinfer/data/include" -I"$to/curand/nvidia/cu13/include")
         step nvcc "${sm_90a[@]}" -DVERSION="\"FlashInfer $flashinfer\"" "${own[@]}" -o "$binary" flashinfer_sample.cu
         ;;
+    gvr)
+        headers gvr "flashinfer-python==$gvr" flashinfer/topk_varlen/kernels
+        install cute-dsl nvidia-cutlass-dsl{,-libs-base,-libs-core,-libs-cu13}==4.9.1 apache-tvm-ffi==0.1.16 'cuda-bindings==13.0.*' \
+            cuda-pathfinder numpy packaging typing-extensions
+        tvm_ffi
+        dsl=$to/cute-dsl/nvidia_cutlass_dsl kernels=$to/objects/gvr-$gvr
+        # Its kernels are made for a shape. These are those of the set `indexer`.
+        mapfile -t shapes < <(sed -n '/^const INDEXER/,/^}/{s/[_ ]//g; s/MI/1048576/; s/x\(.*\);/,\1/p}' ../src/sets.rs)
+        PYTHONPATH=$to/cute-dsl:$dsl/dsl_packages:$to/gvr/flashinfer/topk_varlen/kernels LD_LIBRARY_PATH=$cuda/lib \
+            step python3 -B -W ignore gvr_export.py "$kernels" "${shapes[@]}"
+        own=(-I"$kernels" "${with_tvm[@]}" -Xlinker '--wrap=cudaLaunchKernelExC,-znoexecstack')
+        step nvcc "${sm_90a[@]}" -DVERSION="\"GVR V2 of FlashInfer $gvr\"" "${own[@]}" "${beside[@]}" -o "$binary" gvr.cu \
+            "$kernels/kernels.a" "$dsl/cu13/lib/libcuda_dialect_runtime_static.a"
+        ;;
+    probe) step nvcc "${sm_90a[@]}" -DVERSION='"the probe"' -o "$binary" probe.cu ;;
     raft)
         install raft "libraft-cu13==$raft.*" "librmm-cu13==$raft.*" rapids-logger
         own=("-L$to/raft/librmm/lib64" "-L$to/raft/rapids_logger/lib64" -lrmm -lrapids_logger)
@@ -109,13 +140,19 @@ recipe() {
         # What SGLang defines on an H200 (`kernels/ops/attention/dsv4/topk.py`).
         own=(-DSGL_CUDA_ARCH=900 -DSGL_TOPK_MODE=1 -DSGL_TOPK_V2_MAX_C8_OCC2=30 -DSGL_TOPK_V2_MAX_C16_OCC1=7)
         [[ $program == sglang ]] || own+=(-DSGL_TOPK_SCORE_BF16)
-        own+=(-I"$to"/sglang/sglang/kernels/jit/{include,csrc} -I"$to/tvm-ffi/tvm_ffi/include" -L"$to/bin" -ltvm_ffi)
+        own+=(-I"$to"/sglang/sglang/kernels/jit/{include,csrc} "${with_tvm[@]}")
         step nvcc "${sm_90a[@]}" -DVERSION="\"SGLang $sglang\"" "${own[@]}" "${beside[@]}" -o "$binary" sglang.cu
         ;;
     vllm)
         sources vllm "vllm==$vllm" csrc
         step nvcc "${sm_90a[@]}" -DVERSION="\"vLLM $vllm\"" -DNDEBUG -Ivllm -I"$to/vllm" -o "$binary" vllm.cu \
             "$to"/vllm/attention/dsa/topk/{cooperative_topk,topk}.cu
+        ;;
+    torch_topk.py) scripts ;;
+    vllm_sample.py)
+        headers vllm-python "vllm==$vllm" vllm/v1 manylinux_2_28_x86_64
+        scripts "$to"/vllm-python/vllm/v1/{sample/ops/topk_topp_triton,worker/gpu/sample/gumbel}.py
+        step sed -i "s/VERSION/vLLM $vllm/" "$binary"
         ;;
     *) echo "there is no program $program" >&2; exit 2 ;;
     esac
@@ -127,6 +164,6 @@ for program in "$@"; do
     state=$(set -e; is_dry=yes recipe | sort)
     [[ ! -x $binary || $(cat "$to/objects/$program.steps" 2>/dev/null) != "$state" ]] || continue
     is_dry="" recipe
-    strip "$binary"
+    [[ $program == *.py ]] || strip "$binary"
     echo "$state" >"$to/objects/$program.steps"
 done

@@ -7,26 +7,10 @@
 
 #include "indexer.cuh"
 #include "rows.hpp"
+#include "tensor.cuh"
 
 using Key = sglang::score_t;
-using tvm::ffi::TensorView;
 constexpr bool IS_F32 = std::is_same_v<Key, float>;
-
-// A contiguous tensor on the first GPU. A view of it points into it.
-template <size_t DIMENSIONS>
-struct Tensor {
-    int64_t sizes[DIMENSIONS];
-    void* data;
-    DLDataType type = {kDLInt, 32, 1};
-    int64_t strides[DIMENSIONS] = {};
-
-    TensorView view() {
-        strides[0] = sizes[DIMENSIONS - 1];
-        strides[DIMENSIONS - 1] = 1;
-        DLTensor tensor{data, {kDLCUDA, 0}, DIMENSIONS, type, sizes, strides, 0};
-        return &tensor;
-    }
-};
 
 // SGLang asks the device how many clusters fit, and compiles the answers in. `build.sh` gives those of an
 // H200.

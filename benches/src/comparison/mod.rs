@@ -36,6 +36,7 @@ pub struct Program {
 pub fn programs(folder: &Path, arguments: &[String]) -> io::Result<Vec<Program>> {
     let mut files =
         fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
+    files.retain(|file| !file.is_dir());
     files.sort();
     let mut programs = Vec::new();
     for file in files {
@@ -72,12 +73,12 @@ pub struct Measured {
 }
 
 /// Runs the programs, one after the other, until `limit` has passed, and tells on standard error how far it is. The first one is ours. `save` gets
-/// what there is after each of them.
+/// what there is after each of them, and every second in which one prints.
 pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Measured)) -> Measured {
     let (started, count) = (Instant::now(), programs.len() as u32);
     let mut measured = Measured::default();
     for (number, Program { name, command }) in (0..).zip(programs) {
-        let (before, mut lengths) = (measured.rows.len(), "full".to_owned());
+        let (before, mut lengths, mut saved) = (measured.rows.len(), "full".to_owned(), Instant::now());
         // Whatever one program does, each later one has half of an equal share.
         let until = started + (limit - limit / (2 * count) * (count - 1 - number));
         let outcome = command.and_then(|mut command| {
@@ -100,6 +101,10 @@ pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Me
                     let note = note.trim_start_matches([':', ' ']);
                     measured.failures.extend(is_failure.then(|| format!("{name}: {note}")));
                     measured.notes.push((name.clone(), note.into()));
+                }
+                if saved.elapsed().as_secs() > 0 {
+                    save(&measured);
+                    saved = Instant::now();
                 }
                 if io::stderr().is_terminal() {
                     eprint!("\r{}", progress(&name, started, measured.rows.len() - before));

@@ -17,8 +17,8 @@ pub(crate) struct Gather {
     /// The folder; what it held before is removed.
     #[arg(long, default_value = "target/gather")]
     out: PathBuf,
-    /// Also build programs that time CUB, FlashInfer, RAFT, SGLang, vLLM and torch, with a compiler and sources from PyPI. They are kept in
-    /// `target/peers`.
+    /// Also build programs that time CUB, DeepSelect, FlashInfer, GVR V2, RAFT, SGLang, vLLM and torch, with a compiler and sources from
+    /// PyPI. They are kept in `target/peers`.
     #[arg(long)]
     peers: bool,
     /// Also build the Python package, with maturin from PyPI, and add it and its tests as `python-tests`.

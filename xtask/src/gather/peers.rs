@@ -2,57 +2,68 @@
 
 use crate::{process, workspace};
 use anyhow::{Context, Result};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// What `benches/peers/build.sh` builds.
-const BUILT: [&str; 9] = [
+/// What `benches/peers/build.sh` builds. The scripts run where torch is installed.
+const PEERS: [&str; 13] = [
     "cub",
     "cub-single",
+    "deepselect",
     "flashinfer",
     "flashinfer-route",
     "flashinfer-sample",
+    "gvr",
     "raft",
     "sglang",
     "sglang-bf16",
+    "torch_topk.py",
     "vllm",
+    "vllm_sample.py",
 ];
-/// Runs as it is, where torch is installed.
-const SCRIPT: &str = "torch_topk.py";
+/// It is ours, so it gets a folder of its own, which a comparison with the peers does not enter.
+const PROBE: &str = "probe";
+/// The modules of the scripts.
+const LIB: &str = "lib";
 
 /// Builds the programs and copies them to `out`; answers with the bytes copied. For one that does not build there is a file `NAME.failed` with the
 /// reason, which the comparison shows.
 pub(super) fn gather(out: &Path) -> Result<u64> {
-    let sources = workspace::root().join("benches/peers");
     let built = workspace::root().join("target/peers");
-    fs::create_dir_all(out)?;
-    let mut total = fs::copy(sources.join(SCRIPT), out.join(SCRIPT))?;
-    for program in BUILT {
+    [PROBE, LIB].iter().try_for_each(|folder| fs::create_dir_all(out.join(folder)))?;
+    let mut total = 0;
+    for (program, to) in
+        PEERS.map(|peer| (peer, out.join(peer))).into_iter().chain([(PROBE, out.join(PROBE).join(PROBE))])
+    {
         eprintln!("building {program}");
-        let mut build = Command::new(sources.join("build.sh"));
+        let mut build = Command::new(workspace::root().join("benches/peers/build.sh"));
         match process::output(build.arg(&built).arg(program)) {
-            Ok(_) => total += fs::copy(built.join("bin").join(program), out.join(program))?,
+            Ok(_) => total += fs::copy(built.join("bin").join(program), to)?,
             Err(error) => {
                 eprintln!("{error}");
-                fs::write(out.join(format!("{program}.failed")), format!("not built: {}\n", reason(&error)))?;
+                fs::write(to.with_extension("failed"), format!("not built: {}\n", reason(&error)))?;
             }
         }
     }
     // The libraries of those that have any.
-    for file in fs::read_dir(built.join("bin")).context("nothing was built")? {
-        let file = file?;
-        if file.path().extension().is_some_and(|extension| extension == "so") {
-            total += fs::copy(file.path(), out.join(file.file_name()))?;
+    for (folder, kind) in [("", "so"), (LIB, "py")] {
+        for file in fs::read_dir(built.join("bin").join(folder)).context("nothing was built")? {
+            let file = file?;
+            if file.path().extension().is_some_and(|extension| extension == kind) {
+                total += fs::copy(file.path(), out.join(folder).join(file.file_name()))?;
+            }
         }
     }
     // Without a shape a program only prints its version, which also shows that it finds its libraries.
-    let mut versions = Vec::new();
-    for program in BUILT.map(|program| out.join(program)).iter().filter(|program| program.exists()) {
-        versions.push(process::stdout(&mut Command::new(program))?.replace("# version: ", ""));
+    let mut versions = BTreeSet::new();
+    for program in PEERS.iter().filter(|peer| !peer.ends_with(".py")).map(|peer| out.join(peer)) {
+        if program.exists() {
+            versions.insert(process::stdout(&mut Command::new(program))?.replace("# version: ", ""));
+        }
     }
-    versions.dedup();
-    fs::write(out.join("versions.txt"), versions.concat())?;
+    fs::write(out.join("versions.txt"), String::from_iter(versions))?;
     Ok(total)
 }
 

@@ -1,0 +1,71 @@
+"""Compiles the kernels of GVR V2 for an H200, without a GPU, and writes what `gvr.cu` needs to launch them.
+
+    python3 gvr_export.py FOLDER ROWS,LENGTH,K...
+
+FOLDER gets `kernels.a` and `launches.hpp`. FlashInfer's own planner chooses each kernel and its arguments.
+"""
+
+import importlib
+import inspect
+import itertools
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+MULTIPROCESSORS, SHARED_BYTES, PAGE_SHIFT = 132, 228 << 10, 6
+folder = Path(sys.argv[1])
+folder.mkdir(exist_ok=True)
+
+
+def export(name: str, compile_kernel: Callable[[], Any]) -> str:
+    """Stands in for FlashInfer's cache of kernels. Each takes seconds, so those of earlier builds are kept."""
+    if not (folder / f"{name}.o").exists():
+        compile_kernel().export_to_c(str(folder / "part"), function_name=name, host_cpu="x86-64")
+        (folder / "part").rename(folder / f"{name}.o")
+    return name
+
+
+os.environ["CUTE_DSL_ARCH"] = "sm_90a"
+kernels: Any = importlib.import_module("gvr2_topk_decode")
+kernels._persist = export
+# The compiler divides a multiprocessor's memory by what it learns from the GPU at hand.
+compiler: Any = importlib.import_module("cutlass.cutlass_dsl.cutlass")
+compiler.cuda_helpers = mock.Mock(wraps=compiler.cuda_helpers, cuda=compiler.cuda_helpers.cuda)
+compiler.cuda_helpers.get_compute_capability_major_minor.return_value = (9, 0)
+compiler.cuda_helpers.get_device_attribute.return_value = SHARED_BYTES
+
+# The planner splits few long rows over the 148 multiprocessors of a B200, which would be two waves here.
+planner: dict[str, Any] = {}
+with mock.patch.dict(sys.modules, torch=mock.MagicMock()):
+    source = inspect.getsource(importlib.import_module("gvr2_topk_host"))
+    assert source.count("148 // b") == 2
+    exec(source.replace("148 // b", f"{MULTIPROCESSORS} // b"), planner)
+planner.update(_device=lambda: kernels, _sm_count=lambda: MULTIPROCESSORS, _gate_first_call=lambda name: name)
+
+names, launches = set(), []
+for shape, is_paged in itertools.product(sys.argv[2:], (False, True)):
+    rows, length, k = map(int, shape.split(","))
+    family, name, *numbers = planner["_varlen_launcher"](
+        rows, length, k, length, next_n=1, cr=1, hint_free=True, page_shift=PAGE_SHIFT if is_paged else None
+    )
+    if family == "main":
+        values = ["of.indices", "of.workspace", *numbers[0], "of.lengths", *numbers[1]]
+    else:
+        values = ["of.lengths", "of.indices", *(numbers if family == "reg_clus" else numbers[0])]
+    call = f"launch(__tvm_ffi_{name}, of.scores, of.table, {', '.join(map(str, values))})"
+    launches.append(f'{{"f32,{shape}", {int(is_paged)}, [](const Tensors& of) {{ {call}; }}}},')
+    names.add(name)
+
+lines = [f'extern "C" int __tvm_ffi_{name}(void*, const TVMFFIAny*, int32_t, TVMFFIAny*);' for name in sorted(names)]
+lines += [
+    f"constexpr long WORKSPACE_WORDS = {planner['WS_BYTES'] // 4};",
+    "const Launch LAUNCHES[] = {",
+    *launches,
+    "};\n",
+]
+(folder / "launches.hpp").write_text("\n".join(lines))
+subprocess.run(["ar", "rcs", "kernels.a", *(f"{name}.o" for name in sorted(names))], cwd=folder, check=True)

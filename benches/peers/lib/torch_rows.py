@@ -1,0 +1,96 @@
+"""Keys, times and rows for the peers that run on torch. Importing it ends a program that has no GPU."""
+
+import sys
+from collections.abc import Callable
+
+try:
+    import torch
+
+    torch.empty(1, device="cuda")
+except Exception as error:
+    print("# skipped:", (str(error).splitlines() or [repr(error)])[0])
+    sys.exit()
+
+
+def microseconds(call: Callable[[int], object], rotations: int) -> float:
+    """The median time of a call in 5 to 30 replays of a graph with a call for each input; none begins after 15 ms."""
+    stream = torch.cuda.Stream()
+    with torch.cuda.stream(stream):
+        call(0)
+        stream.synchronize()
+        graph = torch.cuda.CUDAGraph()
+        with torch.cuda.graph(graph, stream=stream):
+            for i in range(rotations):
+                call(i)
+        graph.replay()
+        stream.synchronize()
+        times: list[float] = []
+        while len(times) < 5 or (len(times) < 30 and sum(times) * rotations < 15e3):
+            start, end = torch.cuda.Event(enable_timing=True), torch.cuda.Event(enable_timing=True)
+            start.record()
+            graph.replay()
+            end.record()
+            stream.synchronize()
+            times.append(start.elapsed_time(end) * 1e3 / rotations)
+    return sorted(times)[len(times) // 2]
+
+
+def fill(rows: torch.Tensor, distribution: str) -> None:
+    """Fills the rows of one input."""
+    length = rows.shape[1]
+    bits, one, low = (torch.int32, 0x3F800000, 0x1FFFFF) if rows.dtype == torch.float32 else (torch.int16, 0x3F80, 0x1F)
+    at = torch.arange(length, device=rows.device)
+    match distribution:
+        case "normal":
+            rows.normal_()
+        case "all-equal":
+            rows.fill_(1)
+        case "few-distinct":
+            rows.random_(0, 4)
+        case "masked":
+            rows.normal_().masked_fill_(torch.empty_like(rows, dtype=torch.bool).bernoulli_(1023 / 1024), -torch.inf)
+        case "clustered":
+            rows.view(bits).random_(0, low + 1).bitwise_or_(one & ~low)
+        case "uniform-bits":
+            rows.view(bits).random_(torch.iinfo(bits).min, torch.iinfo(bits).max + 1)
+        case "running-sum":
+            rows.copy_(torch.randn(rows.shape, device=rows.device).cumsum(1) / length**0.5)
+        case "period-64":
+            rows.normal_().add_(10 * (at % 64 == 37))
+        case "period-1024":
+            rows.normal_().add_(6 * (at % 1024 >= 1000))
+        case "period-4096":
+            rows.normal_().add_(6 * (at % 4096 < 32))
+        case "period-520":
+            rows.normal_().add_(10 * (at % 520 < 8))
+        case "ramp":
+            rows.normal_().add_(8 * at / length)
+        case "window":
+            rows.normal_().add_(6 * (16 * at // length == 8))
+        case "plateau-zero":
+            rows.normal_().sub_(3).relu_()
+        case "plateau-inf":
+            rows.normal_().masked_fill_(128 * at >= length, -torch.inf)
+        case order:
+            # One key from each of `length` equally likely intervals, in their order. In parts, for less memory.
+            for part in rows.split(max(1, (1 << 26) // length)):
+                within = torch.rand(part.shape, dtype=torch.float64, device=rows.device).clamp(1e-9, 1 - 1e-9)
+                part.copy_(torch.special.ndtri(((at if order == "sorted" else at.flip(0)) + within) / length))
+
+
+def print_row(name: str, shape: str, distribution: str, measure: Callable[[torch.Tensor, int], float]) -> None:
+    """Prints the time that `measure` gives for the inputs in rotation and k, or why there is none."""
+    case = f"{name},{shape},{distribution}"
+    try:
+        dtype = {"f32": torch.float32, "bf16": torch.bfloat16}[shape.split(",")[0]]
+        segments, length, k = map(int, shape.split(",")[1:])
+        rotations = min(32, max(2, (512 << 20) // (segments * length * dtype.itemsize)))
+        inputs = torch.empty((rotations, segments, length), dtype=dtype, device="cuda")
+        for rows in inputs:
+            fill(rows, distribution)
+        # The calls run on a stream that does not wait for this one.
+        torch.cuda.synchronize()
+        print(f"{case},{measure(inputs, k):.2f}", flush=True)
+    except Exception as error:
+        print(f"# skipped {case}: {type(error).__name__}: {str(error).strip().partition(chr(10))[0][:160]}", flush=True)
+    torch.cuda.empty_cache()

@@ -1,0 +1,71 @@
+#!/usr/bin/env python3
+"""vLLM's sampler without FlashInfer, with the numbers of `gpu-bench --job sample`: its Triton filter, then its draw.
+
+The filter overwrites its logits. One division makes the copy and applies the temperature, for which vLLM launches two
+kernels. It takes the arguments of the other programs, and times the shapes behind `--job sample`.
+"""
+
+import itertools
+import sys
+from unittest import mock
+
+TEMPERATURE, TOP_P = 0.8, 0.95
+
+pairs = list(itertools.pairwise(sys.argv))
+shapes = [
+    shape
+    for at, pair in enumerate(pairs)
+    if pair == ("--job", "sample")
+    for shape in itertools.takewhile(lambda word: "," in word, sys.argv[at + 2 :])
+]
+print("# version: VERSION")
+# torch takes seconds to load.
+if not shapes or "--dependent-launches" in sys.argv:
+    sys.exit()
+
+import triton  # noqa: E402
+
+from lib.torch_rows import microseconds, print_row, torch  # noqa: E402
+
+# What the two files import from the rest of vLLM. Only a drafting model needs `draft_logits_row`.
+rest = mock.MagicMock(triton=triton, tl=triton.language, draft_logits_row=None)
+rest.current_platform.is_rocm.return_value = False
+for name in (
+    *("triton_utils", "platforms", "model_executor.warmup.jit_warmup_triton_helper"),
+    "v1.worker.gpu.spec_decode.draft_logits",
+):
+    sys.modules[f"vllm.{name}"] = rest
+
+from lib.gumbel import gumbel_sample  # noqa: E402
+from lib.topk_topp_triton import apply_top_k_top_p_triton  # noqa: E402
+
+
+def check(logits: torch.Tensor, k: int, kept: torch.Tensor, tokens: torch.Tensor) -> None:
+    """Whether the filter has kept the nucleus of the k best up to rounding, and the tokens are from it."""
+    best = logits.topk(k).values
+    weights = (best.double() / TEMPERATURE).softmax(1)
+    least, most = ((weights.cumsum(1) - weights < TOP_P + slack).sum(1) for slack in (-1e-3, 1e-3))
+    counts, last = kept.isfinite().sum(1), best.gather(1, most[:, None] - 1)
+    if not ((least <= counts) & (counts <= most)).all() or (kept.isfinite() & (logits < last)).any():
+        raise ValueError("wrong: other logits than the nucleus")
+    if not kept.gather(1, tokens[:, None]).isfinite().all():
+        raise ValueError("wrong: a token that does not survive")
+
+
+def measure(inputs: torch.Tensor, k: int) -> float:
+    _, rows, length = inputs.shape
+    requests = torch.arange(rows, device=inputs.device)
+    mapping, ones = requests.int(), torch.ones(rows, device=inputs.device)
+    top_k, top_p = torch.full_like(mapping, k) if k < length else None, ones * TOP_P
+
+    def call(i: int) -> tuple[torch.Tensor, torch.Tensor]:
+        kept = apply_top_k_top_p_triton(inputs[i].float() / TEMPERATURE, top_k, top_p)
+        return kept, gumbel_sample(kept, mapping, ones, requests, requests, apply_temperature=False, is_drafting=False)
+
+    check(inputs[0], k, *call(0))
+    return microseconds(call, len(inputs))
+
+
+for distribution in [value for option, value in pairs if option == "--distribution"] or ["normal"]:
+    for shape in shapes:
+        print_row("vllm-sample", shape, distribution, measure)
