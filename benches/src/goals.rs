@@ -9,6 +9,10 @@ use crate::sets::Set;
 use crate::slowdown::Slowdown;
 use std::collections::BTreeSet;
 
+/// The calls of an indexer.
+const RAW: &str = "ours-index-nondet+fill";
+const PAGED: &str = "ours-index-nondet+pages+fill";
+
 /// A goal and its figure.
 #[derive(Debug)]
 pub struct Goal {
@@ -38,22 +42,24 @@ impl Goal {
 pub fn goals(runs: &[Run]) -> Vec<Goal> {
     let lines: Vec<Line<'_>> = runs.iter().flat_map(|run| Line::all(&run.rows)).collect();
     let mut goals = vec![no_peer_is_faster(runs, &lines)];
-    for (name, call, rivals) in [
-        ("ours-index-nondet+fill", "raw indices", &["SGLang", "vLLM"][..]),
-        ("ours-index-nondet+pages+fill", "page table", &["SGLang"]),
-        ("ours-index-nondet-dependent+fill", "raw indices, dependent launch", &["SGLang"]),
-        ("ours-index-nondet-dependent+pages+fill", "page table, dependent launch", &["SGLang"]),
+    for (name, dtype, call, rivals, least) in [
+        (RAW, "f32", "raw indices", &["SGLang", "vLLM"][..], 1.5),
+        (PAGED, "f32", "page table", &["SGLang"], 1.5),
+        ("ours-index-nondet-dependent+fill", "f32", "raw indices, dependent launch", &["SGLang"], 1.3),
+        ("ours-index-nondet-dependent+pages+fill", "f32", "page table, dependent launch", &["SGLang"], 1.3),
+        (RAW, "f32", "raw indices, against GVR V2", &["GVR V2"], 1.1),
+        (PAGED, "f32", "page table, against GVR V2", &["GVR V2"], 1.1),
+        (RAW, "bf16", "bf16, raw indices", &["DeepSelect"], 1.1),
+        (PAGED, "bf16", "bf16, page table", &["DeepSelect"], 1.1),
     ] {
-        let counts = |row: &Row| row.name == name && row.is_in(Set::Indexer);
+        let has_shape = |row: &Row| Row { dtype: "f32".into(), ..row.clone() }.is_in(Set::Indexer);
+        let counts = |row: &Row| row.name == name && row.dtype == dtype && has_shape(row);
         // Each shape has full and mixed lengths.
-        goals.push(mean(
-            &lines,
-            (&format!("`indexer`, {call}"), 2 * Set::Indexer.shapes().len()),
-            counts,
-            rivals,
-            1.3,
-        ));
+        let set = (&*format!("`indexer`, {call}"), 2 * Set::Indexer.shapes().len());
+        goals.push(mean(&lines, set, counts, rivals, least));
     }
+    goals.push(over_fastest(runs, "ours-index-nondet-serving", "launch of the serving kernel"));
+    goals.push(over_fastest(runs, "probe-lean", "probe"));
     let counts = |row: &Row| is_usual(row) && row.is_in(Set::Peers);
     let rivals = ["CUB", "FlashInfer", "RAFT", "torch"];
     goals.push(mean(&lines, ("`peers`", Set::Peers.shapes().len()), counts, &rivals, 2.5));
@@ -93,8 +99,9 @@ fn no_peer_is_faster(runs: &[Run], lines: &[Line<'_>]) -> Goal {
     });
     let libraries: BTreeSet<_> =
         lines.iter().flat_map(|line| line.peers.keys().map(|who| library(who))).collect();
-    let has_all =
-        ["CUB", "FlashInfer", "RAFT", "SGLang", "torch", "vLLM"].iter().all(|one| libraries.contains(one));
+    let has_all = ["CUB", "DeepSelect", "FlashInfer", "GVR V2", "RAFT", "SGLang", "torch", "vLLM"]
+        .iter()
+        .all(|one| libraries.contains(one));
     let has_lengths = ["full", "full-on-device", "uniform", "short", "mixed"]
         .iter()
         .all(|&lengths| compared.iter().any(|(row, _)| row.lengths == lengths));
@@ -132,6 +139,24 @@ fn worst<'a>(slowdowns: impl Iterator<Item = Slowdown<'a>>, most: f64) -> Option
     let Slowdown { mean, greatest, worst, .. } =
         slowdowns.max_by(|a, b| a.greatest.total_cmp(&b.greatest))?;
     Some((format!("{greatest:.2} for {} (mean {mean:.2})", worst.label()), greatest <= most))
+}
+
+/// How much the planned call with a page table leaves to gain: its time over the least of the rows of the same run that begin with `start`.
+fn over_fastest(runs: &[Run], start: &str, what: &str) -> Goal {
+    let (mut ratios, mut is_complete) = (Vec::new(), true);
+    for run in runs.iter().filter(|run| run.rows.iter().any(|row| row.name.starts_with(start))) {
+        for ours in run.rows.iter().filter(|row| row.name == PAGED) {
+            let others =
+                run.rows.iter().filter(|row| row.name.starts_with(start) && row.case() == ours.case());
+            let least = others.map(|row| row.microseconds).min_by(f64::total_cmp);
+            ratios.extend(least.map(|least| (ours.microseconds / least, ours)));
+        }
+        is_complete &= !run.is_cut_short;
+    }
+    let mean = geometric_mean(&Vec::from_iter(ratios.iter().map(|(ratio, _)| *ratio)));
+    let all = ratios.iter().map(|&(greatest, worst)| Slowdown { name: start, mean, greatest, worst });
+    let wanted = format!("the planned call: at most 1.05 times the fastest {what}");
+    Goal { wanted, measured: worst(all, 1.05), is_complete }
 }
 
 /// The number of our rows on the set `variants` for which `counts` holds, in the run that has most.

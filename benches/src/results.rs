@@ -174,10 +174,10 @@ impl Run {
         self.machine.iter().cloned().chain(commit).collect::<Vec<_>>().join(", ")
     }
 
-    /// Whether other libraries were measured, too.
+    /// Whether other libraries were measured, too. The probe is none.
     #[must_use]
     pub fn has_peers(&self) -> bool {
-        !self.rows.iter().all(Row::is_ours)
+        !self.rows.iter().all(|row| row.is_ours() || row.name.starts_with("probe-"))
     }
 
     /// The bytes per microsecond of a plain read, if the torch program has measured one.
@@ -193,7 +193,9 @@ pub fn library(who: &str) -> &str {
     match who {
         "ours" => "cluster-topk",
         "cub" | "cub-single" => "CUB",
+        "deepselect" => "DeepSelect",
         "flashinfer" => "FlashInfer",
+        "gvr" => "GVR V2",
         "raft" => "RAFT",
         "sglang" => "SGLang",
         "vllm" => "vLLM",

@@ -60,3 +60,15 @@ fn options_and_distributions_are_held_against_the_plain_call() {
     let slow = all + "ours-pairs-nondet,f32,1,131072,2048,window,full,16\n";
     assert!(judged(&slow, "the worst").starts_with("missed: 1.60 for 1 × 131,072, 2,048, window"));
 }
+
+#[test]
+fn each_rival_of_the_indexer_is_judged_on_its_own_key_type() {
+    let of = |times: [f64; 3]| {
+        let names = ["ours", "gvr", "deepselect"].map(|who| format!("{who}-index-nondet+fill"));
+        rows(Set::Indexer, &[0, 1, 2].map(|i| (names[i].as_str(), "normal", times[i])))
+    };
+    let full = of([10.0, 12.0, 5.0]) + &of([10.0, 1.0, 10.5]).replace("f32", "bf16");
+    let all = full.replace("full", "mixed") + &full;
+    assert_eq!(judged(&all, "`indexer`, raw indices, against"), "met: 1.20 in 60 of 60 cases, beside GVR V2");
+    assert_eq!(judged(&all, "`indexer`, bf16, raw"), "missed: 1.05 in 60 of 60 cases, beside DeepSelect");
+}
