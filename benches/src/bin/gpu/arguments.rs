@@ -8,7 +8,7 @@ use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::fit;
 use cluster_topk_benches::lengths::Lengths;
-use cluster_topk_benches::options::Options;
+use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::sets::Set;
 use cluster_topk_benches::shape::{Dtype, Shape};
 use std::iter;
@@ -94,13 +94,17 @@ pub(crate) struct Arguments {
     /// Also print the clock cycles that thread blocks spend in each stage of a kernel; appended to a row's name as `-clocked`.
     #[arg(long)]
     pub(crate) stage_clock: bool,
-    /// Time every kernel and cluster width that can serve a shape, and write the rows to this file, for `cargo xtask plan fit`. By default for the
-    /// shapes that the cost model was fitted to.
+    /// Time every kernel and cluster width that can serve a shape, and write the rows to this file, for `cargo xtask plan fit`: first of plain calls,
+    /// then of calls with lengths or options. By default for the shapes that the cost model was fitted to; the latter only for those that are
+    /// also in the set `indexer` or `variants`.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "distribution", "lengths", "outputs", "contract", "backend", "max_cluster_width", "max_resident_chunks",
         "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers", "options", "csv",
     ])]
     pub(crate) fit: Option<PathBuf>,
+    /// With `--fit`: only these calls.
+    #[arg(long, value_enum, requires = "fit")]
+    fit_only: Option<Calls>,
 
     /// Also time every block size and cluster width of the serving kernel, and the variants of the fastest; appended to a row's name.
     #[arg(long, conflicts_with_all = ["fit", "job", "backend"])]
@@ -121,6 +125,14 @@ pub(crate) struct Arguments {
     /// Given by a comparison to the process that measures this library.
     #[arg(long, hide = true)]
     pub(crate) alone: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Calls {
+    /// Full rows without options.
+    Plain,
+    /// Those with lengths on the device or with options.
+    Options,
 }
 
 fn option_sets(text: &str) -> Result<Box<[Options]>, String> {
@@ -146,6 +158,28 @@ impl Arguments {
         ClusterCaps { max_cluster_width, max_resident_chunks, streaming, read_once_max_k, ..unrestricted }
     }
 
+    /// Settings that share their buffers, and the shapes that they are measured on.
+    pub(crate) fn rounds(&self) -> Vec<(Vec<Setting>, Vec<Shape>)> {
+        if self.fit.is_none() {
+            return self.lengths.iter().map(|&lengths| (self.settings(lengths), self.shapes())).collect();
+        }
+        let plain = self.settings(Lengths::Full)[0];
+        let paged = Options::NONE.with(Extra::Pages).with(Extra::Fill);
+        let ragged = |lengths, options| Setting { lengths, options, outputs: Outputs::Index, ..plain };
+        // The planner tells these apart: any option, one that leaves keys out, and the order by index.
+        let with = |extra| Setting { options: Options::NONE.with(extra), ..plain };
+        let others = [
+            [paged, Options::NONE].map(|options| ragged(Lengths::FullOnDevice, options)).to_vec(),
+            vec![ragged(Lengths::Mixed, paged)],
+            [Extra::Kth, Extra::Mask, Extra::ByIndex].map(with).to_vec(),
+        ];
+        let (mut few, known) = (self.shapes(), [Set::Indexer, Set::Variants].map(Set::shapes).concat());
+        few.retain(|shape| known.contains(shape) || !self.shapes.is_empty() || !self.set.is_empty());
+        let plain = (self.fit_only != Some(Calls::Options)).then(|| (vec![plain], self.shapes()));
+        let others = others.into_iter().filter(|_| self.fit_only != Some(Calls::Plain));
+        plain.into_iter().chain(others.map(|settings| (settings, few.clone()))).collect()
+    }
+
     /// All combinations that were asked for: at least one.
     pub(crate) fn settings(&self, lengths: Lengths) -> Vec<Setting> {
         let mut settings = Vec::new();
@@ -166,6 +200,7 @@ impl Arguments {
                     checks_only: self.check,
                     loads_only: self.warm.is_some(),
                     by_host_clock: self.host_clock,
+                    choice: None,
                     variant: None,
                 }));
             }

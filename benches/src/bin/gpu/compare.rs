@@ -56,20 +56,24 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         commit.trim(),
         command.join(" ")
     );
-    let save = |measured: &Measured| -> Result<(), Box<dyn Error>> {
+    let save = |measured: &Measured, has_ended: bool| -> Result<(), Box<dyn Error>> {
         let versions = Vec::from_iter(measured.versions.iter().cloned()).join(", ");
         let mut text = format!("{head}\n# peers: {versions}\n").into_bytes();
         measured.failures.iter().try_for_each(|why| writeln!(text, "{} {why}", results::CUT_SHORT))?;
+        if !has_ended {
+            writeln!(text, "{} gpu-bench ended early", results::CUT_SHORT)?;
+        }
         results::write(&measured.rows, &mut text)?;
         fs::write(csv, text)?;
         Ok(arguments.log.iter().try_for_each(|log| fs::write(log, &measured.log))?)
     };
     // An error shows before the first program, and after the last.
-    save(&Measured::default())?;
-    let measured =
-        comparison::measure(programs, Duration::from_secs(arguments.time_limit), |so_far| drop(save(so_far)));
+    save(&Measured::default(), false)?;
+    let measured = comparison::measure(programs, Duration::from_secs(arguments.time_limit), |so_far| {
+        drop(save(so_far, false))
+    });
     println!("{}", Table(&measured));
-    save(&measured)?;
+    save(&measured, true)?;
     println!("All {} rows are in {}.", measured.rows.len(), csv.display());
     Ok(())
 }

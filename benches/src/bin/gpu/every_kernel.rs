@@ -2,6 +2,7 @@
 
 use super::input::Input;
 use super::setting::Setting;
+use super::skipped::Skipped;
 use super::{compare, measure};
 use cluster_topk::Error::{TooManySegments, Unsupported};
 use cluster_topk::Gpu;
@@ -47,13 +48,13 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
     unforced: Setting,
+    skipped: &mut Skipped,
 ) -> Result<Vec<Row>, Box<dyn Error>> {
     let (mut measured, mut rows) = (Vec::new(), Vec::new());
     for (family, caps, width) in restrictions(input.shape.k) {
-        let setting = Setting { caps, ..unforced };
         let gpu = gpu.clone().with_cluster_caps(caps)?.with_forced_family(family);
         let gpu = width.into_iter().fold(gpu, Gpu::with_forced_width);
-        let plan = match input.plan(&gpu, setting) {
+        let plan = match input.plan(&gpu, unforced) {
             // The segments are too short for this width, or the device has no such clusters.
             Err(error)
                 if width.is_some()
@@ -68,10 +69,12 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
         };
         measured.push(choice);
         println!("# choice {choice}");
-        if let Some(time) = measure::planned(&gpu, input, (setting, &plan), None)? {
+        let named = Setting { choice: Some(choice), ..unforced };
+        let time = measure::planned(&gpu, input, (named, &plan), None);
+        if let Some(time) = skipped.unless_done(input.case(named), time)? {
             let Shape { dtype, segments, length, k } = input.shape;
             rows.push(Row {
-                name: format!("{unforced}-{choice}"),
+                name: named.to_string(),
                 dtype: dtype.name().into(),
                 segments,
                 length,
@@ -90,6 +93,7 @@ pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
     unforced: Setting,
+    skipped: &mut Skipped,
 ) -> Result<(), Box<dyn Error>> {
     let mut time = |family: Family, width: Option<u32>, variant| -> Result<Option<f64>, Box<dyn Error>> {
         let gpu = gpu.clone().with_forced_family(family).with_serving_variant(variant);
@@ -98,7 +102,9 @@ pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
         let Some((choice, plan)) = plan.and_then(|plan| Some((choice_of(family, &plan)?, plan))) else {
             return Ok(None);
         };
-        measure::planned(&gpu, input, (Setting { variant: Some((choice, variant)), ..unforced }, &plan), None)
+        let named = Setting { choice: Some(choice), variant: Some(variant), ..unforced };
+        let time = measure::planned(&gpu, input, (named, &plan), None);
+        skipped.unless_done(input.case(named), time)
     };
     let blocks = [Family::ServingSmall, Family::Serving, Family::ServingLarge].map(|family| (family, None));
     let clusters = [Family::ServingClusterSmall, Family::ServingCluster, Family::ServingClusterLarge]
@@ -115,27 +121,28 @@ pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     Ok(())
 }
 
-/// The file of `--fit`, and the rows so far.
+/// The file of `--fit`. Without rows it stays as it is.
 pub(crate) struct FitFile {
     path: PathBuf,
-    machine: String,
-    rows: Vec<Row>,
+    file: Option<File>,
 }
 
 impl FitFile {
-    pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, machine: compare::machine(), rows: Vec::new() }
+    pub(crate) const fn new(path: PathBuf) -> Self {
+        Self { path, file: None }
     }
 
-    /// Adds the rows of a shape, and writes the file again, so that a run that ends early keeps its rows. Without rows the file stays as it is.
-    pub(crate) fn add(&mut self, rows: Vec<Row>) -> Result<(), Box<dyn Error>> {
-        if rows.is_empty() {
-            return Ok(());
+    /// Appends all launches of a call in one write, so that a run that is ended at any moment leaves whole calls.
+    pub(crate) fn add(&mut self, rows: &[Row]) -> Result<(), Box<dyn Error>> {
+        let mut text = Vec::new();
+        results::write(rows, &mut text)?;
+        let text = String::from_utf8(text)?;
+        let Some((head, lines)) = text.split_once('\n') else { return Ok(()) };
+        if let Some(file) = &mut self.file {
+            return Ok(file.write_all(lines.as_bytes())?);
         }
-        self.rows.extend(rows);
-        let mut file = File::create(&self.path)?;
-        writeln!(file, "# {}: gpu-bench --fit", self.machine)?;
-        Ok(results::write(&self.rows, file)?)
+        let first = format!("# {}: gpu-bench --fit\n{head}\n{lines}", compare::machine());
+        Ok(self.file.insert(File::create(&self.path)?).write_all(first.as_bytes())?)
     }
 }
 
@@ -144,5 +151,11 @@ fn choice_of(family: Family, plan: &Plan) -> Option<Choice> {
     let EnginePlan::Gpu(plan) = &plan.engine else { return None };
     let cluster = plan.cluster.as_ref();
     let stages = cluster.filter(|_| family == Family::ClusterRadix).map(|cluster| cluster.resident_chunks);
-    (plan.why == "forced").then_some(Choice { family, width: cluster.map(|_| plan.cluster_width), stages })
+    // Options that a family does not serve go to another kernel, and the plan still calls that forced.
+    let is_own = family.words().0.split('-').any(|word| plan.kernel.starts_with(word));
+    (plan.why == "forced" && is_own).then_some(Choice {
+        family,
+        width: cluster.map(|_| plan.cluster_width),
+        stages,
+    })
 }

@@ -148,6 +148,11 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         Ok((host, copies))
     }
 
+    /// What a note calls the measurement of a setting.
+    pub(crate) fn case(&self, setting: Setting) -> String {
+        format!("{setting},{},{},{}", self.shape, self.distribution.name(), setting.lengths.name())
+    }
+
     /// The number of calls in a [graph](Self::checked_graph).
     pub(crate) fn calls(&self) -> usize {
         self.copies.len()

@@ -38,14 +38,13 @@ mod jobs;
 mod load;
 mod measure;
 mod setting;
+mod skipped;
 mod stage_clock;
 
 use arguments::Arguments;
-use check::Wrong;
 use clap::Parser;
 use cluster_topk::Gpu;
-use cluster_topk::cudarc::driver::sys::CUresult;
-use cluster_topk::cudarc::driver::{DeviceRepr, DriverError, ValidAsZeroBits};
+use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::contract::Outputs;
 use cluster_topk_benches::distribution::Distribution;
@@ -54,9 +53,9 @@ use cluster_topk_benches::shape::{Dtype, Shape};
 use every_kernel::FitFile;
 use input::Input;
 use setting::Setting;
+use skipped::Skipped;
 use stage_clock::StageClock;
 use std::error::Error;
-use std::fmt::Display;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments = Arguments::parse();
@@ -91,46 +90,38 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         gpu = unsafe { clock.engine(gpu) };
     }
     let fit = arguments.fit.clone().map(FitFile::new);
-    let mut run = Run {
-        gpu,
-        clock,
-        options: arguments.options(),
-        fit,
-        has_variants: arguments.serving_variants,
-        wrong: 0,
-    };
-    for &lengths in &arguments.lengths {
-        println!("# lengths {}", lengths.name());
-        let settings = arguments.settings(lengths);
+    let mut run =
+        Run { gpu, clock, fit, has_variants: arguments.serving_variants, skipped: Skipped::default() };
+    for (settings, shapes) in arguments.rounds() {
+        println!("# lengths {}", settings[0].lengths.name());
         for distribution in arguments.distributions()? {
             println!("# dist {}", distribution.name());
             for &job in &arguments.job {
                 for shape in arguments.shapes_of(job) {
                     let measured =
                         jobs::Timed { gpu: &run.gpu, arguments, job, distribution, shape }.measure();
-                    run.skip_failed(shape, measured)?;
+                    run.skipped.unless_done(shape, measured)?;
                 }
             }
-            for shape in arguments.shapes().into_iter().filter(|_| arguments.job.is_empty()) {
+            for &shape in shapes.iter().filter(|_| arguments.job.is_empty()) {
                 let measured = with_key!(shape.dtype, |K| run.shape::<K>(&settings, distribution, shape));
-                run.skip_failed(shape, measured)?;
+                run.skipped.unless_done(shape, measured)?;
             }
         }
     }
-    if run.wrong == 0 { Ok(()) } else { Err(format!("{} results were wrong", run.wrong).into()) }
+    let wrong = run.skipped.wrong;
+    if wrong == 0 { Ok(()) } else { Err(format!("{wrong} results were wrong").into()) }
 }
 
 /// What all shapes are measured with.
 struct Run {
     gpu: Gpu,
     clock: Option<StageClock>,
-    options: Vec<Options>,
     /// Where the rows go, if every kernel is measured.
     fit: Option<FitFile>,
     /// Whether the variants of the serving kernel are measured, too.
     has_variants: bool,
-    /// The number of wrong results so far.
-    wrong: usize,
+    skipped: Skipped,
 }
 
 impl Run {
@@ -141,39 +132,21 @@ impl Run {
         shape: Shape,
     ) -> Result<(), Box<dyn Error>> {
         let gpu = &self.gpu.clone();
-        let mut input = Input::<K>::new(gpu, distribution, shape, (settings[0], &self.options))?;
-        if let Some(file) = &mut self.fit {
-            return file.add(every_kernel::measure(gpu, &mut input, settings[0])?);
-        }
+        let options = Vec::from_iter(settings.iter().map(|setting| setting.options));
+        let mut input = Input::<K>::new(gpu, distribution, shape, (settings[0], &options))?;
         for &setting in settings {
+            if let Some(file) = &mut self.fit {
+                file.add(&every_kernel::measure(gpu, &mut input, setting, &mut self.skipped)?)?;
+                continue;
+            }
             let plan = input.plan(gpu, setting);
             let time = plan
                 .and_then(|plan| measure::planned(gpu, &mut input, (setting, &plan), self.clock.as_mut()));
-            let (distribution, lengths) = (distribution.name(), setting.lengths.name());
-            self.skip_failed(format_args!("{setting},{shape},{distribution},{lengths}"), time.map(|_| ()))?;
+            self.skipped.unless_done(input.case(setting), time)?;
             if self.has_variants {
-                every_kernel::serving_variants(gpu, &mut input, setting)?;
+                every_kernel::serving_variants(gpu, &mut input, setting, &mut self.skipped)?;
             }
         }
-        Ok(())
-    }
-
-    /// Prints a note and goes on if the library has refused a call, if the GPU has no room for the buffers, or if a result is wrong.
-    fn skip_failed(
-        &mut self,
-        what: impl Display,
-        outcome: Result<(), Box<dyn Error>>,
-    ) -> Result<(), Box<dyn Error>> {
-        let Err(error) = outcome else { return Ok(()) };
-        let is_out_of_memory = |error: &DriverError| error.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY;
-        if !(error.is::<Wrong>()
-            || error.is::<cluster_topk::Error>()
-            || error.downcast_ref().is_some_and(is_out_of_memory))
-        {
-            return Err(format!("{what}: {error}").into());
-        }
-        self.wrong += usize::from(error.is::<Wrong>());
-        println!("# skipped {what}: {error}");
         Ok(())
     }
 }

@@ -76,8 +76,9 @@ pub(crate) struct Setting {
     /// Whether the kernels are loaded and not launched.
     pub(crate) loads_only: bool,
     pub(crate) by_host_clock: bool,
-    /// The launch of the serving kernel that is forced, and its variant.
-    pub(crate) variant: Option<(Choice, ServingVariant)>,
+    /// The launch that is forced, and the variant of the serving kernel.
+    pub(crate) choice: Option<Choice>,
+    pub(crate) variant: Option<ServingVariant>,
 }
 
 impl Setting {
@@ -116,8 +117,11 @@ impl fmt::Display for Setting {
                 write!(f, "-{letter}{cap}")?;
             }
         }
-        if let Some((choice, variant)) = self.variant {
-            write!(f, "-{choice}-{}", format!("{variant:?}").to_lowercase())?;
+        if let Some(choice) = self.choice {
+            write!(f, "-{choice}")?;
+        }
+        if let Some(variant) = self.variant {
+            write!(f, "-{}", format!("{variant:?}").to_lowercase())?;
         }
         if self.element_stride > 1 {
             write!(f, "-e{}", self.element_stride)?;
