@@ -3,6 +3,7 @@
 use crate::{plan, plot, process, tables, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +19,9 @@ pub(crate) struct Results {
 }
 
 /// The measurements of the cost model, in an archive.
-const FIT: &str = "fit.csv";
+const FITS: [&str; 2] = ["fit.csv", "fit-options.csv"];
+/// These help to choose between our own launches, and say nothing about the library as it ships.
+const UNPUBLISHED: [&str; 2] = ["probe.csv", "variants.csv"];
 /// Together these have all that the tables compare, so no older file is needed beside them.
 const COMPARISONS: [&str; 3] = ["peers.csv", "lengths.csv", "distributions.csv"];
 
@@ -32,27 +35,55 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
         process::run(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(&unpacked))?;
     }
     let mut parts = files(&unpacked)?;
-    parts.retain(|name| name.ends_with(".csv") && name != FIT);
+    parts.retain(|name| name.ends_with(".csv"));
+    let (fits, mut parts): (Vec<_>, Vec<_>) = parts.into_iter().partition(|name| FITS.contains(&&**name));
     println!("The logs are in {}.", unpacked.join("logs").display());
     process::run(tables::benches_program("goals").args(parts.iter().map(|name| unpacked.join(name))))?;
     if arguments.goals_only {
         return Ok(());
     }
 
-    let fit = unpacked.join(FIT);
-    for file in parts.iter().map(|name| unpacked.join(name)).chain(fit.exists().then(|| fit.clone())) {
+    parts.retain(|name| !UNPUBLISHED.contains(&&**name));
+    for file in parts.iter().chain(&fits).map(|name| unpacked.join(name)) {
         let is_h200 = fs::read_to_string(&file)?.lines().next().is_some_and(|line| line.contains("H200"));
         ensure!(is_h200, "{} is not from an H200, which the documentation describes", file.display());
     }
     // One does not depend on the other.
     let documented = document(&unpacked, &parts);
-    if fit.exists() {
-        fs::copy(fit, workspace::root().join("benches/fit/h200.csv"))?;
-        plan::run(&plan::Command::Fit)?;
+    let known = workspace::root().join("benches/fit/h200.csv");
+    for name in &fits {
+        fs::write(&known, merged(&fs::read_to_string(&known)?, &fs::read_to_string(unpacked.join(name))?))?;
+    }
+    if fits.is_empty() {
+        println!("The part `fit` has measured nothing, so the cost model stays as it is.");
     } else {
-        println!("The part `fit` did not come to its end, so the cost model stays as it is.");
+        plan::run(&plan::Command::Fit)?;
     }
     documented
+}
+
+/// The measurements of the cost model after a run that may have been cut. It replaces all launches of each call that it has, since times of two runs
+/// must not compete. The other calls stay, so the model is never fitted to fewer; they come first, where the next run begins.
+fn merged(old: &str, new: &str) -> String {
+    /// The outputs, the options, and all between the name and the time.
+    fn call(row: &str) -> Option<[&str; 3]> {
+        let (name, rest) = row.strip_prefix("ours-")?.split_once(',')?;
+        Some([name.split_once('-')?.0, name.split_once('+').unwrap_or_default().1, rest.rsplit_once(',')?.0])
+    }
+    let calls = BTreeSet::from_iter(new.lines().filter_map(call));
+    let (old_rows, old_head): (Vec<_>, Vec<_>) = old.lines().partition(|line| call(line).is_some());
+    let (new_rows, new_head): (Vec<_>, Vec<_>) = new.lines().partition(|line| call(line).is_some());
+    let kept =
+        Vec::from_iter(old_rows.into_iter().filter(|row| call(row).is_some_and(|one| !calls.contains(&one))));
+    // The comment that names the machine of rows that stay.
+    let origins = old_head.into_iter().filter(|line| !kept.is_empty() && !new_head.contains(line));
+    Vec::from_iter(origins)
+        .into_iter()
+        .chain(new_head)
+        .chain(kept)
+        .chain(new_rows)
+        .flat_map(|line| [line, "\n"])
+        .collect()
 }
 
 /// The names of the files in a folder, sorted.
@@ -84,4 +115,27 @@ fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
             .with_context(|| format!("too few shapes for {name}"))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::merged;
+
+    #[test]
+    fn a_run_replaces_the_calls_that_it_has_and_no_others() {
+        let row = |name: &str, rest: &str| format!("ours-{name},f32,{rest}\n");
+        let replaced = row("pairs-nondet-warp", "1,9,1,normal,full,1")
+            + &row("pairs-nondet-block", "1,9,1,normal,full,2");
+        let kept = [
+            row("pairs-nondet-warp", "2,9,1,normal,full,3"),
+            row("pairs-nondet-warp+mask", "1,9,1,normal,full,4"),
+            row("index-nondet-warp", "1,9,1,normal,full,5"),
+            row("pairs-nondet-warp", "1,9,1,normal,mixed,6"),
+        ]
+        .concat();
+        let new = format!("# new\nname\n{}", row("pairs-nondet-warp", "1,9,1,normal,full,7"));
+        let expected = new.replace("name\n", &format!("name\n{kept}"));
+        assert_eq!(merged(&format!("# old\nname\n{replaced}{kept}"), &new), format!("# old\n{expected}"));
+        assert_eq!(merged(&format!("# old\nname\n{replaced}"), &new), new);
+    }
 }
