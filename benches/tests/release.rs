@@ -1,9 +1,11 @@
 //! `run-gpu.sh --release` on the emulated driver, with the real benchmark, and scripts in place of the tests and the peers.
 #![cfg(target_os = "linux")]
 
+use cluster_topk_benches::fit::Case;
 use cluster_topk_benches::goals::goals;
 use cluster_topk_benches::results::Run;
 use cluster_topk_benches::tables::Figures;
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -54,9 +56,17 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
         "release",
         &[("gpu-tests", tests), ("peers/broken", "exit 3"), ("peers/hangs", hangs), ("peers/sglang", sglang)],
     );
-    let parts = "--only tests,indexer,options,fit --seconds warm=0,tests=3,indexer=300,options=300";
-    let (has_passed, summary) =
-        release(&folder, "release", &format!("--results out {parts} -- --host-clock f32,1,4096,512"));
+    let run = |parts| {
+        let seconds = "--seconds warm=0,tests=3,indexer=300,options=300";
+        release(
+            &folder,
+            "release",
+            &format!("--results out --only {parts} {seconds} -- --host-clock f32,1,4096,512"),
+        )
+    };
+    // On its own, or the tests would hang for the seconds that it leaves.
+    assert!(run("indexer").0);
+    let (has_passed, summary) = run("tests,options,fit");
     assert!(!has_passed);
     for line in [
         "tests: OUT OF TIME",
@@ -100,6 +110,69 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
     assert_eq!([0, 1, 2].map(|i| goals[i].verdict()), ["missed", "missed", "not measured"], "{goals:#?}");
 }
 
+/// The rows of a part.
+fn measured(folder: &Path, part: &str) -> Run {
+    Run::parse(&fs::read_to_string(folder.join(format!("work/release/{part}.csv"))).unwrap()).unwrap()
+}
+
+#[test]
+fn the_variants_and_the_probe_come_first_and_the_probe_is_no_peer() {
+    let probe = "echo '# lengths mixed'; echo probe-lean3-v1-t256-w1+pages+fill,f32,1,64,4,normal,0.01";
+    let folder = gathered("release-first", &[("peers/probe/probe", probe)]);
+    let parts = "--only indexer,probe,variants --seconds warm=0,variants=300";
+    let (has_passed, summary) =
+        release(&folder, "release", &format!("--results out {parts} -- --host-clock f32,1,64,4"));
+    let order = Vec::from_iter(summary.lines().filter_map(|line| Some(line.split_once(": passed")?.0)));
+    assert!(has_passed && order == ["variants", "probe", "indexer"], "{summary}");
+    assert!(!summary.contains("ratios") && !summary.contains("cut short"), "{summary}");
+    let runs = ["variants", "probe"].map(|part| measured(&folder, part));
+    assert!(!runs[1].has_peers());
+    let goals = Vec::from_iter(goals(&runs).into_iter().filter(|goal| goal.measured.is_some()));
+    assert!(goals.len() == 2 && goals[0].wanted.ends_with("serving kernel"), "{goals:#?}");
+    assert!(goals[1].wanted.ends_with("probe") && goals[1].verdict() == "missed", "{goals:#?}");
+}
+
+#[test]
+fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
+    let folder = gathered("release-fit", &[]);
+    let arguments =
+        "--results out --only fit-options --seconds warm=0,fit-options=300 -- --host-clock f32,1,64,4";
+    let (has_passed, summary) = release(&folder, "release", arguments);
+    assert!(has_passed, "{summary}");
+    let rows = measured(&folder, "fit-options").rows;
+    let serving = rows.iter().filter(|row| row.name.contains("-serving-t256"));
+    let calls = BTreeSet::from_iter(serving.map(|row| format!("{} {}", row.name, row.lengths)));
+    let expected = [
+        "ours-index-nondet-serving-t256 full-on-device",
+        "ours-index-nondet-serving-t256+pages+fill full-on-device",
+        "ours-index-nondet-serving-t256+pages+fill mixed",
+        "ours-pairs-nondet-serving-t256+by-index full",
+        "ours-pairs-nondet-serving-t256+kth full",
+        "ours-pairs-nondet-serving-t256+mask full",
+    ];
+    assert_eq!(Vec::from_iter(calls), expected);
+    assert!(Case::all(&rows).is_empty());
+    // It serves lengths, but options go to another kernel, whose time is not its own.
+    let blocks = rows.iter().filter(|row| row.name.contains("-nondet-block-more-threads"));
+    assert_eq!(Vec::from_iter(blocks.map(|row| &row.name)), ["ours-index-nondet-block-more-threads"]);
+}
+
+#[test]
+fn a_part_that_is_cut_keeps_its_rows() {
+    let row = "echo a-pairs-nondet,f32,1,64,4,normal,1.0; sleep 2";
+    let folder = gathered("release-cut", &[("peers/a", &format!("{row}; {row}; kill -KILL $PPID"))]);
+    let arguments = "--results out --only peers --seconds warm=0,peers=300 -- --host-clock f32,1,64,4";
+    assert!(!release(&folder, "release", arguments).0);
+    let run = measured(&folder, "peers");
+    assert!(run.is_cut_short && run.has_peers(), "{run:?}");
+
+    fs::remove_file(folder.join("gpu-bench")).unwrap();
+    write_script(&folder.join("gpu-bench"), "#!/bin/sh\ncp work/release/peers.csv $2; exec sleep 1000\n");
+    let (_, summary) = release(&folder, "release", "--results out --only fit --seconds warm=0,fit=3");
+    assert!(summary.contains("fit: OUT OF TIME"), "{summary}");
+    assert_eq!(measured(&folder, "fit").rows, run.rows);
+}
+
 #[test]
 fn jobs_are_compared_with_the_same_job_of_a_peer() {
     let peer = "echo \"$*\" >arguments; echo flashinfer-route,f32,2,64,8,normal,7.0";
@@ -109,7 +182,7 @@ fn jobs_are_compared_with_the_same_job_of_a_peer() {
     assert!(has_passed && summary.contains("1 ratios:"), "{summary}");
     let read = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
     assert!(read("arguments").starts_with("--job sample f32,2,64,8 --job route f32,2,64,8 "));
-    let runs = [("jobs.csv".to_owned(), Run::parse(&read("work/release/jobs.csv")).unwrap())];
+    let runs = [("jobs.csv".to_owned(), measured(&folder, "jobs"))];
     let table = Figures::of(&runs).unwrap().table("jobs").unwrap();
     let lines = Vec::from_iter(
         table.lines().skip(2).map(|line| (line.contains(", route |"), line.ends_with("| 7.0 |"))),
@@ -138,7 +211,10 @@ fn processes_share_the_warming_of_the_chosen_parts() {
     let mut warming: Vec<_> = calls.lines().filter(|call| call.contains("--warm")).collect();
     warming.sort_unstable();
     let shares = |options| [1, 2, 3, 4].map(|i| format!("{options} f32,1,9,1 --warm {i}/4"));
-    assert_eq!(warming, ["--fit /dev/null", "--set variants --options each"].map(shares).concat());
+    assert_eq!(
+        warming,
+        ["--fit /dev/null --fit-only plain", "--set variants --options each"].map(shares).concat()
+    );
 }
 
 #[test]

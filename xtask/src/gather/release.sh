@@ -4,12 +4,13 @@
 # shellcheck disable=SC2317,SC2329 # the parts are called by their names
 set -uo pipefail
 
-# The parts, and their seconds. A part also gets what those before it have left over, so a hang never costs a later one its time.
+# The parts, by what they decide, and their seconds. A part also gets what those before it have left over, so a hang never costs a later one its time.
 name=${1#--}
 if [[ $name == release ]]; then
-    plan=(warm=45 tests=170 peers=100 indexer=25 dependent=20 lengths=20 options=10 distributions=15 slowdowns=25 jobs=15 fit=85 first-calls=15)
+    plan=(warm=30 variants=75 probe=35 indexer=40 tests=170 bf16=35 peers=115 jobs=60 dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
+    plan+=(first-calls=15 fit=150 fit-options=120)
 else
-    plan=(warm=30 sanitizers=330 candle=40 python=120)
+    plan=(warm=30 sanitizers=330 python=120 candle=40)
 fi
 declare -A seconds
 for part in "${plan[@]}"; do seconds[${part%=*}]=${part#*=}; done
@@ -77,8 +78,12 @@ limited() {
 # The parts that `bench` runs, and their options. SGLang and vLLM write no keys, so we are timed without, too. The long segments come last: a peer
 # that fails them may give up.
 both="--peers peers --outputs pairs --outputs index"
-indexer="--peers peers --set indexer --outputs index --lengths full-on-device --lengths mixed --options fill --options pages+fill"
-declare -A timed=(
+paged="--set indexer --outputs index --lengths full-on-device --lengths mixed --options pages+fill"
+indexer="--peers peers --options fill $paged"
+declare -A fitted=([fit]=plain [fit-options]=options) timed=(
+    [variants]="$paged --serving-variants"
+    [probe]="$paged --peers peers/probe"
+    [bf16]="$indexer --dtype bf16"
     [peers]="$both $(echo --set={peers,attention,routing,sampling,k,quick,long,streaming})"
     [indexer]=$indexer
     [dependent]="$indexer --dependent-launches"
@@ -94,7 +99,7 @@ part_warm() {
     local one options jobs=()
     for one in "${plan[@]%=*}"; do
         options=${timed[$one]-}
-        [[ $one != fit ]] || options="--fit /dev/null"
+        [[ ! -v fitted[$one] ]] || options="--fit /dev/null --fit-only ${fitted[$one]}"
         if [[ -n $options ]] && is_chosen "$one"; then jobs+=("$options ${extra[*]} --warm "{1..4}/4); fi
     done
     # shellcheck disable=SC2016 # the inner shell expands it
@@ -126,14 +131,15 @@ bench() { # bench OPTION...: the rows go to PART.csv
     ! grep -qE '^# cut short: (ours:|gpu-bench ended)' "$csv"
 }
 
+# Most of its time is for Triton, which compiles the filter of vLLM.
 part_jobs() { bench --peers peers --job sample --job route --job route-softmax; }
 
 part_first-calls() { CUDA_CACHE_DISABLE=1 bench --first-calls --dtype f32 f32,1,256,4; }
 
-# The cost model must not be fitted to a part of the shapes.
-part_fit() {
-    rm -f "$work"/fit.{csv,partial}
-    limited ./gpu-bench --fit "$work/fit.partial" "${extra[@]}" && mv "$work"/fit.{partial,csv}
+# `cargo xtask results` merges the rows with those that it has, so a part of them is of use.
+fit() {
+    rm -f "$work/$part.csv"
+    limited ./gpu-bench --fit "$work/$part.csv" --fit-only "${fitted[$part]}" "${extra[@]}"
 }
 
 # Each tool watches its own process and context, and the reduced set needs little memory, so they do not disturb each other.
@@ -174,7 +180,7 @@ for part in "${plan[@]%=*}"; do
     begin=$SECONDS left=$((deadline - SECONDS > 3 ? deadline - SECONDS : 3)) log=$work/logs/$part.log
     rm -rf "$log" "$work/logs/$part"
     # shellcheck disable=SC2086 # these are several words
-    if [[ -v timed[$part] ]]; then bench ${timed[$part]}; else "part_$part"; fi
+    if [[ -v timed[$part] ]]; then bench ${timed[$part]}; elif [[ -v fitted[$part] ]]; then fit; else "part_$part"; fi
     status=$? verdict=passed
     ((status == 0)) || verdict=FAILED failed=1
     ((status == 0 || SECONDS - begin < left)) || verdict="OUT OF TIME"

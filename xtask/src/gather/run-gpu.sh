@@ -3,7 +3,7 @@
 # One test needs several GPUs, and is skipped, saying so, on a machine with one.
 # run-gpu.sh [--quick] [--no-tests] [--no-sanitizers] [--jobs N]: N modules of the tests run side by side, each in its own process
 # run-gpu.sh --bench [OPTION...]: instead times this library and the programs in peers/; `./gpu-bench --help` lists the options.
-# run-gpu.sh --release|--release-2 [OPTION...]: all measurements, or all further tests, within nine minutes; README.md lists the options.
+# run-gpu.sh --release|--release-2 [OPTION...]: all measurements, or all further tests, in parts; README.md lists the options.
 set -uo pipefail
 [[ ${1-} != --release && ${1-} != --release-2 ]] || exec "$(dirname "$0")/release.sh" "$@"
 cd "$(dirname "$0")" || exit 2
@@ -52,7 +52,7 @@ errors() {
 sanitize() { # sanitize TOOL CANARY
     local tool=$1 canary=$2 log found begin=$SECONDS
     log=$logs/$tool-canary.log
-    printf '\n=== %s: the canary `%s`\n' "$tool" "$canary"
+    printf '\n=== %s: the canary %s\n' "$tool" "$canary"
     "$sanitizer" --tool "$tool" ./gpu-tests --sanitizer-canary="$canary" >"$log" 2>&1
     found=$(errors "$log")
     if grep -q 'Device not supported' "$log"; then
@@ -107,7 +107,7 @@ if [[ -n $tests ]]; then
     [[ -n $filter ]] || step prepare-all ./gpu-tests --require-gpu "$last"
 fi
 
-sanitizer=$(command -v compute-sanitizer || ls /usr/local/cuda*/bin/compute-sanitizer 2>/dev/null | head -n 1)
+sanitizer=$(command -v compute-sanitizer || compgen -G '/usr/local/cuda*/bin/compute-sanitizer' | head -n 1)
 for tool in $sanitizers; do
     case $tool in
     memcheck) canary=oob ;;
