@@ -24,6 +24,7 @@ fn gathered(name: &str, scripts: &[(&str, &str)]) -> PathBuf {
     emulated_driver::place(&folder.join("driver")).unwrap();
     fs::hard_link(env!("CARGO_BIN_EXE_gpu"), folder.join("gpu-bench")).unwrap();
     fs::write(folder.join("commit.txt"), "1234567\n").unwrap();
+    fs::write(folder.join("modules.txt"), "0123  a.zst\n").unwrap();
     let own = [
         ("run-gpu.sh", include_str!("../../xtask/src/gather/run-gpu.sh").to_owned()),
         ("release.sh", include_str!("../../xtask/src/gather/release.sh").to_owned()),
@@ -108,6 +109,19 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
     assert_eq!(["indexer", "options"].map(|name| table(name).lines().count()), [2 + 2, 2 + 11]);
     let goals = goals(&runs.map(|(_, run)| run));
     assert_eq!([0, 1, 2].map(|i| goals[i].verdict()), ["missed", "missed", "not measured"], "{goals:#?}");
+}
+
+#[test]
+fn modules_are_recorded_only_if_the_tests_pass() {
+    let tests = "case $* in *--list*) echo 'one::a: test';; *) test ! -e broken;; esac";
+    let folder = gathered("passed", &[("gpu-tests", tests), ("bin/nvidia-smi", "echo 'A GPU, 1.2'")]);
+    let recorded = || {
+        release(&folder, "release", "--results out --only tests --seconds warm=0");
+        fs::read_to_string(folder.join("work/release/passed.txt")).ok()
+    };
+    assert_eq!(recorded().unwrap(), "# A GPU, driver 1.2, commit 1234567\n0123  a.zst\n");
+    fs::write(folder.join("broken"), "").unwrap();
+    assert_eq!(recorded(), None);
 }
 
 /// The rows of a part.

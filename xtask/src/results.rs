@@ -20,6 +20,8 @@ pub(crate) struct Results {
 
 /// The measurements of the cost model, in an archive.
 const FITS: [&str; 2] = ["fit.csv", "fit-options.csv"];
+/// The hashes of the modules, if the tests have passed.
+const PASSED: &str = "passed.txt";
 /// These help to choose between our own launches, and say nothing about the library as it ships.
 const UNPUBLISHED: [&str; 2] = ["probe.csv", "variants.csv"];
 /// Together these have all that the tables compare, so no older file is needed beside them.
@@ -99,7 +101,11 @@ fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
     let [results, drawn, shown] =
         ["benches/results", "target/plots", "docs/plots"].map(|path| workspace::root().join(path));
     if COMPARISONS.iter().all(|name| parts.iter().any(|part| part == name)) {
-        files(&results)?.iter().try_for_each(|name| fs::remove_file(results.join(name)))?;
+        let mut old = files(&results)?.into_iter().filter(|name| name != PASSED);
+        old.try_for_each(|name| fs::remove_file(results.join(name)))?;
+    }
+    if unpacked.join(PASSED).exists() {
+        fs::copy(unpacked.join(PASSED), results.join(PASSED))?;
     }
     for name in parts {
         fs::copy(unpacked.join(name), results.join(format!("h200-{name}")))?;

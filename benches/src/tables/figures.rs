@@ -16,7 +16,7 @@ const PAGED: &str = "ours-index-nondet+pages+fill";
 
 /// The peers that write keys, too, and those that do not.
 const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
-const SERVERS: &[&str] = &["SGLang", "vLLM"];
+const SERVERS: &[&str] = &["DeepSelect", "GVR V2", "SGLang", "vLLM"];
 
 /// The most rows of the table `losses`.
 const MOST_LOSSES: usize = 20;

@@ -1,8 +1,9 @@
 //! The tables of GPU times in the documentation, written from the CSV files in `benches/results`.
 //!
-//! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`. [`Figures::table`] lists the names.
+//! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`. [`Figures::table`] lists the names, but for `tested`.
 
 mod figures;
+mod tested;
 
 pub use figures::Figures;
 
@@ -33,12 +34,13 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
         }
     }
     runs.sort_by(|a, b| a.0.cmp(&b.0));
-    let figures = Figures::of(&runs)?;
+    let (figures, tested) = (Figures::of(&runs)?, tested::sentence(root)?);
+    let table = |name: &str| if name == "tested" { Ok(tested.clone()) } else { figures.table(name) };
 
     let mut stale = Vec::new();
     for page in PAGES {
         let text = read(page)?;
-        let filled = fill(&text, |name| figures.table(name)).map_err(|error| format!("{page}: {error}"))?;
+        let filled = fill(&text, table).map_err(|error| format!("{page}: {error}"))?;
         if filled != text {
             stale.push((page, filled));
         }

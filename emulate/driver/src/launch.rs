@@ -191,7 +191,8 @@ impl Driver {
                     // Without a barrier a loop may never end.
                     let max_operations = 10 * report.operations + 100_000;
                     self.mutate(kernel.name(), &report, &before, |driver, mutation| {
-                        let options = Options { mutation: Some(mutation), max_operations, schedule: fast, ..options };
+                        let options =
+                            Options { mutation: Some(mutation), max_operations, schedule: fast, ..options };
                         launch(&mut driver.memory, shape, options, body.clone()).is_err()
                     });
                 }

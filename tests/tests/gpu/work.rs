@@ -452,8 +452,7 @@ fn no_period_is_slow() {
         for period in [64, blocks, 4 * blocks, 8 * blocks + 1, 64 * blocks, 64 * blocks + 8, 64 * blocks + 32]
         {
             let work = call.work(stream, |i, z| if i % period < 1 + period / 1000 { z + 10.0 } else { z });
-            eprintln!("{family:?} {period} {}", work.busiest / normal.busiest);
-            assert!(work.busiest <= 20.0 * normal.busiest, "{period}: {work:?}, {normal:?}");
+            assert!(work.busiest <= 2.0 * normal.busiest, "{period}: {work:?}, {normal:?}");
         }
     }
 }

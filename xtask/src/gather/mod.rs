@@ -76,6 +76,9 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
         fs::set_permissions(out.join(name), fs::Permissions::from_mode(0o755))?;
     }
     fs::write(out.join("commit.txt"), commit)?;
+    let modules = workspace::root().join("host/prebuilt/modules");
+    let hashes = process::stdout(Command::new("sh").args(["-c", "sha256sum -- *"]).current_dir(modules))?;
+    fs::write(out.join("modules.txt"), hashes)?;
     fs::create_dir_all(out.join("examples"))?;
     // An example holds the data set, whose licence asks for credit.
     fs::copy(workspace::root().join("host/examples/data/README.md"), out.join("examples/data.md"))?;

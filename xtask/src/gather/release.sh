@@ -114,7 +114,9 @@ part_warm() {
 part_tests() {
     local cores
     cores=$(nproc)
-    LOGS=$work/logs/tests limited ./run-gpu.sh --no-sanitizers --jobs "$((cores > 4 ? cores - 2 : 2))"
+    rm -f "$work/passed.txt"
+    LOGS=$work/logs/tests limited ./run-gpu.sh --no-sanitizers --jobs "$((cores > 4 ? cores - 2 : 2))" || return
+    { echo "# $machine, commit $(cat commit.txt)"; cat modules.txt; } >"$work/passed.txt"
 }
 
 bench() { # bench OPTION...: the rows go to PART.csv
@@ -161,8 +163,9 @@ digest() {
         grep -v '^test result: ok' | uniq | head -n 10 | cut -c 1-200
 }
 
+machine=$(nvidia-smi --query-gpu=name,driver_version --format=csv,noheader 2>&1 | sed 's/, /, driver /; q')
 {
-    echo "--$name, commit $(cat commit.txt 2>/dev/null); $(nvidia-smi --query-gpu=name,driver_version --format=csv,noheader 2>&1 | head -n 1)"
+    echo "--$name, commit $(cat commit.txt 2>/dev/null); $machine"
     [[ ! -e peers/versions.txt ]] || paste -s -d ',' peers/versions.txt
 } | say
 # It shows whether the clocks were steady.
