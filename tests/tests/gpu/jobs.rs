@@ -313,7 +313,7 @@ fn with_gaps(mut case: sampling::Case) -> sampling::Case {
     case
 }
 
-fn check_filter<K: Logit + DeviceRepr + Default>(
+fn check_filter<K: Logit + DeviceRepr + Default + PartialEq>(
     gpu: &Gpu,
     case: &sampling::Case,
     convert: fn(f32) -> K,
@@ -327,7 +327,7 @@ fn check_filter<K: Logit + DeviceRepr + Default>(
     }
 }
 
-fn filtered<K: Logit + DeviceRepr + Default>(
+fn filtered<K: Logit + DeviceRepr + Default + PartialEq>(
     gpu: &Gpu,
     case: &sampling::Case,
     convert: fn(f32) -> K,
