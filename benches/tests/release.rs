@@ -101,12 +101,13 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
     );
     assert!(table("runs").contains("Peers: SGLang 0."), "{}", table("runs"));
     assert!(
-        table("losses").contains("| 1 × 4,096, 512, mixed, index-nondet+fill | SGLang |"),
+        table("losses").contains("| indexer, mixed lengths | 1 × 4,096, 512, mixed lengths | SGLang |"),
         "{}",
         table("losses")
     );
-    // A head of two lines; both lengths, and each option and all.
-    assert_eq!(["indexer", "options"].map(|name| table(name).lines().count()), [2 + 2, 2 + 11]);
+    // A head of two lines; both lengths.
+    assert_eq!(table("indexer").lines().count(), 2 + 2);
+    assert!(table("slowdowns").contains("| one of 10 options |"), "{}", table("slowdowns"));
     let goals = goals(&runs.map(|(_, run)| run));
     assert_eq!([0, 1, 2].map(|i| goals[i].verdict()), ["missed", "missed", "not measured"], "{goals:#?}");
 }

@@ -1,11 +1,9 @@
 //! The text of each table.
 
 use crate::comparison::Line;
-use crate::contract::Outputs;
 use crate::options::Options;
 use crate::ratios::geometric_mean;
-use crate::results::{Name, Row, Run, USUAL, grouped, library, rounded};
-use crate::sets::Set;
+use crate::results::{Name, Row, Run, USUAL, library, rounded};
 use crate::slowdown::Slowdown;
 use std::collections::BTreeSet;
 
@@ -18,15 +16,27 @@ const PAGED: &str = "ours-index-nondet+pages+fill";
 const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
 const SERVERS: &[&str] = &["DeepSelect", "GVR V2", "SGLang", "vLLM"];
 
-/// The most rows of the table `losses`.
-const MOST_LOSSES: usize = 20;
+/// The head of a column of shapes.
+const SHAPE: &str = "segments × keys, k";
 
-/// Segments, length and `k` of README's f32 rows: routing, sampling for one row and for many, sparse attention, long segments.
-const HEADLINE: [(usize, usize, usize); 5] =
-    [(65_536, 256, 8), (1, 131_072, 64), (256, 131_072, 64), (64, 131_072, 2048), (128, 1_048_576, 1024)];
+/// Segments, length and `k` of the table `times`: routing, sampling, sparse attention and long segments.
+const TIMES: &[(usize, usize, usize)] = &[
+    (4096, 128, 8),
+    (65_536, 256, 8),
+    (1, 151_936, 20),
+    (256, 151_936, 20),
+    (64, 1024, 512),
+    (64, 8192, 2048),
+    (1, 131_072, 2048),
+    (64, 131_072, 2048),
+    (1, 1_048_576, 100_000),
+    (128, 1_048_576, 1024),
+    (1, 16_777_216, 1024),
+];
 
-/// Those of README's rows with a page table.
-const HEADLINE_PAGED: [(usize, usize, usize); 2] = [(1, 131_072, 2048), (64, 131_072, 2048)];
+/// Those of the table `indexer`.
+const INDEXER_TIMES: &[(usize, usize, usize)] =
+    &[(1, 4096, 512), (1, 131_072, 2048), (64, 131_072, 2048), (64, 1_048_576, 2048)];
 
 /// The servers' kernels are not made for shorter rows, on which they would lose by so much that it hides all else in a mean.
 const SHORTEST: usize = 1024;
@@ -35,23 +45,35 @@ const SHORTEST: usize = 1024;
 const LONG: usize = 1 << 19;
 const FEW: usize = 1 << 20;
 
-/// The tables of times.
-const GROUPS: [&str; 8] =
-    ["attention", "routing", "sampling", "others", "distributions", "lengths", "indexer", "jobs"];
+/// A kind of call in words, the libraries that it stands beside, and which of our rows are of it.
+type Kind = (&'static str, &'static [&'static str], fn(&Row) -> bool);
 
-/// The table in which a row has a line. Other calls that write indices only are further columns of such lines.
-fn group(row: &Row) -> Option<&'static str> {
-    Some(match row {
-        _ if row.job().is_some() => "jobs",
-        _ if row.name == INDEXER && row.is_in(Set::Indexer) => "indexer",
-        _ if Name::parse(&row.name)?.outputs == Outputs::Index => return None,
-        _ if row.lengths != "full" => "lengths",
-        _ if row.distribution != "normal" => "distributions",
-        _ if row.is_in(Set::Attention) => "attention",
-        _ if row.is_in(Set::Routing) => "routing",
-        _ if row.is_in(Set::Sampling) => "sampling",
-        _ => "others",
-    })
+const KINDS: [Kind; 8] = [
+    ("keys and indices", LIBRARIES, |row| row.name == USUAL),
+    ("indices of long rows", SERVERS, |row| is_served(row, "full") && row.length >= LONG),
+    ("indices of many shorter rows", SERVERS, |row| is_shorter(row) && row.segments * row.length > FEW),
+    ("indices of few shorter rows", SERVERS, |row| is_shorter(row) && row.segments * row.length <= FEW),
+    ("indexer, full lengths", SERVERS, |row| is_served(row, "full-on-device")),
+    ("indexer, mixed lengths", SERVERS, |row| is_served(row, "mixed")),
+    ("indexer, short lengths", SERVERS, |row| is_served(row, "short")),
+    ("indexer with a page table", SERVERS, |row| row.name == PAGED),
+];
+
+fn is_served(row: &Row, lengths: &str) -> bool {
+    [INDICES, INDEXER].contains(&&*row.name) && row.length >= SHORTEST && row.lengths == lengths
+}
+
+fn is_shorter(row: &Row) -> bool {
+    is_served(row, "full") && row.length < LONG
+}
+
+/// The shape, and in plain words what is unusual about the row.
+fn label(row: &Row) -> String {
+    let keys = (row.distribution != "normal").then(|| format!("{} keys", row.distribution));
+    let lengths =
+        (row.lengths != "full").then(|| format!("{} lengths", row.lengths.trim_end_matches("-on-device")));
+    let job = row.job().map(|(_, job)| job.to_owned());
+    [keys, lengths, job].into_iter().flatten().fold(row.shape(), |label, words| label + ", " + &words)
 }
 
 fn markdown(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
@@ -90,7 +112,7 @@ impl<'a> Figures<'a> {
             if let Some((field, _)) = fields.iter().find(|(_, value)| value.is_none()) {
                 return Err(format!("{file} needs a line `# {field}: …`"));
             }
-            // A run without peers is for the tables `options`, `slowdowns` and `first-calls`.
+            // A run without peers is for the tables `slowdowns` and `first-calls`.
             let all = Line::all(&run.rows).into_iter().filter(|_| run.has_peers());
             let new = all.filter(|line| seen.insert((&line.ours.name, line.ours.case())));
             lines.extend(new.map(|line| (line, run)));
@@ -102,155 +124,104 @@ impl<'a> Figures<'a> {
         Ok(Self { runs, lines })
     }
 
-    /// The table `headline`, `headline-paged`, `standing`, `runs`, `losses`, `options`, `slowdowns` or `first-calls`, or the times of
-    /// `attention`, `routing`, `sampling`, `others`, `distributions`, `lengths`, `indexer` or `jobs`.
+    /// The table `standing`, `losses`, `times`, `indexer`, `jobs`, `slowdowns`, `first-calls` or `runs`.
     ///
     /// # Errors
     ///
-    /// If there is no such table, or a shape of the headline was not measured.
+    /// If there is no such table.
     pub fn table(&self, name: &str) -> Result<String, String> {
-        match name {
-            "headline" => self.headline(USUAL, &HEADLINE, &["full"]),
-            "headline-paged" => self.headline(PAGED, &HEADLINE_PAGED, &["full-on-device", "mixed"]),
-            "standing" => Ok(self.standing()),
-            "runs" => Ok(self.runs()),
-            "losses" => Ok(self.losses()),
-            "options" => Ok(self.slowdowns("options", Slowdown::of_options)),
-            "slowdowns" => Ok(self.slowdowns("distribution", Slowdown::of_distributions)),
-            "first-calls" => Ok(self.first_calls()),
-            _ if GROUPS.contains(&name) => {
-                Ok(self.times(&self.all().filter(|line| group(line.ours) == Some(name)).collect::<Vec<_>>()))
-            }
-            _ => Err(format!("there is no table `{name}`")),
-        }
+        let is_of = |row: &Row, name: &str, shapes: &[(usize, usize, usize)]| {
+            let is_plain = row.dtype == "f32" && row.distribution == "normal";
+            row.name == name && is_plain && shapes.contains(&(row.segments, row.length, row.k))
+        };
+        Ok(match name {
+            "standing" => self.standing(),
+            "losses" => self.losses(),
+            "times" => self.times(
+                |row| is_of(row, USUAL, TIMES) && row.lengths == "full",
+                Some((INDICES, "indices only")),
+            ),
+            "indexer" => self.times(|row| is_of(row, INDEXER, INDEXER_TIMES), Some((PAGED, "page table"))),
+            "jobs" => self.times(|row| row.job().is_some(), None),
+            "slowdowns" => self.slowdowns(),
+            "first-calls" => self.first_calls(),
+            "runs" => self.runs(),
+            _ => return Err(format!("there is no table `{name}`")),
+        })
     }
 
     fn all(&self) -> impl Iterator<Item = &Line<'a>> {
         self.lines.iter().map(|(line, _)| line)
     }
 
-    /// Our time and that of each library that serves one of the lines. Then, where it was measured, the like call that only the servers have.
-    fn times(&self, lines: &[&Line<'_>]) -> String {
+    /// Our time and that of each library that serves one of the lines. Then a like call that only the servers have: its name, and its words.
+    fn times(&self, shows: impl Fn(&Row) -> bool, variant: Option<(&str, &str)>) -> String {
+        let lines = Vec::from_iter(self.all().filter(|line| shows(line.ours)));
         let peers: BTreeSet<&str> =
             lines.iter().flat_map(|line| line.peers.keys().map(|who| library(who))).collect();
-        let (plain, variant, further) = if lines.iter().all(|line| line.ours.name == INDEXER) {
-            (INDEXER, PAGED, ["cluster-topk, page table", "SGLang, page table"])
-        } else {
-            (USUAL, INDICES, ["cluster-topk, indices only", "SGLang or vLLM, indices only"])
-        };
-        let variant_of = |line: &Line<'_>| {
-            let is_it =
-                |other: &&Line<'_>| other.ours.name == variant && other.ours.case() == line.ours.case();
-            self.all().find(is_it).filter(|_| line.ours.name == plain)
-        };
-        let mut head: Vec<&str> =
-            ["segments × keys, k", library("ours")].into_iter().chain(peers.clone()).collect();
-        if lines.iter().any(|line| variant_of(line).is_some()) {
-            head.extend(further);
-        }
+        let further = variant.map(|(_, words)| [format!("ours, {words}"), format!("best server, {words}")]);
+        let further = further.iter().flatten().map(String::as_str);
+        let head = Vec::from_iter([SHAPE, "ours"].into_iter().chain(peers.clone()).chain(further));
         let row = |line: &&Line<'_>| {
-            let (ours, variant) = (line.ours, variant_of(line));
-            let times = [Some(ours.microseconds)]
-                .into_iter()
-                .chain(peers.iter().map(|peer| least(line, &[peer])))
-                .chain([
-                    variant.map(|line| line.ours.microseconds),
-                    variant.and_then(|line| least(line, SERVERS)),
-                ]);
-            // The page says which call these tables show.
-            let name = if [INDEXER, PAGED].contains(&&*ours.name) { USUAL } else { &ours.name };
-            let label = Row { name: name.into(), ..ours.clone() }.label();
-            [label]
+            let further = variant.map(|(name, _)| {
+                let like =
+                    self.all().find(|like| like.ours.name == name && like.ours.case() == line.ours.case());
+                [like.map(|like| like.ours.microseconds), like.and_then(|like| least(like, SERVERS))]
+            });
+            let theirs = peers.iter().map(|peer| least(line, &[peer]));
+            let times = [Some(line.ours.microseconds)].into_iter().chain(theirs);
+            let times = times.chain(further.into_iter().flatten());
+            [label(line.ours)]
                 .into_iter()
                 .chain(times.map(|time| time.map(rounded).unwrap_or_default()))
-                .take(head.len())
                 .collect()
         };
         markdown(&head, lines.iter().map(row))
     }
 
-    fn headline(
-        &self,
-        name: &str,
-        shapes: &[(usize, usize, usize)],
-        lengths: &[&str],
-    ) -> Result<String, String> {
-        let (mut shown, mut origins) = (Vec::new(), BTreeSet::new());
-        for &(segments, length, k) in shapes {
-            for &lengths in lengths {
-                let case = ("f32", segments, length, k, "normal", lengths);
-                let found =
-                    self.lines.iter().find(|(line, _)| line.ours.name == name && line.ours.case() == case);
-                let (line, run) = found.ok_or(format!("no run has f32,{segments},{length},{k}"))?;
-                shown.push(line);
-                origins.insert(run.origin());
-            }
-        }
-        Ok(format!("{}\n({}.)\n", self.times(&shown), Vec::from_iter(origins).join("; ")))
+    /// The lines of a kind of call that one of its rivals serves, each with the time of the fastest over ours.
+    fn ratios(&self, (_, rivals, counts): Kind) -> Vec<(&Line<'a>, f64)> {
+        let lines = self.all().filter(|line| counts(line.ours));
+        lines.filter_map(|line| Some((line, least(line, rivals)? / line.ours.microseconds))).collect()
     }
 
-    /// Who is faster in each kind of call, in the geometric mean, and what options cost.
+    /// Who is faster in each kind of call, in the geometric mean. It names only the rivals that were timed.
     fn standing(&self) -> String {
-        let item = |calls: &str, rivals: &[&str], counts: &dyn Fn(&Row) -> bool| {
-            let ratio = |line: &Line<'_>| Some(least(line, rivals)? / line.ours.microseconds);
-            let ratios: Vec<f64> = self.all().filter(|line| counts(line.ours)).filter_map(ratio).collect();
+        let row = |kind @ (call, rivals, _): Kind| {
+            let (lines, ratios): (Vec<_>, Vec<_>) = self.ratios(kind).into_iter().unzip();
             let (mean, lost) = (geometric_mean(&ratios), ratios.iter().filter(|ratio| **ratio < 1.0).count());
             let verdict = match mean {
                 ..0.95 => "behind",
                 1.05.. => "ahead",
                 _ => "level",
             };
-            let (rivals, cases) = (rivals.join(", "), ratios.len());
+            let is_timed = |rival: &&str| lines.iter().any(|line| least(line, &[rival]).is_some());
+            let (rivals, cases) =
+                (Vec::from_iter(rivals.iter().copied().filter(is_timed)).join(", "), lines.len());
             (cases > 0).then(|| {
-                vec![calls.into(), rivals, format!("**{verdict}**: {mean:.2}"), format!("{lost} of {cases}")]
+                vec![call.into(), rivals, format!("**{verdict}**: {mean:.2}"), format!("{lost} of {cases}")]
             })
         };
-        let is_served = |row: &Row| [INDICES, INDEXER].contains(&&*row.name) && row.length >= SHORTEST;
-        let is_full = |row: &Row| is_served(row) && row.lengths == "full";
-        let is_short = |row: &Row| is_full(row) && row.length < LONG;
-        let (long, few) = (grouped(LONG), grouped(FEW));
-        let rows = [
-            item("keys and indices", LIBRARIES, &|row| row.name == USUAL),
-            item(&format!("indices of long rows, from {long} keys on"), SERVERS, &|row| {
-                is_full(row) && !is_short(row)
-            }),
-            item("indices of many shorter rows", SERVERS, &|row| {
-                is_short(row) && row.segments * row.length > FEW
-            }),
-            item(&format!("indices of few shorter rows, up to {few} keys in all"), SERVERS, &|row| {
-                is_short(row) && row.segments * row.length <= FEW
-            }),
-            item("indices, full lengths on the device", SERVERS, &|row| {
-                is_served(row) && row.lengths == "full-on-device"
-            }),
-            item("indices, mixed lengths on the device", SERVERS, &|row| {
-                is_served(row) && row.lengths == "mixed"
-            }),
-            item("indices, short lengths on the device", SERVERS, &|row| {
-                is_served(row) && row.lengths == "short"
-            }),
-            item("indices, lengths on the device and a page table", &["SGLang"], &|row| row.name == PAGED),
-        ];
-        let head = [
-            "call",
-            "beside the fastest of",
-            "its time over ours, geometric mean",
-            "cases in which it is faster",
-        ];
-        markdown(&head, rows.into_iter().flatten()) + &self.cost_of_options().unwrap_or_default()
+        let head =
+            ["call", "beside the fastest of", "its time over ours, geometric mean", "cases that it wins"];
+        let origins = BTreeSet::from_iter(self.lines.iter().map(|(_, run)| run.origin()));
+        format!(
+            "{}\n({}.)\n",
+            markdown(&head, KINDS.into_iter().filter_map(row)),
+            Vec::from_iter(origins).join("; ")
+        )
     }
 
-    fn cost_of_options(&self) -> Option<String> {
-        let slowdowns = self.alone().flat_map(|run| Slowdown::of_options(&run.rows));
-        let (all, single): (Vec<_>, Vec<_>) = slowdowns.partition(|one| one.name.parse() == Ok(Options::ALL));
-        let means = || single.iter().map(|one| one.mean);
-        Some(format!(
-            "\nWith one option a call takes {:.1} to {:.1} times as long as the plain call in the geometric mean, and at most {:.1} times. With all it takes {:.1} times as long.\n",
-            means().min_by(f64::total_cmp)?,
-            means().max_by(f64::total_cmp)?,
-            single.iter().map(|one| one.greatest).max_by(f64::total_cmp)?,
-            all.first()?.mean
-        ))
+    /// The worst case of each kind of call, if a rival is faster in it.
+    fn losses(&self) -> String {
+        let row = |kind @ (call, rivals, _): Kind| {
+            let (line, ratio) = self.ratios(kind).into_iter().min_by(|a, b| a.1.total_cmp(&b.1))?;
+            let rival = rivals.iter().find(|rival| least(line, &[rival]) == least(line, rivals))?;
+            (ratio < 1.0).then(|| {
+                vec![call.into(), label(line.ours), (*rival).into(), format!("{:.2}", ratio.recip())]
+            })
+        };
+        markdown(&["call", SHAPE, "peer", "our time over its time"], KINDS.into_iter().filter_map(row))
     }
 
     fn runs(&self) -> String {
@@ -264,36 +235,27 @@ impl<'a> Figures<'a> {
         self.runs.iter().map(item).collect()
     }
 
-    /// The lines in which a peer is faster, the worst first.
-    fn losses(&self) -> String {
-        let lost = self.all().filter_map(|line| {
-            let (who, ratio) = line.fastest()?;
-            (ratio < 1.0).then(|| (line.ours, library(who), ratio.recip()))
-        });
-        let mut lost: Vec<_> = lost.collect();
-        lost.sort_by(|a, b| b.2.total_cmp(&a.2));
-        let rows = lost
-            .iter()
-            .take(MOST_LOSSES)
-            .map(|(row, who, factor)| vec![row.label(), (*who).into(), format!("{factor:.3}")]);
-        let table = markdown(&["segments × keys, k", "fastest peer", "our time over its time"], rows);
-        if lost.len() > MOST_LOSSES {
-            format!("{table}\nThese are the worst of {}.\n", lost.len())
-        } else {
-            table
-        }
-    }
-
     fn alone(&self) -> impl Iterator<Item = &'a Run> {
         self.runs.iter().map(|(_, run)| run).filter(|run| !run.has_peers())
     }
 
-    fn slowdowns(&self, what: &str, of: fn(&'a [Row]) -> Vec<Slowdown<'a>>) -> String {
-        let rows =
-            self.alone().flat_map(|run| of(&run.rows)).map(|Slowdown { name, mean, greatest, worst }| {
-                vec![name.into(), format!("{mean:.2}"), format!("{greatest:.2}"), worst.shape()]
-            });
-        markdown(&[what, "geometric mean", "greatest", "at segments × keys, k"], rows)
+    /// What single options cost, and other keys than normal ones.
+    fn slowdowns(&self) -> String {
+        let row = |what: &str, of: fn(&'a [Row]) -> Vec<Slowdown<'a>>| {
+            let all = self.alone().flat_map(|run| of(&run.rows));
+            let single = Vec::from_iter(all.filter(|one| one.name.parse() != Ok(Options::ALL)));
+            let means = || single.iter().map(|one| one.mean);
+            let (least, most) = (means().min_by(f64::total_cmp)?, means().max_by(f64::total_cmp)?);
+            let Slowdown { name, greatest, worst, .. } =
+                single.iter().max_by(|a, b| a.greatest.total_cmp(&b.greatest))?;
+            Some(vec![
+                format!("one of {} {what}", single.len()),
+                format!("{least:.2} to {most:.2}"),
+                format!("{greatest:.2}: `{name}`, {}", worst.shape()),
+            ])
+        };
+        let rows = [row("options", Slowdown::of_options), row("distributions", Slowdown::of_distributions)];
+        markdown(&["with", "geometric mean of each", "greatest"], rows.into_iter().flatten())
     }
 
     fn first_calls(&self) -> String {
