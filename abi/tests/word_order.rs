@@ -36,6 +36,23 @@ fn the_quick_test_admits_the_keys_within_a_bound() {
     }
 }
 
+/// The filter asks for such a bound when it drops the ties with the best bit pattern.
+#[test]
+fn no_key_lies_before_the_best() {
+    for key_type in [KeyType::F16, KeyType::BF16, KeyType::F32] {
+        for (direction, best) in [(Direction::Largest, u32::MAX >> 1), (Direction::Smallest, u32::MAX)] {
+            let order = WordOrder::of(&KernelParams::empty(key_type, direction, Contract::WEAKEST));
+            let unused = (u64::from(u32::MAX) >> key_type.width().bits()) as u32;
+            let before = order.ordered(best & !unused).checked_sub(1);
+            assert_eq!(
+                before.and_then(|bound| order.within(bound, unused)),
+                None,
+                "{key_type:?} {direction:?}"
+            );
+        }
+    }
+}
+
 /// The NaNs next to an infinity are the last to wrap around.
 #[test]
 fn all_nans_of_a_sign_move_to_the_other_end() {

@@ -30,4 +30,4 @@ pub use direction::Direction;
 pub use key_bits::KeyBits;
 pub use key_type::{KeyKind, KeyType, KeyWidth};
 pub use masks::KeyMasks;
-pub use nan::NanOrder;
+pub use nan::{NanOrder, Ranking};

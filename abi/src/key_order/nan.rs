@@ -34,6 +34,40 @@ impl NanOrder {
     }
 }
 
+/// The order of a call, as unsigned *ranks* of the key's width: the best key has the least. Every engine and kernel takes the place of NaNs from here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ranking {
+    /// The type of the keys.
+    pub key_type: KeyType,
+    /// Which end is the best.
+    pub direction: Direction,
+    /// What is added to an ordered key after the direction has inverted it, modulo the width, to give its rank.
+    pub shift: u64,
+}
+
+impl Ranking {
+    /// The one in which NaNs stand as `nans` says.
+    #[must_use]
+    pub const fn of(key_type: KeyType, direction: Direction, nans: NanOrder) -> Self {
+        let shift = nans.shift(key_type, direction);
+        let shift = if matches!(direction, Direction::Largest) { shift.wrapping_neg() } else { shift };
+        Self { key_type, direction, shift: shift & key_type.width().mask() }
+    }
+
+    /// The rank of zero in *offset binary*, where a key lies as far from zero as its magnitude says, and both zeros of a float are one.
+    ///
+    /// That leaves floats one rank unused. It must lie at the end that the moved NaNs do not wrap around, or one of them would stay behind.
+    #[must_use]
+    pub const fn zero(self) -> u64 {
+        let mask = self.key_type.width().mask();
+        let sign = mask / 2 + 1;
+        let middle = if matches!(self.key_type.kind(), KeyKind::Unsigned) { 0 } else { sign };
+        let starts_at_zero =
+            if self.shift == 0 { matches!(self.direction, Direction::Largest) } else { self.shift >= sign };
+        (if starts_at_zero { middle ^ mask } else { middle }).wrapping_add(self.shift) & mask
+    }
+}
+
 impl KeyType {
     /// The number of positive NaNs, which is that of negative ones.
     #[must_use]

@@ -56,7 +56,7 @@ use static_assertions::{assert_impl_all, const_assert_eq};
 pub use usual::{UsualFlags, UsualRows};
 pub use value::ValueKind;
 
-use crate::key_order::{Direction, KeyMasks, KeyType, NanOrder};
+use crate::key_order::{Direction, KeyMasks, KeyType, NanOrder, Ranking};
 use crate::requirement::Contract;
 
 /// How segments are laid out in the key buffer.
@@ -177,9 +177,7 @@ impl KernelParams {
     /// Sets where NaNs stand, and which key is absent: 0 if none is.
     pub const fn set_order(&mut self, nans: NanOrder, skipped: u64) {
         let (key_type, direction) = (self.key_type, self.flags.direction());
-        let shift = nans.shift(key_type, direction);
-        self.key_shift = if matches!(direction, Direction::Largest) { shift.wrapping_neg() } else { shift }
-            & key_type.width().mask();
+        self.key_shift = Ranking::of(key_type, direction, nans).shift;
         self.options.rewrite = Rewrite::of(key_type, direction, self.key_shift, skipped);
     }
 

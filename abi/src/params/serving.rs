@@ -1,7 +1,7 @@
 //! What the serving kernel is told.
 
 use super::{Flags, KernelParams, Options, UsualRows};
-use crate::key_order::{Direction, KeyKind};
+use crate::key_order::{Direction, KeyKind, Ranking};
 use crate::policy::ServingMemory;
 
 /// Parameters of the serving kernel.
@@ -126,10 +126,8 @@ impl WordOrder {
         let is_largest = call.flags.direction() == Direction::Largest;
         let (is_float, factor) = (key_type.kind() == KeyKind::Float, if is_largest { u32::MAX } else { 1 });
         let middle = if key_type.kind() == KeyKind::Unsigned { 0 } else { 1u32 << 31 };
-        // Floats leave one ordered key unused. It must lie at the end that the moved NaNs do not wrap around, or one of them would stay behind.
-        let shift = (call.key_shift as u32) << unused;
-        let starts_at_zero = if shift == 0 { is_largest } else { shift.cast_signed() < 0 };
-        let zero = (middle ^ if starts_at_zero { u32::MAX << unused } else { 0 }).wrapping_add(shift);
+        let zero = Ranking { key_type, direction: call.flags.direction(), shift: call.key_shift }.zero();
+        let zero = (zero as u32) << unused;
         let power_of_two = (key_type.nans_of_a_sign() as u32).wrapping_add(1) << unused;
         let worst = zero.wrapping_add(middle.wrapping_sub(power_of_two));
         Self {

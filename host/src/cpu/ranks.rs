@@ -3,7 +3,7 @@
 use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::runtime::simd::{Lane, Predicate, Simd};
 use crate::key::{Direction, Key, KeyType, NanOrder, Ranked};
-use cluster_topk_abi::key_order::{KeyBits, KeyKind};
+use cluster_topk_abi::key_order::{KeyBits, KeyKind, Ranking};
 use core::hint::select_unpredictable;
 use core::ops::Range;
 use fearless_simd::SimdInt;
@@ -34,9 +34,9 @@ impl<R: Ranked> Order<R> {
             Direction::Largest => R::ZERO,
             Direction::Smallest => R::ONES,
         };
-        // In offset binary the negative NaNs begin with 1, not with 0, so on their way down they go one step further.
-        let shift = nans.shift(key, direction);
-        Self { flip: sign ^ reversed, shift: R::from_u64(shift - u64::from(shift.cast_signed() < 0)) }
+        // The best key has the greatest rank here, and zero is added before the direction is applied.
+        let zero = R::from_u64(Ranking::of(key, direction, nans).zero()) ^ reversed ^ R::ONES;
+        Self { flip: sign ^ reversed, shift: zero ^ R::narrow_masks(key.masks()).m2 }
     }
 
     /// Applies the direction, and flips the sign bit of signed integers that are held as unsigned ones.
