@@ -15,9 +15,13 @@ use cluster_topk_abi::params::{Assignment, SegmentForm, ServingParams, ServingPl
 /// Ends a list of rows that is not full.
 pub(super) const END: u32 = u32::MAX;
 
-/// Row `nth` of this block's cluster, after [`list_rows`].
+/// Row `nth` of this block's cluster.
+///
+/// # Safety
+///
+/// [`list_rows`] has run.
 #[inline(always)]
-pub(super) fn row<const THREADS: u32, const IN_CLUSTER: bool>(plan: &ServingPlan, nth: u32) -> u32 {
+pub(super) unsafe fn row<const THREADS: u32, const IN_CLUSTER: bool>(plan: &ServingPlan, nth: u32) -> u32 {
     match plan.assignment {
         Assignment::Own if nth == 0 => Group::<THREADS, IN_CLUSTER>::number(),
         Assignment::ByLength if nth < Memory::MAX_ROWS => shared(Memory::ROWS, Memory::MAX_ROWS).load(nth),
@@ -74,13 +78,21 @@ pub(super) unsafe fn list_rows<const THREADS: u32, const IN_CLUSTER: bool>(param
     team.sync();
 }
 
-/// Whether a launch of clusters takes a row of `len` keys from this one. All threads of the block call it together.
+/// Whether a launch of clusters takes a row of `len` keys from this one.
+///
+/// # Safety
+///
+/// All threads of the block call it together.
 #[inline(always)]
 pub(super) unsafe fn is_for_clusters<const THREADS: u32>(params: &ServingParams, len: u32) -> bool {
     len > params.plan.never_long && len > longest_short::<THREADS>(params)
 }
 
-/// The most keys of a row that is not long. All threads of the block call it together.
+/// The most keys of a row that is not long.
+///
+/// # Safety
+///
+/// All threads of the block call it together.
 #[inline(always)]
 unsafe fn longest_short<const THREADS: u32>(params: &ServingParams) -> u32 {
     let (plan, team) = (&params.plan, Team::<THREADS, false>::new());

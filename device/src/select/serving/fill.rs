@@ -55,7 +55,11 @@ impl Extremes {
         *self = Self { least: self.least.min(ordered), biased: self.biased.max(ordered.wrapping_add(bias)) };
     }
 
-    /// Those of all 32 lanes, which call it together.
+    /// Those of all 32 lanes.
+    ///
+    /// # Safety
+    ///
+    /// They call it together.
     #[inline(always)]
     pub(super) unsafe fn of_warp(self) -> Self {
         Self {
@@ -113,7 +117,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// The slots, and behind them the preferences of kept keys. Held keys take both.
     #[inline(always)]
     pub(super) fn slots(&self) -> Shared<u32> {
-        shared(self.params.plan.memory.slots, 2 * self.params.plan.capacity)
+        // SAFETY: the plan has made `slots` eight bytes for each of its capacity.
+        unsafe { shared(self.params.plan.memory.slots, 2 * self.params.plan.capacity) }
     }
 
     /// The most keys that a block reads beyond its share: a turn, and the edges.
@@ -168,6 +173,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// Puts this block's keys within `bound` into the slots, and counts them, also those that find none. With a `step` above 1 it takes a
     /// sample: one key of each step, which `seed` chooses.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, after [`clear_counts`](Self::clear_counts).
     #[inline(always)]
     pub(super) unsafe fn keep(&self, bound: Cutoff<u32>, step: u32, seed: u32) -> Extremes {
         begin_stage!("filter");

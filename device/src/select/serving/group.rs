@@ -57,6 +57,11 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         (count + self.size - 1).wrapping_shr(self.size.trailing_zeros())
     }
 
+    /// A barrier of the group.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
     #[inline(always)]
     pub(super) unsafe fn sync(self) {
         #[cfg(feature = "cluster")]
@@ -67,6 +72,10 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     }
 
     /// [`sync`](Self::sync), with `work` that waits only for the block.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
     #[inline(always)]
     pub(super) unsafe fn sync_around(self, work: impl FnOnce()) {
         #[cfg(feature = "cluster")]
@@ -81,7 +90,11 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         }
     }
 
-    /// Sets an element of the leader's array. The leader has passed a barrier of the group, and waits at another one before it exits.
+    /// Sets an element of the leader's array.
+    ///
+    /// # Safety
+    ///
+    /// `at` lies within the array. The leader has passed a barrier of the group, and waits at another one before it exits.
     #[inline(always)]
     pub(super) unsafe fn send<T: Scalar>(self, array: Shared<T>, at: u32, value: T) {
         #[cfg(feature = "cluster")]
@@ -91,7 +104,11 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         array.store(at, value);
     }
 
-    /// Four words of the array of block `rank`, between two barriers of the group.
+    /// Four words of the array of block `rank`.
+    ///
+    /// # Safety
+    ///
+    /// The group has such a block, and the call lies between two of its barriers.
     #[inline(always)]
     unsafe fn load16(array: Shared<u32>, rank: u32, at: u32) -> Vec16 {
         #[cfg(feature = "cluster")]
@@ -103,6 +120,10 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     }
 
     /// Combines the extremes of all threads and the counts of all blocks. `count` is read after a barrier.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, in a launch of the serving kernel.
     #[inline(always)]
     pub(super) unsafe fn exchange(self, extremes: Extremes, count: impl FnOnce() -> u32) -> Filled {
         let (warps, lane) = (const { THREADS / WARP }, lane());
@@ -132,13 +153,21 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     }
 
     /// Array `nth` of sums, for as many as there are `counts`.
+    ///
+    /// # Safety
+    ///
+    /// In a launch of the serving kernel; `nth` is below 4, and there are at most `FINE` counts.
     #[inline(always)]
-    pub(super) fn sums(counts: Shared<u32>, nth: u32) -> Shared<u32> {
+    pub(super) unsafe fn sums(counts: Shared<u32>, nth: u32) -> Shared<u32> {
         shared(Memory::SUMS + 4 * Memory::FINE * nth, counts.len())
     }
 
-    /// The sums of the `counts` of all blocks, after a barrier of the group. If it has peers, [`sums`](Self::sums) `2 × level + 1` are then those of the
+    /// The sums of the `counts` of all blocks. If it has peers, [`sums`](Self::sums) `2 × level + 1` are then those of the
     /// blocks of a lower rank.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, between two barriers of the group. `level` is 0 or 1, and there are at most `FINE` counts.
     #[inline(always)]
     pub(super) unsafe fn add_up(self, counts: Shared<u32>, level: u32) -> Shared<u32> {
         if !self.has_peers() {

@@ -19,6 +19,7 @@
 mod assign;
 mod fill;
 mod group;
+mod place;
 mod search;
 mod usual;
 mod write;
@@ -27,14 +28,12 @@ use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, opaque, thread};
 use crate::output::row::Part;
-use crate::primitives::options::{Mask, table_row};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
 use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::params::{ServingParams, UsualRows};
 use cluster_topk_abi::policy::ServingMemory as Memory;
-use cluster_topk_abi::sanitize::SegmentRange;
 use core::marker::PhantomData;
 use fill::Slots;
 use group::Group;
@@ -84,7 +83,8 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 
 /// A row, as a block of its group sees it.
 ///
-/// All threads of the group call its methods together, and branch only on values that they share. The barriers in the methods rest on that.
+/// Only [`run`] makes one, so the launch has all parts of [`ServingMemory`](Memory). All threads of the group call its methods together,
+/// and branch only on values that they share. The barriers in the methods rest on that.
 struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
     parameter: Parameter<ServingParams>,
     params: ServingParams,
@@ -111,6 +111,10 @@ const THINNER: u32 = 32;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
     /// Leaves this block's part of the selected items in its list. `window` has the keys between those that are always selected.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, with the window that has been remembered.
     #[inline(always)]
     unsafe fn select(&self, window: &Segment<'_, K>) -> Part {
         let (plan, are_all_there) =
@@ -132,6 +136,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 
     /// [`select`](Self::select) from `len` keys that the slots do not hold.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, after [`clear_counts`](Self::clear_counts).
     #[inline(always)]
     unsafe fn select_unheld(&self, len: u32) -> Part {
         let (mut stage, mut step) = self.first_stage(len, 0);
@@ -200,57 +208,6 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         Self { params: self.parameter.get(), group, ..*self }
     }
 
-    /// Stores where the row lies. Each step loads what it needs of that after a barrier, so that no step takes registers from another.
-    #[inline(always)]
-    fn remember(&self, whole: &Segment<'_, K>, window: &Segment<'_, K>) {
-        if own() == 0 {
-            let (words, mask) = (
-                shared::<u64>(Memory::ROW, 6),
-                if window.mask.is_there {
-                    table_row(&self.params.call.options.eligible.rows, whole.number).0
-                } else {
-                    u64::MAX
-                },
-            );
-            let store = |at, segment: &Segment<'_, K>| {
-                words.store(at, segment.range.first);
-                words.store(at + 1, u64::from(segment.row_len) << 32 | u64::from(segment.len()));
-            };
-            store(0, window);
-            store(2, whole);
-            words.store(4, whole.number);
-            words.store(5, mask);
-        }
-    }
-
-    /// The keys between those that are always selected.
-    #[inline(always)]
-    fn window(&self) -> Segment<'_, K> {
-        let row = Some(shared(Memory::ROW, 6).load(5)).filter(|&row| row != u64::MAX);
-        Segment { mask: Mask::of_window(&self.params.call, row), ..self.recalled(0) }
-    }
-
-    #[inline(always)]
-    fn whole(&self) -> Segment<'_, K> {
-        self.recalled(2)
-    }
-
-    #[inline(always)]
-    fn recalled(&self, at: u32) -> Segment<'_, K> {
-        let (words, call) = (shared::<u64>(Memory::ROW, 6), &self.params.call);
-        let range = SegmentRange {
-            first: words.load(at),
-            stride: call.key_element_stride,
-            len: words.load(at + 1) as u32,
-        };
-        // SAFETY: these are the numbers of a segment of the call.
-        Segment {
-            range,
-            row_len: (words.load(at + 1) >> 32) as u32,
-            ..unsafe { Segment::checked(call, (words.load(4) as u32).into()) }
-        }
-    }
-
     #[inline(always)]
     fn preference(&self) -> Preference {
         Preference::of(self.params.call.flags, self.window().len())
@@ -258,10 +215,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 }
 
 /// `len` elements of shared memory from byte `offset` on.
+///
+/// # Safety
+///
+/// They lie within one part of [`ServingMemory`](Memory), in a launch of [`run`].
 #[inline(always)]
-fn shared<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
-    // SAFETY: callers name parts of `ServingMemory`, which the launch provides.
-    unsafe { Shared::carve(opaque(offset), len) }
+unsafe fn shared<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
+    Shared::carve(opaque(offset), len)
 }
 
 /// The thread's index. The compiler does not compute what follows from it ahead of the loops over rows and stages, where that would take registers.

@@ -112,19 +112,24 @@ impl Buckets {
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
     #[inline(always)]
     fn histogram(&self) -> Shared<u32> {
-        shared(Memory::HISTOGRAM, self.params.plan.buckets)
+        // SAFETY: the plan has made `HISTOGRAM` a word for each bucket.
+        unsafe { shared(Memory::HISTOGRAM, self.params.plan.buckets) }
     }
 
     /// One of the block's counters.
     #[inline(always)]
     pub(super) fn counter(&self, nth: u32) -> Shared<u32> {
-        shared(Memory::COUNTERS + 4 * nth, 1)
+        // SAFETY: `COUNTERS` has four words.
+        unsafe { shared(Memory::COUNTERS + 4 * (nth % 4), 1) }
     }
 
     /// The counters and the histogram.
     #[inline(always)]
     fn counts(&self) -> Shared<u32> {
-        shared(Memory::COUNTERS, (Memory::HISTOGRAM - Memory::COUNTERS) / 4 + self.params.plan.buckets)
+        // SAFETY: these parts are adjacent, and the last has a word for each bucket.
+        unsafe {
+            shared(Memory::COUNTERS, (Memory::HISTOGRAM - Memory::COUNTERS) / 4 + self.params.plan.buckets)
+        }
     }
 
     /// Clears them. A barrier follows.
@@ -178,7 +183,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 
     /// Finds a splitter that holds the item of `rank`: with at most `slack` items behind that, or if that is 0, so few that the leader can rank
-    /// them. `extremes` are those of the slots, and a barrier has followed [`clear_counts`](Self::clear_counts).
+    /// them. `extremes` are those of the slots.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, and a barrier has followed [`clear_counts`](Self::clear_counts).
     #[inline(always)]
     pub(super) unsafe fn search(&self, slots: Slots, extremes: Extremes, rank: u32, slack: u32) -> Splitter {
         let order = &self.params.order;
@@ -210,6 +219,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 
     /// Narrows the splitter to its bucket in the group's histograms. Returns false, and takes the values behind all buckets, if these have too few items.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, once they have counted.
     #[inline(always)]
     unsafe fn narrow(&self, splitter: &mut Splitter, buckets: &Buckets) -> bool {
         begin_stage!("scan");
@@ -247,6 +260,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 
     /// Prepares another pass: narrows the splitter to the values that its slots have. If that is one key, they become its preferences.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, with the same splitter.
     #[inline(always)]
     unsafe fn tighten(&self, slots: Slots, splitter: &mut Splitter) {
         begin_stage!("tighten");

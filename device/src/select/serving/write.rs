@@ -24,7 +24,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     fn listed(&self) -> Shared<u32> {
         let memory = &self.params.plan.memory;
-        shared(memory.list, (memory.slots - memory.list) / 4)
+        // SAFETY: `list` ends where `slots` begins.
+        unsafe { shared(memory.list, (memory.slots - memory.list) / 4) }
     }
 
     #[inline(always)]
@@ -51,11 +52,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let is_narrow =
             has_indices && options.raw_indices == 0 && options.eligible.first | options.eligible.last == 0;
         if lane() == 0 {
-            shared::<u32>(Memory::MAP, 4).store16(0, Vec16(map.narrow(is_narrow)));
+            // SAFETY: `MAP` has four words.
+            unsafe { shared::<u32>(Memory::MAP, 4) }.store16(0, Vec16(map.narrow(is_narrow)));
         }
     }
 
     /// Lists the first keys in the leader, if all keys are selected, or none.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, and the list has room for the items of the window.
     #[inline(always)]
     pub(super) unsafe fn list_first(&self, window: &Segment<'_, K>) -> Part {
         let (count, preference) = (window.selected(), Preference::of(window.flags(), window.len()));
@@ -65,6 +71,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 
     /// Lists the `all` best items of the group, the last of which lies in the splitter. Returns the part that this block writes.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, with the splitter that [`search`](Self::search) has found in these slots.
     #[inline(always)]
     pub(super) unsafe fn list(&self, slots: Slots, splitter: Splitter, all: u32) -> Part {
         begin_stage!("list");
@@ -135,6 +145,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 
     /// Writes this block's part of the row.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, with the part that the block has listed.
     #[inline(always)]
     pub(super) unsafe fn write(&self, part: Part) {
         let (list, preference) = (self.listed(), self.preference());
@@ -167,6 +181,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// Writes the items, and returns true, if they are what servers ask for: indices of 32 bits, with or without keys. That takes a third of the
     /// instructions.
+    ///
+    /// # Safety
+    ///
+    /// `part` lies within the output row, and `index` gives keys of the window. A barrier has followed [`prepare_write`](Self::prepare_write).
     #[inline(always)]
     unsafe fn write_narrow(&self, part: Part, index: impl Fn(u32) -> u32) -> bool {
         let (window, words) = (&self.window(), shared::<u32>(Memory::MAP, 4).load16(0).0);
