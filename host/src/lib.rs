@@ -111,6 +111,8 @@ pub mod prelude {
         min_keys, min_keys_and_indices, min_pairs,
     };
     pub use crate::env::Env;
+    pub use crate::job::Job;
+    pub use crate::request::select;
     pub use crate::requirement::{
         GpuToGpu, NotGuaranteed, PreferLargerIndex, PreferSmallerIndex, RunToRun, Sorted, SortedByIndex,
         StableSorted, Unsorted, Unspecified,
