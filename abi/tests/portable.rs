@@ -2,7 +2,6 @@
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::{TileGeometry, smem_block_tile_layout};
-use cluster_topk_abi::plan::CostModel;
 use cluster_topk_abi::plan::{ClusterPlan, Demand, DeviceLimits, Loads, NoPlan, WidthReason, plan_cluster};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::{MAX_GRID_BLOCKS, MAX_SEGMENT_SIZE};
@@ -17,8 +16,7 @@ fn plan(policy: &ClusterPolicy, demand: &Demand) -> Result<ClusterPlan, NoPlan> 
         smem_per_block_optin_bytes: 0,
         max_cluster_width: 0,
         multiprocessors: 1,
-        cooperative: true,
-        costs: CostModel::H200,
+        ..DeviceLimits::H200
     };
     plan_cluster(policy, demand, &limits, |shape| unreachable!("asked about {shape:?}"))
 }
@@ -56,7 +54,7 @@ fn the_longest_segments() {
                 has_options: false,
                 by_index: false,
                 has_absent_keys: false,
-                only_maps: false,
+                around: cluster_topk_abi::plan::Around::Nothing,
                 is_known: true,
             };
             let plan = plan(&POLICY, &demand).unwrap();
@@ -87,7 +85,7 @@ fn grids_have_an_end() {
                 has_options: false,
                 by_index: false,
                 has_absent_keys: false,
-                only_maps: false,
+                around: cluster_topk_abi::plan::Around::Nothing,
                 is_known: true,
             };
             plan(&POLICY, &demand).map(|plan| plan.shape.cluster_width)
@@ -116,7 +114,7 @@ fn a_policy_whose_chunk_does_not_fit() {
         has_options: false,
         by_index: false,
         has_absent_keys: false,
-        only_maps: false,
+        around: cluster_topk_abi::plan::Around::Nothing,
         is_known: true,
     };
     let required = TileGeometry::of(&policy, KeyWidth::W32, 0).bytes_for_stages(1);
@@ -134,7 +132,7 @@ proptest! {
     ) {
         let policy = ClusterPolicy { max_resident_chunks, min_chunks_per_block, ..POLICY };
         prop_assert_eq!(policy.validate(), Ok(()));
-        let plan = plan(&policy, &Demand { key_width, max_segment_size, num_segments: 3, loads, max_k: 1, sorts: false, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, only_maps: false, is_known: true }).unwrap();
+        let plan = plan(&policy, &Demand { key_width, max_segment_size, num_segments: 3, loads, max_k: 1, sorts: false, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, around: cluster_topk_abi::plan::Around::Nothing, is_known: true }).unwrap();
         let bytes = TileGeometry::of(&policy, key_width, 0).bytes_for_stages(plan.stages.into());
         prop_assert_eq!(u64::from(plan.shape.dynamic_smem_bytes), bytes);
         prop_assert!(bytes <= BUDGET);

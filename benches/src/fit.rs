@@ -4,7 +4,7 @@ use crate::results::{self, Row};
 use crate::shape::Shape;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{CostModel, Demand, DeviceLimits, Family, Launch, Planner};
-use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape};
+use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::selector::{Backend, BackendOverride};
 use std::fmt;
 
@@ -47,17 +47,17 @@ impl Choice {
     /// Reads a row's name, such as `ours-pairs-nondet-warp` or `ours-pairs-nondet-cluster-radix-w4-s5`.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let mut rest = name.strip_prefix("ours-pairs-nondet-")?;
+        let mut rest = name.strip_prefix("ours-pairs-nondet-").or(name.strip_prefix("ours-index-nondet-"))?;
         let mut number = |mark| {
             let (front, number) = rest.rsplit_once(mark)?;
             number.parse().ok().inspect(|_| rest = front)
         };
         let (stages, width) = (number("-s"), number("-w"));
-        Some(Self { family: *Family::ALL.iter().find(|family| family.words().0 == rest)?, width, stages })
+        Some(Self { family: *Family::ALL.iter().find(|family| family.words().name == rest)?, width, stages })
     }
 
     fn of(launch: &Launch) -> Self {
-        let width = (launch.family.words().1 == Backend::Cluster).then_some(launch.params.members);
+        let width = (launch.family.words().backend == Backend::Cluster).then_some(launch.params.members);
         Self { family: launch.family, width, stages: launch.radix.map(|radix| radix.stages) }
     }
 }
@@ -65,7 +65,7 @@ impl Choice {
 impl fmt::Display for Choice {
     /// The end of a row's name, without the hyphen in front.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.family.words().0)?;
+        f.write_str(self.family.words().name)?;
         self.width.map_or(Ok(()), |width| write!(f, "-w{width}"))?;
         self.stages.map_or(Ok(()), |stages| write!(f, "-s{stages}"))
     }
@@ -81,12 +81,17 @@ pub struct Case {
 }
 
 impl Case {
-    /// The shapes in a file. Rows without a choice are left out.
+    /// The shapes in a file. Rows without a choice, with other options than the indexer's, or with mixed lengths are left out.
     #[must_use]
     pub fn all(rows: &[Row]) -> Vec<Self> {
         let mut cases: Vec<Self> = Vec::new();
         for row in rows {
-            let Some(choice) = Choice::parse(&row.name) else { continue };
+            // The estimates are for full rows.
+            let (name, lengths_vary) =
+                (row.name.trim_end_matches("+pages+fill"), row.lengths == "full-on-device");
+            let Some(choice) = Choice::parse(name).filter(|_| lengths_vary || row.lengths == "full") else {
+                continue;
+            };
             let key_width = match &*row.dtype {
                 "u8" => KeyWidth::W8,
                 "f16" | "bf16" => KeyWidth::W16,
@@ -94,6 +99,8 @@ impl Case {
                 _ => KeyWidth::W64,
             };
             let demand = Demand::rows(key_width, row.segments as u64, row.length as u64, row.k as u64);
+            let demand =
+                Demand { lengths_vary, is_known: !lengths_vary, has_options: name != row.name, ..demand };
             let measured = (choice, row.microseconds);
             match cases.iter_mut().find(|case| case.demand == demand) {
                 Some(case) => case.measured.push(measured),
@@ -111,8 +118,7 @@ impl Case {
 
     fn choice_under(&self, policy: ClusterPolicy, costs: CostModel) -> Choice {
         let chosen = h200(policy, costs).choose(&self.demand, BackendOverride::Automatic, u64::MAX);
-        let launch = chosen.expect("an H200 has a launch for every demand").launch;
-        if launch.family == Family::ClusterRadix { self.cluster(costs) } else { Choice::of(&launch) }
+        Choice::of(&chosen.expect("an H200 has a launch for every demand").launch)
     }
 
     /// How much longer the planner's choice takes than the fastest: 0.03 is 3 %. Nothing if that choice was not measured.
@@ -142,6 +148,8 @@ impl Case {
 
     fn regret_of(&self, chosen: Choice, counts: impl Fn(Choice) -> bool) -> Option<f64> {
         let (_, time) = self.measured.iter().find(|(choice, _)| *choice == chosen)?;
+        // The planner must not choose that family.
+        let counts = |choice: Choice| counts(choice) && choice.family != Family::SampledBlock;
         let others = self.measured.iter().filter(|(choice, _)| counts(*choice)).map(|(_, time)| time);
         Some(time / others.min_by(|one, other| one.total_cmp(other))? - 1.0)
     }
@@ -149,36 +157,27 @@ impl Case {
     /// The estimated time over the measured one, for each kernel that has an estimate, and was measured as the planner would launch it.
     #[must_use]
     pub fn ratios(&self, costs: CostModel) -> Vec<f64> {
+        self.ratios_of(costs, None)
+    }
+
+    fn ratios_of(&self, costs: CostModel, only: Option<Choice>) -> Vec<f64> {
         let estimate = |choice: Choice| {
             let launch = choice.family.launch(&h200(ClusterPolicy::DEFAULT, costs), &self.demand)?;
-            let planned = if launch.radix.is_some() { self.cluster(costs) } else { Choice::of(&launch) };
-            launch.time.filter(|_| planned == choice)
+            (Choice::of(&launch) == choice).then_some(launch.time)
         };
-        let measured = self.measured.iter();
+        let measured = self.measured.iter().filter(|(choice, _)| only.is_none_or(|only| only == *choice));
         measured.filter_map(|(choice, time)| Some(estimate(*choice)? as f64 / 1000.0 / time)).collect()
     }
 
     /// The cluster that the planner chooses, whether or not the grid backend is faster.
     fn cluster(&self, costs: CostModel) -> Choice {
-        let launch = h200(STAGING, costs).cluster_radix(&self.demand, clusters_of_an_h200);
+        let launch = h200(STAGING, costs).cluster_radix(&self.demand);
         Choice::of(&launch.expect("an H200 has a launch for every demand"))
     }
 }
 
 const fn h200(policy: ClusterPolicy, costs: CostModel) -> Planner {
     Planner { policy, limits: DeviceLimits { costs, ..DeviceLimits::H200 }, ..Planner::H200 }
-}
-
-/// How many clusters an H200 runs at once, as its driver says.
-fn clusters_of_an_h200(shape: ClusterShape) -> u32 {
-    let [one_block, two_blocks] = match shape.cluster_width {
-        1 => [132, 264],
-        2 => [66, 132],
-        4 => [30, 62],
-        8 => [15, 30],
-        _ => [7, 14],
-    };
-    if 2 * (shape.dynamic_smem_bytes + 1024) <= 228 << 10 { two_blocks } else { one_block }
 }
 
 /// How much times differ from run to run: 3 %.
@@ -216,7 +215,10 @@ pub fn fit(cases: &[Case], start: CostModel) -> CostModel {
             ];
             // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer.
             let errors = case.ratios(costs).into_iter().map(|ratio| (ratio.ln() / 30.0).powi(2));
-            regrets.map(|regret| regret.powi(2)).into_iter().chain(errors).sum::<f64>()
+            // That of the chosen launch must not be wrong by more.
+            let chosen = case.ratios_of(costs, Some(case.choice(costs)));
+            let gross = chosen.iter().map(|ratio| ((ratio - 1.0).abs() - 0.3).clamp(0.0, 0.1).powi(2) * 10.0);
+            regrets.map(|regret| regret.powi(2)).into_iter().chain(errors).chain(gross).sum::<f64>()
         };
         // The bias must not excuse a choice that is slower by more than the noise.
         let regrets = cases.iter().flat_map(|case| case.regrets(costs));

@@ -19,13 +19,12 @@ const MISSED: [([u64; 3], f64); 4] = [
     ([48, 1 << 19, 2048], 0.12),
     ([64, 1 << 20, 1024], 0.06),
 ];
-const MISSED_STAGING: [([u64; 3], f64); 7] = [
+const MISSED_STAGING: [([u64; 3], f64); 6] = [
     ([8, 1 << 17, 64], 0.05),
-    ([256, 1 << 15, 4096], 0.09),
     ([32, 1 << 19, 65_536], 0.06),
-    ([64, 1 << 17, 64], 0.14),
     ([8, 1 << 17, 2048], 0.09),
     ([8, 1 << 18, 2048], 0.29),
+    ([32, 32_000, 50], 0.04),
     ([32, 151_936, 20], 0.33),
 ];
 
@@ -71,7 +70,7 @@ fn kernels_that_read_once_are_chosen_where_they_were_measured() {
             continue;
         }
         let ratios = Case { measured: vec![measured], ..case.clone() }.ratios(CostModel::H200);
-        assert_eq!(ratios.len(), usize::from(!chosen.to_string().starts_with("held-cluster")), "{case:?}");
+        assert_eq!(ratios.len(), 1, "{case:?}");
         assert!(ratios.iter().all(|ratio| (ratio - 1.0).abs() < 1.0 / 3.0), "{ratios:?}: {case:?}");
     }
 }
@@ -127,6 +126,6 @@ fn measured_times_are_estimated_within_a_third() {
         let demand = Demand::rows(key_width, num_segments, max_segment_size, max_k);
         let launch = Family::SampledCluster.launch(&Planner::H200, &demand).unwrap();
         assert_eq!(launch.shape.cluster_width, width, "{demand:?}");
-        assert!((3 * launch.time.unwrap()).abs_diff(3 * measured) < measured, "{demand:?}: {launch:?}");
+        assert!((3 * launch.time).abs_diff(3 * measured) < measured, "{demand:?}: {launch:?}");
     }
 }

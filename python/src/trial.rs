@@ -20,7 +20,7 @@ const KEYS: &[KeyType] = &[KeyType::U8, KeyType::BF16, KeyType::F32, KeyType::I6
 
 #[pyfunction]
 pub(crate) fn families() -> Vec<&'static str> {
-    Family::ALL.iter().map(|family| family.words().0).collect()
+    Family::ALL.iter().map(|family| family.words().name).collect()
 }
 
 /// The name of a GPU, its compute capability, and the CUDA of its driver.
@@ -66,7 +66,7 @@ pub(crate) fn trial(
         let (py, dtype) =
             (case.py(), Argument::new("dtype", case.getattr("dtype")?).choice(KEYS, dtype::name)?);
         let family =
-            family.map(|word| Argument::new("family", word).choice(Family::ALL, |family| family.words().0));
+            family.map(|word| Argument::new("family", word).choice(Family::ALL, |family| family.words().name));
         let (family, case) = (family.transpose()?, case.extract::<Case>()?);
         let gpu = ordinal.map(|ordinal| default_gpu(py, ordinal)).transpose()?;
         let gpu = gpu.map(|gpu| family.into_iter().fold(gpu.clone(), Gpu::with_forced_family));

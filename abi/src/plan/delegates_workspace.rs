@@ -39,12 +39,6 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
     let params =
         LaunchParams { groups: segments, members: blocks, candidates, listed: k, ..LaunchParams::NONE };
     are_few.then_some(Launch {
-        time: Some(limits.costs.delegates.time(
-            demand,
-            limits,
-            prefilter.rank * blocks,
-            [blocks, 1, limits.multiprocessors],
-        )),
         second_blocks: Some(segments),
         workspace_bytes: prefilter.segment_bytes(word, blocks) * u64::from(segments),
         ..Launch::of(
@@ -53,6 +47,12 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
             shape,
             params,
             candidates,
+            limits.costs.delegates.time(
+                demand,
+                limits,
+                prefilter.rank * blocks,
+                [blocks, 1, limits.multiprocessors],
+            ),
         )
     })
 }

@@ -4,7 +4,7 @@ use crate::arith;
 use crate::key_order::KeyWidth;
 use crate::layout::TileGeometry;
 use crate::partition::SegmentSplit;
-use crate::policy::{ClusterPolicy, OrderMemory, word_bytes};
+use crate::policy::{ClusterPolicy, GridPolicy, OrderMemory, word_bytes};
 
 /// How the keys of a segment get into shared memory, which decides how many chunks they make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -21,6 +21,17 @@ impl Loads {
     pub const fn of_stride(key_element_stride: u64) -> Self {
         if key_element_stride == 1 { Self::Bulk } else { Self::Plain }
     }
+}
+
+/// The launches that serve the options of a call around a plain selecting kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Around {
+    /// None are needed.
+    Nothing,
+    /// One behind it translates the indices.
+    MapIndices,
+    /// The items go through the workspace. Its selections are calls of their own.
+    Compaction,
 }
 
 /// What a launch is planned for.
@@ -44,14 +55,14 @@ pub struct Demand {
     pub lengths_vary: bool,
     /// Their mean, if the host knows it all the same.
     pub mean_length: Option<u64>,
-    /// Whether the selecting kernel is to serve options itself.
+    /// Whether there are options that a selecting kernel could serve. For one family: whether its kernel does.
     pub has_options: bool,
     /// Whether one of these is `SortedByIndex`.
     pub by_index: bool,
     /// Whether one of these leaves keys out: a mask, or skipping −∞.
     pub has_absent_keys: bool,
-    /// Whether they only translate indices, which a launch behind a plain kernel can do.
-    pub only_maps: bool,
+    /// What serves the options if the selecting kernel does not.
+    pub around: Around,
 }
 
 impl Demand {
@@ -70,7 +81,7 @@ impl Demand {
             has_options: false,
             by_index: false,
             has_absent_keys: false,
-            only_maps: false,
+            around: Around::Nothing,
         }
     }
 
@@ -106,9 +117,9 @@ impl Demand {
         OrderMemory::of(policy.order(), word_bytes(self.key_width), items).bytes.next_multiple_of(16)
     }
 
-    /// Whether all forms of the kernels are compiled for its keys. Those of 8 and 64 bits are rare, and have one.
-    pub(super) const fn has_all_forms(&self) -> bool {
-        matches!(self.key_width, KeyWidth::W16 | KeyWidth::W32)
+    /// Whether the serving kernel and the forms with options take it: they list their items. Keys of 8 and 64 bits are rare, and have no such kernels.
+    pub(super) const fn can_be_listed(&self) -> bool {
+        matches!(self.key_width, KeyWidth::W16 | KeyWidth::W32) && self.items() <= GridPolicy::MAX_LISTED
     }
 
     /// The length that launches are sized and estimated for, if they serve longer segments, too.

@@ -15,6 +15,8 @@ pub struct DeviceLimits {
     pub smem_per_block_optin_bytes: u32,
     /// The widest cluster that the driver runs even if each block fills a multiprocessor.
     pub max_cluster_width: u32,
+    /// How many clusters of 1, 2, 4, 8 and 16 blocks the driver runs at once: if a block fills a multiprocessor, and if two share one.
+    pub clusters: [[u32; 2]; 5],
     /// Multiprocessors: at least 1.
     pub multiprocessors: u32,
     /// Whether a launch may be cooperative: all its blocks run at once, and wait for each other.
@@ -24,6 +26,9 @@ pub struct DeviceLimits {
 }
 
 impl DeviceLimits {
+    /// The threads of 64 registers that a multiprocessor runs.
+    pub(super) const THREADS_AT_ONCE: u32 = 1024;
+
     /// The multiprocessors that clusters of a width can use. A cluster lies within one part of the device, so wide ones leave some over.
     pub(super) fn usable_by(&self, width: u32) -> u32 {
         self.multiprocessors - self.multiprocessors / [u32::MAX, u32::MAX, 11, 11, 6][width.ilog2() as usize]
@@ -33,6 +38,7 @@ impl DeviceLimits {
     pub const H200: Self = Self {
         smem_per_block_optin_bytes: 227 << 10,
         max_cluster_width: MAX_CLUSTER_WIDTH,
+        clusters: [[132, 264], [66, 132], [30, 62], [15, 30], [7, 14]],
         multiprocessors: 132,
         cooperative: true,
         costs: CostModel::H200,
@@ -45,12 +51,11 @@ impl DeviceLimits {
         if self.cooperative { arith::max(share, 1) as u32 } else { 1 }
     }
 
-    /// About how many clusters of the radix kernels run at once. Only the driver knows exactly.
+    /// How many clusters of the radix kernels run at once. Their registers allow two blocks on a multiprocessor.
     pub fn clusters_at_once(&self, shape: ClusterShape) -> u32 {
-        let blocks = self.multiprocessors << u32::from(self.have_room(2, shape.dynamic_smem_bytes));
-        // Wide clusters leave multiprocessors over, since each lies within one part of the device.
-        let blocks = if shape.cluster_width > 2 { blocks - blocks / 16 } else { blocks };
-        (blocks / shape.cluster_width).max(1)
+        let share = self.have_room(2, shape.dynamic_smem_bytes);
+        let of_driver = self.clusters[shape.cluster_width.ilog2() as usize][usize::from(share)];
+        of_driver.min(((self.multiprocessors << u32::from(share)) / shape.cluster_width).max(1))
     }
 
     /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic shared memory each.

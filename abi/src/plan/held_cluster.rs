@@ -49,12 +49,18 @@ fn of(family: Family, planner: &Planner, demand: &Demand) -> Option<Launch> {
     };
     let params =
         LaunchParams { members: width, candidates, listed: k, selecting_bytes, ..LaunchParams::NONE };
+    let costs = if family == Family::HeldCluster {
+        limits.costs.held_cluster
+    } else {
+        limits.costs.held_cluster_long
+    };
     (shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch::of(
         family,
         kernel,
         shape,
         params,
         tile.capacity(),
+        costs.time(demand, limits, candidates * width, [width, 1, limits.usable_by(width)]),
     ))
 }
 

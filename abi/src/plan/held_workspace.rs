@@ -39,13 +39,13 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
             blocks,
             GridTileWorkspace::ROW_LEN,
         ) * u64::from(segments),
-        time: Some(limits.costs.held_workspace),
         ..Launch::of(
             Family::HeldWorkspace,
             kernel_for!(demand.key_width, "held_workspace"),
             shape,
             params,
             tile.capacity(),
+            limits.costs.held_workspace,
         )
     })
 }

@@ -80,8 +80,8 @@ pub struct Launch {
     pub workspace_bytes: u64,
     /// How many at the front of these must be zero when it starts.
     pub zeroed_bytes: u64,
-    /// The estimated time in nanoseconds, if the family has an estimate.
-    pub time: Option<u64>,
+    /// The estimated time in nanoseconds.
+    pub time: u64,
     /// What the search of [`Family::ClusterRadix`] has found.
     pub radix: Option<ClusterPlan>,
     /// What the serving kernel is told.
@@ -89,13 +89,14 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// One ordinary launch without a workspace or an estimate.
+    /// One ordinary launch without a workspace.
     pub(super) const fn of(
         family: Family,
         kernel: KernelName,
         shape: LaunchShape,
         params: LaunchParams,
         block_keys: u32,
+        time: u64,
     ) -> Self {
         Self {
             family,
@@ -107,7 +108,7 @@ impl Launch {
             second_blocks: None,
             workspace_bytes: 0,
             zeroed_bytes: 0,
-            time: None,
+            time,
             radix: None,
             serving: None,
         }

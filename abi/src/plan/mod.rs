@@ -15,6 +15,7 @@ mod demand;
 mod device;
 mod held_cluster;
 mod held_workspace;
+mod offer;
 mod report;
 mod sampled_cluster;
 mod sampled_grid;
@@ -24,19 +25,44 @@ mod subwarp;
 mod tiles;
 mod warp;
 
-pub use choose::{Choice, Planner};
+pub use choose::Planner;
 pub use cluster_radix::{CLUSTER_WIDTHS, ClusterPlan, plan_cluster};
+use cost::GUESSED;
 pub use cost::{CostModel, ReadCosts, ServingCosts, Time};
-pub use demand::{Demand, Loads};
+pub use demand::{Around, Demand, Loads};
 pub use device::DeviceLimits;
 use device::SMEM_RESERVED_PER_BLOCK;
 pub use launch::{KernelName, Launch, LaunchShape};
+pub use offer::Choice;
 pub use report::{GridMethod, NoPlan, Waves, WidthReason};
 pub use serving::ServingVariant;
 pub use sort::SortLaunch;
 pub use tiles::{TILES, Tile};
 
 use crate::selector::Backend;
+
+/// What a family is called.
+#[derive(Clone, Copy, Debug)]
+pub struct FamilyWords {
+    /// Its name in measurements.
+    pub name: &'static str,
+    /// The backend that a plan reports.
+    pub backend: Backend,
+    /// Who works on a segment, in a plan's words.
+    pub worker: &'static str,
+}
+
+impl Family {
+    /// Whether it launches the serving kernel.
+    pub fn is_serving(self) -> bool {
+        self.words().name.starts_with("serving")
+    }
+
+    /// Whether it has kernels that serve options.
+    fn has_options_form(self) -> bool {
+        self.is_serving() || matches!(self, Self::Warp | Self::DelegatesWorkspace | Self::SampledCooperative)
+    }
+}
 
 macro_rules! families {
     ($($family:ident $name:literal $backend:ident $worker:literal $launch:path;)*) => {
@@ -50,10 +76,10 @@ macro_rules! families {
             /// All of them.
             pub const ALL: &[Self] = &[$(Self::$family),*];
 
-            /// Its name in measurements; the backend that a plan reports; and who works on a segment, in a plan's words.
-            pub const fn words(self) -> (&'static str, Backend, &'static str) {
+            /// What it is called.
+            pub const fn words(self) -> FamilyWords {
                 match self {
-                    $(Self::$family => ($name, Backend::$backend, $worker),)*
+                    $(Self::$family => FamilyWords { name: $name, backend: Backend::$backend, worker: $worker },)*
                 }
             }
 

@@ -18,20 +18,21 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
             LaunchShape { blocks, threads: ClusterFilter::THREADS, shared_bytes, cluster_width: width };
         let params =
             LaunchParams { members: width, candidates, listed: k, selecting_bytes, ..LaunchParams::NONE };
-        let launch = Launch::of(
-            Family::SampledCluster,
-            kernel_for!(demand.key_width, "sampled_cluster"),
-            shape,
-            params,
-            len.div_ceil(width),
-        );
         let time = limits.costs.sampled_cluster.time(
             demand,
             limits,
             ClusterFilter::row_len(demand.key_width, k, len, 1),
             [width, 2, limits.usable_by(width)],
         );
-        (shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch { time: Some(time), ..launch })
+        let kernel = kernel_for!(demand.key_width, "sampled_cluster");
+        (shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch::of(
+            Family::SampledCluster,
+            kernel,
+            shape,
+            params,
+            len.div_ceil(width),
+            time,
+        ))
     };
     let widths = [1, 2, 4, 8].into_iter().filter(|&width| width <= widest && policy.tries_width(width));
     widths.filter_map(launch).min_by_key(|launch| launch.time)

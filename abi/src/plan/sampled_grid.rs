@@ -77,13 +77,13 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
         is_cooperative: members > 1,
         workspace_bytes: workspace.bytes(),
         zeroed_bytes: workspace.zeroed_bytes(),
-        time: Some(time),
         ..Launch::of(
             family,
             kernel,
             shape,
             LaunchParams { groups, members, candidates, listed, ..LaunchParams::NONE },
             candidates,
+            time,
         )
     }
 }

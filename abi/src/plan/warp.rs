@@ -1,10 +1,13 @@
 //! A warp for each segment of up to 1,024 keys.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner, Tile};
+use super::{Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile};
 use crate::params::{LaunchParams, ServingPlan};
 use crate::policy::{WarpMemory, word_bytes};
 
-pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
+/// The largest k that a warp selects fast.
+const FEW_ITEMS: u32 = 128;
+
+pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let (Tile { keys_per_thread: keys_of_lane, .. }, kernel, _) =
         Tile::of(Family::Warp, demand, demand.max_segment_size)?;
     let (warps, warp_bytes) = (WarpMemory::WARPS_PER_BLOCK, bytes(demand, keys_of_lane));
@@ -13,12 +16,16 @@ pub(super) fn launch(_: &Planner, demand: &Demand) -> Option<Launch> {
         32 * warps,
         warps * warp_bytes,
     );
+    // To copy all keys, a warp does not search.
+    let selects_many = demand.items() > FEW_ITEMS && (demand.max_k < demand.max_segment_size || demand.sorts);
+    let wave = if selects_many { GUESSED.warp_wave_of_many_items } else { GUESSED.warp_wave };
     Some(Launch::of(
         Family::Warp,
         kernel,
         shape,
         LaunchParams { warp_bytes, ..LaunchParams::NONE },
         32 * keys_of_lane,
+        GUESSED.time(demand, &planner.limits, 32, [wave; 2], 0),
     ))
 }
 

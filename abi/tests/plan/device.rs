@@ -1,7 +1,6 @@
 //! Models of devices.
 
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::plan::CostModel;
 use cluster_topk_abi::plan::DeviceLimits;
 
 /// A device: the multiprocessors of each group that a cluster must lie within, and what one multiprocessor has.
@@ -45,8 +44,7 @@ impl Device {
             smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
             max_cluster_width: table.max_cluster_width,
             multiprocessors: self.key_groups.iter().sum::<u64>() as u32,
-            cooperative: true,
-            costs: CostModel::H200,
+            ..DeviceLimits::H200
         }
     }
 

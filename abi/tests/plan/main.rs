@@ -7,7 +7,6 @@ use brute_force::{Expected, MANY, brute_force, order_bytes, passes};
 use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
-use cluster_topk_abi::plan::CostModel;
 use cluster_topk_abi::plan::{
     ClusterPlan, Demand, DeviceLimits, Loads, NoPlan, Waves, WidthReason, plan_cluster,
 };
@@ -158,7 +157,7 @@ proptest! {
         max_k in prop_oneof![0u64..300, 0..=LONGEST],
         sorts in proptest::bool::ANY,
     ) {
-        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, only_maps: false, is_known: true });
+        agrees(&device, &policy, &Demand { key_width, max_segment_size, num_segments, loads, max_k, sorts: sorts && max_k <= 128, mean_length: None, lengths_vary: false, has_options: false, by_index: false, has_absent_keys: false, around: cluster_topk_abi::plan::Around::Nothing, is_known: true });
     }
 }
 
@@ -179,7 +178,7 @@ fn the_longest_segment_fits_but_a_shorter_one_does_not() {
         has_options: false,
         by_index: false,
         has_absent_keys: false,
-        only_maps: false,
+        around: cluster_topk_abi::plan::Around::Nothing,
         is_known: true,
     };
     agrees(&DEVICES[0], &policy, &demand);
@@ -199,7 +198,7 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
         has_options: false,
         by_index: false,
         has_absent_keys: false,
-        only_maps: false,
+        around: cluster_topk_abi::plan::Around::Nothing,
         is_known: true,
     };
     let plan = plan(&DEVICES[device], policy, &demand).unwrap();
@@ -251,7 +250,7 @@ fn what_was_measured() {
             has_options: false,
             by_index: false,
             has_absent_keys: false,
-            only_maps: false,
+            around: cluster_topk_abi::plan::Around::Nothing,
             is_known: true,
         };
         // What that device's driver answers, where a multiprocessor has room for one block and for two.
@@ -322,7 +321,7 @@ fn grids_have_an_end() {
         has_options: false,
         by_index: false,
         has_absent_keys: false,
-        only_maps: false,
+        around: cluster_topk_abi::plan::Around::Nothing,
         is_known: true,
     };
     // A device that launches one width only.
@@ -356,7 +355,7 @@ fn no_plan() {
         has_options: false,
         by_index: false,
         has_absent_keys: false,
-        only_maps: false,
+        around: cluster_topk_abi::plan::Around::Nothing,
         is_known: true,
     };
     let policy = ClusterPolicy::DEFAULT;
@@ -364,8 +363,7 @@ fn no_plan() {
         smem_per_block_optin_bytes: 20_000,
         max_cluster_width: 8,
         multiprocessors: 132,
-        cooperative: true,
-        costs: CostModel::H200,
+        ..DeviceLimits::H200
     };
     let required = TileGeometry::of(&policy, KeyWidth::W64, 0).bytes_for_stages(1);
     assert_eq!(

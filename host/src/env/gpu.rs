@@ -94,8 +94,8 @@ impl BestAvailable {
         spec: &Spec,
     ) -> Result<(&Gpu, Planned), String> {
         let gpu = self.gpu.as_ref().map_err(ToString::to_string)?;
-        let mut planned = gpu.plan_host_call(call, shape, spec).map_err(|why_not| why_not.to_string())?;
-        match gpu.load(&mut planned) {
+        let planned = gpu.plan_host_call(call, shape, spec).map_err(|why_not| why_not.to_string())?;
+        match gpu.load(&planned) {
             Err(why_not @ Error::Jit { .. }) => Err(why_not.to_string()),
             // Any other error comes again, to a caller who returns it.
             _ => Ok((gpu, planned)),
@@ -137,7 +137,7 @@ impl Engine<HostMemory> for BestAvailable {
         match self.choose(call, &shape, spec) {
             Ok((gpu, planned)) => {
                 let reason = "best available: this GPU serves the request; buffers are copied there and back";
-                gpu.describe(planned, spec, reason)
+                Ok(gpu.describe(&planned, spec, reason))
             }
             Err(why_not) => cpu::plan(&self.cpu, call, spec, &format!("best available: {why_not}")),
         }
@@ -147,7 +147,7 @@ impl Engine<HostMemory> for BestAvailable {
     fn prepare<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<(), Error> {
         let shape = HostShape::resolve(call)?;
         match self.choose(call, &shape, spec) {
-            Ok((gpu, mut planned)) => gpu.load(&mut planned),
+            Ok((gpu, planned)) => gpu.load(&planned),
             Err(_) => Ok(()),
         }
     }

@@ -217,7 +217,7 @@ fn as_planned<K: TestKey>(
             has_options: false,
             by_index: false,
             has_absent_keys: false,
-            only_maps: false,
+            around: cluster_topk_abi::plan::Around::Nothing,
             is_known: true,
             mean_length: None,
         };

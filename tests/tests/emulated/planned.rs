@@ -56,7 +56,7 @@ impl Planned {
             has_options: false,
             by_index: false,
             has_absent_keys: false,
-            only_maps: false,
+            around: cluster_topk_abi::plan::Around::Nothing,
             is_known: true,
         };
         let device = ComputeCapability::new(9, 0).limits().expect("the table has it");

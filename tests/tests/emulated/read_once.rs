@@ -55,7 +55,7 @@ fn by_small_blocks<K: TestKey>(len: usize, k: usize) {
         has_options: false,
         by_index: false,
         has_absent_keys: false,
-        only_maps: false,
+        around: cluster_topk_abi::plan::Around::Nothing,
         is_known: true,
     };
     let plan = Family::SampledBlock.launch(&Planner::H200, &demand).unwrap();

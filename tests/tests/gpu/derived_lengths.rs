@@ -97,7 +97,9 @@ impl Form {
         check(out, "the CPU");
         if pitch <= 200 {
             let mut out = unwritten.clone();
-            request!(&keys, &starts, &sizes, &mut out).run(&Env::new(cluster_topk::env::BestAvailable::with(Ok(gpu.clone())))).unwrap();
+            request!(&keys, &starts, &sizes, &mut out)
+                .run(&Env::new(cluster_topk::env::BestAvailable::with(Ok(gpu.clone()))))
+                .unwrap();
             check(out, "a GPU, from host memory");
         }
         let [starts, sizes, mut out] =

@@ -64,7 +64,7 @@ fn of<K: TestKey + DeviceRepr + ValidAsZeroBits>(
         let serve = all.take(20 * cases as usize).map(|case| run_case(&gpu, &case));
         launched.extend(
             serve
-                .filter(|kernel| kernel.contains(&family.words().0.replace('-', "_")[..4]))
+                .filter(|kernel| kernel.contains(&family.words().name.replace('-', "_")[..4]))
                 .take(cases as usize),
         );
     }

@@ -25,13 +25,13 @@ fn plans_say_why() {
         (Planner::H200, 1, ForceGrid, Backend::Grid, "forced"),
     ] {
         let choice = planner.choose(&demand(1, size, 1, false), forced, 0).unwrap();
-        assert_eq!((choice.launch.family.words().1, choice.why), (backend, why));
+        assert_eq!((choice.launch.family.words().backend, choice.why), (backend, why));
     }
 }
 
 /// `benches/tests/fit.rs` has more of them, with their times.
 #[test]
-fn the_grid_takes_few_long_segments_and_many_with_small_k() {
+fn the_grid_takes_few_long_segments() {
     for (segments, size, k, by_grid) in [
         (1, 1 << 17, 1024, false),
         (1, 1 << 24, 1024, true),
@@ -39,30 +39,34 @@ fn the_grid_takes_few_long_segments_and_many_with_small_k() {
         (16, 1 << 20, 1024, true),
         (256, 1 << 17, 1024, false),
         (128, 1 << 20, 1024, true),
-        (270, 1 << 16, 256, true),
+        (270, 1 << 16, 256, false),
         (256, 1 << 17, 64, false),
         (512, 1 << 15, 2048, false),
     ] {
         let family = choice(&Planner::H200, &demand(segments, size, k, false)).launch.family;
-        assert_eq!(family.words().1 == Backend::Grid, by_grid, "{segments} x {size}, {k}");
+        assert_eq!(family.words().backend == Backend::Grid, by_grid, "{segments} x {size}, {k}");
     }
 }
 
-/// If k is small, as measured, and a small block can sort what it selects.
+/// It has left slots of the output unwritten.
 #[test]
-fn many_segments_get_a_small_block_each() {
-    for (segments, size, k, sorts, family) in [
-        (512, 1 << 17, 2048, false, Family::SampledCooperative),
-        (256, 1 << 17, 64, false, Family::SampledBlock),
-        (1024, 1 << 15, 1024, true, Family::SampledBlock),
-        (1024, 1 << 15, 1025, true, Family::SampledCooperative),
-        // What there is no key for needs no room to sort.
-        (264, 1000, 1 << 20, true, Family::SampledBlock),
-    ] {
-        assert_eq!(
-            AMPERE.choose(&demand(segments, size, k, sorts), ForceGrid, 0).unwrap().launch.family,
-            family
-        );
+fn small_blocks_sample_only_if_they_are_forced() {
+    for (segments, size, k) in
+        [(512, 1 << 17, 2048), (256, 1 << 17, 64), (1024, 1 << 15, 1024), (270, 1 << 16, 256)]
+    {
+        let family = |planner: Planner, backend| {
+            planner.choose(&demand(segments, size, k, false), backend, 0).unwrap().launch.family
+        };
+        for (planner, backend) in [AMPERE, Planner::H200]
+            .into_iter()
+            .flat_map(|planner| [(planner, Automatic), (planner, ForceGrid)])
+        {
+            assert_ne!(family(planner, backend), Family::SampledBlock);
+            assert_eq!(
+                family(Planner { forced: Some(Family::SampledBlock), ..planner }, backend),
+                Family::SampledBlock
+            );
+        }
     }
 }
 
@@ -95,10 +99,7 @@ fn a_portable_launch_is_an_ordinary_one() {
     };
     for width in KeyWidth::ALL {
         let demand = Demand::rows(width, (1 << 28) - 1, i32::MAX as u64, 64);
-        let shape = Planner { policy, limits, ..Planner::H200 }
-            .cluster_radix(&demand, |_| unreachable!("nobody is asked"))
-            .unwrap()
-            .shape;
+        let shape = Planner { policy, limits, ..Planner::H200 }.cluster_radix(&demand).unwrap().shape;
         assert_eq!((shape.cluster_width, shape.blocks), (1, i32::MAX as u32 - 7));
         assert!(shape.shared_bytes <= 48 << 10, "{shape:?}");
     }
@@ -110,9 +111,10 @@ fn a_search_becomes_a_launch() {
         policy: ClusterPolicy { min_chunks_per_block: 2, ..ClusterPolicy::DEFAULT },
         ..Planner::H200
     };
-    let of = |demand: &Demand| {
-        planner.cluster_radix(demand, |shape| shape.cluster_width * shape.cluster_width).unwrap()
-    };
+    let clusters = [1, 2, 4, 8, 16].map(|width| [width * width; 2]);
+    let planner =
+        Planner { limits: DeviceLimits { clusters, multiprocessors: 4096, ..planner.limits }, ..planner };
+    let of = |demand: &Demand| planner.cluster_radix(demand).unwrap();
     let Launch { shape, params, radix, .. } = of(&demand((1 << 27) - 1, 131_072, 64, false));
     assert_eq!((shape.cluster_width, shape.threads, shape.blocks), (16, 512, 16 * ((1 << 27) - 1)));
     assert_eq!(shape.shared_bytes, radix.unwrap().shape.dynamic_smem_bytes);

@@ -77,7 +77,10 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
     let holds = |fact: bool| assert!(fact, "{demand:?} {launch:?}");
     holds(kernel.max_threads == shape.threads && shape.blocks > 0);
     holds(shape.shared_bytes <= limits.smem_per_block_optin_bytes);
-    holds(kernel.needs_cluster == (family.words().1 == Backend::Cluster || family == Family::BlockPipelined));
+    holds(
+        kernel.needs_cluster
+            == (family.words().backend == Backend::Cluster || family == Family::BlockPipelined),
+    );
     holds(!kernel.needs_cluster || planner.capability.cluster_capable());
     holds(launch.zeroed_bytes <= launch.workspace_bytes);
     let covers = u64::from(params.members) * u64::from(launch.block_keys) >= demand.max_segment_size;

@@ -1,8 +1,8 @@
 //! Cluster radix: how wide the clusters are, and how much shared memory their blocks take.
 //!
 //! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and fewer blocks wait for one
-//! another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes of shared memory, asks the driver how many such
-//! clusters run at once, hence in how many *waves* all segments are served, and takes the least time by an [estimate](self#the-estimate).
+//! another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes of shared memory, looks up how many such
+//! clusters the driver runs at once, hence in how many *waves* all segments are served, and takes the least time by an [estimate](self#the-estimate).
 //! Among equals the widest wins, and of two sizes the larger.
 //!
 //! # The candidates
@@ -106,32 +106,25 @@ pub fn plan_cluster(
     search(policy, demand, limits, max_active_clusters).map(|(plan, _)| plan)
 }
 
-/// With the estimated time in nanoseconds, if widths were compared.
+/// With the estimated time in nanoseconds. A portable launch has no rival, and counts as 0.
 fn search(
     policy: &ClusterPolicy,
     demand: &Demand,
     limits: &DeviceLimits,
     mut max_active_clusters: impl FnMut(ClusterShape) -> u32,
-) -> Result<(ClusterPlan, Option<u64>), NoPlan> {
+) -> Result<(ClusterPlan, u64), NoPlan> {
     if policy.sizing == ClusterSizing::Portable {
-        return Ok((
-            Search::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?.portable()?,
-            None,
-        ));
+        return Ok((Search::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?.portable()?, 0));
     }
     let search = Search::new(policy, demand, limits.smem_per_block_optin_bytes)?;
-    if let Some(plan) = search.single_block(limits, &mut max_active_clusters) {
-        return Ok((plan, None));
-    }
-    let (plan, time) = search.least_time(limits, &mut max_active_clusters)?;
-    let is_short = demand.max_segment_size <= policy.single_block_max_seg_size.into();
-    Ok((plan, (!is_short).then(|| time.saturating_mul(limits.costs.unit))))
+    let single = search.single_block(limits, &mut max_active_clusters);
+    let (plan, time) = single.map_or_else(|| search.least_time(limits, &mut max_active_clusters), Ok)?;
+    Ok((plan, time.saturating_mul(limits.costs.unit)))
 }
 
-/// The launch for about as many clusters as the device runs at once. To ask the driver loads the kernel, which another family may make superfluous.
 pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     planner.capability.cluster_capable().then_some(())?;
-    planner.cluster_radix(demand, |shape| planner.limits.clusters_at_once(shape)).ok()
+    planner.cluster_radix(demand).ok()
 }
 
 impl Planner {
@@ -140,13 +133,9 @@ impl Planner {
     /// # Errors
     ///
     /// As for [`plan_cluster`].
-    pub fn cluster_radix(
-        &self,
-        demand: &Demand,
-        max_active_clusters: impl FnMut(ClusterShape) -> u32,
-    ) -> Result<Launch, NoPlan> {
+    pub fn cluster_radix(&self, demand: &Demand) -> Result<Launch, NoPlan> {
         let Self { policy, limits, .. } = self;
-        let (plan, time) = search(policy, demand, limits, max_active_clusters)?;
+        let (plan, time) = search(policy, demand, limits, |shape| limits.clusters_at_once(shape))?;
         let (width, is_portable) = (plan.shape.cluster_width, policy.sizing == ClusterSizing::Portable);
         let kernel = match plan {
             _ if is_portable => kernel_for!(demand.key_width, "radix_resident", "_portable"),
@@ -171,9 +160,8 @@ impl Planner {
         };
         let block_keys = u64::from(plan.stages) * TileGeometry::of(policy, demand.key_width, 0).chunk_keys();
         Ok(Launch {
-            time,
             radix: Some(plan),
-            ..Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32)
+            ..Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32, time)
         })
     }
 }

@@ -56,7 +56,7 @@ impl<'a> Search<'a> {
         &self,
         limits: &DeviceLimits,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
-    ) -> Option<ClusterPlan> {
+    ) -> Option<(ClusterPlan, u64)> {
         let short = self.policy.single_block_max_seg_size;
         if !fits_single_block(&self.geometry, self.demand.len(), self.most_stages, short)
             || !self.fits_the_grid(1)
@@ -64,7 +64,7 @@ impl<'a> Search<'a> {
             return None;
         }
         let candidate = self.candidate(1, self.most_stages, WidthReason::SingleBlock);
-        self.launched(candidate, limits, max_active_clusters).map(|(plan, _)| plan)
+        self.launched(candidate, limits, max_active_clusters)
     }
 
     /// The launch of least time by estimate, of all widths with all the shared memory that they need and with half of it. With the estimate.

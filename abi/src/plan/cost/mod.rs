@@ -1,6 +1,15 @@
-//! What the planner's estimates are made of, as data: `cargo xtask plan fit` fits it to measurements.
+//! What the planner's estimates are made of, as data.
+//!
+//! | costs | from |
+//! | --- | --- |
+//! | [`CostModel`] but for its `serving` | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
+//! | [`ServingCosts`] | guessed from counts of instructions. The fit moves them once that file has calls with lengths or options |
+//! | `guessed.rs`: short segments, options, lengths that vary | guessed |
 
+mod guessed;
 mod h200;
+
+pub(super) use guessed::GUESSED;
 
 use super::{Demand, DeviceLimits};
 use crate::policy::GridPolicy;
@@ -28,6 +37,10 @@ pub struct CostModel {
     pub unit: u64,
     /// A call of the grid backend whose blocks hold all keys in registers, in nanoseconds.
     pub held_workspace: u64,
+    /// The clusters that hold all keys in registers.
+    pub held_cluster: ReadCosts,
+    /// Those whose threads hold twice as many.
+    pub held_cluster_long: ReadCosts,
     /// The clusters that sample.
     pub sampled_cluster: ReadCosts,
     /// The small blocks that sample.
@@ -143,6 +156,8 @@ impl CostModel {
             large_k_chunk,
             unit,
             held_workspace,
+            held_cluster,
+            held_cluster_long,
             sampled_cluster,
             sampled_block,
             sampled_cooperative,
@@ -166,11 +181,14 @@ impl CostModel {
         let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave]
             .into_iter()
             .chain(large_k_chunk);
-        let reads = [sampled_cluster, sampled_block, sampled_cooperative, delegates].into_iter().flat_map(
-            |ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean }| {
-                [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
-            },
-        );
+        let reads =
+            [held_cluster, held_cluster_long, sampled_cluster, sampled_block, sampled_cooperative, delegates]
+                .into_iter()
+                .flat_map(
+                    |ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean }| {
+                        [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
+                    },
+                );
         times
             .flat_map(|Time { alone, sharing }| [alone, sharing])
             .chain(reads)

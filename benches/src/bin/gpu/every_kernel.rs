@@ -35,7 +35,7 @@ fn restrictions(k: usize) -> Vec<(Family, ClusterCaps, Option<u32>)> {
             // It competes only where candidates cannot be gathered.
             Family::ClusterRadix if k <= none.read_once_max_k as usize => &[],
             Family::ClusterRadix => &[none, two_blocks],
-            _ if family.words().1 == Backend::Cluster => &[none],
+            _ if family.words().backend == Backend::Cluster => &[none],
             _ => &[],
         };
         all.extend(caps.iter().flat_map(|&caps| CLUSTER_WIDTHS.map(|width| (family, caps, Some(width)))));
@@ -151,9 +151,9 @@ fn choice_of(family: Family, plan: &Plan) -> Option<Choice> {
     let EnginePlan::Gpu(plan) = &plan.engine else { return None };
     let cluster = plan.cluster.as_ref();
     let stages = cluster.filter(|_| family == Family::ClusterRadix).map(|cluster| cluster.resident_chunks);
-    // Options that a family does not serve go to another kernel, and the plan still calls that forced.
-    let is_own = family.words().0.split('-').any(|word| plan.kernel.starts_with(word));
-    (plan.why == "forced" && is_own).then_some(Choice {
+    // Options that a family does not serve take further launches, which the fit knows nothing of.
+    let is_alone = plan.further_kernels.iter().all(|kernel| kernel.starts_with("serving"));
+    (plan.why == "forced" && is_alone).then_some(Choice {
         family,
         width: cluster.map(|_| plan.cluster_width),
         stages,

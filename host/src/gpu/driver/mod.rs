@@ -22,7 +22,6 @@ use cudarc::driver::sys::{self, CUfunction_attribute, CUlaunchAttribute, CUlaunc
 // The compiler shows the next line, comment included, if cudarc has taken its bindings from an nvcc before 11.8.
 use cudarc::driver::{CudaContext, CudaStream, DriverError, result};
 use libloading::Library;
-use std::collections::HashMap;
 use std::ffi::CString;
 use std::sync::{Arc, Mutex, PoisonError};
 use sys::CUlaunchConfig; // Not found? Build with CUDARC_CUDA_VERSION=11080.
@@ -93,9 +92,6 @@ pub(in crate::gpu) struct Function {
     module: Module,
     is_dependent: bool,
     allowed: Mutex<Allowed>,
-    /// Answers of the occupancy query, by launch shape. They do not change while the function is loaded, and there are few shapes: one for
-    /// each cluster width, number of chunks, and power of two of items to sort.
-    active_clusters: Mutex<HashMap<LaunchShape, u32>>,
 }
 
 /// The attributes set so far.
@@ -131,7 +127,7 @@ impl Function {
         let raw =
             unsafe { result::module::get_function(raw, name) }.map_err(not_loaded("cuModuleGetFunction"))?;
         let allowed = Mutex::new(Allowed { dynamic_shared: WITHOUT_OPT_IN, non_portable: false });
-        Ok(Self { raw, module, is_dependent, allowed, active_clusters: Mutex::default() })
+        Ok(Self { raw, module, is_dependent, allowed })
     }
 
     /// Sets the attributes that the shape needs. Limits are only ever raised, since another thread may be launching.
@@ -157,13 +153,9 @@ impl Function {
     }
 
     /// How many clusters of this shape the device runs at once; 0 for a width that it does not launch. The number of blocks
-    /// does not matter. Asks the driver once for each shape.
+    /// does not matter.
     pub(in crate::gpu) fn max_active_clusters(&self, shape: LaunchShape) -> Result<u32, Error> {
         let shape = LaunchShape { blocks: shape.cluster_width, ..shape };
-        let mut answers = self.active_clusters.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(&answer) = answers.get(&shape) {
-            return Ok(answer);
-        }
         self.module.context.bind_to_thread().map_err(failed("cuCtxSetCurrent"))?;
         self.allow(shape)?;
         let mut cluster = [cluster_attribute(shape)];
@@ -172,15 +164,13 @@ impl Function {
         // SAFETY: the function is loaded, and configuration and answer outlive the call.
         let answer =
             unsafe { sys::cuOccupancyMaxActiveClusters(&raw mut clusters, self.raw, &raw const config) };
-        let answer = match answer {
+        Ok(match answer {
             CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE => 0,
             answer => {
                 answer.result().map_err(failed("cuOccupancyMaxActiveClusters"))?;
                 u32::try_from(clusters).unwrap_or(0)
             }
-        };
-        answers.insert(shape, answer);
-        Ok(answer)
+        })
     }
 
     /// Enqueues a launch. If it `is_cooperative`, all its blocks run at once and may wait for each other; the driver refuses one that does not fit

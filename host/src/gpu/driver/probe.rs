@@ -4,8 +4,7 @@ use super::modules::Modules;
 use crate::error::Error;
 use crate::gpu::driver::{self, LaunchShape, failed};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
-use cluster_topk_abi::plan::CostModel;
-use cluster_topk_abi::plan::DeviceLimits;
+use cluster_topk_abi::plan::{CLUSTER_WIDTHS, CostModel, DeviceLimits};
 use cudarc::driver::CudaContext;
 use cudarc::driver::sys::CUdevice_attribute;
 
@@ -55,15 +54,29 @@ pub(in crate::gpu) fn limits(
 
     // GPUs of one architecture differ in the clusters that they run, and so do their MIG slices. Blocks that fill a multiprocessor are the worst case.
     let unknown = if capability.cluster_capable() { MAX_CLUSTER_WIDTH } else { 1 };
-    let mut width = capability.limits().map_or(unknown, |limits| limits.max_cluster_width);
-    let shape =
-        |cluster_width| LaunchShape { blocks: cluster_width, threads: 1024, shared_bytes, cluster_width };
-    while width > 1 && empty.max_active_clusters(shape(width))? == 0 {
-        width /= 2;
+    let widest = capability.limits().map_or(unknown, |limits| limits.max_cluster_width);
+    let (mut clusters, mut width) = ([[0; 2]; 5], 1);
+    for cluster_width in
+        CLUSTER_WIDTHS.into_iter().filter(|&width| width <= widest && capability.cluster_capable())
+    {
+        // The system keeps 1 KiB for each block.
+        let at_once = |threads, shared_bytes| {
+            empty.max_active_clusters(LaunchShape {
+                blocks: cluster_width,
+                threads,
+                shared_bytes,
+                cluster_width,
+            })
+        };
+        let (alone, sharing) =
+            (at_once(1024, shared_bytes)?, at_once(512, shared_bytes.saturating_sub(1024) / 2)?);
+        clusters[cluster_width.ilog2() as usize] = [alone, sharing];
+        width = width.max(if alone > 0 { cluster_width } else { 1 });
     }
     Ok(DeviceLimits {
         smem_per_block_optin_bytes: shared_bytes,
         max_cluster_width: width,
+        clusters,
         multiprocessors,
         cooperative: attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_COOPERATIVE_LAUNCH)? != 0,
         costs: CostModel::H200,

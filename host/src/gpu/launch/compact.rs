@@ -1,6 +1,7 @@
 //! The launches around the selection of a call whose items go through the workspace: they collect keys, find the k-th ones and write items.
 
 use super::map_indices;
+use super::params::Params;
 use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
 use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions, Lowered, PayloadRegions};
 use cluster_topk_abi::kernel_for;
@@ -24,14 +25,6 @@ pub(super) enum Job {
     Write,
     /// Writes the keys, if they have a pitch of their own.
     WriteKeys,
-}
-
-/// The parameters of such a launch.
-#[allow(clippy::large_enum_variant, reason = "one lives, for one launch")]
-pub(super) enum Params {
-    Collect(CollectParams),
-    Kth(KthParams),
-    Write(WriteParams),
 }
 
 impl Job {

@@ -10,7 +10,7 @@ use crate::key::Key;
 use crate::plan::{
     Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, Waves, WidthReason,
 };
-use cluster_topk_abi::plan::{Choice, Family, Launch};
+use cluster_topk_abi::plan::{Choice, Family, FamilyWords, Launch};
 use cluster_topk_abi::policy::{GridPolicy, OrderPolicy};
 
 impl Gpu {
@@ -25,15 +25,13 @@ impl Gpu {
             planned.numbers.segments,
             SegmentsForm::Ragged { max_length: None, .. } | SegmentsForm::Windows { max_length: None, .. }
         );
-        Ok(Plan { max_length_assumed, ..self.describe(planned, spec, reason)? })
+        Ok(Plan { max_length_assumed, ..self.describe(&planned, spec, reason) })
     }
 
-    /// For cluster radix this loads a kernel and calls the driver, as the call itself does.
-    pub(crate) fn describe(&self, mut planned: Planned, spec: &Spec, reason: &str) -> Result<Plan, Error> {
-        self.ask_driver(&mut planned)?;
-        let (Planned { numbers, shape, items, compact, places }, steps) = (&planned, planned.steps());
+    pub(crate) fn describe(&self, planned: &Planned, spec: &Spec, reason: &str) -> Plan {
+        let (Planned { numbers, shape, items, compact, places }, steps) = (planned, planned.steps());
         let choice @ Choice { launch, sort, why, .. } = &items.choice;
-        let (_, backend, worker) = launch.family.words();
+        let FamilyWords { backend, worker, .. } = launch.family.words();
         let is_further = |job| !matches!(job, Job::Select(Part::Items, _) | Job::Sort(Part::Items));
         let mut further_kernels: Vec<_> = steps
             .launches()
@@ -71,7 +69,7 @@ impl Gpu {
             wanted_workspace: wanted
                 .map(|bytes| if compact.is_some() { bytes.max(steps.workspace_bytes()) } else { bytes }),
         };
-        Ok(Plan {
+        Plan {
             contract: spec.contract,
             direction: numbers.direction,
             key_type: numbers.key_type,
@@ -82,7 +80,7 @@ impl Gpu {
             output_pitch: shape.output_pitch,
             engine: EnginePlan::Gpu(engine),
             reason: reason.into(),
-        })
+        }
     }
 
     fn describe_grid(&self, choice @ Choice { launch, demand, .. }: &Choice) -> GridPlan {

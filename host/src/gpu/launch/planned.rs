@@ -10,8 +10,7 @@ use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
-use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::plan::{Choice, Demand, Family, KernelName, LaunchShape, Loads, NoPlan};
+use cluster_topk_abi::plan::{Around, Choice, Demand, KernelName, Loads, NoPlan};
 use cluster_topk_abi::selector::{BackendOverride, Unsupported};
 use std::sync::Arc;
 
@@ -38,24 +37,18 @@ impl Gpu {
     fn plan_kernels(&self, numbers: DeviceCall, spec: &Spec, workspace: u64) -> Result<Planned, Error> {
         let shape = DeviceShape::of(&numbers)?;
         let layout = WorkspaceLayout::of(&numbers, &shape);
-        // Ties are counted among all keys, and a selecting kernel writes rows of one pitch.
-        let has_options = (layout.is_some() || numbers.maps_indices())
-            && numbers.kth.ties.is_none()
-            && shape.axis.inner <= 1
-            && !writes_twice(&numbers, &shape);
-        let direct = (has_options || layout.is_none())
-            .then(|| self.choose(&numbers, shape, spec.backend, workspace, has_options))
-            .transpose()?;
-        let layout = match (direct, layout) {
-            (Some(items), _) if layout.is_none() || items.choice.demand.has_options => {
-                return Ok(Planned { numbers, shape, items, compact: None, places: None });
-            }
-            (_, Some(layout)) => layout,
-            (_, None) => return Err(refused(NoPlan::NothingLaunchable)),
+        let around = match layout {
+            Some(_) => Around::Compaction,
+            None if numbers.maps_indices() => Around::MapIndices,
+            None => Around::Nothing,
+        };
+        let items = self.choose(&numbers, shape, spec.backend, workspace, around)?;
+        let Some(layout) = layout.filter(|_| items.choice.demand.around == Around::Compaction) else {
+            return Ok(Planned { numbers, shape, items, compact: None, places: None });
         };
         let workspace = workspace.saturating_sub(layout.rest_offset);
         let inner = |call: DeviceCall, backend| {
-            self.choose(&call, DeviceShape::of(&call)?, backend, workspace, false)
+            self.choose(&call, DeviceShape::of(&call)?, backend, workspace, Around::Nothing)
         };
         let items = inner(layout.selection(&numbers, &shape, None), spec.backend)?;
         let places = layout
@@ -71,8 +64,13 @@ impl Gpu {
         shape: DeviceShape,
         backend: BackendOverride,
         workspace: u64,
-        has_options: bool,
+        around: Around,
     ) -> Result<Selection, Error> {
+        // Ties are counted among all keys, and a selecting kernel writes rows of one pitch.
+        let has_options = around != Around::Nothing
+            && call.kth.ties.is_none()
+            && shape.axis.inner <= 1
+            && !writes_twice(call, &shape);
         let demand = Demand {
             loads: Loads::of_stride(call.element_stride as u64),
             sorts: call.contract.is_sorted(),
@@ -81,7 +79,7 @@ impl Gpu {
             has_options,
             by_index: has_options && call.contract.is_by_index(),
             has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
-            only_maps: has_options && WorkspaceLayout::of(call, &shape).is_none(),
+            around,
             mean_length: matches!(call.segments, SegmentsForm::Ragged { .. })
                 .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
             ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
@@ -120,31 +118,6 @@ impl Gpu {
         spec: &Spec,
     ) -> Result<u64, Error> {
         Ok(self.plan_kernels(DeviceCall::of(call, spec.contract), spec, u64::MAX)?.steps().workspace_bytes())
-    }
-
-    /// Plans launches of cluster radix again, with the driver's answers to how many clusters run at once. That loads a kernel; all of the family
-    /// have the same occupancy. [`Function`] keeps the answers, so that the search takes nanoseconds.
-    pub(super) fn ask_driver(&self, planned: &mut Planned) -> Result<(), Error> {
-        let all =
-            planned.places.iter_mut().chain([&mut planned.items]).map(|selection| &mut selection.choice);
-        for Choice { demand, launch, .. } in all.filter(|choice| choice.launch.family == Family::ClusterRadix)
-        {
-            let mut failed = None;
-            let planned = self.planner.cluster_radix(demand, |cluster| {
-                let shape = LaunchShape {
-                    shared_bytes: cluster.dynamic_smem_bytes,
-                    cluster_width: cluster.cluster_width,
-                    ..launch.shape
-                };
-                let function = self.function(kernel_for!(demand.key_width, "radix_resident"));
-                function.and_then(|function| function.max_active_clusters(shape)).unwrap_or_else(|error| {
-                    failed.get_or_insert(error);
-                    0
-                })
-            });
-            *launch = failed.map_or(planned.map_err(refused), Err)?;
-        }
-        Ok(())
     }
 
     /// A kernel, loaded on first use. A capture does not allow to load one.

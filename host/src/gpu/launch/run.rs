@@ -1,8 +1,8 @@
 //! Preparing and enqueuing a call on device buffers.
 
-use super::planned::{Planned, Selection};
-use super::steps::{Job, Part, Step, Work};
-use super::{compact, map_indices};
+use super::params::{LoweredCall, Params};
+use super::planned::Planned;
+use super::steps::{Step, Work};
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
@@ -12,9 +12,6 @@ use crate::gpu::lower::lower;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use arrayvec::ArrayVec;
-use cluster_topk_abi::params::{
-    self, GroupOrderParams, KernelParams, LaunchParams, OrderParams, ServingParams,
-};
 
 impl Gpu {
     pub(crate) fn prepare<K: Key>(
@@ -22,14 +19,13 @@ impl Gpu {
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &Spec,
     ) -> Result<(), Error> {
-        self.load(&mut self.plan_call(call, spec)?)
+        self.load(&self.plan_call(call, spec)?)
     }
 
     /// Loads the kernels of a call and allows them their shared memory.
-    pub(crate) fn load(&self, planned: &mut Planned) -> Result<(), Error> {
+    pub(crate) fn load(&self, planned: &Planned) -> Result<(), Error> {
         // If all kernels are loaded already, nothing else does this.
         self.make_current()?;
-        self.ask_driver(planned)?;
         planned.steps().launches().try_for_each(|(_, kernel, shape)| self.function(kernel)?.allow(shape))
     }
 
@@ -79,7 +75,6 @@ impl Gpu {
             return self.clear_item_counts(call, planned, lifetimes);
         }
         // Whatever can fail comes before the first step.
-        self.ask_driver(&mut planned)?;
         let steps = planned.steps();
         let functions: ArrayVec<_, 16> =
             steps.launches().map(|(_, kernel, _)| self.function(kernel)).collect::<Result<_, _>>()?;
@@ -91,20 +86,7 @@ impl Gpu {
         }
         let mut streams = StreamOrder::new(&self.stream, lifetimes);
         acquire(&mut call, &mut planned.numbers, &mut streams)?;
-        let Planned { numbers, shape, items, compact, places } = &planned;
-        let lowered = lower(numbers, shape, workspace_bytes)?;
-        let (mut of_items, mut of_places) = (lowered.params, None);
-        if let Some(layout) = compact {
-            of_items = lower(&layout.selection(numbers, shape, numbers.workspace), &items.shape, 0)?.params;
-            if let (Some(call), Some(places)) = (layout.sorting(numbers, shape, numbers.workspace), places) {
-                of_places = Some((places, lower(&call, &places.shape, 0)?.params));
-            }
-        }
-        let selection = |part| match (part, of_places) {
-            (Part::Places, Some(of_places)) => of_places,
-            _ => (items, of_items),
-        };
-        let selections_start = lowered.workspace + compact.map_or(0, |layout| layout.rest_offset);
+        let lowered = LoweredCall::of(&planned, workspace_bytes)?;
         streams.begin()?;
 
         // SAFETY, for all launches:
@@ -119,7 +101,7 @@ impl Gpu {
         // * Order: each launch uses what the one before, on the same stream, has written.
         let mut functions = functions.iter();
         for Step { work, workspace } in &steps.0 {
-            let address = lowered.workspace + workspace.start;
+            let address = lowered.workspace() + workspace.start;
             let (job, launch, function) = match (work, functions.as_slice()) {
                 (&Work::Launch { job, shape, is_cooperative, .. }, [function, ..]) => {
                     (job, (shape, is_cooperative), function)
@@ -135,55 +117,15 @@ impl Gpu {
             };
             functions.next();
             macro_rules! launch {
-                ($params:expr) => {
-                    // SAFETY: as above; each job has the parameters of its kernel.
-                    unsafe { function.launch(&self.stream, launch, &$params) }?
+                ($($kind:ident)*) => {
+                    match lowered.params(job, address) {
+                        // SAFETY: as above; each job has the parameters of its kernel.
+                        $(Some(Params::$kind(params)) => unsafe { function.launch(&self.stream, launch, &params) }?,)*
+                        None => {}
+                    }
                 };
             }
-            match (job, compact) {
-                (Job::Select(part, _) | Job::SelectFurther(part, _), _) => {
-                    let (Selection { choice, .. }, call) = selection(part);
-                    let call = choice
-                        .sort
-                        .map_or(call, |sort| OrderParams::of(call, sort.rows, selections_start).selection());
-                    let (step, serving) = match job {
-                        Job::SelectFurther(_, nth) => {
-                            (params::Step::Find, choice.further[nth].and_then(|launch| launch.serving))
-                        }
-                        Job::Select(_, step) => (step, choice.launch.serving),
-                        _ => continue,
-                    };
-                    if let Some(plan) = serving {
-                        launch!(ServingParams::of(call, plan, choice.demand.has_options));
-                        continue;
-                    }
-                    let call = if choice.demand.has_options { call.with_options() } else { call };
-                    launch!(KernelParams {
-                        launch: LaunchParams { workspace: address, step, ..choice.launch.params },
-                        ..call
-                    });
-                }
-                (Job::Sort(part), _) => {
-                    let (Selection { choice, shape }, call) = selection(part);
-                    let Some(sort) = choice.sort else { continue };
-                    let order = OrderParams::of(call, sort.rows, address);
-                    // The kernel of one block reads only the first field, `order`.
-                    launch!(GroupOrderParams {
-                        order,
-                        exchange: address + sort.exchange,
-                        groups: shape.num_segments as u32,
-                        members: sort.members
-                    });
-                }
-                (Job::Compact(job), Some(layout)) => match job.params(layout, numbers, shape, &lowered) {
-                    compact::Params::Collect(params) => launch!(params),
-                    compact::Params::Kth(params) => launch!(params),
-                    compact::Params::Write(params) => launch!(params),
-                },
-                (Job::MapIndices | Job::Compact(_), _) => {
-                    launch!(map_indices::params(shape, lowered.params));
-                }
-            }
+            launch!(Select Serving Sort Collect Kth Write MapIndices);
         }
         Ok(())
     }

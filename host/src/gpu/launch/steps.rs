@@ -4,7 +4,7 @@ use super::planned::Planned;
 use super::{compact, map_indices};
 use arrayvec::ArrayVec;
 use cluster_topk_abi::params;
-use cluster_topk_abi::plan::{Choice, KernelName, LaunchShape};
+use cluster_topk_abi::plan::{Around, Choice, KernelName, LaunchShape};
 use cluster_topk_abi::selector::Backend;
 use std::ops::Range;
 
@@ -83,7 +83,8 @@ impl Steps {
             start.saturating_add(from)..start.saturating_add(from).saturating_add(bytes)
         };
         let launch = choice.launch;
-        let from = if launch.family.words().1 == Backend::Grid { choice.selecting_workspace() } else { 0 };
+        let from =
+            if launch.family.words().backend == Backend::Grid { choice.selecting_workspace() } else { 0 };
         let own = span(from, launch.workspace_bytes);
         self.fill(span(from, launch.zeroed_bytes), 0);
         self.launch(
@@ -122,7 +123,7 @@ impl Planned {
         let (Self { numbers, shape, items, places, .. }, mut steps) = (self, Steps::default());
         let Some(layout) = &self.compact else {
             steps.select(Part::Items, &items.choice, 0);
-            if numbers.maps_indices() && !items.choice.demand.has_options {
+            if items.choice.demand.around == Around::MapIndices {
                 steps.launch(Job::MapIndices, map_indices::launch(shape), false, 0..0);
             }
             return steps;

@@ -1,0 +1,61 @@
+//! The costs that no measurement has fitted.
+
+use crate::plan::{Demand, DeviceLimits};
+
+/// Times are in nanoseconds. Those of a *wave* are for the segments that the device runs at once, and for each [`WAVE_KEYS`] of their keys. They put
+/// the families for short segments in the order in which they were timed on an H200; only their ratios count.
+pub(in crate::plan) struct Guessed {
+    /// A launch that does little.
+    pub launch: u64,
+    pub subwarp_wave: u64,
+    pub warp_wave: u64,
+    /// A warp searches for the k-th of many items bit by bit.
+    pub warp_wave_of_many_items: u64,
+    pub block_wave: u64,
+    pub more_threads_wave: u64,
+    /// The first wave of blocks that read ahead, and each further one.
+    pub pipelined_waves: [u64; 2],
+    /// What 1,024 items add to a wave if a bitonic network sorts them. It takes 1.5 to 2.8 times the instructions of the other sorts, all in one block.
+    pub network_kilo_item: u64,
+    /// A form with options beside the plain kernel, as in the mean on an H200.
+    pub options_percent: u64,
+    /// Two launches beside one if rows may be short: the estimates are for full rows, and short ones gain nothing from the second.
+    pub short_rows_percent: u64,
+    /// The serving kernel's blocks if warps take the short rows from them.
+    pub behind_warps_percent: u64,
+}
+
+pub(in crate::plan) const GUESSED: Guessed = Guessed {
+    launch: 2000,
+    subwarp_wave: 500,
+    warp_wave: 700,
+    warp_wave_of_many_items: 3000,
+    block_wave: 2000,
+    more_threads_wave: 1500,
+    pipelined_waves: [2500, 1200],
+    network_kilo_item: 12_000,
+    options_percent: 140,
+    short_rows_percent: 200,
+    behind_warps_percent: 50,
+};
+
+const WAVE_KEYS: u32 = 4096;
+
+impl Guessed {
+    /// The time of a launch that gives each short segment `threads` threads. Its first wave and each further one take `waves`, and `sorting` more.
+    pub(in crate::plan) fn time(
+        &self,
+        demand: &Demand,
+        limits: &DeviceLimits,
+        threads: u32,
+        waves: [u64; 2],
+        sorting: u64,
+    ) -> u64 {
+        let at_once = u64::from(DeviceLimits::THREADS_AT_ONCE / threads) * u64::from(limits.multiprocessors);
+        let [first, further] =
+            waves.map(|wave| wave * u64::from(demand.len().div_ceil(WAVE_KEYS).max(1)) + sorting);
+        (demand.num_segments.saturating_sub(1) / at_once)
+            .saturating_mul(further)
+            .saturating_add(self.launch + first)
+    }
+}

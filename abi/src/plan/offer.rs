@@ -1,0 +1,102 @@
+//! All launches with which a family would serve a call, and their time.
+
+use super::{Around, Demand, DeviceLimits, Family, GUESSED, Launch, Planner, SortLaunch, serving, sort};
+use crate::policy::{ClusterSizing, SortedBy};
+use crate::selector::Backend;
+
+/// The fewest blocks of a row that are worth a second launch beside the serving kernel's clusters, if rows may be short.
+const MIN_MEMBERS_FOR_SHORT_ROWS: u32 = 8;
+
+/// The kernels that select.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Choice {
+    /// What the selecting kernel serves. It does not sort if another one does, and has either options or launches [around](Demand::around) it.
+    pub demand: Demand,
+    /// Its launch.
+    pub launch: Launch,
+    /// Launches for rows that it leaves: those that are too long for a warp, and those that are too long for a block.
+    pub further: [Option<Launch>; 2],
+    /// The launch that sorts its items.
+    pub sort: Option<SortLaunch>,
+    /// The estimated time of the selection, in nanoseconds.
+    pub time: u64,
+    /// Why its backend was chosen.
+    pub why: &'static str,
+    /// Bytes of a workspace with which a faster family would serve the call.
+    pub wanted_workspace: Option<u64>,
+}
+
+impl Choice {
+    /// Where the selecting kernel's part of the workspace starts: behind that of the sort.
+    pub fn selecting_workspace(&self) -> u64 {
+        self.sort.map_or(0, |sort| sort.workspace_bytes).saturating_add(15) & !15
+    }
+
+    /// Bytes of workspace that both need.
+    pub fn workspace_bytes(&self) -> u64 {
+        match self.launch.family.words().backend {
+            Backend::Grid => self.selecting_workspace().saturating_add(self.launch.workspace_bytes),
+            Backend::Baseline | Backend::Cluster => self.sort.map_or(0, |sort| sort.workspace_bytes),
+        }
+    }
+}
+
+impl Planner {
+    /// How a family serves a call: by a kernel that `serves_options`, or by a plain one. None if it cannot.
+    pub(super) fn offer(
+        &self,
+        family: Family,
+        call: &Demand,
+        serves_options: bool,
+        may_be_short: bool,
+    ) -> Option<Choice> {
+        let mut demand = if serves_options {
+            (family.has_options_form() && call.can_be_listed())
+                .then_some(Demand { around: Around::Nothing, ..*call })?
+        } else {
+            Demand { has_options: false, by_index: false, has_absent_keys: false, ..*call }
+        };
+        let (backend, items) = (family.words().backend, demand.items());
+        let sorted_by = match backend {
+            _ if family.is_serving() => SortedBy::SelectingKernel,
+            Backend::Baseline => SortedBy::SelectingKernel,
+            Backend::Cluster => SortedBy::of(demand.sorts, items.into(), self.policy.sizing),
+            Backend::Grid => SortedBy::of(demand.sorts, items.into(), ClusterSizing::Searched),
+        };
+        let sort = (sorted_by == SortedBy::OrderKernel).then(|| sort::launch(&demand, &self.limits));
+        demand.sorts &= sort.is_none();
+
+        // With options a block of the grid lists its items behind all else in its shared memory, and the sort cannot follow it.
+        let has_list = serves_options && backend == Backend::Grid;
+        let list = if has_list { sort.is_none().then_some((4 * items).next_multiple_of(16))? } else { 0 };
+        let limits = DeviceLimits {
+            smem_per_block_optin_bytes: self.limits.smem_per_block_optin_bytes.checked_sub(list)?,
+            // Short rows are not to pay for a fill and a cooperative launch.
+            cooperative: self.limits.cooperative && !may_be_short,
+            ..self.limits
+        };
+        let mut launch = family.launch(&Self { limits, ..*self }, &demand)?;
+        if has_list {
+            launch.params.list = launch.shape.shared_bytes.next_multiple_of(16);
+            launch.shape.shared_bytes = launch.params.list + list;
+        }
+        let further =
+            if family.is_serving() { serving::further(&mut launch, self, &demand) } else { [None; 2] };
+
+        let (has_two_launches, is_forced) = (launch.second_blocks.is_some(), self.forced == Some(family));
+        let delays_short_rows = may_be_short && has_two_launches && self.gathering_width(&demand).is_some();
+        // With one block for each row the serving kernel does the same, and is made for options.
+        let is_lone_block = has_list && !launch.is_cooperative && !has_two_launches && !is_forced;
+        let are_few = launch.params.members < MIN_MEMBERS_FOR_SHORT_ROWS && call.can_be_listed();
+        if is_lone_block || delays_short_rows && are_few {
+            return None;
+        }
+        let percents = [(has_list, GUESSED.options_percent), (delays_short_rows, GUESSED.short_rows_percent)];
+        let time = percents
+            .iter()
+            .filter(|(applies, _)| *applies)
+            .fold(launch.time, |time, (_, percent)| time.saturating_mul(*percent) / 100);
+        let time = time.saturating_add(if demand.around == Around::MapIndices { GUESSED.launch } else { 0 });
+        Some(Choice { demand, launch, further, sort, time, why: "", wanted_workspace: None })
+    }
+}
