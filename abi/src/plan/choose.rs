@@ -107,7 +107,7 @@ impl Call<'_> {
                 self.planner.offer(family, self.demand, serves_options, self.may_be_short)
             }) {
                 for (best, may_win) in
-                    [(&mut fastest, true), (&mut affordable, offer.workspace_bytes() <= workspace)]
+                    [(&mut fastest, true), (&mut affordable, offer.whole_workspace() <= workspace)]
                 {
                     if may_win && best.is_none_or(|best| offer.time < best.time) {
                         *best = Some(offer);
@@ -116,7 +116,7 @@ impl Call<'_> {
             }
         }
         let (fastest, chosen) = (fastest?, affordable.or(fastest)?);
-        let wanted_workspace = (chosen != fastest).then(|| fastest.workspace_bytes());
+        let wanted_workspace = (chosen != fastest).then(|| fastest.whole_workspace());
         Some(Choice { why: self.why(&chosen, round), wanted_workspace, ..chosen })
     }
 
@@ -142,9 +142,10 @@ impl Call<'_> {
             Family::Subwarp => !lacks_options && subwarp::pays(planner, demand),
             Family::Warp => !lacks_options,
             Family::HeldWorkspace | Family::DelegatesWorkspace => {
-                // Without clusters only the grid gives a long row more than one block. That is worth another launch.
+                // Without clusters only the grid gives a long row more than one block. That is worth more launches.
+                let is_compacted_row = self.may_be_short && matches!(demand.around, Around::Compaction(_));
                 let is_only_way = || {
-                    (!lacks_options || demand.around == Around::MapIndices)
+                    (!lacks_options || demand.around == Around::MapIndices || is_compacted_row)
                         && planner.gathering_width(demand).is_none()
                 };
                 let is_made_for_it = family == Family::DelegatesWorkspace && !lacks_options;

@@ -30,8 +30,8 @@ pub enum Around {
     Nothing,
     /// One behind it translates the indices.
     MapIndices,
-    /// The items go through the workspace. Its selections are calls of their own.
-    Compaction,
+    /// The items go through so many bytes of the workspace. Its selections are calls of their own.
+    Compaction(u64),
 }
 
 /// What a launch is planned for.

@@ -32,7 +32,13 @@ impl Choice {
         self.sort.map_or(0, |sort| sort.workspace_bytes).saturating_add(15) & !15
     }
 
-    /// Bytes of workspace that both need.
+    /// Bytes of workspace that the whole call needs.
+    pub(super) fn whole_workspace(&self) -> u64 {
+        let around = if let Around::Compaction(bytes) = self.demand.around { bytes } else { 0 };
+        self.workspace_bytes().saturating_add(around)
+    }
+
+    /// Bytes of workspace that selecting and sorting need.
     pub fn workspace_bytes(&self) -> u64 {
         match self.launch.family.words().backend {
             Backend::Grid => self.selecting_workspace().saturating_add(self.launch.workspace_bytes),
@@ -96,7 +102,11 @@ impl Planner {
             .iter()
             .filter(|(applies, _)| *applies)
             .fold(launch.time, |time, (_, percent)| time.saturating_mul(*percent) / 100);
-        let time = time.saturating_add(if demand.around == Around::MapIndices { GUESSED.launch } else { 0 });
+        let time = time.saturating_add(match demand.around {
+            Around::Nothing => 0,
+            Around::MapIndices => GUESSED.launch,
+            Around::Compaction(_) => GUESSED.compaction,
+        });
         Some(Choice { demand, launch, further, sort, time, why: "", wanted_workspace: None })
     }
 }

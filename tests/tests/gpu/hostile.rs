@@ -30,13 +30,15 @@ fn select<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, seeds: Range<u64
     }
 }
 
-/// The router, the draw and a merge.
+/// The router, the draw, the filter and a merge.
 fn jobs(gpu: &Gpu, seed: u64) {
     let shapes = [(2, 300, 50), (1, 4200, 4096), (2, 4097, 4097)];
-    let all: [&dyn Fn(); 3] =
-        [&|| jobs::draw(gpu, seed, shapes[seed as usize / 2 % 3]), &|| jobs::route(gpu, seed), &|| {
-            jobs::merge_parts(gpu, seed, 300, 140)
-        }];
+    let all: [&dyn Fn(); 4] = [
+        &|| jobs::draw(gpu, seed, shapes[seed as usize / 2 % 3]),
+        &|| jobs::filter(gpu, seed, (1, 300, [50, 300][seed as usize / 3 % 2])),
+        &|| jobs::route(gpu, seed),
+        &|| jobs::merge_parts(gpu, seed, 300, 140),
+    ];
     for job in all {
         let result = quietly(job);
         gpu.stream().synchronize().expect("no kernel faults");

@@ -286,18 +286,19 @@ fn draws_in_a_graph(gpu: &Gpu) {
     }
 }
 
+pub(crate) fn filter(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {
+    let (case, keeps_ties) = (sampling::Case::random(seed, rows, length, k), seed.is_multiple_of(2));
+    match seed % 3 {
+        0 => check_filter(gpu, &case.spread(), |logit| logit, keeps_ties),
+        1 => check_filter(gpu, &case, f16::from_f32, keeps_ties),
+        _ => check_filter(gpu, &case, bf16::from_f32, keeps_ties),
+    }
+}
+
 fn filters(gpu: &Gpu) {
     // A `k` that the threads' best logits bound, and others; one tile, and several.
     let shapes = [(4, 40, 40), (4, 1500, 50), (3, 9000, 1023), (3, 5000, 5000), (2, 5, 0)];
-    for seed in 0..20 {
-        let (rows, length, k) = shapes[seed as usize % 5];
-        let (case, keeps_ties) = (sampling::Case::random(seed, rows, length, k), seed % 2 == 0);
-        match seed % 3 {
-            0 => check_filter(gpu, &case.spread(), |logit| logit, keeps_ties),
-            1 => check_filter(gpu, &case, f16::from_f32, keeps_ties),
-            _ => check_filter(gpu, &case, bf16::from_f32, keeps_ties),
-        }
-    }
+    (0..10).for_each(|seed| filter(gpu, seed, shapes[seed as usize % 5]));
     // Top-p ends among the ties of the k-th; top-k among logits that are too low to have a weight; exactly `k` logits are within the bound.
     let mut case = sampling::Case { ks: vec![300, 300, 300, 4], ..all_filters(4, 4200) };
     (case.top_ps, case.temperatures[2]) = (vec![0.95, 1.0, 1.0, 1.0], 1e-3);

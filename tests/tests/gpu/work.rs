@@ -316,7 +316,7 @@ fn short_rows_in_wide_buffers() {
             if length <= call.k {
                 // Early loads do not wait for the length.
                 let late = Call { variant: ServingVariant::AfterLength, ..call }.of_normal_keys(stream);
-                assert_eq!(late.read, 0, "{call:?}");
+                assert!(late.read == 0 && work.read <= 4 * pitch, "{call:?}: {late:?}, {work:?}");
                 continue;
             }
             // The width of the buffer decides the size of a block, and each of its warps takes some hundred instructions for any row.

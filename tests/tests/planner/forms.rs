@@ -2,7 +2,7 @@
 
 use super::{AMPERE, built, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Choice, Demand, DeviceLimits, Planner};
+use cluster_topk_abi::plan::{Around, Choice, Demand, DeviceLimits, Planner};
 use cluster_topk_abi::selector::BackendOverride;
 
 /// Calls of servers, on GPUs with and without clusters, and with the most and the least shared memory.
@@ -70,6 +70,29 @@ fn short_rows_pay_for_no_fill_and_no_cooperative_launch() {
                     assert!(kernel.is_serving || kernel.has_options == has_options, "{demand:?} {launch:?}");
                 }
             }
+        }
+    }
+}
+
+/// The grid has no form with options for 16-bit keys, and none that sorts so many items.
+#[test]
+fn without_clusters_a_long_row_gets_many_blocks_if_there_is_a_workspace() {
+    for (width, k, sorts) in
+        [(KeyWidth::W16, 2048, false), (KeyWidth::W32, 2048, false), (KeyWidth::W32, 3000, true)]
+    {
+        for around in [Around::MapIndices, Around::Compaction(1 << 20)] {
+            let rows =
+                Demand { sorts, lengths_vary: true, is_known: false, ..Demand::rows(width, 1, 1 << 18, k) };
+            let of = |bytes| {
+                AMPERE
+                    .choose(&Demand { has_options: true, around, ..rows }, BackendOverride::Automatic, bytes)
+                    .unwrap()
+            };
+            let (with, without) = (of(u64::MAX), of(0));
+            assert!(with.launch.shape.blocks >= 16, "{with:?}");
+            let wanted = without.wanted_workspace.unwrap();
+            assert!(without.demand.has_options && without.workspace_bytes() == 0, "{without:?}");
+            assert_eq!((of(wanted), of(wanted - 1).launch == with.launch), (with, false));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{AMPERE, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Launch, Planner};
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Launch, NoPlan, Planner};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::Backend;
 use cluster_topk_abi::selector::BackendOverride::{Automatic, ForceBaseline, ForceCluster, ForceGrid};
@@ -91,6 +91,13 @@ fn a_portable_launch_is_an_ordinary_one() {
         choice(&Planner { policy, ..Planner::H200 }, &demand(1, 1 << 24, 1024, false)).launch.kernel.entry,
         "radix_resident_32_portable"
     );
+    let slice = DeviceLimits { clusters: [[16, 32], [8, 16], [4, 8], [0; 2], [0; 2]], ..DeviceLimits::H200 };
+    let refused = Planner { policy, limits: slice, ..Planner::H200 }.choose(
+        &demand(1, 1 << 24, 1024, false),
+        Automatic,
+        0,
+    );
+    assert_eq!(refused, Err(NoPlan::NothingLaunchable));
     let limits = DeviceLimits {
         smem_per_block_optin_bytes: 0,
         max_cluster_width: 0,

@@ -137,6 +137,10 @@ impl Planner {
         let Self { policy, limits, .. } = self;
         let (plan, time) = search(policy, demand, limits, |shape| limits.clusters_at_once(shape))?;
         let (width, is_portable) = (plan.shape.cluster_width, policy.sizing == ClusterSizing::Portable);
+        // A MIG slice may be too small for the portable width.
+        if limits.clusters_at_once(plan.shape) == 0 {
+            return Err(NoPlan::NothingLaunchable);
+        }
         let kernel = match plan {
             _ if is_portable => kernel_for!(demand.key_width, "radix_resident", "_portable"),
             ClusterPlan { large_k: true, .. } => kernel_for!(demand.key_width, "radix_large_k"),

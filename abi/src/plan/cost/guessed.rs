@@ -7,6 +7,8 @@ use crate::plan::{Demand, DeviceLimits};
 pub(in crate::plan) struct Guessed {
     /// A launch that does little.
     pub launch: u64,
+    /// The launches around a selection whose items go through the workspace.
+    pub compaction: u64,
     pub subwarp_wave: u64,
     pub warp_wave: u64,
     /// A warp searches for the k-th of many items bit by bit.
@@ -27,6 +29,7 @@ pub(in crate::plan) struct Guessed {
 
 pub(in crate::plan) const GUESSED: Guessed = Guessed {
     launch: 2000,
+    compaction: 8000,
     subwarp_wave: 500,
     warp_wave: 700,
     warp_wave_of_many_items: 3000,

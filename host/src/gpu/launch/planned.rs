@@ -38,12 +38,12 @@ impl Gpu {
         let shape = DeviceShape::of(&numbers)?;
         let layout = WorkspaceLayout::of(&numbers, &shape);
         let around = match layout {
-            Some(_) => Around::Compaction,
+            Some(layout) => Around::Compaction(layout.rest_offset),
             None if numbers.maps_indices() => Around::MapIndices,
             None => Around::Nothing,
         };
         let items = self.choose(&numbers, shape, spec.backend, workspace, around)?;
-        let Some(layout) = layout.filter(|_| items.choice.demand.around == Around::Compaction) else {
+        let Some(layout) = layout.filter(|_| items.choice.demand.around == around) else {
             return Ok(Planned { numbers, shape, items, compact: None, places: None });
         };
         let workspace = workspace.saturating_sub(layout.rest_offset);
