@@ -116,6 +116,7 @@ impl<K: Key> Tile<K> {
             let greatest = self.keys.into_iter().fold(-huge, max_or_nan);
             let greatest = if greatest >= huge { -huge } else { greatest };
             let some = [0, 5, 10, 15].map(|nth| if self.keys[nth] > -huge { self.keys[nth] } else { huge });
+            #[allow(clippy::disallowed_methods, reason = "the greatest keeps a NaN")]
             let least = some.into_iter().fold(huge, f32::min);
             // Opaque, so that this stays a branch.
             let [least, biased] = [least, greatest].map(|key| ORDER.ordered(opaque(key.to_bits())));
