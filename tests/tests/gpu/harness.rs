@@ -44,9 +44,10 @@ impl Tests {
         test: impl Fn(&'static Device) -> Outcome + Send + Sync + 'static,
     ) {
         let (name, require_gpu) = (name.into(), self.require_gpu);
-        let runs = !emulated::is_used() || emulated::runs(&name);
+        let (own, runs) = (name.clone(), !emulated::is_used() || emulated::runs(&name));
         self.trials.push(Trial::ignorable_test(name, move || match Device::get() {
             _ if !runs => Ok(Completion::ignored_with("it needs a GPU")),
+            _ if emulated::is_used() && !is_apart() => run_apart(&own, &[]),
             Err(reason) if require_gpu => Err(Failed::from(reason)),
             Err(reason) => Ok(Completion::ignored_with(reason)),
             Ok(device) => match quietly(|| test(device))? {
@@ -63,27 +64,42 @@ impl Tests {
         settings: &[(&'static str, &'static str)],
         test: impl Fn() + Send + 'static,
     ) {
-        /// Marks that process.
-        const MARK: &str = "CLUSTER_TOPK_SETTINGS_ARE_MADE";
         let (own, settings) = (name.to_owned(), settings.to_vec());
         self.trials.push(Trial::ignorable_test(name, move || {
-            if std::env::var_os(MARK).is_some() {
-                quietly(test)?;
+            if is_apart() {
+                Ok(quietly(test).map(|()| Completion::Completed)?)
             } else if emulated_driver::library().is_none() {
-                return Ok(Completion::ignored_with("it needs the emulated driver"));
+                Ok(Completion::ignored_with("it needs the emulated driver"))
             } else {
-                let output =
-                    emulated::command()?.args(["--exact", &own]).envs(settings).env(MARK, "1").output()?;
-                if !output.status.success() {
-                    return Err(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into());
-                }
+                run_apart(&own, &settings)
             }
-            Ok(Completion::Completed)
         }));
     }
 
     pub(crate) fn into_trials(self) -> Vec<Trial> {
         self.trials
+    }
+}
+
+/// Marks the process of a single test.
+const APART: &str = "CLUSTER_TOPK_SETTINGS_ARE_MADE";
+
+fn is_apart() -> bool {
+    std::env::var_os(APART).is_some()
+}
+
+/// Runs a test in a process of its own. The emulated driver keeps one core busy, and so several tests run side by side.
+fn run_apart(name: &str, settings: &[(&str, &str)]) -> Result<Completion, Failed> {
+    let output = emulated::command()?
+        .args(["--exact", name])
+        .envs(settings.iter().copied())
+        .env(APART, "1")
+        .output()?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    match text.lines().find_map(|line| line.split_once("ignored (")) {
+        _ if !output.status.success() => Err(text.into()),
+        Some((_, reason)) => Ok(Completion::ignored_with(reason.trim_end_matches(')'))),
+        None => Ok(Completion::Completed),
     }
 }
 

@@ -108,7 +108,9 @@ fn main() -> ExitCode {
     nccl::add(&mut tests);
 
     let mut arguments = Arguments::from_iter(arguments);
-    // Tests share a stream, and what they print should stand beside their names.
-    arguments.test_threads.get_or_insert(1);
+    // On a GPU tests share a stream, and what they print should stand beside their names.
+    if !emulated::is_used() {
+        arguments.test_threads.get_or_insert(1);
+    }
     libtest_mimic::run(&arguments, tests.into_trials()).exit_code()
 }
