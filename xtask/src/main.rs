@@ -11,7 +11,6 @@ mod plan;
 mod plot;
 mod process;
 mod results;
-mod soak;
 #[path = "../../host/source_hash.rs"]
 mod source_hash;
 mod sweep;
@@ -50,8 +49,6 @@ enum Command {
     Plot(plot::Plot),
     /// Turn what `run-gpu.sh --release` has measured into the goals' figures, the tables, the pictures and the cost model.
     Results(results::Results),
-    /// Run all tests with all their seeds, check every kernel for every architecture, then try new seeds for a given time.
-    Soak(soak::Soak),
     /// Build the GPU benchmark with other block sizes, occupancies or chunk sizes, to compare them in one run.
     Sweep(sweep::Sweep),
     /// Write the documentation's tables of GPU times from the files in `benches/results`.
@@ -69,7 +66,6 @@ fn main() -> Result<()> {
         Command::Plan(command) => plan::run(&command),
         Command::Plot(arguments) => plot::run(&arguments),
         Command::Results(arguments) => results::run(&arguments),
-        Command::Soak(arguments) => soak::run(&arguments),
         Command::Sweep(arguments) => sweep::run(&arguments),
         Command::Tables(arguments) => tables::run(&arguments),
     }

@@ -1,7 +1,6 @@
 //! Runs PTX on the emulated GPU: the very text that the library ships, as the compiler has made it.
 //!
-//! The other emulated tests run the device code compiled for the CPU. They do not see what the compiler for the GPU makes of it, nor the inline
-//! assembly, which has a counterpart for the CPU. Here a thread of the emulator executes a kernel instruction by instruction, so both are tested
+//! A thread of the emulator executes a kernel instruction by instruction, so the compiler's work and the inline assembly are tested
 //! without a GPU. It knows the instructions that the kernels consist of, by the PTX ISA; for any other, [`Module::parse`] fails.
 //!
 //! ```

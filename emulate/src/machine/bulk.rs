@@ -112,7 +112,6 @@ impl Machine {
             .map(|at| (to + at, address + u64::from(at), piece.min(bytes - at)))
             .collect();
         self.copies.push(Copy { id, block, by, site, barrier, engine, phase, pieces });
-        self.report.bulk_copies += 1;
         Ok(())
     }
 

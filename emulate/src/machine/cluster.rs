@@ -79,7 +79,6 @@ impl Machine {
         let view = std::mem::take(&mut barrier.gather).finish(threads);
         barrier.arrived = 0;
         barrier.phase += 1;
-        self.report.cluster_barriers += 1;
         barrier.released = Some(view.clone());
         for tid in std::mem::take(&mut barrier.waiting) {
             self.acquire_for(tid, &view);

@@ -33,7 +33,7 @@ pub fn pick<T: Clone>(rng: &mut StdRng, choices: &[T]) -> T {
     choices[rng.random_range(0..choices.len())].clone()
 }
 
-/// How many of `all` seeds a test takes: a quarter, or all under `cargo xtask soak`, which sets `CLUSTER_TOPK_ALL_SEEDS`.
+/// How many of `all` seeds a test takes: a quarter, or all if `CLUSTER_TOPK_ALL_SEEDS` is set.
 #[must_use]
 pub fn some(all: u64) -> u64 {
     if std::env::var_os("CLUSTER_TOPK_ALL_SEEDS").is_some() { all } else { all.div_ceil(4) }

@@ -1,4 +1,4 @@
-//! Without a GPU the tests of the host code run on the emulated driver.
+//! Without a GPU the small tests run on the emulated driver.
 
 use cluster_topk::{Error, Gpu};
 use emulated_driver::{library, place};
@@ -9,8 +9,8 @@ use std::{env, io};
 /// The environment variable that marks the process whose driver is the emulated one.
 const MARK: &str = "CLUSTER_TOPK_EMULATED_DRIVER";
 
-/// Tests of the host code, by the beginnings of their names. The others test kernels, which `tests/emulated` does in less time.
-const HOST_CODE: &[&str] = &[
+/// The tests that run there, by the beginnings of their names. The others would take too long.
+const SMALL: &[&str] = &[
     "clusters::what_a_plan_says",
     "errors::",
     "few::",
@@ -42,7 +42,7 @@ const HOST_CODE: &[&str] = &[
 
 /// Whether a test runs on the emulated driver.
 pub(crate) fn runs(name: &str) -> bool {
-    HOST_CODE.iter().any(|begin| name.starts_with(begin))
+    SMALL.iter().any(|begin| name.starts_with(begin))
 }
 
 /// Whether the driver of this process is the emulated one.

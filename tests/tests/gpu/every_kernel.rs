@@ -1,5 +1,4 @@
-//! Every plain kernel that selects or sorts, once for each width of keys, on few enough keys that the emulated driver runs them in seconds. Without a GPU
-//! this is the test of the PTX that the library ships: the other tests of device code run it compiled for the CPU.
+//! Every plain kernel that selects or sorts, once for each width of keys, on few enough keys that the emulated driver runs them in seconds.
 
 use super::device::{Device, SERVED};
 use super::harness::{Outcome, Tests};

@@ -74,6 +74,11 @@ fn barriers(file: &str) {
 /// No answer is right then. But each kernel must end, stay within its buffers, and write only to the output rows.
 fn keys_change() {
     let gpu = Device::get().unwrap().runner.gpu();
+    // More items than a block has room for: it counts them, and then reads all keys again to write them.
+    for mut call in kernels::calls::<f32>(gpu).into_iter().filter(|call| call.entry == "sampled_block_32") {
+        (call.shape.row, call.shape.k) = (40_000, 30_000);
+        (0..8).for_each(|nth| _ = run_case(&call.gpu, &call.case::<f32>(6 * nth)));
+    }
     select::<f32>(gpu, 0..some(24));
     select::<bf16>(gpu, 6..6 + some(12));
     select::<u8>(gpu, 9..9 + some(8));

@@ -1,4 +1,4 @@
-//! The tests of the GPU engine. Where there is no GPU, those of the host code run on the emulated driver, and the others are skipped.
+//! The tests of the GPU engine. Where there is no GPU, the small ones run on the emulated driver, and the others are skipped.
 //!
 //! ```text
 //! gpu                              all tests, one after the other
@@ -25,6 +25,7 @@ mod faults;
 mod fuzz;
 mod gpus;
 mod graphs;
+mod hard_keys;
 mod harness;
 mod host_memory;
 mod hostile;
@@ -87,6 +88,7 @@ fn main() -> ExitCode {
     serving::add(&mut tests);
     fuzz::add(&mut tests);
     hostile::add(&mut tests);
+    hard_keys::add(&mut tests);
     work::add(&mut tests);
     sets::add(&mut tests);
     large_k::add(&mut tests);

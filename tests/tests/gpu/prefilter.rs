@@ -2,6 +2,7 @@
 
 use super::device::Device;
 use super::harness::Tests;
+use cluster_topk_abi::policy::{Prefilter, SegmentLines};
 use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
@@ -51,9 +52,11 @@ fn every_distribution<K: TestKey>(device: &Device, count: usize, len: usize) {
 fn falls_back(device: &Device) {
     const LEN: usize = 40_000;
     let count = device.multiprocessors() / 2;
+    let lines = SegmentLines::rotating(LEN as u32 / 4, 0, 2, Prefilter::LINE);
+    let of_first = Vec::from_iter((0..lines.keys).map(|vector| lines.index(vector) as usize));
     let key = |at: usize| {
         let (row, index) = (at / LEN, at % LEN);
-        let is_large = index % 4 == 0 && (row % 2 == 1 || index / 32 % 2 == 0);
+        let is_large = index % 4 == 0 && (row % 2 == 1 || of_first.binary_search(&(index / 4)).is_ok());
         (index * 7919 % LEN + if is_large { LEN } else { 0 }) as f32
     };
     let keys: Vec<f32> = (0..count * LEN).map(key).collect();

@@ -4,7 +4,7 @@ use super::device::Device;
 use super::emulated;
 use super::harness::Tests;
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::generators::{log_uniform, rng, skewed};
+use cluster_topk_tests::generators::{log_uniform, rng, skewed, some};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Form, Number, Order, Pair, Request, Requirement};
@@ -18,6 +18,7 @@ const PITCH: usize = 37;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("skewed::segments", |device| every_width(device, 0..50, 1 << 20));
     tests.add("quick::skewed_segments", |device| every_width(device, 0..2, 1 << 16));
+    tests.add("few::skewed_segments", by_every_estimate);
     tests.add("skewed::a_run_of_ties_at_many_positions", |device| {
         for (rows, len) in [(40, 1 << 21), (64, 1 << 19), (300, 1 << 18)] {
             moving_run(&device.runner, rows, len, 2000 + rows * PITCH);
@@ -50,6 +51,19 @@ fn segment<K: TestKey>(device: &Device, seed: u64, max_len: usize) {
     let case = skewed::<K>(seed, max_len / (1 + log_uniform(&mut rng(seed), 255)));
     for (runner, _) in device.runners(&case.request, case.keys.len()) {
         run(runner, &case.request, &case.keys);
+    }
+}
+
+/// On each family that estimates the k-th key, as far as it serves the case.
+fn by_every_estimate(device: &Device) {
+    use Family::*;
+    let long = [HeldCluster, HeldWorkspace, DelegatesWorkspace, SampledCluster, SampledBlock];
+    let long = long.into_iter().chain([SampledCooperative, ClusterRadix]).map(|family| (family, 20_000));
+    for (nth, (family, len)) in (0..).zip(long.chain([(Warp, 1000), (Block, 4000)])) {
+        let runner = device.runner.with(device.runner.gpu().clone().with_forced_family(family));
+        for case in (0..some(16)).map(|seed| skewed::<f32>(16 * nth + seed, len)) {
+            run(&runner, &case.request, &case.keys);
+        }
     }
 }
 

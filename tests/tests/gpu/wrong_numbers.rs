@@ -43,6 +43,7 @@ pub(crate) fn add(tests: &mut Tests) {
         }
         each_key_type!(all);
     });
+    tests.add("few::wrong_numbers", small::<f32>);
     tests.add("quick::wrong_numbers", |device| {
         small::<f32>(device);
         small::<u8>(device);
@@ -267,5 +268,7 @@ fn small<K: TestKey>(device: &Device) {
             ..Request::single(0)
         };
         run(device, &request, &all);
+        let sizes = spoilt(|i| (n - i) as i128)[1..].to_vec();
+        run(device, &Request { form: rows(sizes, n, n), ..request }, &all);
     }
 }

@@ -1,11 +1,14 @@
 //! The functions for kernels with a top-k of their own, and the example of such a kernel.
 
+#[path = "../../device/examples/nearest.rs"]
+pub mod nearest;
+
 use cluster_topk_device::arch::global::Global;
 use cluster_topk_device::arch::{cluster, thread};
 use cluster_topk_device::top_k::{BlockTopK, WarpTopK};
 use cluster_topk_emulate::{Launch, Memory, Schedule, Use, launch};
-use cluster_topk_test_kernels::nearest::{Best, NearestParams, run};
 use cluster_topk_tests::generators::rng;
+use nearest::{Best, NearestParams, run};
 use rand::RngExt;
 
 const THREADS: u32 = 64;
