@@ -34,6 +34,10 @@ class Kind:
         values = np.array(values, dtype, order="C")
         return self.xp.from_numpy(values).to(self.device) if self.is_torch else self.xp.asarray(values)
 
+    def put_all(self, arguments):
+        """Keyword arguments, with this kind of array for each of NumPy."""
+        return {name: self.put(value) if isinstance(value, np.ndarray) else value for name, value in arguments.items()}
+
     def get(self, array):
         assert type(array) is (self.xp.Tensor if self.is_torch else self.xp.ndarray)
         if self.is_torch:
@@ -82,3 +86,14 @@ def pytest_collection_modifyitems(config, items):
 @pytest.fixture(params=KINDS, autouse=True)
 def kind(request):
     return Kind(request.param, importlib.import_module(request.param.removesuffix("-cuda")))
+
+
+@pytest.fixture(params=["plain", "checked"])
+def quiet(request, monkeypatch):
+    """No call of an adapter goes to the original for a reason, and a check finds no difference."""
+    from adapters import complaints, logged
+
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", str(int(request.param == "checked")))
+    with logged() as lines:
+        yield request.param == "checked"
+    assert not complaints(lines)

@@ -68,18 +68,18 @@ CASES = [
     ({"k": ROWS}, TypeError, "k is of"),
     ({"k": 2**63}, ValueError, "k is 9223372036854775808"),
     ({"index_offsets": 2**63}, ValueError, "int64 cannot hold it"),
-    ({"x": np.ones((2, 40), np.int32), "lengths": ROWS, "fill_value": 0.5}, TypeError, "fill_value is of"),
+    ({"x": np.ones((2, 40), "i4"), "values": "i4", "lengths": ROWS, "fill_value": 0.5}, TypeError, "fill_value is of"),
     ({"mask": np.ones((2, 40), np.int32)}, TypeError, "pass booleans"),
     ({"sorted": False, "order": "sorted"}, ValueError, "but sorted is False"),
 ]
 
 
 def assert_refused(kind, arguments, error, message):
-    out = kind.put([[7, 7]] * 2, np.float32), kind.put([[7, 7]] * 2, np.int64)
-    arguments = {"x": np.ones((2, 40), np.float32), "k": 2, "out": out, **arguments}
-    arguments = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in arguments.items()}
+    """`values` among the arguments is the dtype of `out[0]`."""
+    arguments = kind.put_all({"x": np.ones((2, 40), np.float32), "k": 2, **arguments})
+    out = kind.put([[7, 7]] * 2, arguments.pop("values", np.float32)), kind.put([[7, 7]] * 2, np.int64)
     with pytest.raises(error, match=message):
-        topk(**arguments)
+        topk(**{"out": out, **arguments})
     assert kind.lists(out) == [[[7, 7]] * 2] * 2
 
 

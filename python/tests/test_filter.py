@@ -34,7 +34,7 @@ def kept(*rows):
     ],
 )
 def test_each_parameter(kind, options, expected):
-    options = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in options.items()}
+    options = kind.put_all(options)
     logits = kind.put(np.stack([LOGITS[::-1], LOGITS], axis=1))[:, -1, :]
     np.testing.assert_array_equal(kind.get(filter_logits(logits, **options)), kept(*expected), strict=True)
     np.testing.assert_array_equal(kind.get(logits), LOGITS)
@@ -83,8 +83,7 @@ WRONG = [
 
 def assert_refused(kind, arguments, error, message):
     out = kind.put(np.full((2, 5), 7, "float32"))
-    arguments = {"logits": LOGITS, "k": 2, "out": out, **arguments}
-    arguments = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in arguments.items()}
+    arguments = kind.put_all({"logits": LOGITS, "k": 2, "out": out, **arguments})
     with pytest.raises(error, match=message):
         filter_logits(**arguments)
     assert (kind.get(out) == 7).all()

@@ -21,7 +21,7 @@ LOGITS = np.log(np.array([[1, 4, 2, 1], [8, 1, 1, 6]], "float32"))
     ],
 )
 def test_each_parameter_shapes_the_probabilities(kind, options, expected):
-    options = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in options.items()}
+    options = kind.put_all(options)
     last = kind.put(np.stack([LOGITS[::-1], LOGITS], axis=1))[:, -1, :]
     tokens, survivors, probabilities = map(kind.get, sample(last, 3, seed=1, position=2, survivors=True, **options))
     expected = np.array(expected)

@@ -67,7 +67,7 @@ def test_options_and_results_combine(kind, data):
         return by_sorting(row.tolist(), k, largest, allowed, first, last, place)
 
     options |= {"index_offsets": offsets, "skip_negative_infinity": skips, "always_first": first, "always_last": last}
-    options = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in options.items()}
+    options = kind.put_all(options)
     results = map(kind.get, select(kind.put(keys), k, largest=largest, fill_value=99, **ALL, **options))
     found = [(result.T if form == "columns" else result).tolist() for result in results]
     assert found == [list(each) for each in zip(*(expected(i, row) for i, row in enumerate(rows)), strict=True)]

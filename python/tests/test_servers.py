@@ -26,7 +26,7 @@ def indexer(kind):
     """Unsorted indices of 32 bits, with the results in the order of `best`."""
 
     def call(**options):
-        options = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in options.items()}
+        options = kind.put_all(options)
         found = select(kind.put(SCORES), K, sorted=False, values=False, index_dtype=kind.dtype("int32"), **options)
         arrays = [kind.get(array) for array in (found.indices, found.raw_indices) if array is not None]
         assert all(array.dtype == np.int32 for array in arrays)

@@ -51,15 +51,6 @@ def loaded():
     ]
 
 
-@pytest.fixture(params=["plain", "checked"])
-def quiet(request, monkeypatch):
-    """No call goes to the original for a reason, and a check finds no difference."""
-    monkeypatch.setenv("CLUSTER_TOPK_CHECK", str(int(request.param == "checked")))
-    with logged() as lines:
-        yield request.param == "checked"
-    assert not complaints(lines)
-
-
 def reference(x, lengths, table, k, page_size, starts=None):
     """Their torch code, which takes no starts."""
     x = x if starts is None else torch.stack([row.roll(-int(start)) for row, start in zip(x, starts, strict=True)])

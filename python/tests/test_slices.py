@@ -32,7 +32,7 @@ def allocating(kind, count):
     ],
 )
 def test_ends_and_next_n(kind, options, starts, lengths):
-    options = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in options.items()}
+    options = kind.put_all(options)
     x, shifted = kind.put(X), np.stack([np.roll(row, -start) for row, start in zip(X, starts, strict=True)])
     with allocating(kind, 2):
         found = topk(x, 4, **options)
@@ -141,8 +141,7 @@ WRONG_ROUTES = [
 
 def assert_refused(kind, arguments, error, message):
     out = kind.put([[7, 7]] * 3, "int32"), kind.put([[7, 7]] * 3, "float32")
-    arguments = {"logits": SCORES, "k": 2, "activation": "identity", "out": out, **arguments}
-    arguments = {name: kind.put(value) if isinstance(value, np.ndarray) else value for name, value in arguments.items()}
+    arguments = kind.put_all({"logits": SCORES, "k": 2, "activation": "identity", "out": out, **arguments})
     with pytest.raises(error, match=message):
         route(**arguments)
     assert kind.lists(out) == [[[7, 7]] * 3] * 2

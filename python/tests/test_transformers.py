@@ -3,6 +3,7 @@
 import copy
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 import torch
@@ -18,7 +19,16 @@ PROMPT = torch.tensor([[464, 3139, 286, 4881, 318]])
 
 @pytest.fixture(scope="module")
 def gpt2():
-    return transformers.AutoModelForCausalLM.from_pretrained("distilbert/distilgpt2").eval()
+    def by_rows(weight, bias, x):
+        return torch.stack([weight @ row + bias for row in x.flatten(0, -2)]).view(*x.shape[:-1], -1)
+
+    model = transformers.AutoModelForCausalLM.from_pretrained("distilbert/distilgpt2").eval()
+    # OpenBLAS takes three times as long for a matrix of one row as for a vector.
+    model.lm_head.forward = partial(by_rows, model.lm_head.weight, 0)
+    for layer in model.modules():
+        if isinstance(layer, transformers.Conv1D):
+            layer.forward = partial(by_rows, layer.weight.T, layer.bias)
+    return model
 
 
 @pytest.fixture
@@ -38,6 +48,8 @@ def calls(monkeypatch):
 def generated(model, count, **options):
     torch.manual_seed(7)
     fixed = {"do_sample": True, "min_new_tokens": count, "max_new_tokens": count, "pad_token_id": 0}
+    # Once the text has ended, the model would repeat a line break.
+    fixed["suppress_tokens"] = [198, 628]
     return model.generate(PROMPT, attention_mask=torch.ones_like(PROMPT), **fixed, **options).tolist()
 
 

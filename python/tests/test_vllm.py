@@ -46,15 +46,6 @@ def loaded():
     assert (sampler.apply_top_k_top_p.__wrapped__, _log.logger.parent.name) == (THEIR_FILTER, "vllm")
 
 
-@pytest.fixture(params=["plain", "checked"])
-def quiet(request, monkeypatch):
-    """No call goes to the original for a reason, and a check finds no difference."""
-    monkeypatch.setenv("CLUSTER_TOPK_CHECK", str(int(request.param == "checked")))
-    with logged() as lines:
-        yield request.param == "checked"
-    assert not complaints(lines)
-
-
 def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
     from cluster_topk.integrations import vllm as adapter
 
