@@ -4,6 +4,7 @@ The tests stand in for its compiled top-k module, and for the groups and setting
 """
 
 import importlib
+import inspect
 import os
 import sys
 from types import SimpleNamespace
@@ -25,7 +26,8 @@ from torch.testing import assert_close
 pytestmark = pytest.mark.only("torch")
 kernels = importlib.import_module("sglang.kernels.ops.attention.dsv4.topk")
 gate = importlib.import_module("sglang.kernels.ops.moe.moe_fused_gate")
-THEIR_GATE, THEIR_PAGED = gate.moe_fused_gate, kernels.topk_transform_paged_v2
+# SGLang would replace them in the globals of this module, too.
+THEIR = SimpleNamespace(gate=gate.moe_fused_gate, paged=kernels.topk_transform_paged_v2)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -40,7 +42,7 @@ def loaded():
         assert "cluster_topk.integrations.sglang" not in sys.modules
         patch.setenv("CLUSTER_TOPK", "router, samplre")
         load()
-        assert (gate.moe_fused_gate is THEIR_GATE, kernels.topk_transform_paged_v2 is THEIR_PAGED) == (False, True)
+        assert (gate.moe_fused_gate is THEIR.gate, kernels.topk_transform_paged_v2 is THEIR.paged) == (False, True)
         patch.setenv("CLUSTER_TOPK", "indexer,sampler")
         load()
     assert lines == [
@@ -174,16 +176,11 @@ def triton_gate(monkeypatch):
     ],
 )
 def test_the_router_agrees_with_their_kernel(quiet, triton_gate, bias, options):
-    assert_close(gate.moe_fused_gate(LOGITS, bias, 6, **options), THEIR_GATE(LOGITS, bias, 6, **options))
+    assert_close(gate.moe_fused_gate(LOGITS, bias, 6, **options), THEIR.gate(LOGITS, bias, 6, **options))
 
 
 def test_the_router_agrees_with_their_torch_code_also_when_compiled():
-    expected = (
-        moe.biased_grouped_topk_impl.__wrapped__
-        if hasattr(moe.biased_grouped_topk_impl, "__wrapped__")
-        else moe.biased_grouped_topk_impl
-    )
-    expected = by_expert(*expected(LOGITS, LOGITS, BIAS, 6, True, 8, 3))
+    expected = by_expert(*inspect.unwrap(moe.biased_grouped_topk_impl)(LOGITS, LOGITS, BIAS, 6, True, 8, 3))
     for function in (gate.moe_fused_gate, torch.compile(gate.moe_fused_gate, fullgraph=True, backend="aot_eager")):
         assert_close(by_expert(*function(LOGITS, BIAS, 6, num_expert_group=8, topk_group=3)), expected)
 
@@ -204,7 +201,7 @@ def test_the_router_agrees_with_their_torch_code_also_when_compiled():
 def test_an_unknown_router_call_goes_to_the_original(triton_gate, options, reason):
     options = {"scores": LOGITS, "bias": BIAS, "topk": 6, **options}
     with logged() as lines:
-        assert_close(gate.moe_fused_gate(**options), THEIR_GATE(**options), rtol=0, atol=0)
+        assert_close(gate.moe_fused_gate(**options), THEIR.gate(**options), rtol=0, atol=0)
     (line,) = lines
     assert line.startswith("moe_fused_gate is left to the original")
     assert reason in line

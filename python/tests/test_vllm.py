@@ -12,7 +12,8 @@ import torch
 from adapters import as_sets, by_expert, complaints, ints, logged, on_emulated_gpu, scores
 from torch.testing import assert_close
 from vllm import _custom_ops as ops
-from vllm import plugins
+from vllm import logger, plugins
+from vllm.config.logging import LoggingConfig
 from vllm.model_executor.layers.fused_moe.router import fused_topk_bias_router, fused_topk_router, grouped_topk_router
 from vllm.model_executor.layers.indexer_topk import SparseIndexerTopk, get_indexer_topk
 from vllm.v1.sample.ops import topk_topp_sampler as sampler
@@ -32,6 +33,7 @@ def load():
 
 @pytest.fixture(scope="module", autouse=True)
 def loaded():
+    logger.configure_logging(LoggingConfig())
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("CLUSTER_TOPK", raising=False)
         load()

@@ -64,8 +64,8 @@ def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], 
         expect(not (checks and is_recorded()), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph or in compiled code")
         served = ours(*args, **kwargs)
     except (TypeError, ValueError, RuntimeError, BufferError) as refusal:
-        # The package has written nothing then.
-        _warn_once(f"{name} is left to the original: {refusal}")
+        # The package has written nothing then. torch's compiler cannot format an exception.
+        _warn_once(f"{name} is left to the original: {refusal.args[0] if refusal.args else type(refusal)}")
         served = None
     if served is None:
         return original(*args, **kwargs)
