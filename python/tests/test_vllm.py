@@ -61,10 +61,10 @@ def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
         monkeypatch.setattr(_replacement.metadata, "version", lambda name: "0.37.0")
         load()
     assert sampler.apply_top_k_top_p is changed
-    assert (
-        lines[0] == "apply_top_k_top_p is left to the original: its parameters are unknown, (logits, k, p, min_p=None)"
-    )
-    assert lines[-1] == "vllm 0.37.0 is left as it is: the adapter knows 0.36"
+    assert lines == [
+        "apply_top_k_top_p is left to the original: its parameters are unknown, (logits, k, p, min_p=None)",
+        "vllm 0.37.0 is left as it is: the adapter knows 0.36",
+    ]
 
 
 def reference(x, seq_lens, next_n, k):

@@ -125,8 +125,8 @@ def is_known(package: str, version: str, known: str) -> bool:
     return True
 
 
-def install_parts(server: str, known: str, parts: Sequence[str], installers: Mapping[str, Callable[[], None]]) -> None:
-    """Installs those that the operator has named."""
+def install_parts(server: str, known: str, parts: Sequence[str], installers: Mapping[str, Callable[[], bool]]) -> None:
+    """Installs those that the operator has named. An installer returns whether it has replaced anything."""
     if not is_known(server, metadata.version(server), known):
         return
     for part in dict.fromkeys(parts):
@@ -134,10 +134,9 @@ def install_parts(server: str, known: str, parts: Sequence[str], installers: Map
             _log.warn_once(f"CLUSTER_TOPK names '{part}': it must list some of {', '.join(installers)}")
             continue
         try:
-            installers[part]()
+            if installers[part]():
+                # As the kernels around ours are launched.
+                set_dependent_launches(True)
+                _log.inform(f"installed as the {part} of {server}")
         except (ImportError, AttributeError) as error:
             _log.warn_once(f"the {part} is left to {server}: {error}")
-        else:
-            # As the kernels around ours are launched.
-            set_dependent_launches(True)
-            _log.inform(f"installed as the {part} of {server}")

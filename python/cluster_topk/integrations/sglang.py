@@ -27,16 +27,17 @@ def install(parts: Sequence[str]) -> None:
     install_parts("sglang", "1.0", parts, installers)
 
 
-def _hook(module: str, *functions: Callable[..., Served]) -> None:
+def _hook(module: str, *functions: Callable[..., Served]) -> bool:
     from sglang.srt.plugins.hook_registry import HookRegistry, HookType
 
     def around(ours: Callable[..., Served]) -> Callable[..., Any]:
         name = ours.__name__
         return lambda original, /, *args, **kwargs: serve(name, ours, original, *args, **kwargs)
 
-    for ours in functions:
-        if fits(ours.__name__, ours, pkgutil.resolve_name(f"{module}:{ours.__name__}")):
-            HookRegistry.register(f"{module}.{ours.__name__}", around(ours), HookType.AROUND)
+    known = [ours for ours in functions if fits(ours.__name__, ours, pkgutil.resolve_name(f"{module}:{ours.__name__}"))]
+    for ours in known:
+        HookRegistry.register(f"{module}.{ours.__name__}", around(ours), HookType.AROUND)
+    return bool(known)
 
 
 # Ties always go to the smaller index, which is what `deterministic` asks for. The plan in `metadata` is not needed.
@@ -146,7 +147,7 @@ def moe_fused_gate(
     return Served((weights, experts), lambda found: keys_of(scores, bias, *found))
 
 
-def _register_sampler() -> None:
+def _register_sampler() -> bool:
     theirs: Any = importlib.import_module("sglang.srt.layers.sampler")
     original = theirs.Sampler._sample_from_probs
 
@@ -180,13 +181,14 @@ def _register_sampler() -> None:
             return original(*arguments) if simple_sampling_case else serve("the sampler", ours, original, *arguments)
 
     if not fits("the sampler", ours, original):
-        return
+        return False
     # Under the names of their own backends, so that no flag is needed, and the original knows what to do.
     for backend in ("flashinfer", "pytorch"):
         if backend in theirs._CUSTOM_SAMPLER_FACTORIES:
             warn_once(f"the sampling backend {backend} is left to the plugin that has replaced it")
         else:
             theirs.register_sampler_backend(backend, Sampler)
+    return Sampler in theirs._CUSTOM_SAMPLER_FACTORIES.values()
 
 
 def _truncated(probs: Tensor, batch: Any) -> Tensor:

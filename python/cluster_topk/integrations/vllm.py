@@ -31,7 +31,7 @@ def install(parts: Sequence[str]) -> None:
     install_parts("vllm", "0.36", parts, installers)
 
 
-def _replace(path: str, *functions: Callable[..., Served]) -> None:
+def _replace(path: str, *functions: Callable[..., Served]) -> bool:
     owner = pkgutil.resolve_name(path)
     for ours in functions:
         original, name = getattr(owner, ours.__name__), ours.__name__
@@ -44,6 +44,7 @@ def _replace(path: str, *functions: Callable[..., Served]) -> None:
         for place in [owner, *(module for key, module in list(sys.modules.items()) if key.startswith("vllm."))]:
             if getattr(place, "__dict__", {}).get(name) is original:
                 setattr(place, name, function)
+    return not _installed.isdisjoint(functions)
 
 
 def _indices(selector: Any, logits: Tensor, indices: Tensor, k: int) -> Tensor:
@@ -106,11 +107,8 @@ def topk_sigmoid(
     routed_scaling_factor: float = 1.0,
     is_padding: Tensor | None = None,
 ) -> Served:
-    outputs, bias, scale = (
-        (topk_weights, topk_ids, token_expert_indices),
-        e_score_correction_bias,
-        routed_scaling_factor,
-    )
+    outputs = topk_weights, topk_ids, token_expert_indices
+    bias, scale = e_score_correction_bias, routed_scaling_factor
     return _route_into(*outputs, gating_output, bias, "sigmoid", scale=scale, to_sum=renormalize, padding=is_padding)
 
 
