@@ -1,14 +1,12 @@
 """Streams, graphs and devices, on the emulated driver with `EMULATED_DEVICES=2`."""
 
 import ctypes
-import os
-import subprocess
-import sys
 
 import emulated
 import numpy as np
 import pytest
 from oracle import assert_same, expected, keys
+from process import python
 
 from cluster_topk import (
     Accumulator,
@@ -222,6 +220,5 @@ def test_memory_that_no_engine_reaches(kind):
 
 def test_an_old_driver_is_named():
     program = "import cluster_topk, emulated; cluster_topk.topk(emulated.empty((2,), 'int32'), 1)"
-    variables = {**os.environ, "EMULATED_DRIVER_VERSION": "11040", "PYTHONPATH": os.path.dirname(__file__)}
-    done = subprocess.run([sys.executable, "-c", program], env=variables, capture_output=True, text=True, check=False)
+    done = python("-c", program, EMULATED_DRIVER_VERSION="11040")
     assert "RuntimeError: the driver supports CUDA 11.4" in done.stderr

@@ -1,20 +1,13 @@
 """`python -m cluster_topk`, and `prepare`."""
 
-import os
-import subprocess
 import sys
 
 import numpy as np
 import pytest
+from process import python
 
 from cluster_topk import __version__, _check, _native, _timing, prepare
 from cluster_topk.__main__ import main
-
-
-def python(*arguments, **variables):
-    path = os.pathsep.join([os.path.dirname(__file__), *sys.path])
-    variables = {**os.environ, "PYTHONPATH": path, **variables}
-    return subprocess.run([sys.executable, *arguments], env=variables, capture_output=True, text=True, check=False)
 
 
 @pytest.fixture

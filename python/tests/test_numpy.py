@@ -1,24 +1,18 @@
 """What only NumPy's arrays can be, and the process around the CPU engine."""
 
 import doctest
-import subprocess
 import sys
 import threading
 import tracemalloc
 
 import numpy as np
 import pytest
+from process import run
 
 import cluster_topk
 from cluster_topk import topk
 
 pytestmark = pytest.mark.only("numpy")
-
-
-def run(program):
-    return subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True
-    ).stdout
 
 
 def test_read_only_arrays_are_only_read(kind):

@@ -1,10 +1,8 @@
 """Against `torch.topk`, and with torch's gradients, compiler and tracers."""
 
-import subprocess
-import sys
-
 import pytest
 import torch
+from process import python
 from torch.autograd import forward_ad
 from torch.fx.experimental.proxy_tensor import make_fx
 from torch.testing import assert_close
@@ -188,7 +186,7 @@ x = torch.tensor([1.0, 3, 2])
 print(cluster_topk.topk(x, 1, out=cluster_topk.topk(-x, 1)).indices.item())
 cluster_topk.topk(x.requires_grad_(), 1)
 """
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    done = python("-c", program)
     assert done.stdout == "1\n", done.stderr
     assert "needs torch 2.5 or newer: this is 2.4.1" in done.stderr
 
@@ -202,5 +200,5 @@ best = torch.compile(lambda x: cluster_topk.topk(x, 1), fullgraph=True, backend=
 x = torch.tensor([1, 3, 2])
 print(*(select(x).indices.item() for select in (best, lambda x: cluster_topk.topk(x, 1), best)))
 """
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    done = python("-c", program)
     assert done.stdout == "1 1 1\n", done.stderr

@@ -1,7 +1,6 @@
 """The adapter for transformers, against the same models without it. It downloads distilgpt2."""
 
 import copy
-import subprocess
 import sys
 from functools import partial
 
@@ -9,6 +8,7 @@ import pytest
 import torch
 import transformers
 from adapters import complaints, logged
+from process import run
 
 from cluster_topk.integrations import transformers as adapter
 from cluster_topk.integrations.transformers import patch, unpatch
@@ -181,4 +181,4 @@ def test_the_entry_points_import_nothing_unasked():
         "import sys, cluster_topk.integrations as it; it.sglang_plugin(); it.vllm_plugin(); "
         "print([name for name in sys.modules if name == 'torch' or 'integrations.' in name])"
     )
-    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[]\n"
+    assert run(program) == "[]\n"
