@@ -46,16 +46,24 @@ beside() {
     step ruff check --no-cache
     step ruff format --no-cache --check
     step mypy --cache-dir /dev/null
-    step cargo clippy --quiet --locked --all-targets --target-dir target/clippy -- --deny warnings
     step driver
+}
+
+environment() { # environment NAME PACKAGE...
+    micromamba create --yes --quiet --no-pyc --prefix "$work/$1" --channel conda-forge "${@:2}" hypothesis pytest pytest-timeout
+}
+
+environments() {
+    # The versions of `_versions.py` and `pyproject.toml`.
+    [[ -z $with_oldest ]] || step environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
+    ((${#adapters[@]} == 0)) || step projects
 }
 
 # torch for the CPU, and no more of the servers' requirements than their modules import.
 projects() {
     local vision=() install=("$work/projects/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile)
     ((${#adapters[@]} == 1)) || vision=('torchvision=*=cpu*')
-    micromamba create --yes --quiet --no-pyc --prefix "$work/projects" --channel conda-forge \
-        python=3.12 'pytorch=2.13.*=cpu_generic*' "${vision[@]}" numpy pip hypothesis pytest pytest-timeout
+    environment projects python=3.12 'pytorch=2.13.*=cpu_generic*' "${vision[@]}" numpy pip
     "${install[@]}" 'transformers==5.27.*'
     if ((${#adapters[@]} > 1)); then
         "${install[@]}" --requirement tests/servers.txt
@@ -70,10 +78,7 @@ adapter() {
         "$work/projects/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays torch --adapter "$1" tests
 }
 
-# The versions of `_versions.py` and `pyproject.toml`.
 oldest() {
-    micromamba create --yes --quiet --no-pyc --prefix "$work/oldest" --channel conda-forge \
-        python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26 hypothesis pytest pytest-timeout
     # That build of torch finds its headers by the prefix.
     CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 \
         "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays numpy,torch tests
@@ -83,12 +88,15 @@ python3 -m venv "$work/env"
 install maturin
 beside &
 others=$!
-if ((${#adapters[@]})); then step projects; fi &
-projects=$!
+environments &
+environments=$!
 # Not optimised: that would take most of the time, and this way arithmetic is checked for overflow.
 step maturin build --quiet --profile dev --out "$work/wheel"
+# After the build, whose macros and build scripts it uses.
+step cargo clippy --quiet --locked --all-targets -- --deny warnings &
+lints=$!
 wait "$others"
-wait "$projects"
+wait "$environments"
 
 install --no-index "$work"/wheel/*.whl
 install --no-index --target "$work/site" "$work"/wheel/*.whl
@@ -99,6 +107,7 @@ if [[ $with_oldest ]]; then step oldest >oldest.log 2>&1; fi &
 others=$! failed=0
 [[ -z $arrays ]] || LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
 for project in "${adapters[@]}"; do step adapter "$project"; done
+wait "$lints"
 wait "$others" || failed=$?
 [[ ! -e oldest.log ]] || cat oldest.log
 ((failed == 0)) || exit "$failed"
