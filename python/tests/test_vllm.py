@@ -12,7 +12,8 @@ import torch
 from adapters import as_sets, by_expert, complaints, ints, logged, on_emulated_gpu, scores
 from torch.testing import assert_close
 from vllm import _custom_ops as ops
-from vllm import plugins
+from vllm import logger, plugins
+from vllm.config.logging import LoggingConfig
 from vllm.model_executor.layers.fused_moe.router import fused_topk_bias_router, fused_topk_router, grouped_topk_router
 from vllm.model_executor.layers.indexer_topk import SparseIndexerTopk, get_indexer_topk
 from vllm.v1.sample.ops import topk_topp_sampler as sampler
@@ -32,6 +33,7 @@ def load():
 
 @pytest.fixture(scope="module", autouse=True)
 def loaded():
+    logger.configure_logging(LoggingConfig())
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("CLUSTER_TOPK", raising=False)
         load()
@@ -44,15 +46,6 @@ def loaded():
             load()
     assert lines == [f"installed as the {part} of vllm" for part in ("indexer", "sampler", "router")]
     assert (sampler.apply_top_k_top_p.__wrapped__, _log.logger.parent.name) == (THEIR_FILTER, "vllm")
-
-
-@pytest.fixture(params=["plain", "checked"])
-def quiet(request, monkeypatch):
-    """No call goes to the original for a reason, and a check finds no difference."""
-    monkeypatch.setenv("CLUSTER_TOPK_CHECK", str(int(request.param == "checked")))
-    with logged() as lines:
-        yield request.param == "checked"
-    assert not complaints(lines)
 
 
 def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
@@ -68,10 +61,10 @@ def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
         monkeypatch.setattr(_replacement.metadata, "version", lambda name: "0.37.0")
         load()
     assert sampler.apply_top_k_top_p is changed
-    assert (
-        lines[0] == "apply_top_k_top_p is left to the original: its parameters are unknown, (logits, k, p, min_p=None)"
-    )
-    assert lines[-1] == "vllm 0.37.0 is left as it is: the adapter knows 0.36"
+    assert lines == [
+        "apply_top_k_top_p is left to the original: its parameters are unknown, (logits, k, p, min_p=None)",
+        "vllm 0.37.0 is left as it is: the adapter knows 0.36",
+    ]
 
 
 def reference(x, seq_lens, next_n, k):
