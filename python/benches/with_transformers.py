@@ -51,4 +51,4 @@ def generate(prepare: Callable[[Any], Any], **filters: Any) -> None:
 
 for filters in ({"top_k": 50}, {"top_k": 0, "top_p": 0.9}):
     calls = [partial(generate, prepare, **filters) for prepare in (adapter.unpatch, adapter.patch)]
-    compare(f"generate, 100 tokens, {filters}", list(calls), 5)
+    compare(f"generate, 100 tokens, {filters}", calls, 3)
