@@ -406,6 +406,9 @@ job!(
 impl Routing<'_, '_, crate::gpu::DeviceMemory> {
     /// Loads the kernel, as [`Request::prepare`](crate::Request::prepare) does.
     ///
+    /// `routing.prepare(&env)` finds this before [`Job::prepare`](crate::Job::prepare), since it takes `self`. Another receiver would break
+    /// `Routing::prepare(routing, &env)`.
+    ///
     /// # Errors
     ///
     /// Those of [`run`](Self::run).

@@ -14,7 +14,7 @@ DTYPES = {"float32": 4, "bfloat16": 2, "int64": 8, "uint8": 1}
 SHAPES = [(2, 20_011, 50), (3, 8000, 40), (3, 1001, 100), (5, 200, 8), (37, 16, 3)]
 # Too slow for Python's sort.
 _LARGE = [(3, 1_000_003, 600), (400, 8000, 64), (2000, 1000, 20), (5000, 250, 8), (50_000, 16, 3)]
-# For a run of ties. With the first, an H200 has left slots of the output unwritten. The others are for short rows.
+# For a run of ties. The first has the row whose slots an H200 has left unwritten. The others are for short rows.
 RUNS = [(8, 262_144, 64), (2, 20_011, 64), (8, 8000, 64), (8, 1001, 64), (8, 200, 8), (8, 16, 3)]
 # A race may fail only some of them.
 _ROUNDS_OF_RUNS = 20

@@ -115,9 +115,18 @@ impl Call<'_> {
                 }
             }
         }
-        let (fastest, chosen) = (fastest?, affordable.or(fastest)?);
+        let fastest = fastest?;
+        let chosen = affordable.or_else(|| self.lone_block(&fastest, round, workspace)).unwrap_or(fastest);
         let wanted_workspace = (chosen != fastest).then(|| fastest.whole_workspace());
         Some(Choice { why: self.why(&chosen, round), wanted_workspace, ..chosen })
+    }
+
+    /// Where [`Family::SampledBlock`] would be the fastest, programs rely on needing no workspace. A large block for each segment takes its place.
+    fn lone_block(&self, fastest: &Choice, round: Round, workspace: u64) -> Option<Choice> {
+        (round != Round::Forced && fastest.launch.family.words().backend == Backend::Grid).then_some(())?;
+        let alone = |family| self.planner.offer(family, self.demand, false, true);
+        alone(Family::SampledBlock).filter(|small| small.time <= fastest.time)?;
+        alone(Family::SampledCooperative).filter(|large| large.whole_workspace() <= workspace)
     }
 
     /// The round of a family's form with options, or of its plain one. None if it must not serve the call.
@@ -126,11 +135,12 @@ impl Call<'_> {
         if planner.forced == Some(family) {
             return Some(Round::Forced);
         }
-        // A portable launch is one of clusters.
-        let is_bound = self.is_backend_forced
-            || selected == Backend::Cluster && planner.policy.sizing == ClusterSizing::Portable;
+        // Portable clusters are asked for in place of the grid.
+        let is_portable = selected == Backend::Cluster && planner.policy.sizing == ClusterSizing::Portable;
+        let is_barred =
+            self.is_backend_forced && backend != selected || is_portable && backend == Backend::Grid;
         // `SampledBlock` has left slots of the output unwritten on an H200, and the cause is not known.
-        if is_bound && backend != selected || family == Family::SampledBlock {
+        if is_barred || family == Family::SampledBlock {
             return None;
         }
         let is_of_server = demand.can_be_listed() && (demand.has_options || self.may_be_short);

@@ -89,12 +89,9 @@ impl Planner {
         let further =
             if family.is_serving() { serving::further(&mut launch, self, &demand) } else { [None; 2] };
 
-        let (has_two_launches, is_forced) = (launch.second_blocks.is_some(), self.forced == Some(family));
-        let delays_short_rows = may_be_short && has_two_launches && self.gathering_width(&demand).is_some();
-        // With one block for each row the serving kernel does the same, and is made for options.
-        let is_lone_block = has_list && !launch.is_cooperative && !has_two_launches && !is_forced;
-        let are_few = launch.params.members < MIN_MEMBERS_FOR_SHORT_ROWS && call.can_be_listed();
-        if is_lone_block || delays_short_rows && are_few {
+        let delays_short_rows =
+            may_be_short && launch.second_blocks.is_some() && self.gathering_width(&demand).is_some();
+        if delays_short_rows && launch.params.members < MIN_MEMBERS_FOR_SHORT_ROWS && call.can_be_listed() {
             return None;
         }
         let percents = [(has_list, GUESSED.options_percent), (delays_short_rows, GUESSED.short_rows_percent)];

@@ -203,7 +203,7 @@ impl<'a> Figures<'a> {
             })
         };
         let head =
-            ["call", "beside the fastest of", "its time over ours, geometric mean", "cases that it wins"];
+            ["call", "beside the fastest of", "its time over ours, geometric mean", "cases that we lose"];
         let origins = BTreeSet::from_iter(self.lines.iter().map(|(_, run)| run.origin()));
         format!(
             "{}\n({}.)\n",

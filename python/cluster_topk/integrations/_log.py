@@ -29,8 +29,8 @@ def compile_once(what: tuple[Any, ...], like: Any, prepare: Callable[[], object]
     if is_compiling() or (key := (what, like.device)) in _said:
         return
     if str(like.device) != "cpu" and not looked_up("x", like).is_capturing(like):
-        _said.add(key)
         inform(f"compiling the kernels of {', '.join(map(str, what))} on {like.device}")
         began = time.perf_counter()
         prepare()
+        _said.add(key)
         inform(f"compiled in {time.perf_counter() - began:.1f} s")

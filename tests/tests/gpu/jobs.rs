@@ -298,7 +298,7 @@ pub(crate) fn filter(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usi
 fn filters(gpu: &Gpu) {
     // A `k` that the threads' best logits bound, and others; one tile, and several.
     let shapes = [(4, 40, 40), (4, 1500, 50), (3, 9000, 1023), (3, 5000, 5000), (2, 5, 0)];
-    (0..10).for_each(|seed| filter(gpu, seed, shapes[seed as usize % 5]));
+    (0..20).for_each(|seed| filter(gpu, seed, shapes[seed as usize % 5]));
     // Top-p ends among the ties of the k-th; top-k among logits that are too low to have a weight; exactly `k` logits are within the bound.
     let mut case = sampling::Case { ks: vec![300, 300, 300, 4], ..all_filters(4, 4200) };
     (case.top_ps, case.temperatures[2]) = (vec![0.95, 1.0, 1.0, 1.0], 1e-3);

@@ -3,6 +3,7 @@
 use super::{AMPERE, built, choice};
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{Around, Choice, Demand, DeviceLimits, Planner};
+use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::BackendOverride;
 
 /// Calls of servers, on GPUs with and without clusters, and with the most and the least shared memory.
@@ -94,5 +95,28 @@ fn without_clusters_a_long_row_gets_many_blocks_if_there_is_a_workspace() {
             assert!(without.demand.has_options && without.workspace_bytes() == 0, "{without:?}");
             assert_eq!((of(wanted), of(wanted - 1).launch == with.launch), (with, false));
         }
+    }
+}
+
+#[test]
+fn caps_and_a_forced_grid_need_no_workspace() {
+    let portable = Planner {
+        policy: ClusterPolicy { sizing: ClusterSizing::Portable, ..ClusterPolicy::DEFAULT },
+        ..Planner::H200
+    };
+    let masked = Demand {
+        has_options: true,
+        has_absent_keys: true,
+        around: Around::Compaction(1 << 20),
+        ..Demand::rows(KeyWidth::W32, 512, 1 << 17, 64)
+    };
+    let four = Planner { limits: DeviceLimits { multiprocessors: 4, ..DeviceLimits::H200 }, ..AMPERE };
+    for (planner, demand, backend) in [
+        (portable, masked, BackendOverride::Automatic),
+        (Planner::H200, masked, BackendOverride::ForceGrid),
+        (four, Demand::rows(KeyWidth::W32, 1, 9000, 8), BackendOverride::ForceGrid),
+    ] {
+        let choice = planner.choose(&demand, backend, 0).unwrap();
+        assert!(choice.demand.around == Around::Nothing && choice.workspace_bytes() == 0, "{choice:?}");
     }
 }

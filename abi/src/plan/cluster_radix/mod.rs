@@ -26,8 +26,8 @@
 //!
 //! # Without a search
 //!
-//! [`ClusterSizing::Portable`] takes 8 blocks with as much of 48 KiB each as the longest segment fills, which every GPU with clusters
-//! launches. The driver is not asked, so how many waves there will be is not known.
+//! [`ClusterSizing::Portable`] takes 8 blocks with as much of 48 KiB each as the longest segment fills, which every whole GPU with clusters
+//! launches. No widths are compared, and the plan has no waves.
 
 mod estimate;
 mod search;
