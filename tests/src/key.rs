@@ -11,7 +11,7 @@ use cluster_topk::Error;
 use cluster_topk::env::{Cpu, Env};
 use core::cmp::Ordering;
 use half::{bf16, f16};
-use rand::rngs::StdRng;
+use rand_chacha::ChaCha12Rng;
 
 /// A key type under test.
 pub trait TestKey: cluster_topk::Key + Default {
@@ -33,7 +33,7 @@ pub trait TestKey: cluster_topk::Key + Default {
     // with every test program.
 
     /// [`generators::keys`].
-    fn keys(rng: &mut StdRng, distribution: Distribution, n: usize) -> Vec<Self>;
+    fn keys(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<Self>;
 
     /// [`check_layout`](crate::check::check_layout).
     ///
@@ -115,7 +115,7 @@ macro_rules! test_keys {
                 let ($l, $r) = (self, other);
                 $order
             }
-            fn keys(rng: &mut StdRng, distribution: Distribution, n: usize) -> Vec<Self> {
+            fn keys(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<Self> {
                 generators::generate(rng, distribution, n)
             }
             fn check(

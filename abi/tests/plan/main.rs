@@ -217,8 +217,8 @@ fn known_answers() {
     assert_eq!(of_f32(0, &default, 1, 8193), (2, 1, 1, 264));
     // 32 chunks for each of 8 segments: one wave at every width, and the widest has the fewest chunks to a block.
     assert_eq!(of_f32(0, &default, 8, 131_072), (16, 2, 1, 32));
-    // 64 segments take half of the multiprocessors, so two blocks each.
-    assert_eq!(of_f32(0, &default, 64, 131_072), (2, 12, 1, 66));
+    // 64 segments run at once with four blocks each, if two share a multiprocessor.
+    assert_eq!(of_f32(0, &default, 64, 131_072), (4, 5, 1, 66));
     // 256 segments run at once, two blocks to a multiprocessor; with more shared memory they would not.
     assert_eq!(of_f32(0, &default, 256, 131_072), (1, 5, 1, 264));
     let capped = |width| ClusterPolicy { max_cluster_width: Some(width), ..default };

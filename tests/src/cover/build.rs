@@ -7,7 +7,7 @@ use crate::request::{
     Bound, Direction, Form, IndexMap, Int, Number, Order, Request, Requirement, StaticBound, Written,
 };
 use rand::RngExt;
-use rand::rngs::StdRng;
+use rand_chacha::ChaCha12Rng;
 
 /// Takes the case of a row.
 pub trait CaseVisitor {
@@ -91,7 +91,7 @@ fn request(matrix: &Matrix, row: &[usize], seed: u64) -> (Request, Distribution,
 }
 
 /// Lengths of which one is the longest, some are nothing and some negative.
-fn sizes(rng: &mut StdRng, count: usize, length: usize) -> Vec<i128> {
+fn sizes(rng: &mut ChaCha12Rng, count: usize, length: usize) -> Vec<i128> {
     let mut sizes: Vec<i128> = (0..count)
         .map(|_| match rng.random_range(0..10) {
             0 => -rng.random_range(0..3),
@@ -104,7 +104,7 @@ fn sizes(rng: &mut StdRng, count: usize, length: usize) -> Vec<i128> {
 }
 
 fn rows(
-    rng: &mut StdRng,
+    rng: &mut ChaCha12Rng,
     shape: Shape,
     count: usize,
     length: usize,
@@ -149,7 +149,7 @@ fn rows(
 
 /// Ragged segments; without a stated maximum the whole buffer must not be longer than a segment may be.
 fn ragged(
-    rng: &mut StdRng,
+    rng: &mut ChaCha12Rng,
     shape: Shape,
     count: usize,
     length: usize,
@@ -175,7 +175,7 @@ fn ragged(
 }
 
 /// Segments by begin and end, one of them as long as stated, the others anywhere.
-fn windows(rng: &mut StdRng, count: usize, length: usize, stride: usize) -> (Form, usize) {
+fn windows(rng: &mut ChaCha12Rng, count: usize, length: usize, stride: usize) -> (Form, usize) {
     let all = length + rng.random_range(0..=length + 3);
     let place = rng.random_range(0..count);
     let (begins, ends): (Vec<i128>, Vec<i128>) = (0..count)
@@ -198,7 +198,7 @@ fn static_bound(value: i128, cap: usize) -> Option<StaticBound> {
     bounds.into_iter().find(|bound| bound.hi() >= value).filter(|bound| bound.hi() <= cap as i128)
 }
 
-fn immediate(rng: &mut StdRng, value: usize, cap: usize) -> Number {
+fn immediate(rng: &mut ChaCha12Rng, value: usize, cap: usize) -> Number {
     let value = value as i128;
     let int = pick(rng, &Int::ALL.into_iter().filter(|int| int.max() >= value).collect::<Vec<_>>());
     let bound = if int == Int::I32 { static_bound(value, cap) } else { None };
@@ -207,7 +207,7 @@ fn immediate(rng: &mut StdRng, value: usize, cap: usize) -> Number {
 
 /// An integer type for values up to `largest`, and a bound of at most `cap`.
 fn int_and_bound(
-    rng: &mut StdRng,
+    rng: &mut ChaCha12Rng,
     largest: i128,
     negative: bool,
     runtime: Bound,
@@ -224,10 +224,10 @@ fn int_and_bound(
 }
 
 /// `k` in a form; where rows are filled its bound sizes the output, so it is kept low.
-fn k_of(rng: &mut StdRng, form: KForm, count: usize, k: usize, fill: bool) -> Number {
+fn k_of(rng: &mut ChaCha12Rng, form: KForm, count: usize, k: usize, fill: bool) -> Number {
     let cap = if fill { (SLOTS / count).max(k) } else { i32::MAX as usize };
     let runtime = Bound::Runtime(rng.random_range(-2..=0), (k + rng.random_range(0..9)) as i64);
-    let each = |rng: &mut StdRng| -> Vec<i128> {
+    let each = |rng: &mut ChaCha12Rng| -> Vec<i128> {
         let mut ks: Vec<i128> =
             (0..count).map(|_| if rng.random() { k } else { rng.random_range(0..=k) } as i128).collect();
         ks[rng.random_range(0..count)] = k as i128;

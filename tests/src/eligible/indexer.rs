@@ -4,7 +4,7 @@ use super::{Case, Form, negative_infinity};
 use crate::generators::pick;
 use crate::key::TestKey;
 use rand::RngExt;
-use rand::rngs::StdRng;
+use rand_chacha::ChaCha12Rng;
 
 /// A row that no table has. Only segments that select nothing name it.
 const NO_ROW: i16 = i16::MAX;
@@ -42,7 +42,7 @@ impl Pages {
 }
 
 impl<K: TestKey> Case<K> {
-    pub(super) fn add_indexer_options(&mut self, rng: &mut StdRng) {
+    pub(super) fn add_indexer_options(&mut self, rng: &mut ChaCha12Rng) {
         let segments = self.begins.len();
         (self.tells_raw_indices, self.tells_item_counts) = (rng.random(), rng.random());
         if rng.random_bool(0.05) {
@@ -82,7 +82,7 @@ impl<K: TestKey> Case<K> {
     }
 
     /// Shortens the rows at both ends, to one length or to several.
-    fn add_starts(&mut self, rng: &mut StdRng) {
+    fn add_starts(&mut self, rng: &mut ChaCha12Rng) {
         let same = rng.random::<bool>().then(|| rng.random_range(0..=self.row));
         let starts = self.begins.iter_mut().zip(&mut self.ends).map(|(begin, end)| {
             let len = same.unwrap_or_else(|| rng.random_range(0..=self.row));
@@ -97,7 +97,7 @@ impl<K: TestKey> Case<K> {
     }
 
     /// For each segment a number from `least` on and below `rows`.
-    fn row_map(&self, rng: &mut StdRng, least: i16, rows: usize) -> Vec<i16> {
+    fn row_map(&self, rng: &mut ChaCha12Rng, least: i16, rows: usize) -> Vec<i16> {
         let is_idle = |segment: usize| self.k_of(segment) == 0 || self.begins[segment] == self.ends[segment];
         let row = |segment| if is_idle(segment) { NO_ROW } else { rng.random_range(least..rows as i16) };
         (0..self.begins.len()).map(row).collect()

@@ -17,7 +17,7 @@ use core::ops::RangeInclusive;
 pub use indexer::Pages;
 pub use limits::{Part, Shape};
 use rand::RngExt;
-use rand::rngs::StdRng;
+use rand_chacha::ChaCha12Rng;
 
 /// How the segments lie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,11 +118,12 @@ impl<K: TestKey> Case<K> {
         Self::generate(seed, rng, form, inner, Shape { segments, row, k })
     }
 
-    fn generate(seed: u64, rng: &mut StdRng, form: Form, inner: usize, shape: Shape) -> Self {
+    fn generate(seed: u64, rng: &mut ChaCha12Rng, form: Form, inner: usize, shape: Shape) -> Self {
         let Shape { segments, row, k } = shape;
         let same = matches!(form, Form::Rows | Form::Axis);
-        let length =
-            |rng: &mut StdRng| if same || rng.random_bool(0.3) { row } else { rng.random_range(0..=row) };
+        let length = |rng: &mut ChaCha12Rng| {
+            if same || rng.random_bool(0.3) { row } else { rng.random_range(0..=row) }
+        };
         let (mut begins, mut ends, mut end) = (Vec::new(), Vec::new(), 0);
         for _ in 0..segments {
             let begin = if form == Form::Windows { rng.random_range(0..=row) } else { end };
@@ -141,7 +142,7 @@ impl<K: TestKey> Case<K> {
                 (Determinism::RunToRun, TieBreak::Unspecified),
                 (Determinism::NotGuaranteed, TieBreak::Unspecified),
             ],
-            |rng: &mut StdRng| rng.random::<u32>(),
+            |rng: &mut ChaCha12Rng| rng.random::<u32>(),
         );
         let (determinism, tie_break) = pick(rng, &contracts);
         let ordering = pick(rng, &OutputOrdering::ALL);
@@ -150,7 +151,7 @@ impl<K: TestKey> Case<K> {
         let mask_pitch = row.div_ceil(32) + seed as usize % 2;
         let words = mask_pitch * if each { segments + seed as usize % 3 } else { 1 };
         let density = rng.random_range(0..3);
-        let word = |rng: &mut StdRng| match density {
+        let word = |rng: &mut ChaCha12Rng| match density {
             0 => any(rng),
             1 => any(rng) & any(rng) & any(rng) & any(rng),
             _ => any(rng) | any(rng) | any(rng),

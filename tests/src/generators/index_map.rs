@@ -5,8 +5,8 @@ use crate::layout::Layout;
 use crate::request::{Bound, IndexMap, IndexType, Int, Number, Pages, Request, Written};
 use core::ops::RangeInclusive;
 use rand::RngExt;
-use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
+use rand_chacha::ChaCha12Rng;
 
 /// The same request over `keys` keys with its indices mapped somehow, if it writes any: by an offset of any type and of any value that the output holds, by a page table, or
 /// both. Each map, and none, in a quarter of the cases.
@@ -37,11 +37,11 @@ pub fn with_mapped_indices(request: Request, keys: usize) -> Request {
 }
 
 /// Numbers within `range`, half of them small: one for all segments, or one for each.
-fn offset(rng: &mut StdRng, segments: usize, range: RangeInclusive<i128>) -> Number {
+fn offset(rng: &mut ChaCha12Rng, segments: usize, range: RangeInclusive<i128>) -> Number {
     let int = pick(rng, &Int::ALL);
     let least = if int.signed() { -int.max() - 1 } else { 0 };
     let (least, most) = (least.max(*range.start()), int.max().min(*range.end()));
-    let any = |rng: &mut StdRng| {
+    let any = |rng: &mut ChaCha12Rng| {
         let range = if rng.random() { 0..=most.min(100) } else { least..=most };
         rng.random_range(range)
     };
@@ -53,7 +53,7 @@ fn offset(rng: &mut StdRng, segments: usize, range: RangeInclusive<i128>) -> Num
 }
 
 /// A page table for segments of up to `longest` keys.
-fn pages(rng: &mut StdRng, segments: usize, longest: usize) -> Pages {
+fn pages(rng: &mut ChaCha12Rng, segments: usize, longest: usize) -> Pages {
     let page_size = longest.div_ceil(100).max(pick(rng, &[1, 4, 7, 64]));
     let row = longest.div_ceil(page_size).max(1) + rng.random_range(0..3);
     let int = pick(rng, &Int::ALL);

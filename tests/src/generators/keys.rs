@@ -3,7 +3,7 @@
 use super::{log_uniform, pick};
 use crate::key::TestKey;
 use rand::RngExt;
-use rand::rngs::StdRng;
+use rand_chacha::ChaCha12Rng;
 
 /// How keys are distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Distribution {
     ];
 
     /// A distribution; a third of them from [`TIES`](Self::TIES).
-    pub fn random(rng: &mut StdRng) -> Self {
+    pub fn random(rng: &mut ChaCha12Rng) -> Self {
         if rng.random_bool(1.0 / 3.0) { pick(rng, &Self::TIES) } else { pick(rng, &Self::ALL) }
     }
 }
@@ -103,13 +103,13 @@ pub fn specials<K: TestKey>() -> Vec<K> {
 }
 
 /// `n` keys of a distribution.
-pub fn keys<K: TestKey>(rng: &mut StdRng, distribution: Distribution, n: usize) -> Vec<K> {
+pub fn keys<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<K> {
     K::keys(rng, distribution, n)
 }
 
-pub(crate) fn generate<K: TestKey>(rng: &mut StdRng, distribution: Distribution, n: usize) -> Vec<K> {
+pub(crate) fn generate<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<K> {
     let specials = specials::<K>();
-    let any = |rng: &mut StdRng| K::from_bits64(rng.random());
+    let any = |rng: &mut ChaCha12Rng| K::from_bits64(rng.random());
     let mut some: Vec<K> = match distribution {
         Distribution::Bits | Distribution::Sorted | Distribution::Reversed => {
             (0..n).map(|_| any(rng)).collect()
@@ -119,7 +119,7 @@ pub(crate) fn generate<K: TestKey>(rng: &mut StdRng, distribution: Distribution,
             let boundary = if rng.random_bool(0.5) { pick(rng, &specials) } else { any(rng) };
             let sign = 1u64 << (K::BITS - 1);
             let zero = K::FLOAT && boundary.order(K::from_bits64(0)).is_eq();
-            let key = |rng: &mut StdRng| {
+            let key = |rng: &mut ChaCha12Rng| {
                 if rng.random_bool(0.5) {
                     let flip = if zero && rng.random() { sign } else { 0 };
                     K::from_bits64(boundary.bits() ^ flip)
@@ -171,7 +171,7 @@ pub(crate) fn generate<K: TestKey>(rng: &mut StdRng, distribution: Distribution,
 }
 
 /// `n` scores as a model gives them: bell-shaped, of any scale, some with a trend or in steps.
-pub fn scores<K: TestKey>(rng: &mut StdRng, n: usize) -> Vec<K> {
+pub fn scores<K: TestKey>(rng: &mut ChaCha12Rng, n: usize) -> Vec<K> {
     let (scale, mean) = (pick(rng, &[1.0, 1.0, 1e-3, 300.0, 1e-38]), pick(rng, &[0.0, 0.0, 5.0, -40.0]));
     let (trend, steps) = (pick(rng, &[0.0, 0.0, 6.0, -6.0]) / n as f32, pick(rng, &[1e6, 1e6, 200.0]));
     let score = |index| {

@@ -7,7 +7,7 @@ use crate::request::{
     Written,
 };
 use rand::RngExt;
-use rand::rngs::StdRng;
+use rand_chacha::ChaCha12Rng;
 
 /// A request with its keys.
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ pub fn case<K: TestKey>(seed: u64, max_keys: usize) -> Case<K> {
 }
 
 /// A request and the length of its key buffer.
-fn request(rng: &mut StdRng, seed: u64, max_keys: usize) -> (Request, usize) {
+fn request(rng: &mut ChaCha12Rng, seed: u64, max_keys: usize) -> (Request, usize) {
     let plane = pick(rng, &[Plane::Requirements, Plane::Arguments]);
     let common = plane == Plane::Requirements;
     let total = log_uniform(rng, max_keys);
@@ -104,7 +104,7 @@ fn request(rng: &mut StdRng, seed: u64, max_keys: usize) -> (Request, usize) {
 
 /// Rows: fixed or padded; apart, touching, or overlapping.
 fn rows(
-    rng: &mut StdRng,
+    rng: &mut ChaCha12Rng,
     count: usize,
     longest: usize,
     stride: usize,
@@ -112,7 +112,7 @@ fn rows(
 ) -> (Form, usize, usize, usize) {
     let padded = rng.random_bool(0.4);
     let sizes: Vec<i128> = if padded {
-        let short = |rng: &mut StdRng| match rng.random_range(0..10) {
+        let short = |rng: &mut ChaCha12Rng| match rng.random_range(0..10) {
             0 => -rng.random_range(0..3),
             1 => longest as i128,
             _ => rng.random_range(0..=longest as i128),
@@ -141,7 +141,7 @@ fn rows(
 }
 
 /// Ragged segments, not necessarily from the first key on.
-fn ragged(rng: &mut StdRng, count: usize, longest: usize, stride: usize) -> (Form, usize, usize, usize) {
+fn ragged(rng: &mut ChaCha12Rng, count: usize, longest: usize, stride: usize) -> (Form, usize, usize, usize) {
     if count == 0 {
         let offsets = if rng.random() { Vec::new() } else { vec![0] };
         return (
@@ -165,7 +165,12 @@ fn ragged(rng: &mut StdRng, count: usize, longest: usize, stride: usize) -> (For
 }
 
 /// Segments by begin and end: apart or overlapping, in any order, some of them empty and then anywhere.
-fn windows(rng: &mut StdRng, count: usize, longest: usize, stride: usize) -> (Form, usize, usize, usize) {
+fn windows(
+    rng: &mut ChaCha12Rng,
+    count: usize,
+    longest: usize,
+    stride: usize,
+) -> (Form, usize, usize, usize) {
     let all = longest + rng.random_range(0..=longest + 3);
     let (begins, ends): (Vec<i128>, Vec<i128>) = (0..count)
         .map(|_| {
@@ -189,8 +194,8 @@ fn windows(rng: &mut StdRng, count: usize, longest: usize, stride: usize) -> (Fo
 }
 
 /// `k`s per segment: none, one, few, about the length, more than there is.
-fn ks(rng: &mut StdRng, count: usize, longest: usize) -> Vec<i128> {
-    let one = |rng: &mut StdRng| match rng.random_range(0..12) {
+fn ks(rng: &mut ChaCha12Rng, count: usize, longest: usize) -> Vec<i128> {
+    let one = |rng: &mut ChaCha12Rng| match rng.random_range(0..12) {
         0 => 0,
         1 => 1,
         2 => longest / 2,
@@ -206,12 +211,12 @@ fn ks(rng: &mut StdRng, count: usize, longest: usize) -> Vec<i128> {
 }
 
 /// A number of some form with these values, its upper bound at most `cap`.
-fn number(rng: &mut StdRng, values: &[i128], any_form: bool, cap: usize, size: bool) -> Number {
+fn number(rng: &mut ChaCha12Rng, values: &[i128], any_form: bool, cap: usize, size: bool) -> Number {
     let largest = values.iter().copied().max().unwrap_or(0).max(0);
     let least = values.iter().copied().min().unwrap_or(0);
     let same = values.iter().all(|value| *value == values[0]);
     let value = values.first().copied().unwrap_or(0);
-    let runtime = |rng: &mut StdRng| {
+    let runtime = |rng: &mut ChaCha12Rng| {
         let hi = (largest as i64 + rng.random_range(0..9)).min(cap as i64).max(largest as i64);
         // The lower bound of a size does not matter, that of k does.
         let lo =

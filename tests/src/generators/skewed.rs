@@ -7,8 +7,8 @@ use super::{Case, Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
 use crate::request::{Direction, Request, Requirement};
 use rand::RngExt;
-use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
+use rand_chacha::ChaCha12Rng;
 
 /// The case of a seed: one segment of `len` keys, at least 1. All choices are independent of each other.
 #[must_use]
@@ -42,7 +42,7 @@ pub fn skewed<K: TestKey>(seed: u64, len: usize) -> Case<K> {
 }
 
 /// Leaves sorted keys as they are, reverses them, or shuffles them.
-fn reorder<K>(rng: &mut StdRng, keys: &mut [K]) {
+fn reorder<K>(rng: &mut ChaCha12Rng, keys: &mut [K]) {
     match rng.random_range(0..4) {
         0 => {}
         1 => keys.reverse(),
@@ -51,7 +51,7 @@ fn reorder<K>(rng: &mut StdRng, keys: &mut [K]) {
 }
 
 /// Marks `count` of `len` places: one run, or runs with a power of two as their period, so that few threads or blocks get all of them.
-fn places(rng: &mut StdRng, len: usize, count: usize) -> Vec<bool> {
+fn places(rng: &mut ChaCha12Rng, len: usize, count: usize) -> Vec<bool> {
     let run: usize = if rng.random() { len } else { pick(rng, &[1, 2, 4, 16, 32, 128]) };
     let period = run << rng.random_range(1..8);
     let start = if rng.random_bool(0.2) { 0 } else { rng.random_range(0..len) };

@@ -16,7 +16,7 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::{bf16, f16};
 use rand::RngExt;
-use rand::rngs::StdRng;
+use rand_chacha::ChaCha12Rng;
 use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -79,7 +79,7 @@ struct Recipe {
 }
 
 /// A power of two of at most `most`, or its neighbour: kernels and methods change there. Now and then any number.
-fn threshold(rng: &mut StdRng, most: usize) -> usize {
+fn threshold(rng: &mut ChaCha12Rng, most: usize) -> usize {
     let power = 1 << rng.random_range(0..=most.ilog2());
     let any = log_uniform(rng, most);
     pick(rng, &[power - 1, power, power + 1, any])
@@ -93,7 +93,7 @@ impl Recipe {
     }
 
     /// Rows that no block holds, so that kernels sample, attempt again, read again and form clusters.
-    fn with_long_rows(self, rng: &mut StdRng) -> Self {
+    fn with_long_rows(self, rng: &mut ChaCha12Rng) -> Self {
         let row = pick(rng, &[16_385, 20_000, 32_768, 32_768, 40_000, 65_536, 131_072]);
         let row = row + pick(rng, &[0, 0, 1, 8]) * rng.random_range(0..1000);
         let serving = Family::ALL.iter().filter(|family| family.is_serving());
@@ -118,7 +118,7 @@ impl Recipe {
         }
     }
 
-    fn of_any_job(seed: u64, rng: &mut StdRng) -> Self {
+    fn of_any_job(seed: u64, rng: &mut ChaCha12Rng) -> Self {
         let multiprocessors = pick(rng, &[1, 2, 8, 20, 132, 132]);
         let budget = if rng.random_bool(0.03) { 1 << 16 } else { 1 << 14 };
         let row = if rng.random_bool(0.3) {

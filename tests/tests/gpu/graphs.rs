@@ -142,7 +142,7 @@ impl Batch {
     /// Enqueues new inputs, and canaries in the outputs.
     pub(crate) fn fill(&mut self, stream: &Arc<CudaStream>, seed: u64) -> Filled {
         let rng = &mut rng(seed);
-        let numbers = |rng: &mut rand::rngs::StdRng| -> Vec<i32> {
+        let numbers = |rng: &mut rand_chacha::ChaCha12Rng| -> Vec<i32> {
             (0..self.count).map(|_| rng.random_range(0..=self.length as i32)).collect()
         };
         let (sizes, ks) = (numbers(rng), numbers(rng));

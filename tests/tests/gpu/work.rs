@@ -314,9 +314,11 @@ fn short_rows_in_wide_buffers() {
             let work = call.of_normal_keys(stream);
             assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{call:?}: {work:?}");
             if length <= call.k {
-                // Early loads do not wait for the length.
-                let late = Call { variant: ServingVariant::AfterLength, ..call }.of_normal_keys(stream);
-                assert!(late.read == 0 && work.read <= 4 * pitch, "{call:?}: {late:?}, {work:?}");
+                // The usual path loads before it looks at the length: early loads what a cluster holds, and others the row.
+                let read = |variant| Call { variant, ..call }.of_normal_keys(stream).read;
+                assert!(work.read <= 4 * pitch.min(1 << 18), "{call:?}: {work:?}");
+                assert!(read(ServingVariant::AfterLength) <= 4 * length, "{call:?}");
+                assert_eq!(read(ServingVariant::General), 0, "{call:?}");
                 continue;
             }
             // The width of the buffer decides the size of a block, and each of its warps takes some hundred instructions for any row.

@@ -61,7 +61,7 @@ fn baseline_needs_none(device: &'static Device) {
     let (env, stream) = (Env::gpu(device.runner.gpu().clone()), device.stream());
     let keys = stream.alloc_zeros::<f32>(16_384).expect("the GPU has room");
     let mut best = stream.alloc_zeros::<u32>(8000).expect("the GPU has room");
-    let most = BlockMemory::of(4, 1024, 16).sorted_capacity() as usize;
+    let most = BlockMemory::of(4, 512, 32).sorted_capacity() as usize;
     assert_eq!(max_indices(&keys, most, &mut best).workspace_bytes(&env), Ok(0));
     assert!(max_indices(&keys, most + 1, &mut best).workspace_bytes(&env).expect("it is served") > 0);
 
