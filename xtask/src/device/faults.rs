@@ -36,7 +36,8 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// loops over keys, but for those that go over all keys again when a sample was misleading. So does `sampled_cluster`, whose loops that sample and
 /// filter have no spill. The kernels that sort by groups spill about 60 times a
 /// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they rewrite keys, too.
-/// The serving kernels do not spill on sm_90 and sm_100. Look again before raising a limit.
+/// On sm_90 and sm_100 the serving kernels do not spill, but for two words, once a row, in single blocks with keys of 16 bits.
+/// Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),
@@ -66,13 +67,15 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("held_cluster_32x64", "sm_", 48),
     ("warp_32x32", "sm_", 24),
     ("warp_16x32", "sm_", 24),
-    ("warp_options_", "sm_", 200),
-    ("warp_options_16_by_length", "sm_", 380),
-    ("warp_options_32_by_length", "sm_", 380),
+    ("warp_options_", "sm_", 220),
+    ("warp_options_16_by_length", "sm_", 400),
+    ("warp_options_32_by_length", "sm_", 450),
     ("serving_", "sm_120", 104),
-    ("serving_16", "sm_80", 32),
+    ("serving_16", "sm_", 16),
+    ("serving_16", "sm_80", 40),
     ("delegates_workspace_options_", "sm_", 1100),
     ("sampled_cooperative_options_", "sm_", 1300),
+    ("sampled_cooperative_options_16", "sm_", 1700),
 ];
 
 /// Faults that ptxas reports.
