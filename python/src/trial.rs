@@ -65,8 +65,8 @@ pub(crate) fn trial(
     without_panic(|| {
         let (py, dtype) =
             (case.py(), Argument::new("dtype", case.getattr("dtype")?).choice(KEYS, dtype::name)?);
-        let family =
-            family.map(|word| Argument::new("family", word).choice(Family::ALL, |family| family.words().name));
+        let family = family
+            .map(|word| Argument::new("family", word).choice(Family::ALL, |family| family.words().name));
         let (family, case) = (family.transpose()?, case.extract::<Case>()?);
         let gpu = ordinal.map(|ordinal| default_gpu(py, ordinal)).transpose()?;
         let gpu = gpu.map(|gpu| family.into_iter().fold(gpu.clone(), Gpu::with_forced_family));
