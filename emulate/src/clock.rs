@@ -120,7 +120,7 @@ impl Gather {
     /// `tid` releases what it has done up to its clock, and what it knows.
     pub(crate) fn add(&mut self, tid: Tid, clock: u32, view: &Rc<View>) {
         self.clocks.push((tid, clock));
-        if !self.views.iter().rev().any(|v| Rc::ptr_eq(v, view)) {
+        if self.views.last().is_none_or(|last| !Rc::ptr_eq(last, view)) {
             self.views.push(view.clone());
         }
     }
@@ -138,6 +138,8 @@ impl Gather {
     /// What there is to acquire, in blocks of `threads` threads.
     pub(crate) fn finish(mut self, threads: u32) -> Rc<View> {
         let mut all = Rc::new(View::default());
+        self.views.sort_unstable_by_key(Rc::as_ptr);
+        self.views.dedup_by_key(|view| Rc::as_ptr(view));
         for view in &self.views {
             all = View::join(&all, view);
         }

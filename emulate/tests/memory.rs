@@ -50,6 +50,24 @@ fn misaligned() {
     runs_with(blocks(1, 32), || device::load(global(), FIRST + 8, 8), buffer);
 }
 
+/// One thread reads a word once, and two others so often that the list of reads is thinned out. Only those two meet before the write.
+#[test]
+fn a_read_is_remembered_among_thousands() {
+    stops(blocks(1, 3), Rule::Race, || {
+        if me() == 0 {
+            put(0, 1);
+        }
+        block_sync();
+        (0..[1500, 1500, 1][me() as usize]).for_each(|_| _ = get(0));
+        if me() < 2 {
+            warp_sync(0b11);
+        }
+        if me() == 0 {
+            put(0, 2);
+        }
+    });
+}
+
 #[test]
 fn a_race_between_two_barriers() {
     // Write and read, write and write, by threads of one warp and of two.

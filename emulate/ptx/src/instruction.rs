@@ -47,25 +47,19 @@ impl Type {
     }
 }
 
-/// A register that an instruction writes, and its width as a mask.
+/// A register that an instruction writes, and its width.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
-    pub(crate) register: u32,
-    pub(crate) mask: u64,
+    pub(crate) register: u16,
+    pub(crate) bits: u8,
 }
 
-/// What an instruction reads.
+/// What an instruction reads, or an address: the sum of a register and a number. It is packed, since every thread reads all instructions anew.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Source {
-    Register(u32),
-    Immediate(u64),
-}
-
-/// An address in brackets.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Address {
-    pub(crate) base: Source,
-    pub(crate) offset: u64,
+#[repr(Rust, packed(2))]
+pub(crate) struct Source {
+    pub(crate) register: u16,
+    pub(crate) number: u64,
 }
 
 /// Which memory an access is to.
@@ -158,9 +152,9 @@ pub(crate) enum Operation {
     Return,
     Move(Target, Source),
     /// Joins the parts, each of so many bits, the low one first.
-    Pack(Target, Vec<Source>, u32),
+    Pack(Target, Box<[Source]>, u32),
     /// The reverse. Parts without a target are dropped.
-    Unpack(Vec<Option<Target>>, Source, u32),
+    Unpack(Box<[Option<Target>]>, Source, u32),
     Special(Target, Special),
     /// `%clock`, which here counts the instructions that the thread has executed.
     Clock(Target),
@@ -180,11 +174,11 @@ pub(crate) enum Operation {
     Convert(Type, Type, Target, Source),
     LoadParameter(Type, Target, usize),
     /// Neighbouring elements.
-    Load(Memory, Type, Vec<Target>, Address),
-    LoadRelaxed(Type, Target, Address),
-    Store(Memory, Type, Address, Vec<Source>),
+    Load(Memory, Type, Box<[Target]>, Source),
+    LoadRelaxed(Type, Target, Source),
+    Store(Memory, Type, Source, Box<[Source]>),
     /// Adds, and gives what was there if there is a target.
-    AtomicAdd(Memory, Scope, Type, Option<Target>, Address, Source),
+    AtomicAdd(Memory, Scope, Type, Option<Target>, Source, Source),
     /// `mapa`.
     MapShared(Target, [Source; 2]),
     Fence(Scope),
@@ -202,22 +196,24 @@ pub(crate) enum Operation {
     Vote(Vote, Target, [Source; 2]),
     /// The value, the lane and the mask.
     Shuffle(Shuffle, Target, [Source; 3]),
-    BarrierInit(Address, Source),
-    BarrierArrive(Address),
-    BarrierArriveExpect(Address, Source),
-    BarrierTryWait(Target, Address, Source),
+    BarrierInit(Source, Source),
+    BarrierArrive(Source),
+    BarrierArriveExpect(Source, Source),
+    BarrierTryWait(Target, Source, Source),
     /// To, from, bytes, barrier.
-    BulkCopy(Address, Address, Source, Address),
-    BulkPrefetch(Address, Source),
-    Prefetch(Address),
+    BulkCopy(Source, Source, Source, Source),
+    BulkPrefetch(Source, Source),
+    Prefetch(Source),
 }
 
 /// An instruction of a kernel.
 #[derive(Clone, Debug)]
 pub(crate) struct Instruction {
     /// A predicate, and the value for which the instruction is executed.
-    pub(crate) guard: Option<(u32, bool)>,
+    pub(crate) guard: (u16, bool),
     pub(crate) operation: Operation,
     /// Its line in the text, from 1 on.
     pub(crate) line: u32,
+    /// If a thread can come here from elsewhere than the instruction before, or that can branch: the number of this basic block, from 1 on. Else 0.
+    pub(crate) begins: u32,
 }

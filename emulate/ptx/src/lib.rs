@@ -70,6 +70,7 @@ pub struct Kernel {
     name: Arc<str>,
     code: Arc<[Instruction]>,
     registers: usize,
+    basic_blocks: usize,
     /// Bytes of its one parameter.
     pub parameter_bytes: usize,
     /// The most threads of a block: `.maxntid`.
@@ -92,7 +93,7 @@ impl Kernel {
     pub fn waits_first(&self) -> bool {
         matches!(
             self.code.first(),
-            Some(Instruction { guard: None, operation: Operation::WaitForPrevious, .. })
+            Some(Instruction { guard: (registers::ZERO, _), operation: Operation::WaitForPrevious, .. })
         )
     }
 

@@ -1,15 +1,14 @@
 //! From the statements of a kernel to its instructions.
 
 use crate::instruction::{
-    Address, Binary, Comparison, Instruction, Memory, Operation, Shuffle, Source, Special, Target, Type,
-    Unary,
+    Binary, Comparison, Instruction, Memory, Operation, Shuffle, Source, Special, Target, Type, Unary,
 };
-use crate::registers::places;
+use crate::registers::{ZERO, places};
 use crate::text::{Entry, Statement, What, statements};
 use crate::{Kernel, ParseError};
 use cluster_topk_emulate::Scope;
 use cluster_topk_emulate::device::Vote;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 /// The symbol of dynamic shared memory. Its addresses count from the front, as those of the parameter do.
 const SHARED_MEMORY: &str = "gpu_launch_sized_workgroup_mem";
@@ -27,6 +26,12 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
         let error = || ParseError { line: *line, what: format!("{name} {}", operands.join(", ")) };
         code.push(names.instruction(name, operands, *line).ok_or_else(error)?);
     }
+    let is_branch = |at: &usize| {
+        matches!(code[*at].operation, Operation::Branch(_) | Operation::BranchTable(..) | Operation::Return)
+    };
+    let behind_branches = (0..code.len()).filter(is_branch).map(|at| at + 1);
+    let firsts: BTreeSet<_> = behind_branches.chain(names.labels.values().copied()).chain([0]).collect();
+    (1..).zip(firsts.range(..code.len())).for_each(|(block, &at)| code[at].begins = block);
     // The number behind a word of the head: the first of several.
     let number = |word: &str| {
         let behind = entry.head.split_once(word)?.1.trim_start();
@@ -35,7 +40,8 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
     Ok(Kernel {
         name: entry.name.into(),
         code: code.into(),
-        registers: names.places.values().max().map_or(0, |&last| last as usize + 1),
+        registers: names.places.values().max().map_or(1, |&last| usize::from(last) + 1),
+        basic_blocks: firsts.len(),
         parameter_bytes: number("[").unwrap_or(0) as usize,
         max_threads: number(".maxntid").unwrap_or(1024),
         min_blocks: number(".minnctapersm").unwrap_or(1),
@@ -45,9 +51,9 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
 
 /// What the names in a body stand for.
 struct Names<'t> {
-    /// By what comes before the number of a register, the mask of its width.
-    masks: HashMap<&'t str, u64>,
-    places: HashMap<&'t str, u32>,
+    /// By what comes before the number of a register, its bits.
+    widths: HashMap<&'t str, u8>,
+    places: HashMap<&'t str, u16>,
     /// The number of the instruction that follows.
     labels: HashMap<&'t str, usize>,
     tables: HashMap<&'t str, Box<[usize]>>,
@@ -56,7 +62,7 @@ struct Names<'t> {
 impl<'t> Names<'t> {
     fn of(statements: &[Statement<'t>]) -> Result<Self, ParseError> {
         let mut names = Self {
-            masks: HashMap::new(),
+            widths: HashMap::new(),
             places: HashMap::new(),
             labels: HashMap::new(),
             tables: HashMap::new(),
@@ -82,13 +88,14 @@ impl<'t> Names<'t> {
                         .ok_or_else(error)?;
                     let of = Type::named(&of[1..]).ok_or_else(error)?;
                     let name = name.trim().split('<').next().unwrap_or_default();
-                    names.masks.insert(name, of.mask());
+                    names.widths.insert(name, of.bits as u8);
                 }
                 What::Words(name, _) if name.starts_with('.') => {}
                 What::Words(..) => next += 1,
             }
         }
-        names.places = places(statements, |word| names.masks.contains_key(file(word)));
+        names.places = places(statements, |word| names.widths.contains_key(file(word)))
+            .ok_or_else(|| ParseError { line: 0, what: "so many registers at once".into() })?;
         for (table, targets) in targets {
             let found: Option<Box<[usize]>> =
                 targets.iter().map(|label| names.labels.get(label).copied()).collect();
@@ -100,31 +107,30 @@ impl<'t> Names<'t> {
     }
 
     fn register(&self, name: &str) -> Option<Target> {
-        Some(Target { mask: *self.masks.get(file(name))?, register: *self.places.get(name)? })
+        Some(Target { bits: *self.widths.get(file(name))?, register: *self.places.get(name)? })
     }
 
     fn source(&self, word: &str) -> Option<Source> {
         if let Some(Target { register, .. }) = self.register(word) {
-            return Some(Source::Register(register));
+            return Some(Source { register, number: 0 });
         }
-        if word == SHARED_MEMORY || word.ends_with("_param_0") {
-            return Some(Source::Immediate(0));
-        }
-        if let Some(bits) = word.strip_prefix("0f").or_else(|| word.strip_prefix("0x")?.strip_suffix('U')) {
-            return u64::from_str_radix(bits, 16).ok().map(Source::Immediate);
-        }
-        word.parse().ok().map(|number: i128| Source::Immediate(number as u64))
+        let number = match word.strip_prefix("0f").or_else(|| word.strip_prefix("0x")?.strip_suffix('U')) {
+            _ if word == SHARED_MEMORY || word.ends_with("_param_0") => 0,
+            Some(bits) => u64::from_str_radix(bits, 16).ok()?,
+            None => word.parse::<i128>().ok()? as u64,
+        };
+        Some(Source { register: ZERO, number })
     }
 
-    fn address(&self, word: &str) -> Option<Address> {
+    fn address(&self, word: &str) -> Option<Source> {
         let word = word.strip_prefix('[')?.strip_suffix(']')?;
         let (base, offset) = word.split_once('+').unwrap_or((word, "0"));
-        let offset: i64 = offset.parse().ok()?;
-        Some(Address { base: self.source(base)?, offset: offset as u64 })
+        let Source { register, number } = self.source(base)?;
+        Some(Source { register, number: number.wrapping_add_signed(offset.parse().ok()?) })
     }
 
     /// The words in braces, or the one there is.
-    fn list<T>(&self, word: &str, of: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
+    fn list<T>(&self, word: &str, of: impl Fn(&str) -> Option<T>) -> Option<Box<[T]>> {
         let word = word.strip_prefix('{').and_then(|word| word.strip_suffix('}')).unwrap_or(word);
         word.split(',').map(|word| of(word.trim())).collect()
     }
@@ -137,10 +143,10 @@ impl<'t> Names<'t> {
                 words.first()?.split_once(char::is_whitespace).unwrap_or((words.first()?, ""));
             let mut words = words.to_vec();
             words[0] = first.trim();
-            let guard = Some((self.register(guard)?.register, value));
-            return Some(Instruction { guard, operation: self.operation(name, &words)?, line });
+            let guard = (self.register(guard)?.register, value);
+            return Some(Instruction { guard, operation: self.operation(name, &words)?, line, begins: 0 });
         }
-        Some(Instruction { guard: None, operation: self.operation(name, words)?, line })
+        Some(Instruction { guard: (ZERO, false), operation: self.operation(name, words)?, line, begins: 0 })
     }
 
     fn operation(&self, name: &str, words: &[&str]) -> Option<Operation> {

@@ -28,8 +28,8 @@ impl Path {
     }
 
     /// Before an instruction.
-    pub(crate) fn begin(&mut self, operation: &Operation, guard: Option<u32>) {
-        self.loads = self.loads.max(guard.map_or(0, |guard| self.depths[guard as usize]));
+    pub(crate) fn begin(&mut self, operation: &Operation, guard: u16) {
+        self.loads = self.loads.max(self.depths[guard as usize]);
         self.operands.set(self.loads);
         self.is_load = matches!(
             operation,
@@ -51,11 +51,11 @@ impl Path {
         }
     }
 
-    pub(crate) fn read(&self, register: u32) {
+    pub(crate) fn read(&self, register: u16) {
         self.operands.set(self.operands.get().max(self.depths[register as usize]));
     }
 
-    pub(crate) fn write(&mut self, register: u32) {
+    pub(crate) fn write(&mut self, register: u16) {
         self.depths[register as usize] = self.operands.get() + u32::from(self.is_load);
     }
 

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, HashMap};
 /// What has been counted so far.
 #[derive(Default)]
 struct Counts {
-    /// For a warp, by block and number, how often it has executed each instruction.
+    /// For a warp, by block and number, how often it has begun each basic block.
     warps: HashMap<(u32, u32), Vec<u32>>,
     read: BTreeMap<u64, u64>,
-    read_by_blocks: HashMap<u32, u64>,
+    read_by_blocks: BTreeMap<u32, u64>,
     /// The depth of loads at each barrier.
     barriers: HashMap<Barrier, u32>,
     longest_path: [u32; 3],
@@ -59,12 +59,20 @@ pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) 
         .set(Some(Counts { read: buffers.iter().map(|&buffer| (buffer, 0)).collect(), ..Counts::default() }));
     let result = launch();
     let Counts { warps, read, read_by_blocks, longest_path, .. } = COUNTS.take().unwrap_or_default();
-    let total = |at: usize| warps.values().map(|counts| u64::from(counts[at])).sum();
-    let lines =
-        kernel.code.iter().enumerate().map(|(at, instruction)| (instruction.line, total(at))).collect();
+    let (mut lines, mut lens) = (Vec::new(), vec![0; kernel.basic_blocks + 1]);
+    let (mut basic_block, mut total) = (0, 0);
+    for instruction in &*kernel.code {
+        if instruction.begins > 0 {
+            basic_block = instruction.begins as usize;
+            total = warps.values().map(|counts| u64::from(counts[basic_block])).sum();
+        }
+        lens[basic_block] += 1;
+        lines.push((instruction.line, total));
+    }
     let mut blocks = HashMap::<u32, u64>::new();
     for ((block, _), counts) in &warps {
-        *blocks.entry(*block).or_default() += counts.iter().copied().map(u64::from).sum::<u64>();
+        *blocks.entry(*block).or_default() +=
+            counts.iter().zip(&lens).map(|(&count, len)| u64::from(count) * len).sum::<u64>();
     }
     let busiest_block = blocks.into_values().max().unwrap_or(0);
     let most_read = read_by_blocks.into_values().max().unwrap_or(0);

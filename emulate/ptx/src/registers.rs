@@ -1,46 +1,95 @@
 //! Where a thread keeps its registers.
 //!
-//! PTX has a register for each value, thousands in all, and every thread of a launch has them. Most are written and read between two labels. Those
-//! share their places with the registers of all other such stretches, which lets the threads of a block fit the processor's cache.
+//! PTX has a register for each value, thousands in all, and every thread of a launch has them. Those that are never needed in the same stretch of
+//! code share a place, which lets the threads of a block fit the processor's cache.
 
 use crate::text::{Statement, What};
 use std::collections::{BTreeMap, HashMap};
 
-/// The place of each register that `statements` mention.
+/// The place that no register has. It holds 0.
+pub(crate) const ZERO: u16 = 0;
+/// The most instructions of a stretch. It also ends with a branch, and before a label.
+const STRETCH: usize = 32;
+
+/// The place of each register that `statements` mention. None if there are too few.
 pub(crate) fn places<'t>(
     statements: &[Statement<'t>],
     is_register: impl Fn(&str) -> bool,
-) -> HashMap<&'t str, u32> {
-    // The stretch that a register is confined to, if its first mention there writes it.
-    let mut stretches = BTreeMap::<&str, Option<u32>>::new();
-    let mut stretch = 0;
+) -> Option<HashMap<&'t str, u16>> {
+    // The stretches that mention a register, and whether they write it before they read it.
+    let mut mentions = BTreeMap::<&str, BTreeMap<usize, bool>>::new();
+    // For each stretch, those that can come before it.
+    let (mut before, mut len) = (vec![vec![]], 0);
+    let (mut labels, mut jumps) = (HashMap::new(), Vec::new());
     for Statement { what, .. } in statements {
-        let What::Words(name, operands) = what else {
-            stretch += 1;
-            continue;
+        let stretch = before.len() - 1;
+        let (name, operands) = match what {
+            What::Words(name, operands) => (*name, operands),
+            What::Label(label) => {
+                labels.insert(*label, stretch + 1);
+                before.push(vec![stretch]);
+                continue;
+            }
         };
-        let words = |text: &'t str| {
-            let is_part = |other: char| other.is_ascii_alphanumeric() || "%_".contains(other);
-            text.split(move |other| !is_part(other)).filter(|word| is_register(word))
-        };
-        let guard = name.strip_prefix('@').map(|guard| (guard, false));
-        let writes = |at: usize| at == 0 && guard.is_none() && !operands[0].starts_with('[');
+        let has_result = !name.starts_with(['@', '.']) && !matches!(name, "brx.idx" | "bar.warp.sync");
+        let writes = |at: usize| at == 0 && has_result && !operands[0].starts_with('[');
+        let jumps_before = jumps.len();
         // Operands are read before the first is written.
-        for (text, is_written) in
-            guard.into_iter().chain((0..operands.len()).rev().map(|at| (operands[at], writes(at))))
-        {
-            for word in words(text) {
-                let own = stretches.entry(word).or_insert(is_written.then_some(stretch));
-                *own = own.filter(|&own| own == stretch);
+        let texts = (0..operands.len()).rev().map(|at| (operands[at], writes(at)));
+        for (text, is_written) in [(name, false)].into_iter().chain(texts) {
+            for word in text.split(|other: char| !other.is_ascii_alphanumeric() && !"%_$".contains(other)) {
+                if word.starts_with('$') {
+                    jumps.push((stretch, word));
+                } else if is_register(word) {
+                    mentions.entry(word).or_default().entry(stretch).or_insert(is_written);
+                }
             }
         }
+        len += 1;
+        if matches!(name, "bra" | "bra.uni" | "brx.idx" | "ret") {
+            before.push(vec![]);
+        } else if jumps.len() > jumps_before || len % STRETCH == 0 {
+            before.push(vec![stretch]);
+        }
     }
-    let lasting = stretches.values().filter(|stretch| stretch.is_none()).count() as u32;
-    let mut next = HashMap::new();
-    let place = |(word, stretch): (&'t str, Option<u32>)| {
-        let next = next.entry(stretch).or_insert(if stretch.is_some() { lasting } else { 0 });
-        *next += 1;
-        (word, *next - 1)
-    };
-    stretches.into_iter().map(place).collect()
+    // The parser reports a label that is missing.
+    for (from, &to) in jumps.iter().filter_map(|(from, label)| Some((*from, labels.get(label)?))) {
+        before[to].push(from);
+    }
+
+    // For each stretch a bit for each place that is taken, and the last register that was found to be needed there.
+    let (mut taken, mut visitor) = (vec![[0u128; 8]; before.len()], vec![usize::MAX; before.len()]);
+    let mut places = HashMap::new();
+    for (nth, (register, mentions)) in mentions.into_iter().enumerate() {
+        mentions.keys().for_each(|&stretch| visitor[stretch] = nth);
+        let mut needed = Vec::from_iter(mentions.keys().copied());
+        let mut open = Vec::from_iter(needed.iter().copied().filter(|stretch| !mentions[stretch]));
+        while let Some(stretch) = open.pop() {
+            for &earlier in &before[stretch] {
+                if std::mem::replace(&mut visitor[earlier], nth) != nth {
+                    needed.push(earlier);
+                    open.push(earlier);
+                }
+            }
+        }
+        let all = |word: usize| (word, needed.iter().fold(0, |all, &stretch| all | taken[stretch][word]));
+        let (word, bits) = (0..8).map(all).find(|&(_, bits)| bits != u128::MAX)?;
+        needed.iter().for_each(|&stretch| taken[stretch][word] |= 1 << bits.trailing_ones());
+        places.insert(register, ZERO + 1 + 128 * word as u16 + bits.trailing_ones() as u16);
+    }
+    Some(places)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::text::statements;
+
+    /// `%r1` is last mentioned before `%r2` is written, and is needed again in the next turn of the loop.
+    #[test]
+    fn registers_share_a_place_unless_both_are_needed() {
+        let body = "mov.u32 %r1, 1;\n$L_1:\nst.shared.u32 [0], %r1;\n$L_2:\nmov.u32 %r2, 2;\n@%p1 bra $L_1;\nmov.u32 %r3, 3;";
+        let places =
+            super::places(&statements(body, 1), |word| word.starts_with("%r")).expect("they are few");
+        assert_eq!(["%r1", "%r2", "%r3"].map(|register| places[register]), [1, 2, 1]);
+    }
 }

@@ -1,7 +1,7 @@
 //! A thread that executes a kernel, instruction by instruction, within a launch of the emulator.
 
 use crate::arithmetic::{binary, compare, convert, extract_bits, fused_multiply_add, permute, unary};
-use crate::instruction::{Address, Instruction, Memory, Operation, Shuffle, Source, Special, Target};
+use crate::instruction::{Instruction, Memory, Operation, Shuffle, Source, Special, Target};
 use crate::path::Path;
 use crate::{Kernel, profile};
 use cluster_topk_emulate::device::{self, Atomic, From, LoadOrder, Space, mbarrier};
@@ -28,16 +28,16 @@ fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
     let path = Path::new(if PROFILES { kernel.registers } else { 0 });
     let mut thread =
         Thread::<PROFILES> { registers: vec![0; kernel.registers], path, parameter, executed: 0 };
-    let mut counts = vec![0; if PROFILES { kernel.code.len() } else { 0 }];
+    let mut counts = vec![0; if PROFILES { kernel.basic_blocks + 1 } else { 0 }];
     let (mut at, mut arrival) = (0, 0);
-    while let Some(Instruction { guard, operation, line }) = kernel.code.get(at) {
+    while let Some(Instruction { guard: (guard, runs_if), operation, line, begins }) = kernel.code.get(at) {
         if PROFILES {
-            counts[at] += 1;
-            thread.path.begin(operation, guard.map(|(register, _)| register));
+            counts[*begins as usize] += 1;
+            thread.path.begin(operation, *guard);
         }
         at += 1;
         thread.executed += 1;
-        if guard.is_some_and(|(register, value)| (thread.registers[register as usize] != 0) != value) {
+        if (thread.registers[*guard as usize] != 0) != *runs_if {
             continue;
         }
         match operation {
@@ -76,16 +76,11 @@ fn place(memory: Memory, address: u64) -> (Space, u64) {
 }
 
 impl<const PROFILES: bool> Thread<'_, PROFILES> {
-    fn get(&self, source: Source) -> u64 {
-        match source {
-            Source::Register(register) => {
-                if PROFILES {
-                    self.path.read(register);
-                }
-                self.registers[register as usize]
-            }
-            Source::Immediate(value) => value,
+    fn get(&self, Source { register, number }: Source) -> u64 {
+        if PROFILES {
+            self.path.read(register);
         }
+        self.registers[register as usize].wrapping_add(number)
     }
 
     fn all<const N: usize>(&self, sources: [Source; N]) -> [u64; N] {
@@ -96,16 +91,12 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
         if PROFILES {
             self.path.write(to.register);
         }
-        self.registers[to.register as usize] = value & to.mask;
-    }
-
-    fn address(&self, Address { base, offset }: Address) -> u64 {
-        self.get(base).wrapping_add(offset)
+        self.registers[to.register as usize] = value & u64::MAX >> (64 - to.bits);
     }
 
     /// An address in the block's own shared memory.
-    fn shared(&self, address: Address) -> u32 {
-        self.address(address) as u32
+    fn shared(&self, address: Source) -> u32 {
+        self.get(address) as u32
     }
 
     /// Returns false for what it leaves to [`access`](Self::access).
@@ -175,7 +166,7 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
     fn access(&mut self, operation: &Operation) {
         match *operation {
             Operation::Load(memory, of, ref targets, address) => {
-                let (space, address) = place(memory, self.address(address));
+                let (space, address) = place(memory, self.get(address));
                 let bytes = of.bytes() * targets.len() as u32;
                 if PROFILES && matches!(memory, Memory::Global) {
                     profile::read(address, bytes);
@@ -189,17 +180,17 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 let (scope, order) = (Scope::Device, LoadOrder::Relaxed);
                 self.set(
                     to,
-                    device::atomic_load(device::global(), self.address(address), of.bytes(), scope, order),
+                    device::atomic_load(device::global(), self.get(address), of.bytes(), scope, order),
                 );
             }
             Operation::Store(memory, of, address, ref sources) => {
-                let (space, address) = place(memory, self.address(address));
+                let (space, address) = place(memory, self.get(address));
                 let element = |&source| u128::from(self.get(source) & of.mask());
                 let wide = sources.iter().rev().map(element).reduce(|wide, next| wide << of.bits | next);
                 device::store(space, address, of.bytes() * sources.len() as u32, wide.unwrap_or(0));
             }
             Operation::AtomicAdd(memory, scope, of, to, address, value) => {
-                let ((space, address), value) = (place(memory, self.address(address)), self.get(value));
+                let ((space, address), value) = (place(memory, self.get(address)), self.get(value));
                 match to {
                     Some(to) => {
                         self.set(to, device::atomic(space, address, of.bytes(), Atomic::Add(value), scope))
@@ -248,13 +239,13 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
             }
             Operation::BulkCopy(to, from, bytes, barrier) => {
                 let bytes = self.get(bytes) as u32;
-                profile::read(self.address(from), bytes);
-                mbarrier::bulk_copy(self.shared(to), bytes, self.address(from), bytes, self.shared(barrier));
+                profile::read(self.get(from), bytes);
+                mbarrier::bulk_copy(self.shared(to), bytes, self.get(from), bytes, self.shared(barrier));
             }
             // Nothing but the address is checked.
-            Operation::Prefetch(from) => _ = device::load(device::global(), self.address(from), 1),
+            Operation::Prefetch(from) => _ = device::load(device::global(), self.get(from), 1),
             Operation::BulkPrefetch(from, bytes) => {
-                mbarrier::bulk_prefetch(self.address(from), self.get(bytes) as u32);
+                mbarrier::bulk_prefetch(self.get(from), self.get(bytes) as u32);
             }
             _ => unreachable!("no access"),
         }

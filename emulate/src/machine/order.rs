@@ -3,7 +3,7 @@
 use super::Machine;
 use crate::clock::{Gather, Tid, View};
 use crate::shadow::Scope;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A release, waiting to be acquired.
@@ -15,7 +15,7 @@ pub(super) struct Release {
 }
 
 /// What releases left in memory, by space (a block's shared memory, or [`GLOBAL`]) and address.
-pub(super) type Released = HashMap<(u32, u64), Release>;
+pub(super) type Released = BTreeMap<(u32, u64), Release>;
 /// The space of global memory.
 pub(super) const GLOBAL: u32 = u32::MAX;
 

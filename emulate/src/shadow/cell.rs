@@ -20,7 +20,7 @@ struct Others {
     atomics: Set,
 }
 
-/// Accesses in the order of their threads.
+/// Accesses of several threads.
 #[derive(Clone, Debug, Default)]
 struct Set {
     accesses: Vec<Access>,
@@ -57,12 +57,14 @@ impl Set {
             self.block = self.block.filter(|block| *block == by.block());
             self.newest = self.newest.max(access.clock);
         }
-        let at = self.accesses.partition_point(|old| old.tid < access.tid);
-        let mut own = self.accesses[at..].iter_mut().take_while(|old| old.tid == access.tid);
-        match own.find(|old| old.how == access.how) {
-            Some(old) => *old = access,
-            None => self.accesses.insert(at, access),
+        // A thread's latest access stands for its earlier ones. To look for those each time would take longer than to drop them now and then.
+        let len = self.accesses.len();
+        if len >= 1024 && len == self.accesses.capacity() {
+            self.accesses.sort_unstable_by_key(|old| (old.tid, old.how, !old.clock));
+            self.accesses.dedup_by_key(|old| (old.tid, old.how));
+            self.accesses.reserve(self.accesses.len());
         }
+        self.accesses.push(access);
     }
 }
 
