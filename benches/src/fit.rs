@@ -6,6 +6,7 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{CostModel, Demand, DeviceLimits, Family, Launch, Planner};
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::selector::{Backend, BackendOverride};
+use rayon::prelude::*;
 use std::fmt;
 
 /// The measurements that [`CostModel::H200`] is fitted to.
@@ -54,6 +55,16 @@ impl Choice {
         };
         let (stages, width) = (number("-s"), number("-w"));
         Some(Self { family: *Family::ALL.iter().find(|family| family.words().name == rest)?, width, stages })
+    }
+
+    /// Whether it is the grid or the clusters that stage chunks, and so not a kernel that reads once.
+    #[must_use]
+    pub fn is_staging(self) -> bool {
+        self.is_radix() || matches!(self.family, Family::SampledCooperative | Family::SampledBlock)
+    }
+
+    fn is_radix(self) -> bool {
+        self.family == Family::ClusterRadix
     }
 
     fn of(launch: &Launch) -> Self {
@@ -130,20 +141,12 @@ impl Case {
     /// The same if the policy leaves only the grid and the clusters that stage chunks.
     #[must_use]
     pub fn regret_of_staging(&self, costs: CostModel) -> Option<f64> {
-        let is_left = |choice: Choice| {
-            matches!(choice.family, Family::SampledCooperative | Family::SampledBlock | Family::ClusterRadix)
-        };
-        self.regret_of(self.choice_under(STAGING, costs), is_left)
+        self.regret_of(self.choice_under(STAGING, costs), Choice::is_staging)
     }
 
     /// Those of [`regret`](Self::regret) and [`regret_of_staging`](Self::regret_of_staging) that were measured.
     pub fn regrets(&self, costs: CostModel) -> impl Iterator<Item = f64> {
         [self.regret(costs), self.regret_of_staging(costs)].into_iter().flatten()
-    }
-
-    /// [`regret`](Self::regret) for the cluster that the planner chooses, among those that stage chunks.
-    fn regret_of_cluster(&self, costs: CostModel) -> Option<f64> {
-        self.regret_of(self.cluster(costs), |choice| choice.family == Family::ClusterRadix)
     }
 
     fn regret_of(&self, chosen: Choice, counts: impl Fn(Choice) -> bool) -> Option<f64> {
@@ -157,22 +160,43 @@ impl Case {
     /// The estimated time over the measured one, for each kernel that has an estimate, and was measured as the planner would launch it.
     #[must_use]
     pub fn ratios(&self, costs: CostModel) -> Vec<f64> {
-        self.ratios_of(costs, None)
+        self.ratios_by_choice(costs).map(|(_, ratio)| ratio).collect()
     }
 
-    fn ratios_of(&self, costs: CostModel, only: Option<Choice>) -> Vec<f64> {
-        let estimate = |choice: Choice| {
-            let launch = choice.family.launch(&h200(ClusterPolicy::DEFAULT, costs), &self.demand)?;
-            (Choice::of(&launch) == choice).then_some(launch.time)
+    fn ratios_by_choice(&self, costs: CostModel) -> impl Iterator<Item = (Choice, f64)> {
+        let is_measured =
+            |family: &&Family| self.measured.iter().any(|(choice, _)| choice.family == **family);
+        let launch = move |family: &Family| family.launch(&h200(ClusterPolicy::DEFAULT, costs), &self.demand);
+        Family::ALL.iter().filter(is_measured).filter_map(launch).flat_map(|launch| {
+            let same = self.measured.iter().filter(move |(choice, _)| *choice == Choice::of(&launch));
+            same.map(move |&(choice, time)| (choice, launch.time as f64 / 1000.0 / time))
+        })
+    }
+
+    /// How badly a model serves this case, which is also given with a bias against the grid.
+    fn loss(&self, biased: &Self, costs: CostModel) -> f64 {
+        let (chosen, staging) = (self.choice(costs), self.choice_under(STAGING, costs));
+        let cluster = h200(STAGING, costs).cluster_radix(&self.demand);
+        let cluster = Choice::of(&cluster.expect("an H200 has a launch for every demand"));
+        // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of backends, only measured ones count.
+        let unmeasured = |is_of_kind: fn(Choice) -> bool| {
+            if self.measured.iter().any(|&(choice, _)| is_of_kind(choice)) { 0.1 } else { 0.0 }
         };
-        let measured = self.measured.iter().filter(|(choice, _)| only.is_none_or(|only| only == *choice));
-        measured.filter_map(|(choice, time)| Some(estimate(*choice)? as f64 / 1000.0 / time)).collect()
-    }
-
-    /// The cluster that the planner chooses, whether or not the grid backend is faster.
-    fn cluster(&self, costs: CostModel) -> Choice {
-        let launch = h200(STAGING, costs).cluster_radix(&self.demand);
-        Choice::of(&launch.expect("an H200 has a launch for every demand"))
+        let regrets = [
+            // Counted twice, so that it is not traded for a better estimate against other families.
+            2.0 * biased.regret_of(cluster, Choice::is_radix).unwrap_or(unmeasured(Choice::is_radix)),
+            biased.regret_of(chosen, |_| true).unwrap_or(unmeasured(|choice| !choice.is_staging())),
+            biased.regret_of(staging, Choice::is_staging).unwrap_or(0.0),
+        ];
+        // The bias must not excuse a choice that is slower by more than the noise.
+        let unbiased = [self.regret_of(chosen, |_| true), self.regret_of(staging, Choice::is_staging)];
+        let excess = unbiased.into_iter().flatten().filter(|&regret| regret > NOISE);
+        let errors = biased.ratios_by_choice(costs).map(|(choice, ratio)| {
+            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer. That of the chosen launch must not be wrong by more.
+            let gross = if choice == chosen { ((ratio - 1.0).abs() - 0.3).clamp(0.0, 0.1) } else { 0.0 };
+            (ratio.ln() / 30.0).powi(2) + gross.powi(2) * 10.0
+        });
+        regrets.into_iter().chain(excess).map(|regret| regret.powi(2)).chain(errors).sum()
     }
 }
 
@@ -190,40 +214,12 @@ pub fn fit(cases: &[Case], start: CostModel) -> CostModel {
     let mut biased = cases.to_vec();
     let measured = biased.iter_mut().flat_map(|case| &mut case.measured);
     measured
-        .filter(|(choice, _)| matches!(choice.family, Family::SampledCooperative | Family::SampledBlock))
+        .filter(|(choice, _)| choice.is_staging() && !choice.is_radix())
         .for_each(|(_, time)| *time *= 1.0 + NOISE);
-    let loss = |costs| {
-        let of_case = |case: &Case| {
-            // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of backends, only measured ones count.
-            let unmeasured = |is_of_kind: fn(&Choice) -> bool| {
-                if case.measured.iter().any(|(choice, _)| is_of_kind(choice)) { 0.1 } else { 0.0 }
-            };
-            let regrets = [
-                // Counted twice, so that it is not traded for a better estimate against other families.
-                2.0 * case
-                    .regret_of_cluster(costs)
-                    .unwrap_or_else(|| unmeasured(|choice| choice.family == Family::ClusterRadix)),
-                case.regret(costs).unwrap_or_else(|| {
-                    unmeasured(|choice| {
-                        !matches!(
-                            choice.family,
-                            Family::ClusterRadix | Family::SampledCooperative | Family::SampledBlock
-                        )
-                    })
-                }),
-                case.regret_of_staging(costs).unwrap_or(0.0),
-            ];
-            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer.
-            let errors = case.ratios(costs).into_iter().map(|ratio| (ratio.ln() / 30.0).powi(2));
-            // That of the chosen launch must not be wrong by more.
-            let chosen = case.ratios_of(costs, Some(case.choice(costs)));
-            let gross = chosen.iter().map(|ratio| ((ratio - 1.0).abs() - 0.3).clamp(0.0, 0.1).powi(2) * 10.0);
-            regrets.map(|regret| regret.powi(2)).into_iter().chain(errors).chain(gross).sum::<f64>()
-        };
-        // The bias must not excuse a choice that is slower by more than the noise.
-        let regrets = cases.iter().flat_map(|case| case.regrets(costs));
-        let excess = regrets.filter(|&regret| regret > NOISE).map(|regret| regret.powi(2));
-        biased.iter().map(of_case).chain(excess).sum::<f64>()
+    // Added in order, so that the result does not depend on the threads.
+    let loss = |costs| -> f64 {
+        let losses = cases.par_iter().zip(&biased).map(|(case, biased)| case.loss(biased, costs));
+        losses.collect::<Vec<_>>().iter().sum()
     };
     let (mut best, mut least) = (start, loss(start));
     loop {

@@ -55,17 +55,14 @@ fn the_planner_chooses_well() {
 #[test]
 fn kernels_that_read_once_are_chosen_where_they_were_measured() {
     for case in cases() {
-        let is_staging = |choice: &Choice| {
-            matches!(choice.family, Family::SampledCooperative | Family::SampledBlock | Family::ClusterRadix)
-        };
-        let reading_once = case.measured.iter().filter(|(choice, _)| !is_staging(choice)).count();
+        let reading_once = case.measured.iter().filter(|(choice, _)| !choice.is_staging()).count();
         if reading_once == 0 {
             continue;
         }
         let chosen = case.choice(CostModel::H200);
         let measured = case.measured.iter().find(|(choice, _)| *choice == chosen);
         let &measured = measured.unwrap_or_else(|| panic!("{chosen} was not measured: {case:?}"));
-        if is_staging(&chosen) {
+        if chosen.is_staging() {
             assert!(reading_once > 1, "{chosen}: {case:?}");
             continue;
         }
