@@ -16,7 +16,7 @@
 //!
 //! ```text
 //! cargo test -p cluster-topk-ui-tests                                      # everything
-//! cargo test -p cluster-topk-ui-tests -- mistakes trybuild=k_form trybuild=pass/    # one topic, and the passing cases
+//! cargo test -p cluster-topk-ui-tests -- mistakes trybuild=k_form trybuild=pass/    # one topic
 //! TRYBUILD=overwrite cargo test -p cluster-topk-ui-tests                   # accept what the compiler says now
 //! ```
 //!

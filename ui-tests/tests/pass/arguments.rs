@@ -42,7 +42,8 @@ macro_rules! narrow_integers {
     )*};
 }
 
-fn main() {
+#[test]
+fn arguments_of_every_form() {
     let _edges = (ROW, NONE, ALL);
     every_integer!(i8 i16 i32 i64 isize u8 u16 u32 u64 usize);
     narrow_integers!(i8 i16 u8 u16);

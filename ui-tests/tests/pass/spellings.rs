@@ -38,7 +38,8 @@ macro_rules! orderings {
     )*};
 }
 
-fn main() {
+#[test]
+fn requirements_in_every_spelling() {
     assert_eq!(meaning(()), Contract::DEFAULT);
     assert_eq!(
         Contract::DEFAULT,

@@ -1,8 +1,8 @@
 //! The lists of architectures and the forced backends that a strict environment accepts, and those that it leaves to the call:
 //! in every method that takes an environment.
 
-use cluster_topk::env::{BackendOverride, ForceBaseline, ForceCluster, ForceGrid};
 use cluster_topk::env::targets::{Sm80, Sm86, Sm89, Sm90, Sm100, Sm120};
+use cluster_topk::env::{BackendOverride, ForceBaseline, ForceCluster, ForceGrid};
 use cluster_topk::prelude::*;
 
 const KEYS: [i32; 6] = [3, 1, 2, 5, 4, 6];
@@ -19,7 +19,8 @@ macro_rules! expect {
     }};
 }
 
-fn main() {
+#[test]
+fn lists_and_backends() {
     let fast = || Env::best_available().require((NotGuaranteed, Unspecified, Sorted));
 
     // Every target serves segments of any length.
