@@ -53,11 +53,6 @@ ops! {
     Store16 "store16";
     Add "add";
     FetchAdd "fetch_add";
-    FetchMin "fetch_min";
-    FetchMax "fetch_max";
-    FetchOr "fetch_or";
-    Exchange "exchange";
-    CompareExchange "compare_exchange";
     LoadRelaxed "load_relaxed";
     LoadAcquire "load_acquire";
     StoreRelaxed "store_relaxed";
@@ -66,30 +61,21 @@ ops! {
     Carve "carve";
     Map "at";
     BlockSync "block::sync", orders;
-    BlockCount "block::sync_count", orders;
     BlockAny "block::sync_any", orders;
     BlockAll "block::sync_all", orders;
-    NamedSync "named_barrier::sync";
-    NamedArrive "named_barrier::arrive";
     ClusterArrive "cluster::arrive", orders;
     ClusterArriveRelaxed "cluster::arrive_relaxed";
     ClusterWait "cluster::wait", orders;
     WarpSync "warp::sync", orders;
     Shuffle "warp::shuffle";
     ShuffleUp "warp::shuffle_up";
-    ShuffleDown "warp::shuffle_down";
     ShuffleXor "warp::shuffle_xor";
     Ballot "warp::ballot";
-    Any "warp::any";
     All "warp::all";
-    MatchAny "warp::match_any";
     ReduceAdd "warp::reduce_add";
     ReduceMin "warp::reduce_min";
     ReduceMax "warp::reduce_max";
-    ReduceAnd "warp::reduce_and";
-    ReduceOr "warp::reduce_or";
     Elect "warp::elect";
-    ActiveMask "warp::active_mask";
     FenceBlock "fence::block", orders;
     FenceCluster "fence::cluster", orders;
     FenceDevice "fence::device", orders;
@@ -101,8 +87,6 @@ ops! {
     MbarrierTryWait "Mbarrier::try_wait", orders;
     BulkCopy "bulk::copy";
     BulkPrefetch "bulk::prefetch";
-    GridWait "grid::wait_for_previous";
-    GridLaunch "grid::launch_dependents";
 }
 
 impl Op {

@@ -3,11 +3,10 @@
 mod common;
 
 use cluster_topk_emulate::device::{
-    self, From, Vote, block_all, block_any, block_count, block_sync, named_arrive, named_sync, shuffle, vote,
-    warp_sync,
+    self, From, Vote, block_all, block_any, block_sync, shuffle, vote, warp_sync,
 };
 use cluster_topk_emulate::{Rule, ThreadId};
-use common::{blocks, get, me, put, runs, stops, stops_with};
+use common::{blocks, me, runs, stops, stops_with};
 
 const ALL: u32 = u32::MAX;
 
@@ -15,7 +14,11 @@ const ALL: u32 = u32::MAX;
 fn a_barrier_that_a_live_thread_never_reaches() {
     // A warp waits at another barrier.
     let fault = stops(blocks(1, 64), Rule::BarrierNotReached, || {
-        if me() < 32 { block_sync() } else { named_sync(1, 64) }
+        if me() < 32 {
+            return block_sync();
+        }
+        device::cluster_arrive();
+        device::cluster_wait();
     });
     assert!(fault.other.is_some(), "{fault}");
     // A thread that has exited is not waited for.
@@ -31,18 +34,11 @@ fn a_barrier_that_a_live_thread_never_reaches() {
         }
         block_sync();
     });
-    // A named barrier counts: an exited thread is missing.
-    stops(blocks(1, 64), Rule::BarrierNotReached, || {
-        if me() < 32 {
-            named_sync(2, 64)
-        }
-    });
 }
 
 #[test]
 fn barriers_with_a_predicate() {
     runs(blocks(1, 96), || {
-        assert_eq!(block_count(me().is_multiple_of(3)), 32);
         assert!(block_any(me() == 95) && !block_any(false));
         assert!(block_all(true) && !block_all(me() != 40));
     });
@@ -55,40 +51,6 @@ fn barriers_with_a_predicate() {
         },
         |_| (),
     );
-}
-
-#[test]
-fn named_barriers_order_those_who_come() {
-    // A producer warp arrives, a consumer warp waits; a third is not concerned.
-    runs(blocks(1, 96), || match me() / 32 {
-        0 => {
-            put(me(), me());
-            named_arrive(3, 64);
-        }
-        1 => {
-            named_sync(3, 64);
-            assert_eq!(get(63 - me()), 63 - me());
-        }
-        _ => {}
-    });
-    stops_with(
-        blocks(1, 96),
-        &[Rule::Race, Rule::Uninitialised],
-        || match me() / 32 {
-            0 => {
-                named_arrive(3, 64);
-                put(me(), me());
-            }
-            1 => {
-                named_sync(3, 64);
-                get(63 - me());
-            }
-            _ => {}
-        },
-        |_| (),
-    );
-    stops(blocks(1, 64), Rule::Argument, || named_sync(16, 64));
-    stops(blocks(1, 64), Rule::Argument, || named_sync(1, 40));
 }
 
 #[test]
@@ -109,7 +71,7 @@ fn a_warp_operation_with_a_lane_missing() {
     );
     // It is at another operation of the warp.
     stops(blocks(1, 32), Rule::Diverged, || {
-        if me() < 16 { vote(ALL, Vote::Ballot, 1) } else { vote(ALL, Vote::Any, 1) }
+        if me() < 16 { vote(ALL, Vote::Ballot, 1) } else { vote(ALL, Vote::All, 1) }
     });
     // The caller is not in its mask; the lane read is not.
     stops(blocks(1, 32), Rule::Argument, || warp_sync(0xFFFF));
@@ -134,7 +96,6 @@ fn shuffles() {
         let of = |lane: u32| u64::from(lane) << 33 | 1;
         assert_eq!(shuffle(ALL, own, From::Lane(37)), of(5), "modulo 32");
         assert_eq!(shuffle(ALL, own, From::Below(3)), of(if me() < 3 { me() } else { me() - 3 }));
-        assert_eq!(shuffle(ALL, own, From::Above(3)), of(if me() > 28 { me() } else { me() + 3 }));
         assert_eq!(shuffle(ALL, own, From::Xor(9)), of(me() ^ 9));
     });
 }
@@ -145,12 +106,10 @@ fn votes_and_reductions() {
         let lane = me();
         let odd = u32::from(lane % 2 == 1);
         assert_eq!(vote(ALL, Vote::Ballot, odd), 0xAAAA_AAAA);
-        assert_eq!((vote(ALL, Vote::Any, u32::from(lane == 9)), vote(ALL, Vote::All, odd)), (1, 0));
+        assert_eq!(vote(ALL, Vote::All, odd), 0);
         assert_eq!(vote(ALL, Vote::All, 1), 1);
-        assert_eq!(vote(ALL, Vote::MatchAny, odd), if odd == 1 { 0xAAAA_AAAA } else { 0x5555_5555 });
         assert_eq!(vote(ALL, Vote::Add, u32::MAX), 0u32.wrapping_sub(32), "modulo 2^32");
         assert_eq!((vote(ALL, Vote::Min, lane + 3), vote(ALL, Vote::Max, lane)), (3, 31));
-        assert_eq!((vote(ALL, Vote::And, lane | 64), vote(ALL, Vote::Or, 1 << lane)), (64, ALL));
         assert_eq!(vote(ALL, Vote::Add, vote(ALL, Vote::Elect, 0)), 1);
         let again = (vote(ALL, Vote::Elect, 0), vote(ALL, Vote::Elect, 0));
         assert_eq!(again.0, again.1, "the same lane each time");

@@ -3,8 +3,8 @@
 mod common;
 
 use cluster_topk_emulate::device::{
-    self, cluster_arrive, cluster_arrive_relaxed, cluster_rank, cluster_wait, cluster_width, named_sync,
-    reduce_add, shared_of,
+    self, cluster_arrive, cluster_arrive_relaxed, cluster_rank, cluster_wait, cluster_width, reduce_add,
+    shared_of,
 };
 use cluster_topk_emulate::{Rule, Scope};
 use common::{blocks, cluster, get, me, put, runs, stops, stops_with};
@@ -180,7 +180,7 @@ fn misuse_of_the_cluster_barrier() {
     });
     // A warp of one block waits elsewhere.
     stops(cluster(2, 64), Rule::BarrierNotReached, || {
-        if cluster_rank() == 1 && me() < 32 { named_sync(1, 64) } else { cluster_sync() }
+        if cluster_rank() == 1 && me() < 32 { device::block_sync() } else { cluster_sync() }
     });
     stops(cluster(2, 32), Rule::Argument, || shared_of(2));
     // A block that has exited is not waited for; a launch without clusters is one of width 1.

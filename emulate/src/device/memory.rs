@@ -77,50 +77,15 @@ pub fn store(space: Space, address: u64, bytes: u32, value: u128) {
 
 /// What an atomic operation puts in place of the old value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names say it")]
 pub enum Atomic {
+    /// Its sum with this one.
     Add(u64),
-    Min(u64),
-    Max(u64),
-    Or(u64),
-    Exchange(u64),
-    CompareExchange { expected: u64, new: u64 },
-}
-
-impl Atomic {
-    const fn op(self) -> Op {
-        match self {
-            Self::Add(_) => Op::FetchAdd,
-            Self::Min(_) => Op::FetchMin,
-            Self::Max(_) => Op::FetchMax,
-            Self::Or(_) => Op::FetchOr,
-            Self::Exchange(_) => Op::Exchange,
-            Self::CompareExchange { .. } => Op::CompareExchange,
-        }
-    }
-
-    fn apply(self, old: u64) -> u64 {
-        match self {
-            Self::Add(value) => old.wrapping_add(value),
-            Self::Min(value) => old.min(value),
-            Self::Max(value) => old.max(value),
-            Self::Or(value) => old | value,
-            Self::Exchange(value) => value,
-            Self::CompareExchange { expected, new } => {
-                if old == expected {
-                    new
-                } else {
-                    old
-                }
-            }
-        }
-    }
 }
 
 /// A relaxed read-modify-write of `bytes` (4 or 8): `atom.relaxed`. The old value.
 #[track_caller]
 pub fn atomic(space: Space, address: u64, bytes: u32, what: Atomic, scope: Scope) -> u64 {
-    step(what.op(), |m| rmw(m, (space, address, bytes), what, scope))
+    step(Op::FetchAdd, |m| rmw(m, (space, address, bytes), what, scope))
 }
 
 /// [`atomic`] addition whose old value nobody wants: `red.relaxed.add`.
@@ -129,8 +94,8 @@ pub fn reduce_add(space: Space, address: u64, bytes: u32, value: u64, scope: Sco
     step(Op::Add, |m| rmw(m, (space, address, bytes), Atomic::Add(value), scope));
 }
 
-fn rmw(m: &mut Machine, at: (Space, u64, u32), what: Atomic, scope: Scope) -> Outcome<u64> {
-    m.atomic(at.0.0, at.1, at.2, scope, false, false, |old| Some(what.apply(old)), true)
+fn rmw(m: &mut Machine, at: (Space, u64, u32), Atomic::Add(value): Atomic, scope: Scope) -> Outcome<u64> {
+    m.atomic(at.0.0, at.1, at.2, scope, false, false, |old| Some(old.wrapping_add(value)), true)
 }
 
 /// The memory order of a load.

@@ -1,4 +1,4 @@
-//! The barriers of a block: number 0, for all of its threads, and the fifteen with a count.
+//! The barrier of a block: number 0, for all of its threads.
 
 use super::{Flow, Machine, Outcome};
 use crate::clock::{Gather, Tid};
@@ -10,8 +10,6 @@ use crate::site::Site;
 pub(crate) enum Reduction {
     /// Nothing.
     None,
-    /// How many are true.
-    Count,
     /// Whether one is.
     Any,
     /// Whether all are.
@@ -21,13 +19,11 @@ pub(crate) enum Reduction {
 /// A barrier in one phase.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
-    /// Who has arrived: a count of threads, of which some wait.
-    arrived: u32,
     waiting: Vec<Tid>,
     /// Everyone's call site, by warp, since a warp must arrive at one.
-    sites: Vec<(u32, Site)>,
-    kind: Option<(u32, Reduction)>,
-    trues: u32,
+    sites: [Option<Site>; 32],
+    kind: Option<Reduction>,
+    trues: usize,
     gather: Gather,
 }
 
@@ -38,103 +34,46 @@ impl Barrier {
 }
 
 impl Machine {
-    /// Arrives at barrier `id`, which completes with `count` threads, and waits if `waits`.
-    pub(crate) fn arrive(
-        &mut self,
-        id: u32,
-        count: Option<u32>,
-        waits: bool,
-        reduction: Reduction,
-        predicate: bool,
-    ) -> Outcome<Flow> {
-        let (tid, threads) = (self.current, self.launch.threads);
-        if let Some(count) = count
-            && (id == 0 || id > 15 || count == 0 || !count.is_multiple_of(32) || count > threads)
-        {
-            let detail = format!("barrier {id} for {count} threads of {threads}: 1 to 15, for whole warps");
-            return Err(self.fault(Rule::Argument, detail));
-        }
-        let wanted = count.unwrap_or(threads);
-        let (site, warp) = (self.me().site, tid % threads / 32);
+    /// Waits at the barrier.
+    pub(crate) fn arrive(&mut self, reduction: Reduction, predicate: bool) -> Outcome<Flow> {
+        let tid = self.current;
+        let (site, warp) = (self.me().site, tid % self.launch.threads / 32);
         let (clock, view) = (self.me().clock, self.me().view.clone());
-        self.me().clock += 1;
-        let barrier = &mut self.own_block().barriers[id as usize];
-        let kind = *barrier.kind.get_or_insert((wanted, reduction));
-        let other = match barrier.sites.iter().find(|(w, _)| *w == warp) {
-            Some((_, other)) if *other != site => Some(*other),
-            Some(_) => None,
-            None => {
-                barrier.sites.push((warp, site));
-                None
-            }
-        };
-        barrier.arrived += 1;
-        barrier.trues += u32::from(predicate);
+        let barrier = &mut self.own_block().barrier;
+        let kind = *barrier.kind.get_or_insert(reduction);
+        let other = *barrier.sites[warp as usize].get_or_insert(site);
+        barrier.trues += usize::from(predicate);
         barrier.gather.add(tid, clock, &view);
-        let first = barrier.waiting.first().copied().unwrap_or(tid);
-        if waits {
-            barrier.waiting.push(tid);
-        }
-        if let Some(other) = other {
-            let mut fault =
-                self.fault(Rule::Diverged, format!("a lane of its warp arrived at barrier {id} elsewhere"));
+        barrier.waiting.push(tid);
+        let first = barrier.waiting[0];
+        if other != site {
+            let mut fault = self.fault(Rule::Diverged, "a lane of its warp arrived at the barrier elsewhere");
             fault.other = Some((self.name(first), other));
             return Err(fault);
         }
-        if kind != (wanted, reduction) {
-            let detail = format!(
-                "barrier {id} for {wanted} threads, {reduction:?}, is in use for {} threads, {:?}",
-                kind.0, kind.1
-            );
-            return Err(self.fault(Rule::Diverged, detail));
+        if kind != reduction {
+            return Err(self.fault(Rule::Diverged, format!("it wants {reduction:?}, and others {kind:?}")));
         }
-        if waits {
-            self.me().state = super::State::Waiting;
-        }
-        self.complete(id)?;
-        Ok(if waits { Flow::Wait } else { Flow::Go })
+        self.me().state = super::State::Waiting;
+        self.complete_block();
+        Ok(Flow::Wait)
     }
 
-    /// Completes the current block's barrier `id` if all it waits for have arrived.
-    fn complete(&mut self, id: u32) -> Outcome<()> {
-        let (threads, live) = (self.launch.threads, self.own_block().live);
-        let barrier = &mut self.own_block().barriers[id as usize];
-        let Some((wanted, reduction)) = barrier.kind else { return Ok(()) };
-        // Threads that have exited are not waited for by the block's own barrier.
-        let wanted = if id == 0 { live } else { wanted };
-        if barrier.arrived < wanted {
-            return Ok(());
-        }
-        let mut barrier = std::mem::take(barrier);
-        if barrier.arrived > wanted {
-            let detail =
-                format!("{} threads arrived at barrier {id}, which is for {wanted}", barrier.arrived);
-            return Err(self.fault(Rule::Argument, detail));
-        }
-        let all = barrier.trues == barrier.arrived;
-        let result = match reduction {
-            Reduction::None => 0,
-            Reduction::Count => barrier.trues.into(),
-            Reduction::Any => (barrier.trues > 0).into(),
-            Reduction::All => all.into(),
+    /// Completes the current block's barrier if all its threads have arrived or exited.
+    pub(super) fn complete_block(&mut self) {
+        let (threads, block) = (self.launch.threads, self.own_block());
+        let Some(kind) = block.barrier.kind.filter(|_| block.barrier.waiting.len() == block.live as usize)
+        else {
+            return;
         };
-        if barrier.waiting.len() == barrier.arrived as usize {
-            let latest = barrier.gather.align();
-            for tid in &barrier.waiting {
-                self.threads[*tid as usize].clock = latest + 1;
-            }
-        }
-        let view = barrier.gather.finish(threads);
-        for tid in barrier.waiting {
+        let Barrier { waiting, trues, mut gather, .. } = std::mem::take(&mut block.barrier);
+        let result = if kind == Reduction::All { trues == waiting.len() } else { trues > 0 };
+        let (latest, view) = (gather.align(), gather.finish(threads));
+        for tid in waiting {
             // The view includes that of each who waits: nobody learns anything while waiting.
-            self.threads[tid as usize].view = view.clone();
-            self.wake(tid, result);
+            let thread = &mut self.threads[tid as usize];
+            (thread.clock, thread.view) = (latest + 1, view.clone());
+            self.wake(tid, result.into());
         }
-        Ok(())
-    }
-
-    /// The current thread's block has one thread less to wait for.
-    pub(super) fn block_lost_thread(&mut self) -> Outcome<()> {
-        if self.own_block().live == 0 { Ok(()) } else { self.complete(0) }
     }
 }

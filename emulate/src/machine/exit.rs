@@ -16,7 +16,7 @@ impl Machine {
         self.me().state = State::Exited;
         self.exit_warp()?;
         self.own_block().live -= 1;
-        self.block_lost_thread()?;
+        self.complete_block();
         self.cluster_lost_thread()?;
         if self.own_block().live == 0 {
             self.end_block(block)?;

@@ -82,7 +82,7 @@ impl Thread {
 pub(crate) struct Block {
     live: u32,
     pub(crate) shared: Shared,
-    barriers: [barrier::Barrier; 16],
+    barrier: barrier::Barrier,
     warps: Vec<warp::Warp>,
     mbarriers: BTreeMap<u32, mbarrier::Mbarrier>,
     /// The last access that each thread of another block made to this one's shared memory.

@@ -175,7 +175,7 @@ impl Machine {
         self.slots[index as usize] = Slot::Running(Box::new(Block {
             live: threads,
             shared: Shared::new(shared_bytes),
-            barriers: Default::default(),
+            barrier: Default::default(),
             warps: (0..threads.div_ceil(32)).map(|_| Default::default()).collect(),
             mbarriers: Default::default(),
             visits: HashMap::new(),

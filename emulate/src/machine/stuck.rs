@@ -15,7 +15,7 @@ impl Machine {
         let is_barrier = |tid: Tid| {
             let block = self.block_of(tid);
             let in_block = match &self.slots[block as usize] {
-                Slot::Running(block) => block.barriers.iter().any(|barrier| barrier.waiting().contains(&tid)),
+                Slot::Running(block) => block.barrier.waiting().contains(&tid),
                 _ => false,
             };
             in_block || self.cluster_waiting(self.cluster_of(tid)).contains(&tid)

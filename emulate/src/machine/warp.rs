@@ -13,17 +13,12 @@ pub(crate) enum Collective {
     /// Of lane `arg` modulo 32.
     Shuffle,
     ShuffleUp,
-    ShuffleDown,
     ShuffleXor,
     Ballot,
-    Any,
     All,
-    MatchAny,
     ReduceAdd,
     ReduceMin,
     ReduceMax,
-    ReduceAnd,
-    ReduceOr,
     Elect,
 }
 
@@ -116,13 +111,10 @@ impl Machine {
                 Some(0)
             }
             Collective::Ballot => Some(votes.into()),
-            Collective::Any => Some((votes != 0).into()),
             Collective::All => Some((votes == group.mask).into()),
             Collective::ReduceAdd => Some(whole().fold(0u32, |a, b| a.wrapping_add(b as u32)).into()),
             Collective::ReduceMin => whole().min(),
             Collective::ReduceMax => whole().max(),
-            Collective::ReduceAnd => whole().reduce(|a, b| a & b),
-            Collective::ReduceOr => whole().reduce(|a, b| a | b),
             _ => None,
         };
         let elected = match self.options.schedule.mode {
@@ -139,13 +131,6 @@ impl Machine {
             let from = match group.what {
                 Collective::Shuffle => arg % 32,
                 Collective::ShuffleUp => lane.checked_sub(arg).unwrap_or(lane),
-                Collective::ShuffleDown => {
-                    if arg < 32 - lane {
-                        lane + arg
-                    } else {
-                        lane
-                    }
-                }
                 Collective::ShuffleXor => lane ^ (arg & 31),
                 _ => lane,
             };
@@ -159,9 +144,6 @@ impl Machine {
             let result = match (one, group.what) {
                 (Some(result), _) => result,
                 (None, Collective::Elect) => u64::from(lane == elected),
-                (None, Collective::MatchAny) => {
-                    lanes().filter(|other| of(*other) == of(lane)).fold(0, |all, other| all | 1u64 << other)
-                }
                 (None, _) => of(from),
             };
             self.wake(first + lane, result);
