@@ -6,7 +6,7 @@ use crate::arith;
 use crate::policy::ClusterShape;
 
 /// Shared memory of a multiprocessor that each block takes beyond its own, in bytes.
-pub(super) const SMEM_RESERVED_PER_BLOCK: u32 = 1024;
+pub const SMEM_RESERVED_PER_BLOCK: u32 = 1024;
 
 /// What the device allows, and how long it takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -30,8 +30,7 @@ pub use cluster_radix::{CLUSTER_WIDTHS, ClusterPlan, plan_cluster};
 use cost::GUESSED;
 pub use cost::{CostModel, ReadCosts, ServingCosts, Time};
 pub use demand::{Around, Demand, Loads};
-pub use device::DeviceLimits;
-use device::SMEM_RESERVED_PER_BLOCK;
+pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 pub use launch::{KernelName, Launch, LaunchShape};
 pub use offer::Choice;
 pub use report::{GridMethod, NoPlan, Waves, WidthReason};
@@ -59,7 +58,7 @@ impl Family {
     }
 
     /// Whether it has kernels that serve options.
-    fn has_options_form(self) -> bool {
+    pub fn has_options_form(self) -> bool {
         self.is_serving() || matches!(self, Self::Warp | Self::DelegatesWorkspace | Self::SampledCooperative)
     }
 }

@@ -54,15 +54,14 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
     let forced = |family| gpu.clone().with_max_multiprocessors(4).unwrap().with_forced_family(family);
     for (&family, has_options) in Family::ALL.iter().flat_map(|family| [(family, false), (family, true)]) {
         let is_serving = family.is_serving();
-        // Only warps and the grid have a form with options beside the serving kernel.
-        let has_form =
-            matches!(family, Family::Warp | Family::DelegatesWorkspace | Family::SampledCooperative);
         let lengths = match family.words().name.split('-').next() {
             Some("subwarp" | "warp" | "block") => Vec::from_iter((6..15).map(|log| (1 << log) - 1)),
             _ if is_serving => vec![5000],
             _ => vec![20_000],
         };
-        for row in lengths.into_iter().filter(|_| has_options == is_serving || has_form) {
+        for row in
+            lengths.into_iter().filter(|_| if has_options { family.has_options_form() } else { !is_serving })
+        {
             let k = match family {
                 Family::Subwarp => 8,
                 // More items take more blocks than a small GPU has.

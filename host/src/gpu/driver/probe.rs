@@ -4,7 +4,7 @@ use super::modules::Modules;
 use crate::error::Error;
 use crate::gpu::driver::{self, LaunchShape, failed};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
-use cluster_topk_abi::plan::{CLUSTER_WIDTHS, CostModel, DeviceLimits};
+use cluster_topk_abi::plan::{CLUSTER_WIDTHS, CostModel, DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 use cudarc::driver::CudaContext;
 use cudarc::driver::sys::CUdevice_attribute;
 
@@ -59,7 +59,6 @@ pub(in crate::gpu) fn limits(
     for cluster_width in
         CLUSTER_WIDTHS.into_iter().filter(|&width| width <= widest && capability.cluster_capable())
     {
-        // The system keeps 1 KiB for each block.
         let at_once = |threads, shared_bytes| {
             empty.max_active_clusters(LaunchShape {
                 blocks: cluster_width,
@@ -68,8 +67,10 @@ pub(in crate::gpu) fn limits(
                 cluster_width,
             })
         };
-        let (alone, sharing) =
-            (at_once(1024, shared_bytes)?, at_once(512, shared_bytes.saturating_sub(1024) / 2)?);
+        let (alone, sharing) = (
+            at_once(1024, shared_bytes)?,
+            at_once(512, shared_bytes.saturating_sub(SMEM_RESERVED_PER_BLOCK) / 2)?,
+        );
         clusters[cluster_width.ilog2() as usize] = [alone, sharing];
         width = width.max(if alone > 0 { cluster_width } else { 1 });
     }
