@@ -3,13 +3,20 @@
 use super::estimate::{Path, time};
 use super::{ServingVariant, blocks_at_once};
 use crate::params::{Assignment, LaunchParams, ServingPlan, Start, UsualRows};
-use crate::plan::{Demand, DeviceLimits, Family, KernelName, Launch, LaunchShape, Loads, Planner};
+use crate::plan::{
+    Demand, DeviceLimits, Family, KernelName, Launch, LaunchShape, Loads, Planner, SMEM_RESERVED_PER_BLOCK,
+};
 use crate::policy::ServingMemory;
 
 /// Slots beyond `k` that a filter needs: for the keys that tie with its bound, and for those of the bound's bucket.
 const MARGIN: u32 = 2112;
 /// So many keys for each thread take one block less time than its cluster.
 const KEYS_OF_LONE_THREAD: u32 = 24;
+/// A filter gets more than that if there is room: so many slots, and so many for each item. A smaller sample then gives a bound that is tight enough.
+const WANTED_SLOTS: u32 = 4096;
+const WANTED_SLOTS_OF_ITEM: u32 = 6;
+/// So many keys are held even by the variants that are to filter.
+const ALWAYS_HELD: u32 = 8192;
 
 /// A group of `width` blocks for each segment. None if a block cannot list or sort so many items.
 pub(super) fn launch(
@@ -27,7 +34,8 @@ pub(super) fn launch(
     let memory = |capacity| ServingMemory::of(buckets, k, capacity, is_ordered.then_some(threads));
     let sharing =
         (DeviceLimits::THREADS_AT_ONCE / threads).min(blocks.div_ceil(limits.usable_by(width))).max(1);
-    let room = |bytes: u32| (bytes / sharing).saturating_sub(memory(0).slots + 1024) / 32 * 4;
+    let room =
+        |bytes: u32| (bytes / sharing).saturating_sub(memory(0).slots + SMEM_RESERVED_PER_BLOCK) / 32 * 4;
 
     // Adjacent keys need no index, and take half a place. A filter leaves memory to the L1 cache, through which the keys pass.
     let (share, most) = (demand.len().div_ceil(width), limits.smem_per_block_optin_bytes);
@@ -44,8 +52,10 @@ pub(super) fn launch(
         for_all
     };
     let holds = for_all <= room(most).max(k + MARGIN)
-        && (!matches!(planner.variant, ServingVariant::Filters | ServingVariant::Misled) || share <= 8192);
-    let capacity = if holds { for_all } else { room(most / 4 * 3).min(4096 + 6 * k).max(k + MARGIN) }
+        && (!matches!(planner.variant, ServingVariant::Filters | ServingVariant::Misled)
+            || share <= ALWAYS_HELD);
+    let for_filter = room(most / 4 * 3).min(WANTED_SLOTS + WANTED_SLOTS_OF_ITEM * k).max(k + MARGIN);
+    let capacity = if holds { for_all } else { for_filter }
         // The usual path keeps a page entry for each thread there.
         .max(threads / 2)
         .next_multiple_of(4);
