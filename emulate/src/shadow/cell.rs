@@ -140,3 +140,21 @@ impl Others {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::View;
+    use crate::site::{Op, Site};
+
+    #[test]
+    fn a_set_is_thinned_to_the_latest_accesses() {
+        let (mut set, view, site) = (Set::default(), &View::default(), Site::here(Op::Load));
+        for (tid, clock) in [(2, 1), (2, 2)].into_iter().chain([(1, 1); 5000]) {
+            let by = Accessor { tid, clock, site, view, threads: 3, cluster_width: 1 };
+            set.add(Access::new(tid, clock, How::Read, site), &by);
+        }
+        assert!(set.accesses.len() <= 1024);
+        assert_eq!(Vec::from_iter(set.accesses.iter().filter(|old| old.tid == 2).map(|old| old.clock)), [2]);
+    }
+}
