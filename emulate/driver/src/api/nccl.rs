@@ -7,6 +7,7 @@ use super::give;
 use crate::driver::{Driver, hang};
 use core::ffi::{c_char, c_int, c_uint, c_void};
 use cudarc::driver::sys::CUstream;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 const SUCCESS: c_int = 0;
@@ -14,6 +15,21 @@ const INVALID_ARGUMENT: c_int = 4;
 const INVALID_USAGE: c_int = 5;
 const REMOTE_ERROR: c_int = 6;
 const IN_PROGRESS: c_int = 7;
+
+/// The communicators that were captured and are not freed.
+static CAPTURED: AtomicUsize = AtomicUsize::new(0);
+
+unsafe extern "C" {
+    safe fn atexit(handler: extern "C" fn()) -> c_int;
+}
+
+/// NCCL's static objects end here, and a thread that is freeing a communicator would crash.
+extern "C" fn unload() {
+    if CAPTURED.load(SeqCst) > 0 && Driver::lock().graphs.is_empty() {
+        eprintln!("emulated driver: the process ends while NCCL frees a communicator");
+        std::process::abort();
+    }
+}
 
 #[derive(Debug)]
 pub struct Communicator {
@@ -56,8 +72,12 @@ impl Communicator {
             eprintln!("emulated driver: NCCL would make a context on another device");
             std::process::abort();
         }
-        while self.is_captured && !Driver::lock().graphs.is_empty() {
-            std::thread::sleep(Duration::from_millis(10));
+        if self.is_captured {
+            while !Driver::lock().graphs.is_empty() {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            std::thread::sleep(Duration::from_millis(200));
+            CAPTURED.fetch_sub(1, SeqCst);
         }
         SUCCESS
     }
@@ -134,7 +154,10 @@ pub unsafe extern "C" fn ncclAllReduce(
         return INVALID_USAGE;
     };
     if driver.capture_of(stream).is_some() {
-        communicator.is_captured = true;
+        if !std::mem::replace(&mut communicator.is_captured, true) {
+            CAPTURED.fetch_add(1, SeqCst);
+            atexit(unload);
+        }
     } else if peers_are("dead") || peers_are("silent") {
         driver.stalled.insert((&raw mut *communicator).addr(), stream);
     }

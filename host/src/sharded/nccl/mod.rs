@@ -1,6 +1,7 @@
 //! Ranks that NCCL connects.
 #![allow(unsafe_code, reason = "calls NCCL's C interface")]
 
+mod detached;
 mod library;
 
 use super::device::DeviceCommunicator;
@@ -20,7 +21,6 @@ use core::marker::PhantomData;
 use core::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
 use cudarc::driver::DevicePtr;
 use library::{Config, Functions, IN_PROGRESS, SUM, UINT32};
-use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -211,18 +211,14 @@ impl Nccl {
     fn release(&self, end: unsafe extern "C" fn(*mut c_void) -> c_int) {
         let Ok(handle) = self.handle().map(AtomicPtr::new) else { return };
         self.communicator.store(core::ptr::null_mut(), Relaxed);
-        let (done, has_ended) = mpsc::channel();
         let gpu = self.gpu.clone();
-        let _detached = thread::Builder::new().spawn(move || {
+        let limit = if self.is_captured.load(Relaxed) { Some(Duration::ZERO) } else { self.time_limit };
+        detached::run(limit.unwrap_or(PATIENCE), move || {
             // NCCL ends by restoring the thread's device. Without one it would make a context on device 0.
             let _ = gpu.make_current();
-            // SAFETY: nobody else has the communicator any more.
-            done.send(unsafe { end(handle.into_inner()) })
+            // SAFETY: nobody else has the communicator any more. Errors have nowhere to go.
+            unsafe { end(handle.into_inner()) };
         });
-        if !self.is_captured.load(Relaxed) {
-            // Errors have nowhere to go.
-            let _ = has_ended.recv_timeout(self.time_limit.unwrap_or(PATIENCE));
-        }
     }
 }
 
