@@ -78,7 +78,8 @@ impl NcclId {
 ///
 /// Everything is enqueued on the stream of the engine that the communicator was made for. If another rank fails, that stream stands still until
 /// the communicator is aborted. [`wait`](Self::wait) does that when NCCL reports the failure or the time limit has passed. Dropping a communicator
-/// waits in the same way, for ten minutes if it has no time limit.
+/// waits in the same way, for ten minutes if it has no time limit. One that was captured is freed when its graphs are gone; a process that exits
+/// waits up to five seconds for that.
 #[derive(Debug)]
 pub struct Nccl {
     /// Null once it is aborted. What changes lies in boxes, so that this type has no interior mutability of its own.
