@@ -14,7 +14,7 @@ const PAGED: &str = "ours-index-nondet+pages+fill";
 
 /// The peers that write keys, too, and those that do not.
 const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
-const SERVERS: &[&str] = &["DeepSelect", "GVR V2", "SGLang", "vLLM"];
+const SERVERS: &[&str] = &["DeepSelect", "SGLang", "vLLM"];
 
 /// The head of a column of shapes.
 const SHAPE: &str = "segments × keys, k";
@@ -48,7 +48,7 @@ const FEW: usize = 1 << 20;
 /// A kind of call in words, the libraries that it stands beside, and which of our rows are of it.
 type Kind = (&'static str, &'static [&'static str], fn(&Row) -> bool);
 
-const KINDS: [Kind; 8] = [
+const KINDS: [Kind; 9] = [
     ("keys and indices", LIBRARIES, |row| row.name == USUAL),
     ("indices of long rows", SERVERS, |row| is_served(row, "full") && row.length >= LONG),
     ("indices of many shorter rows", SERVERS, |row| is_shorter(row) && row.segments * row.length > FEW),
@@ -57,6 +57,8 @@ const KINDS: [Kind; 8] = [
     ("indexer, mixed lengths", SERVERS, |row| is_served(row, "mixed")),
     ("indexer, short lengths", SERVERS, |row| is_served(row, "short")),
     ("indexer with a page table", SERVERS, |row| row.name == PAGED),
+    // Its authors do not offer it for this GPU, so no server runs it there.
+    ("indexer, all of these", &["GVR V2"], |row| [INDEXER, PAGED].contains(&&*row.name)),
 ];
 
 fn is_served(row: &Row, lengths: &str) -> bool {
