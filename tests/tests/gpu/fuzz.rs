@@ -13,6 +13,7 @@ use cluster_topk_tests::eligible::{Case, Part, Shape};
 use cluster_topk_tests::generators::{case, log_uniform, pick, rng, with_mapped_indices};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Bound, Form, Number};
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::{bf16, f16};
 use rand::RngExt;
@@ -205,7 +206,13 @@ impl Recipe {
 
     fn select<K: TestKey + DeviceRepr + ValidAsZeroBits>(&self, gpu: Gpu) {
         if let Job::Arguments = self.job {
-            let case = case::<K>(self.seed, self.shape.row);
+            let mut case = case::<K>(self.seed, self.shape.row);
+            // If only the type of the lengths gives the pitch, a GPU refuses rows that begin behind the keys. It cannot see that they are empty.
+            if let Form::Rows { count, size, pitch: None } = &case.request.form
+                && let Number::Deferred(.., Bound::None) | Number::Sequence(.., Bound::None) = size
+            {
+                case.keys.resize(case.keys.len().max(count.saturating_sub(1) * size.upper()), K::default());
+            }
             run(&GpuRunner::on(gpu), &with_mapped_indices(case.request, case.keys.len()), &case.keys);
         } else if let Job::Indexer = self.job {
             // Mostly whole vectors.
