@@ -13,7 +13,7 @@
 
 mod data;
 
-use cluster_topk::prelude::*;
+use cluster_topk::{Direction::Smallest, prelude::*};
 use data::squared_distance;
 use std::error::Error;
 
@@ -36,7 +36,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut nearest = vec![0u16; queries.len() * NEIGHBOURS];
     let mut indices = vec![0u32; queries.len() * NEIGHBOURS];
     let rows = Segments::rows(&distances, queries.len(), known.len());
-    let request = min_keys_and_indices(rows, NEIGHBOURS, &mut nearest, &mut indices);
+    let request = select(Smallest, rows, NEIGHBOURS).keys_and_indices(&mut nearest, &mut indices);
     println!("{}\n", request.plan(&env)?);
     request.run(&env)?;
 

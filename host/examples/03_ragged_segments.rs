@@ -4,7 +4,10 @@
 //! cargo run --package cluster-topk --example 03_ragged_segments
 //! ```
 
-use cluster_topk::prelude::*;
+use cluster_topk::{
+    Direction::{Largest, Smallest},
+    prelude::*,
+};
 
 fn main() -> Result<(), cluster_topk::Error> {
     let env = Env::cpu();
@@ -15,13 +18,14 @@ fn main() -> Result<(), cluster_topk::Error> {
 
     // Exactly min(k, length) items are written per segment; the rest of a short row is left as it was.
     let mut indices = [-9i32; 4 * 2];
-    max_indices(Segments::ragged(&scores, &offsets), 2, &mut indices).run(&env)?;
+    select(Largest, Segments::ragged(&scores, &offsets), 2).indices(&mut indices).run(&env)?;
     println!("left alone   {indices:?}");
     assert_eq!(indices, [1, 2, 0, -9, -9, -9, 1, 3]);
 
     // Or the unused slots are filled with a key and an index of the caller's choice.
     let mut best = [0.0; 4 * 2];
-    max_keys_and_indices(Segments::ragged(&scores, &offsets), 2, &mut best, &mut indices)
+    select(Largest, Segments::ragged(&scores, &offsets), 2)
+        .keys_and_indices(&mut best, &mut indices)
         .fill_with(f32::NEG_INFINITY, -1)
         .run(&env)?;
     println!("filled       {indices:?} {best:?}");
@@ -31,7 +35,8 @@ fn main() -> Result<(), cluster_topk::Error> {
     // type wider than 16 bits needs a bound; it is the pitch of the output rows, too, unless one is given.
     let ks = [1u32, 1, 1, 3];
     let mut indices = [-1i32; 4 * 3];
-    max_indices(Segments::ragged(&scores, &offsets), DeferredSequence::new(&ks).bounds(0..=3), &mut indices)
+    select(Largest, Segments::ragged(&scores, &offsets), DeferredSequence::new(&ks).bounds(0..=3))
+        .indices(&mut indices)
         .run(&env)?;
     println!("k each       {indices:?}");
     assert_eq!(indices, [1, -1, -1, 0, -1, -1, -1, -1, -1, 1, 3, 4]);
@@ -41,12 +46,15 @@ fn main() -> Result<(), cluster_topk::Error> {
     let lengths = [2u8, 3, 4];
     let rows = Segments::rows(&padded, 3, DeferredSequence::new(&lengths).static_bounds::<0, 4>()).pitch(4);
     let mut smallest = [0i16; 3];
-    min_keys(rows, 1, &mut smallest).run(&env)?;
+    select(Smallest, rows, 1).keys(&mut smallest).run(&env)?;
     println!("padded       {smallest:?}");
     assert_eq!(smallest, [5, 3, 1]);
 
     // What lies in host memory is checked before anything is written.
-    let error = max_indices(Segments::ragged(&scores, &[0, 5, 4, 9]), 2, &mut indices).run(&env).unwrap_err();
+    let error = select(Largest, Segments::ragged(&scores, &[0, 5, 4, 9]), 2)
+        .indices(&mut indices)
+        .run(&env)
+        .unwrap_err();
     println!("bad offsets  {error}");
     Ok(())
 }

@@ -9,8 +9,8 @@
 //! `manual::requirements` page of the documentation has the whole story.
 
 use cluster_topk::env::Cpu;
-use cluster_topk::prelude::*;
 use cluster_topk::requirement::Requirements;
+use cluster_topk::{Direction::Largest, prelude::*};
 
 const KEYS: [i32; 6] = [10, 8, 8, 8, 6, 5];
 
@@ -36,7 +36,7 @@ fn main() -> Result<(), cluster_topk::Error> {
     // The same set in every run, the library's choice of ties: index 0 is sure, the other two are some of 1, 2, 3.
     let env = cpu.clone().require((RunToRun, Unspecified, Unsorted));
     let first = as_set(show("(RunToRun, Unspecified, Unsorted)", &env)?);
-    assert_eq!(first, as_set(select(&env)?));
+    assert_eq!(first, as_set(largest_three(&env)?));
     assert_eq!(first[0], 0);
 
     // The least: any valid set, in any order.
@@ -50,18 +50,21 @@ fn main() -> Result<(), cluster_topk::Error> {
 
     // A plan answers the question without running anything.
     let mut indices = [0u32; 3];
-    println!("\n{}", max_indices(&KEYS, 3, &mut indices).plan(&cpu.require((GpuToGpu, PreferLargerIndex)))?);
+    println!(
+        "\n{}",
+        select(Largest, &KEYS, 3).indices(&mut indices).plan(&cpu.require((GpuToGpu, PreferLargerIndex)))?
+    );
     Ok(())
 }
 
-fn select<R: Requirements>(env: &Env<Cpu, R>) -> Result<[u32; 3], cluster_topk::Error> {
+fn largest_three<R: Requirements>(env: &Env<Cpu, R>) -> Result<[u32; 3], cluster_topk::Error> {
     let mut indices = [0; 3];
-    max_indices(&KEYS, 3, &mut indices).run(env)?;
+    select(Largest, &KEYS, 3).indices(&mut indices).run(env)?;
     Ok(indices)
 }
 
 fn show<R: Requirements>(written: &str, env: &Env<Cpu, R>) -> Result<[u32; 3], cluster_topk::Error> {
-    let indices = select(env)?;
+    let indices = largest_three(env)?;
     let items = indices.map(|index| format!("{}@{index}", KEYS[index as usize]));
     println!("{written:42} {}", items.join(" "));
     Ok(indices)

@@ -7,7 +7,7 @@
 //! The scores are random. The default contract makes a training run repeatable: equal scores go to the expert with the smaller number, on
 //! every machine.
 
-use cluster_topk::prelude::*;
+use cluster_topk::{Direction::Largest, prelude::*};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::time::Instant;
@@ -23,7 +23,7 @@ fn main() -> Result<(), cluster_topk::Error> {
     let env = Env::best_available();
     let (mut best, mut experts) = (vec![0.0; TOKENS * K], vec![0u32; TOKENS * K]);
     let rows = Segments::rows(&scores, TOKENS, EXPERTS);
-    let request = max_keys_and_indices(rows, K, &mut best, &mut experts);
+    let request = select(Largest, rows, K).keys_and_indices(&mut best, &mut experts);
     println!("{}", request.plan(&env)?);
     request.prepare(&env)?; // compiles the kernel, if a GPU runs it
     let started = Instant::now();

@@ -10,7 +10,7 @@
 
 use cluster_topk::env::Engine;
 use cluster_topk::memory::{Input, Memory, Output};
-use cluster_topk::prelude::*;
+use cluster_topk::{Direction::Largest, prelude::*};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::error::Error;
@@ -35,7 +35,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         row.iter_mut().zip(&keys[..length as usize]).for_each(|(score, key)| *score = dot(query, key));
     }
 
-    let indices = select(&scores, &lengths)?;
+    let indices = best_positions(&scores, &lengths)?;
 
     for query in [0, 1, QUERIES - 1] {
         let (row, length) = (&scores[query * POSITIONS..][..POSITIONS], lengths[query] as usize);
@@ -54,7 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// The best positions of each query, by the GPU where there is one.
 #[cfg(feature = "gpu")]
-fn select(scores: &[f32], lengths: &[u32]) -> Result<Vec<i32>, Box<dyn Error>> {
+fn best_positions(scores: &[f32], lengths: &[u32]) -> Result<Vec<i32>, Box<dyn Error>> {
     let gpu = match cluster_topk::Gpu::new(0) {
         Ok(gpu) => gpu,
         Err(why_not) => {
@@ -72,7 +72,7 @@ fn select(scores: &[f32], lengths: &[u32]) -> Result<Vec<i32>, Box<dyn Error>> {
 }
 
 #[cfg(not(feature = "gpu"))]
-use select_on_cpu as select;
+use select_on_cpu as best_positions;
 
 fn select_on_cpu(scores: &[f32], lengths: &[u32]) -> Result<Vec<i32>, Box<dyn Error>> {
     let mut indices = vec![0; QUERIES * K];
@@ -94,7 +94,7 @@ fn select_by<'a, M: Memory, E: Engine<M>>(
     let lengths = DeferredSequence::new(lengths).bounds(0..=POSITIONS);
     let rows = Segments::rows(scores, QUERIES, lengths).pitch(POSITIONS);
     // Short rows are filled with −1.
-    let request = max_indices(rows, K, indices).fill_with(-1);
+    let request = select(Largest, rows, K).indices(indices).fill_with(-1);
     println!("{}", request.plan(&env)?);
     request.prepare(&env)?;
     let started = Instant::now();

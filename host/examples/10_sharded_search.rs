@@ -9,8 +9,8 @@
 
 mod data;
 
-use cluster_topk::prelude::*;
 use cluster_topk::sharded::{Communicator, Place, Sharded, Threads};
+use cluster_topk::{Direction::Smallest, prelude::*};
 use lexopt::prelude::*;
 use std::error::Error;
 
@@ -48,7 +48,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let env = Env::cpu();
         let mut nearest = vec![0u32; queries.len() * NEIGHBOURS];
         let rows = Segments::rows(&distances, queries.len(), shard.len());
-        let request = min_indices(rows, NEIGHBOURS, &mut nearest);
+        let request = select(Smallest, rows, NEIGHBOURS).indices(&mut nearest);
         let sharded = Sharded::agree(rank, &request, &env)?;
         sharded.run(request, &env)?;
         Ok(nearest)

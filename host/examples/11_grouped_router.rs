@@ -8,7 +8,7 @@
 //! with other rules can be built from top-k calls: `by_three_calls` selects the same experts that way, and takes longer. The scores are random.
 
 use cluster_topk::routing::GroupedRouter;
-use cluster_topk::{Error, Mask, prelude::*};
+use cluster_topk::{Direction::Largest, Error, Mask, prelude::*};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::time::Instant;
@@ -45,12 +45,16 @@ fn by_three_calls(scores: &[f32], bias: &[f32]) -> Result<Vec<u32>, Error> {
 
     // The two best experts of each group; their sum is the group's score.
     let mut best_two = vec![0.0f32; TOKENS * GROUPS * 2];
-    max_keys(Segments::rows(&biased, TOKENS * GROUPS, EXPERTS / GROUPS), 2, &mut best_two).run(&env)?;
+    select(Largest, Segments::rows(&biased, TOKENS * GROUPS, EXPERTS / GROUPS), 2)
+        .keys(&mut best_two)
+        .run(&env)?;
     let of_groups: Vec<f32> = best_two.chunks(2).map(|two| two[0] + two[1]).collect();
 
     // The best groups. The mask excludes the experts of all others.
     let mut groups = vec![0u32; TOKENS * BEST_GROUPS];
-    max_indices(Segments::rows(&of_groups, TOKENS, GROUPS), BEST_GROUPS, &mut groups).run(&env)?;
+    select(Largest, Segments::rows(&of_groups, TOKENS, GROUPS), BEST_GROUPS)
+        .indices(&mut groups)
+        .run(&env)?;
     let words = EXPERTS / GROUPS / 32;
     let mut mask = vec![0u32; TOKENS * GROUPS * words];
     for (token, groups) in groups.chunks(BEST_GROUPS).enumerate() {
@@ -61,7 +65,8 @@ fn by_three_calls(scores: &[f32], bias: &[f32]) -> Result<Vec<u32>, Error> {
 
     // The best experts of these groups.
     let mut experts = vec![0u32; TOKENS * K];
-    max_indices(Segments::rows(&biased, TOKENS, EXPERTS), K, &mut experts)
+    select(Largest, Segments::rows(&biased, TOKENS, EXPERTS), K)
+        .indices(&mut experts)
         .mask(Mask::rows(&mask, GROUPS * words))
         .run(&env)?;
     Ok(experts)
