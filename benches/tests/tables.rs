@@ -102,3 +102,18 @@ fn only_the_text_between_markers_changes() {
         assert_eq!(fill(&open, table).unwrap_err(), "the table `b` has no line `<!-- end -->`");
     }
 }
+
+#[test]
+fn a_section_appears_with_its_first_figure() {
+    let page = |text: &str| format!("<!-- table: jobs; ### Jobs -->\n{text}<!-- end -->\n");
+    let filled = |page: &str, rows| {
+        let runs = [run(DESCRIPTION, rows)];
+        fill(page, |name| Figures::of(&runs)?.table(name)).unwrap()
+    };
+    let measured = "ours-route,f32,2,64,8,normal,full,3\nsglang-route,f32,2,64,8,normal,full,4\n";
+    let shown = filled(&page(""), measured);
+    let table =
+        "| segments × keys, k | ours | SGLang |\n| --- | --- | --- |\n| 2 × 64, 8, route | 3.0 | 4.0 |\n";
+    assert_eq!(shown, page(&format!("### Jobs\n\n{table}")));
+    assert_eq!(filled(&shown, ""), page(""));
+}

@@ -24,8 +24,10 @@ const FITS: [&str; 2] = ["fit.csv", "fit-options.csv"];
 const PASSED: &str = "passed.txt";
 /// These help to choose between our own launches, and say nothing about the library as it ships.
 const UNPUBLISHED: [&str; 2] = ["probe.csv", "variants.csv"];
-/// Together these have all that the tables compare, so no older file is needed beside them.
-const COMPARISONS: [&str; 3] = ["peers.csv", "lengths.csv", "distributions.csv"];
+/// Together these have all that the tables and pictures compare, so no older file is needed beside them.
+const COMPARISONS: [&str; 4] = ["peers.csv", "indexer.csv", "lengths.csv", "distributions.csv"];
+/// The files that the pictures in `docs/plots` are drawn from.
+const PLOTTED: [&str; 2] = ["h200-peers.csv", "h200-indexer.csv"];
 
 pub(crate) fn run(arguments: &Results) -> Result<()> {
     let unpacked = workspace::root().join("target/results");
@@ -115,7 +117,9 @@ fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
     if drawn.exists() {
         fs::remove_dir_all(&drawn)?;
     }
-    plot::run(&plot::Plot { csv: results.join("h200-peers.csv"), out: drawn.clone() })?;
+    for name in PLOTTED {
+        plot::run(&plot::Plot { csv: results.join(name), out: drawn.clone() })?;
+    }
     for name in files(&shown)? {
         fs::copy(drawn.join(&name), shown.join(&name))
             .with_context(|| format!("too few shapes for {name}"))?;

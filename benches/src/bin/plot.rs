@@ -3,12 +3,17 @@
 //! One SVG file for each way in which a shape can grow while the rest of it stays: by length, by the number of segments, by `k`; and one for each shape
 //! that was measured with several distributions of keys. Each shows the time per call, and how fast keys are read, as a part of the read ceiling
 //! where the file holds one (`read-ceiling`, from the torch program). The machine and the commit that the file names stand below the title.
+//!
+//! If the file has the indexer's call, `indexer-….svg` shows its time against the length, with a chart for each kind of lengths and one line for each
+//! library. As in the tables, a peer's time is that of its fastest call that does all that ours does.
 
 use clap::Parser;
+use cluster_topk_benches::comparison::Line;
 use cluster_topk_benches::contract::{Order, Outputs, Pair};
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::options::Options;
 use cluster_topk_benches::results::{Name, Row, Run, grouped, library};
+use cluster_topk_benches::tables::INDEXER;
 use plotters::coord::Shift;
 use plotters::coord::combinators::{BindKeyPoints, LogCoord};
 use plotters::prelude::*;
@@ -47,6 +52,11 @@ impl Axis {
             Self::K => "k",
             Self::Distribution => "distribution",
         }
+    }
+
+    /// What stands below the axis.
+    const fn words(self) -> &'static str {
+        if matches!(self, Self::Length) { "keys in a full row" } else { self.name() }
     }
 
     /// Where a row lies on the axis. Distributions are powers of two, which are evenly spaced on a logarithmic axis.
@@ -105,15 +115,48 @@ impl Axis {
     }
 }
 
-/// Lines by their names: points of what grows and of what it costs.
-type Lines<'a> = BTreeMap<&'a str, Vec<(f64, f64)>>;
+/// Points of what grows and of what it costs, by the name of their line.
+type Points<'a> = BTreeMap<&'a str, Vec<(f64, f64)>>;
+
+/// A line of a chart.
+struct Curve {
+    label: String,
+    style: ShapeStyle,
+    points: Vec<(f64, f64)>,
+}
+
+/// One of the charts that a picture has side by side.
+struct Chart<'a> {
+    caption: Option<&'a str>,
+    y_label: &'a str,
+    curves: Vec<Curve>,
+}
+
+const TIME: &str = "microseconds per call";
+
+/// Two points are no curve.
+const FEWEST_POINTS: usize = 3;
+
+/// The curves through `points`, each with the label and the style that `look` gives its name.
+fn curves(points: Points<'_>, look: impl Fn(&str) -> (String, ShapeStyle)) -> Vec<Curve> {
+    let curve = |(name, mut points): (&str, Vec<(f64, f64)>)| {
+        points.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let (label, style) = look(name);
+        Curve { label, style, points }
+    };
+    points.into_iter().map(curve).collect()
+}
+
+fn who_in_words(who: &str) -> &str {
+    if who == "cub-single" { "CUB, one segment at a time" } else { library(who) }
+}
 
 /// A row's name in words: `cub-pairs-smaller` becomes `CUB, ties to the smaller index`.
 fn words(name: &str) -> String {
     let Some(Name { who, outputs, contract, is_dependent, options }) = Name::parse(name) else {
         return name.into();
     };
-    let who = if who == "cub-single" { "CUB, one segment at a time" } else { library(who) };
+    let who = who_in_words(who);
     let set = match contract.pair {
         Pair::Nondet => "nondeterministic",
         Pair::RunToRun | Pair::Det => "deterministic",
@@ -135,19 +178,33 @@ fn words(name: &str) -> String {
     format!("{who}, {set}{order}{outputs}{launch}{options}")
 }
 
-/// A colour for each library; this one has the first.
-fn colour(name: &str) -> PaletteColor<Palette99> {
-    let known = ["ours", "cub", "cub-single", "flashinfer", "raft", "torch", "sglang", "vllm"];
-    let who = Name::parse(name).map_or(name, |name| name.who);
-    Palette99::pick(known.iter().position(|known| *known == who).unwrap_or(known.len()))
+/// The colour of a library, by [`Name::who`].
+fn colour(who: &str) -> RGBColor {
+    match who {
+        "ours" => RGBColor(214, 39, 40),
+        "cub" => RGBColor(44, 160, 44),
+        "cub-single" => RGBColor(152, 200, 60),
+        "deepselect" => RGBColor(23, 190, 207),
+        "flashinfer" => RGBColor(148, 103, 189),
+        "gvr" => BLACK,
+        "raft" => RGBColor(140, 86, 75),
+        "sglang" => RGBColor(31, 100, 200),
+        "torch" => RGBColor(227, 119, 194),
+        "vllm" => RGBColor(255, 165, 0),
+        _ => RGBColor(127, 127, 127),
+    }
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
     let Arguments { csv, out } = Arguments::parse();
     let run = Run::parse(&fs::read_to_string(csv)?)?;
-    let (origin, ceiling) = (run.origin(), run.read_ceiling());
     fs::create_dir_all(&out)?;
+    draw_all_calls(&run, &out)?;
+    draw_indexer(&run, &out)
+}
 
+/// The pictures with a line for each call of each library.
+fn draw_all_calls(run: &Run, out: &Path) -> Result<(), Box<dyn Error>> {
     let mut pictures: BTreeMap<(String, String, &str), Vec<&Row>> = BTreeMap::new();
     for row in run.rows.iter().filter(|row| Name::parse(&row.name).is_some()) {
         for axis in Axis::ALL {
@@ -158,28 +215,68 @@ fn main() -> Result<(), Box<dyn Error>> {
     for ((file, title, axis_name), rows) in &pictures {
         let Some(axis) = Axis::ALL.into_iter().find(|axis| axis.name() == *axis_name) else { continue };
         let sizes: BTreeSet<usize> = rows.iter().map(|row| axis.of(row)).collect();
-        // Two points are no curve.
-        if sizes.len() < 3 {
+        if sizes.len() < FEWEST_POINTS {
             continue;
         }
-        let lines = |of: &dyn Fn(&Row) -> f64| {
-            let mut lines = Lines::new();
+        let chart = |y_label, of: &dyn Fn(&Row) -> f64| {
+            let mut points = Points::new();
             for row in rows {
-                lines.entry(row.common_name()).or_default().push((axis.of(row) as f64, of(row)));
+                points.entry(row.common_name()).or_default().push((axis.of(row) as f64, of(row)));
             }
-            lines.values_mut().for_each(|line| line.sort_by(|a, b| a.0.total_cmp(&b.0)));
-            lines
+            let look = |name: &str| {
+                let parsed = Name::parse(name);
+                // Nondeterministic selection is drawn thin.
+                let is_thin = parsed.is_some_and(|name| name.contract.pair == Pair::Nondet);
+                let colour = colour(parsed.map_or(name, |name| name.who));
+                (words(name), colour.stroke_width(if is_thin { 1 } else { 3 }))
+            };
+            Chart { caption: None, y_label, curves: curves(points, look) }
         };
-        let times = lines(&|row| row.microseconds);
-        let (label, speeds) = match ceiling {
+        let times = chart(TIME, &|row| row.microseconds);
+        let speeds = match run.read_ceiling() {
             Some(ceiling) => {
-                ("part of the read ceiling, %", lines(&|row| row.bytes_per_microsecond() / ceiling * 100.0))
+                chart("part of the read ceiling, %", &|row| row.bytes_per_microsecond() / ceiling * 100.0)
             }
-            None => ("keys read, GB/s", lines(&|row| row.bytes_per_microsecond() * 1e-3)),
+            None => chart("keys read, GB/s", &|row| row.bytes_per_microsecond() * 1e-3),
         };
-        let path = out.join(format!("{axis_name}-{file}.svg"));
-        draw(&path, [title, &origin], axis, [("microseconds per call", &times), (label, &speeds)])?;
-        println!("{}", path.display());
+        draw(&out.join(format!("{axis_name}-{file}.svg")), [title, &run.origin()], axis, &[times, speeds])?;
+    }
+    Ok(())
+}
+
+/// The pictures of the indexer.
+fn draw_indexer(run: &Run, out: &Path) -> Result<(), Box<dyn Error>> {
+    let mut pictures: BTreeMap<_, BTreeMap<&str, Points<'_>>> = BTreeMap::new();
+    for Line { ours, peers } in Line::all(&run.rows) {
+        if ours.name != INDEXER || ours.distribution != "normal" {
+            continue;
+        }
+        let charts = pictures.entry((&ours.dtype, ours.segments, ours.k)).or_default();
+        let points = charts.entry(&ours.lengths).or_default();
+        for (who, time) in peers.into_iter().chain([("ours", ours.microseconds)]) {
+            points.entry(who).or_default().push((ours.length as f64, time));
+        }
+    }
+    for ((dtype, segments, k), mut charts) in pictures {
+        charts.retain(|_, points| points["ours"].len() >= FEWEST_POINTS);
+        let chart = |(lengths, points)| {
+            let caption = match lengths {
+                "full" | "full-on-device" => "every row has the full length",
+                "mixed" => "a tenth of the rows are full, the others have k/2 to 4k keys",
+                other => other,
+            };
+            let look = |who: &str| {
+                (who_in_words(who).into(), colour(who).stroke_width(if who == "ours" { 4 } else { 2 }))
+            };
+            Chart { caption: Some(caption), y_label: TIME, curves: curves(points, look) }
+        };
+        let charts = Vec::from_iter(charts.into_iter().map(chart));
+        if !charts.is_empty() {
+            let rows = if segments == 1 { "1 row".into() } else { format!("{} rows", grouped(segments)) };
+            let title = format!("Indexer: {rows} of {dtype} keys, k = {} (lower is faster)", grouped(k));
+            let path = out.join(format!("indexer-{dtype}-{segments}-segments-k-{k}.svg"));
+            draw(&path, [&title, &run.origin()], Axis::Length, &charts)?;
+        }
     }
     Ok(())
 }
@@ -188,16 +285,28 @@ fn draw(
     path: &Path,
     [title, origin]: [&str; 2],
     axis: Axis,
-    charts: [(&str, &Lines<'_>); 2],
+    charts: &[Chart<'_>],
 ) -> Result<(), Box<dyn Error>> {
     let area = SVGBackend::new(path, (1200, 480)).into_drawing_area();
     area.fill(&WHITE)?;
     let area = area.titled(title, ("sans-serif", 20))?.titled(origin, ("sans-serif", 13))?;
-    for (part, (label, lines)) in area.split_evenly((1, 2)).iter().zip(charts) {
-        chart(part, axis, label, lines)?;
+    for (part, chart) in area.split_evenly((1, charts.len())).iter().zip(charts) {
+        // Charts of the same quantity have the same scale.
+        let alike = charts.iter().filter(|other| other.y_label == chart.y_label);
+        let heights =
+            range(alike.flat_map(|chart| &chart.curves).flat_map(|curve| &curve.points).map(|point| point.1));
+        draw_chart(part, axis, chart, heights)?;
     }
     area.present()?;
+    println!("{}", path.display());
     Ok(())
+}
+
+/// From a little below the least value to a little above the greatest.
+fn range(values: impl Iterator<Item = f64> + Clone) -> Range<f64> {
+    let least = values.clone().min_by(f64::total_cmp).unwrap_or(1.0);
+    let most = values.max_by(f64::total_cmp).unwrap_or(1.0);
+    (least * 0.8)..(most * 1.25)
 }
 
 /// 1, 2, 5, 10, 20, … within a range.
@@ -208,44 +317,38 @@ fn round_numbers(range: &Range<f64>) -> Vec<f64> {
 }
 
 /// A chart with logarithmic axes.
-fn chart(
+fn draw_chart(
     area: &DrawingArea<SVGBackend<'_>, Shift>,
     axis: Axis,
-    y_label: &str,
-    lines: &Lines<'_>,
+    Chart { caption, y_label, curves }: &Chart<'_>,
+    mut heights: Range<f64>,
 ) -> Result<(), Box<dyn Error>> {
-    let range = |values: &dyn Fn(&(f64, f64)) -> f64| {
-        let all = || lines.values().flatten().map(values);
-        let least = all().min_by(f64::total_cmp).unwrap_or(1.0);
-        let most = all().max_by(f64::total_cmp).unwrap_or(1.0);
-        (least * 0.8)..(most * 1.25)
-    };
     // Marked where it was measured.
-    let mut sizes: Vec<f64> = lines.values().flatten().map(|point| point.0).collect();
+    let mut sizes: Vec<f64> = curves.iter().flat_map(|curve| &curve.points).map(|point| point.0).collect();
     sizes.sort_by(f64::total_cmp);
     sizes.dedup();
-    let mut heights = range(&|point| point.1);
-    // Above the lines there is room for their names.
-    heights.end *= (heights.end / heights.start).powf(0.4);
-    let mut chart =
-        ChartBuilder::on(area).margin(10).x_label_area_size(40).y_label_area_size(60).build_cartesian_2d(
-            LogCoord::from(range(&|point| point.0).log_scale()).with_key_points(sizes),
-            LogCoord::from(heights.clone().log_scale()).with_key_points(round_numbers(&heights)),
-        )?;
+    let mut builder = ChartBuilder::on(area);
+    if let Some(caption) = caption {
+        builder.caption(caption, ("sans-serif", 18));
+    } else {
+        // Above the lines there is room for their long names.
+        heights.end *= (heights.end / heights.start).powf(0.4);
+    }
+    let mut chart = builder.margin(10).x_label_area_size(40).y_label_area_size(60).build_cartesian_2d(
+        LogCoord::from(range(sizes.iter().copied()).log_scale()).with_key_points(sizes),
+        LogCoord::from(heights.clone().log_scale()).with_key_points(round_numbers(&heights)),
+    )?;
     let label = |value: &f64| {
         if value.fract() == 0.0 { grouped(*value as usize) } else { format!("{value:.1}") }
     };
     let x_label = |value: &f64| axis.label(*value as usize);
     let mut mesh = chart.configure_mesh();
-    mesh.x_desc(axis.name()).y_desc(y_label).x_label_formatter(&x_label).y_label_formatter(&label);
+    mesh.x_desc(axis.words()).y_desc(*y_label).x_label_formatter(&x_label).y_label_formatter(&label);
     mesh.light_line_style(WHITE).draw()?;
-    for (name, line) in lines {
-        // Nondeterministic selection is drawn thin.
-        let is_thin = Name::parse(name).is_some_and(|name| name.contract.pair == Pair::Nondet);
-        let style = colour(name).stroke_width(if is_thin { 1 } else { 3 });
+    for &Curve { ref label, style, ref points } in curves {
         chart
-            .draw_series(LineSeries::new(line.iter().copied(), style).point_size(3))?
-            .label(words(name))
+            .draw_series(LineSeries::new(points.iter().copied(), style).point_size(3))?
+            .label(label)
             .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
     }
     chart

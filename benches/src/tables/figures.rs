@@ -7,9 +7,10 @@ use crate::results::{Name, Row, Run, USUAL, library, rounded};
 use crate::slowdown::Slowdown;
 use std::collections::BTreeSet;
 
-/// Our calls that write indices only: the plain one, that of SGLang and vLLM, and that of SGLang with a page table.
+/// The name of our call that does what the indexers of SGLang and vLLM do.
+pub const INDEXER: &str = "ours-index-nondet+fill";
+/// Our other calls that write indices only: the plain one, and that of SGLang with a page table.
 const INDICES: &str = "ours-index-nondet";
-const INDEXER: &str = "ours-index-nondet+fill";
 const PAGED: &str = "ours-index-nondet+pages+fill";
 
 /// The peers that write keys, too, and those that do not.
@@ -58,7 +59,7 @@ const KINDS: [Kind; 9] = [
     ("indexer, short lengths", SERVERS, |row| is_served(row, "short")),
     ("indexer with a page table", SERVERS, |row| row.name == PAGED),
     // Its authors do not offer it for this GPU, so no server runs it there.
-    ("indexer, all of these", &["GVR V2"], |row| [INDEXER, PAGED].contains(&&*row.name)),
+    ("indexer, all cases above", &["GVR V2"], |row| [INDEXER, PAGED].contains(&&*row.name)),
 ];
 
 fn is_served(row: &Row, lengths: &str) -> bool {
@@ -81,7 +82,7 @@ fn label(row: &Row) -> String {
 fn markdown(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut rows = rows.peekable();
     if rows.peek().is_none() {
-        return "None was measured.\n".into();
+        return String::new();
     }
     let start = format!("| {} |\n|{}\n", head.join(" | "), " --- |".repeat(head.len()));
     rows.fold(start, |text, row| text + &format!("| {} |\n", row.join(" | ")))
@@ -126,7 +127,7 @@ impl<'a> Figures<'a> {
         Ok(Self { runs, lines })
     }
 
-    /// The table `standing`, `losses`, `times`, `indexer`, `jobs`, `slowdowns`, `first-calls` or `runs`.
+    /// The table `standing`, `losses`, `times`, `indexer`, `jobs`, `slowdowns`, `first-calls` or `runs`. A table without rows is an empty text.
     ///
     /// # Errors
     ///
@@ -205,7 +206,7 @@ impl<'a> Figures<'a> {
             })
         };
         let head =
-            ["call", "beside the fastest of", "its time over ours, geometric mean", "cases that we lose"];
+            ["call", "compared with the fastest of", "its time ÷ ours, geometric mean", "cases that we lose"];
         let origins = BTreeSet::from_iter(self.lines.iter().map(|(_, run)| run.origin()));
         format!(
             "{}\n({}.)\n",
@@ -223,7 +224,7 @@ impl<'a> Figures<'a> {
                 vec![call.into(), label(line.ours), (*rival).into(), format!("{:.2}", ratio.recip())]
             })
         };
-        markdown(&["call", SHAPE, "peer", "our time over its time"], KINDS.into_iter().filter_map(row))
+        markdown(&["call", SHAPE, "peer", "our time ÷ its time"], KINDS.into_iter().filter_map(row))
     }
 
     fn runs(&self) -> String {
@@ -257,7 +258,7 @@ impl<'a> Figures<'a> {
             ])
         };
         let rows = [row("options", Slowdown::of_options), row("distributions", Slowdown::of_distributions)];
-        markdown(&["with", "geometric mean of each", "greatest"], rows.into_iter().flatten())
+        markdown(&["with", "range of the geometric means", "worst case"], rows.into_iter().flatten())
     }
 
     fn first_calls(&self) -> String {

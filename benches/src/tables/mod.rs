@@ -1,11 +1,12 @@
 //! The tables of GPU times in the documentation, written from the CSV files in `benches/results`.
 //!
 //! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`. [`Figures::table`] lists the names, but for `tested`.
+//! With `<!-- table: NAME; HEADING -->` the table gets that heading, and both are left out as long as nothing was measured.
 
 mod figures;
 mod tested;
 
-pub use figures::Figures;
+pub use figures::{Figures, INDEXER};
 
 use crate::results::Run;
 use std::error::Error;
@@ -60,12 +61,18 @@ pub fn fill(page: &str, table: impl Fn(&str) -> Result<String, String>) -> Resul
     let (mut text, mut lines) = (String::new(), page.lines());
     while let Some(line) = lines.next() {
         text += &format!("{line}\n");
-        if let Some(name) = name_in(line) {
+        if let Some(marker) = name_in(line) {
+            let (name, heading) = marker.split_once("; ").unzip();
+            let name = name.unwrap_or(marker);
             // The end of the next table will not do: the prose between the two would be lost.
             if lines.find(|line| *line == END || name_in(line).is_some()) != Some(END) {
                 return Err(format!("the table `{name}` has no line `{END}`"));
             }
-            text += &format!("{}{END}\n", table(name)?);
+            let table = table(name)?;
+            if let Some(heading) = heading.filter(|_| !table.is_empty()) {
+                text += &format!("{heading}\n\n");
+            }
+            text += &format!("{table}{END}\n");
         }
     }
     Ok(text)

@@ -22,10 +22,12 @@ pub(super) fn sentence(root: &Path) -> io::Result<String> {
     }
     let run = passed.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or_default();
     Ok(match same {
-        0 => format!("None of the {all} modules of kernels has passed the tests on a GPU as it is today.\n"),
-        _ if same == all => format!("All {all} modules of kernels have passed the tests on a GPU ({run}).\n"),
+        0 => format!(
+            "None of the {all} kernel modules has passed a complete test run on a GPU since it last changed.\n"
+        ),
+        _ if same == all => format!("All {all} kernel modules have passed the tests on a GPU ({run}).\n"),
         _ => format!(
-            "Of the {all} modules of kernels, {same} have passed the tests on a GPU ({run}). The others have changed since.\n"
+            "Of the {all} kernel modules, {same} have passed the tests on a GPU ({run}). The others have changed since.\n"
         ),
     })
 }
@@ -42,13 +44,11 @@ mod tests {
             fs::write(root.join(name), text).unwrap();
             sentence(&root).unwrap()
         };
-        assert!(write("host/prebuilt/modules/a.zst", "abc").starts_with("None of the 1 modules"));
+        assert!(write("host/prebuilt/modules/a.zst", "abc").starts_with("None of the 1 kernel modules"));
         // The example of FIPS 180.
         let run = "# a GPU\nba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  a.zst\n";
-        assert_eq!(write(PASSED, run), "All 1 modules of kernels have passed the tests on a GPU (a GPU).\n");
-        assert!(
-            write("host/prebuilt/modules/b.zst", "abd").starts_with("Of the 2 modules of kernels, 1 have")
-        );
+        assert_eq!(write(PASSED, run), "All 1 kernel modules have passed the tests on a GPU (a GPU).\n");
+        assert!(write("host/prebuilt/modules/b.zst", "abd").starts_with("Of the 2 kernel modules, 1 have"));
         fs::remove_dir_all(root).unwrap();
     }
 }
