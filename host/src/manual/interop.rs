@@ -1,9 +1,9 @@
 //! Other libraries: how the GPU engine works on their streams and buffers.
 //!
-//! | the stream and the buffers are of | write |
+//! | the stream and the buffers come from | write |
 //! | --- | --- |
 //! | cudarc | [`Gpu::on`], and pass the buffers: below |
-//! | candle | the package `cluster-topk-candle`, which takes tensors and returns tensors; [`Gpu::on`] refuses the stream of `Device::new_cuda`, which is another one on each thread |
+//! | candle | the package `cluster-topk-candle`, which takes tensors and returns tensors; [`Gpu::on`] refuses the stream of `Device::new_cuda`, which is the per-thread default stream |
 //! | cust | [`Gpu::on_cust`](crate::Gpu), with the feature `cust` |
 //! | PyTorch (also by the crate tch), ONNX Runtime, cubecl, C++ | [`Gpu::on_raw`] and raw addresses: below |
 //!
@@ -70,11 +70,11 @@
 //! }
 //! ```
 //!
-//! What the caller must ensure; only the stream's context and the alignment of addresses are checked:
+//! The caller must ensure the following. The library checks only the stream's context and the alignment of addresses.
 //!
 //! | | |
 //! | --- | --- |
-//! | context | The stream and the memory belong to the primary context of the device. That is the one of the CUDA runtime, and so of PyTorch and ONNX Runtime, and of cudarc and cubecl. Streams of other contexts are refused: [`Error::NotPrimaryContext`](crate::Error::NotPrimaryContext). |
+//! | context | The stream and the memory belong to the primary context of the device. The CUDA runtime uses that context, and so do PyTorch, ONNX Runtime, cudarc and cubecl. Streams of other contexts are refused: [`Error::NotPrimaryContext`](crate::Error::NotPrimaryContext). |
 //! | lifetime | The memory stays allocated until the stream has done the work. A library that frees in the order of the same stream, as PyTorch's allocator does, may free it right after the call. |
 //! | order | Work on the same stream is in order. If another stream writes the inputs or reads the outputs, the caller orders the two by events (`cudaStreamWaitEvent`), before and after the call. |
 //! | contents | Inputs are initialised, and every address is a multiple of the element's size. The latter is checked. |

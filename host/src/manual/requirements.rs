@@ -5,10 +5,10 @@
 //! A selection answers two independent questions:
 //!
 //! 1. **Which items?** The keys decide, unless more items share the k-th key than can be selected. A *determinism* level says how
-//!    reproducible the choice among these is, a *tie-break* which of them are selected.
-//! 2. **In what order are they written?** An *output ordering* says. It never changes which items are selected.
+//!    reproducible the choice among these is, and a *tie-break* says which of them are selected.
+//! 2. **In what order are they written?** An *output ordering* decides that. It never changes which items are selected.
 //!
-//! The answers are tokens, passed as one tuple to [`Env::require`](crate::Env::require):
+//! The answers are *tokens*, values of marker types, which you pass as one tuple to [`Env::require`](crate::Env::require):
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -20,13 +20,13 @@
 //!
 //! | axis | token | the caller gets |
 //! | --- | --- | --- |
-//! | determinism | [`NotGuaranteed`] | any correct set of items, possibly another one the next time |
+//! | determinism | [`NotGuaranteed`] | any correct set of items, possibly a different one the next time |
 //! | | [`RunToRun`] | the same items whenever this device is given the same keys |
 //! | | [`GpuToGpu`] | the same items on every device of an architecture |
-//! | tie-break | [`Unspecified`] | the library picks among the items that tie at the boundary |
+//! | tie-break | [`Unspecified`] | the library picks among the items that tie with the k-th |
 //! | | [`PreferSmallerIndex`] | those that come first in their segment are kept |
 //! | | [`PreferLargerIndex`] | those that come last in their segment are kept |
-//! | ordering | [`Unsorted`] | any order, possibly another one the next time |
+//! | ordering | [`Unsorted`] | any order, possibly a different one the next time |
 //! | | [`Sorted`] | best key first (largest for `max_*`, smallest for `min_*`); equal keys in any order |
 //! | | [`StableSorted`] | best key first; equal keys by ascending index, whichever tie-break chose them |
 //! | | [`SortedByIndex`] | by ascending index, whatever the keys are |
@@ -38,8 +38,8 @@
 //! | | `Unspecified` | `PreferSmallerIndex` | `PreferLargerIndex` |
 //! | --- | --- | --- | --- |
 //! | `NotGuaranteed` | free choice, the fastest | does not compile | does not compile |
-//! | `RunToRun` | the library's choice, kept on this device | does not compile | does not compile |
-//! | `GpuToGpu` | the library's choice, kept on every device of an architecture | the first ones, **the default** | the last ones |
+//! | `RunToRun` | the library's choice, repeatable on this device | does not compile | does not compile |
+//! | `GpuToGpu` | the library's choice, the same on every device of an architecture | the first ones, **the default** | the last ones |
 //!
 //! A tie-break by index fixes the set on every device. So it requires `GpuToGpu`; other levels do not compile.
 //!
@@ -53,7 +53,7 @@
 //! | nothing, or `()` | (`GpuToGpu`, `PreferSmallerIndex`, `StableSorted`) |
 //! | an ordering, `Sorted` or `(Sorted,)` | that ordering, with (`GpuToGpu`, `PreferSmallerIndex`) |
 //! | a pair, `(Unspecified, RunToRun)` | that pair, with `StableSorted` |
-//! | a pair and an ordering | itself |
+//! | a pair and an ordering | exactly those three |
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -125,9 +125,9 @@
 //! | `GpuToGpu, PreferSmallerIndex` | 8@1 8@2 10@0, then 8@2 10@0 8@1 | 10@0 8@2 8@1, then 10@0 8@1 8@2 | 10@0 8@1 8@2, both times |
 //! | `GpuToGpu, PreferLargerIndex` | 8@2 10@0 8@3, then 8@3 8@2 10@0 | 10@0 8@3 8@2, then 10@0 8@2 8@3 | 10@0 8@2 8@3, both times |
 //!
-//! Within a column the set changes; within a row the set stays (except in the first one) and the order gets stricter. The last row
-//! shows that `PreferLargerIndex` affects the set alone: `StableSorted` still writes 8@2 before 8@3. The sections below assert exactly
-//! what each cell promises.
+//! Going down a column changes which items are selected. Going along a row keeps the items (except in the first row), and makes their
+//! order stricter. The last row shows that `PreferLargerIndex` affects the set alone: `StableSorted` still writes 8@2 before 8@3.
+//! The sections below assert exactly what each cell promises.
 //!
 #![doc = include_str!("worked_example.md")]
 //!
@@ -143,7 +143,7 @@
 //! | candidates of a vector search, re-ranked later by exact distance | `(NotGuaranteed, Unspecified, Unsorted)` |
 //! | neighbours of a vector search, shown to a user | `(NotGuaranteed, Unspecified, Sorted)`, or `Sorted` where paging must not repeat items |
 //! | the next token of a language model, sampled from the k largest logits with a seed that must replay | nothing: the default. Sampling adds up probabilities in output order |
-//! | the same, without replay | `(NotGuaranteed, Unspecified, Sorted)` |
+//! | the same, if it need not replay | `(NotGuaranteed, Unspecified, Sorted)` |
 //! | the experts of a mixture, routed alike on every device and in every batch: low-precision gates tie often | `Unsorted` |
 //! | gradients to send after sparsifying, on one device, repeatable | `(RunToRun, Unspecified, Unsorted)` |
 //! | the most recent of equal items, where the index is a time | `(GpuToGpu, PreferLargerIndex)`, and an ordering if it should not be stable-sorted |
@@ -152,9 +152,9 @@
 //!
 //! **CUB.** The tokens have the names of `cuda::execution::determinism`, `tie_break` and `output_ordering`, in camel case,
 //! and the table of legal pairs is the same. What differs: in the version compared (`cuda-cccl` 1.2.1), CUB's batched top-k writes unsorted
-//! output only, and serves deterministic sets on sm_90 and newer only. It rejects sorted output at compile time, and so its own default.
-//! Here every engine serves every contract, tokens may come in any order, and the set of a segment does not depend on its batch. No
-//! requirement means the strongest contract, not the fastest; the fastest is `(NotGuaranteed, Unspecified, Unsorted)`.
+//! output only, and serves deterministic sets on sm_90 and newer only. It rejects sorted output at compile time, although that is its own default.
+//! Here every engine serves every contract, tokens may come in any order, and the set of a segment does not depend on its batch. Passing
+//! no requirement gives the strongest contract, not the fastest; the fastest is `(NotGuaranteed, Unspecified, Unsorted)`.
 //!
 //! **torch.** `torch.topk` promises nothing about ties:
 //!
