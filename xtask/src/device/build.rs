@@ -12,7 +12,7 @@ use crate::workspace;
 use anyhow::{Context, Result, bail};
 use cluster_topk_device::{KERNELS, Kernel};
 use rayon::prelude::*;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -42,11 +42,7 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     }
 
     let library = rust_src::find(&toolchain)?;
-    // All at once: each is compiled as one unit, by one thread.
-    let compiled: Vec<(&Target, String)> = TARGETS
-        .par_iter()
-        .map(|target| Ok((target, compile(&toolchain, &library, target, features)?)))
-        .collect::<Result<_>>()?;
+    let compiled = each_target(|target| Ok((target, compile(&toolchain, &library, target, features)?)))?;
 
     Manifest::remove()?;
     let mut modules = Vec::new();
@@ -60,16 +56,26 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     Ok(manifest)
 }
 
+/// Does `work` for each target: for the architectures side by side, and in turn for the targets of one, which share a directory.
+fn each_target<T: Send>(work: impl Fn(&'static Target) -> Result<T> + Sync) -> Result<Vec<T>> {
+    let of_arch = |arch| TARGETS.iter().filter(move |target| target.arch == arch).map(&work);
+    BTreeSet::from_iter(TARGETS.iter().map(|target| target.arch))
+        .into_par_iter()
+        .flat_map_iter(of_arch)
+        .collect()
+}
+
 /// Compiles the device crate for `target`; the PTX of all kernels.
 fn compile(toolchain: &Toolchain, library: &Path, target: &Target, features: &[&str]) -> Result<String> {
     let started = Instant::now();
     let mut cargo = cargo(toolchain, library, target, features, "rustc");
+    let assembly = target_dir(target).join(format!("{}.ptx", target.name));
     process::run(
         cargo
-            .args(["--lib", "--features", "entry-points", "--crate-type", "cdylib", "--", "--emit=asm"])
+            .args(["--lib", "--features", "entry-points", "--crate-type", "cdylib", "--"])
+            .arg(format!("--emit=asm={}", assembly.display()))
             .args(optimisations(target)),
     )?;
-    let assembly = target_dir(target).join("nvptx64-nvidia-cuda/release/deps/cluster_topk_device.s");
     let text = fs::read_to_string(&assembly).with_context(|| format!("no PTX at {}", assembly.display()))?;
     println!("{}: compiled in {:.1} s", target.name, started.elapsed().as_secs_f64());
     Ok(text)
@@ -93,7 +99,7 @@ pub(crate) fn example() -> Result<String> {
 pub(crate) fn lint() -> Result<()> {
     let toolchain = Toolchain::find()?;
     let library = rust_src::find(&toolchain)?;
-    TARGETS.par_iter().try_for_each(|target| {
+    each_target(|target| {
         process::run(cargo(&toolchain, &library, target, &[], "clippy").args([
             "--lib",
             "--features",
@@ -101,12 +107,13 @@ pub(crate) fn lint() -> Result<()> {
             "--",
             "-Dwarnings",
         ]))
-    })
+    })?;
+    Ok(())
 }
 
-/// Each target has a directory of its own: cargo would take the enclosing one's lock, and wait for itself.
+/// The targets of an architecture share a directory, and so `core`. In the enclosing cargo's directory this one would wait for its lock.
 fn target_dir(target: &Target) -> PathBuf {
-    workspace::device_dir().join("cargo").join(target.name)
+    workspace::device_dir().join("cargo").join(target.arch)
 }
 
 /// The compiler's flags. They go by the environment, so that they reach `core`, too.

@@ -1,4 +1,4 @@
-//! `device check`: assembles every kernel, prints what it uses, and fails with its faults.
+//! `device check`: prints what every kernel uses, and fails with its faults.
 
 use super::build;
 use super::cuda_tools::CudaTools;
@@ -8,27 +8,35 @@ use super::manifest::Module;
 use super::prebuilt;
 use super::ptx::Ptx;
 use super::ptxas::assemble;
+use super::record::{self, Assembly, Report};
 use super::sites;
 use super::target::TARGETS;
 use crate::process;
 use crate::workspace;
 use anyhow::{Context, Result, bail};
+use clap::Args;
 use rayon::prelude::*;
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
 
-/// Where machine code goes: apart from the modules, it is for the check alone.
-fn cubin_path(module: &Module, arch: &str) -> Result<PathBuf> {
-    let directory = workspace::device_dir().join("cubin");
-    fs::create_dir_all(&directory)?;
-    Ok(directory.join(format!("{}.{arch}.cubin", module.name)))
+#[derive(Args)]
+pub(crate) struct Check {
+    /// Write what is found to `device/expected-barriers.toml` and `device/assembled.csv`.
+    #[arg(long)]
+    bless: bool,
+    /// Check every kernel for every architecture. Otherwise only the serving kernels and the plain ones for 32-bit keys are; the others for sm_90.
+    #[arg(long)]
+    all: bool,
+    /// Also assemble what `device/assembled.csv` has, and fail if ptxas reports otherwise.
+    #[arg(long)]
+    reassemble: bool,
 }
 
-/// Assembles everything and prints a table; fails with all faults found.
-pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
+/// Prints a table; fails with all faults found.
+pub(crate) fn check(&Check { bless, all, reassemble }: &Check) -> Result<()> {
     let manifest = build::compile_all(false, &[])?;
     let tools = CudaTools::fetch()?;
+    let (ptxas, recorded) = (tools.version()?, record::read(File::open(record::path())?)?);
     let mut faults: Vec<String> = prebuilt::fault(&manifest)?.into_iter().collect();
     faults.extend(text_faults("the example", &build::example()?));
     let mut found = Expected::new();
@@ -51,27 +59,34 @@ pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
         let arches = target.assembled_for.iter().filter(|&&arch| {
             all || arch == "sm_90" || target.serving || module.name.contains("32") && !target.options
         });
-        assemblies.extend(arches.map(|arch| (module, *arch, text.contains("cp.async.bulk.shared"))));
+        assemblies.extend(arches.map(|arch| (module, Assembly::of(&module.name, &text, arch, &ptxas))));
     }
-    let assembled: Vec<_> = assemblies
+    let known = |assembly| recorded.get(assembly).filter(|_| !reassemble);
+    let lacking = assemblies.iter().filter(|(_, assembly)| known(assembly).is_none()).count();
+    let reports: Vec<Report> = assemblies
         .par_iter()
-        .map(|&(module, arch, has_copies)| {
-            let cubin = cubin_path(module, arch)?;
-            let kernels = assemble(&tools, &module.path(), arch, &cubin)?;
-            // To disassemble takes as long as to assemble.
-            Ok((kernels, if has_copies { copy_sites(&tools, &cubin)? } else { BTreeMap::new() }))
+        .with_max_len(1)
+        .map(|(module, assembly)| {
+            known(assembly).cloned().map_or_else(|| report(&tools, module, &assembly.arch), Ok)
         })
         .collect::<Result<_>>()?;
-    for ((module, arch, _), (kernels, copy_sites)) in assemblies.into_iter().zip(assembled) {
-        for (name, usage) in kernels {
-            faults.extend(usage_faults(&name, arch, usage));
-            let of_ptx = found.get(&module.target).and_then(|k| k.get(&name));
+    for ((module, assembly @ Assembly { arch, .. }), report) in assemblies.iter().zip(&reports) {
+        let is_whole = report.keys().eq(BTreeSet::from_iter(&module.entries));
+        if !is_whole || !bless && recorded.get(assembly).is_some_and(|recorded| recorded != report) {
+            faults.push(format!(
+                "{} ({arch}): the record is wrong; `--reassemble --bless` renews it",
+                module.name
+            ));
+        }
+        for (name, &usage) in report {
+            faults.extend(usage_faults(name, arch, usage));
+            let of_ptx = found.get(&module.target).and_then(|k| k.get(name));
             let (block, cluster) = of_ptx.map(sites::barriers).unwrap_or_default();
-            let assembled = copy_sites.get(&name).copied().unwrap_or_default();
             let copies = of_ptx.and_then(|sites| sites.get(sites::COPY)).copied().unwrap_or(0);
-            if assembled != copies {
+            if usage.bulk_copies != copies {
                 faults.push(format!(
-                    "{name} ({arch}): bulk copies start at {assembled} sites of the machine code, {copies} of the PTX"
+                    "{name} ({arch}): bulk copies start at {} sites of the machine code, {copies} of the PTX",
+                    usage.bulk_copies
                 ));
             }
             println!(
@@ -83,8 +98,15 @@ pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
             );
         }
     }
+    println!(
+        "ptxas {ptxas} has made {lacking} of {} reports; the others are from {}",
+        reports.len(),
+        record::path().display()
+    );
     if bless {
         expected::write(&found)?;
+        let record = assemblies.into_iter().map(|(_, assembly)| assembly).zip(reports).collect();
+        record::write(&record, File::create(record::path())?)?;
     } else {
         faults.extend(expected::changes(&expected::read()?, &found));
     }
@@ -94,19 +116,23 @@ pub(crate) fn check(bless: bool, all: bool) -> Result<()> {
     Ok(())
 }
 
-/// How many instructions of each kernel start a bulk copy to shared memory.
-fn copy_sites(tools: &CudaTools, cubin: &std::path::Path) -> Result<BTreeMap<String, u32>> {
-    let listing = process::stdout(tools.nvdisasm().args(["--print-code"]).arg(cubin))?;
-    let mut counts = BTreeMap::new();
-    let mut current = String::new();
-    for line in listing.lines() {
-        if let Some(name) = section(line) {
-            current = name.to_owned();
-        } else if line.contains(" UBLKCP") {
-            *counts.entry(current.clone()).or_default() += 1;
+/// Assembles a module.
+fn report(tools: &CudaTools, module: &Module, arch: &str) -> Result<Report> {
+    let directory = workspace::device_dir().join("cubin");
+    fs::create_dir_all(&directory)?;
+    let cubin = directory.join(format!("{}.{arch}.cubin", module.name));
+    let mut report = assemble(tools, &module.path(), arch, &cubin)?;
+    // To disassemble takes as long as to assemble.
+    if fs::read_to_string(module.path())?.contains("cp.async.bulk.shared") {
+        let mut kernel = "";
+        for line in process::stdout(tools.nvdisasm().arg("--print-code").arg(&cubin))?.lines() {
+            kernel = section(line).unwrap_or(kernel);
+            if line.contains(" UBLKCP") {
+                report.get_mut(kernel).context("a bulk copy outside the kernels")?.bulk_copies += 1;
+            }
         }
     }
-    Ok(counts)
+    Ok(report)
 }
 
 /// The kernel whose code a line starts.

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Assemblers of CUDA 13 know every architecture from sm_75 on.
-const PACKAGES: &[&str] = &["nvidia-cuda-nvcc>=13,<14", "nvidia-cuda-nvdisasm>=13,<14"];
+/// The versions that `device/assembled.csv` was made with. With another ptxas the check would assemble everything.
+const PACKAGES: &[&str] = &["nvidia-cuda-nvcc==13.5.79.*", "nvidia-cuda-nvdisasm==13.5.76.*"];
 
 /// Where the tools are.
 #[derive(Debug)]
@@ -44,6 +44,13 @@ impl CudaTools {
         let mut bins = versions.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
         let bin = bins.find(|bin| bin.join("ptxas").exists() && bin.join("nvdisasm").exists())?;
         Some(Self { bin })
+    }
+
+    /// That of ptxas, such as 13.0.88.
+    pub(crate) fn version(&self) -> Result<String> {
+        let said = process::stdout(self.ptxas().arg("--version"))?;
+        let version = said.split_once(", V").and_then(|(_, rest)| rest.split_whitespace().next());
+        Ok(version.with_context(|| format!("ptxas names no version: {said}"))?.to_owned())
     }
 
     pub(crate) fn ptxas(&self) -> Command {

@@ -17,6 +17,7 @@ mod numbering;
 mod prebuilt;
 mod ptx;
 mod ptxas;
+mod record;
 mod rust_src;
 mod sass;
 mod sites;
@@ -42,18 +43,11 @@ pub(crate) enum Command {
         #[arg(long)]
         bounded_waits: bool,
     },
-    /// Compile, then assemble every kernel with ptxas and print its registers, memory and barrier sites.
+    /// Compile, then print each kernel's registers, memory and barrier sites. ptxas assembles the modules that `device/assembled.csv` lacks.
     ///
     /// Fails if `host/prebuilt` holds other modules, and on a spill, local memory, a panic path or trap, or a count of barrier sites that
     /// `device/expected-barriers.toml` does not have.
-    Check {
-        /// Write the counts found to `device/expected-barriers.toml` instead of comparing.
-        #[arg(long)]
-        bless: bool,
-        /// Assemble every kernel for every architecture. Otherwise only the serving kernels and the plain ones for 32-bit keys are; the others for sm_90.
-        #[arg(long)]
-        all: bool,
-    },
+    Check(check::Check),
     /// Compile, then list the kernels whose machine code differs from that of an earlier build, up to names and labels.
     Compare {
         /// A copy of the earlier `host/prebuilt`.
@@ -83,7 +77,7 @@ pub(crate) fn run(command: Command) -> Result<()> {
             let features: &[&str] = if bounded_waits { &["bounded-waits"] } else { &[] };
             build::build(force, features)
         }
-        Command::Check { bless, all } => check::check(bless, all),
+        Command::Check(arguments) => check::check(&arguments),
         Command::Compare { before, arch } => compare::compare(&before, &arch),
         Command::Lint => build::lint(),
         Command::Sass { entry, arch, profile } => sass::sass(&entry, &arch, profile.as_deref()),

@@ -3,11 +3,12 @@
 use super::cuda_tools::CudaTools;
 use crate::process;
 use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 /// What one kernel uses.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Usage {
     pub(crate) registers: u32,
     /// Statically allocated shared memory; the dynamic part is the launch's.
@@ -15,6 +16,8 @@ pub(crate) struct Usage {
     pub(crate) stack: u32,
     pub(crate) spill_stores: u32,
     pub(crate) spill_loads: u32,
+    /// The instructions that start a bulk copy to shared memory. The check counts them in the machine code.
+    pub(crate) bulk_copies: u32,
 }
 
 /// Assembles `module` for `arch` into `cubin`.
@@ -74,7 +77,8 @@ mod tests {
             ptxas info    : Compiling entry function 'a' for 'sm_90'\n\
             ptxas info    : Function properties for a\n    8 bytes stack frame, 4 bytes spill stores, 12 bytes spill loads\n\
             ptxas info    : Used 22 registers, used 1 barriers, 16 bytes smem, 384 bytes cmem[0]\n";
-        let usage = Usage { registers: 22, shared: 16, stack: 8, spill_stores: 4, spill_loads: 12 };
+        let usage =
+            Usage { registers: 22, shared: 16, stack: 8, spill_stores: 4, spill_loads: 12, bulk_copies: 0 };
         assert_eq!(parse(report).unwrap().into_iter().collect::<Vec<_>>(), [("a".to_owned(), usage)]);
     }
 }
