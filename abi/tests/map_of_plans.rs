@@ -21,6 +21,10 @@ const FEW: Shapes =
 fn launch(planner: &Planner, demand: &Demand) -> String {
     let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
     let Launch { kernel, shape, .. } = choice.launch;
+    let widest = planner.capability.limits().unwrap().max_cluster_width;
+    assert!(
+        choice.further.iter().flatten().chain([&choice.launch]).all(|one| one.shape.cluster_width <= widest)
+    );
     let sort = choice.sort.map_or(String::new(), |sort| format!("+{}", sort.kernel.entry));
     let further = choice.further.iter().flatten();
     let further: String = further
@@ -42,10 +46,16 @@ fn map_of_plans() {
          # Further lines where it differs for sorted output, for lengths on the device, for options, for both, or for ragged segments of this mean length.\n\
          # A kernel for rows that the first leaves has its blocks / blocks of a cluster behind a colon.\n",
     );
-    for (arch, multiprocessors, kib) in [(80, 108, 163), (86, 84, 99), (90, 132, 227), (120, 170, 99)] {
-        let limits =
-            DeviceLimits { multiprocessors, smem_per_block_optin_bytes: kib << 10, ..DeviceLimits::H200 };
+    for (arch, multiprocessors) in [(80, 108), (86, 84), (90, 132), (120, 170)] {
         let capability = ComputeCapability::new(arch / 10, arch % 10);
+        // As the host finds them.
+        let table = capability.limits().unwrap();
+        let limits = DeviceLimits {
+            multiprocessors,
+            smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
+            max_cluster_width: table.max_cluster_width,
+            ..DeviceLimits::H200
+        };
         let planner = Planner { capability, limits, ..Planner::H200 };
         for key_width in KeyWidth::ALL {
             let [segments, lengths, ks] = match (arch, key_width) {

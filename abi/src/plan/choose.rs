@@ -1,4 +1,4 @@
-//! Which family serves a call: each makes its offer, and the least time wins.
+//! Which family serves a call: of those whose estimates hold for such a call, the one of least time.
 
 use super::{Around, Choice, Demand, DeviceLimits, Family, NoPlan, ServingVariant, block, subwarp};
 use crate::arch::ComputeCapability;
