@@ -1,5 +1,6 @@
 //! The instructions that the kernels consist of. A register is a number among all registers of a kernel, and holds up to 64 bits.
 
+use crate::arithmetic::compare;
 use cluster_topk_emulate::Scope;
 use cluster_topk_emulate::device::Vote;
 
@@ -162,6 +163,17 @@ pub(crate) enum Operation {
     Compare(Comparison, Type, Target, [Source; 2]),
     Unary(Unary, Type, Target, Source),
     Binary(Binary, Type, Target, [Source; 2]),
+    /// The commonest of those, for integers. The thread then branches once to find what to do, and not three times.
+    Add(Target, [Source; 2]),
+    Subtract(Target, [Source; 2]),
+    And(Target, [Source; 2]),
+    Or(Target, [Source; 2]),
+    Xor(Target, [Source; 2]),
+    ShiftLeft32(Target, [Source; 2]),
+    ShiftRight32(Target, [Source; 2]),
+    Min32(Target, [Source; 2]),
+    /// The answers if the first `u32` is less, equal and greater.
+    Compare32([bool; 3], Target, [Source; 2]),
     MultiplyAdd(Target, [Source; 3]),
     /// Of floats, rounded once, and cut to the range from 0 to 1 if that is asked for.
     FusedMultiplyAdd(Target, [Source; 3], bool),
@@ -204,6 +216,30 @@ pub(crate) enum Operation {
     BulkCopy(Source, Source, Source, Source),
     BulkPrefetch(Source, Source),
     Prefetch(Source),
+}
+
+impl Operation {
+    /// The same, in a form of its own if it has one.
+    pub(crate) fn flattened(self) -> Self {
+        const U32: Type = Type { kind: Kind::Unsigned, bits: 32 };
+        match self {
+            Self::Binary(function, of, to, sources) if of.kind != Kind::Float => match (function, of) {
+                (Binary::Add, _) => Self::Add(to, sources),
+                (Binary::Subtract, _) => Self::Subtract(to, sources),
+                (Binary::And, _) => Self::And(to, sources),
+                (Binary::Or, _) => Self::Or(to, sources),
+                (Binary::Xor, _) => Self::Xor(to, sources),
+                (Binary::ShiftLeft, U32) => Self::ShiftLeft32(to, sources),
+                (Binary::ShiftRight, U32) => Self::ShiftRight32(to, sources),
+                (Binary::Min, U32) => Self::Min32(to, sources),
+                _ => self,
+            },
+            Self::Compare(comparison, U32, to, sources) => {
+                Self::Compare32([0, 1, 2].map(|first| compare(comparison, U32, first, 1)), to, sources)
+            }
+            _ => self,
+        }
+    }
 }
 
 /// An instruction of a kernel.

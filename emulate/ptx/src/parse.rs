@@ -8,7 +8,8 @@ use crate::text::{Entry, Statement, What, statements};
 use crate::{Kernel, ParseError};
 use cluster_topk_emulate::Scope;
 use cluster_topk_emulate::device::Vote;
-use std::collections::{BTreeSet, HashMap};
+use foldhash::{HashMap, HashMapExt};
+use std::collections::BTreeSet;
 
 /// The symbol of dynamic shared memory. Its addresses count from the front, as those of the parameter do.
 const SHARED_MEMORY: &str = "gpu_launch_sized_workgroup_mem";
@@ -144,9 +145,19 @@ impl<'t> Names<'t> {
             let mut words = words.to_vec();
             words[0] = first.trim();
             let guard = (self.register(guard)?.register, value);
-            return Some(Instruction { guard, operation: self.operation(name, &words)?, line, begins: 0 });
+            return Some(Instruction {
+                guard,
+                operation: self.operation(name, &words)?.flattened(),
+                line,
+                begins: 0,
+            });
         }
-        Some(Instruction { guard: (ZERO, false), operation: self.operation(name, words)?, line, begins: 0 })
+        Some(Instruction {
+            guard: (ZERO, false),
+            operation: self.operation(name, words)?.flattened(),
+            line,
+            begins: 0,
+        })
     }
 
     fn operation(&self, name: &str, words: &[&str]) -> Option<Operation> {

@@ -4,7 +4,7 @@
 //! code share a place, which lets the threads of a block fit the processor's cache.
 
 use crate::text::{Statement, What};
-use std::collections::{BTreeMap, HashMap};
+use foldhash::{HashMap, HashMapExt};
 
 /// The place that no register has. It holds 0.
 pub(crate) const ZERO: u16 = 0;
@@ -16,8 +16,8 @@ pub(crate) fn places<'t>(
     statements: &[Statement<'t>],
     is_register: impl Fn(&str) -> bool,
 ) -> Option<HashMap<&'t str, u16>> {
-    // The stretches that mention a register, and whether they write it before they read it.
-    let mut mentions = BTreeMap::<&str, BTreeMap<usize, bool>>::new();
+    // The registers in the order of the text, each with the stretches that mention it, and whether they write it before they read it.
+    let (mut mentions, mut numbers) = (Vec::<(&str, Vec<(usize, bool)>)>::new(), HashMap::new());
     // For each stretch, those that can come before it.
     let (mut before, mut len) = (vec![vec![]], 0);
     let (mut labels, mut jumps) = (HashMap::new(), Vec::new());
@@ -40,8 +40,15 @@ pub(crate) fn places<'t>(
             for word in text.split(|other: char| !other.is_ascii_alphanumeric() && !"%_$".contains(other)) {
                 if word.starts_with('$') {
                     jumps.push((stretch, word));
-                } else if is_register(word) {
-                    mentions.entry(word).or_default().entry(stretch).or_insert(is_written);
+                } else if !word.is_empty() && is_register(word) {
+                    let number = *numbers.entry(word).or_insert_with(|| {
+                        mentions.push((word, Vec::new()));
+                        mentions.len() - 1
+                    });
+                    let stretches = &mut mentions[number].1;
+                    if stretches.last().is_none_or(|&(last, _)| last != stretch) {
+                        stretches.push((stretch, is_written));
+                    }
                 }
             }
         }
@@ -59,11 +66,14 @@ pub(crate) fn places<'t>(
 
     // For each stretch a bit for each place that is taken, and the last register that was found to be needed there.
     let (mut taken, mut visitor) = (vec![[0u128; 8]; before.len()], vec![usize::MAX; before.len()]);
-    let mut places = HashMap::new();
+    let (mut places, mut needed, mut open) = (HashMap::new(), Vec::new(), Vec::new());
     for (nth, (register, mentions)) in mentions.into_iter().enumerate() {
-        mentions.keys().for_each(|&stretch| visitor[stretch] = nth);
-        let mut needed = Vec::from_iter(mentions.keys().copied());
-        let mut open = Vec::from_iter(needed.iter().copied().filter(|stretch| !mentions[stretch]));
+        needed.clear();
+        for (stretch, is_written) in mentions {
+            visitor[stretch] = nth;
+            needed.push(stretch);
+            open.extend((!is_written).then_some(stretch));
+        }
         while let Some(stretch) = open.pop() {
             for &earlier in &before[stretch] {
                 if std::mem::replace(&mut visitor[earlier], nth) != nth {

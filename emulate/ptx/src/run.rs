@@ -94,9 +94,9 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
         self.registers[to.register as usize] = value & u64::MAX >> (64 - to.bits);
     }
 
-    /// An address in the block's own shared memory.
-    fn shared(&self, address: Source) -> u32 {
-        self.get(address) as u32
+    /// A number of 32 bits, such as an address in the block's own shared memory.
+    fn word(&self, source: Source) -> u32 {
+        self.get(source) as u32
     }
 
     /// Returns false for what it leaves to [`access`](Self::access).
@@ -127,6 +127,21 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
             Operation::Unary(function, of, to, a) => self.set(to, unary(function, of, self.get(a))),
             Operation::Binary(function, of, to, [a, b]) => {
                 self.set(to, binary(function, of, self.get(a), self.get(b)));
+            }
+            Operation::Add(to, [a, b]) => self.set(to, self.get(a).wrapping_add(self.get(b))),
+            Operation::Subtract(to, [a, b]) => self.set(to, self.get(a).wrapping_sub(self.get(b))),
+            Operation::And(to, [a, b]) => self.set(to, self.get(a) & self.get(b)),
+            Operation::Or(to, [a, b]) => self.set(to, self.get(a) | self.get(b)),
+            Operation::Xor(to, [a, b]) => self.set(to, self.get(a) ^ self.get(b)),
+            Operation::ShiftLeft32(to, [a, b]) => {
+                self.set(to, self.word(a).unbounded_shl(self.word(b)).into())
+            }
+            Operation::ShiftRight32(to, [a, b]) => {
+                self.set(to, self.word(a).unbounded_shr(self.word(b)).into())
+            }
+            Operation::Min32(to, [a, b]) => self.set(to, self.word(a).min(self.word(b)).into()),
+            Operation::Compare32(answers, to, [a, b]) => {
+                self.set(to, answers[(self.word(a).cmp(&self.word(b)) as isize + 1) as usize].into());
             }
             Operation::MultiplyAdd(to, sources) => {
                 let [a, b, c] = self.all(sources);
@@ -227,20 +242,18 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 };
                 self.set(to, device::shuffle(mask as u32, value, from));
             }
-            Operation::BarrierInit(at, arrivals) => {
-                mbarrier::init(self.shared(at), self.get(arrivals) as u32)
-            }
-            Operation::BarrierArrive(at) => mbarrier::arrive(self.shared(at)),
+            Operation::BarrierInit(at, arrivals) => mbarrier::init(self.word(at), self.get(arrivals) as u32),
+            Operation::BarrierArrive(at) => mbarrier::arrive(self.word(at)),
             Operation::BarrierArriveExpect(at, bytes) => {
-                mbarrier::arrive_expect(self.shared(at), self.get(bytes) as u32);
+                mbarrier::arrive_expect(self.word(at), self.get(bytes) as u32);
             }
             Operation::BarrierTryWait(to, at, parity) => {
-                self.set(to, mbarrier::try_wait(self.shared(at), self.get(parity) as u32).into());
+                self.set(to, mbarrier::try_wait(self.word(at), self.get(parity) as u32).into());
             }
             Operation::BulkCopy(to, from, bytes, barrier) => {
                 let bytes = self.get(bytes) as u32;
                 profile::read(self.get(from), bytes);
-                mbarrier::bulk_copy(self.shared(to), bytes, self.get(from), bytes, self.shared(barrier));
+                mbarrier::bulk_copy(self.word(to), bytes, self.get(from), bytes, self.word(barrier));
             }
             // Nothing but the address is checked.
             Operation::Prefetch(from) => _ = device::load(device::global(), self.get(from), 1),
