@@ -2,6 +2,7 @@
 # Tests the CPU engine with an instruction set that this x86-64 Linux machine lacks. CONTRIBUTING.md lists the packages to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+tests=(--features forced-level --lib --test instruction_sets)
 
 # The standard library is built from source, so that no target has to be installed.
 neon() { # neon CARGO_TEST_ARGUMENT...
@@ -10,7 +11,7 @@ neon() { # neon CARGO_TEST_ARGUMENT...
         [[ -d ${sources[-1]} ]] || { echo "no sources of std: run \`cargo xtask device build\` first" >&2; return 1; }
         export __CARGO_TESTS_ONLY_SRC_ROOT=${sources[-1]}
     fi
-    (($#)) || set -- --package cluster-topk --lib
+    (($#)) || set -- --package cluster-topk "${tests[@]}"
     CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
         CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER="qemu-aarch64 -L /usr/aarch64-linux-gnu" \
         cargo test --locked -Zbuild-std --target aarch64-unknown-linux-gnu "$@"
@@ -18,17 +19,19 @@ neon() { # neon CARGO_TEST_ARGUMENT...
 
 # QEMU does not emulate AVX-512. Bochs does, but only as a whole machine: it boots Linux, which runs the unit tests and powers off.
 avx512() { # avx512 KERNEL_IMAGE
-    local work=target/bochs program
-    program=$(cargo test --locked --release --package cluster-topk --no-default-features --lib --no-run --message-format json-render-diagnostics |
+    local work=target/bochs programs program
+    programs=$(cargo test --locked --release --package cluster-topk --no-default-features "${tests[@]}" --no-run --message-format json-render-diagnostics |
         sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
     rm -rf "$work"
     mkdir -p "$work"/{root,iso}
     cp "$1" "$work/iso/vmlinuz"
     cd "$work"
-    strip "$program" -o root/tests
-    ldd "$program" | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory root
+    for program in $programs; do
+        strip "$program" -o "root/test-${program##*/}"
+        ldd "$program" | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory root
+    done
     cp "$(command -v busybox)" root/
-    printf '#!/busybox sh\n/tests --show-output --color never cpu::\n/busybox sleep 1\n/busybox poweroff -f\n' >root/init
+    printf '#!/busybox sh\nfor test in /test-*; do $test --show-output --color never cpu:: instruction_set; done\n/busybox sleep 1\n/busybox poweroff -f\n' >root/init
     chmod +x root/init
     (cd root && find . | cpio --quiet --create --format newc) >iso/initrd
     cp /usr/lib/ISOLINUX/isolinux.bin /usr/lib/syslinux/modules/bios/ldlinux.c32 iso/
@@ -49,7 +52,7 @@ END
     echo continue | TERM=xterm timeout --signal KILL 30m bochs -q -f bochsrc >bochs.log 2>&1 || true
     grep -v '^\[' console.log
     grep -q '^instruction sets: .*Avx512' console.log || { echo "AVX-512 was not used; the logs are in $work" >&2; return 1; }
-    grep -q '^test result: ok' console.log
+    [[ $(grep -c '^test result: ok' console.log) == 2 ]]
 }
 
 case ${1:-}:$# in

@@ -80,6 +80,9 @@ pub mod sharded;
 mod table;
 mod validate;
 
+#[cfg(feature = "forced-level")]
+#[doc(hidden)]
+pub use cpu::FORCED_LEVEL;
 #[cfg(feature = "gpu")]
 pub use cudarc;
 pub use entry::{

@@ -276,7 +276,7 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     }
 
     /// Lets each `rows` adjacent rows share one of the sizes, or of the [`ends`](Self::ends), as the queries of a sequence do in speculative decoding.
-    /// It is that of the last of them; each of the others ends a key before the next.
+    /// The last of these rows has that size. Each row before it is one key shorter than the row that follows.
     ///
     /// `rows` is 1 to 2^31 − 1. More than 1 needs sizes in a [`DeferredSequence`](crate::args::DeferredSequence), or else is
     /// [`Error::BadParameter`](crate::Error::BadParameter). The rest is as for `ends`.

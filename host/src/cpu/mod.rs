@@ -31,6 +31,8 @@ pub use engine::Cpu;
 pub(crate) use plan::plan;
 pub(crate) use route::route;
 pub(crate) use runtime::scratch::filled;
+#[cfg(feature = "forced-level")]
+pub use runtime::simd::FORCED_LEVEL;
 
 use crate::call::{Call, Spec};
 use crate::error::Error;

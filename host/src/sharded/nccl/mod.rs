@@ -112,7 +112,7 @@ impl Nccl {
 
     /// As [`new`](Self::new), but each wait for other ranks, here and later, takes at most `limit`. Needs NCCL 2.14.
     ///
-    /// The limit costs a thread of NCCL for each collective. `NCCL_COMM_BLOCKING=1` in the environment lifts the limit for connecting.
+    /// The limit costs a thread of NCCL for each collective. With `NCCL_COMM_BLOCKING=1` in the environment, NCCL waits without a limit while the ranks connect.
     ///
     /// # Errors
     ///

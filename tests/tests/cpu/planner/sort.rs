@@ -1,6 +1,6 @@
 //! The launch that sorts.
 
-use crate::built;
+use super::built;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{Demand, DeviceLimits, Planner, SortLaunch};
 use cluster_topk_abi::policy::{CLUSTER_SORTS_UP_TO, GridPolicy};

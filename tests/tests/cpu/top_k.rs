@@ -1,7 +1,8 @@
 //! The functions for kernels with a top-k of their own, and the example of such a kernel.
 
-#[path = "../../device/examples/nearest.rs"]
-pub mod nearest;
+#[path = "../../../device/examples/nearest.rs"]
+#[allow(unreachable_pub, reason = "it is the root of a library, too")]
+mod nearest;
 
 use cluster_topk_device::arch::global::Global;
 use cluster_topk_device::arch::{cluster, thread};

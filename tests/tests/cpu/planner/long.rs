@@ -1,6 +1,6 @@
 //! Longer segments.
 
-use crate::{AMPERE, choice};
+use super::{AMPERE, choice};
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{Demand, DeviceLimits, Family, Launch, NoPlan, Planner};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};

@@ -1,17 +1,13 @@
 //! Every method of selection against a sort, with every instruction set that this processor has.
 
-use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use crate::{Env, Key, Mask, Segments, max_indices, max_keys, max_keys_and_indices, min_pairs};
 use bytemuck::cast_slice;
-use core::cell::Cell;
+use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
+use cluster_topk::{
+    Env, FORCED_LEVEL, Key, Mask, Segments, max_indices, max_keys, max_keys_and_indices, min_pairs,
+};
 use fearless_simd::Level;
 use half::f16;
 use rand::prelude::*;
-
-thread_local! {
-    /// The instruction set of this thread, if not the best.
-    pub(super) static LEVEL: Cell<Option<Level>> = const { Cell::new(None) };
-}
 
 /// Rows, their length, and `k`. The calls are so small that the calling thread does all the work.
 #[rustfmt::skip]
@@ -77,7 +73,7 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u
         };
         let env = Env::cpu().require_contract(contract).expect("it is legal");
         for &level in levels {
-            LEVEL.set(Some(level));
+            FORCED_LEVEL.set(Some(level));
             let case = format!("{k} of {}, {:?}, {tie_break}, {level:?}", rows[0].len(), K::TYPE);
             let (mut indexed, mut pairs, (mut alone, _)) = (outputs(), outputs(), outputs());
             // The two forms of segments have different types.

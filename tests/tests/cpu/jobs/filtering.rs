@@ -1,4 +1,4 @@
-use crate::{outside, too_short};
+use super::{outside, too_short};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{filter_logits, filter_logits_in_place};
 use cluster_topk::{ArgumentName, BufferName, Error};

@@ -1,4 +1,4 @@
-use crate::too_short;
+use super::too_short;
 use cluster_topk::args::Integer;
 use cluster_topk::routing::{Activation, GroupedRouter};
 use cluster_topk::{BufferName, Env};

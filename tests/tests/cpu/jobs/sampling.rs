@@ -1,4 +1,4 @@
-use crate::{outside, too_short};
+use super::{outside, too_short};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, IntoParameter, sample, sample_all};
 use cluster_topk::{ArgumentName, BufferName, Error};

@@ -15,11 +15,17 @@ pub(crate) trait Vectorized {
     fn call<S: Simd>(self, simd: S) -> Self::Output;
 }
 
+#[cfg(feature = "forced-level")]
+thread_local! {
+    /// The instruction set of this thread, if not the best.
+    pub static FORCED_LEVEL: core::cell::Cell<Option<Level>> = const { core::cell::Cell::new(None) };
+}
+
 /// The best instruction set of this processor.
 #[inline(always)]
 fn level() -> Level {
-    #[cfg(test)]
-    if let Some(level) = tests::LEVEL.get() {
+    #[cfg(feature = "forced-level")]
+    if let Some(level) = FORCED_LEVEL.get() {
         return level;
     }
     Level::new()
@@ -279,6 +285,3 @@ impl<R: Lane> Predicate<R> {
         bits
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,4 +1,4 @@
-use crate::{outside, too_short};
+use super::{outside, too_short};
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, BufferName, Direction, Error, MaskBits, NanOrder, PageTable, Top};
 

@@ -1,4 +1,4 @@
-use crate::{outside, too_short};
+use super::{outside, too_short};
 use cluster_topk::Direction::{Largest, Smallest};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;

@@ -7,7 +7,7 @@ use cluster_topk_abi::requirement::{Contract, Determinism, OutputOrdering, TieBr
 use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, Backend, BackendOverride, select};
 use std::collections::BTreeSet;
 
-const PAGE: &str = include_str!("../../docs/gpu.md");
+const PAGE: &str = include_str!("../../../docs/gpu.md");
 
 /// The architectures that a program can declare.
 const ARCHITECTURES: [(u8, u8); 8] = [(8, 0), (8, 6), (8, 7), (8, 9), (9, 0), (10, 0), (10, 3), (12, 0)];

@@ -1,6 +1,6 @@
 //! Segments that one block holds.
 
-use crate::{AMPERE, choice};
+use super::{AMPERE, choice};
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{Demand, DeviceLimits, Launch, LaunchShape, Loads, Planner};
 use cluster_topk_abi::policy::WarpMemory;

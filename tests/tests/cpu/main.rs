@@ -1,0 +1,25 @@
+//! The tests that need no GPU and no driver. They are one program, which shares their instances of generic code and is linked once.
+
+mod axis;
+mod cases;
+mod checker;
+mod cover;
+mod eligible;
+mod errors;
+mod indexer;
+mod jobs;
+mod lattice;
+mod layers;
+mod no_panic;
+mod pitches;
+mod planner;
+mod random;
+mod released;
+mod routing;
+mod sharded;
+mod special_values;
+mod support_table;
+mod tables;
+mod threads;
+mod top_k;
+mod worked_example;
