@@ -13,18 +13,22 @@ pub(crate) struct Fuzz {
     /// The first seed. `--from SEED --cases 1` replays a failure.
     #[arg(long, default_value_t = 0)]
     from: u64,
+    /// Only the calls of an indexer: rows of up to 1 Mi keys, mixed lengths, page tables, and keys that mislead.
+    #[arg(long)]
+    indexer: bool,
 }
 
 /// Seeds of one process. The emulated driver never reuses an address, so a process does not run for ever.
 const BATCH: u64 = 100;
 
-pub(crate) fn run(&Fuzz { cases, from }: &Fuzz) -> Result<()> {
+pub(crate) fn run(&Fuzz { cases, from, indexer }: &Fuzz) -> Result<()> {
     let tests = || {
         let mut cargo = process::cargo();
         cargo.args(["test", "--quiet", "--package", "cluster-topk-tests", "--test", "gpu"]);
         cargo
     };
-    let listed = process::stdout(tests().args(["--", "--emulated", "--list", "fuzz::on_"]))?;
+    let names = if indexer { "fuzz::indexer_on_" } else { "fuzz::on_" };
+    let listed = process::stdout(tests().args(["--", "--emulated", "--list", names]))?;
     let gpus: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
     ensure!(!gpus.is_empty(), "the GPU tests list no fuzzer");
     let end = from.saturating_add(cases);

@@ -1,11 +1,12 @@
 //! Cases of a given shape that go to the limits of a GPU's kernels, and the parts that a case can do without.
 
 use super::{Case, Form, Pages, negative_infinity};
-use crate::generators::{log_uniform, pick, rng, scores, specials};
+use crate::generators::{log_uniform, pick, rng, scores, specials, spoil};
 use crate::key::TestKey;
 use crate::request::Direction;
 use cluster_topk::NanOrder;
 use cluster_topk::requirement::OutputOrdering;
+use core::cmp::Ordering;
 use rand::RngExt;
 
 /// The sizes of a case.
@@ -144,6 +145,41 @@ impl<K: TestKey> Case<K> {
             keys[len..].iter_mut().for_each(|key| *key = pick(rng, &specials));
         }
         Self { states_bound: rng.random_bool(0.8), ..case }
+    }
+
+    /// [Such a call](Self::of_indexer) whose rows have about `most` keys together, each with [something](spoil) that misleads a kernel. Behind
+    /// some lie NaNs.
+    #[must_use]
+    pub fn of_hard_indexer(seed: u64, shape: Shape, most: usize) -> Self {
+        let (mut case, rng) = (Self::of_indexer(seed, shape), &mut rng(seed ^ 1 << 62));
+        let best = if case.direction == Direction::Largest { Ordering::Greater } else { Ordering::Less };
+        let (long, mut left) = (rng.random_range(0..shape.segments), most.saturating_sub(shape.row));
+        for (nth, keys) in case.keys.chunks_mut(shape.row).enumerate() {
+            let mut len = (case.ends[nth] - case.begins[nth]) as usize;
+            if nth != long {
+                len = if len <= left { len } else { log_uniform(rng, len.min(2 * shape.k)) };
+                left = left.saturating_sub(len);
+            }
+            case.ends[nth] = case.begins[nth] + len as u32;
+            spoil(rng, &mut keys[..len], shape.k, best);
+            if rng.random() {
+                keys[len..].fill(K::from_bits64(pick(rng, &[u64::MAX, (1 << (K::BITS - 1)) - 1])));
+            }
+        }
+        Self { states_bound: true, ..case }
+    }
+
+    /// Ragged scores: one row is full, one too long for a warp, and the others are short.
+    #[must_use]
+    pub fn of_one_long_row(seed: u64, shape: Shape) -> Self {
+        let (mut case, rng) = (Self::of_full_rows(seed, Shape { row: 1, ..shape }), &mut rng(!seed));
+        let mut end = 0;
+        for nth in 0..shape.segments {
+            case.begins[nth] = end;
+            end += [shape.row, shape.row.min(2000)].get(nth).map_or(log_uniform(rng, 50), |&len| len) as u32;
+            case.ends[nth] = end;
+        }
+        Self { form: Form::Ragged, keys: scores(rng, end as usize), row: shape.row, pages: None, ..case }
     }
 
     /// Takes a part away.

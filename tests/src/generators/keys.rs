@@ -2,6 +2,7 @@
 
 use super::{log_uniform, pick};
 use crate::key::TestKey;
+use core::cmp::Ordering;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
@@ -176,13 +177,59 @@ pub fn scores<K: TestKey>(rng: &mut ChaCha12Rng, n: usize) -> Vec<K> {
     let (trend, steps) = (pick(rng, &[0.0, 0.0, 6.0, -6.0]) / n as f32, pick(rng, &[1e6, 1e6, 200.0]));
     let score = |index| {
         let bell = rng.random::<u32>().to_le_bytes().map(f32::from).iter().sum::<f32>() + rng.random::<f32>();
-        let score = (((bell - 510.5) / 148.0 + trend * index as f32 + mean) * steps).round() / steps * scale;
-        K::from_bits64(match K::NAME {
-            "f16" => half::f16::from_f32(score).to_bits().into(),
-            "bf16" => half::bf16::from_f32(score).to_bits().into(),
-            "f64" => f64::from(score).to_bits(),
-            _ => u64::from(score.to_bits()) << 32 >> (64 - K::BITS),
-        })
+        of_score((((bell - 510.5) / 148.0 + trend * index as f32 + mean) * steps).round() / steps * scale)
     };
     (0..n).map(score).collect()
+}
+
+fn of_score<K: TestKey>(score: f32) -> K {
+    K::from_bits64(match K::NAME {
+        "f16" => half::f16::from_f32(score).to_bits().into(),
+        "bf16" => half::bf16::from_f32(score).to_bits().into(),
+        "f64" => f64::from(score).to_bits(),
+        _ => u64::from(score.to_bits()) << 32 >> (64 - K::BITS),
+    })
+}
+
+/// Gives a row of scores something that misleads a sample or a histogram. `best` is the order in which `k` of them are selected.
+pub fn spoil<K: TestKey>(rng: &mut ChaCha12Rng, row: &mut [K], k: usize, best: Ordering) {
+    if row.is_empty() {
+        return;
+    }
+    let (len, sign) = (row.len(), 1u64 << (K::BITS - 1));
+    let huge = of_score(best as i8 as f32 * pick(rng, &[1e4, 1e9, 3e38, f32::INFINITY]));
+    match rng.random_range(0..8) {
+        // A plateau, above which lie fewer than `k` keys, or a few more. Half of them are the zeros of a ReLU.
+        0 | 1 => {
+            let (mut sorted, above) = (row.to_vec(), rng.random_range(0..=k + k / 4).min(len - 1));
+            let by_rank =
+                |one: &K, other: &K| if best.is_gt() { other.order(*one) } else { one.order(*other) };
+            let edge = *sorted.select_nth_unstable_by(above, by_rank).1;
+            let (is_zero, share) = (rng.random(), pick(rng, &[1.0, 1.0, 0.1]));
+            for key in row {
+                if key.order(edge) != best && rng.random_bool(share) {
+                    *key = if is_zero { K::from_bits64(sign & rng.random::<u64>()) } else { edge };
+                }
+            }
+        }
+        // Coarse scores.
+        2 => {
+            let kept = u64::MAX << (K::BITS - pick(rng, &[10, 12, 16]).min(K::BITS));
+            row.iter_mut().for_each(|key| *key = K::from_bits64(key.bits() & kept));
+        }
+        3 => (0..=log_uniform(rng, 2 * k)).for_each(|_| row[rng.random_range(0..len)] = huge),
+        // Subnormals of both signs.
+        4 => {
+            let kept = sign | ((1 << rng.random_range(1..K::BITS / 2)) - 1);
+            row.iter_mut().for_each(|key| *key = K::from_bits64(rng.random::<u64>() & kept));
+        }
+        // The best keys lie in one window, or recur with a period.
+        5 => {
+            let (period, run) = (1 + log_uniform(rng, len), 1 + log_uniform(rng, 2 * k));
+            let first = rng.random_range(0..period);
+            let high = row.iter_mut().enumerate().filter(|(index, _)| (index + first) % period < run);
+            high.for_each(|(_, key)| *key = of_score(best as i8 as f32 * rng.random_range(2e3..4e3)));
+        }
+        _ => {}
+    }
 }

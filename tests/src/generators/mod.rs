@@ -8,7 +8,7 @@ mod skewed;
 
 pub use index_map::with_mapped_indices;
 pub(crate) use keys::generate;
-pub use keys::{Distribution, keys, scores, specials};
+pub use keys::{Distribution, keys, scores, specials, spoil};
 pub use requests::{Case, case};
 pub use short::short_segments;
 pub use skewed::skewed;

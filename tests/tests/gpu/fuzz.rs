@@ -21,26 +21,32 @@ use rand_chacha::ChaCha12Rng;
 use std::ops::Range;
 
 pub(crate) fn add(tests: &mut Tests) {
-    tests.add("fuzz::cases", |device| fuzz(device, 0..3000));
+    tests.add("fuzz::cases", |device| fuzz(device, Recipe::of, 0..3000));
+    tests.add("fuzz::indexer", |device| fuzz(device, Recipe::of_indexer, 0..300));
     tests.add("few::a_failure_is_short", |_| {
         let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
         let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
         assert!(failure.ends_with(&format!("seed 7: [{list}, {list}], k 3")), "{failure}");
     });
-    tests.add("quick::fuzz", |device| fuzz(device, 0..150));
+    tests.add("quick::fuzz", |device| fuzz(device, Recipe::of, 0..150));
     for (first, (name, _)) in (0..).step_by(28).zip(emulated_driver::GPUS) {
-        let test = move || fuzz(Device::get().unwrap(), first..first + 28);
+        let test = move || fuzz(Device::get().unwrap(), Recipe::of, first..first + 28);
         tests.add_on_emulated(&format!("fuzz::on_{name}"), &[("EMULATED_GPU", name)], test);
+    }
+    // With and without clusters, each with much and with little shared memory.
+    for (first, name) in (0..).step_by(4).zip(["H200", "A100", "RTX-5090", "L4"]) {
+        let test = move || fuzz(Device::get().unwrap(), Recipe::of_indexer, first..first + 4);
+        tests.add_on_emulated(&format!("fuzz::indexer_on_{name}"), &[("EMULATED_GPU", name)], test);
     }
 }
 
-fn fuzz(device: &Device, usual: Range<u64>) {
+fn fuzz(device: &Device, recipe_of: fn(u64) -> Recipe, usual: Range<u64>) {
     let given = std::env::var("CLUSTER_TOPK_SEEDS").ok().map(|seeds| {
         let (first, end) = seeds.split_once("..").expect("FIRST..END");
         first.parse().expect("a seed")..end.parse().expect("a seed")
     });
     for seed in given.unwrap_or(usual) {
-        let mut recipe = Recipe::of(seed);
+        let mut recipe = recipe_of(seed);
         let Err(mut failure) = quietly(|| recipe.run(device)) else { continue };
         // After a fault of a kernel every call fails.
         while device.stream().synchronize().is_ok() {
@@ -52,12 +58,17 @@ fn fuzz(device: &Device, usual: Range<u64>) {
     }
 }
 
+/// The keys that an indexer's rows have together. Their buffer may be larger.
+const MOST_KEYS: usize = 1 << 20;
+
 #[derive(Clone, Copy, Debug)]
 enum Job {
     /// Keys and indices, with options.
     Options,
     /// The same as a server asks for them, from scores.
     Indexer,
+    /// The same with mixed lengths, and keys that mislead.
+    HardIndexer,
     /// Any outputs and any form of the arguments.
     Arguments,
     Draw,
@@ -91,6 +102,26 @@ impl Recipe {
         let rng = &mut rng(seed << 1 | 1 << 63);
         let any = Self::of_any_job(seed, rng);
         if seed.is_multiple_of(3) { any.with_long_rows(rng) } else { any }
+    }
+
+    /// The call of a server, with rows of up to 1 Mi keys. One in five has other options.
+    fn of_indexer(seed: u64) -> Self {
+        let rng = &mut rng(seed << 1 | 1 << 63 | 1);
+        let row = 1 << pick(rng, &[12, 14, 15, 15, 16, 16, 17, 17, 18, 19, 20]);
+        let row = row - pick(rng, &[0, 0, 0, 1, 8]) * rng.random_range(0..row / 16);
+        let job = if rng.random_bool(0.8) { Job::HardIndexer } else { Job::Options };
+        let keys = if let Job::Options = job { MOST_KEYS / 2 } else { 4 * MOST_KEYS };
+        let segments = pick(rng, &[1, 1, 2, 3, 8, 20, 70, 300]).min(keys / row).max(1);
+        let (any, serving) = (threshold(rng, 4096).max(1), Family::ALL.iter().filter(|one| one.is_serving()));
+        Self {
+            job,
+            key: pick(rng, &["f32", "f32", "f32", "bf16", "bf16", "f16"]),
+            shape: Shape { segments, row, k: pick(rng, &[512, 1024, 2048, 2048, any, any]) },
+            multiprocessors: pick(rng, &[2, 8, 20, u32::MAX, u32::MAX]),
+            forced: rng.random_bool(0.4).then(|| *pick(rng, &Vec::from_iter(serving))),
+            variant: if rng.random_bool(0.2) { ServingVariant::Misled } else { ServingVariant::Usual },
+            ..Self::of_any_job(seed, rng)
+        }
     }
 
     /// Rows that no block holds, so that kernels sample, attempt again, read again and form clusters.
@@ -218,6 +249,8 @@ impl Recipe {
             // Mostly whole vectors.
             let row = self.shape.row.max(1).next_multiple_of(if self.seed.is_multiple_of(7) { 1 } else { 8 });
             run_case(&gpu, &Case::<K>::of_indexer(self.seed, Shape { row, ..self.shape }));
+        } else if let Job::HardIndexer = self.job {
+            run_case(&gpu, &Case::<K>::of_hard_indexer(self.seed, self.shape, MOST_KEYS));
         } else {
             let mut case = Case::<K>::of_shape(self.seed, self.shape);
             self.without.iter().for_each(|&part| case.remove(part));

@@ -5,6 +5,7 @@ use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::params::UsualRows;
 use cluster_topk_abi::plan::{Demand, Family, Planner, ServingVariant};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
@@ -17,7 +18,17 @@ pub(crate) struct Call {
     pub(crate) shape: Shape,
     /// The kernel that selects.
     pub(crate) entry: &'static str,
-    has_options: bool,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Plain,
+    Options,
+    /// A server's call: scores, with their lengths on the device.
+    Indexer,
+    /// Offsets on the device, by which launches divide the rows among them.
+    Ragged,
 }
 
 impl Call {
@@ -25,15 +36,26 @@ impl Call {
     pub(crate) fn case<K: TestKey>(&self, seed: u64) -> Case<K> {
         let Shape { row, k, .. } = self.shape;
         let k = [k, k, k.div_ceil(8), k, 1, k][seed as usize % 6].min(row - 1);
-        let mut case = Case::<K>::of_full_rows(seed, Shape { k, ..self.shape });
+        let (shape, has_options) = (Shape { k, ..self.shape }, self.kind == Kind::Options);
+        match self.kind {
+            Kind::Indexer => {
+                let mut case = Case::of_indexer(seed, shape);
+                // A row that is only copied.
+                case.ends[0] = case.ends[0].min(k as u32);
+                return Case { states_bound: true, ..case };
+            }
+            Kind::Ragged => return Case::of_one_long_row(seed, shape),
+            Kind::Plain | Kind::Options => {}
+        }
+        let mut case = Case::<K>::of_full_rows(seed, shape);
         if !seed.is_multiple_of(12) {
             let distribution = Distribution::ALL[seed as usize % Distribution::ALL.len()];
             case.keys = keys(&mut rng(seed), distribution, case.keys.len());
         }
         case.contract.ordering = [OutputOrdering::Unsorted, OutputOrdering::StableSorted][seed as usize % 2];
-        let pages = case.pages.take().filter(|_| self.has_options && seed % 4 < 2);
+        let pages = case.pages.take().filter(|_| has_options && seed % 4 < 2);
         Part::ALL.into_iter().for_each(|part| case.remove(part));
-        if self.has_options {
+        if has_options {
             (case.offset, case.pages, case.tells_kth) = (pages.is_none().then_some(3), pages, seed % 4 == 2);
             case.mask = (seed % 3 == 1).then(|| (0..row.div_ceil(32) as u32).map(|word| !word).collect());
             (case.each, case.mask_pitch) = (false, row.div_ceil(32));
@@ -48,8 +70,8 @@ impl Call {
 pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
     let width = KeyWidth::ALL.into_iter().find(|width| width.bits() == K::BITS).expect("a key has one");
     let (mut all, mut planned) = (Vec::new(), BTreeSet::new());
-    let mut add = |entry, gpu: Gpu, (segments, row, k), has_options| {
-        all.push(Call { gpu, shape: Shape { segments, row, k }, entry, has_options })
+    let mut add = |entry, gpu: Gpu, (segments, row, k), kind| {
+        all.push(Call { gpu, shape: Shape { segments, row, k }, entry, kind })
     };
     let forced = |family| gpu.clone().with_max_multiprocessors(4).unwrap().with_forced_family(family);
     for (&family, has_options) in Family::ALL.iter().flat_map(|family| [(family, false), (family, true)]) {
@@ -71,18 +93,38 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
             let demand = Demand { has_options, ..Demand::rows(width, 1, row as u64, k as u64) };
             let launch =
                 family.launch(&Planner::H200, &demand).filter(|_| matches!(K::BITS, 16 | 32) || !has_options);
-            let Some(entry) = launch.map(|launch| launch.kernel.entry).filter(|entry| planned.insert(*entry))
-            else {
-                continue;
-            };
+            let Some(launch) = launch.filter(|launch| planned.insert(launch.kernel.entry)) else { continue };
+            let entry = launch.kernel.entry;
             if family == Family::BlockPipelined {
                 // More segments than run at once.
-                add(entry, forced(family).with_max_multiprocessors(1).unwrap(), (5, row, k), false);
+                add(entry, forced(family).with_max_multiprocessors(1).unwrap(), (5, row, k), Kind::Plain);
                 continue;
             }
-            add(entry, forced(family), (1, row, k), has_options);
+            add(entry, forced(family), (1, row, k), if has_options { Kind::Options } else { Kind::Plain });
             if is_serving {
-                add(entry, forced(family).with_serving_variant(ServingVariant::Misled), (1, 36_000, k), true);
+                add(
+                    entry,
+                    forced(family).with_serving_variant(ServingVariant::Misled),
+                    (1, 36_000, 1000),
+                    Kind::Options,
+                );
+                // Rows that the registers of one block hold, and of a cluster of two.
+                let in_registers = (launch.shape.threads * UsualRows::KEYS_OF_THREAD) as usize;
+                let width = launch.shape.cluster_width.min(2);
+                add(
+                    entry,
+                    forced(family).with_forced_width(2),
+                    (3, in_registers * width as usize, k),
+                    Kind::Indexer,
+                );
+                if width == 1 {
+                    add(
+                        entry,
+                        forced(family).with_max_multiprocessors(2).unwrap(),
+                        (100, 40_000, k),
+                        Kind::Ragged,
+                    );
+                }
             }
         }
     }
@@ -96,9 +138,14 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
     // More bytes than the ring holds at once.
     let row = (80_000 / size_of::<K>()).max(20_000);
     let [ring, large_k] = [kernel_for!(width, "radix_ring"), kernel_for!(width, "radix_large_k")];
-    add(ring.entry, capped(through_ring), (1, row, 50), false);
+    add(ring.entry, capped(through_ring), (1, row, 50), Kind::Plain);
     // Too many items for delegates. More than one block sorts them.
-    add(large_k.entry, capped(ClusterCaps::NONE), (1, row, 15_000), false);
-    add(large_k.entry, capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(), (1, row, 3000), false);
+    add(large_k.entry, capped(ClusterCaps::NONE), (1, row, 15_000), Kind::Plain);
+    add(
+        large_k.entry,
+        capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(),
+        (1, row, 3000),
+        Kind::Plain,
+    );
     all
 }
