@@ -3,5 +3,5 @@
 mod elsewhere;
 
 fn main() -> std::process::ExitCode {
-    elsewhere::run("vector-search")
+    elsewhere::run("vector-search", &["--release", "--package=vector-search"])
 }
