@@ -5,6 +5,8 @@
 #   --oldest         also tests the wheel with the oldest Python, torch and NumPy
 #   --transformers   also tests that adapter, which downloads distilgpt2
 #   --integrations   tests the adapters for transformers, SGLang and vLLM, in place of the first tests
+#   --all            the first tests, --oldest and the adapters, with one build
+# EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built.
 set -euo pipefail
 arrays=numpy,emulated frameworks=(numpy) with_oldest='' adapters=()
 for option; do
@@ -13,7 +15,8 @@ for option; do
     --oldest) with_oldest=1 ;;
     --transformers) adapters[0]=transformers ;;
     --integrations) arrays='' adapters=(transformers sglang vllm) ;;
-    *) echo "usage: $0 [--torch] [--oldest] [--transformers] [--integrations]" >&2; exit 2 ;;
+    --all) with_oldest=1 adapters=(transformers sglang vllm) ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--transformers] [--integrations] [--all]" >&2; exit 2 ;;
     esac
 done
 cd "$(dirname "$0")"
@@ -34,9 +37,12 @@ install() { pip install --quiet --disable-pip-version-check --no-compile "$@"; }
 # The workspace's profile for tests optimises the emulator and little else.
 driver() {
     cd ..
-    cargo build --quiet --locked --profile test --package cluster-topk-emulated-driver
+    [[ -e ${EMULATED_DRIVER-} ]] || {
+        cargo build --quiet --locked --profile test --package cluster-topk-emulated-driver
+        EMULATED_DRIVER=target/debug/libemulated_driver.so
+    }
     mkdir "$work/driver"
-    cp target/debug/libemulated_driver.so "$work/driver/libcuda.so"
+    cp "$EMULATED_DRIVER" "$work/driver/libcuda.so"
 }
 
 # What the wheel does not need is made beside it, since much of its build uses one core.
@@ -78,6 +84,12 @@ adapter() {
         "$work/projects/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays torch --adapter "$1" tests
 }
 
+# The oldest torch compiles again for every float, so only a newer one can fail these.
+floats() {
+    PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/projects/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider \
+        --arrays torch tests/test_torch_operators.py::test_compile_once_for_all_floats
+}
+
 oldest() {
     # That build of torch finds its headers by the prefix.
     CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 \
@@ -107,6 +119,7 @@ if [[ $with_oldest ]]; then step oldest >oldest.log 2>&1; fi &
 others=$! failed=0
 [[ -z $arrays ]] || LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
 for project in "${adapters[@]}"; do step adapter "$project"; done
+((${#adapters[@]} == 0)) || step floats
 wait "$lints"
 wait "$others" || failed=$?
 [[ ! -e oldest.log ]] || cat oldest.log

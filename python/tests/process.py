@@ -11,8 +11,8 @@ def python(*arguments, **variables):
     return subprocess.run([sys.executable, *arguments], env=variables, capture_output=True, text=True, check=False)
 
 
-def run(program):
+def run(program, **variables):
     """What a program prints. It must succeed."""
-    done = python("-c", program)
+    done = python("-c", program, **variables)
     assert done.returncode == 0, done.stderr
     return done.stdout

@@ -120,7 +120,8 @@ for call in (lambda: topk(x, x.size, out=out), lambda: merge(x[None], out[1][Non
     except MemoryError as error:
         print("scratch memory" in str(error), out[0].min(), out[1].max())
 """
-    assert run(program) == "[64] [33]\nTrue 7.0 7\nTrue 7.0 7\n"
+    # Otherwise a thread that is still starting may reserve an arena between the measurement and the limit.
+    assert run(program, MALLOC_ARENA_MAX="1") == "[64] [33]\nTrue 7.0 7\nTrue 7.0 7\n"
 
 
 def test_no_framework_is_imported():

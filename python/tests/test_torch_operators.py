@@ -66,7 +66,7 @@ def test_compile_once_for_all_floats(kind, name):
     x, counter = (distinct(kind, 3, 40) / 128), CompileCounterWithBackend("aot_eager")
     compiled = torch.compile(WITH_A_FLOAT[name], fullgraph=True, backend=counter)
     # torch 2.5 makes a constant of every float, whatever is done with it.
-    has_symbols = not torch._dynamo.config.specialize_float
+    has_symbols = torch.__version__ >= "2.6"
     for step in range(1, 12 if has_symbols else 3):
         assert_equal(compiled(x, step / 13), WITH_A_FLOAT[name](x, step / 13))
     assert counter.frame_count == 2
