@@ -156,7 +156,9 @@ impl<K: TestKey> Case<K> {
         let (long, mut left) = (rng.random_range(0..shape.segments), most.saturating_sub(shape.row));
         for (nth, keys) in case.keys.chunks_mut(shape.row).enumerate() {
             let mut len = (case.ends[nth] - case.begins[nth]) as usize;
-            if nth != long {
+            if nth == long && seed.is_multiple_of(2) {
+                len = shape.row;
+            } else if nth != long {
                 len = if len <= left { len } else { log_uniform(rng, len.min(2 * shape.k)) };
                 left = left.saturating_sub(len);
             }

@@ -33,8 +33,8 @@ pub(crate) fn add(tests: &mut Tests) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of, first..first + 28);
         tests.add_on_emulated(&format!("fuzz::on_{name}"), &[("EMULATED_GPU", name)], test);
     }
-    // With and without clusters, each with much and with little shared memory.
-    for (first, name) in (0..).step_by(4).zip(["H200", "A100", "RTX-5090", "L4"]) {
+    // With and without clusters, each with much and with little shared memory. `cargo xtask fuzz` gives each the same seeds.
+    for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_indexer, first..first + 4);
         tests.add_on_emulated(&format!("fuzz::indexer_on_{name}"), &[("EMULATED_GPU", name)], test);
     }
@@ -109,7 +109,10 @@ impl Recipe {
         let rng = &mut rng(seed << 1 | 1 << 63 | 1);
         let row = 1 << pick(rng, &[12, 14, 15, 15, 16, 16, 17, 17, 18, 19, 20]);
         let row = row - pick(rng, &[0, 0, 0, 1, 8]) * rng.random_range(0..row / 16);
-        let job = if rng.random_bool(0.8) { Job::HardIndexer } else { Job::Options };
+        // Each GPU's first seed is the longest call.
+        let is_longest = seed.is_multiple_of(100);
+        let row = if is_longest { MOST_KEYS } else { row };
+        let job = if is_longest || rng.random_bool(0.8) { Job::HardIndexer } else { Job::Options };
         let keys = if let Job::Options = job { MOST_KEYS / 2 } else { 4 * MOST_KEYS };
         let segments = pick(rng, &[1, 1, 2, 3, 8, 20, 70, 300]).min(keys / row).max(1);
         let (any, serving) = (threshold(rng, 4096).max(1), Family::ALL.iter().filter(|one| one.is_serving()));

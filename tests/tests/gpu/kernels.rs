@@ -105,7 +105,7 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
                 add(
                     entry,
                     forced(family).with_serving_variant(ServingVariant::Misled),
-                    (1, 36_000, 1000),
+                    (1, 36_000, k),
                     Kind::Options,
                 );
                 // Rows that the registers of one block hold, and of a cluster of two.

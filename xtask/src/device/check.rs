@@ -8,7 +8,7 @@ use super::manifest::Module;
 use super::prebuilt;
 use super::ptx::Ptx;
 use super::ptxas::assemble;
-use super::record::{self, Assembly, Report};
+use super::record::{self, Assembly, Record, Report};
 use super::sites;
 use super::target::TARGETS;
 use crate::process;
@@ -36,7 +36,8 @@ pub(crate) struct Check {
 pub(crate) fn check(&Check { bless, all, reassemble }: &Check) -> Result<()> {
     let manifest = build::compile_all(false, &[])?;
     let tools = CudaTools::fetch()?;
-    let (ptxas, recorded) = (tools.version()?, record::read(File::open(record::path())?)?);
+    let ptxas = tools.version()?;
+    let recorded = if bless && reassemble { Record::new() } else { record::read(File::open(record::path())?)? };
     let mut faults: Vec<String> = prebuilt::fault(&manifest)?.into_iter().collect();
     faults.extend(text_faults("the example", &build::example()?));
     let mut found = Expected::new();

@@ -19,7 +19,7 @@ pub(crate) struct CudaTools {
 impl CudaTools {
     /// The tools, fetched on first use.
     pub(crate) fn fetch() -> Result<Self> {
-        let at = workspace::device_dir().join("cuda-tools");
+        let at = workspace::device_dir().join("cuda-tools").join(PACKAGES.join("+").replace(".*", ""));
         if let Some(tools) = Self::look(&at) {
             return Ok(tools);
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::PathBuf;
 
-/// All that a report depends on.
+/// What a report is kept under. After a change of the flags of ptxas, or of how copies are counted, reassemble.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Assembly {
     pub(super) module: String,
@@ -43,7 +43,7 @@ pub(super) fn read(from: impl Read) -> Result<Record> {
     for row in
         csv::ReaderBuilder::new().has_headers(false).comment(Some(b'#')).from_reader(from).deserialize()
     {
-        let (assembly, kernel, usage) = row.with_context(|| format!("{} is damaged", path().display()))?;
+        let (assembly, kernel, usage) = row.with_context(|| format!("{} is damaged; `--reassemble --bless` renews it", path().display()))?;
         record.entry(assembly).or_default().insert(kernel, usage);
     }
     Ok(record)

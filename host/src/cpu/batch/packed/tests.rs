@@ -1,4 +1,4 @@
-//! The networks, and keys that have the same prefix. `simd/tests.rs` covers the key types and the instruction sets.
+//! The networks, and keys that have the same prefix. `tests/instruction_sets.rs` covers the key types and the instruction sets.
 //! Keys are packed only where the processor has wide registers.
 
 use super::*;
