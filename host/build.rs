@@ -34,7 +34,9 @@ fn main() -> std::io::Result<()> {
         writeln!(text, "    Embedded {{ name: {name:?}, compressed: include_bytes!({path:?}) }},")
             .expect("a string takes it");
     }
-    text.push_str("];\n");
+    let hash = source_hash::hash_of(&prebuilt, &["modules"]).unwrap_or_default();
+    writeln!(text, "];\n/// Their hash.\npub(in crate::gpu) const MODULES_HASH: &str = {hash:?};")
+        .expect("a string takes it");
     fs::write(out, text)
 }
 

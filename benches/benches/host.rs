@@ -10,6 +10,7 @@
 use cluster_topk::Gpu;
 use cluster_topk::env::BackendOverride;
 use cluster_topk::prelude::*;
+use cluster_topk::tuning::Table;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::{TileGeometry, smem_block_tile_layout};
 use cluster_topk_abi::plan::{Demand, DeviceLimits, plan_cluster};
@@ -80,11 +81,17 @@ fn calls(criterion: &mut Criterion) -> Result<(), Box<dyn Error>> {
     let keys = stream.alloc_zeros::<f32>(SEGMENTS * LENGTH)?;
     let (mut best, mut places) =
         (stream.alloc_zeros::<f32>(SEGMENTS * 8)?, stream.alloc_zeros::<u32>(SEGMENTS * 8)?);
-    for (name, backend, length) in [
-        ("baseline", BackendOverride::ForceBaseline, 1000),
-        ("cluster", BackendOverride::ForceCluster, LENGTH),
+    let weakest = |gpu: &Gpu| Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
+    let request = max_keys_and_indices(Segments::rows(&keys, SEGMENTS, 1000), 8, &mut best, &mut places);
+    let mut table = Table::new();
+    table.insert(&request.tune_within(&weakest(&gpu), Duration::ZERO)?);
+    for (name, gpu, backend, length) in [
+        ("baseline", &gpu, BackendOverride::ForceBaseline, 1000),
+        ("cluster", &gpu, BackendOverride::ForceCluster, LENGTH),
+        ("untuned", &gpu, BackendOverride::Automatic, 1000),
+        ("tuned", &gpu.clone().with_tuning(&table), BackendOverride::Automatic, 1000),
     ] {
-        let env = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted)).backend(backend);
+        let env = weakest(gpu).backend(backend);
         let rows = Segments::rows(&keys, SEGMENTS, length);
         max_keys_and_indices(rows, 8, &mut best, &mut places).prepare(&env)?;
         criterion.bench_function(&format!("plan, {name}"), |bencher| {

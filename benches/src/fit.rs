@@ -3,11 +3,12 @@
 use crate::results::{self, Row};
 use crate::shape::Shape;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CostModel, Demand, DeviceLimits, Family, Launch, Planner};
+use cluster_topk_abi::plan::{
+    Candidate, Choice, CostModel, Demand, DeviceLimits, Family, Planner, ReadCosts, ServingCosts, Time,
+};
 use cluster_topk_abi::policy::ClusterPolicy;
-use cluster_topk_abi::selector::{Backend, BackendOverride};
+use cluster_topk_abi::selector::BackendOverride;
 use rayon::prelude::*;
-use std::fmt;
 
 /// The measurements that [`CostModel::H200`] is fitted to.
 ///
@@ -33,53 +34,26 @@ pub fn shapes() -> Vec<Shape> {
 /// The policy that leaves only the grid and the clusters that stage chunks.
 const STAGING: ClusterPolicy = ClusterPolicy { read_once_max_k: 0, ..ClusterPolicy::DEFAULT };
 
-/// What the planner chooses between.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Choice {
-    /// The family of kernels.
-    pub family: Family,
-    /// The blocks of a cluster, if it has clusters.
-    pub width: Option<u32>,
-    /// For cluster radix: the chunks that a block keeps in shared memory.
-    pub stages: Option<u32>,
+/// The candidate in a row's name, such as `ours-pairs-nondet-warp` or `ours-index-nondet-cluster-radix-w4-half+fill`.
+#[must_use]
+pub fn candidate_of(name: &str) -> Option<Candidate> {
+    let rest = name
+        .strip_prefix("ours-pairs-nondet-")
+        .or(name.strip_prefix("ours-index-nondet-"))?
+        .split('+')
+        .next()?;
+    let of_family = Family::ALL.iter().filter(|family| rest.starts_with(family.words().name));
+    of_family.flat_map(|&family| Candidate::of(family)).find(|candidate| candidate.to_string() == rest)
 }
 
-impl Choice {
-    /// Reads a row's name, such as `ours-pairs-nondet-warp` or `ours-pairs-nondet-cluster-radix-w4-s5`.
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Self> {
-        let mut rest = name.strip_prefix("ours-pairs-nondet-").or(name.strip_prefix("ours-index-nondet-"))?;
-        let mut number = |mark| {
-            let (front, number) = rest.rsplit_once(mark)?;
-            number.parse().ok().inspect(|_| rest = front)
-        };
-        let (stages, width) = (number("-s"), number("-w"));
-        Some(Self { family: *Family::ALL.iter().find(|family| family.words().name == rest)?, width, stages })
-    }
-
-    /// Whether it is the grid or the clusters that stage chunks, and so not a kernel that reads once.
-    #[must_use]
-    pub fn is_staging(self) -> bool {
-        self.is_radix() || matches!(self.family, Family::SampledCooperative | Family::SampledBlock)
-    }
-
-    fn is_radix(self) -> bool {
-        self.family == Family::ClusterRadix
-    }
-
-    fn of(launch: &Launch) -> Self {
-        let width = (launch.family.words().backend == Backend::Cluster).then_some(launch.params.members);
-        Self { family: launch.family, width, stages: launch.radix.map(|radix| radix.stages) }
-    }
+/// Whether it is the grid or the clusters that stage chunks, and so not a kernel that reads once.
+#[must_use]
+pub fn is_staging(candidate: Candidate) -> bool {
+    is_radix(candidate) || matches!(candidate.family, Family::SampledCooperative | Family::SampledBlock)
 }
 
-impl fmt::Display for Choice {
-    /// The end of a row's name, without the hyphen in front.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.family.words().name)?;
-        self.width.map_or(Ok(()), |width| write!(f, "-w{width}"))?;
-        self.stages.map_or(Ok(()), |stages| write!(f, "-s{stages}"))
-    }
+fn is_radix(candidate: Candidate) -> bool {
+    candidate.family == Family::ClusterRadix
 }
 
 /// A shape, and what was measured of it.
@@ -88,7 +62,7 @@ pub struct Case {
     /// The shape.
     pub demand: Demand,
     /// The choices, and how long each took.
-    pub measured: Vec<(Choice, f64)>,
+    pub measured: Vec<(Candidate, f64)>,
 }
 
 impl Case {
@@ -98,9 +72,12 @@ impl Case {
         let mut cases: Vec<Self> = Vec::new();
         for row in rows {
             // The estimates are for full rows.
-            let (name, lengths_vary) =
-                (row.name.trim_end_matches("+pages+fill"), row.lengths == "full-on-device");
-            let Some(choice) = Choice::parse(name).filter(|_| lengths_vary || row.lengths == "full") else {
+            let (name, lengths_vary) = (
+                row.name.trim_end_matches("+fill").trim_end_matches("+pages"),
+                row.lengths == "full-on-device",
+            );
+            let is_fitted = !name.contains('+') && (lengths_vary || row.lengths == "full");
+            let Some(choice) = candidate_of(name).filter(|_| is_fitted) else {
                 continue;
             };
             let key_width = match &*row.dtype {
@@ -123,13 +100,13 @@ impl Case {
 
     /// What the planner chooses on an H200.
     #[must_use]
-    pub fn choice(&self, costs: CostModel) -> Choice {
+    pub fn choice(&self, costs: CostModel) -> Candidate {
         self.choice_under(ClusterPolicy::DEFAULT, costs)
     }
 
-    fn choice_under(&self, policy: ClusterPolicy, costs: CostModel) -> Choice {
+    fn choice_under(&self, policy: ClusterPolicy, costs: CostModel) -> Candidate {
         let chosen = h200(policy, costs).choose(&self.demand, BackendOverride::Automatic, u64::MAX);
-        Choice::of(&chosen.expect("an H200 has a launch for every demand").launch)
+        chosen.expect("an H200 has a launch for every demand").candidate
     }
 
     /// How much longer the planner's choice takes than the fastest: 0.03 is 3 %. Nothing if that choice was not measured.
@@ -141,7 +118,7 @@ impl Case {
     /// The same if the policy leaves only the grid and the clusters that stage chunks.
     #[must_use]
     pub fn regret_of_staging(&self, costs: CostModel) -> Option<f64> {
-        self.regret_of(self.choice_under(STAGING, costs), Choice::is_staging)
+        self.regret_of(self.choice_under(STAGING, costs), is_staging)
     }
 
     /// Those of [`regret`](Self::regret) and [`regret_of_staging`](Self::regret_of_staging) that were measured.
@@ -149,55 +126,141 @@ impl Case {
         [self.regret(costs), self.regret_of_staging(costs)].into_iter().flatten()
     }
 
-    fn regret_of(&self, chosen: Choice, counts: impl Fn(Choice) -> bool) -> Option<f64> {
+    fn regret_of(&self, chosen: Candidate, counts: impl Fn(Candidate) -> bool) -> Option<f64> {
         let (_, time) = self.measured.iter().find(|(choice, _)| *choice == chosen)?;
         // The planner must not choose that family.
-        let counts = |choice: Choice| counts(choice) && choice.family != Family::SampledBlock;
+        let counts = |choice: Candidate| counts(choice) && choice.family != Family::SampledBlock;
         let others = self.measured.iter().filter(|(choice, _)| counts(*choice)).map(|(_, time)| time);
         Some(time / others.min_by(|one, other| one.total_cmp(other))? - 1.0)
     }
 
-    /// The estimated time over the measured one, for each kernel that has an estimate, and was measured as the planner would launch it.
+    /// The estimated time over the measured one: for each launch of the serving kernel, and for the launch that each other family would be chosen with.
     #[must_use]
     pub fn ratios(&self, costs: CostModel) -> Vec<f64> {
         self.ratios_by_choice(costs).map(|(_, ratio)| ratio).collect()
     }
 
-    fn ratios_by_choice(&self, costs: CostModel) -> impl Iterator<Item = (Choice, f64)> {
-        let is_measured =
-            |family: &&Family| self.measured.iter().any(|(choice, _)| choice.family == **family);
-        let launch = move |family: &Family| family.launch(&h200(ClusterPolicy::DEFAULT, costs), &self.demand);
-        Family::ALL.iter().filter(is_measured).filter_map(launch).flat_map(|launch| {
-            let same = self.measured.iter().filter(move |(choice, _)| *choice == Choice::of(&launch));
-            same.map(move |&(choice, time)| (choice, launch.time as f64 / 1000.0 / time))
+    fn ratios_by_choice(&self, costs: CostModel) -> impl Iterator<Item = (Candidate, f64)> {
+        let planner = h200(ClusterPolicy::DEFAULT, costs);
+        self.measured.iter().filter_map(move |&(candidate, time)| {
+            let own = if candidate.family.is_serving() {
+                self.offer(&planner, candidate)
+            } else {
+                self.best(&planner, candidate.family)
+            };
+            own.filter(|offer| offer.candidate == candidate)
+                .map(|offer| (candidate, offer.time as f64 / 1000.0 / time))
         })
+    }
+
+    fn offer(&self, planner: &Planner, candidate: Candidate) -> Option<Choice> {
+        planner.offer(candidate, &self.demand, self.demand.lengths_vary)
+    }
+
+    fn best(&self, planner: &Planner, family: Family) -> Option<Choice> {
+        let offers = Candidate::of(family).filter_map(|candidate| self.offer(planner, candidate));
+        offers.min_by_key(|offer| (!offer.launch.is_trusted, offer.time))
     }
 
     /// How badly a model serves this case, which is also given with a bias against the grid.
     fn loss(&self, biased: &Self, costs: CostModel) -> f64 {
-        let (chosen, staging) = (self.choice(costs), self.choice_under(STAGING, costs));
-        let cluster = h200(STAGING, costs).cluster_radix(&self.demand);
-        let cluster = Choice::of(&cluster.expect("an H200 has a launch for every demand"));
+        let (chosen, has_staging) =
+            (self.choice(costs), self.measured.iter().any(|&(one, _)| is_staging(one)));
+        let staging = if has_staging { self.choice_under(STAGING, costs) } else { chosen };
+        let cluster = has_staging
+            .then(|| self.best(&h200(STAGING, costs), Family::ClusterRadix))
+            .flatten()
+            .map_or(staging, |offer| offer.candidate);
         // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of backends, only measured ones count.
-        let unmeasured = |is_of_kind: fn(Choice) -> bool| {
+        let unmeasured = |is_of_kind: fn(Candidate) -> bool| {
             if self.measured.iter().any(|&(choice, _)| is_of_kind(choice)) { 0.1 } else { 0.0 }
         };
         let regrets = [
             // Counted twice, so that it is not traded for a better estimate against other families.
-            2.0 * biased.regret_of(cluster, Choice::is_radix).unwrap_or(unmeasured(Choice::is_radix)),
-            biased.regret_of(chosen, |_| true).unwrap_or(unmeasured(|choice| !choice.is_staging())),
-            biased.regret_of(staging, Choice::is_staging).unwrap_or(0.0),
+            2.0 * biased.regret_of(cluster, is_radix).unwrap_or(unmeasured(is_radix)),
+            biased.regret_of(chosen, |_| true).unwrap_or(unmeasured(|choice| !is_staging(choice))),
+            biased.regret_of(staging, is_staging).unwrap_or(0.0),
         ];
         // The bias must not excuse a choice that is slower by more than the noise.
-        let unbiased = [self.regret_of(chosen, |_| true), self.regret_of(staging, Choice::is_staging)];
+        let unbiased = [self.regret_of(chosen, |_| true), self.regret_of(staging, is_staging)];
         let excess = unbiased.into_iter().flatten().filter(|&regret| regret > NOISE);
         let errors = biased.ratios_by_choice(costs).map(|(choice, ratio)| {
-            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer. That of the chosen launch must not be wrong by more.
-            let gross = if choice == chosen { ((ratio - 1.0).abs() - 0.3).clamp(0.0, 0.1) } else { 0.0 };
-            (ratio.ln() / 30.0).powi(2) + gross.powi(2) * 10.0
+            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer. That of the chosen launch must not be wrong by
+            // more, and that of a launch which several runs have timed not by a fifth.
+            let runs = self.measured.iter().filter(|(one, _)| *one == choice).count();
+            let tolerated = if runs > 1 {
+                0.17
+            } else if choice == chosen {
+                0.3
+            } else {
+                f64::INFINITY
+            };
+            (ratio.ln() / 30.0).powi(2) + ((ratio - 1.0).abs() - tolerated).clamp(0.0, 0.1).powi(2) * 10.0
         });
         regrets.into_iter().chain(excess).map(|regret| regret.powi(2)).chain(errors).sum()
     }
+}
+
+/// All numbers of a model.
+fn coefficients(model: &mut CostModel) -> impl Iterator<Item = &mut u64> {
+    let CostModel {
+        wave,
+        resident_chunk,
+        streamed_chunk,
+        every_pass_chunk,
+        large_k_wave,
+        large_k_chunk,
+        unit,
+        held_workspace,
+        held_cluster,
+        held_cluster_long,
+        sampled_cluster,
+        sampled_block,
+        sampled_cooperative,
+        delegates,
+        unlisted_kilo_item,
+        overflow_kib,
+        serving,
+    } = model;
+    let ServingCosts {
+        launch,
+        search,
+        exchange,
+        batch,
+        kilo_thread,
+        usual_kilo_thread,
+        kilo_slot,
+        kilo_key,
+        kilo_item,
+        mebibyte,
+    } = serving;
+    let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave]
+        .into_iter()
+        .chain(large_k_chunk);
+    let reads =
+        [held_cluster, held_cluster_long, sampled_cluster, sampled_block, sampled_cooperative, delegates]
+            .into_iter()
+            .flat_map(
+                |ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean }| {
+                    [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
+                },
+            );
+    times
+        .flat_map(|Time { alone, sharing }| [alone, sharing])
+        .chain(reads)
+        .chain([unit, held_workspace, unlisted_kilo_item, overflow_kib])
+        .chain([
+            launch,
+            search,
+            exchange,
+            batch,
+            kilo_thread,
+            usual_kilo_thread,
+            kilo_slot,
+            kilo_key,
+            kilo_item,
+            mebibyte,
+        ])
 }
 
 const fn h200(policy: ClusterPolicy, costs: CostModel) -> Planner {
@@ -214,29 +277,50 @@ pub fn fit(cases: &[Case], start: CostModel) -> CostModel {
     let mut biased = cases.to_vec();
     let measured = biased.iter_mut().flat_map(|case| &mut case.measured);
     measured
-        .filter(|(choice, _)| choice.is_staging() && !choice.is_radix())
+        .filter(|(choice, _)| is_staging(*choice) && !is_radix(*choice))
         .for_each(|(_, time)| *time *= 1.0 + NOISE);
-    // Added in order, so that the result does not depend on the threads.
-    let loss = |costs| -> f64 {
-        let losses = cases.par_iter().zip(&biased).map(|(case, biased)| case.loss(biased, costs));
-        losses.collect::<Vec<_>>().iter().sum()
+    let all = Vec::from_iter(0..cases.len());
+    let losses = |of: &[usize], costs| {
+        Vec::from_par_iter(of.par_iter().map(|&nth| cases[nth].loss(&biased[nth], costs)))
     };
-    let (mut best, mut least) = (start, loss(start));
+    // Added in order, so that the result does not depend on the threads.
+    let loss = |of: &[usize], costs| losses(of, costs).iter().sum::<f64>();
+    let scaled = |mut model, at, percent: u64| {
+        coefficients(&mut model)
+            .skip(at)
+            .take(1)
+            .for_each(|number| *number = (*number * percent).div_ceil(100));
+        model
+    };
+    let mut best = start;
     loop {
-        let before = least;
-        for at in 0..best.coefficients().count() {
-            for percent in [50, 70, 80, 90, 95, 98, 102, 105, 110, 125, 140, 200] {
-                let mut changed = best;
-                if let Some(number) = changed.coefficients().nth(at) {
-                    *number = (*number * percent).div_ceil(100);
-                }
-                let loss = loss(changed);
-                if loss < least {
-                    (best, least) = (changed, loss);
+        let (before, unchanged) = (best, losses(&all, best));
+        // Smaller gains are not worth another round.
+        let gain = unchanged.iter().sum::<f64>() / 1000.0;
+        for at in 0..coefficients(&mut best).count() {
+            // Most numbers bear on few cases. The others only confirm a change.
+            let doubled = losses(&all, scaled(before, at, 200));
+            let few = Vec::from_iter(
+                (0..cases.len()).filter(|&nth| doubled[nth].to_bits() != unchanged[nth].to_bits()),
+            );
+            let (mut changed, mut least) = (best, loss(&few, best));
+            loop {
+                let tried =
+                    [50, 80, 90, 95, 98, 102, 105, 110, 125, 200].map(|percent| scaled(changed, at, percent));
+                match tried
+                    .into_iter()
+                    .map(|model| (model, loss(&few, model)))
+                    .find(|&(_, loss)| loss < least - gain)
+                {
+                    Some(better) => (changed, least) = better,
+                    None => break,
                 }
             }
+            if changed != best && loss(&all, changed) < loss(&all, best) {
+                best = changed;
+            }
         }
-        if least == before {
+        if best == before {
             return best;
         }
     }

@@ -2,7 +2,9 @@
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{CostModel, Demand, Family, Planner, ReadCosts};
-use cluster_topk_benches::fit::{Case, Choice, fit, measurements, shapes};
+use cluster_topk_benches::fit::{Case, candidate_of, fit, is_staging, measurements, shapes};
+use cluster_topk_benches::results::Row;
+use cluster_topk_benches::shape::Shape;
 
 fn cases() -> Vec<Case> {
     Case::all(&measurements())
@@ -55,14 +57,14 @@ fn the_planner_chooses_well() {
 #[test]
 fn kernels_that_read_once_are_chosen_where_they_were_measured() {
     for case in cases() {
-        let reading_once = case.measured.iter().filter(|(choice, _)| !choice.is_staging()).count();
+        let reading_once = case.measured.iter().filter(|(choice, _)| !is_staging(*choice)).count();
         if reading_once == 0 {
             continue;
         }
         let chosen = case.choice(CostModel::H200);
         let measured = case.measured.iter().find(|(choice, _)| *choice == chosen);
         let &measured = measured.unwrap_or_else(|| panic!("{chosen} was not measured: {case:?}"));
-        if chosen.is_staging() {
+        if is_staging(chosen) {
             assert!(reading_once > 1, "{chosen}: {case:?}");
             continue;
         }
@@ -72,13 +74,48 @@ fn kernels_that_read_once_are_chosen_where_they_were_measured() {
     }
 }
 
+/// The rows without a page table name the launches of the published run of the set `indexer`.
+#[test]
+fn the_launches_of_the_indexer_are_estimated_within_a_fifth() {
+    let rows = measurements();
+    let published = rows.iter().filter(|row| row.name.ends_with("+fill") && !row.name.contains("+pages"));
+    let same = |one: &Row| {
+        let of_launch = |row: &&Row| {
+            Row { name: row.name.replace("+pages", ""), microseconds: one.microseconds, ..(*row).clone() }
+                == *one
+        };
+        Vec::from_iter(rows.iter().filter(of_launch).cloned())
+    };
+    let mut judged = 0;
+    for case in published.flat_map(|row| Case::all(&same(row))) {
+        let ratios = case.ratios(CostModel::H200);
+        assert!(ratios.iter().all(|ratio| (0.8..=1.2).contains(ratio)), "{ratios:?}: {case:?}");
+        judged += ratios.len();
+    }
+    assert_eq!(judged, 60);
+}
+
 /// What `gpu-bench --fit` writes is read as the same launch, and it measures the shapes of all cases again.
 #[test]
 fn measurements_can_be_repeated() {
     let cases = cases();
-    assert_eq!(shapes().len(), cases.len());
+    let numbers = |shape: Shape| {
+        [
+            shape.segments,
+            shape.length,
+            shape.k,
+            shape.dtype.name()[1..].trim_start_matches('f').parse().unwrap(),
+        ]
+        .map(|number| number as u64)
+    };
+    let shapes = Vec::from_iter(shapes().into_iter().map(numbers));
+    for Demand { num_segments, max_segment_size, max_k, key_width, .. } in
+        cases.iter().map(|case| case.demand)
+    {
+        assert!(shapes.contains(&[num_segments, max_segment_size, max_k, key_width.bits().into()]));
+    }
     for &(choice, _) in cases.iter().flat_map(|case| &case.measured) {
-        assert_eq!(Choice::parse(&format!("ours-pairs-nondet-{choice}")), Some(choice));
+        assert_eq!(candidate_of(&format!("ours-pairs-nondet-{choice}")), Some(choice));
     }
 }
 
@@ -91,7 +128,7 @@ fn the_model_is_the_fitted_one() {
 /// The search finds a way back from a model that is wrong.
 #[test]
 fn a_wrong_model_gets_better() {
-    let cases = cases();
+    let cases = Vec::from_iter(cases().into_iter().filter(|case| !case.demand.lengths_vary));
     let total = |costs| cases.iter().filter_map(|case| case.regret(costs)).sum::<f64>();
     let slow = |costs| ReadCosts { fixed: 30_000, ..costs };
     let right = CostModel::H200;

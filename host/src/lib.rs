@@ -30,6 +30,7 @@
 //! | a search over shards or chunks | [`merging`] |
 //! | one call that allocates its results | [`Top`] |
 //! | what would run, and why | [`Request::plan`], [`Plan`] |
+//! | the launch that is the fastest on this GPU | `tuning` |
 //! | what can go wrong | [`Error`] |
 //!
 //! # Features
@@ -78,6 +79,8 @@ pub mod sampling;
 pub mod segments;
 pub mod sharded;
 mod table;
+#[cfg(feature = "gpu")]
+mod tune;
 mod validate;
 
 #[cfg(feature = "forced-level")]
@@ -92,7 +95,7 @@ pub use entry::{
 pub use env::Env;
 pub use error::{ArgumentName, BufferName, Error, ShardError, ShardTerm, ThreadPoolError};
 #[cfg(feature = "gpu")]
-pub use gpu::Gpu;
+pub use gpu::{Gpu, tuning};
 pub use half;
 pub use job::Job;
 pub use key::{Direction, Key, KeyType, NanOrder};

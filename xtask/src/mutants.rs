@@ -40,7 +40,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "abi-key-order", files: &["abi/src/key_order/*.rs"], tests: &["--test", "key_order"] },
     Suite {
         name: "abi-plan",
-        files: &["abi/src/lib.rs", "abi/src/plan/*.rs"],
+        files: &["abi/src/lib.rs", "abi/src/plan/**/*.rs"],
         tests: &["--lib", "--test", "plan", "--test", "portable", "--test", "selector"],
     },
     Suite {

@@ -22,6 +22,8 @@ pub(crate) struct Results {
 const FITS: [&str; 2] = ["fit.csv", "fit-options.csv"];
 /// The hashes of the modules, if the tests have passed.
 const PASSED: &str = "passed.txt";
+/// The table of the tuner.
+const TUNING: &str = "tuning.json";
 /// These help to choose between our own launches, and say nothing about the library as it ships.
 const UNPUBLISHED: [&str; 2] = ["probe.csv", "variants.csv"];
 /// Together these have all that the tables and pictures compare, so no older file is needed beside them.
@@ -51,6 +53,10 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
     for file in parts.iter().chain(&fits).map(|name| unpacked.join(name)) {
         let is_h200 = fs::read_to_string(&file)?.lines().next().is_some_and(|line| line.contains("H200"));
         ensure!(is_h200, "{} is not from an H200, which the documentation describes", file.display());
+    }
+    if let Ok(table) = fs::read_to_string(unpacked.join(TUNING)) {
+        ensure!(table.contains("H200"), "{TUNING} is not from an H200");
+        fs::write(workspace::root().join("host/tuning/h200.json"), table)?;
     }
     // One does not depend on the other.
     let documented = document(&unpacked, &parts);

@@ -1,6 +1,7 @@
-//! Which family serves a call: of those whose estimates hold for such a call, the one of least time.
+//! Which candidate serves a call: of those whose estimates hold for such a call, the one of least time.
 
-use super::{Around, Choice, Demand, DeviceLimits, Family, NoPlan, ServingVariant, block, subwarp};
+use super::family::{Trusted, sorts_by_network};
+use super::{Around, Candidate, Choice, Demand, DeviceLimits, Family, Form, NoPlan, ServingVariant};
 use crate::arch::ComputeCapability;
 use crate::policy::{ClusterPolicy, ClusterSizing};
 use crate::selector::{Backend, BackendOverride, select};
@@ -20,27 +21,6 @@ pub struct Planner {
     pub variant: ServingVariant,
 }
 
-/// Whose offers are compared. Those of a later round count only if nobody of an earlier one serves the call.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Round {
-    Forced,
-    /// The families that are made for such calls, so that their estimates hold.
-    Suited,
-    Others,
-}
-
-/// What decides the rounds of a call.
-#[derive(Clone, Copy)]
-struct Call<'a> {
-    planner: &'a Planner,
-    demand: &'a Demand,
-    /// The backend for its length, or the one that is forced.
-    selected: Backend,
-    is_backend_forced: bool,
-    /// Whether only the device knows the lengths, and the caller leaves the kernel to the planner.
-    may_be_short: bool,
-}
-
 impl Planner {
     /// That of an H200 without caps.
     pub const H200: Self = Self {
@@ -50,6 +30,46 @@ impl Planner {
         forced: None,
         variant: ServingVariant::Usual,
     };
+
+    /// Every candidate that can serve a call within the caps and the backend. Of two with the same launch only the usual one is listed.
+    pub fn candidates(&self, demand: &Demand, backend: BackendOverride) -> impl Iterator<Item = Choice> {
+        self.listed(demand, backend, false)
+    }
+
+    fn listed(
+        &self,
+        demand: &Demand,
+        backend: BackendOverride,
+        only_trusted: bool,
+    ) -> impl Iterator<Item = Choice> {
+        let selected = select(self.capability, demand.max_segment_size, backend).ok();
+        let (is_forced, is_portable) =
+            (backend != BackendOverride::Automatic, self.policy.sizing == ClusterSizing::Portable);
+        let may_be_short = demand.lengths_vary && !is_forced && !is_portable && self.forced.is_none();
+        let is_allowed = move |&Candidate { family, width, is_around, .. }: &Candidate| {
+            let own = family.words().backend;
+            // Portable clusters are asked for in place of the grid. `SampledBlock` has left slots of the output unwritten on an H200, and the
+            // cause is not known.
+            let is_barred = is_forced && selected != Some(own)
+                || is_portable && selected == Some(Backend::Cluster) && own == Backend::Grid
+                || family == Family::SampledBlock;
+            (!is_barred || self.forced == Some(family))
+                && (own != Backend::Cluster || self.policy.tries_width(width))
+                && (demand.has_options || !is_around)
+        };
+        let mut usual = None;
+        Candidate::all().filter(is_allowed).filter_map(move |candidate| {
+            let trusts = self.trusts(candidate, demand, selected?, may_be_short);
+            let offer = (trusts || !only_trusted).then(|| self.offer(candidate, demand, may_be_short))?;
+            let launch = offer.map(|offer| (offer.launch.shape, offer.launch.params, offer.launch.serving));
+            if candidate.form == Form::Usual {
+                usual = launch;
+            }
+            let offer = offer.filter(|_| candidate.form == Form::Usual || launch != usual)?;
+            let why = why(&offer, selected?, is_forced || self.forced == Some(candidate.family));
+            Some(Choice { is_trusted: trusts && offer.launch.is_trusted, why, ..offer })
+        })
+    }
 
     /// Chooses the kernels of a call that has `workspace` bytes of workspace. If it needs more in any case, it is planned as if it had them.
     ///
@@ -64,22 +84,64 @@ impl Planner {
     ) -> Result<Choice, NoPlan> {
         let selected =
             select(self.capability, demand.max_segment_size, backend).map_err(NoPlan::Unsupported)?;
-        let is_backend_forced = backend != BackendOverride::Automatic;
-        let is_free =
-            !is_backend_forced && self.forced.is_none() && self.policy.sizing != ClusterSizing::Portable;
-        let call = Call {
-            planner: self,
-            demand,
-            selected,
-            is_backend_forced,
-            may_be_short: is_free && demand.lengths_vary,
+        // A forced family comes first, and serves the options itself if it can.
+        let standing = |choice: &Choice| match choice.candidate {
+            Candidate { family, is_around, .. } if self.forced == Some(family) => {
+                (0, is_around, !choice.launch.is_trusted)
+            }
+            _ => (1, !choice.is_trusted, !choice.launch.is_trusted),
         };
-        let chosen = [Round::Forced, Round::Suited, Round::Others]
-            .into_iter()
-            .find_map(|round| call.best(round, workspace));
+        let (mut fastest, mut affordable) = (None::<Choice>, None::<Choice>);
+        // Pricing takes the host's time, so the others are priced only if they can win.
+        let is_served =
+            self.forced.is_none() && self.listed(demand, backend, true).any(|offer| offer.is_trusted);
+        for offer in self.listed(demand, backend, is_served) {
+            for (best, may_win) in
+                [(&mut fastest, true), (&mut affordable, offer.whole_workspace() <= workspace)]
+            {
+                if may_win
+                    && best.is_none_or(|best| (standing(&offer), offer.time) < (standing(&best), best.time))
+                {
+                    *best = Some(offer);
+                }
+            }
+        }
         // Cluster radix serves all that clusters can, so it knows what is in the way.
         let why_not = || (selected == Backend::Cluster).then(|| self.cluster_radix(demand).err()).flatten();
-        chosen.ok_or_else(|| why_not().unwrap_or(NoPlan::NothingLaunchable))
+        let fastest = fastest.ok_or_else(|| why_not().unwrap_or(NoPlan::NothingLaunchable))?;
+        let affordable = affordable.filter(|offer| standing(offer) == standing(&fastest));
+        let chosen = affordable.or_else(|| self.lone_block(&fastest, demand, workspace)).unwrap_or(fastest);
+        Ok(Choice { wanted_workspace: (chosen != fastest).then(|| fastest.whole_workspace()), ..chosen })
+    }
+
+    /// Where [`Family::SampledBlock`] would be the fastest, programs rely on needing no workspace. A large block for each segment takes its place.
+    fn lone_block(&self, fastest: &Choice, demand: &Demand, workspace: u64) -> Option<Choice> {
+        let family = fastest.candidate.family;
+        (self.forced != Some(family) && family.words().backend == Backend::Grid).then_some(())?;
+        let alone = |family| {
+            self.offer(Candidate { family, is_around: demand.has_options, ..fastest.candidate }, demand, true)
+        };
+        alone(Family::SampledBlock).filter(|small| small.time <= fastest.time)?;
+        let large = alone(Family::SampledCooperative).filter(|large| large.whole_workspace() <= workspace)?;
+        Some(Choice { why: fastest.why, ..large })
+    }
+
+    /// Whether the table of families says that a candidate's estimate holds for a call, whose length has `selected` a backend.
+    fn trusts(&self, candidate: Candidate, demand: &Demand, selected: Backend, may_be_short: bool) -> bool {
+        let (.., trusted) = candidate.family.row();
+        let kind = match (demand.can_be_listed(), may_be_short, demand.has_options) {
+            (true, true, _) => Trusted::LENGTHS,
+            (true, false, true) => Trusted::OPTIONS,
+            _ => Trusted::PLAIN,
+        };
+        let is_long = selected != Backend::Baseline || demand.is_known && sorts_by_network(demand);
+        // Further launches for options that the serving kernel has are worth it only where a long row would get a single block.
+        let lacks_options = candidate.is_around && demand.can_be_listed();
+        let is_only_way = trusted.contains(Trusted::WITHOUT_CLUSTERS)
+            && self.gathering_width(demand).is_none()
+            && (!lacks_options || demand.around == Around::MapIndices || may_be_short);
+        (is_long || !trusted.contains(Trusted::IF_LONG))
+            && (trusted.contains(kind) && !lacks_options || is_only_way)
     }
 
     /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.
@@ -92,110 +154,15 @@ impl Planner {
     }
 }
 
-impl Call<'_> {
-    /// The fastest offer of a round for which the workspace suffices. If there is none, the fastest of all.
-    fn best(&self, round: Round, workspace: u64) -> Option<Choice> {
-        let (mut fastest, mut affordable) = (None::<Choice>, None::<Choice>);
-        // A forced family serves the options itself if it can.
-        for serves_options in [true, false].into_iter().skip(usize::from(!self.demand.has_options)) {
-            if round == Round::Forced && fastest.is_some() {
-                break;
-            }
-            let families =
-                Family::ALL.iter().filter(|&&family| self.round(family, serves_options) == Some(round));
-            for offer in families.filter_map(|&family| {
-                self.planner.offer(family, self.demand, serves_options, self.may_be_short)
-            }) {
-                for (best, may_win) in
-                    [(&mut fastest, true), (&mut affordable, offer.whole_workspace() <= workspace)]
-                {
-                    if may_win && best.is_none_or(|best| offer.time < best.time) {
-                        *best = Some(offer);
-                    }
-                }
-            }
+fn why(Choice { launch, demand, .. }: &Choice, selected: Backend, is_forced: bool) -> &'static str {
+    match (selected, launch.family.words().backend) {
+        _ if is_forced => "forced",
+        _ if launch.family != Family::Warp && (demand.has_options || launch.serving.is_some()) => {
+            "the least time by estimate, with options or with lengths on the device"
         }
-        let fastest = fastest?;
-        let chosen = affordable.or_else(|| self.lone_block(&fastest, round, workspace)).unwrap_or(fastest);
-        let wanted_workspace = (chosen != fastest).then(|| fastest.whole_workspace());
-        Some(Choice { why: self.why(&chosen, round), wanted_workspace, ..chosen })
-    }
-
-    /// Where [`Family::SampledBlock`] would be the fastest, programs rely on needing no workspace. A large block for each segment takes its place.
-    fn lone_block(&self, fastest: &Choice, round: Round, workspace: u64) -> Option<Choice> {
-        (round != Round::Forced && fastest.launch.family.words().backend == Backend::Grid).then_some(())?;
-        let alone = |family| self.planner.offer(family, self.demand, false, true);
-        alone(Family::SampledBlock).filter(|small| small.time <= fastest.time)?;
-        alone(Family::SampledCooperative).filter(|large| large.whole_workspace() <= workspace)
-    }
-
-    /// The round of a family's form with options, or of its plain one. None if it must not serve the call.
-    fn round(&self, family: Family, serves_options: bool) -> Option<Round> {
-        let (Self { planner, demand, selected, .. }, backend) = (*self, family.words().backend);
-        if planner.forced == Some(family) {
-            return Some(Round::Forced);
-        }
-        // Portable clusters are asked for in place of the grid.
-        let is_portable = selected == Backend::Cluster && planner.policy.sizing == ClusterSizing::Portable;
-        let is_barred =
-            self.is_backend_forced && backend != selected || is_portable && backend == Backend::Grid;
-        // `SampledBlock` has left slots of the output unwritten on an H200, and the cause is not known.
-        if is_barred || family == Family::SampledBlock {
-            return None;
-        }
-        let is_of_server = demand.can_be_listed() && (demand.has_options || self.may_be_short);
-        let lacks_options = demand.can_be_listed() && demand.has_options && !serves_options;
-        // The families for long rows have not been timed on short ones.
-        let is_for_length =
-            || selected != Backend::Baseline || demand.is_known && block::sorts_by_network(demand);
-        let is_suited = match family {
-            Family::Subwarp => !lacks_options && subwarp::pays(planner, demand),
-            Family::Warp => !lacks_options,
-            Family::HeldWorkspace | Family::DelegatesWorkspace => {
-                // Without clusters only the grid gives a long row more than one block. That is worth more launches.
-                let is_compacted_row = self.may_be_short && matches!(demand.around, Around::Compaction(_));
-                let is_only_way = || {
-                    (!lacks_options || demand.around == Around::MapIndices || is_compacted_row)
-                        && planner.gathering_width(demand).is_none()
-                };
-                let is_made_for_it = family == Family::DelegatesWorkspace && !lacks_options;
-                is_for_length() && (!is_of_server || is_made_for_it || is_only_way())
-            }
-            Family::SampledCooperative => {
-                is_for_length() && !lacks_options && !(is_of_server && self.may_be_short)
-            }
-            // They are sized for the longest row, and take as long for any other.
-            Family::Block | Family::BlockOfMoreThreads | Family::BlockPipelined => !is_of_server,
-            Family::HeldCluster | Family::HeldClusterLong => {
-                is_for_length() && !is_of_server && planner.policy.forced_width.is_none()
-            }
-            Family::SampledBlock | Family::SampledCluster | Family::ClusterRadix => {
-                is_for_length() && !is_of_server
-            }
-            // No GPU has shown yet whether they are faster for plain calls.
-            Family::ServingSmall
-            | Family::Serving
-            | Family::ServingLarge
-            | Family::ServingClusterSmall
-            | Family::ServingCluster
-            | Family::ServingClusterLarge => {
-                return (is_of_server && !lacks_options).then_some(Round::Suited);
-            }
-        };
-        Some(if is_suited { Round::Suited } else { Round::Others })
-    }
-
-    fn why(&self, choice: &Choice, round: Round) -> &'static str {
-        let Choice { launch, demand, .. } = choice;
-        match (self.selected, launch.family.words().backend) {
-            _ if round == Round::Forced || self.is_backend_forced => "forced",
-            _ if launch.family != Family::Warp && (demand.has_options || launch.serving.is_some()) => {
-                "the least time by estimate, with options or with lengths on the device"
-            }
-            (_, Backend::Baseline) => "the baseline covers the longest segment",
-            (Backend::Baseline, _) => "more items than the baseline sorts by buckets",
-            (Backend::Cluster, Backend::Grid) => "expected to be faster than clusters",
-            _ => "longer segments than the baseline covers",
-        }
+        (_, Backend::Baseline) => "the baseline covers the longest segment",
+        (Backend::Baseline, _) => "more items than the baseline sorts by buckets",
+        (Backend::Cluster, Backend::Grid) => "expected to be faster than clusters",
+        _ => "longer segments than the baseline covers",
     }
 }

@@ -51,11 +51,18 @@ impl DeviceLimits {
         if self.cooperative { arith::max(share, 1) as u32 } else { 1 }
     }
 
+    /// How many clusters of a width run at once if a multiprocessor holds so many `blocks`: at least 1.
+    pub(super) fn clusters_of(&self, width: u32, blocks: u32) -> u32 {
+        let [alone, of_two] = self.clusters[width.ilog2() as usize];
+        let of_driver = if blocks == 1 { alone } else { of_two * blocks / 2 };
+        (self.multiprocessors * blocks / width).min(if width == 1 { u32::MAX } else { of_driver }).max(1)
+    }
+
     /// How many clusters of the radix kernels run at once. Their registers allow two blocks on a multiprocessor.
     pub fn clusters_at_once(&self, shape: ClusterShape) -> u32 {
-        let share = self.have_room(2, shape.dynamic_smem_bytes);
-        let of_driver = self.clusters[shape.cluster_width.ilog2() as usize][usize::from(share)];
-        of_driver.min(((self.multiprocessors << u32::from(share)) / shape.cluster_width).max(1))
+        let blocks = 1 + u32::from(self.have_room(2, shape.dynamic_smem_bytes));
+        self.clusters[shape.cluster_width.ilog2() as usize][blocks as usize - 1]
+            .min(self.clusters_of(shape.cluster_width, blocks))
     }
 
     /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic shared memory each.

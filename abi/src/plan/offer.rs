@@ -1,6 +1,7 @@
-//! All launches with which a family would serve a call, and their time.
+//! All launches with which a candidate would serve a call, and their time.
 
-use super::{Around, Demand, DeviceLimits, Family, GUESSED, Launch, Planner, SortLaunch, serving, sort};
+use super::family::serving;
+use super::{Around, Candidate, Demand, DeviceLimits, GUESSED, Launch, Planner, SortLaunch, sort};
 use crate::policy::{ClusterSizing, SortedBy};
 use crate::selector::Backend;
 
@@ -10,6 +11,8 @@ const MIN_MEMBERS_FOR_SHORT_ROWS: u32 = 8;
 /// The kernels that select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choice {
+    /// Its name.
+    pub candidate: Candidate,
     /// What the selecting kernel serves. It does not sort if another one does, and has either options or launches [around](Demand::around) it.
     pub demand: Demand,
     /// Its launch.
@@ -20,6 +23,8 @@ pub struct Choice {
     pub sort: Option<SortLaunch>,
     /// The estimated time of the selection, in nanoseconds.
     pub time: u64,
+    /// Whether that estimate holds for such a call.
+    pub is_trusted: bool,
     /// Why its backend was chosen.
     pub why: &'static str,
     /// Bytes of a workspace with which a faster family would serve the call.
@@ -33,7 +38,7 @@ impl Choice {
     }
 
     /// Bytes of workspace that the whole call needs.
-    pub(super) fn whole_workspace(&self) -> u64 {
+    pub fn whole_workspace(&self) -> u64 {
         let around = if let Around::Compaction(bytes) = self.demand.around { bytes } else { 0 };
         self.workspace_bytes().saturating_add(around)
     }
@@ -48,14 +53,9 @@ impl Choice {
 }
 
 impl Planner {
-    /// How a family serves a call: by a kernel that `serves_options`, or by a plain one. None if it cannot.
-    pub(super) fn offer(
-        &self,
-        family: Family,
-        call: &Demand,
-        serves_options: bool,
-        may_be_short: bool,
-    ) -> Option<Choice> {
+    /// How a candidate serves a call, whatever the caps and the backend allow. None if it cannot.
+    pub fn offer(&self, candidate: Candidate, call: &Demand, may_be_short: bool) -> Option<Choice> {
+        let (family, serves_options) = (candidate.family, call.has_options && !candidate.is_around);
         let mut demand = if serves_options {
             (family.has_options_form() && call.can_be_listed())
                 .then_some(Demand { around: Around::Nothing, ..*call })?
@@ -81,7 +81,7 @@ impl Planner {
             cooperative: self.limits.cooperative && !may_be_short,
             ..self.limits
         };
-        let mut launch = family.launch(&Self { limits, ..*self }, &demand)?;
+        let mut launch = candidate.launch(&Self { limits, ..*self }, &demand)?;
         if has_list {
             launch.params.list = launch.shape.shared_bytes.next_multiple_of(16);
             launch.shape.shared_bytes = launch.params.list + list;
@@ -104,6 +104,16 @@ impl Planner {
             Around::MapIndices => GUESSED.launch,
             Around::Compaction(_) => GUESSED.compaction,
         });
-        Some(Choice { demand, launch, further, sort, time, why: "", wanted_workspace: None })
+        Some(Choice {
+            candidate,
+            demand,
+            launch,
+            further,
+            sort,
+            time,
+            is_trusted: false,
+            why: "",
+            wanted_workspace: None,
+        })
     }
 }

@@ -55,6 +55,11 @@ pub(crate) struct Driver {
     /// The default streams of threads, by context.
     pub(crate) per_thread: HashMap<(usize, ThreadId), usize>,
     pub(crate) events: HashMap<usize, Event>,
+    /// The microseconds that launches of graphs have taken, and what they were when each event was recorded.
+    pub(crate) clock: f64,
+    pub(crate) recorded: HashMap<usize, f64>,
+    /// How often each graph has been launched.
+    pub(crate) replays: HashMap<usize, usize>,
     /// The text of each loaded module.
     pub(crate) modules: HashMap<usize, Arc<str>>,
     pub(crate) functions: HashMap<usize, Function>,

@@ -126,6 +126,12 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
+    /// `KERNEL/WIDTH`.
+    pub(crate) fn name(&self) -> String {
+        let Body::Kernel(kernel) = self.function.body else { return "slow/1".into() };
+        format!("{}/{}", kernel.name(), self.shape.width)
+    }
+
     /// Checks a launch and copies its parameter.
     ///
     /// # Safety

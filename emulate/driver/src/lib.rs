@@ -20,6 +20,8 @@
 //! | `EMULATED_MUTATED` | all | a text that names the kernels whose launches do |
 //! | `EMULATED_DRIVER_VERSION` | 13000 | the driver's version |
 //! | `EMULATED_JIT_FAILS` | | a text: PTX that contains it is not compiled |
+//! | `EMULATED_TIMES` | | how long the launches of a graph take: `times.rs` |
+//! | `EMULATED_NAME` | emulated GPU | the name of the devices |
 //! | `EMULATED_PEERS` | | how the other ranks of NCCL fail: `api/nccl.rs` |
 //!
 //! A program that would wait for ever on a GPU is aborted with a message.
@@ -44,7 +46,7 @@
 //! # What is missing
 //!
 //! The driver has only the functions that cudarc's safe API, the library and its tests call. There is no managed memory, no explicit memory
-//! pool, no texture and no timing. A program that calls a missing function stops with an error that names it.
+//! pool, no texture, and no time but what a test dictates. A program that calls a missing function stops with an error that names it.
 
 #![allow(unsafe_code, reason = "a C interface")]
 
@@ -56,6 +58,7 @@ mod launch;
 mod mutation;
 mod place;
 mod stream;
+mod times;
 mod work;
 pub use device::{Device, GPUS};
 pub use place::{library, place};

@@ -103,9 +103,11 @@ impl BestAvailable {
     }
 }
 
-/// Whether the device had no memory left.
-fn is_out_of_memory(error: &Error) -> bool {
-    matches!(error, Error::Driver { source, .. } if source.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY)
+impl Error {
+    /// Whether the device had no memory left.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        matches!(self, Self::Driver { source, .. } if source.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY)
+    }
 }
 
 impl Default for BestAvailable {
@@ -123,7 +125,7 @@ impl Engine<HostMemory> for BestAvailable {
         let shape = HostShape::resolve(&call)?;
         if let Ok((gpu, _)) = self.choose(&call, &shape, spec) {
             let done = run_staged(gpu, call.reborrowed(), &shape, spec);
-            if !matches!(&done, Err(error) if is_out_of_memory(error)) {
+            if !matches!(&done, Err(error) if error.is_out_of_memory()) {
                 return done;
             }
             // The outputs are as they were: results are copied to them at the end.

@@ -5,6 +5,7 @@
 //! | `driver` | calls into the driver: the embedded kernels, buffers, and the order between streams that keeps buffers alive |
 //! | `lower` | checks of a call, and the parameters of its kernels: pure functions |
 //! | `launch` | from the [planner's](cluster_topk_abi::plan) choice to a list of steps, which is prepared, enqueued or described |
+//! | `tuning` | what the tuner has measured, and the table that keeps it |
 //! | `interop` | host memory, other libraries' streams, and further GPUs |
 
 mod caps;
@@ -13,6 +14,7 @@ mod interop;
 mod launch;
 #[doc(hidden)]
 pub mod lower;
+pub mod tuning;
 
 pub use caps::ClusterCaps;
 pub use cluster_topk_abi::policy::{ClusterSizing, PolicyError, Streaming};
@@ -30,7 +32,7 @@ pub use lower as lowering;
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::plan::{Family, Planner};
+use cluster_topk_abi::plan::{Candidate, Family, Planner};
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;
@@ -38,6 +40,7 @@ use driver::modules::{Edit, Modules};
 use driver::{default_stream, probe};
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
+use tuning::{Table, Tuned};
 
 /// What to do where the device code is missing.
 pub(crate) const REMEDY: &str = "its sources were changed, and the modules not renewed: run `cargo xtask device build` in the workspace, and build again";
@@ -56,6 +59,11 @@ pub(crate) const REMEDY: &str = "its sources were changed, and the modules not r
 pub struct Gpu {
     stream: Arc<CudaStream>,
     planner: Planner,
+    /// The name of the GPU.
+    model: Arc<str>,
+    tuned: Option<Arc<Tuned>>,
+    /// A candidate that serves every call that it can.
+    pinned: Option<Candidate>,
     modules: Arc<Modules>,
     /// Whether kernels are launched by programmatic dependent launch.
     dependent_launches: bool,
@@ -108,13 +116,26 @@ impl Gpu {
         let capability = probe::capability(context)?;
         let modules = Modules::of(context);
         let limits = probe::limits(context, capability, &modules)?;
+        let model: Arc<str> = context.name().map_err(driver::failed("cuDeviceGetName"))?.into();
         default_stream::guard(&stream)?;
         Ok(Self {
             stream,
             planner: Planner { capability, limits, ..Planner::H200 },
+            tuned: Tuned::of(&Table::new(), &model),
+            model,
+            pinned: None,
             modules,
             dependent_launches: false,
         })
+    }
+
+    /// The same engine, which takes the launches that a [table](tuning) names. It replaces an earlier table; later changes of `table` have no effect.
+    ///
+    /// Call it before [`workspace_bytes`](crate::Request::workspace_bytes) and [`prepare`](crate::Request::prepare), since other launches need
+    /// other kernels and workspaces.
+    #[must_use]
+    pub fn with_tuning(self, table: &Table) -> Self {
+        Self { tuned: Tuned::of(table, &self.model), ..self }
     }
 
     /// The same engine, its cluster backend restricted; caps that it had are replaced.
@@ -193,6 +214,13 @@ impl Gpu {
     pub fn with_forced_family(mut self, family: Family) -> Self {
         self.planner.forced = Some(family);
         self
+    }
+
+    /// The same engine, on which a candidate serves every call that it can. For measurements and tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_candidate(self, candidate: Candidate) -> Self {
+        Self { pinned: Some(candidate), ..self }
     }
 
     #[doc(hidden)]

@@ -14,7 +14,7 @@ const LIBRARY: &[&[&str]] = &[
     &["env"],
     &["request", "rows"],
     &["job"],
-    &["composite", "entry", "graph", "routing", "sharded"],
+    &["composite", "entry", "graph", "routing", "sharded", "tune"],
     &["owned", "sampling", "merging"],
     &["manual"],
     &["lib"],

@@ -50,6 +50,7 @@ mod slow;
 mod special;
 mod streams;
 mod ties;
+mod tuning;
 mod work;
 mod workspace;
 mod wrong_numbers;
@@ -99,6 +100,7 @@ fn main() -> ExitCode {
     dependent::add(&mut tests);
     errors::add(&mut tests);
     workspace::add(&mut tests);
+    tuning::add(&mut tests);
     streams::add(&mut tests);
     lifetimes::add(&mut tests);
     host_memory::add(&mut tests);

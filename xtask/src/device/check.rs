@@ -37,7 +37,8 @@ pub(crate) fn check(&Check { bless, all, reassemble }: &Check) -> Result<()> {
     let manifest = build::compile_all(false, &[])?;
     let tools = CudaTools::fetch()?;
     let ptxas = tools.version()?;
-    let recorded = if bless && reassemble { Record::new() } else { record::read(File::open(record::path())?)? };
+    let recorded =
+        if bless && reassemble { Record::new() } else { record::read(File::open(record::path())?)? };
     let mut faults: Vec<String> = prebuilt::fault(&manifest)?.into_iter().collect();
     faults.extend(text_faults("the example", &build::example()?));
     let mut found = Expected::new();

@@ -43,7 +43,8 @@ pub(super) fn read(from: impl Read) -> Result<Record> {
     for row in
         csv::ReaderBuilder::new().has_headers(false).comment(Some(b'#')).from_reader(from).deserialize()
     {
-        let (assembly, kernel, usage) = row.with_context(|| format!("{} is damaged; `--reassemble --bless` renews it", path().display()))?;
+        let (assembly, kernel, usage) = row
+            .with_context(|| format!("{} is damaged; `--reassemble --bless` renews it", path().display()))?;
         record.entry(assembly).or_default().insert(kernel, usage);
     }
     Ok(record)

@@ -13,6 +13,8 @@ pub(in crate::plan) struct Guessed {
     pub warp_wave: u64,
     /// A warp searches for the k-th of many items bit by bit.
     pub warp_wave_of_many_items: u64,
+    /// What each item beyond the 128th adds to that, for rows of 1,024 keys. One shape was timed.
+    pub warp_item: u64,
     pub block_wave: u64,
     pub more_threads_wave: u64,
     /// The first wave of blocks that read ahead, and each further one.
@@ -33,6 +35,7 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     subwarp_wave: 500,
     warp_wave: 700,
     warp_wave_of_many_items: 3000,
+    warp_item: 63,
     block_wave: 2000,
     more_threads_wave: 1500,
     pipelined_waves: [2500, 1200],

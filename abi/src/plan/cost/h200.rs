@@ -1,4 +1,4 @@
-//! Fitted to the measurements in `benches/fit/`, but for `serving`, of which there are none. `cargo xtask plan fit` writes this file.
+//! Fitted to the measurements in `benches/fit/`. `cargo xtask plan fit` writes this file.
 
 use super::{CostModel, ReadCosts, ServingCosts, Time};
 
@@ -72,15 +72,15 @@ pub(super) const MODEL: CostModel = CostModel {
     unlisted_kilo_item: 3186,
     overflow_kib: 439,
     serving: ServingCosts {
-        launch: 2000,
-        search: 500,
-        exchange: 300,
-        batch: 650,
+        launch: 960,
+        search: 1520,
+        exchange: 470,
+        batch: 540,
         kilo_thread: 3400,
-        usual_kilo_thread: 1400,
-        kilo_slot: 130,
-        kilo_key: 55,
-        kilo_item: 115,
-        mebibyte: 270,
+        usual_kilo_thread: 1550,
+        kilo_slot: 330,
+        kilo_key: 104,
+        kilo_item: 17,
+        mebibyte: 312,
     },
 };

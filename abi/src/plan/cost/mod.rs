@@ -2,8 +2,7 @@
 //!
 //! | costs | from |
 //! | --- | --- |
-//! | [`CostModel`] but for its `serving` | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
-//! | [`ServingCosts`] | guessed from counts of instructions. The fit moves them once that file has calls with lengths or options |
+//! | [`CostModel`] | fitted to `benches/fit/h200.csv` by `cargo xtask plan fit` |
 //! | `guessed.rs`: short segments, options, lengths that vary | guessed |
 
 mod guessed;
@@ -144,66 +143,4 @@ pub struct Time {
 impl CostModel {
     /// Fitted to an H200, and taken for all devices: no other was measured.
     pub const H200: Self = h200::MODEL;
-
-    /// All numbers, for a program that changes them one by one.
-    pub fn coefficients(&mut self) -> impl Iterator<Item = &mut u64> {
-        let Self {
-            wave,
-            resident_chunk,
-            streamed_chunk,
-            every_pass_chunk,
-            large_k_wave,
-            large_k_chunk,
-            unit,
-            held_workspace,
-            held_cluster,
-            held_cluster_long,
-            sampled_cluster,
-            sampled_block,
-            sampled_cooperative,
-            delegates,
-            unlisted_kilo_item,
-            overflow_kib,
-            serving:
-                ServingCosts {
-                    launch,
-                    search,
-                    exchange,
-                    batch,
-                    kilo_thread,
-                    usual_kilo_thread,
-                    kilo_slot,
-                    kilo_key,
-                    kilo_item,
-                    mebibyte,
-                },
-        } = self;
-        let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave]
-            .into_iter()
-            .chain(large_k_chunk);
-        let reads =
-            [held_cluster, held_cluster_long, sampled_cluster, sampled_block, sampled_cooperative, delegates]
-                .into_iter()
-                .flat_map(
-                    |ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean }| {
-                        [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
-                    },
-                );
-        times
-            .flat_map(|Time { alone, sharing }| [alone, sharing])
-            .chain(reads)
-            .chain([unit, held_workspace, unlisted_kilo_item, overflow_kib])
-            .chain([
-                launch,
-                search,
-                exchange,
-                batch,
-                kilo_thread,
-                usual_kilo_thread,
-                kilo_slot,
-                kilo_key,
-                kilo_item,
-                mebibyte,
-            ])
-    }
 }

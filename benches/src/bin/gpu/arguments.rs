@@ -106,6 +106,13 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, requires = "fit")]
     fit_only: Option<Calls>,
 
+    /// Tune each shape, and add the winners to this table.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["fit", "job", "distribution", "backend", "stage_clock", "peers", "csv", "check"])]
+    pub(crate) tune: Option<PathBuf>,
+    /// With `--tune`: after this time no further launch of a call is begun.
+    #[arg(long, default_value_t = 30_000)]
+    pub(crate) tune_milliseconds: u64,
+
     /// Also time every block size and cluster width of the serving kernel, and the variants of the fastest; appended to a row's name.
     #[arg(long, conflicts_with_all = ["fit", "job", "backend"])]
     pub(crate) serving_variants: bool,
@@ -200,7 +207,8 @@ impl Arguments {
                     checks_only: self.check,
                     loads_only: self.warm.is_some(),
                     by_host_clock: self.host_clock,
-                    choice: None,
+                    has_one_input: self.tune.is_some(),
+                    candidate: None,
                     variant: None,
                 }));
             }

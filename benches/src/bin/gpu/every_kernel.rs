@@ -4,16 +4,12 @@ use super::input::Input;
 use super::setting::Setting;
 use super::skipped::Skipped;
 use super::{compare, measure};
-use cluster_topk::Error::{TooManySegments, Unsupported};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::gpu::ClusterCaps;
-use cluster_topk::plan::{EnginePlan, Plan};
-use cluster_topk_abi::plan::ServingVariant::{AfterLength, FewerBuckets, Filters, General, WholeRange};
-use cluster_topk_abi::plan::{CLUSTER_WIDTHS, Family, ServingVariant};
-use cluster_topk_abi::selector::Backend;
+use cluster_topk_abi::plan::ServingVariant::{FewerBuckets, General, WholeRange};
+use cluster_topk_abi::plan::{Candidate, Family, Form};
 use cluster_topk_benches::bench_key::BenchKey;
-use cluster_topk_benches::fit::Choice;
 use cluster_topk_benches::results::{self, Row};
 use cluster_topk_benches::shape::Shape;
 use std::error::Error;
@@ -21,26 +17,18 @@ use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 
-/// The most stages with which two blocks fit a multiprocessor of an H200.
-const STAGES_OF_TWO_BLOCKS: u32 = 5;
-
-/// Families, caps and widths of clusters, which together lead to all launches. Several may lead to the same one.
-fn restrictions(k: usize) -> Vec<(Family, ClusterCaps, Option<u32>)> {
-    let none = ClusterCaps::NONE;
-    let two_blocks = ClusterCaps { max_resident_chunks: Some(STAGES_OF_TWO_BLOCKS), ..none };
-    let mut all = Vec::new();
-    for &family in Family::ALL {
-        all.push((family, none, None));
-        let caps: &[_] = match family {
-            // It competes only where candidates cannot be gathered.
-            Family::ClusterRadix if k <= none.read_once_max_k as usize => &[],
-            Family::ClusterRadix => &[none, two_blocks],
-            _ if family.words().backend == Backend::Cluster => &[none],
-            _ => &[],
-        };
-        all.extend(caps.iter().flat_map(|&caps| CLUSTER_WIDTHS.map(|width| (family, caps, Some(width)))));
-    }
-    all
+/// Checks and times the launch that a setting names.
+fn time<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
+    gpu: &Gpu,
+    input: &mut Input<K>,
+    setting: Setting,
+    skipped: &mut Skipped,
+) -> Result<Option<f64>, Box<dyn Error>> {
+    let gpu = setting.candidate.into_iter().fold(gpu.clone(), Gpu::with_candidate);
+    let gpu = setting.variant.into_iter().fold(gpu, Gpu::with_serving_variant);
+    let time =
+        input.plan(&gpu, setting).and_then(|plan| measure::planned(&gpu, input, (setting, &plan), None));
+    skipped.unless_done(input.case(setting), time)
 }
 
 /// Checks and times each launch once, and returns their rows.
@@ -50,28 +38,18 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     unforced: Setting,
     skipped: &mut Skipped,
 ) -> Result<Vec<Row>, Box<dyn Error>> {
-    let (mut measured, mut rows) = (Vec::new(), Vec::new());
-    for (family, caps, width) in restrictions(input.shape.k) {
-        let gpu = gpu.clone().with_cluster_caps(caps)?.with_forced_family(family);
-        let gpu = width.into_iter().fold(gpu, Gpu::with_forced_width);
-        let plan = match input.plan(&gpu, unforced) {
-            // The segments are too short for this width, or the device has no such clusters.
-            Err(error)
-                if width.is_some()
-                    && matches!(error.downcast_ref(), Some(Unsupported { .. } | TooManySegments { .. })) =>
-            {
-                continue;
-            }
-            plan => plan?,
-        };
-        let Some(choice) = choice_of(family, &plan).filter(|choice| !measured.contains(choice)) else {
-            continue;
-        };
-        measured.push(choice);
-        println!("# choice {choice}");
-        let named = Setting { choice: Some(choice), ..unforced };
-        let time = measure::planned(&gpu, input, (named, &plan), None);
-        if let Some(time) = skipped.unless_done(input.case(named), time)? {
+    // Options that a family does not serve take further launches, which the fit knows nothing of.
+    let mut all = input.candidates(gpu, unforced)?;
+    all.retain(|one| !one.is_around && matches!(one.form, Form::Usual | Form::Half));
+    // Cluster radix competes only where candidates cannot be gathered. Elsewhere its best launch will do.
+    let best_radix = all.iter().copied().find(|one| one.family == Family::ClusterRadix);
+    let gathers = input.shape.k <= ClusterCaps::NONE.read_once_max_k as usize;
+    all.retain(|&one| !gathers || one.family != Family::ClusterRadix || Some(one) == best_radix);
+    let mut rows = Vec::new();
+    for candidate in all {
+        println!("# choice {candidate}");
+        let named = Setting { candidate: Some(candidate), ..unforced };
+        if let Some(time) = time(gpu, input, named, skipped)? {
             let Shape { dtype, segments, length, k } = input.shape;
             rows.push(Row {
                 name: named.to_string(),
@@ -95,27 +73,19 @@ pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     unforced: Setting,
     skipped: &mut Skipped,
 ) -> Result<(), Box<dyn Error>> {
-    let mut time = |family: Family, width: Option<u32>, variant| -> Result<Option<f64>, Box<dyn Error>> {
-        let gpu = gpu.clone().with_forced_family(family).with_serving_variant(variant);
-        let gpu = width.into_iter().fold(gpu, Gpu::with_forced_width);
-        let plan = input.plan(&gpu, unforced).ok();
-        let Some((choice, plan)) = plan.and_then(|plan| Some((choice_of(family, &plan)?, plan))) else {
-            return Ok(None);
-        };
-        let named = Setting { choice: Some(choice), variant: Some(variant), ..unforced };
-        let time = measure::planned(&gpu, input, (named, &plan), None);
-        skipped.unless_done(input.case(named), time)
-    };
-    let blocks = [Family::ServingSmall, Family::Serving, Family::ServingLarge].map(|family| (family, None));
-    let clusters = [Family::ServingClusterSmall, Family::ServingCluster, Family::ServingClusterLarge]
-        .map(|family| [2, 4, 8, 16].map(|width| (family, Some(width))));
+    let is_timed = |one: &Candidate| one.family.is_serving() && !one.is_around;
     let mut times = Vec::new();
-    for (family, width) in blocks.into_iter().chain(clusters.concat()) {
-        times.extend(time(family, width, ServingVariant::Usual)?.map(|time| (time, family, width)));
+    for candidate in input.candidates(gpu, unforced)?.into_iter().filter(is_timed) {
+        let named = Setting { candidate: Some(candidate), ..unforced };
+        times.extend(
+            time(gpu, input, named, skipped)?
+                .filter(|_| candidate.form == Form::Usual)
+                .map(|time| (time, named)),
+        );
     }
-    if let Some((_, family, width)) = times.into_iter().min_by(|one, other| one.0.total_cmp(&other.0)) {
-        for variant in [AfterLength, General, FewerBuckets, WholeRange, Filters] {
-            time(family, width, variant)?;
+    if let Some((_, fastest)) = times.into_iter().min_by(|one, other| one.0.total_cmp(&other.0)) {
+        for variant in [General, FewerBuckets, WholeRange] {
+            time(gpu, input, Setting { variant: Some(variant), ..fastest }, skipped)?;
         }
     }
     Ok(())
@@ -144,18 +114,4 @@ impl FitFile {
         let first = format!("# {}: gpu-bench --fit\n{head}\n{lines}", compare::machine());
         Ok(self.file.insert(File::create(&self.path)?).write_all(first.as_bytes())?)
     }
-}
-
-/// The launch of a plan, if the forced family serves the call.
-fn choice_of(family: Family, plan: &Plan) -> Option<Choice> {
-    let EnginePlan::Gpu(plan) = &plan.engine else { return None };
-    let cluster = plan.cluster.as_ref();
-    let stages = cluster.filter(|_| family == Family::ClusterRadix).map(|cluster| cluster.resident_chunks);
-    // Options that a family does not serve take further launches, which the fit knows nothing of.
-    let is_alone = plan.further_kernels.iter().all(|kernel| kernel.starts_with("serving"));
-    (plan.why == "forced" && is_alone).then_some(Choice {
-        family,
-        width: cluster.map(|_| plan.cluster_width),
-        stages,
-    })
 }

@@ -9,7 +9,9 @@ use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr, DriverError
 use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::plan::Plan;
 use cluster_topk::prelude::*;
+use cluster_topk::tuning::Report;
 use cluster_topk::{Gpu, Key};
+use cluster_topk_abi::plan::Candidate;
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::contract::Outputs;
 use cluster_topk_benches::distribution::Distribution;
@@ -19,6 +21,7 @@ use cluster_topk_benches::shape::Shape;
 use rayon::prelude::*;
 use std::borrow::Cow;
 use std::error::Error;
+use std::time::Duration;
 
 /// The buffers of one shape. They serve all settings with the same lengths and element stride.
 pub(crate) struct Input<K> {
@@ -136,7 +139,9 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         let keys_read: usize = lengths_of(0, shape, setting).iter().map(|&length| length as usize).sum();
         let read = keys_read * setting.element_stride * size_of::<K>();
         // A check does not depend on what the cache holds.
-        let rotations = if setting.checks_only || setting.by_host_clock {
+        let rotations = if setting.has_one_input {
+            1
+        } else if setting.checks_only || setting.by_host_clock {
             2
         } else {
             rotations(read, size_of_val(&laid_out[..]))
@@ -165,6 +170,26 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         let bytes = with_request!(self, setting, 0, |request| request.workspace_bytes(env)?);
         self.workspace = (bytes > 0).then(|| gpu.stream().alloc_zeros::<u8>(bytes)).transpose()?;
         Ok(with_request!(self, setting, 0, |request| request.plan(env)?))
+    }
+
+    /// The launches that can serve a setting, the planner's first.
+    pub(crate) fn candidates(
+        &mut self,
+        gpu: &Gpu,
+        setting: Setting,
+    ) -> Result<Vec<Candidate>, cluster_topk::Error> {
+        let env = &setting.env(gpu)?;
+        with_request!(self, setting, 0, |request| request.candidates(env))
+    }
+
+    pub(crate) fn tune(
+        &mut self,
+        gpu: &Gpu,
+        setting: Setting,
+        limit: Duration,
+    ) -> Result<Report, cluster_topk::Error> {
+        let env = &setting.env(gpu)?;
+        with_request!(self, setting, 0, |request| request.tune_within(env, limit))
     }
 
     /// Loads the kernels of the call that was [planned](Self::plan) last.

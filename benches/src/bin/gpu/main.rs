@@ -11,6 +11,7 @@
 //! gpu --job sample --job route --job merge --job accumulate
 //! gpu --stage-clock f32,1,131072,64
 //! gpu --fit h200.csv
+//! gpu --tune table.json --set indexer --outputs index --options pages+fill --lengths full-on-device --lengths mixed
 //! ```
 
 /// Evaluates `$body` with `$key` as the type that a `Dtype` names.
@@ -40,6 +41,7 @@ mod measure;
 mod setting;
 mod skipped;
 mod stage_clock;
+mod tune;
 
 use arguments::Arguments;
 use clap::Parser;
@@ -83,6 +85,11 @@ fn measure_all(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     }
     if let Some(dtype) = arguments.dtype.filter(|_| arguments.prepare) {
         return Ok(with_key!(dtype, |K| gpu.prepare_all::<K>())?);
+    }
+    if let Some(file) = &arguments.tune {
+        return arguments.shapes().into_iter().try_for_each(|shape| {
+            with_key!(shape.dtype, |K| tune::shape::<K>(&gpu, arguments, shape, file))
+        });
     }
     let clock = arguments.stage_clock.then(|| StageClock::new(&gpu)).transpose()?;
     if let Some(clock) = &clock {

@@ -5,9 +5,8 @@ use cluster_topk::env::{BackendOverride, Env};
 use cluster_topk::gpu::{ClusterCaps, ClusterSizing, Streaming};
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::ServingVariant;
+use cluster_topk_abi::plan::{Candidate, ServingVariant};
 use cluster_topk_benches::contract::{Contract, Outputs};
-use cluster_topk_benches::fit::Choice;
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
 use std::fmt;
@@ -76,8 +75,10 @@ pub(crate) struct Setting {
     /// Whether the kernels are loaded and not launched.
     pub(crate) loads_only: bool,
     pub(crate) by_host_clock: bool,
+    /// Whether all calls read the same keys.
+    pub(crate) has_one_input: bool,
     /// The launch that is forced, and the variant of the serving kernel.
-    pub(crate) choice: Option<Choice>,
+    pub(crate) candidate: Option<Candidate>,
     pub(crate) variant: Option<ServingVariant>,
 }
 
@@ -117,8 +118,8 @@ impl fmt::Display for Setting {
                 write!(f, "-{letter}{cap}")?;
             }
         }
-        if let Some(choice) = self.choice {
-            write!(f, "-{choice}")?;
+        if let Some(candidate) = self.candidate {
+            write!(f, "-{candidate}")?;
         }
         if let Some(variant) = self.variant {
             write!(f, "-{}", format!("{variant:?}").to_lowercase())?;

@@ -38,7 +38,7 @@ pub unsafe extern "C" fn cuDeviceGet(device: *mut CUdevice, ordinal: c_int) -> C
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDeviceGetName(name: *mut c_char, len: c_int, _device: CUdevice) -> CUresult {
-    let text = c"emulated GPU".to_bytes_with_nul();
+    let text = std::env::var("EMULATED_NAME").unwrap_or_else(|_| "emulated GPU".into()) + "\0";
     if (len as usize) < text.len() {
         return CUresult::CUDA_ERROR_INVALID_VALUE;
     }

@@ -3,6 +3,7 @@
 use super::{answer, give};
 use crate::driver::Driver;
 use crate::stream::{Event, Point};
+use crate::times;
 use core::ffi::c_uint;
 use cudarc::driver::sys::{CUevent, CUresult, CUstream};
 
@@ -21,6 +22,7 @@ pub unsafe extern "C" fn cuEventCreate(event: *mut CUevent, _flags: c_uint) -> C
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuEventDestroy_v2(event: CUevent) -> CUresult {
     answer(|driver| {
+        driver.recorded.remove(&(event as usize));
         driver.events.remove(&(event as usize)).map(|_| ()).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)
     })
 }
@@ -32,6 +34,7 @@ pub unsafe extern "C" fn cuEventRecord(event: CUevent, stream: CUstream) -> CUre
         let stream = driver.stream(stream)?;
         let capture = driver.streams.get(&stream).and_then(|stream| stream.capture);
         let now = capture.map_or_else(|| Event::At(driver.end(stream)), Event::Captured);
+        driver.recorded.insert(event as usize, driver.clock);
         let event = driver.events.get_mut(&(event as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
         *event = now;
         Ok(())
@@ -52,6 +55,34 @@ fn point(driver: &Driver, event: CUevent) -> Result<Option<Point>, CUresult> {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuEventSynchronize(event: CUevent) -> CUresult {
     answer(|driver| point(driver, event)?.map_or(Ok(()), |point| driver.finish(point)))
+}
+
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn cuEventElapsedTime(
+    milliseconds: *mut f32,
+    start: CUevent,
+    end: CUevent,
+) -> CUresult {
+    answer(|driver| {
+        times::of_graph(&[], 0).ok_or(CUresult::CUDA_ERROR_NOT_SUPPORTED)?;
+        let at = |event: CUevent| {
+            driver.recorded.get(&(event as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)
+        };
+        let elapsed = (at(end)? - at(start)?) / 1e3;
+        // SAFETY: the driver's own rule.
+        unsafe { give(milliseconds, elapsed as f32) };
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn cuEventElapsedTime_v2(
+    milliseconds: *mut f32,
+    start: CUevent,
+    end: CUevent,
+) -> CUresult {
+    // SAFETY: the caller's promise.
+    unsafe { cuEventElapsedTime(milliseconds, start, end) }
 }
 
 /// Who asks again and again finds the event past at last.

@@ -2,6 +2,7 @@
 
 use super::{answer, give};
 use crate::stream::Op;
+use crate::times;
 use core::ffi::c_ulonglong;
 use cudarc::driver::sys::{CUgraph, CUgraphExec, CUresult, CUstream};
 
@@ -32,7 +33,13 @@ pub unsafe extern "C" fn cuGraphLaunch(instance: CUgraphExec, stream: CUstream) 
         let ops =
             driver.graphs.get(&(instance as usize)).cloned().ok_or(CUresult::CUDA_ERROR_INVALID_VALUE)?;
         let stream = driver.stream(stream)?;
-        driver.enqueue(stream, Op::Graph(ops))
+        let replays = driver.replays.entry(instance as usize).or_default();
+        *replays += 1;
+        let Some(time) = times::of_graph(&ops, *replays - 1) else {
+            return driver.enqueue(stream, Op::Graph(ops));
+        };
+        driver.clock += f64::from(time);
+        Ok(())
     })
 }
 

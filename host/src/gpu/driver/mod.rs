@@ -5,6 +5,7 @@
 pub(super) mod built;
 pub(super) mod default_stream;
 pub(super) mod embedded;
+pub(super) mod graph;
 pub(super) mod memory;
 pub(super) mod modules;
 mod numbering;
@@ -178,11 +179,11 @@ impl Function {
     ///
     /// # Safety
     ///
-    /// `P` is what the kernel takes by value. The parameters describe live device memory of the stream's context, in the way
+    /// The stream is live, and `P` is what the kernel takes by value. The parameters describe live device memory of the stream's context, in the way
     /// that the kernel documents, and the shape is one that the kernel was compiled for.
     pub(in crate::gpu) unsafe fn launch<P: Copy>(
         &self,
-        stream: &CudaStream,
+        stream: sys::CUstream,
         (shape, is_cooperative): (LaunchShape, bool),
         params: &P,
     ) -> Result<(), Error> {
@@ -199,7 +200,7 @@ impl Function {
             attributes.push(dependent_attribute());
         }
         self.allow(shape)?;
-        let config = launch_config(shape, stream.cu_stream(), &mut attributes);
+        let config = launch_config(shape, stream, &mut attributes);
         let mut arguments = [core::ptr::from_ref(params).cast_mut().cast::<c_void>()];
         // SAFETY: configuration and arguments outlive the call, which copies them; the rest is the caller's promise.
         unsafe {
@@ -252,9 +253,9 @@ fn launch_config(
 ///
 /// # Safety
 ///
-/// They are live device memory of the stream's context, which nobody else uses until the stream has done it; the address is a multiple of 4.
+/// The stream is live. They are live device memory of its context, which nobody else uses until the stream has done it; the address is a multiple of 4.
 pub(in crate::gpu) unsafe fn set_words(
-    stream: &CudaStream,
+    stream: sys::CUstream,
     address: u64,
     bytes: u64,
     word: u32,
@@ -263,7 +264,7 @@ pub(in crate::gpu) unsafe fn set_words(
         return Ok(());
     }
     // SAFETY: the caller's promise.
-    unsafe { sys::cuMemsetD32Async(address, word, (bytes / 4) as usize, stream.cu_stream()) }
+    unsafe { sys::cuMemsetD32Async(address, word, (bytes / 4) as usize, stream) }
         .result()
         .map_err(failed("cuMemsetD32Async"))
 }

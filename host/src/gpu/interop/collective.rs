@@ -78,7 +78,7 @@ impl Gpu {
     /// They are memory of this device, which nobody else uses until the stream has done it; the address is a multiple of 4.
     pub(crate) unsafe fn zero(&self, address: u64, bytes: u64) -> Result<(), Error> {
         // SAFETY: the caller's promise.
-        unsafe { driver::set_words(&self.stream, address, bytes, 0) }
+        unsafe { driver::set_words(self.stream.cu_stream(), address, bytes, 0) }
     }
 
     /// Enqueues a copy of `bytes` bytes within the device.

@@ -203,7 +203,7 @@ impl<'s> Beside<'s> {
     ) -> Result<(), Error> {
         let shape = LaunchShape { blocks, threads, shared_bytes, cluster_width: 1 };
         // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams` keeps their order and lifetimes.
-        unsafe { self.function.launch(&self.gpu.stream, (shape, false), params) }
+        unsafe { self.function.launch(self.gpu.stream.cu_stream(), (shape, false), params) }
     }
 }
 

@@ -29,7 +29,8 @@ impl Gpu {
     }
 
     pub(crate) fn describe(&self, planned: &Planned, spec: &Spec, reason: &str) -> Plan {
-        let (Planned { numbers, shape, items, compact, places }, steps) = (planned, planned.steps());
+        let (Planned { numbers, shape, chosen, items, compact, places, .. }, steps) =
+            (planned, planned.steps());
         let choice @ Choice { launch, sort, why, .. } = &items.choice;
         let FamilyWords { backend, worker, .. } = launch.family.words();
         let is_further = |job| !matches!(job, Job::Select(Part::Items, _) | Job::Sort(Part::Items));
@@ -42,6 +43,8 @@ impl Gpu {
         let wanted =
             choice.wanted_workspace.max(places.as_ref().and_then(|places| places.choice.wanted_workspace));
         let wanted = wanted.map(|bytes| bytes.saturating_add(compact.map_or(0, |layout| layout.rest_offset)));
+        let wanted =
+            wanted.max(chosen.choice.wanted_workspace.filter(|_| matches!(chosen.entry, Some(Err(_)))));
         let engine = GpuPlan {
             compute_capability: self.planner.capability,
             backend,
@@ -79,7 +82,11 @@ impl Gpu {
             max_k: shape.max_k,
             output_pitch: shape.output_pitch,
             engine: EnginePlan::Gpu(engine),
-            reason: reason.into(),
+            reason: match chosen.entry {
+                None => reason.into(),
+                Some(Ok(())) => format!("{reason}; the tuning table names {}", chosen.choice.candidate),
+                Some(Err(why)) => format!("{reason}; the entry of the tuning table is passed over: {why}"),
+            },
         }
     }
 

@@ -32,7 +32,7 @@ pub(super) struct LoweredCall<'p> {
 
 impl<'p> LoweredCall<'p> {
     pub(super) fn of(planned: &'p Planned, workspace_bytes: u64) -> Result<Self, Error> {
-        let Planned { numbers, shape, items, compact, places } = planned;
+        let Planned { numbers, shape, items, compact, places, .. } = planned;
         let whole = lower(numbers, shape, workspace_bytes)?;
         let Some(layout) = compact else {
             return Ok(Self { planned, items: whole.params, whole, places: None });

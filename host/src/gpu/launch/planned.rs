@@ -1,6 +1,6 @@
 //! A call and the kernels that select for it.
 
-use super::choices;
+use super::choices::{self, Chosen, Preference};
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
@@ -10,7 +10,7 @@ use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
-use cluster_topk_abi::plan::{Around, Choice, Demand, KernelName, Loads, NoPlan};
+use cluster_topk_abi::plan::{Around, Candidate, Choice, Demand, KernelName, Loads, NoPlan};
 use cluster_topk_abi::selector::{BackendOverride, Unsupported};
 use std::sync::Arc;
 
@@ -18,6 +18,9 @@ use std::sync::Arc;
 pub(crate) struct Planned {
     pub(super) numbers: DeviceCall,
     pub(super) shape: DeviceShape,
+    /// What the whole call asks for, and what serves it.
+    pub(super) demand: Demand,
+    pub(super) chosen: Chosen,
     /// The selection of the items.
     pub(super) items: Selection,
     /// The workspace, if the items go through it.
@@ -34,7 +37,12 @@ pub(super) struct Selection {
 
 impl Gpu {
     /// Checks a call that has `workspace` bytes of workspace, and chooses its kernels. Loads nothing and does not call the driver.
-    fn plan_kernels(&self, numbers: DeviceCall, spec: &Spec, workspace: u64) -> Result<Planned, Error> {
+    pub(super) fn plan_kernels(
+        &self,
+        numbers: DeviceCall,
+        spec: &Spec,
+        workspace: u64,
+    ) -> Result<Planned, Error> {
         let shape = DeviceShape::of(&numbers)?;
         let layout = WorkspaceLayout::of(&numbers, &shape);
         let around = match layout {
@@ -42,52 +50,45 @@ impl Gpu {
             None if numbers.maps_indices() => Around::MapIndices,
             None => Around::Nothing,
         };
-        let items = self.choose(&numbers, shape, spec.backend, workspace, around)?;
-        let Some(layout) = layout.filter(|_| items.choice.demand.around == around) else {
-            return Ok(Planned { numbers, shape, items, compact: None, places: None });
+        let choose = |preference, demand: &Demand, backend, workspace| {
+            choices::choose(&self.planner, preference, demand, backend, workspace).map_err(refused)
         };
-        let workspace = workspace.saturating_sub(layout.rest_offset);
-        let inner = |call: DeviceCall, backend| {
-            self.choose(&call, DeviceShape::of(&call)?, backend, workspace, Around::Nothing)
+        let demand = demand_of(&numbers, &shape, around);
+        let chosen = choose(
+            Preference { pinned: self.pinned, table: self.tuned.as_deref() },
+            &demand,
+            spec.backend,
+            workspace,
+        )?;
+        let planned = Planned {
+            numbers,
+            shape,
+            demand,
+            chosen,
+            items: Selection { shape, choice: chosen.choice },
+            compact: None,
+            places: None,
         };
-        let items = inner(layout.selection(&numbers, &shape, None), spec.backend)?;
+        let Some(layout) = layout.filter(|_| chosen.choice.demand.around == around) else {
+            return Ok(planned);
+        };
+        let inner = |call: DeviceCall, pinned, backend| {
+            let (shape, workspace) = (DeviceShape::of(&call)?, workspace.saturating_sub(layout.rest_offset));
+            let Chosen { choice, .. } = choose(
+                Preference { pinned, table: None },
+                &demand_of(&call, &shape, Around::Nothing),
+                backend,
+                workspace,
+            )?;
+            Ok::<_, Error>(Selection { shape, choice })
+        };
+        let measured = chosen.overrules.then_some(Candidate { is_around: false, ..chosen.choice.candidate });
+        let items = inner(layout.selection(&numbers, &shape, None), measured, spec.backend)?;
         let places = layout
             .sorting(&numbers, &shape, None)
-            .map(|call| inner(call, BackendOverride::Automatic))
+            .map(|call| inner(call, None, BackendOverride::Automatic))
             .transpose()?;
-        Ok(Planned { numbers, shape, items, compact: Some(layout), places })
-    }
-
-    fn choose(
-        &self,
-        call: &DeviceCall,
-        shape: DeviceShape,
-        backend: BackendOverride,
-        workspace: u64,
-        around: Around,
-    ) -> Result<Selection, Error> {
-        // Ties are counted among all keys, and a selecting kernel writes rows of one pitch.
-        let has_options = around != Around::Nothing
-            && call.kth.ties.is_none()
-            && shape.axis.inner <= 1
-            && !writes_twice(call, &shape);
-        let demand = Demand {
-            loads: Loads::of_stride(call.element_stride as u64),
-            sorts: call.contract.is_sorted(),
-            is_known: call.is_known(),
-            lengths_vary: call.lengths_vary(),
-            has_options,
-            by_index: has_options && call.contract.is_by_index(),
-            has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
-            around,
-            mean_length: matches!(call.segments, SegmentsForm::Ragged { .. })
-                .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
-            ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
-        };
-        Ok(Selection {
-            shape,
-            choice: choices::choose(&self.planner, &demand, backend, workspace).map_err(refused)?,
-        })
+        Ok(Planned { items, compact: Some(layout), places, ..planned })
     }
 
     /// The kernels of a call with the workspace that it has.
@@ -127,6 +128,27 @@ impl Gpu {
             None if driver::is_capturing(&self.stream)? => Err(Error::NotPrepared),
             None => self.modules.function(kernel, self.dependent_launches),
         }
+    }
+}
+
+fn demand_of(call: &DeviceCall, shape: &DeviceShape, around: Around) -> Demand {
+    // Ties are counted among all keys, and a selecting kernel writes rows of one pitch.
+    let has_options = around != Around::Nothing
+        && call.kth.ties.is_none()
+        && shape.axis.inner <= 1
+        && !writes_twice(call, shape);
+    Demand {
+        loads: Loads::of_stride(call.element_stride as u64),
+        sorts: call.contract.is_sorted(),
+        is_known: call.is_known(),
+        lengths_vary: call.lengths_vary(),
+        has_options,
+        by_index: has_options && call.contract.is_by_index(),
+        has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
+        around,
+        mean_length: matches!(call.segments, SegmentsForm::Ragged { .. })
+            .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
+        ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
     }
 }
 

@@ -2,16 +2,18 @@
 
 use super::params::{LoweredCall, Params};
 use super::planned::Planned;
-use super::steps::{Step, Work};
+use super::steps::{Step, Steps, Work};
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
-use crate::gpu::driver::{self, failed};
+use crate::gpu::driver::{self, Function, failed};
 use crate::gpu::lower::acquire::acquire;
 use crate::gpu::lower::lower;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use arrayvec::ArrayVec;
+use cudarc::driver::sys::CUstream;
+use std::sync::Arc;
 
 impl Gpu {
     pub(crate) fn prepare<K: Key>(
@@ -76,8 +78,7 @@ impl Gpu {
         }
         // Whatever can fail comes before the first step.
         let steps = planned.steps();
-        let functions: ArrayVec<_, 16> =
-            steps.launches().map(|(_, kernel, _)| self.function(kernel)).collect::<Result<_, _>>()?;
+        let functions = self.functions(&steps)?;
         self.make_current()?;
         let workspace_bytes = steps.workspace_bytes();
         if workspace_bytes == 0 {
@@ -89,7 +90,7 @@ impl Gpu {
         let lowered = LoweredCall::of(&planned, workspace_bytes)?;
         streams.begin()?;
 
-        // SAFETY, for all launches:
+        // SAFETY:
         // * Bounds: `DeviceShape::of` checked the buffers' lengths against the declared bounds, and the kernel cuts what it reads from
         //   device memory to these. Where the output is the workspace, `lower` checked its length, and `WorkspaceLayout` and the steps
         //   keep to it.
@@ -99,35 +100,12 @@ impl Gpu {
         //   addresses, the caller promises that.
         // * Launch: the shape is the one that the kernel was compiled for, which the planner's tests check.
         // * Order: each launch uses what the one before, on the same stream, has written.
-        let mut functions = functions.iter();
-        for Step { work, workspace } in &steps.0 {
-            let address = lowered.workspace() + workspace.start;
-            let (job, launch, function) = match (work, functions.as_slice()) {
-                (&Work::Launch { job, shape, is_cooperative, .. }, [function, ..]) => {
-                    (job, (shape, is_cooperative), function)
-                }
-                (&Work::Fill(word), _) => {
-                    // SAFETY: as above; the parts of a workspace begin at multiples of 16.
-                    unsafe {
-                        driver::set_words(&self.stream, address, workspace.end - workspace.start, word)
-                    }?;
-                    continue;
-                }
-                _ => continue,
-            };
-            functions.next();
-            macro_rules! launch {
-                ($($kind:ident)*) => {
-                    match lowered.params(job, address) {
-                        // SAFETY: as above; each job has the parameters of its kernel.
-                        $(Some(Params::$kind(params)) => unsafe { function.launch(&self.stream, launch, &params) }?,)*
-                        None => {}
-                    }
-                };
-            }
-            launch!(Select Serving Sort Collect Kth Write MapIndices);
-        }
-        Ok(())
+        unsafe { steps.enqueue(&functions, &lowered, self.stream.cu_stream()) }
+    }
+
+    /// The kernels of the launches, in their order.
+    pub(super) fn functions(&self, steps: &Steps) -> Result<ArrayVec<Arc<Function>, 16>, Error> {
+        steps.launches().map(|(_, kernel, _)| self.function(kernel)).collect()
     }
 
     /// All that a call does whose rows get no item.
@@ -148,6 +126,47 @@ impl Gpu {
         let counts = lower(&numbers, &shape, 0)?.params.options.item_counts;
         streams.begin()?;
         // SAFETY: as for a launch: `DeviceShape::of` checked the length, `lower` the alignment, and `streams` orders the fill.
-        unsafe { driver::set_words(&self.stream, counts, 4 * shape.num_segments, 0) }
+        unsafe { driver::set_words(self.stream.cu_stream(), counts, 4 * shape.num_segments, 0) }
+    }
+}
+
+impl Steps {
+    /// # Safety
+    ///
+    /// All three are of one call, whose buffers are live and ordered with `stream`.
+    #[allow(unsafe_code, reason = "a launch is unsafe")]
+    pub(super) unsafe fn enqueue(
+        &self,
+        functions: &[Arc<Function>],
+        lowered: &LoweredCall<'_>,
+        stream: CUstream,
+    ) -> Result<(), Error> {
+        let mut functions = functions.iter();
+        for Step { work, workspace } in &self.0 {
+            let address = lowered.workspace() + workspace.start;
+            let (job, launch, function) = match (work, functions.as_slice()) {
+                (&Work::Launch { job, shape, is_cooperative, .. }, [function, ..]) => {
+                    (job, (shape, is_cooperative), function)
+                }
+                (&Work::Fill(word), _) => {
+                    // SAFETY: the caller's promise; the parts of a workspace begin at multiples of 16.
+                    unsafe { driver::set_words(stream, address, workspace.end - workspace.start, word) }?;
+                    continue;
+                }
+                _ => continue,
+            };
+            functions.next();
+            macro_rules! launch {
+                ($($kind:ident)*) => {
+                    match lowered.params(job, address) {
+                        // SAFETY: the caller's promise; each job has the parameters of its kernel.
+                        $(Some(Params::$kind(params)) => unsafe { function.launch(stream, launch, &params) }?,)*
+                        None => {}
+                    }
+                };
+            }
+            launch!(Select Serving Sort Collect Kth Write MapIndices);
+        }
+        Ok(())
     }
 }

@@ -1,17 +1,10 @@
 //! Several segments in a warp: for up to 8 of up to 256 adjacent keys.
 
-use super::{Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile};
+use super::{Candidate, Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile};
 use crate::params::LaunchParams;
 use crate::policy::Subwarps;
 
-/// Whether the segments are so many that fewer instructions count more than the time of one.
-pub(super) fn pays(planner: &Planner, demand: &Demand) -> bool {
-    demand.num_segments / u64::from(Subwarps::MIN_SEGMENTS_PER_MULTIPROCESSOR)
-        >= planner.limits.multiprocessors.into()
-        && (demand.max_segment_size <= 128 || demand.max_k >= Subwarps::MIN_K_OF_LONG)
-}
-
-pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     // There is no tile for 64-bit keys: their sorting network takes three times as many instructions.
     let (tile, kernel, _) = Tile::of(Family::Subwarp, demand, demand.max_segment_size)
         .filter(|_| demand.loads == Loads::Bulk && demand.items() <= Subwarps::MAX_K)?;
@@ -19,5 +12,12 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let blocks = u32::try_from(demand.num_segments).ok()?.div_ceil(segments);
     let shape = LaunchShape::of(blocks, Subwarps::THREADS, segments * Subwarps::SEGMENT_BYTES);
     let time = GUESSED.time(demand, &planner.limits, tile.threads, [GUESSED.subwarp_wave; 2], 0);
-    Some(Launch::of(Family::Subwarp, kernel, shape, LaunchParams::NONE, tile.capacity(), time))
+    // The estimate holds if the segments are so many that fewer instructions count more than the time of one.
+    let is_trusted = demand.num_segments / u64::from(Subwarps::MIN_SEGMENTS_PER_MULTIPROCESSOR)
+        >= planner.limits.multiprocessors.into()
+        && (demand.max_segment_size <= 128 || demand.max_k >= Subwarps::MIN_K_OF_LONG);
+    Some(Launch {
+        is_trusted,
+        ..Launch::of(Family::Subwarp, kernel, shape, LaunchParams::NONE, tile.capacity(), time)
+    })
 }

@@ -32,9 +32,10 @@
 mod estimate;
 mod search;
 
-use super::{Demand, DeviceLimits, Family, Launch, LaunchShape, NoPlan, Planner, Waves, WidthReason};
+use super::{Candidate, Demand, DeviceLimits, Family, Form, Launch, LaunchShape, Planner};
 use crate::layout::TileGeometry;
 use crate::params::LaunchParams;
+use crate::plan::{NoPlan, Waves, WidthReason};
 use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing};
 use search::Search;
 
@@ -103,14 +104,15 @@ pub fn plan_cluster(
     limits: &DeviceLimits,
     max_active_clusters: impl FnMut(ClusterShape) -> u32,
 ) -> Result<ClusterPlan, NoPlan> {
-    search(policy, demand, limits, max_active_clusters).map(|(plan, _)| plan)
+    search(policy, demand, limits, None, max_active_clusters).map(|(plan, _)| plan)
 }
 
-/// With the estimated time in nanoseconds. A portable launch has no rival, and counts as 0.
+/// Among all launches, or for `only` one. With the estimated time in nanoseconds: a portable launch has no rival, and counts as 0.
 fn search(
     policy: &ClusterPolicy,
     demand: &Demand,
     limits: &DeviceLimits,
+    only: Option<Candidate>,
     mut max_active_clusters: impl FnMut(ClusterShape) -> u32,
 ) -> Result<(ClusterPlan, u64), NoPlan> {
     if policy.sizing == ClusterSizing::Portable {
@@ -118,24 +120,33 @@ fn search(
     }
     let search = Search::new(policy, demand, limits.smem_per_block_optin_bytes)?;
     let single = search.single_block(limits, &mut max_active_clusters);
-    let (plan, time) = single.map_or_else(|| search.least_time(limits, &mut max_active_clusters), Ok)?;
+    let (plan, time) =
+        single.map_or_else(|| search.least_time(limits, only, &mut max_active_clusters), Ok)?;
     Ok((plan, time.saturating_mul(limits.costs.unit)))
 }
 
-pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     planner.capability.cluster_capable().then_some(())?;
-    planner.cluster_radix(demand).ok()
+    // A single block for short segments, and a portable launch, have their width whatever is searched for.
+    planner
+        .radix_launch(demand, Some(candidate))
+        .ok()
+        .filter(|launch| launch.params.members == candidate.width)
 }
 
 impl Planner {
-    /// The launch of [`Family::ClusterRadix`].
+    /// The fastest launch of [`Family::ClusterRadix`].
     ///
     /// # Errors
     ///
     /// As for [`plan_cluster`].
     pub fn cluster_radix(&self, demand: &Demand) -> Result<Launch, NoPlan> {
+        self.radix_launch(demand, None)
+    }
+
+    fn radix_launch(&self, demand: &Demand, only: Option<Candidate>) -> Result<Launch, NoPlan> {
         let Self { policy, limits, .. } = self;
-        let (plan, time) = search(policy, demand, limits, |shape| limits.clusters_at_once(shape))?;
+        let (plan, time) = search(policy, demand, limits, only, |shape| limits.clusters_at_once(shape))?;
         let (width, is_portable) = (plan.shape.cluster_width, policy.sizing == ClusterSizing::Portable);
         // A MIG slice may be too small for the portable width.
         if limits.clusters_at_once(plan.shape) == 0 {

@@ -1,6 +1,6 @@
 //! Several blocks for each segment, which bound their best keys by delegates while they read. A second launch selects from their candidates.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner};
+use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
 use crate::policy::{GridMemory, GridPolicy, Prefilter, word_bytes};
 
@@ -14,7 +14,11 @@ const MAX_BLOCKS: u32 = Prefilter::POLICY.threads / 4;
 /// Plans a launch in which all blocks run at once, with at least two for each segment. None if the policy does not allow it, if the device has too
 /// few multiprocessors or too little shared memory, or if k is too large for the delegates of a block.
 #[must_use]
-pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(
+    _: Candidate,
+    Planner { policy, limits, .. }: &Planner,
+    demand: &Demand,
+) -> Option<Launch> {
     let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
     let k = demand.items();
     let (key_bytes, word) = (demand.key_width.bytes(), word_bytes(demand.key_width));
@@ -61,7 +65,7 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
 mod tests {
     use super::*;
     use crate::key_order::KeyWidth;
-    use crate::plan::sampled_grid::tests::demand;
+    use crate::plan::family::sampled_grid::tests::demand;
 
     /// What the documentation of `workspace_bytes` says.
     #[test]
@@ -71,7 +75,8 @@ mod tests {
         {
             let demand = Demand { key_width, ..demand(segments, 1 << 30, 4096, false) };
             assert!(
-                launch(&Planner::H200, &demand)
+                Family::DelegatesWorkspace
+                    .launch(&Planner::H200, &demand)
                     .is_none_or(|launch| launch.workspace_bytes <= segments * (825 << 10))
             );
         }
@@ -81,7 +86,7 @@ mod tests {
     fn segments_share_the_multiprocessors() {
         let blocks = |num_segments, max_segment_size, max_k| {
             let demand = demand(num_segments, max_segment_size, max_k, max_k <= 2048);
-            Some(launch(&Planner::H200, &demand)?.params.members)
+            Some(Family::DelegatesWorkspace.launch(&Planner::H200, &demand)?.params.members)
         };
         let of_segments = [1, 2, 8, 16, 66, 67].map(|segments| blocks(segments, 1 << 24, 1024));
         assert_eq!(of_segments, [Some(127), Some(65), Some(15), Some(8), Some(2), None]);

@@ -73,7 +73,7 @@ pub(super) fn launch(
         && !is_ordered
         && (demand.lengths_vary || share <= in_registers)
         && (width == 1 || alone_len >= in_registers.min(demand.len()));
-    let runs_at_once = blocks <= limits.usable_by(width) * blocks_at_once(shape, limits);
+    let runs_at_once = blocks / width <= limits.clusters_of(width, blocks_at_once(shape, limits));
     let start = match planner.variant {
         ServingVariant::Usual if may_be_usual && runs_at_once => Start::Early,
         ServingVariant::Usual | ServingVariant::AfterLength if may_be_usual => Start::AfterLength,

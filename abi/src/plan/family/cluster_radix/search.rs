@@ -1,7 +1,7 @@
 //! The search for a launch, step by step.
 
 use super::estimate::{Blocks, Reads, wave_time};
-use super::{CLUSTER_WIDTHS, ClusterPlan};
+use super::{CLUSTER_WIDTHS, Candidate, ClusterPlan, Form};
 use crate::MAX_GRID_BLOCKS;
 use crate::arith;
 use crate::layout::{TileGeometry, smem_block_tile_layout};
@@ -71,19 +71,23 @@ impl<'a> Search<'a> {
     pub(super) fn least_time(
         &self,
         limits: &DeviceLimits,
+        only: Option<Candidate>,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
     ) -> Result<(ClusterPlan, u64), NoPlan> {
-        let half_stages = self.stages_for_two_blocks();
+        let sizes = [(Form::Usual, self.most_stages), (Form::Half, self.stages_for_two_blocks())];
         let mut best: Option<(u64, ClusterPlan)> = None;
         for width in CLUSTER_WIDTHS
             .into_iter()
             .filter(|&width| self.policy.tries_width(width) && self.is_worth_trying(width, limits))
         {
-            let whole = self.candidate(width, self.most_stages, WidthReason::LeastTime);
-            let half = self.candidate(width, half_stages, WidthReason::LeastTime);
-            let tries_half = half != whole && self.policy.forced_width.is_none();
-            for candidate in [Some(whole), tries_half.then_some(half)].into_iter().flatten() {
-                if let Some((plan, time)) = self.launched(candidate, limits, max_active_clusters)
+            let mut before = None;
+            for (_, stages) in sizes
+                .into_iter()
+                .filter(|&(form, _)| only.is_none_or(|only| (only.width, only.form) == (width, form)))
+            {
+                let candidate = self.candidate(width, stages, WidthReason::LeastTime);
+                if before.replace(candidate) != Some(candidate)
+                    && let Some((plan, time)) = self.launched(candidate, limits, max_active_clusters)
                     && best.is_none_or(|(least, _)| time < least)
                 {
                     best = Some((time, plan));

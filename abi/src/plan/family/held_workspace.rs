@@ -1,11 +1,15 @@
 //! Several blocks for each segment, which hold all keys in registers. A second launch selects from their candidates.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner};
+use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
 use crate::policy::{GridTileWorkspace, HeldTile, SegmentLines};
 
 /// As few blocks as hold a segment. None if one is enough, if not all run at once, or if k is too large for the list of a block.
-pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(
+    _: Candidate,
+    Planner { policy, limits, .. }: &Planner,
+    demand: &Demand,
+) -> Option<Launch> {
     if policy.read_once_max_k == 0 {
         return None;
     }
@@ -54,14 +58,14 @@ pub(super) fn launch(Planner { policy, limits, .. }: &Planner, demand: &Demand) 
 mod tests {
     use super::*;
     use crate::plan::DeviceLimits;
-    use crate::plan::sampled_grid::tests::demand;
+    use crate::plan::family::sampled_grid::tests::demand;
 
     /// As few blocks as hold a segment, an odd number if there are multiprocessors for it, and more for larger k.
     #[test]
     fn blocks_hold_the_segment() {
         let blocks = |num_segments, max_segment_size, max_k| {
             let demand = demand(num_segments, max_segment_size, max_k, max_k <= 2048);
-            let Launch { shape, params, .. } = launch(&Planner::H200, &demand)?;
+            let Launch { shape, params, .. } = Family::HeldWorkspace.launch(&Planner::H200, &demand)?;
             assert!(shape.blocks <= DeviceLimits::H200.multiprocessors);
             assert!(shape.shared_bytes <= DeviceLimits::H200.smem_per_block_optin_bytes);
             Some(params.members)

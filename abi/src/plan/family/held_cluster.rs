@@ -1,43 +1,36 @@
 //! A cluster for each segment, whose blocks hold all keys in registers.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner, Tile};
+use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner, Tile};
 use crate::params::LaunchParams;
 use crate::policy::{ClusterLists, HeldTile, SegmentLines};
 
-pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    of(Family::HeldCluster, planner, demand)
-}
-
-pub(super) fn long(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    of(Family::HeldClusterLong, planner, demand)
-}
-
-/// None unless k is small, the clusters hold the segments, and all run at once. Those of a forced width may take turns.
-fn of(family: Family, planner: &Planner, demand: &Demand) -> Option<Launch> {
+/// None unless k is small and the cluster holds a segment. The estimate holds for one width, with which all clusters run at once.
+pub(super) fn launch(
+    Candidate { family, width, .. }: Candidate,
+    planner: &Planner,
+    demand: &Demand,
+) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
     let (Tile { keys_per_thread, .. }, kernel, _) = Tile::of(family, demand, 0)?;
     let tile = HeldTile { keys_per_thread, ..HeldTile::of(demand.key_width) };
     let (k, len) = (demand.items(), demand.len());
     let widest = planner.gathering_width(demand)?;
     let candidates = |width| ClusterLists::candidates(SegmentLines::of(len, 0, width), k, len);
-    // The narrowest cluster that holds the segment, and whose blocks have at most `most` candidates each.
-    let narrowest = |most| {
-        [1, 2, 4, 8].into_iter().filter(|&width| width <= widest && policy.tries_width(width)).find(
-            |&width| SegmentLines::of(len, 0, width).keys <= tile.capacity() && candidates(width) <= most,
-        )
+    // Whether a cluster holds the segment, and its blocks have at most `most` candidates each.
+    let serves = |width, most| {
+        width <= widest
+            && SegmentLines::of(len, 0, width).keys <= tile.capacity()
+            && candidates(width) <= most
     };
-    let runs_at_once = |width: &u32| {
-        // Each block has a multiprocessor to itself. A cluster lies within one part of the device, which has an even number of them, so that some
-        // are left over by wider ones: an H200 runs 30 of four blocks, and 15 of eight.
-        let left_over = if *width > 2 { limits.multiprocessors / 11 } else { 0 };
-        let blocks =
-            if policy.forced_width.is_some() { i32::MAX as u32 } else { limits.multiprocessors - left_over };
-        demand.num_segments.saturating_mul(u64::from(*width)) <= blocks.into()
+    (serves(width, tile.max_bounded()) && demand.num_segments <= (i32::MAX as u32 / width).into())
+        .then_some(())?;
+    let narrowest = |most| {
+        let width = [1, 2, 4, 8].into_iter().find(|&width| serves(width, most))?;
+        (demand.num_segments * u64::from(width) <= limits.usable_by(width).into()).then_some(width)
     };
     // With a candidate for each thread, a wider cluster is faster than a narrower one with more of them, if there is room for it.
-    let width = narrowest(tile.threads)
-        .filter(runs_at_once)
-        .or_else(|| narrowest(tile.max_bounded()).filter(runs_at_once))?;
+    let is_trusted = policy.forced_width.is_none()
+        && narrowest(tile.threads).or_else(|| narrowest(tile.max_bounded())) == Some(width);
     let candidates = ClusterLists::row_len(candidates(width));
     let ClusterLists { headers: selecting_bytes, bytes: shared_bytes, .. } =
         ClusterLists::of_tile(tile, width, candidates, k);
@@ -54,29 +47,25 @@ fn of(family: Family, planner: &Planner, demand: &Demand) -> Option<Launch> {
     } else {
         limits.costs.held_cluster_long
     };
-    (shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch::of(
-        family,
-        kernel,
-        shape,
-        params,
-        tile.capacity(),
-        costs.time(demand, limits, candidates * width, [width, 1, limits.usable_by(width)]),
-    ))
+    let time = costs.time(demand, limits, candidates * width, [width, 1, limits.usable_by(width)]);
+    (shared_bytes <= limits.smem_per_block_optin_bytes)
+        .then_some(Launch { is_trusted, ..Launch::of(family, kernel, shape, params, tile.capacity(), time) })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::sampled_grid::tests::demand;
+    use crate::plan::family::sampled_grid::tests::demand;
     use crate::policy::{ClusterPolicy, ClusterSizing, Streaming};
 
     /// Small k, clusters that all run at once, and no caps that concern chunks.
     #[test]
     fn others_are_left_to_the_kernels_that_stage_chunks() {
         let policy = ClusterPolicy::DEFAULT;
-        let of = |policy: &ClusterPolicy, family, segments, size, k| {
+        let of = |policy: &ClusterPolicy, family: Family, segments, size, k| {
             let planner = Planner { policy: *policy, ..Planner::H200 };
-            of(family, &planner, &demand(segments, size, k, true)).map(|launch| launch.shape.cluster_width)
+            let launch = family.launch(&planner, &demand(segments, size, k, true))?;
+            launch.is_trusted.then_some(launch.shape.cluster_width)
         };
         let width =
             |policy: &ClusterPolicy, segments, size, k| of(policy, Family::HeldCluster, segments, size, k);

@@ -1,18 +1,19 @@
 //! Blocks that keep the keys within a bound from a sample, without clusters: a small one for each of many segments, or a cooperative group.
 
-use super::{CostModel, Demand, DeviceLimits, Family, Launch, LaunchShape, Planner};
+use super::{Candidate, Demand, DeviceLimits, Family, Launch, LaunchShape, Planner};
 use crate::arith;
 use crate::params::LaunchParams;
+use crate::plan::CostModel;
 use crate::policy::{GridMemory, GridPolicy, GridWorkspace, word_bytes};
 
 /// None if a block of so few threads cannot sort what it selects.
-pub(super) fn by_blocks(planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn by_blocks(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     (demand.sorted() <= GridPolicy::BATCH.order().capacity())
         .then(|| launch(GridPolicy::BATCH, demand, &planner.limits))
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "like every family's")]
-pub(super) fn cooperative(planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn cooperative(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     Some(launch(GridPolicy::DEFAULT, demand, &planner.limits))
 }
 
@@ -99,7 +100,7 @@ pub(super) mod tests {
     use super::*;
     use crate::key_order::KeyWidth;
 
-    pub(in crate::plan) fn demand(segments: u64, size: u64, k: u64, sorts: bool) -> Demand {
+    pub(in crate::plan::family) fn demand(segments: u64, size: u64, k: u64, sorts: bool) -> Demand {
         Demand { sorts, ..Demand::rows(KeyWidth::W32, segments, size, k) }
     }
 

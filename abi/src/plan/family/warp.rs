@@ -1,13 +1,13 @@
 //! A warp for each segment of up to 1,024 keys.
 
-use super::{Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile};
+use super::{Candidate, Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile};
 use crate::params::{LaunchParams, ServingPlan};
 use crate::policy::{WarpMemory, word_bytes};
 
 /// The largest k that a warp selects fast.
 const FEW_ITEMS: u32 = 128;
 
-pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let (Tile { keys_per_thread: keys_of_lane, .. }, kernel, _) =
         Tile::of(Family::Warp, demand, demand.max_segment_size)?;
     let (warps, warp_bytes) = (WarpMemory::WARPS_PER_BLOCK, bytes(demand, keys_of_lane));
@@ -18,7 +18,10 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     );
     // To copy all keys, a warp does not search.
     let selects_many = demand.items() > FEW_ITEMS && (demand.max_k < demand.max_segment_size || demand.sorts);
-    let wave = if selects_many { GUESSED.warp_wave_of_many_items } else { GUESSED.warp_wave };
+    let of_items =
+        u64::from(demand.items().saturating_sub(FEW_ITEMS) * keys_of_lane / 32) * GUESSED.warp_item;
+    let wave = if selects_many { GUESSED.warp_wave_of_many_items + of_items } else { GUESSED.warp_wave };
+    let wave = if demand.has_options { wave * GUESSED.options_percent / 100 } else { wave };
     Some(Launch::of(
         Family::Warp,
         kernel,
@@ -31,7 +34,8 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
 
 /// Warps that take the rows of up to 1,024 keys, each by the method for its length, and leave the others.
 pub(super) fn by_length(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let launch = launch(planner, &Demand { max_segment_size: ServingPlan::WARP_LEN.into(), ..*demand })?;
+    let launch = Family::Warp
+        .launch(planner, &Demand { max_segment_size: ServingPlan::WARP_LEN.into(), ..*demand })?;
     Some(Launch { kernel: kernel_of!(demand, "warp", "_by_length"), ..launch })
 }
 

@@ -3,10 +3,9 @@
 mod estimate;
 mod layout;
 
-use super::{Demand, DeviceLimits, Family, GUESSED, Launch, LaunchShape, Planner, warp};
+use super::{Candidate, Demand, DeviceLimits, Family, Form, GUESSED, Launch, LaunchShape, Planner, warp};
 use crate::params::{Assignment, ServingPlan};
 use crate::policy::ServingMemory;
-use layout::launch;
 
 /// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too long for a warp.
 const MEAN_OF_WARPS: u64 = ServingPlan::WARP_LEN as u64 / 2;
@@ -34,43 +33,43 @@ pub enum ServingVariant {
     Misled,
 }
 
-pub(super) fn by_block<const THREADS: u32>(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let (family, kernel) = match THREADS {
-        256 => (Family::ServingSmall, kernel_for!(demand.key_width, "serving", "_t256")),
-        512 => (Family::Serving, kernel_for!(demand.key_width, "serving", "_t512")),
-        _ => (Family::ServingLarge, kernel_for!(demand.key_width, "serving", "_t1024")),
-    };
-    launch((family, kernel), THREADS, 1, planner, demand)
-}
-
-/// The width that takes the least time by estimate.
-pub(super) fn by_cluster<const THREADS: u32>(planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let of_width = |width| cluster(THREADS, width, planner, demand);
-    let widths = [2, 4, 8, 16].into_iter().filter(|&width| planner.policy.tries_width(width));
-    // One row must not take much longer than it would in the widest cluster.
-    let least =
-        (1 << planner.gathering_width(demand)?.ilog2()).min(demand.len().div_ceil(ServingPlan::NEVER_LONG));
-    let is_any_enough = !demand.lengths_vary || planner.policy.forced_width.is_some();
-    widths
-        .filter(|&width| is_any_enough || width >= least)
-        .filter_map(of_width)
-        .min_by_key(|launch| launch.time)
-}
-
-fn cluster(threads: u32, width: u32, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let kind = match threads {
-        256 => (Family::ServingClusterSmall, kernel_for!(demand.key_width, "serving_cluster", "_t256")),
-        512 => (Family::ServingCluster, kernel_for!(demand.key_width, "serving_cluster", "_t512")),
-        _ => (Family::ServingClusterLarge, kernel_for!(demand.key_width, "serving_cluster", "_t1024")),
+pub(super) fn launch<const THREADS: u32>(
+    Candidate { family, width, form, .. }: Candidate,
+    planner: &Planner,
+    demand: &Demand,
+) -> Option<Launch> {
+    let kernel = match (THREADS, width) {
+        (256, 1) => kernel_for!(demand.key_width, "serving", "_t256"),
+        (512, 1) => kernel_for!(demand.key_width, "serving", "_t512"),
+        (_, 1) => kernel_for!(demand.key_width, "serving", "_t1024"),
+        (256, _) => kernel_for!(demand.key_width, "serving_cluster", "_t256"),
+        (512, _) => kernel_for!(demand.key_width, "serving_cluster", "_t512"),
+        _ => kernel_for!(demand.key_width, "serving_cluster", "_t1024"),
     };
     // Unlike the kernels that gather, this one takes more than the portable width.
     let widest = planner.limits.max_cluster_width.min(planner.policy.max_cluster_width.unwrap_or(width));
-    planner.gathering_width(demand).filter(|_| width <= widest)?;
-    launch(kind, threads, width, planner, demand)
+    let gathering =
+        if width == 1 { 1 } else { planner.gathering_width(demand).filter(|_| width <= widest)? };
+    let variant = match form {
+        Form::Late => ServingVariant::AfterLength,
+        Form::Streamed => ServingVariant::Filters,
+        _ => planner.variant,
+    };
+    // The estimates are for full rows. Among short ones, a long row must not take much longer than it would in the widest cluster.
+    let least = (1 << gathering.ilog2()).min(demand.len().div_ceil(ServingPlan::NEVER_LONG));
+    let is_trusted = form == Form::Usual && (width >= least || !demand.lengths_vary);
+    Some(Launch {
+        is_trusted,
+        ..layout::launch((family, kernel), THREADS, width, &Planner { variant, ..*planner }, demand)?
+    })
 }
 
 /// The launches behind `first` if rows are assigned by their length: warps go `first` for short ones, and clusters take long ones.
-pub(super) fn further(first: &mut Launch, planner: &Planner, demand: &Demand) -> [Option<Launch>; 2] {
+pub(in crate::plan) fn further(
+    first: &mut Launch,
+    planner: &Planner,
+    demand: &Demand,
+) -> [Option<Launch>; 2] {
     let long = of_long_rows(first, planner, demand);
     let has_short_rows = demand.mean_length.is_some_and(|mean| mean <= MEAN_OF_WARPS)
         && demand.num_segments / SEGMENTS_FOR_WARPS >= planner.limits.multiprocessors.into()
@@ -92,15 +91,19 @@ fn of_long_rows(blocks: &mut Launch, planner: &Planner, demand: &Demand) -> Opti
         .gathering_width(demand)
         .filter(|&width| may_be_long && width > 1 && blocks.shape.cluster_width == 1)?;
     let demand = &Demand { mean_length: None, ..*demand };
-    let mut long =
-        [512, 1024].into_iter().find_map(|threads| cluster(threads, 1 << width.ilog2(), planner, demand))?;
+    let cluster = |family| {
+        Candidate { family, width: 1 << width.ilog2(), form: Form::Usual, is_around: false }
+            .launch(planner, demand)
+    };
+    let mut long = cluster(Family::ServingCluster).or_else(|| cluster(Family::ServingClusterLarge))?;
     let width = long.shape.cluster_width;
     long.shape.blocks = (limits.usable_by(width) * blocks_at_once(long.shape, limits) / width).max(1) * width;
     long.serving.as_mut()?.assignment = Assignment::ByLength;
     blocks.serving.as_mut()?.never_long = ServingPlan::NEVER_LONG;
     // If all rows are full, one of the two launches finds nothing to do.
     let are_long = 3 * demand.num_segments < 2 * u64::from(limits.multiprocessors);
-    blocks.time = if are_long { long.time } else { blocks.time }.saturating_add(limits.costs.serving.launch);
+    blocks.time =
+        if are_long { long.time } else { blocks.time }.saturating_add(limits.costs.serving.launch / 2);
     Some(long)
 }
 

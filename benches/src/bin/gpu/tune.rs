@@ -1,0 +1,48 @@
+//! Makes a table of the tuner.
+
+use super::arguments::Arguments;
+use super::input::Input;
+use cluster_topk::Gpu;
+use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
+use cluster_topk::tuning::{Outcome, Report, Table};
+use cluster_topk_benches::bench_key::BenchKey;
+use cluster_topk_benches::distribution::Distribution;
+use cluster_topk_benches::shape::Shape;
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+/// Tunes each setting of a shape, and adds the winners to the file. Lengths of one class, such as full and mixed ones on the device, get the launch
+/// that is the fastest over both.
+pub(crate) fn shape<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
+    gpu: &Gpu,
+    arguments: &Arguments,
+    shape: Shape,
+    file: &Path,
+) -> Result<(), Box<dyn Error>> {
+    let mut reports = Vec::<Report>::new();
+    for settings in arguments.lengths.iter().map(|&lengths| arguments.settings(lengths)) {
+        let mut input =
+            Input::<K>::new(gpu, Distribution::Normal, shape, (settings[0], &arguments.options()))?;
+        for setting in settings {
+            if setting.loads_only {
+                for candidate in input.candidates(gpu, setting)? {
+                    let gpu = gpu.clone().with_candidate(candidate);
+                    input.plan(&gpu, setting)?;
+                    input.prepare(&gpu, setting)?;
+                }
+                continue;
+            }
+            let report = input.tune(gpu, setting, Duration::from_millis(arguments.tune_milliseconds))?;
+            println!("{}\n{report}", input.case(setting));
+            if report.trials().iter().any(|trial| trial.outcome == Outcome::Wrong) {
+                return Err(format!("wrong: a launch of {}", input.case(setting)).into());
+            }
+            // A later entry of a class replaces an earlier one.
+            reports.push(reports.iter().rev().find_map(|earlier| earlier.and(&report)).unwrap_or(report));
+        }
+    }
+    let mut table = Table::new();
+    reports.iter().for_each(|report| table.insert(report));
+    Ok(if table.is_empty() { () } else { table.save(file)? })
+}

@@ -1,0 +1,78 @@
+//! Requests that are tuned.
+
+use crate::args::Argument;
+use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
+use crate::error::Error;
+use crate::gpu::tuning::Report;
+use crate::gpu::{DeviceMemory, Gpu};
+use crate::key::Key;
+use crate::request::Request;
+use crate::requirement::Requirements;
+use cluster_topk_abi::plan::Candidate;
+use std::time::Duration;
+
+impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemory, S, O> {
+    /// [`tune_within`](Self::tune_within) 30 seconds. [`tuning`](crate::tuning) has an example.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub fn tune<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<Report, Error>
+    where
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        self.tune_within(env, Duration::from_secs(30))
+    }
+
+    /// Times the launches that can serve this request, on its own keys and lengths, as a CUDA graph replays them. Then it runs the winner, so the
+    /// outputs hold the result. It waits for the GPU, which should have no other work, and the keys must not change meanwhile.
+    ///
+    /// The planner's choice comes first, and the others in the order of their estimates. None is begun after `limit`; most of the time goes into
+    /// compiling kernels. A launch whose result differs from that of the planner's choice is reported and dropped.
+    ///
+    /// The tuner allocates a workspace and a copy of the outputs. If the request has a [workspace](Self::workspace), only launches that need no
+    /// more compete. The engine stays as it is: give the report to a [`Table`](crate::tuning::Table), and that to [`Gpu::with_tuning`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`run`](Self::run), except those about the workspace; [`Error::Capturing`] during a capture.
+    pub fn tune_within<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>, limit: Duration) -> Result<Report, Error>
+    where
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        env.engine().tune(self.call, &Self::spec(env), limit)
+    }
+
+    /// Whether the engine's [table](crate::tuning) has an entry for the class of this request, from this GPU and device code.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`plan`](Self::plan).
+    pub fn is_tuned<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<bool, Error>
+    where
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        env.engine().is_tuned(&self.call, &Self::spec(env))
+    }
+
+    /// What the tuner would try, for [`Gpu::with_candidate`].
+    #[doc(hidden)]
+    pub fn candidates<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Candidate>, Error>
+    where
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        env.engine().candidates(&self.call, &Self::spec(env))
+    }
+}

@@ -1,0 +1,255 @@
+//! The tuner and its table, on the emulated driver with times that the tests dictate.
+
+use super::device::Device;
+use super::graphs::{begin, end};
+use super::harness::Tests;
+use cluster_topk::args::Argument;
+use cluster_topk::cudarc::driver::CudaSlice;
+use cluster_topk::gpu::DeviceMemory;
+use cluster_topk::prelude::*;
+use cluster_topk::tuning::{Outcome, Report, Table};
+use cluster_topk::{Error, Gpu, Plan, Request};
+use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::runner::gpu::of_gpu;
+use std::fs;
+use std::time::Duration;
+
+const ROWS: usize = 2;
+const LENGTH: usize = 6000;
+const K: usize = 50;
+
+pub(crate) fn add(tests: &mut Tests) {
+    macro_rules! add {
+        ($test:ident, $times:literal) => {
+            tests.add_on_emulated(
+                concat!("tuning::", stringify!($test)),
+                &[("EMULATED_TIMES", $times)],
+                $test,
+            );
+        };
+    }
+    add!(the_fastest_wins, "serving_32_t512/1=5 serving_32_t256/1=7 *=10");
+    add!(a_wrong_one_never_wins, "serving_32_t512/1=5 serving_32_t256/1=7 *=10");
+    // A round has six launches. These gain 2 %; much, but in one round; and much, but in a few launches of each round.
+    add!(
+        noise_changes_nothing,
+        "serving_32_t256/1=9.8 serving_32_t512/1=5:5:5:5:5:5:10 serving_32_t1024/1=1:1:1:10:10:10:1:1:1:10 *=10"
+    );
+    add!(an_entry_counts_where_it_was_measured, "serving_32_t512/1=5 *=10");
+    add!(an_entry_needs_its_workspace, "held_workspace_32/1=5 *=10");
+    add!(ranks_share_a_file, "*=10");
+    tests.add("few::the_tuner_finds_every_candidate_right", every_candidate_is_right);
+    tests.add("few::no_tuning_during_a_capture", not_during_a_capture);
+}
+
+/// A call with many ties at its k-th keys, and the CPU's answer to it.
+struct Call {
+    keys: CudaSlice<f32>,
+    best: CudaSlice<u32>,
+    expected: Vec<u32>,
+}
+
+impl Call {
+    fn new(gpu: &Gpu) -> Self {
+        let on_host: Vec<f32> = keys(&mut rng(1), Distribution::Boundary, ROWS * LENGTH);
+        let mut expected = vec![0; ROWS * K];
+        max_indices(Segments::rows(&on_host, ROWS, LENGTH), K, &mut expected).run(&Env::cpu()).unwrap();
+        let stream = gpu.stream();
+        Self {
+            keys: stream.clone_htod(&on_host).unwrap(),
+            best: stream.alloc_zeros(ROWS * K).unwrap(),
+            expected,
+        }
+    }
+
+    fn of(
+        &mut self,
+        k: usize,
+    ) -> Request<'_, '_, f32, DeviceMemory, impl Argument<'_, DeviceMemory>, impl Sized> {
+        max_indices(Segments::rows(&self.keys, ROWS, LENGTH), k, &mut self.best)
+    }
+
+    /// The outputs hold the answer, which is then erased.
+    #[track_caller]
+    fn is_answered(&mut self, gpu: &Gpu) {
+        assert_eq!(gpu.stream().clone_dtoh(&self.best).unwrap(), self.expected);
+        gpu.stream().memset_zeros(&mut self.best).unwrap();
+    }
+
+    fn tune(&mut self, gpu: &Gpu) -> Report {
+        let report = self.of(K).tune_within(&Env::gpu(gpu.clone()), Duration::MAX).unwrap();
+        self.is_answered(gpu);
+        report
+    }
+
+    /// Runs it, too.
+    fn plan(&mut self, gpu: &Gpu) -> Plan {
+        let env = Env::gpu(gpu.clone());
+        self.of(K).run(&env).unwrap();
+        self.is_answered(gpu);
+        self.of(K).plan(&env).unwrap()
+    }
+}
+
+fn gpu() -> Gpu {
+    Device::get().unwrap().runner.gpu().clone()
+}
+
+fn table_of(report: &Report) -> Table {
+    let mut table = Table::new();
+    table.insert(report);
+    table
+}
+
+fn the_fastest_wins() {
+    let (gpu, folder) = (gpu(), tempfile::tempdir().unwrap());
+    let mut call = Call::new(&gpu);
+    let (untuned, report) = (call.plan(&gpu), call.tune(&gpu));
+    let (winner, text) = (report.winner().unwrap(), report.to_string());
+    assert!(
+        winner.name.starts_with("serving-t512") && (winner.microseconds().unwrap() - 5.0).abs() < 0.1,
+        "{text}"
+    );
+    assert!(
+        text.lines().any(|line| line.starts_with(&winner.name) && line.ends_with("5.00  winner")),
+        "{text}"
+    );
+    assert!(report.trials()[1..].is_sorted_by_key(|trial| trial.estimate), "{text}");
+    assert!(!text.contains("sampled-block") && text.contains("sampled-cooperative"), "{text}");
+    assert_eq!(call.plan(&gpu), untuned, "the engine stays as it is");
+
+    let (table, file) = (table_of(&report), folder.path().join("table.json"));
+    table.save(&file).unwrap();
+    let [tuned, loaded] = [table, Table::load(&file).unwrap()].map(|table| gpu.clone().with_tuning(&table));
+    let plan = call.plan(&tuned);
+    assert!(of_gpu(&plan).kernel == "serving_32_t512" && plan.reason.contains(&winner.name), "{plan}");
+    assert_ne!(of_gpu(&plan).kernel, of_gpu(&untuned).kernel);
+    assert_eq!(call.plan(&loaded), plan);
+    // The class has the `k` from 33 to 64.
+    let mut is_tuned = |k| call.of(k).is_tuned(&Env::gpu(loaded.clone())).unwrap();
+    assert_eq!([32, 33, 50].map(&mut is_tuned), [false, true, true]);
+
+    let hurried = call.of(K).tune_within(&Env::gpu(gpu.clone()), Duration::ZERO).unwrap();
+    call.is_answered(&gpu);
+    assert!(hurried.trials()[1..].iter().all(|trial| trial.outcome == Outcome::NotReached), "{hurried}");
+    assert_eq!(hurried.winner(), hurried.planned());
+}
+
+fn a_wrong_one_never_wins() {
+    let returns_at_once = |ptx: &str| {
+        let Some(entry) = ptx.find(".entry serving_32_t512(") else { return ptx.to_owned() };
+        let (head, body) = ptx.split_at(entry + ptx[entry..].find("ld.param").unwrap());
+        format!("{head}ret;\n{body}")
+    };
+    // SAFETY: that kernel accesses no memory, and nothing reads what it fails to write.
+    let gpu = unsafe { gpu().with_edited_ptx(returns_at_once) };
+    let report = Call::new(&gpu).tune(&gpu);
+    for trial in report.trials() {
+        assert_eq!(trial.outcome == Outcome::Wrong, trial.name.starts_with("serving-t512"), "{report}");
+    }
+    assert!(report.winner().unwrap().name.starts_with("serving-t256"), "{report}");
+    assert!(report.to_string().contains("WRONG RESULT"), "{report}");
+}
+
+fn noise_changes_nothing() {
+    let gpu = gpu();
+    let report = Call::new(&gpu).tune(&gpu);
+    let time =
+        |name: &str| report.trials().iter().find(|trial| trial.name == name).unwrap().microseconds().unwrap();
+    assert_eq!(
+        ["serving-t256", "serving-t512", "serving-t1024"].map(|name| (10.0 * time(name)).round()),
+        [98.0, 75.0, 100.0]
+    );
+    assert_eq!(report.winner(), report.planned(), "{report}");
+}
+
+fn an_entry_counts_where_it_was_measured() {
+    let (gpu, folder) = (gpu(), tempfile::tempdir().unwrap());
+    let (mut call, file) = (Call::new(&gpu), folder.path().join("table.json"));
+    let (untuned, report) = (call.plan(&gpu), call.tune(&gpu));
+    table_of(&report).save(&file).unwrap();
+    let saved = fs::read_to_string(&file).unwrap();
+    for (from, to, why) in [
+        ("\"gpu\":\"", "\"gpu\":\"no ", "another GPU"),
+        ("\"multiprocessors\":", "\"multiprocessors\":1", "another GPU"),
+        ("\"modules\":\"", "\"modules\":\"0", "another build"),
+        (&report.winner().unwrap().name, "of-a-later-version", "another build"),
+        (&report.winner().unwrap().name, "warp", "cannot serve this call"),
+        (&report.winner().unwrap().name, "sampled-block", "cannot serve this call"),
+    ] {
+        fs::write(&file, saved.replace(from, to)).unwrap();
+        let plan = call.plan(&gpu.clone().with_tuning(&Table::load(&file).unwrap()));
+        assert!(plan.engine == untuned.engine && plan.reason.contains("passed over"), "{to}: {plan}");
+        assert!(plan.to_string().contains(why), "{to}: {plan}");
+    }
+}
+
+fn an_entry_needs_its_workspace() {
+    let gpu = gpu();
+    let mut call = Call::new(&gpu);
+    let tuned = gpu.clone().with_tuning(&table_of(&call.tune(&gpu)));
+    let (env, without) = (Env::gpu(tuned.clone()), call.plan(&tuned));
+    let bytes = call.of(K).workspace_bytes(&env).unwrap();
+    assert!(without.reason.ends_with("needs a larger workspace"), "{without}");
+    assert_eq!(of_gpu(&without).wanted_workspace, Some(bytes as u64));
+
+    let mut workspace = gpu.stream().alloc_zeros::<u8>(bytes).unwrap();
+    let request = call.of(K).workspace(&mut workspace);
+    assert_eq!(of_gpu(&request.plan(&env).unwrap()).kernel, "held_workspace_32");
+    request.prepare(&env).unwrap();
+    begin(gpu.stream());
+    // SAFETY: engine and buffers outlive the launch of the graph, which is waited for.
+    unsafe { request.capture(&env) }.unwrap();
+    end(gpu.stream()).unwrap().launch().unwrap();
+    call.is_answered(&gpu);
+
+    let mut small = gpu.stream().alloc_zeros::<u8>(16).unwrap();
+    let report = call.of(K).workspace(&mut small).tune_within(&env, Duration::MAX).unwrap();
+    assert!(!report.to_string().contains("workspace"), "{report}");
+}
+
+fn ranks_share_a_file() {
+    let (gpu, folder) = (gpu(), tempfile::tempdir().unwrap());
+    let (mut call, file) = (Call::new(&gpu), folder.path().join("table.json"));
+    let env = Env::gpu(gpu.clone());
+    let tables =
+        [1, 2, 4, 8, 16, 32].map(|k| table_of(&call.of(k).tune_within(&env, Duration::ZERO).unwrap()));
+    std::thread::scope(|scope| {
+        for table in &tables {
+            scope.spawn(|| {
+                for _ in 0..10 {
+                    table.save(&file).unwrap();
+                    assert!(!Table::load(&file).unwrap().is_empty());
+                }
+            });
+        }
+    });
+    assert_eq!(Table::load(&file).unwrap().len(), tables.len());
+}
+
+/// So a table changes no result. With lengths on the device and an option the tuner tries other launches.
+fn every_candidate_is_right(device: &'static Device) {
+    let gpu = device.runner.gpu();
+    let (mut call, env) = (Call::new(gpu), Env::gpu(gpu.clone()));
+    let lengths = gpu.stream().clone_htod(&[LENGTH as i32, 30]).unwrap();
+    let plain = call.tune(gpu);
+    let rows =
+        Segments::rows(&call.keys, ROWS, DeferredSequence::new(&lengths).bounds(0..=LENGTH)).pitch(LENGTH);
+    let request = max_indices(rows, K, &mut call.best).index_offsets(5).fill_with(u32::MAX);
+    let indexer =
+        request.tune_within(&env.require((NotGuaranteed, Unspecified, Unsorted)), Duration::MAX).unwrap();
+    for report in [plain, indexer] {
+        assert!(report.trials().len() > 10, "{report}");
+        assert!(report.trials().iter().all(|trial| trial.microseconds().is_some()), "{report}");
+    }
+}
+
+fn not_during_a_capture(device: &'static Device) {
+    let gpu = device.runner.gpu();
+    let mut call = Call::new(gpu);
+    begin(gpu.stream());
+    let refused = call.of(K).tune(&Env::gpu(gpu.clone()));
+    end(gpu.stream());
+    assert_eq!(refused, Err(Error::Capturing));
+    assert_eq!(gpu.stream().clone_dtoh(&call.best).unwrap(), [0; ROWS * K]);
+}
