@@ -2,7 +2,7 @@
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{Demand, DeviceLimits, Launch, Planner};
+use cluster_topk_abi::plan::{Demand, DeviceLimits, Form, Launch, Planner};
 use cluster_topk_abi::selector::BackendOverride;
 use std::fmt::Write;
 
@@ -17,24 +17,18 @@ const MANY: Shapes = [
 const FEW: Shapes =
     [&[1, 32, 512, 65_536], &[256, 4096, 16_384, 131_072, 1 << 20, 1 << 24], &[8, 2048, 8192]];
 
-/// The kernels, and of the first its blocks, threads, blocks of a cluster and shared memory; then the workspace.
+/// The kernels, and of the one that selects its blocks, threads, blocks of a cluster and shared memory; then the workspace.
 fn launch(planner: &Planner, demand: &Demand) -> String {
     let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
     let Launch { kernel, shape, .. } = choice.launch;
     let widest = planner.capability.limits().unwrap().max_cluster_width;
-    assert!(
-        choice.further.iter().flatten().chain([&choice.launch]).all(|one| one.shape.cluster_width <= widest)
-    );
+    assert!(shape.cluster_width <= widest);
     let sort = choice.sort.map_or(String::new(), |sort| format!("+{}", sort.kernel.entry));
-    let further = choice.further.iter().flatten();
-    let further: String = further
-        .map(|Launch { kernel, shape, .. }| {
-            format!("+{}:{}/{}", kernel.entry, shape.blocks, shape.cluster_width)
-        })
-        .collect();
+    let warps = choice.warps.map_or(String::new(), |warps| format!("{}+", warps.kernel.entry));
+    let divided = if choice.candidate.form == Form::Divided { " divided" } else { "" };
     let (entry, workspace) = (kernel.entry, choice.workspace_bytes());
     format!(
-        "{entry}{further}{sort} {}x{}/{} {} {workspace}",
+        "{warps}{entry}{sort} {}x{}/{} {} {workspace}{divided}",
         shape.blocks, shape.threads, shape.cluster_width, shape.shared_bytes
     )
 }
@@ -43,8 +37,7 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
 fn map_of_plans() {
     let mut map = String::from(
         "# architecture, bits of a key, segments x length, k: kernels, blocks x threads / blocks of a cluster, shared memory, workspace\n\
-         # Further lines where it differs for sorted output, for lengths on the device, for options, for both, or for ragged segments of this mean length.\n\
-         # A kernel for rows that the first leaves has its blocks / blocks of a cluster behind a colon.\n",
+         # Further lines where it differs for sorted output, for lengths on the device, for options, for both, or for ragged segments of this mean length.\n",
     );
     for (arch, multiprocessors) in [(80, 108), (86, 84), (90, 132), (120, 170)] {
         let capability = ComputeCapability::new(arch / 10, arch % 10);

@@ -9,6 +9,7 @@ use crate::memory::{Memory, Output};
 use crate::payload::{Index, Payload, payload_width};
 use crate::plan::Plan;
 use crate::requirement::Requirements;
+use cluster_topk_abi::params::ServingPlan;
 use core::marker::PhantomData;
 
 mod eligible;
@@ -31,6 +32,11 @@ pub struct Request<'i, 'o, K: Key, M: Memory, S, O> {
     pub(crate) call: Call<'i, 'o, K, M>,
     marker: PhantomData<(S, O)>,
 }
+
+/// The bytes that a [zeroed workspace](Request::zeroed_workspace) has beyond those that its calls need.
+pub const ZEROED_WORKSPACE_EXTRA: usize = COUNTERS + 16;
+/// The counters of the most rows that a launch splits. They begin at a multiple of 16 bytes.
+pub(crate) const COUNTERS: usize = ServingPlan::MAX_BLOCKS as usize / 2 * ServingPlan::COUNTER_BYTES as usize;
 
 /// Outputs: keys alone.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +77,22 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
-        self.call.workspace = Some(bytes.into_view_mut());
+        (self.call.workspace, self.call.is_workspace_zeroed) = (Some(bytes.into_view_mut()), false);
+        self
+    }
+
+    /// Provides a [workspace](Self::workspace) that the caller has zeroed once, and keeps. A launch that divides rows by their lengths then needs no
+    /// fill in front of it.
+    ///
+    /// It needs [`ZEROED_WORKSPACE_EXTRA`](crate::ZEROED_WORKSPACE_EXTRA) bytes more than [`workspace_bytes`](Self::workspace_bytes). These are its
+    /// last ones, and every call leaves them zero. Errors and plans count its size without them.
+    ///
+    /// # Safety
+    ///
+    /// All its bytes were zero once. Since then only calls that got the same bytes by this method have written to it, and no two ran at once.
+    #[allow(unsafe_code, reason = "the kernel trusts its counters")]
+    pub unsafe fn zeroed_workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        (self.call.workspace, self.call.is_workspace_zeroed) = (Some(bytes.into_view_mut()), true);
         self
     }
 

@@ -51,7 +51,7 @@ pub use order::{GroupOrderParams, OrderParams};
 pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
-pub use serving::{Assignment, ServingParams, ServingPlan, Start, WordOrder};
+pub use serving::{Assignment, Sample, ServingParams, ServingPlan, Start, WordOrder};
 use static_assertions::{assert_impl_all, const_assert_eq};
 pub use usual::{UsualFlags, UsualRows};
 pub use value::ValueKind;

@@ -16,22 +16,25 @@ pub struct ServingParams {
     pub order: WordOrder,
     /// What the planner has decided.
     pub plan: ServingPlan,
+    /// Device address of the counters of split rows, which are zero.
+    pub counters: u64,
+    /// Device address of their slabs.
+    pub slabs: u64,
 }
 
 impl ServingParams {
     /// Those of a call. Unless the kernel `has_options`, other launches serve them.
     #[must_use]
-    pub fn of(mut call: KernelParams, plan: ServingPlan, has_options: bool) -> Self {
+    pub fn of(
+        mut call: KernelParams,
+        plan: ServingPlan,
+        has_options: bool,
+        [counters, slabs]: [u64; 2],
+    ) -> Self {
         if !has_options {
             (call.options, call.flags) = (Options::NONE, call.flags.difference(Flags::BY_INDEX));
         }
-        let order = WordOrder::of(&call);
-        Self {
-            call,
-            order: if plan.has_gap == 1 { order } else { WordOrder { kept_around_zero: u32::MAX, ..order } },
-            plan,
-            usual: UsualRows::of(&call, &plan),
-        }
+        Self { call, order: WordOrder::of(&call), plan, usual: UsualRows::of(&call, &plan), counters, slabs }
     }
 }
 
@@ -41,8 +44,10 @@ impl ServingParams {
 pub enum Assignment {
     /// The row of its own number.
     Own = 0,
-    /// It looks at lengths first. Clusters share the long rows. Blocks take those of their rows that are too long for a warp.
+    /// Those of a block's adjacent rows that are long enough.
     ByLength = 1,
+    /// The blocks divide all rows that are long enough among them, and split the longest.
+    Divided = 2,
 }
 
 /// How a launch begins.
@@ -65,35 +70,60 @@ pub struct ServingPlan {
     pub assignment: Assignment,
     /// Its first steps.
     pub start: Start,
-    /// The adjacent rows that a block looks at, if they are assigned by length.
-    pub rows_of_block: u32,
-    /// [`NEVER_LONG`](Self::NEVER_LONG) if another launch serves the long rows, otherwise more than any length.
-    pub never_long: u32,
-    /// The multiprocessors, among which the mean length is taken.
-    pub multiprocessors: u32,
-    /// Lengths are shifted right by this before they are added, so that the sum stays below 2^31.
-    pub length_shift: u32,
-    /// The most keys that the leader of a cluster selects from alone.
+    /// The adjacent rows that a block looks at, or in a divided launch each thread.
+    pub rows_at_once: u32,
+    /// Shorter rows are left to another launch, if rows are assigned by length.
+    pub least_len: u32,
+    /// A row of up to this many keys gets one block.
     pub alone_len: u32,
-    /// The keys that a block can keep with their indices, a multiple of 4. It holds twice as many adjacent ones.
+    /// A block holds up to this many adjacent keys, and streams more.
+    pub held: u32,
+    /// The words of each half of the slots, a multiple of 4: one for keys, one for their preferences. Held keys take both.
     pub capacity: u32,
+    /// The warps that stream. Each takes a turn from the end of both halves.
+    pub readers: u32,
+    /// The candidates of a split row that the workspace has room for: at most the capacity.
+    pub slab: u32,
     /// The buckets of the histogram: a power of two from 128 to 4,096.
     pub buckets: u32,
-    /// 1 if floats around zero share a bucket, otherwise 0.
-    pub has_gap: u32,
-    /// A sample takes one of so many keys.
-    pub sample_step: u32,
-    /// The rank of the sampled key that bounds the `k` best.
-    pub sample_rank: u32,
+    /// For a row that one block streams.
+    pub sample: Sample,
+    /// For one that several do.
+    pub shared_sample: Sample,
     /// The shared memory of a block.
     pub memory: ServingMemory,
+}
+
+/// How a streamed row is sampled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct Sample {
+    /// One of so many keys is taken.
+    pub step: u32,
+    /// The rank of the sampled key that bounds the `k` best.
+    pub rank: u32,
 }
 
 impl ServingPlan {
     /// The longest row of a warp.
     pub const WARP_LEN: u32 = 1024;
-    /// A block reads so many keys in less time than another launch takes.
-    pub const NEVER_LONG: u32 = 32_768;
+    /// What a warp reads at a time.
+    pub const TURN_BYTES: u32 = 2048;
+    /// The most blocks of a divided launch.
+    pub const MAX_BLOCKS: u32 = 1024;
+    /// The most blocks of a split row.
+    pub const MAX_PARTS: u32 = 255;
+    /// The fewest keys for each of their threads.
+    pub const LEAST_KEYS_OF_THREAD: u32 = 8;
+    /// The bytes of the counters of one slab.
+    pub const COUNTER_BYTES: u64 = 16;
+
+    /// The candidates that a block has room for while it streams.
+    #[must_use]
+    #[inline(always)]
+    pub const fn candidates(&self) -> u32 {
+        self.capacity - self.readers * (Self::TURN_BYTES / 4)
+    }
 }
 
 /// The order of keys of 16 or 32 bits that lie in the highest bits of a word, with the direction and the place of NaNs. The best key is the least.

@@ -28,6 +28,8 @@ pub enum Form {
     Late,
     /// The serving kernel streams rows that it could hold.
     Streamed,
+    /// One wave of the serving kernel's blocks divides the rows by their lengths. It needs a workspace.
+    Divided,
 }
 
 impl Candidate {
@@ -57,6 +59,7 @@ impl fmt::Display for Candidate {
             Form::Half => "-half",
             Form::Late => "-late",
             Form::Streamed => "-streamed",
+            Form::Divided => "-divided",
         };
         write!(f, "{form}{}", if self.is_around { "-around" } else { "" })
     }

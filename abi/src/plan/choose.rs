@@ -1,7 +1,7 @@
 //! Which candidate serves a call: of those whose estimates hold for such a call, the one of least time.
 
 use super::family::{Trusted, sorts_by_network};
-use super::{Around, Candidate, Choice, Demand, DeviceLimits, Family, Form, NoPlan, ServingVariant};
+use super::{Candidate, Choice, Demand, DeviceLimits, Family, Form, NoPlan, ServingVariant};
 use crate::arch::ComputeCapability;
 use crate::policy::{ClusterPolicy, ClusterSizing};
 use crate::selector::{Backend, BackendOverride, select};
@@ -46,7 +46,7 @@ impl Planner {
         let (is_forced, is_portable) =
             (backend != BackendOverride::Automatic, self.policy.sizing == ClusterSizing::Portable);
         let may_be_short = demand.lengths_vary && !is_forced && !is_portable && self.forced.is_none();
-        let is_allowed = move |&Candidate { family, width, is_around, .. }: &Candidate| {
+        let is_allowed = move |&Candidate { family, width, form, is_around }: &Candidate| {
             let own = family.words().backend;
             // Portable clusters are asked for in place of the grid. `SampledBlock` has left slots of the output unwritten on an H200, and the
             // cause is not known.
@@ -56,6 +56,7 @@ impl Planner {
             (!is_barred || self.forced == Some(family))
                 && (own != Backend::Cluster || self.policy.tries_width(width))
                 && (demand.has_options || !is_around)
+                && (form != Form::Divided || !is_forced && !is_portable)
         };
         let mut usual = None;
         Candidate::all().filter(is_allowed).filter_map(move |candidate| {
@@ -135,13 +136,9 @@ impl Planner {
             _ => Trusted::PLAIN,
         };
         let is_long = selected != Backend::Baseline || demand.is_known && sorts_by_network(demand);
-        // Further launches for options that the serving kernel has are worth it only where a long row would get a single block.
+        // Options that the serving kernel has are not worth further launches.
         let lacks_options = candidate.is_around && demand.can_be_listed();
-        let is_only_way = trusted.contains(Trusted::WITHOUT_CLUSTERS)
-            && self.gathering_width(demand).is_none()
-            && (!lacks_options || demand.around == Around::MapIndices || may_be_short);
-        (is_long || !trusted.contains(Trusted::IF_LONG))
-            && (trusted.contains(kind) && !lacks_options || is_only_way)
+        (is_long || !trusted.contains(Trusted::IF_LONG)) && trusted.contains(kind) && !lacks_options
     }
 
     /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.

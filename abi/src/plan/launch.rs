@@ -82,6 +82,8 @@ pub struct Launch {
     pub zeroed_bytes: u64,
     /// The estimated time in nanoseconds.
     pub time: u64,
+    /// The same if most rows are much shorter than they may be.
+    pub mixed_time: u64,
     /// Whether that holds as well as the family's other estimates. If not, only the tuner chooses this launch before them.
     pub is_trusted: bool,
     /// What the search of [`Family::ClusterRadix`] has found.
@@ -111,6 +113,7 @@ impl Launch {
             workspace_bytes: 0,
             zeroed_bytes: 0,
             time,
+            mixed_time: time,
             is_trusted: true,
             radix: None,
             serving: None,

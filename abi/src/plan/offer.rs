@@ -5,9 +5,6 @@ use super::{Around, Candidate, Demand, DeviceLimits, GUESSED, Launch, Planner, S
 use crate::policy::{ClusterSizing, SortedBy};
 use crate::selector::Backend;
 
-/// The fewest blocks of a row that are worth a second launch beside the serving kernel's clusters, if rows may be short.
-const MIN_MEMBERS_FOR_SHORT_ROWS: u32 = 8;
-
 /// The kernels that select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choice {
@@ -17,11 +14,11 @@ pub struct Choice {
     pub demand: Demand,
     /// Its launch.
     pub launch: Launch,
-    /// Launches for rows that it leaves: those that are too long for a warp, and those that are too long for a block.
-    pub further: [Option<Launch>; 2],
+    /// A launch of warps in front of it, which takes the short rows.
+    pub warps: Option<Launch>,
     /// The launch that sorts its items.
     pub sort: Option<SortLaunch>,
-    /// The estimated time of the selection, in nanoseconds.
+    /// The estimated time of the selection in nanoseconds. If lengths vary, it is the mean of full rows and mixed lengths.
     pub time: u64,
     /// Whether that estimate holds for such a call.
     pub is_trusted: bool,
@@ -45,10 +42,10 @@ impl Choice {
 
     /// Bytes of workspace that selecting and sorting need.
     pub fn workspace_bytes(&self) -> u64 {
-        match self.launch.family.words().backend {
-            Backend::Grid => self.selecting_workspace().saturating_add(self.launch.workspace_bytes),
-            Backend::Baseline | Backend::Cluster => self.sort.map_or(0, |sort| sort.workspace_bytes),
+        if self.launch.family.words().backend == Backend::Grid || self.launch.workspace_bytes > 0 {
+            return self.selecting_workspace().saturating_add(self.launch.workspace_bytes);
         }
+        self.sort.map_or(0, |sort| sort.workspace_bytes)
     }
 }
 
@@ -86,19 +83,19 @@ impl Planner {
             launch.params.list = launch.shape.shared_bytes.next_multiple_of(16);
             launch.shape.shared_bytes = launch.params.list + list;
         }
-        let further =
-            if family.is_serving() { serving::further(&mut launch, self, &demand) } else { [None; 2] };
-
+        let warps = serving::warps_before(&mut launch, self, &demand);
         let delays_short_rows =
             may_be_short && launch.second_blocks.is_some() && self.gathering_width(&demand).is_some();
-        if delays_short_rows && launch.params.members < MIN_MEMBERS_FOR_SHORT_ROWS && call.can_be_listed() {
-            return None;
-        }
-        let percents = [(has_list, GUESSED.options_percent), (delays_short_rows, GUESSED.short_rows_percent)];
+        let percents = [
+            (has_list, GUESSED.options_percent),
+            (delays_short_rows, GUESSED.short_rows_percent),
+            (warps.is_some(), GUESSED.behind_warps_percent),
+        ];
+        let time = if may_be_short { launch.time.midpoint(launch.mixed_time) } else { launch.time };
         let time = percents
             .iter()
             .filter(|(applies, _)| *applies)
-            .fold(launch.time, |time, (_, percent)| time.saturating_mul(*percent) / 100);
+            .fold(time, |time, (_, percent)| time.saturating_mul(*percent) / 100);
         let time = time.saturating_add(match demand.around {
             Around::Nothing => 0,
             Around::MapIndices => GUESSED.launch,
@@ -108,7 +105,7 @@ impl Planner {
             candidate,
             demand,
             launch,
-            further,
+            warps,
             sort,
             time,
             is_trusted: false,

@@ -32,8 +32,10 @@ impl ServingMemory {
     pub const ROW: u32 = Self::RECORD + 16;
     /// Four words that say what becomes of its indices. The usual path has its splitter here.
     pub const MAP: u32 = Self::ROW + 48;
-    /// Four arrays of `FINE` sums over the blocks of a cluster.
-    pub const SUMS: u32 = Self::MAP + 16;
+    /// Four words for the block's part of a split row. The usual path tells its cluster about a plateau here.
+    pub const SPLIT: u32 = Self::MAP + 16;
+    /// Four arrays of `FINE` sums over the blocks of a cluster. Before that, the histogram of a sample.
+    pub const SUMS: u32 = Self::SPLIT + 16;
     /// The rows that are assigned by length. The usual path has the translated indices of its splitter here.
     pub const ROWS: u32 = Self::SUMS + 16 * Self::FINE;
     /// The items of the splitter.

@@ -2,7 +2,7 @@
 //!
 //! `KERNEL.csv` says how often the last launch of a kernel executed each line. `work.csv` gets a row for each fill, `memset,BYTES`, and for each
 //! launch: `KERNEL,COOPERATIVE,INSTRUCTIONS,THOSE OF THE BUSIEST BLOCK,MOST BYTES READ BY A BLOCK`, then the `BLOCK BARRIERS,CLUSTER BARRIERS,DEPENDENT LOADS` of
-//! the longest path, then `ADDRESS:BYTES` for each buffer that it has read.
+//! the longest path, the `MOST BYTES IN FLIGHT` at a block's barrier, and `ADDRESS:BYTES` for each buffer that it has read.
 
 use cluster_topk_emulated_ptx::Profile;
 use std::fs::OpenOptions;
@@ -32,7 +32,8 @@ pub(crate) fn launched(kernel: &str, cooperative: bool, profile: &Profile) {
         "work.csv",
         OpenOptions::new().append(true),
         &format!(
-            "{kernel},{cooperative},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads}{read}\n"
+            "{kernel},{cooperative},{all},{busiest},{most_read},{barriers},{cluster_barriers},{loads},{}{read}\n",
+            profile.in_flight
         ),
     );
 }

@@ -216,6 +216,11 @@ pub(crate) enum Operation {
     BulkCopy(Source, Source, Source, Source),
     BulkPrefetch(Source, Source),
     Prefetch(Source),
+    /// `cp.async` of 16 bytes: to, from.
+    Copy(Source, Source),
+    CommitCopies,
+    /// For all groups but so many.
+    WaitForCopies(Source),
 }
 
 impl Operation {

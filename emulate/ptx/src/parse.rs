@@ -213,6 +213,11 @@ impl<'t> Names<'t> {
                 name.contains("sat"),
             ),
             "rcp.approx.ftz.f32" => Operation::Unary(Unary::Reciprocal, of?, target(0)?, source(1)?),
+            "cp.async.cg.shared.global" if words.get(2) == Some(&"16") => {
+                Operation::Copy(address(0)?, address(1)?)
+            }
+            "cp.async.commit_group" => Operation::CommitCopies,
+            "cp.async.wait_group" => Operation::WaitForCopies(source(0)?),
             "prefetch.global.L1" => Operation::Prefetch(address(0)?),
             "cp.async.bulk.prefetch.L2.global" => Operation::BulkPrefetch(address(0)?, source(1)?),
             "ld.relaxed.gpu.global.u32" => Operation::LoadRelaxed(of?, target(0)?, address(1)?),

@@ -16,6 +16,8 @@ pub(crate) struct Path {
     pub(crate) cluster_barriers: u32,
     /// The depth that it has waited for.
     pub(crate) loads: u32,
+    /// The most bytes that it has had on their way to shared memory at a barrier of its block.
+    pub(crate) in_flight: u32,
     depths: Vec<u32>,
     /// The greatest depth among the operands of this instruction, and whether that loads.
     operands: Cell<u32>,
@@ -28,7 +30,7 @@ impl Path {
     }
 
     /// Before an instruction.
-    pub(crate) fn begin(&mut self, operation: &Operation, guard: u16) {
+    pub(crate) fn begin(&mut self, operation: &Operation, guard: u16, in_flight: u32) {
         self.loads = self.loads.max(self.depths[guard as usize]);
         self.operands.set(self.loads);
         self.is_load = matches!(
@@ -41,6 +43,7 @@ impl Path {
         match operation {
             Operation::BlockSync | Operation::BlockAny(..) | Operation::BlockAll(..) => {
                 self.block_barriers += 1;
+                self.in_flight = self.in_flight.max(in_flight);
                 self.meet(false);
             }
             Operation::ClusterArrive | Operation::ClusterArriveRelaxed => {
@@ -53,6 +56,11 @@ impl Path {
 
     pub(crate) fn read(&self, register: u16) {
         self.operands.set(self.operands.get().max(self.depths[register as usize]));
+    }
+
+    /// The depth of what this instruction loads.
+    pub(crate) fn of_load(&self) -> u32 {
+        self.operands.get() + 1
     }
 
     pub(crate) fn write(&mut self, register: u16) {

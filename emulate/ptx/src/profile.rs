@@ -15,7 +15,8 @@ struct Counts {
     /// For a warp, by block and number, how often it has begun each basic block.
     warps: HashMap<(u32, u32), Vec<u32>>,
     read: BTreeMap<u64, u64>,
-    read_by_blocks: BTreeMap<u32, u64>,
+    read_by_blocks: BTreeMap<(u32, u64), u64>,
+    in_flight: BTreeMap<u32, u64>,
     /// The depth of loads at each barrier.
     barriers: HashMap<Barrier, u32>,
     longest_path: [u32; 3],
@@ -39,8 +40,10 @@ pub struct Profile {
     pub busiest_block: u64,
     /// The bytes that were loaded from each buffer in global memory, by its address.
     pub read: BTreeMap<u64, u64>,
-    /// The most bytes that one block has loaded from global memory.
+    /// The most bytes that one block has loaded from one buffer in global memory.
     pub most_read: u64,
+    /// The most bytes that the threads of one block have had on their way to shared memory at a barrier.
+    pub in_flight: u64,
     /// The most barriers of a block, barriers of a cluster, and loads from global memory one after the other, that any thread has waited for.
     pub longest_path: [u32; 3],
 }
@@ -58,7 +61,8 @@ pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) 
     COUNTS
         .set(Some(Counts { read: buffers.iter().map(|&buffer| (buffer, 0)).collect(), ..Counts::default() }));
     let result = launch();
-    let Counts { warps, read, read_by_blocks, longest_path, .. } = COUNTS.take().unwrap_or_default();
+    let Counts { warps, read, read_by_blocks, in_flight, longest_path, .. } =
+        COUNTS.take().unwrap_or_default();
     let (mut lines, mut lens) = (Vec::new(), vec![0; kernel.basic_blocks + 1]);
     let (mut basic_block, mut total) = (0, 0);
     for instruction in &*kernel.code {
@@ -76,7 +80,8 @@ pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) 
     }
     let busiest_block = blocks.into_values().max().unwrap_or(0);
     let most_read = read_by_blocks.into_values().max().unwrap_or(0);
-    (result, Profile { warps: warps.len(), lines, busiest_block, read, most_read, longest_path })
+    let in_flight = in_flight.into_values().max().unwrap_or(0);
+    (result, Profile { warps: warps.len(), lines, busiest_block, read, most_read, in_flight, longest_path })
 }
 
 /// Whether this thread profiles.
@@ -96,6 +101,7 @@ pub(crate) fn add(lane: &[u32], path: &Path) {
     };
     with(|counts| {
         raise(counts.warps.entry(warp).or_insert_with(|| vec![0; lane.len()]), lane);
+        *counts.in_flight.entry(warp.0).or_default() += u64::from(path.in_flight);
         raise(&mut counts.longest_path, &[path.block_barriers, path.cluster_barriers, path.loads]);
     });
 }
@@ -110,8 +116,8 @@ pub(crate) fn deepest(barrier: Barrier, depth: u32) -> u32 {
 /// Counts a load from global memory.
 pub(crate) fn read(address: u64, bytes: u32) {
     with(|counts| {
-        *counts.read_by_blocks.entry(device::block_index()).or_default() += u64::from(bytes);
-        if let Some((_, read)) = counts.read.range_mut(..=address).next_back() {
+        if let Some((buffer, read)) = counts.read.range_mut(..=address).next_back() {
+            *counts.read_by_blocks.entry((device::block_index(), *buffer)).or_default() += u64::from(bytes);
             *read += u64::from(bytes);
         }
     });

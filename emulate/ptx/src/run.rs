@@ -6,6 +6,7 @@ use crate::path::Path;
 use crate::{Kernel, profile};
 use cluster_topk_emulate::device::{self, Atomic, From, LoadOrder, Space, mbarrier};
 use cluster_topk_emulate::{Scope, set_line};
+use std::collections::VecDeque;
 
 /// Bits of an address within a block's shared memory. `mapa` puts the block's rank, plus one, in front of them.
 const SHARED_BITS: u32 = 24;
@@ -17,7 +18,21 @@ struct Thread<'k, const PROFILES: bool> {
     parameter: &'k [u8],
     /// Instructions so far.
     executed: u64,
+    /// The copies that it has not waited for, and the groups that it has committed.
+    copies: VecDeque<Copy>,
+    groups: u64,
 }
+
+/// A copy of 16 bytes to shared memory. It writes [`IN_FLIGHT`] when it starts, and its bytes as late as it may.
+struct Copy {
+    group: u64,
+    to: u64,
+    bytes: u128,
+    /// The depth of its bytes on the thread's path.
+    depth: u32,
+}
+
+const IN_FLIGHT: u128 = 0x7f7f_7f7f_ff7f_ff7f_7f7f_7f7f_ff7f_ff7f;
 
 /// Executes `kernel` as the thread that calls it.
 pub(crate) fn run(kernel: &Kernel, parameter: &[u8]) {
@@ -26,14 +41,20 @@ pub(crate) fn run(kernel: &Kernel, parameter: &[u8]) {
 
 fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
     let path = Path::new(if PROFILES { kernel.registers } else { 0 });
-    let mut thread =
-        Thread::<PROFILES> { registers: vec![0; kernel.registers], path, parameter, executed: 0 };
+    let mut thread = Thread::<PROFILES> {
+        registers: vec![0; kernel.registers],
+        path,
+        parameter,
+        executed: 0,
+        copies: VecDeque::new(),
+        groups: 0,
+    };
     let mut counts = vec![0; if PROFILES { kernel.basic_blocks + 1 } else { 0 }];
     let (mut at, mut arrival) = (0, 0);
     while let Some(Instruction { guard: (guard, runs_if), operation, line, begins }) = kernel.code.get(at) {
         if PROFILES {
             counts[*begins as usize] += 1;
-            thread.path.begin(operation, *guard);
+            thread.path.begin(operation, *guard, 16 * thread.copies.len() as u32);
         }
         at += 1;
         thread.executed += 1;
@@ -254,6 +275,23 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 let bytes = self.get(bytes) as u32;
                 profile::read(self.get(from), bytes);
                 mbarrier::bulk_copy(self.word(to), bytes, self.get(from), bytes, self.word(barrier));
+            }
+            Operation::Copy(to, from) => {
+                let [to, from] = self.all([to, from]);
+                profile::read(from, 16);
+                let (bytes, depth) = (device::load(device::global(), from, 16), self.path.of_load());
+                device::store(device::own_shared(), to, 16, IN_FLIGHT);
+                self.copies.push_back(Copy { group: self.groups, to, bytes, depth });
+            }
+            Operation::CommitCopies => self.groups += 1,
+            Operation::WaitForCopies(pending) => {
+                let end = self.groups.saturating_sub(self.get(pending));
+                while let Some(Copy { to, bytes, depth, .. }) =
+                    self.copies.pop_front_if(|copy| copy.group < end)
+                {
+                    device::store(device::own_shared(), to, 16, bytes);
+                    self.path.loads = self.path.loads.max(depth);
+                }
             }
             // Nothing but the address is checked.
             Operation::Prefetch(from) => _ = device::load(device::global(), self.get(from), 1),

@@ -166,8 +166,10 @@ impl fmt::Display for GpuPlan {
         }
         if let Some(bytes) = self.wanted_workspace {
             let gain = match self.backend {
-                Backend::Baseline => "a second kernel could sort the items",
-                Backend::Cluster | Backend::Grid => "all multiprocessors could work on a segment",
+                Backend::Baseline if !self.kernel.starts_with("serving") => {
+                    "a second kernel could sort the items"
+                }
+                _ => "all multiprocessors could work on a segment",
             };
             write!(f, "\nfaster    with a workspace of {bytes} bytes: {gain}")?;
         }

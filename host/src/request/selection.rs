@@ -111,6 +111,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
             fill: None,
             fills_to_pitch: false,
             workspace: None,
+            is_workspace_zeroed: false,
         };
         Request { call, marker: PhantomData }
     }

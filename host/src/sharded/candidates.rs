@@ -231,6 +231,7 @@ impl Candidates {
             fill: None,
             fills_to_pitch: false,
             workspace: None,
+            is_workspace_zeroed: false,
         }
     }
 
@@ -287,6 +288,7 @@ impl Candidates {
             fill: call.fill.map(|fill| if is_index { index_as_value(fill, width) } else { fill }),
             fills_to_pitch: false,
             workspace: None,
+            is_workspace_zeroed: false,
         }
     }
 }

@@ -230,6 +230,7 @@ impl Copying<'_> {
             fill: None,
             fills_to_pitch: false,
             workspace: None,
+            is_workspace_zeroed: false,
         }
     }
 

@@ -6,6 +6,7 @@ use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Tests, quietly};
 use super::jobs;
+use super::kernels::divided;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk_abi::plan::{Family, ServingVariant};
@@ -88,6 +89,8 @@ struct Recipe {
     has_clusters: bool,
     forced: Option<Family>,
     variant: ServingVariant,
+    /// Whether a forced family divides the rows by their lengths, if it can.
+    divides: bool,
 }
 
 /// A power of two of at most `most`, or its neighbour: kernels and methods change there. Now and then any number.
@@ -144,7 +147,7 @@ impl Recipe {
                 rng,
                 &[
                     ServingVariant::Usual,
-                    ServingVariant::Filters,
+                    ServingVariant::Streams,
                     ServingVariant::Misled,
                     ServingVariant::Misled,
                 ],
@@ -186,6 +189,7 @@ impl Recipe {
             has_clusters: rng.random_bool(0.9),
             variant: ServingVariant::Usual,
             forced: rng.random_bool(0.3).then(|| pick(rng, Family::ALL)),
+            divides: seed % 5 < 3,
         }
     }
 
@@ -220,6 +224,8 @@ impl Recipe {
             .with_serving_variant(self.variant);
         let gpu = if self.has_clusters { gpu } else { gpu.treated_as(8, 0) };
         let gpu = self.forced.into_iter().fold(gpu, Gpu::with_forced_family);
+        let gpu =
+            self.forced.filter(|_| self.divides).map(divided).into_iter().fold(gpu, Gpu::with_candidate);
         let Shape { segments, row, k } = self.shape;
         match (self.job, self.key) {
             (Job::Draw, _) => {

@@ -6,7 +6,7 @@ use cluster_topk::requirement::OutputOrdering;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::UsualRows;
-use cluster_topk_abi::plan::{Demand, Family, Planner, ServingVariant};
+use cluster_topk_abi::plan::{Candidate, Demand, Family, Form, Planner, ServingVariant};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::key::TestKey;
@@ -64,6 +64,11 @@ impl Call {
         }
         Case { states_bound: false, ..case }
     }
+}
+
+/// The divided launch of a family. An engine ignores it if the family has none.
+pub(crate) const fn divided(family: Family) -> Candidate {
+    Candidate { family, width: 1, form: Form::Divided, is_around: false }
 }
 
 /// Those for keys of type `K`.
@@ -124,6 +129,15 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
                         (100, 40_000, k),
                         Kind::Ragged,
                     );
+                    let split =
+                        forced(family).with_max_multiprocessors(2).unwrap().with_candidate(divided(family));
+                    add(
+                        entry,
+                        split.clone().with_serving_variant(ServingVariant::Misled),
+                        (1, 30_000, k),
+                        Kind::Options,
+                    );
+                    add(entry, split.with_max_multiprocessors(1).unwrap(), (12, 40_000, k), Kind::Ragged);
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! What calls cost, as the emulated driver counts it: launches, workspace, bytes read and instructions.
 
 use super::harness::Tests;
+use super::kernels::divided;
 use cluster_topk::args::Argument;
 use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, CudaStream, DevicePtr};
 use cluster_topk::prelude::*;
@@ -33,7 +34,8 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(second_attempts, "132");
     add!(the_usual_path, "132");
     add!(the_longest_path, "132");
-    add!(long_rows_get_clusters, "132");
+    add!(a_stream_is_under_way_and_has_few_barriers, "132");
+    add!(multiprocessors_read_alike, "132");
     add!(the_order_of_nans_is_free, "132");
     add!(a_router_reads_once, "132");
     add!(a_draw_without_top_k_sorts_nothing, "132");
@@ -63,10 +65,12 @@ struct Work {
     read: usize,
     /// The instructions of the busiest block of each launch, added up.
     busiest: f64,
-    /// The most bytes that one block has read.
+    /// The most bytes that one block has read from one buffer.
     most_read: usize,
     /// Block barriers, cluster barriers and dependent loads on the longest path of the last launch.
     path: [u32; 3],
+    /// The most bytes that a block has had on their way at a barrier.
+    in_flight: usize,
 }
 
 const OPTIONS: [&str; 13] = [
@@ -90,11 +94,22 @@ fn counted(stream: &Arc<CudaStream>, keys: &CudaSlice<f32>, run: impl FnOnce()) 
     for line in fs::read_to_string(folder.join("work.csv")).unwrap().lines() {
         let fields: Vec<&str> = line.split(',').collect();
         work.steps.push(fields[0].into());
-        if let [_, cooperative, _, busiest, most_read, barriers, cluster_barriers, loads, read @ ..] =
-            &fields[..]
+        if let [
+            _,
+            cooperative,
+            _,
+            busiest,
+            most_read,
+            barriers,
+            cluster_barriers,
+            loads,
+            in_flight,
+            read @ ..,
+        ] = &fields[..]
         {
             work.most_read = work.most_read.max(most_read.parse().unwrap());
             work.path = [barriers, cluster_barriers, loads].map(|count| count.parse().unwrap());
+            work.in_flight = in_flight.parse().unwrap();
             work.is_cooperative |= *cooperative == "true";
             work.busiest += busiest.parse::<f64>().unwrap();
             work.read += read
@@ -126,7 +141,7 @@ impl Call<'_> {
         let [mut indices, mut raw, mut better, mut counts] =
             [k, k, 1, 1].map(|each| stream.alloc_zeros::<u32>(rows * each).unwrap());
         let (mut kth, mut workspace) =
-            (stream.alloc_zeros::<f32>(rows).unwrap(), stream.alloc_zeros::<u8>(8 << 20).unwrap());
+            (stream.alloc_zeros::<f32>(rows).unwrap(), stream.alloc_zeros::<u8>(16 << 20).unwrap());
 
         let size =
             length.map_or(pitch.lower(), |_| DeferredSequence::new(&lengths).bounds(0..=pitch).lower());
@@ -164,7 +179,10 @@ impl Call<'_> {
         .require_contract(contract)
         .unwrap();
         let bytes = request.workspace_bytes(&env).unwrap();
-        let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
+        let work = counted(stream, &keys, || {
+            // SAFETY: it is new, and zero.
+            unsafe { request.zeroed_workspace(&mut workspace) }.run(&env).unwrap()
+        });
 
         let indices = stream.clone_dtoh(&indices).unwrap();
         for (row, indices) in host.chunks(pitch).zip(indices.chunks(k)).filter(|_| options.is_empty()) {
@@ -283,23 +301,50 @@ fn the_longest_path() {
     }
 }
 
-/// One row in ten is full, and the others have 3,000 keys.
-fn long_rows_get_clusters() {
+/// A block and a cluster. The only barriers with keys on their way are those that come before the bound is known.
+fn a_stream_is_under_way_and_has_few_barriers() {
     let stream = &stream();
-    for (rows, pitch) in [(12, 1 << 19), (150, 1 << 17)] {
-        let lengths: Vec<i32> =
-            (0..rows).map(|row| if row % 10 == 3 { pitch as i32 } else { 3000 }).collect();
-        let keys: Vec<f32> = (0..rows * pitch).map(|index| (index * 7919 % 1_000_003) as f32).collect();
-        let (keys, on_device) = (stream.clone_htod(&keys).unwrap(), stream.clone_htod(&lengths).unwrap());
-        let mut out = stream.alloc_zeros::<u32>(rows * 512).unwrap();
+    for (family, multiprocessors, pitch, in_flight, barriers) in [
+        (Family::ServingLarge, 1, 32_768, 128 << 10, [6, 0]),
+        (Family::Serving, 1, 65_536, 64 << 10, [6, 0]),
+        (Family::ServingClusterLarge, 2, 131_072, 128 << 10, [6, 2]),
+        (Family::ServingClusterLarge, 132, 1 << 20, 128 << 10, [6, 2]),
+    ] {
+        let plain = Call::plain(1, pitch, 2048);
+        let call = Call {
+            length: Some(pitch),
+            options: &["pages", "fill"],
+            forced: Some((family, multiprocessors)),
+            ..plain
+        };
+        let work = call.of_normal_keys(stream);
+        assert!(
+            work.steps.len() == 1 && work.in_flight == in_flight && work.path[..2] == barriers,
+            "{call:?}: {work:?}"
+        );
+        assert!(work.read < 4 * pitch * 9 / 8 + 16, "{call:?}: {work:?}");
+    }
+}
+
+/// One row in ten is full, and the others have 1,024 to 8,192 keys. Each multiprocessor runs one block.
+fn multiprocessors_read_alike() {
+    let stream = &stream();
+    for (rows, pitch) in [(1, 1 << 20), (64, 1 << 17), (256, 1 << 18)] {
+        let length = |row: usize| if row % 10 == 3 || rows == 1 { pitch } else { 1024 + row * 2731 % 7168 };
+        let (rng, mut keys) = (&mut rng(3), vec![0.0; rows * pitch]);
+        (0..rows).for_each(|row| keys[row * pitch..][..length(row)].fill_with(|| rng.random()));
+        let lengths = Vec::from_iter((0..rows).map(|row| length(row) as i32));
+        let (keys, lengths) = (stream.clone_htod(&keys).unwrap(), stream.clone_htod(&lengths).unwrap());
+        let mut out = stream.alloc_zeros::<u32>(rows * 2048).unwrap();
         let segments =
-            Segments::rows(&keys, rows, DeferredSequence::new(&on_device).bounds(0..=pitch)).pitch(pitch);
-        let env = Env::gpu(Gpu::on(stream.clone()).unwrap());
-        let work = counted(stream, &keys, || max_indices(segments, 512, &mut out).run(&env).unwrap());
-        let most = (2 * lengths.iter().sum::<i32>() as usize / 132).max(pitch / 8).max(32_768);
-        // A sample, and the lengths, come on top.
-        assert!(work.most_read <= 4 * most * 11 / 10, "{rows} x {pitch}: {work:?}");
-        assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{work:?}");
+            Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=pitch)).pitch(pitch);
+        let env = Env::gpu(Gpu::on(stream.clone()).unwrap().with_candidate(divided(Family::ServingLarge)));
+        let env = env.require((NotGuaranteed, Unspecified, Unsorted));
+        let request = max_indices(segments, 2048, &mut out);
+        let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
+        let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
+        assert!(2 * work.most_read <= 3 * work.read / 132, "{rows} x {pitch}: {work:?}");
+        assert!(!work.is_cooperative && work.steps == ["memset", "serving_32_t1024"], "{work:?}");
     }
 }
 
@@ -345,8 +390,8 @@ fn ragged_segments_by_their_mean() {
     let unknown = counted(stream, &keys, || {
         max_indices(Segments::ragged(&keys, &offsets), 8, &mut out).run(&env).unwrap()
     });
-    // The other two launches find nothing to do. A block has eight segments there, and four otherwise.
-    assert_eq!(unknown.steps, ["warp_32_by_length", "serving_32_t256", "serving_cluster_32_t512"]);
+    // The second launch finds nothing to do. A block has eight segments there, and four otherwise.
+    assert_eq!(unknown.steps, ["warp_32_by_length", "serving_32_t256"]);
     assert!(
         unknown.read <= stated.read && unknown.busiest <= 3.1 * stated.busiest,
         "{unknown:?}, {stated:?}"
@@ -366,15 +411,14 @@ fn no_keys_are_slow() {
         (Call::plain(1, 1 << 20, 1024), 1.5, 1.5),
         // A ramp takes a second pass, and so do ties.
         (general(of_batch(Family::ServingCluster, 1, 132)), 1.6, 1.9),
-        // A plateau at the k-th key takes the usual path in vain, and then that general one, which has 2.6 times the instructions.
-        (of_batch(Family::ServingCluster, 1, 132), 1.6, 1.0 + 1.9 * 2.6),
+        (of_batch(Family::ServingCluster, 1, 132), 1.6, 2.0),
         (of_batch(Family::ServingCluster, 1, 2), 1.6, 1.6),
         // It takes a second attempt.
         (of_batch(Family::SampledCluster, 3, 7), 1.7, 1.7),
     ] {
         let (len, mut sum) = (call.pitch, 0.0);
         type Keys<'k> = &'k mut dyn FnMut(usize, f32) -> f32;
-        let all: [(&str, Keys<'_>); 11] = [
+        let all: [(&str, Keys<'_>); 13] = [
             ("a running sum", &mut |_, z| {
                 sum += z;
                 sum
@@ -387,12 +431,21 @@ fn no_keys_are_slow() {
             ("a period of 100", &mut |i, z| if i % 100 == 37 { z + 10.0 } else { z }),
             ("a ramp", &mut |i, z| z + 20.0 * i as f32 / len as f32),
             ("a window", &mut |i, z| if (40_000..43_000).contains(&i) { z + 8.0 } else { z }),
+            ("one key", &mut |_, _| 1.0),
             ("zeros", &mut |_, z| if z > 3.0 { z - 3.0 } else { 0.0 }),
             ("−∞", &mut |i, z| if i < 1000 { z } else { f32::NEG_INFINITY }),
+            ("coarse scores", &mut |_, z| half::bf16::from_f32(z + 40.0).to_f32()),
         ];
         let normal = call.of_normal_keys(stream);
         for (nth, (name, key)) in all.into_iter().enumerate() {
-            let (work, most) = (call.work(stream, key), if nth < 9 { most } else { most_on_plateaus });
+            let (work, most) = (
+                call.work(stream, key),
+                match nth {
+                    0..9 => most,
+                    9..12 => most_on_plateaus,
+                    _ => 2.0,
+                },
+            );
             assert!(work.busiest <= most * normal.busiest, "{name}: {work:?}, {normal:?}");
         }
     }

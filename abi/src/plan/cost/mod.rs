@@ -73,8 +73,22 @@ pub struct ServingCosts {
     pub usual_kilo_thread: u64,
     /// 1,024 keys in shared memory.
     pub kilo_slot: u64,
-    /// 1,024 keys that pass a filter, or the usual path.
+    /// 1,024 keys on the usual path.
     pub kilo_key: u64,
+    /// By how many percent instructions take longer with half of the threads that a multiprocessor can run.
+    pub idle_percent: u64,
+    /// What a block waits for its sample.
+    pub sample: u64,
+    /// The instructions of 1,024 threads for a streamed row, without those for keys.
+    pub streaming_kilo_thread: u64,
+    /// 1,024 streamed keys.
+    pub streamed_kilo_key: u64,
+    /// 1,024 candidates among them.
+    pub kilo_candidate: u64,
+    /// Dividing the rows by their lengths.
+    pub division: u64,
+    /// Bringing the candidates of a split row to its last block.
+    pub handover: u64,
     /// 1,024 selected items.
     pub kilo_item: u64,
     /// A MiB that the whole device reads.

@@ -43,10 +43,8 @@ bitflags::bitflags! {
         const OPTIONS = 2;
         /// Its calls with lengths on the device. A family that is sized for the longest row takes as long for any other.
         const LENGTHS = 4;
-        /// Also its calls on a GPU without clusters, where only the grid gives a long row more than one block.
-        const WITHOUT_CLUSTERS = 8;
         /// Of all these, only calls with long rows: the family has not been timed on short ones.
-        const IF_LONG = 16;
+        const IF_LONG = 8;
     }
 }
 
@@ -96,25 +94,25 @@ const CLUSTER: &str = "a cluster per segment";
 const GROUP: &str = "a group of thread blocks per segment";
 
 families! {
-    Subwarp             "subwarp"               Baseline LANES   subwarp::launch,             [1],            [],               PLAIN | LENGTHS;
-    Warp                "warp"                  Baseline WARP    warp::launch,                [1],            [],               PLAIN | OPTIONS | LENGTHS;
-    Block               "block"                 Baseline BLOCK   block::launch,               [1],            [],               PLAIN;
-    BlockOfMoreThreads  "block-more-threads"    Baseline BLOCK   block::of_more_threads,      [1],            [],               PLAIN;
-    BlockPipelined      "block-pipelined"       Baseline IN_TURN block::pipelined,            [1],            [],               PLAIN;
-    HeldCluster         "held-cluster"          Cluster  CLUSTER held_cluster::launch,        [1, 2, 4, 8],   [],               PLAIN | IF_LONG;
-    HeldClusterLong     "held-cluster-long"     Cluster  CLUSTER held_cluster::launch,        [1, 2, 4, 8],   [],               PLAIN | IF_LONG;
-    HeldWorkspace       "held-workspace"        Grid     GROUP   held_workspace::launch,      [1],            [],               PLAIN | WITHOUT_CLUSTERS | IF_LONG;
-    DelegatesWorkspace  "delegates-workspace"   Grid     GROUP   delegates_workspace::launch, [1],            [],               PLAIN | OPTIONS | LENGTHS | WITHOUT_CLUSTERS | IF_LONG;
-    SampledCluster      "sampled-cluster"       Cluster  CLUSTER sampled_cluster::launch,     [1, 2, 4, 8],   [],               PLAIN | IF_LONG;
-    SampledBlock        "sampled-block"         Grid     GROUP   sampled_grid::by_blocks,     [1],            [],               ;
-    SampledCooperative  "sampled-cooperative"   Grid     GROUP   sampled_grid::cooperative,   [1],            [],               PLAIN | OPTIONS | IF_LONG;
-    ClusterRadix        "cluster-radix"         Cluster  CLUSTER cluster_radix::launch,       CLUSTER_WIDTHS, [Half],           PLAIN | IF_LONG;
-    ServingSmall        "serving-t256"          Baseline BLOCK   serving::launch::<256>,      [1],            [Late, Streamed], OPTIONS | LENGTHS;
-    Serving             "serving-t512"          Baseline BLOCK   serving::launch::<512>,      [1],            [Late, Streamed], OPTIONS | LENGTHS;
-    ServingLarge        "serving-t1024"         Baseline BLOCK   serving::launch::<1024>,     [1],            [Late, Streamed], OPTIONS | LENGTHS;
-    ServingClusterSmall "serving-cluster-t256"  Cluster  CLUSTER serving::launch::<256>,      [2, 4, 8, 16],  [Late, Streamed], OPTIONS | LENGTHS;
-    ServingCluster      "serving-cluster-t512"  Cluster  CLUSTER serving::launch::<512>,      [2, 4, 8, 16],  [Late, Streamed], OPTIONS | LENGTHS;
-    ServingClusterLarge "serving-cluster-t1024" Cluster  CLUSTER serving::launch::<1024>,     [2, 4, 8, 16],  [Late, Streamed], OPTIONS | LENGTHS;
+    Subwarp             "subwarp"               Baseline LANES   subwarp::launch,             [1],            [],                        PLAIN | LENGTHS;
+    Warp                "warp"                  Baseline WARP    warp::launch,                [1],            [],                        PLAIN | OPTIONS | LENGTHS;
+    Block               "block"                 Baseline BLOCK   block::launch,               [1],            [],                        PLAIN;
+    BlockOfMoreThreads  "block-more-threads"    Baseline BLOCK   block::of_more_threads,      [1],            [],                        PLAIN;
+    BlockPipelined      "block-pipelined"       Baseline IN_TURN block::pipelined,            [1],            [],                        PLAIN;
+    HeldCluster         "held-cluster"          Cluster  CLUSTER held_cluster::launch,        [1, 2, 4, 8],   [],                        PLAIN | IF_LONG;
+    HeldClusterLong     "held-cluster-long"     Cluster  CLUSTER held_cluster::launch,        [1, 2, 4, 8],   [],                        PLAIN | IF_LONG;
+    HeldWorkspace       "held-workspace"        Grid     GROUP   held_workspace::launch,      [1],            [],                        PLAIN | IF_LONG;
+    DelegatesWorkspace  "delegates-workspace"   Grid     GROUP   delegates_workspace::launch, [1],            [],                        PLAIN | OPTIONS | IF_LONG;
+    SampledCluster      "sampled-cluster"       Cluster  CLUSTER sampled_cluster::launch,     [1, 2, 4, 8],   [],                        PLAIN | IF_LONG;
+    SampledBlock        "sampled-block"         Grid     GROUP   sampled_grid::by_blocks,     [1],            [],                        ;
+    SampledCooperative  "sampled-cooperative"   Grid     GROUP   sampled_grid::cooperative,   [1],            [],                        PLAIN | OPTIONS | IF_LONG;
+    ClusterRadix        "cluster-radix"         Cluster  CLUSTER cluster_radix::launch,       CLUSTER_WIDTHS, [Half],                    PLAIN | IF_LONG;
+    ServingSmall        "serving-t256"          Baseline BLOCK   serving::launch::<256>,      [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS;
+    Serving             "serving-t512"          Baseline BLOCK   serving::launch::<512>,      [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS;
+    ServingLarge        "serving-t1024"         Baseline BLOCK   serving::launch::<1024>,     [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS;
+    ServingClusterSmall "serving-cluster-t256"  Cluster  CLUSTER serving::launch::<256>,      [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS;
+    ServingCluster      "serving-cluster-t512"  Cluster  CLUSTER serving::launch::<512>,      [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS;
+    ServingClusterLarge "serving-cluster-t1024" Cluster  CLUSTER serving::launch::<1024>,     [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS;
 }
 
 impl Family {

@@ -209,7 +209,6 @@ impl Arguments {
                     by_host_clock: self.host_clock,
                     has_one_input: self.tune.is_some(),
                     candidate: None,
-                    variant: None,
                 }));
             }
         }

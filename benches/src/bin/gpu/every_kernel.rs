@@ -7,7 +7,6 @@ use super::{compare, measure};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::gpu::ClusterCaps;
-use cluster_topk_abi::plan::ServingVariant::{FewerBuckets, General, WholeRange};
 use cluster_topk_abi::plan::{Candidate, Family, Form};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::results::{self, Row};
@@ -25,7 +24,6 @@ fn time<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     skipped: &mut Skipped,
 ) -> Result<Option<f64>, Box<dyn Error>> {
     let gpu = setting.candidate.into_iter().fold(gpu.clone(), Gpu::with_candidate);
-    let gpu = setting.variant.into_iter().fold(gpu, Gpu::with_serving_variant);
     let time =
         input.plan(&gpu, setting).and_then(|plan| measure::planned(&gpu, input, (setting, &plan), None));
     skipped.unless_done(input.case(setting), time)
@@ -40,7 +38,7 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
 ) -> Result<Vec<Row>, Box<dyn Error>> {
     // Options that a family does not serve take further launches, which the fit knows nothing of.
     let mut all = input.candidates(gpu, unforced)?;
-    all.retain(|one| !one.is_around && matches!(one.form, Form::Usual | Form::Half));
+    all.retain(|one| !one.is_around && matches!(one.form, Form::Usual | Form::Half | Form::Divided));
     // Cluster radix competes only where candidates cannot be gathered. Elsewhere its best launch will do.
     let best_radix = all.iter().copied().find(|one| one.family == Family::ClusterRadix);
     let gathers = input.shape.k <= ClusterCaps::NONE.read_once_max_k as usize;
@@ -66,7 +64,7 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     Ok(rows)
 }
 
-/// Checks and times each launch of the serving kernel, and then the variants of the fastest.
+/// Checks and times each launch of the serving kernel.
 pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
@@ -74,19 +72,8 @@ pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     skipped: &mut Skipped,
 ) -> Result<(), Box<dyn Error>> {
     let is_timed = |one: &Candidate| one.family.is_serving() && !one.is_around;
-    let mut times = Vec::new();
     for candidate in input.candidates(gpu, unforced)?.into_iter().filter(is_timed) {
-        let named = Setting { candidate: Some(candidate), ..unforced };
-        times.extend(
-            time(gpu, input, named, skipped)?
-                .filter(|_| candidate.form == Form::Usual)
-                .map(|time| (time, named)),
-        );
-    }
-    if let Some((_, fastest)) = times.into_iter().min_by(|one, other| one.0.total_cmp(&other.0)) {
-        for variant in [General, FewerBuckets, WholeRange] {
-            time(gpu, input, Setting { variant: Some(variant), ..fastest }, skipped)?;
-        }
+        time(gpu, input, Setting { candidate: Some(candidate), ..unforced }, skipped)?;
     }
     Ok(())
 }

@@ -69,7 +69,8 @@ macro_rules! with_request {
             ($begun:expr) => {{
                 let request = extras::with_options($begun, (options, shape), &*mask, kth, better);
                 let $request = match &mut $input.workspace {
-                    Some(workspace) => request.workspace(workspace),
+                    // SAFETY: `plan` has made it of zeros, and only these calls use it, on one stream.
+                    Some(workspace) => unsafe { request.zeroed_workspace(workspace) },
                     None => request,
                 };
                 $body
@@ -168,7 +169,9 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         let env = &setting.env(gpu)?;
         self.workspace = None;
         let bytes = with_request!(self, setting, 0, |request| request.workspace_bytes(env)?);
-        self.workspace = (bytes > 0).then(|| gpu.stream().alloc_zeros::<u8>(bytes)).transpose()?;
+        self.workspace = (bytes > 0)
+            .then(|| gpu.stream().alloc_zeros::<u8>(bytes + cluster_topk::ZEROED_WORKSPACE_EXTRA))
+            .transpose()?;
         Ok(with_request!(self, setting, 0, |request| request.plan(env)?))
     }
 
@@ -189,6 +192,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         limit: Duration,
     ) -> Result<Report, cluster_topk::Error> {
         let env = &setting.env(gpu)?;
+        self.workspace = None;
         with_request!(self, setting, 0, |request| request.tune_within(env, limit))
     }
 

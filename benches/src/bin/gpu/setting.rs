@@ -5,7 +5,7 @@ use cluster_topk::env::{BackendOverride, Env};
 use cluster_topk::gpu::{ClusterCaps, ClusterSizing, Streaming};
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::{Candidate, ServingVariant};
+use cluster_topk_abi::plan::Candidate;
 use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
@@ -77,9 +77,8 @@ pub(crate) struct Setting {
     pub(crate) by_host_clock: bool,
     /// Whether all calls read the same keys.
     pub(crate) has_one_input: bool,
-    /// The launch that is forced, and the variant of the serving kernel.
+    /// The launch that is forced.
     pub(crate) candidate: Option<Candidate>,
-    pub(crate) variant: Option<ServingVariant>,
 }
 
 impl Setting {
@@ -120,9 +119,6 @@ impl fmt::Display for Setting {
         }
         if let Some(candidate) = self.candidate {
             write!(f, "-{candidate}")?;
-        }
-        if let Some(variant) = self.variant {
-            write!(f, "-{}", format!("{variant:?}").to_lowercase())?;
         }
         if self.element_stride > 1 {
             write!(f, "-e{}", self.element_stride)?;

@@ -1,107 +1,127 @@
-//! Which rows a block or a cluster selects from. Launches that share the rows of a call each compute the assignment from the lengths, in the same way.
+//! Which rows a block selects from, if that depends on their lengths.
 //!
-//! A row is *long* if it has more than 32,768 keys, and more than one and a half times the keys of the call per multiprocessor. The clusters lay the long
-//! rows end to end and divide that line into equal shares; each takes the rows whose middle lies in its share. So no cluster reads more than twice its
-//! share, unless it has a single row.
+//! In a *divided* launch every block computes the same list of jobs. A share is the keys of the call divided by the blocks. A row of two shares or more
+//! is *split*: it gets a block for each whole share. These jobs come first, so each is the first job of its block. The other rows follow, and the
+//! blocks take them in turn, forwards and then backwards.
 
 use super::group::Group;
 use super::{Memory, own, shared};
-use crate::arch::thread;
-use crate::output::team::Team;
+use crate::arch::{Vec16, block, thread};
 use crate::primitives::segment::{derived_size, read};
-use crate::primitives::strided;
+use crate::primitives::{block_exclusive_sum, strided};
 use cluster_topk_abi::params::{Assignment, SegmentForm, ServingParams, ServingPlan};
 
 /// Ends a list of rows that is not full.
 pub(super) const END: u32 = u32::MAX;
 
-/// Row `nth` of this block's cluster.
+/// A block as one of those that read a row.
+#[derive(Clone, Copy)]
+pub(super) struct Reader {
+    pub(super) rank: u32,
+    pub(super) size: u32,
+}
+
+impl Reader {
+    pub(super) const ALONE: Self = Self { rank: 0, size: 1 };
+}
+
+/// Row `nth` of this block or its cluster, and the block's place among those between which it is split.
+///
+/// # Safety
+///
+/// [`list_rows`] has run, unless the launch has clusters.
+#[inline(always)]
+pub(super) unsafe fn row<const THREADS: u32, const IN_CLUSTER: bool>(
+    plan: &ServingPlan,
+    nth: u32,
+) -> (u32, Reader) {
+    if IN_CLUSTER || plan.assignment == Assignment::Own {
+        return (Group::<THREADS, IN_CLUSTER>::number(), Reader::ALONE);
+    }
+    let Vec16([rank, size, ..]) = shared::<u32>(Memory::SPLIT, 4).load16(0);
+    let row = if nth < Memory::MAX_ROWS { shared(Memory::ROWS, Memory::MAX_ROWS).load(nth) } else { END };
+    (row, if nth == 0 { Reader { rank, size } } else { Reader::ALONE })
+}
+
+/// The number of the part of the workspace through which the candidates of this block's split row go.
 ///
 /// # Safety
 ///
 /// [`list_rows`] has run.
 #[inline(always)]
-pub(super) unsafe fn row<const THREADS: u32, const IN_CLUSTER: bool>(plan: &ServingPlan, nth: u32) -> u32 {
-    match plan.assignment {
-        Assignment::Own if nth == 0 => Group::<THREADS, IN_CLUSTER>::number(),
-        Assignment::ByLength if nth < Memory::MAX_ROWS => shared(Memory::ROWS, Memory::MAX_ROWS).load(nth),
-        _ => END,
-    }
+pub(super) unsafe fn slab() -> u32 {
+    shared(Memory::SPLIT, 4).load(2)
 }
 
-/// Lists the rows of this block's cluster in shared memory, if they are assigned by length.
+/// Lists the rows of this block in shared memory, if they are assigned by length.
 ///
 /// # Safety
 ///
 /// All threads of the block call it together.
 #[inline(always)]
-pub(super) unsafe fn list_rows<const THREADS: u32, const IN_CLUSTER: bool>(params: &ServingParams) {
-    let (plan, rows, number) =
-        (&params.plan, params.call.num_segments, Group::<THREADS, IN_CLUSTER>::number());
+pub(super) unsafe fn list_rows<const THREADS: u32>(params: &ServingParams) {
+    /// Lengths are added up in units of so many keys.
+    const UNIT: u32 = 1024;
+    /// The jobs of split rows are counted in so many low bits, and the other rows above them.
+    const BITS: u32 = ServingPlan::MAX_BLOCKS.ilog2() + 1;
+    let (plan, number, blocks) = (&params.plan, thread::block_index(), thread::blocks());
     if plan.assignment == Assignment::Own {
         return;
     }
-    let (team, list) = (Team::<THREADS, false>::new(), shared::<u32>(Memory::ROWS, Memory::MAX_ROWS));
-    let (first, end) = if IN_CLUSTER {
-        (own() * rows.div_ceil(THREADS), (own() + 1) * rows.div_ceil(THREADS))
+    let (list, split) = (shared::<u32>(Memory::ROWS, Memory::MAX_ROWS), shared::<u32>(Memory::SPLIT, 4));
+    let sums =
+        |nth: u32, value| block_exclusive_sum::<THREADS>(shared(Memory::SCRATCH + 128 * nth, 32), value);
+    if own() < Memory::MAX_ROWS {
+        list.store(own(), END);
+    }
+    if own() == 0 {
+        split.store16(0, Vec16([0, 1, 0, 0]));
+    }
+    let is_divided = plan.assignment == Assignment::Divided;
+    let (first, count) = if is_divided {
+        (own() * plan.rows_at_once, plan.rows_at_once)
     } else {
-        let row = number * plan.rows_of_block + own();
-        (row, row + u32::from(own() < plan.rows_of_block))
+        (number * plan.rows_at_once + own(), (own() < plan.rows_at_once).into())
     };
-    let longest = if IN_CLUSTER { longest_short::<THREADS>(params) } else { ServingPlan::WARP_LEN };
-    // What a row adds to the line of long rows: 0 only if it is not long.
-    let weight = |row| {
-        Some(length(params, row))
-            .filter(|&len| len > longest)
-            .map_or(0, |len| len.wrapping_shr(plan.length_shift).max(1))
-    };
-    let (before, all) = team.sums(strided(first, end.min(rows), 1).map(weight).sum());
-    let share =
-        all / (thread::blocks() >> Group::<THREADS, IN_CLUSTER>::whole().size.trailing_zeros()).max(1) + 1;
-    // Bit `n` says that row `first + n` is this group's.
-    let (mut taken, mut start) = (0u32, before);
-    for row in strided(first, end.min(rows), 1) {
-        let len = weight(row);
-        if len > 0 && (!IN_CLUSTER || (start + len / 2).wrapping_sub(number * share) < share) {
-            taken |= 1u32.wrapping_shl(row - first);
+    let rows = || strided(first, (first + count).min(params.call.num_segments), 1);
+    // Most threads have one row, whose length is loaded once.
+    let (mut last, mut last_len, mut units) = (END, 0, 0);
+    for row in rows() {
+        (last, last_len) = (row, length(params, row));
+        units += last_len / UNIT;
+    }
+    let all = if is_divided { sums(0, units).1 } else { 0 };
+    // What a row adds to the two counts.
+    let jobs = |row| {
+        let len = if row == last { last_len } else { length(params, row) };
+        let share = || all.div_ceil(blocks.max(1)).max(ServingPlan::LEAST_KEYS_OF_THREAD * THREADS / UNIT);
+        match if is_divided && len > plan.alone_len { len / UNIT / share() } else { 0 } {
+            _ if len < plan.least_len => 0,
+            0 | 1 => 1 << BITS,
+            parts => parts.min(ServingPlan::MAX_PARTS),
         }
-        start += len;
+    };
+    let (mut before, all) = sums(1, rows().map(jobs).sum());
+    for row in rows() {
+        let (own_jobs, of_split_rows) = (jobs(row), before % (1 << BITS));
+        let job = all % (1 << BITS) + (before >> BITS);
+        if own_jobs < 1 << BITS {
+            if number.wrapping_sub(of_split_rows) < own_jobs {
+                list.store(0, row);
+                // Both numbers grow from one split row to the next.
+                split.store16(0, Vec16([number - of_split_rows, own_jobs, row.min(of_split_rows / 2), 0]));
+            }
+        } else if !is_divided {
+            list.store(job, row);
+        } else {
+            let round = job / blocks.max(1);
+            if job - round * blocks == if round.is_multiple_of(2) { number } else { blocks - 1 - number } {
+                list.store(round, row);
+            }
+        }
+        before += own_jobs;
     }
-    let (mut at, count) = team.sums(taken.count_ones());
-    while taken != 0 && at < Memory::MAX_ROWS {
-        list.store(at, first + taken.trailing_zeros());
-        (at, taken) = (at + 1, taken & (taken - 1));
-    }
-    if own() == 0 && count < Memory::MAX_ROWS {
-        list.store(count, END);
-    }
-    team.sync();
-}
-
-/// Whether a launch of clusters takes a row of `len` keys from this one.
-///
-/// # Safety
-///
-/// All threads of the block call it together.
-#[inline(always)]
-pub(super) unsafe fn is_for_clusters<const THREADS: u32>(params: &ServingParams, len: u32) -> bool {
-    len > params.plan.never_long && len > longest_short::<THREADS>(params)
-}
-
-/// The most keys of a row that is not long.
-///
-/// # Safety
-///
-/// All threads of the block call it together.
-#[inline(always)]
-unsafe fn longest_short<const THREADS: u32>(params: &ServingParams) -> u32 {
-    let (plan, team) = (&params.plan, Team::<THREADS, false>::new());
-    let lengths = strided(own(), params.call.num_segments, THREADS)
-        .map(|row| length(params, row).wrapping_shr(plan.length_shift));
-    let mean = team.sums(lengths.sum()).1 / plan.multiprocessors.max(1);
-    team.sync();
-    let longest = u64::from(mean + mean / 2 + 1).wrapping_shl(plan.length_shift);
-    longest.clamp(ServingPlan::NEVER_LONG.into(), u32::MAX.into()) as u32
+    block::sync();
 }
 
 /// The length of a row as it is given. The row has no more keys, and fewer if it leaves the buffer.

@@ -1,23 +1,16 @@
-//! Filling a block's slots from global memory: with all of its keys, with a sample, or with the keys within a bound.
+//! Filling a block's slots with all of its keys, and loading single keys.
 
-use super::write::each_bit;
-use super::{Memory, Row, lane, own, shared};
+use super::{Row, lane, own, shared};
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
-use crate::arch::{Vec16, begin_stage, block, opaque, warp};
+use crate::arch::{Vec16, begin_stage, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
-use crate::stages::cutoff::Cutoff;
-use cluster_topk_abi::scrambled;
 
 /// Loads of a thread that are in flight together.
-const BATCH: usize = 4;
-/// The vectors that a warp reads in one turn. The blocks of a group take turns.
-const TURN: u32 = BATCH as u32 * WARP;
-/// Bytes that a thread has brought to the L2 cache while the sample leaves the memory idle.
-const PREFETCHED: u32 = 128;
+pub(super) const BATCH: usize = 4;
 /// The ordered key of a slot without a key. Its preference is greater than any key's, so it is never selected.
 pub(super) const EMPTY: u32 = u32::MAX;
 
@@ -34,10 +27,13 @@ pub(super) struct Slots {
     pub(super) first: u32,
     /// Whether the keys are in global memory only.
     pub(super) are_unread: bool,
+    /// Whether they come from a stream, which has counted them for the first pass of a search. Its first bucket has all better keys, too.
+    pub(super) are_candidates: bool,
 }
 
 impl Slots {
-    pub(super) const UNREAD: Self = Self { count: 0, are_adjacent: false, first: 0, are_unread: true };
+    pub(super) const UNREAD: Self =
+        Self { count: 0, are_adjacent: false, first: 0, are_unread: true, are_candidates: true };
 }
 
 /// The least and the greatest of some ordered keys. The greatest is that of the keys plus a bias, which lets the keys that are to be ignored wrap around.
@@ -70,20 +66,19 @@ impl Extremes {
 }
 
 /// The keys of a row as aligned vectors of 16 bytes. The keys before and behind these are its *edges*; all keys are, unless they are adjacent.
-struct Vectors<K> {
-    keys: Global<K>,
-    head: u32,
-    count: u32,
+pub(super) struct Vectors<K> {
+    pub(super) keys: Global<K>,
+    pub(super) head: u32,
+    pub(super) count: u32,
 }
 
 impl<K: Key> Vectors<K> {
-    const KEYS: u32 = K::PER_VEC16 as u32;
+    pub(super) const KEYS: u32 = K::PER_VEC16 as u32;
 
     #[inline(always)]
-    fn of(window: &Segment<'_, K>) -> Self {
+    pub(super) fn of(window: &Segment<'_, K>, are_adjacent: bool) -> Self {
         let (keys, len) = (window.keys(), window.len());
-        let head =
-            if window.params.key_element_stride == 1 { keys.elements_to_align16().min(len) } else { len };
+        let head = if are_adjacent { keys.elements_to_align16().min(len) } else { len };
         Self { keys: keys.slice(head.into(), (len - head).into()), head, count: (len - head) / Self::KEYS }
     }
 
@@ -99,7 +94,7 @@ impl<K: Key> Vectors<K> {
 
     /// The bits of key `nth` of a word, in its highest ones.
     #[inline(always)]
-    fn key_of(word: u32, nth: u32) -> u32 {
+    pub(super) fn key_of(word: u32, nth: u32) -> u32 {
         match (K::BYTES, nth % 2) {
             (4, _) => word,
             (_, 0) => word << 16,
@@ -108,7 +103,7 @@ impl<K: Key> Vectors<K> {
     }
 
     #[inline(always)]
-    fn key(vector: Vec16, lane: usize) -> u32 {
+    pub(super) fn key(vector: Vec16, lane: usize) -> u32 {
         Self::key_of(vector.0[lane * K::BYTES as usize / 4], lane as u32)
     }
 }
@@ -121,17 +116,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         unsafe { shared(self.params.plan.memory.slots, 2 * self.params.plan.capacity) }
     }
 
-    /// The most keys that a block reads beyond its share: a turn, and the edges.
-    #[inline(always)]
-    pub(super) fn most_beyond_share(&self) -> u32 {
-        if self.group.has_peers() { (TURN + 2) * Vectors::<K>::KEYS + THREADS } else { 0 }
-    }
-
     /// Puts a contiguous part of the keys into the slots. Whole vectors stay whole there, so the edges share theirs with empty slots.
     #[inline(always)]
     pub(super) fn hold(&self, window: &Segment<'_, K>) -> (Slots, Extremes) {
         begin_stage!("hold");
-        let (vectors, order, per_vector) = (Vectors::of(window), &self.params.order, Vectors::<K>::KEYS);
+        let (vectors, order, per_vector) =
+            (Vectors::of(window, true), &self.params.order, Vectors::<K>::KEYS);
         let (share, rank, len) = (self.group.share(vectors.count), self.group.rank, window.len());
         let (first, end) = (vectors.count.min(rank * share), vectors.count.min((rank + 1) * share));
         let front = if rank == 0 && vectors.head > 0 { per_vector } else { 0 };
@@ -168,69 +158,29 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             extremes.add(ordered, order.bias);
             slots.store(edge, ordered);
         }
-        (Slots { count, are_adjacent: true, first: first_index, are_unread: false }, extremes)
+        (
+            Slots { count, are_adjacent: true, first: first_index, are_unread: false, are_candidates: false },
+            extremes,
+        )
     }
 
-    /// Puts this block's keys within `bound` into the slots, and counts them, also those that find none. With a `step` above 1 it takes a
-    /// sample: one key of each step, which `seed` chooses.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the block call it together, after [`clear_counts`](Self::clear_counts).
-    #[inline(always)]
-    pub(super) unsafe fn keep(&self, bound: Cutoff<u32>, step: u32, seed: u32) -> Extremes {
-        begin_stage!("filter");
-        // The counter is cleared, and the row remembered.
-        block::sync();
-        let (plan, vectors) = (&self.params.plan, Vectors::of(&self.window()));
-        let (count, slots, mut extremes) = (self.counter(Memory::KEPT), self.slots(), Extremes::NONE);
-        let mut store = |at: u32, ordered, preference| {
-            extremes.add(ordered, self.params.order.bias);
-            if at < plan.capacity {
-                slots.store(at, ordered);
-                slots.store(plan.capacity + at, preference);
-            }
-        };
-        if step > 1 {
-            let first = (self.group.rank * THREADS + own()) * const { PREFETCHED / K::BYTES };
-            if first < vectors.count * Vectors::<K>::KEYS {
-                vectors.keys.prefetch(first.into());
-            }
-        } else {
-            self.filter(&vectors, bound, |keys| count.fetch_add(0, keys), &mut store);
-        }
-        let vectors = Vectors::of(&self.window());
-        let skipped = if step > 1 { 0 } else { vectors.count * Vectors::<K>::KEYS };
-        let index_of = |first: u32| {
-            let jitter = ((u64::from(scrambled(first ^ seed << 31)) * u64::from(step)) >> 32) as u32;
-            if first < vectors.head { first + jitter } else { first + jitter + skipped }
-        };
-        self.each_loose::<BATCH>(self.window().len() - skipped, step, index_of, |ordered, preference| {
-            if bound.admits(ordered, preference) {
-                store(count.fetch_add(0, 1), ordered, preference);
-            }
-        });
-        extremes
-    }
-
-    /// Loads single keys, `N` at a time: key `index_of(n)` for this thread's multiples `n` of `step` below `end`. Calls `each` with the ordered key and the
+    /// Loads single keys, `N` at a time: key `index_of(n)` for this thread's numbers `n` below `places`. Calls `each` with the ordered key and the
     /// preference of those that are there.
     #[inline(always)]
     pub(super) fn each_loose<const N: usize>(
         &self,
-        end: u32,
-        step: u32,
+        places: u32,
         index_of: impl Fn(u32) -> u32,
         mut each: impl FnMut(u32, u32),
     ) {
         let (window, order, preference) = (&self.window(), &self.params.order, self.preference());
         let (len, mask) = (window.len(), &window.mask);
-        let (threads, places) = (self.group.size * THREADS, end.div_ceil(step.max(1)));
+        let (reader, threads) = (self.reader(), self.reader().size * THREADS);
         // Warps take turns, so that the blocks have like shares of few keys, too.
-        let first = (own() & !(WARP - 1)) * self.group.size + self.group.rank * WARP + lane();
+        let first = (own() & !(WARP - 1)) * reader.size + reader.rank * WARP + lane();
         for next in strided(first, places, N as u32 * threads) {
             let indices: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads)
-                .map(|place| if place < places { index_of(place * step) } else { len });
+                .map(|place| if place < places { index_of(place) } else { len });
             let keys = indices.map(|index| load_key(window, index.min(len - 1)));
             for nth in 0..N {
                 if indices[nth] < len && !order.skips(keys[nth]) && (!mask.is_there || mask.bit(indices[nth]))
@@ -238,75 +188,6 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                     each(order.ordered(keys[nth]), preference.of_index(indices[nth]));
                 }
             }
-        }
-    }
-
-    /// Reads this block's turns, and calls `store` with a place from `reserve`, the ordered key and the preference of each key within `bound`.
-    ///
-    /// Ties with the bound are kept or dropped a turn at a time. So some more may be kept, but none is dropped that is better than one that is kept.
-    #[inline(always)]
-    fn filter(
-        &self,
-        vectors: &Vectors<K>,
-        bound: Cutoff<u32>,
-        reserve: impl Fn(u32) -> u32,
-        mut store: impl FnMut(u32, u32, u32),
-    ) {
-        let (order, group, per_vector) = (&self.params.order, self.group, Vectors::<K>::KEYS);
-        let (preference, has_mask) = (self.preference(), self.window().mask.is_there);
-        for round in
-            strided(own() / WARP, group.share(vectors.count.div_ceil(TURN)), const { THREADS / WARP })
-        {
-            // The order of the turns changes, so that no period of the keys puts the best ones into one block.
-            let turn =
-                TURN * (round * group.size + ((group.rank + (scrambled(round) >> 28)) & (group.size - 1)));
-            let first = turn + lane();
-            if first >= vectors.count {
-                continue;
-            }
-            let batch = vectors.load(first, WARP, vectors.count);
-            let index_of = |number: u32| vectors.head + number * per_vector;
-            let preferred = if preference.is_reversed() {
-                index_of(vectors.count.min(turn + TURN)) - 1
-            } else {
-                index_of(turn)
-            };
-            let drops_ties = preference.of_index(preferred) > bound.preference;
-            let Some(greatest) = bound.ordered.checked_sub(drops_ties.into()) else { continue };
-            let marked = |test: &dyn Fn(u32, u32) -> bool| {
-                let is_marked = |nth: usize| {
-                    test(batch[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4], nth as u32)
-                };
-                (0..BATCH * K::PER_VEC16)
-                    .fold(0u32, |marks, nth| if is_marked(nth) { marks | 1 << nth } else { marks })
-            };
-            let marks = if let Some([factor, addend, most]) =
-                order.within(greatest, if K::BYTES == 2 { 0xffff } else { 0 })
-            {
-                let factors = [opaque(factor << (32 - 8 * K::BYTES)), factor];
-                marked(&|word, nth| word.wrapping_mul(factors[nth as usize % 2]).wrapping_add(addend) <= most)
-            } else {
-                let passes = |key| (order.ordered(key) <= greatest) & !order.skips(key);
-                marked(&|word, nth| passes(Vectors::<K>::key_of(opaque(word), nth)))
-            };
-            let loaded = (vectors.count - first).div_ceil(WARP).min(BATCH as u32);
-            let mut marks = marks & u32::MAX.wrapping_shr(32 - loaded * per_vector);
-            if has_mask {
-                let mask = self.window().mask;
-                let number = |nth: u32| (first + nth * WARP).min(vectors.count - 1);
-                let bits = [0, 1, 2, 3].map(|nth| mask.bits(index_of(number(nth)), per_vector));
-                marks &= (0..BATCH).fold(0, |all, nth| {
-                    all | (bits[nth] & ((1 << per_vector) - 1)) << (nth as u32 * per_vector)
-                });
-            }
-            let mut at = if marks == 0 { 0 } else { reserve(marks.count_ones()) };
-            each_bit(marks, |nth| {
-                let word = nth * K::BYTES / 4;
-                let word = picked(batch.map(|vector| picked(vector.0, word)), word / 4);
-                let index = index_of(first + nth / per_vector * WARP) + nth % per_vector;
-                store(at, order.ordered(Vectors::<K>::key_of(word, nth)), preference.of_index(index));
-                at += 1;
-            });
         }
     }
 }

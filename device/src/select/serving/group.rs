@@ -17,10 +17,14 @@ pub(super) struct Group<const THREADS: u32, const IN_CLUSTER: bool> {
     pub(super) size: u32,
 }
 
-/// What all blocks of a group have put into their slots.
-pub(super) struct Filled {
-    pub(super) extremes: Extremes,
-    /// The keys of all blocks together, and the most of one block. Both include keys that found no slot.
+/// What the blocks of a group have kept.
+pub(super) struct Kept {
+    /// The range of their buckets, and whether they have dropped no key.
+    pub(super) range: [u32; 2],
+    pub(super) admits_all: bool,
+    /// Whether they had the same bound. They have, unless keys change.
+    pub(super) is_alike: bool,
+    /// The candidates of all blocks together, and the most of one block. Both include those that found no slot.
     pub(super) all: u32,
     pub(super) most: u32,
 }
@@ -110,7 +114,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// The group has such a block, and the call lies between two of its barriers.
     #[inline(always)]
-    unsafe fn load16(array: Shared<u32>, rank: u32, at: u32) -> Vec16 {
+    pub(super) unsafe fn load16(array: Shared<u32>, rank: u32, at: u32) -> Vec16 {
         #[cfg(feature = "cluster")]
         if IN_CLUSTER {
             return array.at(rank).load16(at);
@@ -119,13 +123,13 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         array.load16(at)
     }
 
-    /// Combines the extremes of all threads and the counts of all blocks. `count` is read after a barrier.
+    /// Combines the extremes of all threads.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, in a launch of the serving kernel.
     #[inline(always)]
-    pub(super) unsafe fn exchange(self, extremes: Extremes, count: impl FnOnce() -> u32) -> Filled {
+    pub(super) unsafe fn exchange(self, extremes: Extremes) -> Extremes {
         let (warps, lane) = (const { THREADS / WARP }, lane());
         let of_warps = shared::<u64>(Memory::SCRATCH, warps);
         let Extremes { least, biased } = extremes.of_warp();
@@ -134,22 +138,62 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         }
         block::sync();
         let both = of_warps.load(lane % warps);
-        let (extremes, count) =
-            (Extremes { least: both as u32, biased: (both >> 32) as u32 }.of_warp(), count());
+        let extremes = Extremes { least: both as u32, biased: (both >> 32) as u32 }.of_warp();
         if !self.has_peers() {
-            return Filled { extremes, all: count, most: count };
+            return extremes;
         }
-        let record = shared::<u32>(Memory::RECORD, 4);
-        if own() == 0 {
-            record.store16(0, Vec16([extremes.least, extremes.biased, count, 0]));
-        }
+        self.record([extremes.least, extremes.biased, 0, 0]);
         self.sync();
-        let Vec16([least, biased, count, _]) = Self::load16(record, lane & (self.size - 1), 0);
-        Filled {
-            extremes: Extremes { least, biased }.of_warp(),
-            all: warp::reduce_add(warp::ALL, if lane < self.size { count } else { 0 }),
-            most: warp::reduce_max(warp::ALL, count),
+        let [least, biased, ..] = self.recorded(lane & (self.size - 1));
+        Extremes { least, biased }.of_warp()
+    }
+
+    /// Notes four words for the group, which has had a barrier since it read the last ones.
+    #[inline(always)]
+    pub(super) fn record(self, words: [u32; 4]) {
+        if own() == 0 {
+            // SAFETY: `RECORD` has four words.
+            unsafe { shared::<u32>(Memory::RECORD, 4) }.store16(0, Vec16(words));
         }
+    }
+
+    /// Those of block `rank`.
+    ///
+    /// # Safety
+    ///
+    /// The group has such a block, and the call lies between two of its barriers.
+    #[inline(always)]
+    pub(super) unsafe fn recorded(self, rank: u32) -> [u32; 4] {
+        let record = shared::<u32>(Memory::RECORD, 4);
+        if self.has_peers() { Self::load16(record, rank, 0).0 } else { record.load16(0).0 }
+    }
+
+    /// Waits until all blocks have filtered by the bounds that they have recorded, and adds up their `counter`s.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, in a launch of the serving kernel.
+    #[inline(always)]
+    pub(super) unsafe fn kept(self, counter: Shared<u32>) -> Kept {
+        self.sync();
+        let [least, greatest, admits_all, _] = self.recorded(lane() & (self.size - 1));
+        let kept = Kept {
+            range: [least, greatest],
+            admits_all: admits_all != 0,
+            is_alike: true,
+            all: counter.load(0),
+            most: counter.load(0),
+        };
+        #[cfg(feature = "cluster")]
+        if self.has_peers() {
+            let count = if lane() < self.size { counter.at(lane()).load(0) } else { 0 };
+            let differs = [least, greatest, admits_all]
+                .into_iter()
+                .fold(0, |differs, word| differs | word ^ warp::shuffle(warp::ALL, word, 0));
+            let (all, most) = (warp::reduce_add(warp::ALL, count), warp::reduce_max(warp::ALL, count));
+            return Kept { is_alike: warp::all(warp::ALL, differs == 0), all, most, ..kept };
+        }
+        kept
     }
 
     /// Array `nth` of sums, for as many as there are `counts`.

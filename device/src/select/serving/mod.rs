@@ -4,7 +4,8 @@
 //! ```text
 //! for each row of this group:                          assign
 //!     slots = the block's keys, if they fit            fill
-//!             else those within a bound from a sample
+//!             else those within a bound                sample, stream
+//!     of a split row, the last block takes all slots   split
 //!     splitter = search(slots)                         one histogram, over the range that the keys have
 //!     list the keys that are better than the splitter  write
 //!     the leader ranks the few keys of the splitter
@@ -12,7 +13,7 @@
 //! ```
 //!
 //! A *group* is one block or a cluster. A *slot* holds an ordered key in shared memory. Items are ordered by key and then by
-//! [preference](crate::primitives::ties), so the selected set is the same under every contract. A row that one block holds takes five barriers.
+//! [preference](crate::primitives::ties), so no contract changes the steps.
 //!
 //! If keys change while the kernel runs, the result is arbitrary, but every loop ends and no access is out of bounds.
 
@@ -20,19 +21,23 @@ mod assign;
 mod fill;
 mod group;
 mod place;
+mod sample;
 mod search;
+mod split;
+mod stream;
 mod usual;
 mod write;
 
 use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
-use crate::arch::{Scalar, opaque, thread};
+use crate::arch::{Scalar, block, opaque, thread};
 use crate::output::row::Part;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
 use crate::stages::cutoff::Cutoff;
-use cluster_topk_abi::params::{ServingParams, UsualRows};
+use assign::Reader;
+use cluster_topk_abi::params::{Assignment, ServingParams, UsualRows};
 use cluster_topk_abi::policy::ServingMemory as Memory;
 use core::marker::PhantomData;
 use fill::Slots;
@@ -52,32 +57,37 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if usual.k != 0 && usual::select::<K, THREADS, IN_CLUSTER>(usual, parameter) {
         return;
     }
-    assign::list_rows::<THREADS, IN_CLUSTER>(&parameter.get());
-    for nth in 0.. {
-        let (params, cluster) = (parameter.get(), Group::<THREADS, IN_CLUSTER>::whole());
-        let number = assign::row::<THREADS, IN_CLUSTER>(&params.plan, nth);
+    if !IN_CLUSTER {
+        assign::list_rows::<THREADS>(&parameter.get());
+    }
+    let mut nth = 0;
+    loop {
+        let (params, group) = (parameter.get(), Group::<THREADS, IN_CLUSTER>::whole());
+        let (number, split) = assign::row::<THREADS, IN_CLUSTER>(&params.plan, nth);
         if number == assign::END {
             return;
         }
         if nth > 0 {
-            cluster.sync();
+            group.sync();
         }
-        let row = Row::<K, THREADS, IN_CLUSTER> { parameter, params, group: cluster, key: PhantomData };
+        let row = Row::<K, THREADS, IN_CLUSTER> { parameter, params, group, split, key: PhantomData };
         row.prepare_write(number.into());
         let whole = Segment::<K>::whole(&params.call, number.into());
-        if !IN_CLUSTER && assign::is_for_clusters::<THREADS>(&params, whole.len()) {
-            continue;
-        }
         let window = whole.window();
-        let group = if window.len() > params.plan.alone_len { cluster } else { Group::ALONE };
-        if cluster.rank < group.size {
-            let row = Row { group, ..row };
-            row.remember(&whole, &window);
+        let is_shared = window.len() > params.plan.alone_len;
+        if is_shared || row.reader().rank == 0 {
+            let row = if is_shared { row } else { Row { group: Group::ALONE, split: Reader::ALONE, ..row } };
+            row.remember(&whole, &window, nth);
             let part = row.select(&window);
             if part.len > 0 || part.first == 0 {
                 row.afresh().write(part);
             }
+            nth = row.nth();
         }
+        if IN_CLUSTER || parameter.get().plan.assignment == Assignment::Own {
+            return;
+        }
+        nth += 1;
     }
 }
 
@@ -89,25 +99,13 @@ struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
     parameter: Parameter<ServingParams>,
     params: ServingParams,
     group: Group<THREADS, IN_CLUSTER>,
+    /// Its place among the blocks of a split row. Each of those is a group of its own.
+    split: Reader,
     key: PhantomData<K>,
 }
 
-/// What the slots are filled with next.
-#[derive(Clone, Copy, PartialEq, Eq)]
-#[repr(u32)]
-enum Stage {
-    /// One key of each step, to find a bound.
-    Sample,
-    /// The keys within the bound.
-    Filter,
-    /// Nothing: samples have failed, so each pass and the listing read the keys again. No slots can overflow.
-    Reread,
-}
-
-/// Samples that may mislead before the keys are read again in each pass. One of some 10,000 does.
+/// Samples that may mislead before the keys are read again in each pass, which no slots limit. Of independent keys, one in some 10,000 does.
 const ATTEMPTS: u32 = 2;
-/// A sample that would not fit the slots is bounded by one that is this many times smaller.
-const THINNER: u32 = 32;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
     /// Leaves this block's part of the selected items in its list. `window` has the keys between those that are always selected.
@@ -125,76 +123,74 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         self.clear_counts();
         let holds = are_all_there
             && self.params.call.key_element_stride == 1
-            && self.group.share(window.len()) + Memory::PADDING <= 2 * plan.capacity;
+            && self.split.size == 1
+            && self.group.share(window.len()) <= plan.held;
         if holds {
             let (slots, extremes) = self.hold(window);
-            let (extremes, k) = (self.group.exchange(extremes, || 0).extremes, self.window().selected());
-            let splitter = self.afresh().search(slots, extremes, k, 0);
+            let (extremes, k) = (self.group.exchange(extremes), self.window().selected());
+            // The worst infinity often stands for a masked key, and would stretch the range.
+            let greatest = extremes.biased.wrapping_sub(self.params.order.bias);
+            let splitter = self.afresh().search(slots, extremes.least, greatest, k);
             return self.afresh().list(slots, splitter, k);
         }
-        self.select_unheld(window.len())
+        self.afresh().select_streamed(*window)
     }
 
-    /// [`select`](Self::select) from `len` keys that the slots do not hold.
+    /// [`select`](Self::select) from keys that the slots do not hold.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, after [`clear_counts`](Self::clear_counts).
     #[inline(always)]
-    unsafe fn select_unheld(&self, len: u32) -> Part {
-        let (mut stage, mut step) = self.first_stage(len, 0);
-        let (mut bound, mut attempt) = (Cutoff::ALL, 0);
+    unsafe fn select_streamed(mut self, mut window: Segment<'_, K>) -> Part {
+        let mut attempt = 0;
         loop {
-            let extremes = self.afresh().keep(bound, step, attempt);
-            let kept = || self.counter(Memory::KEPT).load(0);
-            let filled = self.group.exchange(extremes, kept);
-            let row = self.afresh();
-            let slots = if stage == Stage::Reread { Slots::UNREAD } else { row.kept(kept()) };
+            let plan = self.afresh().params.plan;
+            let sample = if self.reader().size > 1 { plan.shared_sample } else { plan.sample };
+            let columns = self.afresh().sample(&window, sample.step, attempt);
+            let mut bound = self.afresh().bound(columns, sample);
+            let rereads = attempt == ATTEMPTS;
+            if rereads {
+                bound.cutoff = Cutoff::ALL;
+            }
+            self.afresh().filter(bound);
+            let is_split = !IN_CLUSTER && self.split.size > 1;
+            if is_split && !self.afresh().hand_over() {
+                return Part { first: 1, len: 0, all: 0 };
+            }
+            // The other blocks may have left, so a further attempt is this one's alone.
+            self.split = Reader::ALONE;
+            let (kept, row) = (self.group.kept(self.counter(Memory::KEPT)), self.afresh());
             let (plan, k) = (&row.params.plan, self.window().selected());
-            let is_complete = filled.most <= plan.capacity && (filled.all >= k || bound == Cutoff::ALL);
-            // Without slack the search is the last one. No key has the rank `u32::MAX`.
-            let (rank, slack) = match stage {
-                Stage::Sample => (plan.sample_rank, plan.sample_rank / 8 + 1),
-                Stage::Filter if !is_complete => (u32::MAX, 1),
-                Stage::Filter | Stage::Reread => (k.min(filled.all), 0),
-            };
-            let mut splitter = Splitter::NONE;
-            if (1..=filled.all).contains(&rank) {
-                splitter = row.search(slots, filled.extremes, rank, slack);
-                bound = splitter.bound();
+            let fits = kept.most <= if is_split { plan.slab } else { plan.candidates() };
+            let is_kept = !rereads && kept.is_alike && fits && (kept.all >= k || kept.admits_all);
+            if !is_kept {
+                self.group.sync();
+                row.clear_counts();
             }
-            let row = self.afresh();
-            if slack == 0 {
-                return row.list(slots, splitter, rank);
-            }
-            (stage, step) = match stage {
-                Stage::Sample if step > row.params.plan.sample_step => (stage, step / THINNER),
-                Stage::Filter => {
-                    (bound, attempt) = (Cutoff::ALL, attempt + 1);
-                    row.first_stage(self.window().len(), attempt)
+            if is_kept || rereads {
+                if rereads {
+                    block::sync();
                 }
-                _ => (Stage::Filter, 1),
-            };
-            self.group.sync();
-            row.clear_counts();
+                let slots =
+                    if rereads { Slots::UNREAD } else { row.kept(self.counter(Memory::KEPT).load(0)) };
+                // Blocks with other buckets would disagree about their barriers. Keys have changed then, and nothing is selected.
+                let (rank, mut splitter) = (if kept.is_alike { k.min(kept.all) } else { 0 }, Splitter::NONE);
+                if rank > 0 {
+                    splitter = row.search(slots, kept.range[0], kept.range[1], rank);
+                }
+                return self.afresh().list(slots, splitter, rank);
+            }
+            // Opaque, so that the loop is not unrolled.
+            let remembered = row.window();
+            (window.range, window.mask, attempt) = (remembered.range, remembered.mask, opaque(attempt + 1));
         }
     }
 
-    /// How an attempt begins on a row of `len` keys that the slots do not hold, and with which step.
+    /// The block's place among all that read the row.
     #[inline(always)]
-    fn first_stage(&self, len: u32, attempt: u32) -> (Stage, u32) {
-        let (plan, share) = (&self.params.plan, self.group.share(len));
-        if attempt == ATTEMPTS {
-            return (Stage::Reread, 1);
-        }
-        if attempt == 0 && share + self.most_beyond_share() <= plan.capacity {
-            return (Stage::Filter, 1);
-        }
-        let mut step = plan.sample_step;
-        while u64::from(step) * u64::from(plan.capacity - THREADS) < share.into() {
-            step *= THINNER;
-        }
-        (Stage::Sample, step)
+    fn reader(&self) -> Reader {
+        if IN_CLUSTER { Reader { rank: self.group.rank, size: self.group.size } } else { self.split }
     }
 
     /// The same row for the next step, which shares no value with earlier ones.

@@ -13,7 +13,7 @@ const WINDOW: u32 = 0;
 const WHOLE: u32 = 2;
 /// Behind each of the two: the items of the output row in the high half, and the keys in the low one.
 const LENGTHS: u32 = 1;
-/// The number of the row.
+/// The number of the row in the low half, and in the high one how many the block has had before.
 const NUMBER: u32 = 4;
 /// Its row of the mask, or [`NO_MASK`].
 const MASK: u32 = 5;
@@ -28,7 +28,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// Stores where the row lies. Each step loads what it needs of that after a barrier, so that no step takes registers from another.
     #[inline(always)]
-    pub(super) fn remember(&self, whole: &Segment<'_, K>, window: &Segment<'_, K>) {
+    pub(super) fn remember(&self, whole: &Segment<'_, K>, window: &Segment<'_, K>, nth: u32) {
         if own() == 0 {
             let (words, mask) = (
                 self.words(),
@@ -44,9 +44,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             };
             store(WINDOW, window);
             store(WHOLE, whole);
-            words.store(NUMBER, whole.number);
+            words.store(NUMBER, u64::from(nth) << 32 | whole.number);
             words.store(MASK, mask);
         }
+    }
+
+    /// How many rows the block has had before.
+    #[inline(always)]
+    pub(super) fn nth(&self) -> u32 {
+        (self.words().load(NUMBER) >> 32) as u32
     }
 
     /// The keys between those that are always selected.

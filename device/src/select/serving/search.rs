@@ -12,7 +12,7 @@ use crate::arch::{Vec16, begin_stage, block, opaque, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
 use crate::primitives::{Bucket, strided, warp_inclusive_sum};
-use crate::stages::cutoff::Cutoff;
+use cluster_topk_abi::params::WordOrder;
 use core::hint::select_unpredictable;
 
 /// The values of the slots among which the item lies.
@@ -35,21 +35,11 @@ impl Splitter {
     /// That of a search among no keys.
     pub(super) const NONE: Self =
         Self { least: 0, greatest: 0, count: 0, rank: 0, better_ahead: 0, ahead: 0, is_tied: false, tied: 0 };
-
-    /// A cutoff that admits all of its items.
-    #[inline(always)]
-    pub(super) fn bound(self) -> Cutoff<u32> {
-        if self.is_tied {
-            Cutoff { ordered: self.tied, preference: self.greatest.wrapping_sub(1) }
-        } else {
-            Cutoff { ordered: self.greatest, preference: u32::MAX }
-        }
-    }
 }
 
 /// The value of an item if the search goes by the preferences of the key `tied`.
 #[inline(always)]
-fn among_ties(tied: u32, ordered: u32, preference: u32) -> u32 {
+pub(super) fn among_ties(tied: u32, ordered: u32, preference: u32) -> u32 {
     let of_tie = preference.saturating_add(1);
     if ordered == tied {
         of_tie
@@ -63,7 +53,7 @@ fn among_ties(tied: u32, ordered: u32, preference: u32) -> u32 {
 /// Buckets of equal width over the values `least..=least + span`. The `gap + 1` values from `least + gap_start` on count as one.
 ///
 /// Half of all floats lie between −1 and 1, and few keys do. So all but the highest powers of two share a bucket with zero.
-struct Buckets {
+pub(super) struct Buckets {
     least: u32,
     span: u32,
     gap_start: u32,
@@ -72,8 +62,10 @@ struct Buckets {
 }
 
 impl Buckets {
+    /// A gap can leave most keys in one bucket, pass after pass, so only early passes over keys have one.
     #[inline(always)]
-    fn of(least: u32, greatest: u32, zero: u32, kept: u32, buckets: u32) -> Self {
+    pub(super) fn of(least: u32, greatest: u32, order: &WordOrder, has_gap: bool, buckets: u32) -> Self {
+        let (zero, kept) = (order.zero, if has_gap { order.kept_around_zero } else { u32::MAX });
         let (span, below, above) =
             (greatest.wrapping_sub(least), zero.wrapping_sub(least), greatest.wrapping_sub(zero));
         let reach = if below <= span { below.max(above).saturating_sub(kept) } else { 0 };
@@ -82,23 +74,27 @@ impl Buckets {
         Self { least, span, gap_start: below - below.min(reach), gap, shift }
     }
 
+    /// The bucket of a value within the range.
+    #[inline(always)]
+    pub(super) fn bucket(&self, value: u32) -> u32 {
+        let offset = value.wrapping_sub(self.least);
+        offset
+            .min(offset.max(self.gap_start.wrapping_add(self.gap)).wrapping_sub(self.gap))
+            .wrapping_shr(self.shift)
+    }
+
     /// The counter of `value` among all of the block: that of its bucket, or one that nobody reads. To count under a condition would take a branch.
     #[inline(always)]
     fn counter(&self, value: u32) -> u32 {
-        let offset = value.wrapping_sub(self.least);
-        let closed = offset.min(offset.max(self.gap_start.wrapping_add(self.gap)).wrapping_sub(self.gap));
-        let first = (Memory::HISTOGRAM - Memory::COUNTERS) / 4;
-        opaque(select_unpredictable(
-            offset <= self.span,
-            closed.wrapping_shr(self.shift),
-            Memory::IGNORED.wrapping_sub(first),
-        ))
-        .wrapping_add(first)
+        let (first, is_within) =
+            ((Memory::HISTOGRAM - Memory::COUNTERS) / 4, value.wrapping_sub(self.least) <= self.span);
+        opaque(select_unpredictable(is_within, self.bucket(value), Memory::IGNORED.wrapping_sub(first)))
+            .wrapping_add(first)
     }
 
     /// The least and the greatest value of a bucket.
     #[inline(always)]
-    fn values(&self, bucket: u32) -> (u32, u32) {
+    pub(super) fn values(&self, bucket: u32) -> (u32, u32) {
         let last = self.span - self.gap;
         let first = bucket.wrapping_shl(self.shift).min(last);
         let last = (first | !u32::MAX.wrapping_shl(self.shift)).min(last);
@@ -139,11 +135,25 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         strided(4 * own(), counts.len(), 4 * THREADS).for_each(|at| counts.store16(at, Vec16([0; 4])));
     }
 
-    /// The slots once `kept` keys have been offered to them. Empty ones complete the last four, by the thread that reads them.
+    /// What counts a candidate for the first pass of a search, in its bucket and in the coarse count of that.
     #[inline(always)]
-    pub(super) fn kept(&self, kept: u32) -> Slots {
+    pub(super) fn counting(&self, [least, greatest]: [u32; 2]) -> impl Fn(u32) {
+        let buckets = Buckets::of(least, greatest, &self.params.order, true, self.params.plan.buckets);
+        let (fine, coarse) =
+            (self.histogram(), self.counts().slice((Memory::COARSE - Memory::COUNTERS) / 4, WARP));
+        move |ordered| {
+            if ordered <= greatest {
+                let bucket = buckets.bucket(ordered.max(least));
+                fine.add(bucket, 1);
+                coarse.add(bucket / Memory::FINE, 1);
+            }
+        }
+    }
+
+    /// The slots once `count` candidates have been put into them. Empty ones complete the last four, by the thread that reads them.
+    #[inline(always)]
+    pub(super) fn kept(&self, count: u32) -> Slots {
         let (capacity, slots) = (self.params.plan.capacity, self.slots());
-        let count = kept.min(capacity);
         if own() == count / 4 % THREADS {
             for at in strided(count, count.next_multiple_of(4), 1) {
                 slots.store(at, EMPTY);
@@ -178,39 +188,44 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 if splitter.is_tied { among_ties(splitter.tied, ordered, preference) } else { ordered }
             };
             let each = |ordered, preference| each(value(ordered, preference), preference);
-            self.each_loose::<1>(self.window().len(), 1, |index| index, each);
+            self.each_loose::<1>(self.window().len(), |index| index, each);
         }
     }
 
-    /// Finds a splitter that holds the item of `rank`: with at most `slack` items behind that, or if that is 0, so few that the leader can rank
-    /// them. `extremes` are those of the slots.
+    /// Finds a splitter that holds the item of `rank`, and so few items that the leader can rank them. The first pass goes from `least` to `greatest`.
+    /// No slot has a smaller value, unless they are candidates.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, and a barrier has followed [`clear_counts`](Self::clear_counts).
+    /// All threads of the group call it together. A barrier of the group has followed the counting, or one of the block
+    /// [`clear_counts`](Self::clear_counts).
     #[inline(always)]
-    pub(super) unsafe fn search(&self, slots: Slots, extremes: Extremes, rank: u32, slack: u32) -> Splitter {
-        let order = &self.params.order;
-        // The worst infinity often stands for a masked key, and would stretch the range.
-        let (least, greatest) = (extremes.least, extremes.biased.wrapping_sub(order.bias));
-        let mut splitter = Splitter { least, greatest, rank, ..Splitter::NONE };
-        let mut pass = 0;
+    pub(super) unsafe fn search(&self, slots: Slots, least: u32, greatest: u32, rank: u32) -> Splitter {
+        let (mut splitter, mut pass) = (Splitter { least, greatest, rank, ..Splitter::NONE }, 0);
         loop {
             begin_stage!("count");
-            // A gap can leave most keys in one bucket, pass after pass.
-            let kept = if pass < 2 && !splitter.is_tied { order.kept_around_zero } else { u32::MAX };
+            let (params, has_gap) = (&self.params, pass < 2 && !splitter.is_tied);
             let buckets =
-                Buckets::of(splitter.least, splitter.greatest, order.zero, kept, self.params.plan.buckets);
-            let counts = self.counts();
-            let count = |value| counts.add(buckets.counter(value), 1);
-            self.each_four(slots, |_, values| values.into_iter().for_each(count));
-            self.afresh().each_unread(slots, &splitter, |value, _| count(value));
-            let is_counted = self.afresh().narrow(&mut splitter, &buckets);
-            let is_small =
-                splitter.count <= if slack == 0 { Memory::ranked(THREADS) } else { splitter.rank + slack };
-            let is_single = splitter.least == splitter.greatest;
+                Buckets::of(splitter.least, splitter.greatest, &params.order, has_gap, params.plan.buckets);
+            let is_open = slots.are_candidates && pass == 0;
+            // Keys that are read again belong to other blocks than they did in the stream.
+            if !is_open || slots.are_unread {
+                let counts = self.counts();
+                let count = |value| counts.add(buckets.counter(value), 1);
+                self.each_four(slots, |_, values| values.into_iter().for_each(count));
+                self.afresh().each_unread(slots, &splitter, |value, _| {
+                    count(value.max(if is_open { least } else { 0 }))
+                });
+                self.afresh().count_coarsely();
+            }
+            let is_found = self.afresh().narrow(&mut splitter, &buckets);
+            if is_open && splitter.least == buckets.least {
+                splitter.least = 0;
+            }
+            let (is_small, is_single) =
+                (splitter.count <= Memory::ranked(THREADS), splitter.least == splitter.greatest);
             // Only if keys have changed are there too few in a later pass.
-            if if is_counted { is_small || is_single && splitter.is_tied } else { pass > 0 } {
+            if if is_found { is_small || is_single && splitter.is_tied } else { pass > 0 } {
                 return splitter;
             }
             self.afresh().tighten(slots, &mut splitter);
@@ -218,25 +233,39 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// Narrows the splitter to its bucket in the group's histograms. Returns false, and takes the values behind all buckets, if these have too few items.
+    /// Part `nth` of the histogram.
+    #[inline(always)]
+    fn fine(&self, nth: u32) -> Shared<u32> {
+        self.histogram().slice(nth * Memory::FINE, Memory::FINE)
+    }
+
+    /// Adds up each part of the histogram.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, once they have counted.
     #[inline(always)]
-    unsafe fn narrow(&self, splitter: &mut Splitter, buckets: &Buckets) -> bool {
-        begin_stage!("scan");
-        let (coarse, lane) = (shared::<u32>(Memory::COARSE, WARP), lane());
-        let fine = |nth| self.histogram().slice(nth * Memory::FINE, Memory::FINE);
-        let parts = self.params.plan.buckets / Memory::FINE;
+    unsafe fn count_coarsely(&self) {
         block::sync();
-        for nth in strided(own() / WARP, parts, const { THREADS / WARP }) {
-            let sum = warp::reduce_add(warp::ALL, fine(nth).load16(4 * lane).0.iter().sum());
-            if lane == 0 {
-                coarse.store(nth, sum);
+        for nth in strided(own() / WARP, self.params.plan.buckets / Memory::FINE, const { THREADS / WARP }) {
+            let sum = warp::reduce_add(warp::ALL, self.fine(nth).load16(4 * lane()).0.iter().sum());
+            if lane() == 0 {
+                shared::<u32>(Memory::COARSE, WARP).store(nth, sum);
             }
         }
         self.group.sync();
+    }
+
+    /// Narrows the splitter to its bucket in the group's histograms. Returns false, and takes the values behind all buckets, if these have too few items.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, behind a barrier of the group that has followed all counting.
+    #[inline(always)]
+    unsafe fn narrow(&self, splitter: &mut Splitter, buckets: &Buckets) -> bool {
+        begin_stage!("scan");
+        let (coarse, lane) = (shared::<u32>(Memory::COARSE, WARP), lane());
+        let parts = self.params.plan.buckets / Memory::FINE;
         let mut level = |counts: Shared<u32>, level, find: &dyn Fn(Shared<u32>, u32) -> Bucket| {
             let bucket = find(self.group.add_up(counts, level), splitter.rank);
             if self.group.has_peers() {
@@ -249,12 +278,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             (splitter.rank, splitter.count) = (splitter.rank - bucket.before, bucket.count);
             bucket.index
         };
-        let part = level(coarse, 0, &|counts, rank| bucket_of([counts.load(lane)], rank));
+        let part = level(coarse, 0, &|counts, rank| bucket_of::<1>(counts, rank));
         if part >= parts {
             (splitter.least, splitter.greatest) = (splitter.greatest.saturating_add(1), u32::MAX);
             return false;
         }
-        let bucket = level(fine(part), 1, &|counts, rank| bucket_of(counts.load16(4 * lane).0, rank));
+        let bucket = level(self.fine(part), 1, &|counts, rank| bucket_of::<4>(counts, rank));
         (splitter.least, splitter.greatest) = buckets.values(part * Memory::FINE + bucket);
         true
     }
@@ -298,7 +327,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             if slots.are_unread {
                 extremes = Extremes { least: splitter.least, biased: splitter.greatest };
             }
-            let Extremes { least, biased } = self.group.exchange(extremes, || 0).extremes;
+            let Extremes { least, biased } = self.group.exchange(extremes);
             (splitter.least, splitter.greatest) = (least, biased.max(least));
             if least < biased || splitter.is_tied {
                 return;
@@ -307,25 +336,28 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 }
 
-/// The bucket of the item of `rank`, from 1 on, if each lane has the counts of `N` adjacent buckets. It lies behind all if these have too few items.
+/// The bucket of the item of `rank`, from 1 on, among `N` counts for each lane. It lies behind all if these have too few items.
 ///
 /// # Safety
 ///
 /// All 32 lanes call it together.
 #[inline(always)]
-unsafe fn bucket_of<const N: usize>(counts: [u32; N], rank: u32) -> Bucket {
-    let sum: u32 = counts.iter().sum();
-    let mut through = warp_inclusive_sum(sum) - sum;
-    // How many buckets end before the item, where the last such bucket ends, and where the next one does.
-    let (mut passed, mut start, mut end) = (0, 0, u32::MAX);
-    for count in counts {
-        through += count;
-        if through < rank { (passed, start) = (passed + 1, through) } else { end = end.min(through) }
+pub(super) unsafe fn bucket_of<const N: u32>(counts: Shared<u32>, rank: u32) -> Bucket {
+    let among_lanes = |count: u32, rank: u32| {
+        let through = warp_inclusive_sum(count);
+        let index = warp::ballot(warp::ALL, through < rank).count_ones();
+        let before = warp::reduce_max(warp::ALL, if through < rank { through } else { 0 });
+        Bucket { index, before, count: warp::shuffle(warp::ALL, count, index) }
+    };
+    if N == 1 {
+        return among_lanes(counts.load(lane()), rank);
     }
-    let before = warp::reduce_max(warp::ALL, start);
-    Bucket {
-        index: warp::reduce_add(warp::ALL, passed),
-        before,
-        count: warp::reduce_min(warp::ALL, end) - before,
-    }
+    let of_lane = among_lanes(
+        (0..N / 4).map(|nth| counts.load16(N * lane() + 4 * nth).0.iter().sum::<u32>()).sum(),
+        rank,
+    );
+    // Each lane takes one of that lane's counts.
+    let at = N * of_lane.index + lane();
+    let within = among_lanes(counts.load_below(at, at, N * WARP, 0), rank - of_lane.before);
+    Bucket { index: N * of_lane.index + within.index, before: of_lane.before + within.before, ..within }
 }

@@ -67,7 +67,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let (count, preference) = (window.selected(), Preference::of(window.flags(), window.len()));
         strided(own(), count, THREADS).for_each(|at| self.listed().store(at, preference.of_index(at)));
         block::sync();
-        Part { first: self.group.rank, len: if self.group.rank == 0 { count } else { 0 }, all: count }
+        Part { first: self.reader().rank, len: if self.reader().rank == 0 { count } else { 0 }, all: count }
     }
 
     /// Lists the `all` best items of the group, the last of which lies in the splitter. Returns the part that this block writes.

@@ -10,7 +10,7 @@ use crate::key::Key;
 use crate::plan::{
     Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, Waves, WidthReason,
 };
-use cluster_topk_abi::plan::{Choice, Family, FamilyWords, Launch};
+use cluster_topk_abi::plan::{Choice, Family, FamilyWords, Form, Launch};
 use cluster_topk_abi::policy::{GridPolicy, OrderPolicy};
 
 impl Gpu {
@@ -49,7 +49,11 @@ impl Gpu {
             compute_capability: self.planner.capability,
             backend,
             why,
-            worker,
+            worker: if choice.candidate.form == Form::Divided {
+                "a wave of thread blocks, divided by the lengths"
+            } else {
+                worker
+            },
             kernel: launch.kernel.entry,
             keys_per_worker: u64::from(launch.params.members) * u64::from(launch.block_keys),
             blocks: launch.shape.blocks,

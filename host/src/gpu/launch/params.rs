@@ -59,8 +59,8 @@ impl<'p> LoweredCall<'p> {
     pub(super) fn params(&self, job: Job, address: u64) -> Option<Params> {
         let Planned { numbers, shape, compact, .. } = self.planned;
         Some(match job {
-            Job::Select(part, step) => self.select(part, None, step, address)?,
-            Job::SelectFurther(part, nth) => self.select(part, Some(nth), Step::Find, address)?,
+            Job::Select(part, step) => self.select(part, false, step, address)?,
+            Job::SelectShort(part) => self.select(part, true, Step::Find, address)?,
             Job::Sort(part) => {
                 let (Selection { choice, shape }, call) = self.selection(part)?;
                 let sort = choice.sort?;
@@ -77,14 +77,22 @@ impl<'p> LoweredCall<'p> {
         })
     }
 
-    /// Those of the selecting kernel, or of one of the `further` ones.
-    fn select(&self, part: Part, further: Option<usize>, step: Step, workspace: u64) -> Option<Params> {
+    /// Those of the selecting kernel, or of the warps in front of it.
+    fn select(&self, part: Part, of_warps: bool, step: Step, workspace: u64) -> Option<Params> {
         let (Selection { choice, .. }, call) = self.selection(part)?;
         let start = self.workspace() + self.planned.compact.map_or(0, |layout| layout.rest_offset);
         let call = choice.sort.map_or(call, |sort| OrderParams::of(call, sort.rows, start).selection());
-        let launch = further.map_or(Some(choice.launch), |nth| choice.further[nth])?;
+        let launch = if of_warps { choice.warps? } else { choice.launch };
         if let Some(plan) = launch.serving {
-            return Some(Params::Serving(ServingParams::of(call, plan, choice.demand.has_options)));
+            let kept = self.planned.numbers.workspace.filter(|_| self.planned.numbers.zeroed > 0);
+            let counters = kept.map_or(workspace, |kept| self.workspace() + kept.len as u64);
+            let addresses = [counters, workspace + launch.zeroed_bytes];
+            return Some(Params::Serving(ServingParams::of(
+                call,
+                plan,
+                choice.demand.has_options,
+                addresses,
+            )));
         }
         let call = if choice.demand.has_options { call.with_options() } else { call };
         Some(Params::Select(KernelParams {

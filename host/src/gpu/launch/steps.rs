@@ -34,8 +34,8 @@ pub(super) enum Work {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Job {
     Select(Part, params::Step),
-    /// One of the [further](Choice::further) launches.
-    SelectFurther(Part, usize),
+    /// The [warps](Choice::warps) that take the short rows.
+    SelectShort(Part),
     /// Sorts what has been selected.
     Sort(Part),
     Compact(compact::Job),
@@ -77,16 +77,24 @@ impl Steps {
         self.0.push(Step { work: Work::Launch { job, kernel, shape, is_cooperative }, workspace });
     }
 
-    /// Adds the steps of a selection whose workspace starts at `start`.
-    fn select(&mut self, part: Part, choice: &Choice, start: u64) {
+    /// Adds the steps of a selection whose workspace starts at `start`. A call that `has_counters` keeps them zero behind its workspace.
+    fn select(&mut self, part: Part, choice: &Choice, start: u64, has_counters: bool) {
         let span = |from: u64, bytes: u64| {
             start.saturating_add(from)..start.saturating_add(from).saturating_add(bytes)
         };
         let launch = choice.launch;
-        let from =
-            if launch.family.words().backend == Backend::Grid { choice.selecting_workspace() } else { 0 };
+        let from = if launch.workspace_bytes > 0 || launch.family.words().backend == Backend::Grid {
+            choice.selecting_workspace()
+        } else {
+            0
+        };
         let own = span(from, launch.workspace_bytes);
-        self.fill(span(from, launch.zeroed_bytes), 0);
+        if !has_counters || launch.serving.is_none() {
+            self.fill(span(from, launch.zeroed_bytes), 0);
+        }
+        if let Some(warps) = choice.warps {
+            self.launch(Job::SelectShort(part), (warps.kernel, warps.shape), false, 0..0);
+        }
         self.launch(
             Job::Select(part, params::Step::Find),
             (launch.kernel, launch.shape),
@@ -100,11 +108,6 @@ impl Steps {
                 false,
                 own,
             );
-        }
-        for (nth, launch) in
-            choice.further.iter().enumerate().filter_map(|(nth, launch)| Some((nth, (*launch)?)))
-        {
-            self.launch(Job::SelectFurther(part, nth), (launch.kernel, launch.shape), false, 0..0);
         }
         if let Some(sort) = choice.sort {
             self.fill(span(sort.exchange, sort.workspace_bytes - sort.exchange), 0);
@@ -122,7 +125,7 @@ impl Planned {
     pub(super) fn steps(&self) -> Steps {
         let (Self { numbers, shape, items, places, .. }, mut steps) = (self, Steps::default());
         let Some(layout) = &self.compact else {
-            steps.select(Part::Items, &items.choice, 0);
+            steps.select(Part::Items, &items.choice, 0, numbers.zeroed > 0);
             if items.choice.demand.around == Around::MapIndices {
                 steps.launch(Job::MapIndices, map_indices::launch(shape), false, 0..0);
             }
@@ -141,8 +144,10 @@ impl Planned {
             steps.fill(layout.selected_offset..layout.sorted_offset, u32::MAX);
         }
         // The two selections use the same memory, one after the other.
-        steps.select(Part::Items, &items.choice, layout.rest_offset);
-        places.iter().for_each(|places| steps.select(Part::Places, &places.choice, layout.rest_offset));
+        steps.select(Part::Items, &items.choice, layout.rest_offset, numbers.zeroed > 0);
+        places.iter().for_each(|places| {
+            steps.select(Part::Places, &places.choice, layout.rest_offset, numbers.zeroed > 0)
+        });
         compact(&mut steps, &compact::Job::AFTER);
         steps
     }

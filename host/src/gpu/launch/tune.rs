@@ -4,6 +4,7 @@ use super::choices::Chosen;
 use super::params::LoweredCall;
 use super::planned::Planned;
 use super::rehearsal::{Rehearsal, Written, allocated};
+use crate::ZEROED_WORKSPACE_EXTRA;
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::embedded::MODULES_HASH;
@@ -89,7 +90,11 @@ impl Gpu {
             return self.run(call, spec).map(|()| Report { scope: None, trials: Vec::new() });
         }
         self.make_current()?;
-        let limit = planned.numbers.workspace.take().map_or(u64::MAX, |given| given.len as u64);
+        let given = planned.numbers.workspace.take();
+        let limit = given.map_or(u64::MAX, |given| given.len as u64);
+        if given.is_none() || planned.numbers.zeroed > 0 {
+            planned.numbers.zeroed = ZEROED_WORKSPACE_EXTRA;
+        }
         call.workspace = None;
         let mut streams = StreamOrder::new(&self.stream, Lifetimes::Ordered);
         acquire(&mut call, &mut planned.numbers, &mut streams)?;
@@ -163,12 +168,14 @@ impl Tuner<'_> {
         let mut planned =
             self.gpu.clone().with_candidate(candidate).plan_kernels(numbers, self.spec, self.limit)?;
         self.gpu.load(&planned)?;
-        let bytes = planned.steps().workspace_bytes() as usize;
+        let bytes = (planned.steps().workspace_bytes() as usize).next_multiple_of(16) + numbers.zeroed;
         if self.workspaces.last().is_none_or(|(largest, _)| largest.len() < bytes) {
             self.workspaces.push(allocated(&self.gpu.stream, bytes)?);
         }
-        planned.numbers.workspace =
-            self.workspaces.last().map(|&(_, address)| Region { address, len: bytes });
+        planned.numbers.workspace = self
+            .workspaces
+            .last()
+            .map(|(buffer, address)| Region { address: *address, len: buffer.len() - numbers.zeroed });
         Ok(planned)
     }
 

@@ -231,6 +231,7 @@ impl WorkspaceLayout {
             fill: None,
             indexer: Indexer::NONE,
             workspace: self.rest_of(workspace),
+            zeroed: call.zeroed,
         })
     }
 

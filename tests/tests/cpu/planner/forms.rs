@@ -62,10 +62,14 @@ fn short_rows_pay_for_no_fill_and_no_cooperative_launch() {
             let ragged =
                 Demand { max_segment_size: 1 << 30, mean_length: Some(demand.max_segment_size), ..demand };
             for demand in [demand, ragged] {
-                let Choice { launch, further, .. } =
+                let Choice { launch, warps, .. } =
                     choice(&planner, &Demand { has_options, lengths_vary: true, is_known: false, ..demand });
-                for launch in further.into_iter().flatten().chain([launch]) {
-                    assert!(!launch.is_cooperative && launch.zeroed_bytes == 0, "{demand:?} {launch:?}");
+                for launch in warps.into_iter().chain([launch]) {
+                    // A zeroed workspace spares the serving kernel its fill.
+                    assert!(
+                        !launch.is_cooperative && (launch.zeroed_bytes == 0 || launch.serving.is_some()),
+                        "{demand:?} {launch:?}"
+                    );
                     let kernel = built(launch.kernel);
                     assert_eq!(kernel.max_threads, launch.shape.threads, "{demand:?} {launch:?}");
                     assert!(kernel.is_serving || kernel.has_options == has_options, "{demand:?} {launch:?}");

@@ -1,56 +1,99 @@
 //! The time of a launch.
 
 use super::blocks_at_once;
-use crate::params::UsualRows;
+use crate::params::{Assignment, ServingPlan, Start, UsualRows};
 use crate::plan::{Demand, DeviceLimits, LaunchShape};
 
-/// What a thread loads at once.
+/// What a thread loads at once, unless it streams.
 const BATCH_BYTES: u64 = 64;
+/// Of rows with mixed lengths, one in so many is full. The others have up to so many keys.
+const ROWS_FOR_FULL_ONE: u64 = 10;
+const SHORT_LEN: u32 = 4096;
 
-/// The way of a full row through the kernel.
-#[derive(Clone, Copy)]
-pub(super) enum Path {
-    Usual,
-    Holds,
-    /// With the keys that the filter leaves, and those of its sample.
-    Filters {
-        kept: u32,
-        sampled: u32,
-    },
+/// What a launch takes by estimate in nanoseconds: with full rows, and with mixed lengths.
+pub(super) fn times(
+    shape: LaunchShape,
+    plan: &ServingPlan,
+    demand: &Demand,
+    limits: &DeviceLimits,
+) -> [u64; 2] {
+    let (rows, costs) = (demand.num_segments.max(1), &limits.costs.serving);
+    let (full, is_divided) = (rows.div_ceil(ROWS_FOR_FULL_ONE), plan.assignment == Assignment::Divided);
+    let time = |rows, len| time(shape, plan, (rows, len), demand, limits);
+    let [long, short] = [time(full, demand.usual_len()), time(rows - full, demand.len().min(SHORT_LEN))];
+    let fixed = costs.launch + if is_divided { costs.division } else { 0 };
+    // Short rows are served beside the long ones, as far as these leave blocks over.
+    [time(rows, demand.usual_len()), long.max(short).saturating_add(long.min(short) / 2)]
+        .map(|time| time.saturating_add(fixed))
 }
 
-/// What a launch takes by estimate if all rows are full, in nanoseconds.
-pub(super) fn time(shape: LaunchShape, path: Path, demand: &Demand, limits: &DeviceLimits) -> u64 {
-    let costs = &limits.costs.serving;
-    let [threads, width, len] = [shape.threads, shape.cluster_width, demand.usual_len()].map(u64::from);
-    let (searches, of_block) = match path {
-        // The first blocks of a cluster hold all that they can.
-        Path::Usual => (
-            1,
-            threads * costs.usual_kilo_thread
-                + len.min(threads * u64::from(UsualRows::KEYS_OF_THREAD)) * costs.kilo_key,
-        ),
-        Path::Holds => (1, threads * costs.kilo_thread + len * costs.kilo_slot / width),
-        Path::Filters { kept, sampled } => {
-            let of_keys = len * costs.kilo_key + 3 * u64::from(kept + sampled) * costs.kilo_slot;
-            (2, 2 * threads * costs.kilo_thread + of_keys / width)
-        }
+/// That of so many rows of one length, without the launch.
+fn time(
+    shape: LaunchShape,
+    plan: &ServingPlan,
+    (rows, len): (u64, u32),
+    demand: &Demand,
+    limits: &DeviceLimits,
+) -> u64 {
+    let (costs, resident) = (&limits.costs.serving, blocks_at_once(shape, limits));
+    let in_registers = shape.threads * UsualRows::KEYS_OF_THREAD;
+    let is_usual = plan.start != Start::General
+        && len <= shape.cluster_width * in_registers
+        && demand.mean_length.is_none();
+    let (is_shared, is_divided) =
+        (len > if is_usual { in_registers } else { plan.alone_len }, plan.assignment == Assignment::Divided);
+    let [threads, width, len] = [shape.threads, shape.cluster_width, len].map(u64::from);
+    let of_split_row = (u64::from(shape.blocks) / rows.max(1))
+        .min(len / threads / u64::from(ServingPlan::LEAST_KEYS_OF_THREAD));
+    let parts = if !is_shared {
+        1
+    } else if is_divided {
+        of_split_row.max(1)
+    } else {
+        width
     };
-    let of_block = (of_block + u64::from(demand.items()) * costs.kilo_item / width) / 1024;
+    let holds =
+        len.div_ceil(parts) <= plan.held.into() && !demand.has_absent_keys && !(is_divided && parts > 1);
+    let (waiting, fixed, of_keys, in_flight) = if is_usual {
+        // The first blocks of a cluster hold all that they can.
+        (
+            0,
+            threads * costs.usual_kilo_thread,
+            len.min(in_registers.into()) * costs.kilo_key,
+            BATCH_BYTES * threads,
+        )
+    } else if holds {
+        (0, threads * costs.kilo_thread, len * costs.kilo_slot / parts, BATCH_BYTES * threads)
+    } else {
+        let sample = if parts > 1 { plan.shared_sample } else { plan.sample };
+        let (kept, sampled) = (len.min((sample.step * sample.rank).into()), len / u64::from(sample.step));
+        let waiting = costs.sample + if is_divided && parts > 1 { costs.handover } else { 0 };
+        let fixed = threads * costs.streaming_kilo_thread
+            + kept * costs.kilo_candidate / if is_divided { 1 } else { parts };
+        let in_flight = u64::from(2 * plan.readers * ServingPlan::TURN_BYTES).max(16 * threads);
+        (waiting, fixed, (len / parts + 3 * sampled) * costs.streamed_kilo_key, in_flight)
+    };
+    let fixed = (fixed + u64::from(demand.items()) * costs.kilo_item / parts.min(width)) / 1024;
     // Clusters run in whole waves.
-    let (rows, resident) = (demand.num_segments.max(1), blocks_at_once(shape, limits));
-    let at_once = u64::from(limits.clusters_of(shape.cluster_width, resident));
+    let at_once = if is_divided {
+        u64::from(shape.blocks) / parts
+    } else {
+        limits.clusters_of(shape.cluster_width, resident).into()
+    };
     let (waves, of_busiest) = (rows.div_ceil(at_once), (rows * u64::from(resident)).div_ceil(at_once));
-    let waiting = waves
-        * searches
-        * (costs.search + costs.exchange * u64::from(width.ilog2() + 2) * u64::from(width > 1));
+    let exchange = if is_shared && width > 1 { costs.exchange * u64::from(width.ilog2() + 2) } else { 0 };
     let bytes = len * u64::from(demand.key_width.bytes());
     let of_device = (rows.saturating_mul((bytes * costs.mebibyte) >> 10) >> 10)
         .saturating_mul(DeviceLimits::H200.multiprocessors.into())
         / u64::from(limits.multiprocessors);
-    let reading = of_device.max(waves.saturating_mul(costs.batch * bytes / (BATCH_BYTES * threads * width)));
-    let computing = of_busiest.saturating_mul(of_block);
-    // Blocks that share a multiprocessor wait while the others work.
-    let apart = computing.min(reading) / (2 * of_busiest.min(resident.into()));
-    (costs.launch + waiting).saturating_add(computing.max(reading)).saturating_add(apart)
+    let reading = of_device.max(waves.saturating_mul(costs.batch * bytes / (in_flight * parts)));
+    // With fewer threads than it can run, a multiprocessor waits for each of their instructions.
+    let idle =
+        u64::from(DeviceLimits::THREADS_AT_ONCE) / (threads * of_busiest.clamp(1, resident.into())) - 1;
+    let computing =
+        of_busiest.saturating_mul((fixed + of_keys / 1024) * (100 + idle * costs.idle_percent) / 100);
+    // A block reads nothing for a part of its time. Others on its multiprocessor do meanwhile.
+    let apart =
+        computing.min(reading).min(2 * of_busiest * fixed) / (2 * of_busiest.clamp(1, resident.into()));
+    (waves * (costs.search + waiting + exchange)).saturating_add(computing.max(reading)).saturating_add(apart)
 }

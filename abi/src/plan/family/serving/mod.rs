@@ -1,10 +1,10 @@
-//! The serving kernel: a block or a cluster for each segment, for lengths on the device and options.
+//! The serving kernel: a block or a cluster for each segment, or a divided launch. It is made for lengths on the device and options.
 
 mod estimate;
 mod layout;
 
-use super::{Candidate, Demand, DeviceLimits, Family, Form, GUESSED, Launch, LaunchShape, Planner, warp};
-use crate::params::{Assignment, ServingPlan};
+use super::{Candidate, Demand, DeviceLimits, Form, Launch, LaunchShape, Planner, warp};
+use crate::params::{Assignment, LaunchParams, ServingPlan};
 use crate::policy::ServingMemory;
 
 /// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too long for a warp.
@@ -12,7 +12,7 @@ const MEAN_OF_WARPS: u64 = ServingPlan::WARP_LEN as u64 / 2;
 /// The segments for each multiprocessor from which on that is worth a launch.
 const SEGMENTS_FOR_WARPS: u64 = 8;
 /// The most rows whose lengths every block adds up.
-const MAX_ROWS_TO_SHARE: u64 = 8192;
+const MAX_DIVIDED_ROWS: u64 = 8192;
 
 /// Choices of the serving kernel that only a measurement can judge. All but the first two leave out the usual path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +23,8 @@ pub enum ServingVariant {
     AfterLength,
     /// The general path as it is.
     General,
-    /// A quarter of the buckets: less to clear and to add up, and more keys to rank.
-    FewerBuckets,
-    /// The buckets divide the whole range of the keys evenly, also around zero.
-    WholeRange,
-    /// A block of more than 8,192 keys samples and filters, even if it could hold them.
-    Filters,
+    /// A block streams more than 8,192 keys, even if it could hold them.
+    Streams,
     /// The same, with a sample that misleads in every other attempt. For tests.
     Misled,
 }
@@ -48,72 +44,53 @@ pub(super) fn launch<const THREADS: u32>(
     };
     // Unlike the kernels that gather, this one takes more than the portable width.
     let widest = planner.limits.max_cluster_width.min(planner.policy.max_cluster_width.unwrap_or(width));
-    let gathering =
-        if width == 1 { 1 } else { planner.gathering_width(demand).filter(|_| width <= widest)? };
+    (width == 1 || width <= widest && planner.gathering_width(demand).is_some()).then_some(())?;
     let variant = match form {
         Form::Late => ServingVariant::AfterLength,
-        Form::Streamed => ServingVariant::Filters,
+        Form::Streamed => ServingVariant::Streams,
         _ => planner.variant,
     };
-    // The estimates are for full rows. Among short ones, a long row must not take much longer than it would in the widest cluster.
-    let least = (1 << gathering.ilog2()).min(demand.len().div_ceil(ServingPlan::NEVER_LONG));
-    let is_trusted = form == Form::Usual && (width >= least || !demand.lengths_vary);
+    let (rows, is_divided) = (demand.num_segments, form == Form::Divided);
+    let (shape, plan) = layout::launch(THREADS, width, is_divided, &Planner { variant, ..*planner }, demand)?;
+    // A block lists its rows, and adds up the lengths of all in 32 bits.
+    let most_rows = MAX_DIVIDED_ROWS.min(u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1));
+    let splits = demand.len() > plan.alone_len
+        && shape.blocks > 1
+        && rows <= most_rows
+        && rows * u64::from(demand.len()) < 1 << 41;
+    (splits || !is_divided).then_some(())?;
+    let slabs = if is_divided { rows.min((shape.blocks / 2).into()) } else { 0 };
+    let [time, mixed_time] = estimate::times(shape, &plan, demand, &planner.limits);
+    let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
+    let is_needed = demand.lengths_vary || planner.gathering_width(demand).is_none();
     Some(Launch {
-        is_trusted,
-        ..layout::launch((family, kernel), THREADS, width, &Planner { variant, ..*planner }, demand)?
+        serving: Some(plan),
+        workspace_bytes: slabs * (ServingPlan::COUNTER_BYTES + 8 * u64::from(plan.slab)),
+        zeroed_bytes: slabs * ServingPlan::COUNTER_BYTES,
+        mixed_time,
+        is_trusted: form == Form::Usual || is_divided && is_needed && planner.forced.is_none(),
+        ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), time)
     })
 }
 
-/// The launches behind `first` if rows are assigned by their length: warps go `first` for short ones, and clusters take long ones.
-pub(in crate::plan) fn further(
-    first: &mut Launch,
+/// If most rows are short, a launch of warps that takes these from a launch of single `blocks`. Few are left then, so a block looks at several.
+pub(in crate::plan) fn warps_before(
+    blocks: &mut Launch,
     planner: &Planner,
     demand: &Demand,
-) -> [Option<Launch>; 2] {
-    let long = of_long_rows(first, planner, demand);
+) -> Option<Launch> {
     let has_short_rows = demand.mean_length.is_some_and(|mean| mean <= MEAN_OF_WARPS)
-        && demand.num_segments / SEGMENTS_FOR_WARPS >= planner.limits.multiprocessors.into()
-        && first.shape.cluster_width == 1;
-    let Some(warps) = warp::by_length(planner, demand).filter(|_| has_short_rows) else {
-        return [None, long];
-    };
-    let time = first.time.saturating_mul(GUESSED.behind_warps_percent) / 100;
-    [behind_warps(core::mem::replace(first, Launch { time, ..warps }), &planner.limits), long]
-}
-
-/// Makes a launch of single blocks leave the long rows to clusters, and returns the launch of the clusters. None if no row can be long.
-fn of_long_rows(blocks: &mut Launch, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let Planner { limits, .. } = planner;
-    let may_be_long = demand.lengths_vary
-        && demand.len() > ServingPlan::NEVER_LONG
-        && demand.num_segments <= MAX_ROWS_TO_SHARE;
-    let width = planner
-        .gathering_width(demand)
-        .filter(|&width| may_be_long && width > 1 && blocks.shape.cluster_width == 1)?;
-    let demand = &Demand { mean_length: None, ..*demand };
-    let cluster = |family| {
-        Candidate { family, width: 1 << width.ilog2(), form: Form::Usual, is_around: false }
-            .launch(planner, demand)
-    };
-    let mut long = cluster(Family::ServingCluster).or_else(|| cluster(Family::ServingClusterLarge))?;
-    let width = long.shape.cluster_width;
-    long.shape.blocks = (limits.usable_by(width) * blocks_at_once(long.shape, limits) / width).max(1) * width;
-    long.serving.as_mut()?.assignment = Assignment::ByLength;
-    blocks.serving.as_mut()?.never_long = ServingPlan::NEVER_LONG;
-    // If all rows are full, one of the two launches finds nothing to do.
-    let are_long = 3 * demand.num_segments < 2 * u64::from(limits.multiprocessors);
-    blocks.time =
-        if are_long { long.time } else { blocks.time }.saturating_add(limits.costs.serving.launch / 2);
-    Some(long)
-}
-
-/// Makes a launch of single blocks take only the rows that are too long for a warp. Few are, so a block looks at several.
-fn behind_warps(mut blocks: Launch, limits: &DeviceLimits) -> Option<Launch> {
-    let rows_of_block =
-        (blocks.shape.blocks / (4 * limits.multiprocessors)).clamp(1, ServingMemory::MAX_ROWS);
-    blocks.shape.blocks = blocks.shape.blocks.div_ceil(rows_of_block);
-    blocks.serving = Some(ServingPlan { assignment: Assignment::ByLength, rows_of_block, ..blocks.serving? });
-    Some(blocks)
+        && demand.num_segments / SEGMENTS_FOR_WARPS >= planner.limits.multiprocessors.into();
+    let plan = blocks.serving.as_mut().filter(|_| has_short_rows && blocks.shape.cluster_width == 1)?;
+    let warps = warp::by_length(planner, demand)?;
+    plan.least_len = ServingPlan::WARP_LEN + 1;
+    if plan.assignment == Assignment::Own {
+        let rows =
+            (blocks.shape.blocks / (4 * planner.limits.multiprocessors)).clamp(1, ServingMemory::MAX_ROWS);
+        (plan.assignment, plan.rows_at_once, blocks.shape.blocks) =
+            (Assignment::ByLength, rows, blocks.shape.blocks.div_ceil(rows));
+    }
+    Some(warps)
 }
 
 fn blocks_at_once(shape: LaunchShape, limits: &DeviceLimits) -> u32 {

@@ -3,15 +3,16 @@
 //! ```text
 //! load keys, length and page entries, all at once       tile
 //! count the keys in buckets of equal width
-//! one warp finds the splitter                           splitter
+//! one warp finds the splitter                           splitter, plateau
 //! list the keys that are better; send the splitter's to the leader
 //! each block writes its list, while the leader ranks    output
 //! ```
 //!
 //! The buckets only have to keep the order of the keys, since those of the splitter are ranked exactly. So their range is an estimate, and a key's
-//! bucket takes two multiplications. A row with a NaN, or with too many keys in its splitter, is left to the general path, and nothing is written.
+//! bucket takes two multiplications. A row with a NaN, or with too many different keys in its splitter, is left to the general path, and nothing is written.
 
 mod output;
+mod plateau;
 mod splitter;
 mod tile;
 
@@ -25,7 +26,7 @@ use crate::arch::{Vec16, begin_stage, block, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
 use crate::primitives::ties::Preference;
-use cluster_topk_abi::params::{Flags, ServingParams, UsualRows};
+use cluster_topk_abi::params::{Flags, ServingParams, UsualFlags, UsualRows};
 use output::Output;
 use splitter::{BUCKETS, Splitter};
 use tile::Tile;
@@ -53,6 +54,9 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         |given: u32| if given & rows.negative == 0 { given.saturating_sub(fewer).min(rows.bound) } else { 0 };
     // A branch, so that early loads do not wait for the length.
     let loaded = if rows.early_len == 0 { length(load_length()) } else { rows.early_len };
+    if rows.early_len == 0 && loaded > cluster.size * held {
+        return false;
+    }
     let vectors = Tile::<K>::load(rows, number, first, loaded);
     let output = Output::<K, THREADS>::of(rows, parameter, number, first);
     let (given, entry) = (load_length(), output.load_entry(loaded));
@@ -77,7 +81,16 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let splitter = match tile.buckets(group, rows.huge) {
         Some(buckets) => {
             tile.count(buckets);
-            Splitter::find(group, k).map(|splitter| (splitter, tile.marks(buckets, splitter.bucket)))
+            let splitter = Splitter::find(group, k);
+            let marks = tile.marks(buckets, splitter.bucket);
+            if splitter.count <= UsualRows::RANKED {
+                Some((splitter, marks))
+            } else {
+                let is_reversed = rows.has.contains(UsualFlags::PREFER_LARGER_INDEX);
+                let selected =
+                    plateau::select((&tile, len.saturating_sub(first)), marks[1], group, k, is_reversed);
+                selected.map(|(splitter, marks)| (splitter, [marks, 0]))
+            }
         }
         None => None,
     };

@@ -34,7 +34,7 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// That of the group's histograms, which hold more than `k` keys. None if it is the last bucket, or has more keys than the leader ranks.
+    /// That of the group's histograms, which hold more than `k` keys. The last bucket also has what lies beyond the row, so its count is more than any.
     ///
     /// # Safety
     ///
@@ -43,7 +43,7 @@ impl Splitter {
     pub(super) unsafe fn find<const THREADS: u32, const IN_CLUSTER: bool>(
         group: Group<THREADS, IN_CLUSTER>,
         k: u32,
-    ) -> Option<Self> {
+    ) -> Self {
         begin_stage!("scan");
         let (coarse, found) =
             (Shared::<u32>::carve(Memory::COARSE, WARP), Shared::<u32>::carve(Memory::MAP, 4));
@@ -87,12 +87,6 @@ impl Splitter {
         block::sync();
         let Vec16([both, count, rank, better_ahead]) = found.load16(0);
         let [ahead, better_ahead] = if IN_CLUSTER { [both >> 16, better_ahead] } else { [0; 2] };
-        (count <= UsualRows::RANKED).then_some(Self {
-            bucket: both & 0xffff,
-            count,
-            rank,
-            better_ahead,
-            ahead,
-        })
+        Self { bucket: both & 0xffff, count, rank, better_ahead, ahead }
     }
 }

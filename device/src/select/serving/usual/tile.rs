@@ -97,7 +97,7 @@ impl<K: Key> Tile<K> {
         Self { keys, has_keys: first < len, of: PhantomData }
     }
 
-    /// Divides the range of the group's keys. None if that is empty, or if a key is a NaN.
+    /// Divides the range of the group's keys. None if a key is a NaN.
     ///
     /// Keys of a magnitude from `huge` on stand for masks or for forced choices, and would stretch the range. Its lower end comes from a quarter of
     /// the keys, with a margin.
@@ -122,12 +122,13 @@ impl<K: Key> Tile<K> {
             let [least, biased] = [least, greatest].map(|key| ORDER.ordered(opaque(key.to_bits())));
             extremes = Extremes { least, biased };
         }
-        let Extremes { least, biased } = group.exchange(extremes, || 0).extremes;
+        let Extremes { least, biased } = group.exchange(extremes);
         begin_stage!("count");
         let [least, greatest] = [least, biased].map(|ordered| f32::from_bits(ORDER.bits(ordered)));
         let scale = 0.875 * reciprocal(greatest - least);
-        (scale > 0.0 && scale < f32::INFINITY)
-            .then(|| Buckets { scale, offset: multiply_add(-greatest, scale, 1.0) })
+        // Any scale keeps the order of the keys.
+        let scale = if scale > 0.0 && scale < f32::INFINITY { scale } else { 1.0 };
+        (!greatest.is_nan()).then(|| Buckets { scale, offset: multiply_add(-greatest, scale, 1.0) })
     }
 
     /// Adds the keys to the block's histogram.
@@ -160,6 +161,26 @@ impl<K: Key> Tile<K> {
                 .to_bits()
         });
         [0xaaaa_aaaa, 0x5555_5555].map(|bits| (high << 16 | low & 0xffff) & bits)
+    }
+
+    /// The marks of the keys that are better than the key that is [`ordered`](Self::ordered) so, and of those that equal it.
+    #[inline(always)]
+    pub(super) fn compared(&self, ordered: u32) -> [u32; 2] {
+        if !self.has_keys {
+            return [0; 2];
+        }
+        let other = f32::from_bits(ORDER.bits(!ordered));
+        #[allow(clippy::float_cmp, reason = "ties are exact")]
+        let mark = |key: f32| if key > other { 2 } else { u32::from(key == other) };
+        let marks = (0..KEYS).fold(0, |marks, nth| marks | mark(self.keys[nth]) << (2 * nth));
+        [0xaaaa_aaaa, 0x5555_5555].map(|bits| marks & bits)
+    }
+
+    /// The marks of this thread's keys that lie before key `place` of its warp.
+    #[inline(always)]
+    pub(super) fn before(place: u32) -> u32 {
+        let (left, turn) = (place.saturating_sub(thread::lane() * Self::PER_VECTOR), WARP * Self::PER_VECTOR);
+        !u32::MAX.unbounded_shl(2 * (left / turn * Self::PER_VECTOR + (left % turn).min(Self::PER_VECTOR)))
     }
 
     /// The ordered key that has this `bit` of the marks. The least is the best.

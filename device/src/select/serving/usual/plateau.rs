@@ -1,0 +1,90 @@
+//! A splitter with more keys than the leader ranks. They are mostly equal then: zeros, masked keys, or coarse scores. If the k-th key is the one that
+//! they share, a sum in the order of preference says which of its ties are selected, and nothing is left to rank.
+
+use super::super::fill::Extremes;
+use super::super::group::Group;
+use super::super::{Memory, lane, own, shared};
+use super::splitter::Splitter;
+use super::tile::Tile;
+use crate::arch::thread::WARP;
+use crate::arch::{Vec16, begin_stage, opaque, warp};
+use crate::output::team::Team;
+use crate::primitives::ordered_key::Key;
+use cluster_topk_abi::params::UsualRows;
+
+/// The marks of the `k` selected keys, and a splitter without keys. None if the k-th key is another one.
+///
+/// `within` marks the splitter's keys, and the row has `len` keys from the block's first on.
+///
+/// # Safety
+///
+/// All threads of the group call it together. The group has another barrier before a block exits.
+#[inline(always)]
+pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
+    (tile, len): (&Tile<K>, u32),
+    within: u32,
+    group: Group<THREADS, IN_CLUSTER>,
+    k: u32,
+    is_reversed: bool,
+) -> Option<(Splitter, u32)> {
+    begin_stage!("plateau");
+    // Each lane shows one key of the splitter. A warp names it if several lanes show the same and none shows another.
+    let (mut shown, lanes) = (Extremes::NONE, warp::ballot(warp::ALL, within != 0));
+    if within != 0 {
+        shown.add(tile.ordered(31 - within.leading_zeros()), 0);
+    }
+    let shown = shown.of_warp();
+    let named = group.exchange(if shown.least == shown.biased && lanes.count_ones() > 1 {
+        shown
+    } else {
+        Extremes::NONE
+    });
+    if named.least != named.biased {
+        return None;
+    }
+    let [better, ties] = tile.compared(named.least);
+    let ties = ties & Tile::<K>::before(len.saturating_sub(own() / WARP * WARP * UsualRows::KEYS_OF_THREAD));
+    let (before, of_block) =
+        Team::<THREADS, false>::new().sums(better.count_ones() << 16 | ties.count_ones());
+    let (before, of_warp) =
+        (warp::shuffle(warp::ALL, before, 0) & 0xffff, warp::reduce_add(warp::ALL, ties.count_ones()));
+    let before = if is_reversed { (of_block & 0xffff) - before - of_warp } else { before };
+
+    // The better keys and the ties of all blocks, and of those that are preferred to this one.
+    let (mut all, mut ahead) = ([of_block >> 16, of_block & 0xffff], [0; 2]);
+    if group.has_peers() {
+        let record = shared::<u32>(Memory::SPLIT, 4);
+        if own() == 0 {
+            record.store16(0, Vec16([all[0], all[1], 0, 0]));
+        }
+        group.sync();
+        let Vec16([better, ties, ..]) = if lane() < group.size {
+            Group::<THREADS, IN_CLUSTER>::load16(record, lane(), 0)
+        } else {
+            Vec16([0; 4])
+        };
+        let is_ahead = if is_reversed { lane() > group.rank } else { lane() < group.rank };
+        all = [better, ties].map(|count| warp::reduce_add(warp::ALL, count));
+        ahead = [better, ties].map(|count| warp::reduce_add(warp::ALL, if is_ahead { count } else { 0 }));
+    }
+    let wanted = k.checked_sub(all[0]).filter(|&wanted| wanted <= all[1])?;
+    let taken = match wanted.saturating_sub(ahead[1] + before) {
+        0 => 0,
+        left if left >= of_warp => ties,
+        left => {
+            // One warp of the group finds the place in front of which it has so many ties.
+            let (in_front, mut place) = (if is_reversed { of_warp - left } else { left }, 0);
+            let mut distance = WARP * UsualRows::KEYS_OF_THREAD / 2;
+            while distance > 0 {
+                let count =
+                    warp::reduce_add(warp::ALL, (ties & Tile::<K>::before(place + distance)).count_ones());
+                place += if count <= in_front { distance } else { 0 };
+                distance = opaque(distance / 2);
+            }
+            ties & (Tile::<K>::before(place) ^ if is_reversed { u32::MAX } else { 0 })
+        }
+    };
+    let splitter =
+        Splitter { bucket: 0, count: 0, rank: 0, better_ahead: ahead[0] + wanted.min(ahead[1]), ahead: 0 };
+    Some((splitter, better | taken))
+}
