@@ -63,6 +63,15 @@ def _check_for_bools(numbers: dict[str, Any]) -> None:
                     warnings.warn(text, DeprecationWarning, stacklevel=3)
 
 
+def _floats(temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]:
+    """With the number that turns a parameter off for None."""
+    return {
+        "temperature": 1.0 if temperature is None else temperature,
+        "min_p": 0.0 if min_p is None else min_p,
+        "top_p": 1.0 if top_p is None else top_p,
+    }
+
+
 def _run(job: str, name: str, first: Any, arguments: dict[str, Any], written: Any = None) -> Any:
     """The results of a job whose first argument has this name. `written` are the given results, floats first."""
     if (framework := direct(name, first, written)) is None:
@@ -124,7 +133,7 @@ def sample(
     Tokens are int32, and the same on every device. Logits of -inf and NaNs are never drawn; a row without any other
     allowed token gives -1. Each of the five parameters is a number, an array without dimensions, or an array or
     list of shape `rows`. Seed and position are read as int64 or uint64, the others as float32; other dtypes are
-    converted.
+    converted. None turns temperature, min-p or top-p off.
 
     >>> import numpy as np
     >>> sample(np.array([[1, 9, 2]], "float32"), 2, seed=7, position=0, top_p=0.9).tokens
@@ -150,7 +159,7 @@ def sample(
         log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
             among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """
-    floats = {"temperature": temperature, "min_p": min_p, "top_p": top_p}
+    floats = _floats(temperature, min_p, top_p)
     _check_for_bools(floats)
     arguments = {"k": k, "ks": ks, "mask": mask, "survivors": survivors, "seed": seed, "position": position, **floats}
     results = _run("sample", "logits", logits, {"log_probabilities": log_probabilities, **arguments})
@@ -187,7 +196,7 @@ def filter_logits(
         keep_ties: Whether top-k also keeps every token whose logit equals the k-th.
         out: The array to write to. It may be `logits`.
     """
-    floats = {"temperature": temperature, "min_p": min_p, "top_p": top_p}
+    floats = _floats(temperature, min_p, top_p)
     _check_for_bools(floats)
     arguments = {"k": k, "ks": ks, "keep_ties": keep_ties, "out": out, **floats}
     return _run("filter_logits", "logits", logits, arguments, None if out is None else (out,))

@@ -21,6 +21,7 @@ def kept(*rows):
     ("options", "expected"),
     [
         ({}, [range(5), range(5)]),
+        ({"temperature": None, "min_p": None, "top_p": None}, [range(5), range(5)]),
         ({"k": 3}, [[1, 4, 0], [0, 3, 1]]),
         ({"k": 3, "keep_ties": True}, [[1, 4, 0, 2], [0, 3, 1, 4]]),
         ({"k": 3, "ks": np.int64([0, -1])}, [[], [0, 3, 1]]),

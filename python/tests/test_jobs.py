@@ -12,6 +12,7 @@ LOGITS = np.log(np.array([[1, 4, 2, 1], [8, 1, 1, 6]], "float32"))
     ("options", "expected"),
     [
         ({}, [[4, 2, 1], [8, 6, 1]]),
+        ({"temperature": None, "min_p": None, "top_p": None}, [[4, 2, 1], [8, 6, 1]]),
         ({"temperature": 0.5}, [[16, 4, 1], [64, 36, 1]]),
         ({"temperature": np.float32([0, 1])}, [[1, 0, 0], [8, 6, 1]]),
         ({"min_p": np.array(0.6, "float32")}, [[1, 0, 0], [8, 6, 0]]),
@@ -200,7 +201,7 @@ def wrong_calls(kind, logits):
         (lambda: route(logits, 2**60, activation="sigmoid"), ValueError, "k is"),
         (lambda: merge(kind.put([1]), kind.put([1]), 1), ValueError, "must have the shape"),
         (lambda: merge(logits, kind.put([1]), 1), ValueError, "ids has the shape"),
-        (lambda: sample(logits, 2, min_p=None, **draw), TypeError, "min_p is of <class 'NoneType'>"),
+        (lambda: sample(logits, 2, seed=None, position=0), TypeError, "seed is of <class 'NoneType'>"),
         (lambda: sample(logits, 2, seed=1.0, position=0), TypeError, "seed is of <class 'float'>"),
         (lambda: sample(logits, 2**63, **draw), ValueError, "k is 9223372036854775808"),
         (lambda: route(logits, 1, activation=None), ValueError, "activation is 'None'"),
