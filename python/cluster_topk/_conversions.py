@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from ._warn import warn
+
 if TYPE_CHECKING:
     from ._frameworks import Framework
 
@@ -17,6 +19,16 @@ def is_bool(value: Any) -> bool:
     """Whether it is one of Python or of NumPy."""
     # The compiler of older versions of torch knows no names of classes.
     return isinstance(value, bool) if isinstance(value, (int, float)) else type(value).__name__ in ("bool", "bool_")
+
+
+def _warn_of_misreadings(like: Any, name: str, leaves: list[Any]) -> None:
+    """For a list that is read as integers."""
+    if any(
+        is_bool(leaf) or (not isinstance(leaf, int) and "bool" in str(getattr(leaf, "dtype", ""))) for leaf in leaves
+    ):
+        warn(f"{name} is a list with bools, which are read as 1 and 0: pass integers")
+    elif name == "mask" and leaves and all(-1 <= leaf < max([1, *like.shape]) for leaf in leaves):
+        warn("mask is a list of integers, which are words of 32 keys: pass token_mask of ids, or an array of words")
 
 
 def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], dtype: str) -> Any:
@@ -36,37 +48,9 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
         host = framework.on_host(numbers, dtype)
     except (TypeError, ValueError, OverflowError, RuntimeError) as error:
         raise ValueError(f"{refusal}: {error}") from None
+    if dtype != "float32":
+        _warn_of_misreadings(like, name, leaves)
     return framework.moved(host, like)
-
-
-def words(framework: Framework, allowed: Any) -> Any:
-    """The mask for booleans along the last dimension."""
-    *rows, length = allowed.shape
-    count = (length + 31) // 32
-    with framework.working(allowed):
-        if length % 32:
-            padded = framework.allocate(allowed, (*rows, 32 * count), "bool", False)
-            padded[..., :length] = allowed
-            allowed = padded
-        return framework.packed(allowed.reshape((*rows, count, 32)))
-
-
-def mask_words(framework: Framework, mask: Any, along: tuple[Sequence[int], int] | None, has_row_map: bool) -> Any:
-    """The words for booleans beside an array of some shape along one of its dimensions. None for any other mask."""
-    if not issubclass(type(mask), framework.array) or framework.dtype_name(mask.dtype) != "bool":
-        return None
-    if along is None:
-        raise TypeError("with starts or ragged rows a mask counts from the start of each row: pass pack_mask(booleans)")
-    shape, dim = list(along[0]) or [1], along[1]
-    given, length = list(mask.shape), shape[dim]
-    if len(given) == 1 + has_row_map and given[-1] == length:
-        return words(framework, mask)
-    fits = len(given) == len(shape) and all(one in (1, other) for one, other in zip(given, shape, strict=True))
-    if has_row_map or not fits or given[dim] != length:
-        required = f"[masks, {length}]" if has_row_map else f"{shape} or [{length}]"
-        raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
-    packed = words(framework, framework.moved_last(mask, dim))
-    return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
 
 
 def bytes_of_flags(framework: Framework, like: Any, name: str, flags: Any) -> Any:
@@ -78,19 +62,6 @@ def bytes_of_flags(framework: Framework, like: Any, name: str, flags: Any) -> An
     if framework.dtype_name(flags.dtype) != "bool":
         raise TypeError(f"{name} has the dtype {flags.dtype}: it must be bool")
     return flags.view(framework.module.uint8)
-
-
-def refuse_flags(framework: Framework, mask: Any, has_shape_of_keys: bool) -> None:
-    """Refuses integers that stand for booleans, in a mask that has one for each key of a row.
-
-    Unless it has the shape of the keys, it may be words for longer rows. Only the numbers tell, for which a GPU is
-    waited for. A capture cannot wait, but follows a call that could.
-    """
-    if has_shape_of_keys or (not framework.is_capturing(mask) and set(leaves_of(mask.tolist())) - {0} == {1}):
-        raise TypeError(
-            "mask has an integer for each key, but integers are words of 32 keys: pass booleans, such as mask != 0, "
-            "or pack_mask of them"
-        )
 
 
 def stacked(framework: Framework, name: str, parts: Sequence[Any]) -> Any:

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from types import SimpleNamespace
 from typing import Any
 
-from . import _conversions
+from . import _conversions, _words
 from ._versions import is_before, require
 
 
@@ -21,9 +21,10 @@ class Framework(ABC):
     export: Callable[[Any], object] | None
 
     listed = _conversions.listed
-    mask_words = _conversions.mask_words
     bytes_of_flags = _conversions.bytes_of_flags
-    refuse_flags = _conversions.refuse_flags
+    mask_words = _words.mask_words
+    refuse_flags = _words.refuse_flags
+    without_masked = _words.without_masked
 
     @abstractmethod
     def stream(self, x: Any) -> int:
@@ -32,6 +33,10 @@ class Framework(ABC):
     @abstractmethod
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
         """A contiguous array on the device of `like`, full of `value` if there is one."""
+
+    @abstractmethod
+    def counting(self, like: Any, count: int) -> Any:
+        """So many int64 from 0 on, on the device of `like`."""
 
     @abstractmethod
     def converted(self, x: Any, dtype: str) -> Any:
@@ -123,6 +128,10 @@ class NumPy(Framework):
 
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
         return self.module.empty(shape, dtype) if value is None else self.module.full(shape, value, dtype)
+
+    def counting(self, like: Any, count: int) -> Any:
+        with self.working(like):
+            return self.module.arange(count, dtype="int64")
 
     def converted(self, x: Any, dtype: str) -> Any:
         return x.astype(dtype, order="C")

@@ -8,6 +8,7 @@ from torch import Tensor
 from torch.nn.functional import softplus
 
 from . import _native
+from ._direction import remember
 from ._operands import (
     array,
     bits,
@@ -60,6 +61,7 @@ def _filter_logits(
     temperature_array: Tensor | None = None,
     min_p_array: Tensor | None = None,
     top_p_array: Tensor | None = None,
+    mask: Tensor | None = None,
     *,
     temperature: float = 1.0,
     min_p: float = 0.0,
@@ -109,6 +111,7 @@ def _merge(
     nans: str = "largest",
 ) -> tuple[Tensor, Tensor]:
     best, their_ids = _native.merge(TORCH, values, locals())
+    remember(best, largest)
     return best, their_ids
 
 
@@ -231,8 +234,11 @@ def sample(
     return torch.ops.cluster_topk.sample.default(logits, k, *tables, *arrays, **wanted, **numbers)
 
 
-def filter_logits(logits: Tensor, k: int | None, ks: Any, keep_ties: bool, out: Any, **parameters: Any) -> Any:
+def filter_logits(
+    logits: Tensor, k: int | None, ks: Any, mask: Any, keep_ties: bool, out: Any, **parameters: Any
+) -> Any:
     arrays, numbers = _parameters(logits, parameters)
+    arrays.append(array("mask", mask, logits))
     operands = logits.detach(), None if k is None else integer("k", k), array("ks", ks, logits), *arrays
     kept = torch.ops.cluster_topk.filter_logits.default(*operands, keep_ties=flag("keep_ties", keep_ties), **numbers)
     if needs_backward(logits) or needs_transform(logits):

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import Any, NamedTuple, overload
 
 from . import _native
-from ._conversions import is_bool, leaves_of, stacked
-from ._frameworks import direct, framework_of, is_compiling, looked_up
-from ._options import REQUIRED
+from ._conversions import stacked
+from ._direction import ADVICE, are_smallest, remember
+from ._frameworks import direct, framework_of, looked_up
+from ._options import REQUIRED, UNSAID
+from ._parameters import check_for_bools, check_for_zero, filters, groups_that_serve, least_survivors
+from ._warn import warn
 
 
 class Sampled(NamedTuple):
@@ -40,36 +42,6 @@ class Merged(NamedTuple):
 
     values: Any
     indices: Any
-
-
-# As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
-_MISREAD = {"top_p": False, "min_p": True, "weight_sum": False, "weight_factor": False}
-
-
-def _is_bool_array(value: Any) -> bool:
-    return getattr(value, "shape", None) == () and "bool" in str(value.dtype)
-
-
-def _check_for_bools(numbers: dict[str, Any]) -> None:
-    for name, given in numbers.items():
-        if type(given) is float or given is None:
-            continue
-        for value in leaves_of(given):
-            if is_bool(value) or (not is_compiling() and _is_bool_array(value)):
-                text = f"{name} is of {type(value)}: it must be a number, not a bool. Leave it out to turn it off"
-                if bool(value) is _MISREAD.get(name):
-                    raise TypeError(text)
-                if not is_compiling():
-                    warnings.warn(text, DeprecationWarning, stacklevel=3)
-
-
-def _floats(temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]:
-    """With the number that turns a parameter off for None."""
-    return {
-        "temperature": 1.0 if temperature is None else temperature,
-        "min_p": 0.0 if min_p is None else min_p,
-        "top_p": 1.0 if top_p is None else top_p,
-    }
 
 
 def _run(job: str, name: str, first: Any, arguments: dict[str, Any], written: Any = None) -> Any:
@@ -159,9 +131,9 @@ def sample(
         log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
             among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """
-    floats = _floats(temperature, min_p, top_p)
-    _check_for_bools(floats)
-    arguments = {"k": k, "ks": ks, "mask": mask, "survivors": survivors, "seed": seed, "position": position, **floats}
+    check_for_zero("k", k, "None")
+    rule = filters(ks, temperature, min_p, top_p)
+    arguments = {"k": k, "mask": mask, "survivors": survivors, "seed": seed, "position": position, **rule}
     results = _run("sample", "logits", logits, {"log_probabilities": log_probabilities, **arguments})
     return Sampled(*results) if log_probabilities is None else Scored(*results)
 
@@ -175,6 +147,8 @@ def filter_logits(
     min_p: Any = 0.0,
     top_p: Any = 1.0,
     keep_ties: bool = False,
+    mask: Any = None,
+    min_tokens_to_keep: int | None = None,
     out: Any = None,
 ) -> Any:
     """The logits, with -inf for the tokens that `sample` would leave out, for a program that has its own draw.
@@ -188,18 +162,26 @@ def filter_logits(
 
     Args:
         logits: As for `sample`, and so are the next five.
-        k: The number of candidates. None turns top-k off.
+        k: The number of candidates, at least 1. None turns top-k off.
         ks: Those of each row.
         temperature: With 0 a row keeps one token.
         min_p: Removes candidates first.
         top_p: Of the probability that is left. Of equal logits it keeps the smaller tokens.
         keep_ties: Whether top-k also keeps every token whose logit equals the k-th.
+        mask: As for `topk`. It applies first, at the cost of a copy of the logits.
+        min_tokens_to_keep: So many of the best tokens survive every filter, unless they are masked, -inf or NaN. This
+            takes further passes over the logits.
         out: The array to write to. It may be `logits`.
     """
-    floats = _floats(temperature, min_p, top_p)
-    _check_for_bools(floats)
-    arguments = {"k": k, "ks": ks, "keep_ties": keep_ties, "out": out, **floats}
-    return _run("filter_logits", "logits", logits, arguments, None if out is None else (out,))
+    arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filters(ks, temperature, min_p, top_p)}
+    # Only a 0 in `ks` removes the best token.
+    if (least := least_survivors(min_tokens_to_keep)) <= (1 if ks is None else 0):
+        return _run("filter_logits", "logits", logits, {"out": out, **arguments}, None if out is None else (out,))
+    kept = _run("filter_logits", "logits", logits, {"out": None, **arguments})
+    best, framework = filter_logits(logits, min(least, logits.shape[-1]), mask=mask), framework_of("logits", logits)
+    with framework.working(logits):
+        kept = framework.module.where(best < kept, kept, best)
+    return kept if out is None else filter_logits(kept, out=out)
 
 
 def route(
@@ -208,7 +190,7 @@ def route(
     *,
     activation: str,
     groups: int = 1,
-    best_groups: int = 1,
+    best_groups: int | None = None,
     group_score: str = "best_two",
     bias: Any = None,
     weight_sum: float | None = None,
@@ -227,7 +209,7 @@ def route(
         k: At most 32.
         activation: "softmax", "sigmoid" or "sqrt_softplus", by which logits become scores; "identity" for scores.
         groups: At most 32. They divide the experts evenly.
-        best_groups: How many groups serve a token.
+        best_groups: How many groups serve a token. Without it one does, with a warning if there are several.
         group_score: "best_two" for the sum of a group's two best biased scores, or "best".
         bias: Of shape `(experts,)`, added to the scores as float32 for the selection only.
         weight_sum: Scales the weights of each token to this sum.
@@ -238,9 +220,10 @@ def route(
         padding: Booleans of shape `tokens`. Those that are true get the experts -1 and weights 0, too.
         out: The arrays to write experts and weights to. Experts may also be uint32, or at the cost of a copy int64.
     """
+    best_groups = groups_that_serve(groups, best_groups)
     rule = {"activation": activation, "groups": groups, "best_groups": best_groups, "group_score": group_score}
     scales = {"weight_sum": weight_sum, "weight_factor": weight_factor}
-    _check_for_bools(scales)
+    check_for_bools({**scales, "bias": bias} if isinstance(bias, (list, tuple)) else scales)
     arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, "select_by_logits": select_by_logits}
     arguments = {**arguments, "padding": padding, "out": out, **rule, **scales}
     return Routed(*_run("route", "logits", logits, arguments, out[::-1] if isinstance(out, tuple) else None))
@@ -251,7 +234,7 @@ def merge(
     ids: Any = REQUIRED,
     k: int = REQUIRED,
     *,
-    largest: bool = True,
+    largest: bool = UNSAID,
     id_offsets: Any = None,
     nans: str = "largest",
 ) -> Merged:
@@ -269,7 +252,8 @@ def merge(
             results of a `topk` for each part; `ids` is then left out.
         ids: int64, int32 or uint32 in the same form. -1, or 2**32 - 1 in uint32, marks an empty place.
         k: The length of the results.
-        largest: As for `topk`.
+        largest: As for `topk`, and True by default. To leave it out for arrays that a call with `largest=False` has
+            returned is a ValueError. Copies of these, and arrays within compiled code, are not recognised.
         id_offsets: Integers of shape `(parts,)`, added to the ids of each part.
         nans: As for `topk`.
     """
@@ -281,15 +265,24 @@ def merge(
                 raise TypeError("values is a list of results, which have their ids: leave ids out")
             k = ids if k is None else k
             values, ids = [part[0] for part in values], [part[1] for part in values]
+    if largest is UNSAID:
+        if are_smallest(values if isinstance(values, (list, tuple)) else [values]):
+            raise ValueError(f"values are results of largest=False, but merge takes the largest by default: {ADVICE}")
+        largest = True
+    if isinstance(values, (list, tuple)):
         values = stacked(framework_of("values[0]", values[0]), "values", values)
     if isinstance(ids, (list, tuple)) and ids and hasattr(ids[0], "shape") and ids[0].shape:
         ids = stacked(framework_of("values", values), "ids", ids)
     arguments = {"ids": ids, "k": k, "largest": largest, "id_offsets": id_offsets, "nans": nans}
-    return Merged(*_run("merge", "values", values, arguments))
+    merged = Merged(*_run("merge", "values", values, arguments))
+    remember(merged.values, largest)
+    return merged
 
 
 class Accumulator:
     """Holds the `k` best items of each row while chunks are added, as one `topk` over all chunks would give.
+
+    `largest` and `nans` are as for `topk`, with the same defaults.
 
     >>> import numpy as np
     >>> nearest = Accumulator(2, largest=False)
@@ -301,9 +294,10 @@ class Accumulator:
         best: The results so far, as `merge` gives them; None before the first chunk. `add` overwrites these arrays.
     """
 
-    def __init__(self, k: int, *, largest: bool = True, nans: str = "largest") -> None:
+    def __init__(self, k: int, *, largest: bool = UNSAID, nans: str = "largest") -> None:
         self.best: Merged | None = None
-        self._goal, self._columns = {"k": k, "largest": largest, "nans": nans}, 0
+        self._is_unsaid, self._largest = largest is UNSAID, True if largest is UNSAID else largest
+        self._goal, self._columns = {"k": k, "largest": self._largest, "nans": nans}, 0
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
         """Adds a chunk of shape `(*rows, length)`, and returns `best`.
@@ -316,8 +310,11 @@ class Accumulator:
         framework = looked_up("x", x)
         if framework.needs_operator(x, None):
             raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
+        if self._is_unsaid and are_smallest([x]):
+            warn(f"x is a result of largest=False, but an Accumulator takes the largest by default: {ADVICE}")
         arguments = {"ids": ids, "mask": mask, **self._goal}
         self.best = Merged(*_native.accumulate(framework, x, arguments, self.best, self._columns))
         framework.mark_written(self.best)
+        remember(self.best.values, self._largest)
         self._columns += x.shape[-1]
         return self.best

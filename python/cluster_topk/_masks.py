@@ -2,12 +2,15 @@
 
 from typing import Any
 
-from ._conversions import words
 from ._frameworks import framework_of
+from ._words import words
 
 
 def pack_mask(allowed: Any) -> Any:
-    """The `mask` that allows the elements whose boolean in `allowed`, of shape `(*rows, length)`, is true."""
+    """The `mask` that allows the elements whose boolean in `allowed`, of shape `(*rows, length)`, is true.
+
+    Words count from the start of each row. So with `starts` or ragged rows, give booleans in the shape of `x` unpacked.
+    """
     framework = framework_of("allowed", allowed)
     if framework.dtype_name(allowed.dtype) != "bool":
         raise TypeError(f"allowed has the dtype {allowed.dtype}: it must be bool")

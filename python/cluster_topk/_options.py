@@ -4,6 +4,8 @@ from typing import Any, Literal, TypedDict
 
 # The default of a parameter that is needed, unless the call gives it in another way.
 REQUIRED: Any = None
+# The default of one whose absence a call must tell from every value, to warn of a misreading.
+UNSAID: Any = ...
 
 
 class Options(TypedDict, total=False):

@@ -11,6 +11,7 @@ import torch
 from torch import Tensor
 
 from . import _native
+from ._direction import remember
 from ._operands import (
     array,
     bits,
@@ -61,12 +62,15 @@ def _named(*arguments: Any, **options: Any) -> tuple[list[Any], list[bool], Any]
 
 def _run_topk(*arguments: Any, **options: Any) -> Any:
     (x, k, dim, largest, sorted), _, given = _named(*arguments, **options)
-    return _native.topk(TORCH, (x, k, dim, largest, sorted, given), None)
+    results = _native.topk(TORCH, (x, k, dim, largest, sorted, given), None)
+    remember(results[0], largest)
+    return results
 
 
 def _run_select(*arguments: Any, **options: Any) -> Any:
     (x, k, dim, largest, sorted), wanted, given = _named(*arguments, **options)
     results = _native.select(TORCH, (x, k, dim, largest, sorted, given), tuple(wanted))
+    remember(results[0], largest)
     return tuple(x.new_empty(0) if result is None else result for result in results)
 
 
@@ -240,7 +244,9 @@ def select(
             found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
     if has_gradient:
         found["values"] = _gathered(x, numbers[1], found, given)
-    return written([found[name] if wanted[name] else None for name in _RESULTS], out)
+    results = written([found[name] if wanted[name] else None for name in _RESULTS], out)
+    remember(results[0], largest)
+    return results
 
 
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
@@ -258,4 +264,6 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
         results = select(x, k, dim, largest, sorted, {name: name in _RESULTS[:2] for name in _RESULTS}, given)[:2]
     else:
         results = list(torch.ops.cluster_topk.topk.default(x, *numbers, **given))
-    return results if out is None else written(results, {"out[0]": out[0], "out[1]": out[1]})
+    results = results if out is None else written(results, {"out[0]": out[0], "out[1]": out[1]})
+    remember(results[0], largest)
+    return results

@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from . import _native
+from ._direction import SMALLEST, remember
 from ._frameworks import direct, looked_up
-from ._options import REQUIRED, Options
+from ._options import REQUIRED, UNSAID, Options
+from ._warn import warn
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -38,9 +40,14 @@ _new_tuple = tuple.__new__
 def _by_other_names(x: Any, dim: int, input: Any, axis: int | None) -> tuple[Any, int]:
     if x is not None and input is not None:
         raise TypeError("x and input are the same argument: give one of them")
-    if dim != -1 and axis is not None:
+    x = x if input is None else input
+    if axis is None and dim == -1 and len(getattr(x, "shape", ())) > 1:
+        warn("axis is None, which is read as the last axis, and not as all: pass axis=-1, or x.reshape(-1)")
+    if axis is UNSAID or axis is None:
+        return x, dim
+    if dim != -1:
         raise TypeError("dim and axis are the same argument: give one of them")
-    return x if input is None else input, dim if axis is None else axis
+    return x, axis
 
 
 def topk(
@@ -52,7 +59,7 @@ def topk(
     *,
     out: tuple[Any, Any] | None = None,
     input: Any = None,
-    axis: int | None = None,
+    axis: int | None = UNSAID,
     **options: Unpack[Options],
 ) -> TopK:
     """The `k` largest or smallest elements of each row along `dim`, and their indices, as by `torch.topk`.
@@ -74,10 +81,10 @@ def topk(
         out: The arrays to write values and indices to, in the shape of the results. Slices of wider arrays are written
             in place if both have the same distance between their rows, and there are no `ks`.
         input: Another name of `x`.
-        axis: Another name of `dim`.
+        axis: Another name of `dim`. Unlike in NumPy, None does not flatten `x`.
         lengths: Integers of shape `rows`: only so many elements at the front of each row count.
-        starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and mask count from
-            there.
+        starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and the words of a
+            mask count from there.
         next_n: So many adjacent rows share a length or an end, which is that of the last. Each of the others ends an
             element before the next. The last dimension of `lengths` or `ends` is so many times shorter.
         offsets: Cuts an `x` of one dimension into the rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed their
@@ -88,6 +95,8 @@ def topk(
         ks: Integers of shape `rows`: how many items each row gives, at most `k`.
         mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
             word `i // 32` is set. Or booleans in the shape of `x`, or of one row; not integers of 0 and 1.
+            Booleans belong to the elements of `x`, wherever a row begins. For ragged rows without `max_length` they
+            make the call wait for a GPU.
         mask_rows: Integers of shape `rows`: the row of a `mask` of two dimensions that each uses. Negative for none.
         skip_negative_infinity: Treats elements equal to -inf as masked.
         always_first: So many elements at the front of each row are selected whatever their value, and come first.
@@ -115,7 +124,7 @@ def topk(
         BufferError: DLPack cannot describe an array.
         RuntimeError: The GPU or its driver cannot do the work, or the framework is too old.
     """
-    if input is not None or axis is not None:
+    if input is not None or axis is not UNSAID:
         x, dim = _by_other_names(x, dim, input, axis)
     if (framework := direct("x", x, out)) is None:
         from . import _selection_operators
@@ -124,6 +133,8 @@ def topk(
     results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
     if out is not None:
         framework.mark_written(out)
+    if not largest or SMALLEST:
+        remember(results[0], largest)
     return _new_tuple(TopK, results)
 
 
@@ -141,7 +152,7 @@ def select(
     kth_values: Any = False,
     better_counts: Any = False,
     tie_counts: Any = False,
-    axis: int | None = None,
+    axis: int | None = UNSAID,
     **options: Unpack[Options],
 ) -> Selected:
     """`topk` with a choice of results: each is True, False, or the array to write it to. `k` may exceed the length.
@@ -172,6 +183,8 @@ def select(
         return Selected(*_selection_operators.select(x, k, dim, largest, sorted, given, options))
     results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
     framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
+    if not largest or SMALLEST:
+        remember(results[0], largest)
     return _new_tuple(Selected, results)
 
 
@@ -185,7 +198,7 @@ def plan(
     out: tuple[Any, Any] | None = None,
     file: TextIO | None = None,
     input: Any = None,
-    axis: int | None = None,
+    axis: int | None = UNSAID,
     values: Any = None,
     indices: Any = None,
     raw_indices: Any = None,

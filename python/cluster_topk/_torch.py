@@ -50,6 +50,9 @@ class Torch(Framework):
             return empty(shape, strides, getattr(torch, dtype))
         return like.new_empty(size=shape, dtype=getattr(torch, dtype))
 
+    def counting(self, like: Tensor, count: int) -> Tensor:
+        return torch.arange(count, device=like.device)
+
     def converted(self, x: Tensor, dtype: str) -> Tensor:
         return x.to(getattr(torch, dtype), memory_format=torch.contiguous_format, copy=True)
 

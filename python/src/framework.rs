@@ -5,6 +5,7 @@ use crate::array::{Array, Described, Device};
 use crate::buffer::Buffer;
 use crate::dtype;
 use crate::exchange::Exchange;
+use crate::inputs::Masked;
 use cluster_topk::KeyType;
 use dlpark::ffi::{DLDevice, DLDeviceType};
 use dlpark::python::from_dlpack;
@@ -179,11 +180,17 @@ impl<'py> Framework<'py> {
     pub(crate) fn packed(
         &self,
         mask: &Object<'py>,
-        along: Option<(&[usize], usize)>,
+        Masked { shape, dim, options }: Masked<'_, 'py>,
         has_row_map: bool,
     ) -> PyResult<Option<Object<'py>>> {
-        let words = self.call(intern!(self.py(), "mask_words"), (mask, along, has_row_map))?;
+        let words = self.call(intern!(self.py(), "mask_words"), (mask, shape, dim, has_row_map, options))?;
         Ok(Some(words).filter(|words| !words.is_none()))
+    }
+
+    /// A copy with −∞ for the logits that the words of a mask exclude.
+    pub(crate) fn without_masked(&self, logits: &Array<'py>, words: &Array<'py>) -> PyResult<Array<'py>> {
+        let copy = self.call(intern!(self.py(), "without_masked"), (&logits.object, &words.object))?;
+        self.output(logits.name, copy, &logits.shape, &[logits.dtype])
     }
 
     /// A view of booleans as uint8.

@@ -9,7 +9,7 @@ use cluster_topk::args::{Argument as _, DeferredSequence, Lowered};
 use cluster_topk::{KeyType, Mask, PageTable};
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::{PyList, PyTuple};
+use pyo3::types::{PyDict, PyList, PyTuple};
 
 /// The elements of an argument.
 #[derive(Clone, Copy)]
@@ -51,11 +51,11 @@ impl Elements {
 
 /// The keys that a mask is for.
 #[derive(Clone, Copy)]
-pub(crate) struct Masked<'s> {
+pub(crate) struct Masked<'s, 'py> {
     pub(crate) shape: &'s [usize],
     pub(crate) dim: usize,
-    /// Whether each row begins where that dimension does.
-    pub(crate) counts_along: bool,
+    /// Those of a selection, which may say where its rows begin. They have been checked.
+    pub(crate) options: Option<&'s Bound<'py, PyDict>>,
 }
 
 /// A mask or a page table.
@@ -201,42 +201,48 @@ impl<'f, 'py> Inputs<'f, 'py> {
         Ok((self.contiguous(array)?, is_shared))
     }
 
-    /// A mask of words, or of booleans if it counts along the keys' dimension.
     pub(crate) fn mask(
         &mut self,
         (mask, row_map): (Argument<'py>, Option<Argument<'py>>),
         rows: &[usize],
-        Masked { shape, dim, counts_along }: Masked<'_>,
+        keys: Masked<'_, 'py>,
     ) -> PyResult<Table> {
+        let words = self.words(mask, row_map.is_some(), keys)?;
+        let is_shared = words.shape.len() == 1;
+        self.table(words, is_shared, row_map, rows)
+    }
+
+    /// Those of a mask that is given as words or as booleans.
+    pub(crate) fn words(
+        &self,
+        mask: Argument<'py>,
+        has_row_map: bool,
+        keys: Masked<'_, 'py>,
+    ) -> PyResult<Array<'py>> {
         let Argument { name, value } = self.listed(mask, Elements::WORDS)?;
         let import = |object| self.framework.import(name, object, Elements::WORDS.given);
-        let words = match import(value.clone()) {
+        match import(value.clone()) {
             Ok(words) => {
                 // For a single key both readings agree. With a row map, the first dimension of a mask is not that of the keys.
-                let length = shape.get(dim).copied().unwrap_or(1);
+                let length = keys.shape.get(keys.dim).copied().unwrap_or(1);
                 let is_as_wide = words.shape.last() == Some(&length);
-                let has_shape = *words.shape == *shape && (is_as_wide || row_map.is_none());
+                let has_shape = *words.shape == *keys.shape && (is_as_wide || !has_row_map);
                 if length > 1 && (has_shape || is_as_wide) {
                     self.framework.refuse_flags(&words, has_shape)?;
                 }
-                words
+                Ok(words)
             }
-            Err(error) => {
-                let along = counts_along.then_some((shape, dim));
-                match self.framework.packed(&value, along, row_map.is_some())? {
-                    Some(packed) => import(packed)?,
-                    None if error.is_instance_of::<PyTypeError>(value.py()) => {
-                        let cause = error.value(value.py());
-                        return Err(PyTypeError::new_err(format!(
-                            "{cause}. For a flag of each key pass booleans"
-                        )));
-                    }
-                    None => return Err(error),
+            Err(error) => match self.framework.packed(&value, keys, has_row_map)? {
+                Some(packed) => import(packed),
+                None if error.is_instance_of::<PyTypeError>(value.py()) => {
+                    let cause = error.value(value.py());
+                    Err(PyTypeError::new_err(format!(
+                        "{cause}. For a flag of each key pass booleans, and for ids their token_mask"
+                    )))
                 }
-            }
-        };
-        let is_shared = words.shape.len() == 1;
-        self.table(words, is_shared, row_map, rows)
+                None => Err(error),
+            },
+        }
     }
 
     pub(crate) fn pages(

@@ -17,7 +17,7 @@ import numpy as np
 from cluster_topk import _frameworks
 
 driver = ctypes.CDLL("libcuda.so")
-dtype, uint8 = np.dtype, np.uint8
+dtype, uint8, int32 = np.dtype, np.uint8, np.int32
 __version__ = "13.0.0"
 # `steps` are those of the graph that is being captured. `wrap` stands for 2^31, which no test can afford.
 state = SimpleNamespace(stream=0, steps=None, allocations=[], pool=[], allocator=None, wrap=2**31)
@@ -71,6 +71,7 @@ def using_allocator(allocator):
 
 
 cuda = SimpleNamespace(
+    Device=DEVICES.__getitem__,
     get_current_stream=lambda device: SimpleNamespace(ptr=state.stream, is_capturing=lambda: state.steps is not None),
     get_allocator=lambda: state.allocator or Memory,
     using_allocator=using_allocator,
@@ -249,10 +250,16 @@ class ndarray:
         x = self if self.view_.flags.c_contiguous else self.astype(self.dtype, "C")
         return ndarray(x.memory, x.view_.reshape(shape))
 
-    __lt__, __ge__, __or__ = (
-        lambda x, y, function=function: computed(function, x, y)
-        for function in (operator.lt, operator.ge, operator.or_)
-    )
+    def clip(self, least, most):
+        return computed(lambda x: x.clip(least, most), self)
+
+    def max(self):
+        return computed(np.max, self)
+
+
+for _operator in ("lt", "ge", "ne", "or", "and", "add", "sub", "mul", "lshift", "rshift"):
+    _function = getattr(operator, f"__{_operator}__")
+    setattr(ndarray, f"__{_operator}__", lambda x, y, function=_function: computed(function, x, y))
 
 
 def empty(shape, dtype):
@@ -274,6 +281,14 @@ def copyto(to, source):
 
 def where(*operands):
     return computed(np.where, *operands)
+
+
+def arange(count, dtype):
+    return computed(lambda: np.arange(count, dtype=dtype))
+
+
+def take(x, places):
+    return computed(lambda x, places: np.take(x, places, mode="wrap"), x, places)
 
 
 def indices(shape):

@@ -74,6 +74,7 @@ def test_a_list_of_results_is_merged(kind, cut, index):
         assert_same(kind, merged, expected(x, 5))
 
 
+@pytest.mark.filterwarnings("ignore:mask is a list of integers")
 @pytest.mark.parametrize("form", ["list", "int32", "int64", "uint8", "float32"])
 def test_a_mask_of_zeros_and_ones_is_not_read_as_words(kind, form):
     def mask(flags):
@@ -95,6 +96,7 @@ def test_a_mask_of_zeros_and_ones_is_not_read_as_words(kind, form):
             call()
 
 
+@pytest.mark.filterwarnings("ignore:mask is a list of integers")
 def test_words_that_only_resemble_such_a_mask(kind):
     x = kind.put([[1, 2, 3], [6, 5, 4]], "float32")
     for words, indices in [([3, 0, 0], [1, 0]), ([0, 0, 0], [-1, -1]), ([[1, 1], [0, 1]], [0, -1]), ([1], [0, 0])]:

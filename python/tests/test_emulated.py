@@ -72,6 +72,8 @@ CAPTURED = {
     "booleans": lambda x, allowed: topk(x, 5, mask=allowed).indices,
     "sample": lambda x, allowed: sample(FLOATS, 5, seed=1, position=1, temperature=x[:, 0], mask=allowed).tokens,
     "filter": lambda x, allowed: filter_logits(FLOATS, 5, temperature=x[:, 0], top_p=x[:, 1], ks=KS),
+    "masked filter": lambda x, allowed: filter_logits(FLOATS, 1, mask=allowed, min_tokens_to_keep=3),
+    "starts": lambda x, allowed: topk(x, 2, starts=KS, lengths=KS, mask=allowed).indices,
     "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5).indices,
     "merge of many": lambda x, allowed: merge([topk(x[:, at:], 2) for at in range(9)], 5).indices,
     "accumulator": lambda x, allowed: Accumulator(5).add(x).indices,

@@ -49,7 +49,7 @@ CASES = [
     ({"ks": ROWS[:1]}, ValueError, r"ks has the shape \[1\]: it must be \[2\]"),
     ({"mask": np.ones((2, 2))}, TypeError, "mask has the dtype .*float64: it must be int32 or uint32"),
     ({"mask": np.ones((2, 39), bool)}, ValueError, r"mask has the shape \[2, 39\]: as booleans it must be \[2, 40\]"),
-    ({"mask": np.ones(40, bool), "starts": ROWS, "lengths": ROWS}, TypeError, "counts from the start of each row"),
+    ({"mask": np.ones((2, 40), bool), "mask_rows": ROWS, "starts": ROWS, "ends": ROWS}, TypeError, "leave mask_rows"),
     ({"mask": np.ones(1, np.int32)}, ValueError, "the mask is too short"),
     ({"mask": np.ones((2, 1), np.int32), "ks": ROWS}, ValueError, "the pitch of the mask is 1"),
     ({"mask": np.ones((3, 2), np.int32)}, ValueError, r"mask has the shape \[3, 2\]"),

@@ -32,6 +32,12 @@ def kept(*rows):
         ({"k": 3, "top_p": np.float32([0.8, 0.9])}, [[1, 4], [0, 3]]),
         ({"min_p": np.array(0.3)}, [[1, 4], [0, 3]]),
         ({"temperature": 0}, [[1], [0]]),
+        ({"k": 2, "mask": np.array([True, False, True, True, True])}, [[4, 0], [0, 3]]),
+        ({"top_p": 0.6, "mask": np.uint32([[0b01101, 0], [0b10110, 0]])}, [[0, 2], [1, 4]]),
+        ({"top_p": 0.1, "min_tokens_to_keep": 3}, [[1, 4, 0], [0, 3, 1]]),
+        ({"min_p": 0.1, "ks": [-1, 1], "min_tokens_to_keep": 2}, [range(5), [0, 3]]),
+        ({"ks": np.int8([0, 2]), "min_tokens_to_keep": 1}, [[1], [0, 3]]),
+        ({"min_p": 1.0, "min_tokens_to_keep": 9, "mask": np.int32([0b11100])}, [[2, 3, 4], [3, 4]]),
     ],
 )
 def test_each_parameter(kind, options, expected):
@@ -53,12 +59,13 @@ def test_each_parameter(kind, options, expected):
     ],
     ids=["in place", "apart", "overlapping", "another pitch", "strided"],
 )
-def test_out(kind, logits, out, dtype):
+@pytest.mark.parametrize("options", [{"k": 2}, {"k": 1, "min_tokens_to_keep": 2}, {"k": 2, "mask": [0b11011]}], ids=str)
+def test_out(kind, logits, out, dtype, options):
     expected = np.full((4, 10), 7, dtype)
     expected[logits] = LOGITS
     whole = kind.put(expected)
     expected[out], to = kept([1, 4], [0, 3]), whole[out]
-    assert filter_logits(whole[logits], 2, out=to) is to
+    assert filter_logits(whole[logits], out=to, **options) is to
     np.testing.assert_array_equal(kind.get(whole), expected)
 
 
@@ -66,11 +73,19 @@ def test_shapes(kind):
     for shape in [(5,), (0, 5), (2, 0), (1, 2, 5)]:
         logits = kind.put(np.ones(shape, "float32"))
         assert kind.get(filter_logits(logits, top_p=1.0)).tolist() == np.ones(shape).tolist()
-        assert kind.get(filter_logits(logits, 0, out=logits)).tolist() == np.full(shape, -np.inf).tolist()
+        nothing = {"mask": kind.put(np.zeros(shape, bool)), "min_tokens_to_keep": 2}
+        assert kind.get(filter_logits(logits, out=logits, **nothing)).tolist() == np.full(shape, -np.inf).tolist()
 
 
 WRONG = [
     ({"k": 6}, ValueError, r"k is 6: it must lie within 0\.\.=5"),
+    ({"k": 0}, ValueError, "k is 0, which leaves no token: pass None"),
+    ({"k": 0, "min_tokens_to_keep": 2}, ValueError, "k is 0"),
+    ({"min_tokens_to_keep": -1}, ValueError, "min_tokens_to_keep is -1"),
+    ({"min_tokens_to_keep": True}, TypeError, "min_tokens_to_keep is of <class 'bool'>"),
+    ({"mask": np.ones((3, 1), "int32")}, ValueError, r"mask has the shape \[3, 1\]"),
+    ({"mask": np.ones(0, "int32")}, ValueError, r"mask has the shape \[0\]"),
+    ({"mask": np.ones((2, 5), "int32")}, TypeError, "pass booleans"),
     ({"top_p": 1.5}, ValueError, "top-p is 1.5"),
     ({"top_p": False}, TypeError, "top_p is of <class 'bool'>"),
     ({"ks": np.int32([1])}, ValueError, r"ks has the shape \[1\]"),

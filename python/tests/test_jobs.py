@@ -41,9 +41,9 @@ def test_a_token_depends_on_seed_and_position_alone(kind):
 
 def test_without_k_all_tokens_are_candidates(kind):
     logits = np.random.default_rng(3).normal(size=(4, 4200)).astype("float32")
-    draw = {"seed": [1, 2, 3, 4], "position": 0, "top_p": 0.99, "ks": [-1, 0, 5000, 9]}
+    draw = {"seed": [1, 2, 3, 4], "position": 0, "top_p": 0.99, "ks": np.array([-1, 0, 5000, 9])}
     tokens, survivors, _ = sample(logits, 4200, survivors=True, **draw)
-    assert kind.get(sample(kind.put(logits), **draw).tokens).tolist() == tokens.tolist()
+    assert kind.get(sample(kind.put(logits), **kind.put_all(draw)).tokens).tolist() == tokens.tolist()
     assert [count > 3500 for count in (survivors >= 0).sum(1)] == [True, False, True, False]
     assert tokens[1] == -1
     found = sample(kind.put(np.zeros(5, "float32")), None, seed=0, position=0, top_p=0.8, survivors=True)
@@ -122,7 +122,12 @@ def test_routing(kind):
     assert kind.get(experts).tolist() == [[1, 2], [0, 3]]
     np.testing.assert_allclose(kind.get(weights), [[1, 0.5], [1, 0.75]], rtol=1e-5)
     # The biased scores of the first token are 0.5, 0.8, 0.67 and 0.7.
-    options = {"groups": 2, "bias": kind.put([0, 0, 0, 0.2], "float32"), "unpadded_tokens": kind.put(1)}
+    options = {
+        "groups": 2,
+        "best_groups": 1,
+        "bias": kind.put([0, 0, 0, 0.2], "float32"),
+        "unpadded_tokens": kind.put(1),
+    }
     for score, first, shares in (("best_two", [3, 2], [3 / 7, 4 / 7]), ("best", [1, 0], [8 / 13, 5 / 13])):
         experts, weights = route(logits, 2, activation="sigmoid", group_score=score, weight_sum=1, **options)
         assert kind.get(experts).tolist() == [first, [-1, -1]]
@@ -183,7 +188,11 @@ def wrong_calls(kind, logits):
         (lambda: sample(logits, 2, temperature=["1", "1"], **draw), TypeError, "temperature is a list"),
         (lambda: sample([1.0], 1, **draw), TypeError, "logits is of <class 'list'>"),
         (lambda: route([1.0], 1, activation="softmax"), TypeError, "logits is of <class 'list'>"),
-        (lambda: route(logits, 1, activation="softmax", groups=2**64), OverflowError, "groups is too large"),
+        (
+            lambda: route(logits, 1, activation="softmax", groups=2**64, best_groups=1),
+            OverflowError,
+            "groups is too large",
+        ),
         (lambda: merge([[1], [2]], [[1], [2]], 1), TypeError, r"values\[0\] is of <class 'list'>"),
         (lambda: merge([], 1), ValueError, "values is an empty list"),
         (lambda: merge([topk(logits, 1)]), TypeError, "k is of"),
@@ -197,7 +206,7 @@ def wrong_calls(kind, logits):
         (lambda: sample(logits, 2, seed=kind.put([1]), position=0), ValueError, "seed has the shape"),
         (lambda: sample(kind.put([1.0]), 1, **draw), TypeError, "logits has the dtype"),
         (lambda: route(logits, 2, activation="relu"), ValueError, "activation is 'relu'"),
-        (lambda: route(logits, 1, activation="sigmoid", groups=3), ValueError, "do not make 3 groups"),
+        (lambda: route(logits, 1, activation="sigmoid", groups=3, best_groups=1), ValueError, "do not make 3 groups"),
         (lambda: route(logits, 2**60, activation="sigmoid"), ValueError, "k is"),
         (lambda: merge(kind.put([1]), kind.put([1]), 1), ValueError, "must have the shape"),
         (lambda: merge(logits, kind.put([1]), 1), ValueError, "ids has the shape"),

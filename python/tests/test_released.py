@@ -29,6 +29,12 @@ CALLS = {
     "Accumulator": "k, *, largest=True, nans='largest'",
     "Accumulator.add": "self, x, *, ids=None, mask=None",
 }
+# These defaults have become markers, by which a call knows that nothing was given. They give the same results.
+MARKERS = {
+    **{(name, "axis"): ... for name in ("topk", "select", "plan")},
+    **{(name, "largest"): ... for name in ("merge", "Accumulator")},
+    ("route", "best_groups"): None,
+}
 TUPLES = {
     "TopK": "values, indices",
     "Selected": "values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts",
@@ -97,7 +103,7 @@ def test_names():
 def test_signatures(name):
     released, today = parse(CALLS[name]), parameters(attrgetter(name)(cluster_topk))
     for parameter, (kind, default, place) in released.items():
-        now = today.pop(parameter)
+        now, default = today.pop(parameter), MARKERS.get((name, parameter), default)
         # One that was required may get a default.
         assert now == (kind, now[1] if default is Parameter.empty else default, place), parameter
     required = [new for new, (kind, default, _) in today.items() if default is Parameter.empty and kind not in STARRED]

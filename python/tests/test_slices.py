@@ -135,7 +135,7 @@ WRONG_ROUTES = [
     ({"padding": 1}, TypeError, "padding is of <class 'int'>"),
     ({"out": 1}, TypeError, "out must be a tuple of two arrays: experts and weights"),
     ({"k": 1}, ValueError, r"out\[0\] has the shape \[3, 2\]: it must be \[3, 1\]"),
-    ({"groups": 2}, ValueError, "3 experts do not make 2 groups"),
+    ({"groups": 2, "best_groups": 1}, ValueError, "3 experts do not make 2 groups"),
 ]
 
 

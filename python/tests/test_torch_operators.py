@@ -1,8 +1,11 @@
 """`select`, `sample`, `route` and `merge` as operators of torch, and the rule for `vmap`."""
 
+from functools import partial
+
 import numpy as np
 import pytest
 import test_filter
+import test_misreadings
 import test_slices
 import torch
 from test_errors import CASES, assert_refused
@@ -31,11 +34,13 @@ def everything(x, position, offsets):
     banned = token_mask(offsets, 40, allowed=False)
     drawn = sample(x, 9, seed=2**64 - 1, position=position, temperature=[0.5, 1, 2], mask=banned, survivors=True)
     routed = route(x, 3, activation="sigmoid", groups=4, best_groups=2, bias=x[0].bfloat16(), weight_sum=2)
-    merged = merge([topk(x, 2), topk(x[:, 1:], 4, mask=x[:, 1:] > 0.3)], 5, id_offsets=[0, 1])
+    merged = merge([topk(x, 2), topk(x[:, 1:], 4, mask=x[:, 1:] > 0.3)], 5, id_offsets=[0, 1], largest=True)
     found = select(x[0], 4, offsets=offsets, index_offsets=3, values=False, raw_indices=True, tie_counts=True)
     tokens = sample(x, 9, seed=offsets, position=3, top_p=0.9).tokens
     scored = tuple(sample(x, seed=offsets, position=3, ks=[-1, 5, 99], log_probabilities="vocabulary"))[:2]
     scored += route(x, 2, activation="sqrt_softplus", select_by_logits=True)
+    scored += topk(x[0], 2, offsets=offsets, mask=x[1] > 0.5)
+    scored += (filter_logits(x, top_p=0.01, min_p=None, mask=x < 0.9, min_tokens_to_keep=3),)
     return *drawn, *routed, *merged, found.indices, found.raw_indices, found.tie_counts, tokens, *scored
 
 
@@ -44,6 +49,19 @@ def test_compile_without_a_break(kind):
     x, offsets = distinct(kind, 3, 40) / 120, kind.put([0, 2, 30])
     for position in range(3):
         assert_equal(compiled(x, position, offsets), everything(x, position, offsets))
+
+
+@pytest.mark.parametrize("name", test_misreadings.WARNED)
+def test_compile_keeps_the_warnings(kind, name):
+    test_misreadings.assert_warned(kind, name, partial(torch.compile, fullgraph=True, backend="eager"))
+
+
+def test_compile_does_not_merge_the_smallest_silently(kind):
+    x, compiled = distinct(kind, 3, 40), partial(torch.compile, fullgraph=True, backend="aot_eager")
+    with pytest.warns(UserWarning, match="cannot tell whether it merges results of largest=False"):
+        compiled(lambda x: merge([topk(x, 2, largest=False)], 1))(x)
+    with pytest.raises(ValueError, match="results of largest=False"):
+        merge([compiled(lambda x: topk(x, 2, largest=False))(x)], 1)
 
 
 DRAW = {"seed": 1, "position": 2, "survivors": True}
@@ -92,6 +110,9 @@ def test_gradients_of_a_filter_and_of_padded_routes(kind):
     x = kind.put([[1, 4, 2], [5, 0, 3]], "float32").requires_grad_()
     filter_logits(x, 2).exp().sum().backward()
     assert_close(x.grad, x.detach().exp() * kind.put([[0, 1, 1], [1, 0, 1]]))
+    x.grad = None
+    filter_logits(x, 1, min_tokens_to_keep=2, mask=[True, False, True], out=torch.empty_like(x)).exp().sum().backward()
+    assert_close(x.grad, x.detach().exp() * kind.put([1, 0, 1]))
     x.grad = None
     route(x, 2, activation="identity", padding=[True, False]).weights.sum().backward()
     assert x.grad.tolist() == [[0, 0, 0], [1, 0, 1]]

@@ -82,7 +82,7 @@ impl MaskedRows {
     /// The rows along the last dimension, which `x` has, and their mask.
     fn of<'py>(inputs: &mut Inputs<'_, 'py>, x: Array<'py>, mask: Option<Argument<'py>>) -> PyResult<Self> {
         let (shape, _) = split(&x)?;
-        let keys = Masked { shape: &x.shape, dim: shape.len(), counts_along: true };
+        let keys = Masked { shape: &x.shape, dim: shape.len(), options: None };
         let mask = mask.map(|mask| inputs.mask((mask, None), &shape, keys)).transpose()?;
         let (rows, keys, copy) = Rows::of(inputs.framework, &x, shape.len(), Reading::Rows)?;
         let Rows::Pitched { count, length, pitch, stride } = rows else { unreachable!("rows are pitched") };

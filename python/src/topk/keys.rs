@@ -6,7 +6,7 @@ use super::rows::{Reading, Rows, around, check_starts};
 use crate::array::{Array, Device, Dims};
 use crate::buffer::Buffer;
 use crate::error::raised;
-use crate::inputs::{Inputs, Masked};
+use crate::inputs::Inputs;
 use cluster_topk::{ArgumentName, Error};
 use pyo3::exceptions::PyIndexError;
 use pyo3::prelude::*;
@@ -55,11 +55,7 @@ impl<'py> Keys<'py> {
                 of_rows.push(length);
             }
         }
-        let tables = options.tables(
-            inputs,
-            &of_rows,
-            Masked { shape: &x.shape, dim, counts_along: ragged.is_none() },
-        )?;
+        let tables = options.tables(inputs, &of_rows, (&x.shape, dim), ragged.is_some())?;
         let reading = match (tables.starts, tables.lengths) {
             (Some(_), _) => Reading::FromStarts,
             (_, Some(_)) => Reading::Rows,

@@ -16,13 +16,14 @@ macro_rules! options {
         #[derive(Default)]
         pub(super) struct Options<'py> {
             $(pub(super) $name: Option<Argument<'py>>,)*
-            has_any: bool,
+            /// All of them, if there are any.
+            given: Option<Bound<'py, PyDict>>,
         }
 
         impl<'py> Options<'py> {
             pub(super) fn read(&mut self, given: &Bound<'py, PyDict>) -> PyResult<()> {
+                self.given = (!given.is_empty()).then(|| given.clone());
                 for (name, value) in given {
-                    self.has_any = true;
                     let value = Some(value).filter(|value| !value.is_none());
                     match name.cast::<PyString>()?.to_str()? {
                         $(stringify!($name) => self.$name = value.map(|value| Argument::new(stringify!($name), value)),)*
@@ -168,27 +169,22 @@ impl<'py> Options<'py> {
         }))
     }
 
-    /// Imports the arrays. `rows` is the shape of the rows.
+    /// Imports the arrays. `rows` is the shape of the rows, which lie along `dim` of an array of this `shape`.
     pub(super) fn tables(
         &mut self,
         inputs: &mut Inputs<'_, 'py>,
         rows: &[usize],
-        keys: Masked<'_>,
+        (shape, dim): (&[usize], usize),
+        is_ragged: bool,
     ) -> PyResult<Tables> {
-        if !self.has_any {
-            return Ok(Tables::default());
-        }
-        needs(
-            &self.lengths,
-            keys.counts_along,
-            "rows: offsets, or begins and ends, give the lengths already",
-        )?;
+        let Some(given) = self.given.take() else { return Ok(Tables::default()) };
+        needs(&self.lengths, !is_ragged, "rows: offsets, or begins and ends, give the lengths already")?;
         needs(&self.mask_rows, self.mask.is_some(), "a mask")?;
         needs(&self.page_rows, self.page_table.is_some(), "a page_table")?;
         let lengths = self.lengths(inputs, rows)?;
         let mut numbers = |option| read(option, |each| inputs.of_shape(each, rows, Elements::INTEGERS));
         let (starts, ks) = (numbers(&mut self.starts)?, numbers(&mut self.ks)?);
-        let keys = Masked { counts_along: keys.counts_along && starts.is_none(), ..keys };
+        let keys = Masked { shape, dim, options: Some(&given) };
         let mask = read(&mut self.mask, |mask| inputs.mask((mask, self.mask_rows.take()), rows, keys))?;
         let pages = match (self.page_table.take(), read(&mut self.page_size, |size| size.count())?) {
             (None, None) => None,

@@ -1,0 +1,67 @@
+"""The parameters of sampling and routing that other libraries read otherwise."""
+
+from numbers import Integral
+from typing import Any
+
+from ._conversions import is_bool, leaves_of
+from ._frameworks import is_compiling
+from ._warn import warn
+
+# As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
+_MISREAD = {"top_p": False, "min_p": True, "weight_sum": False, "weight_factor": False}
+
+
+def _is_bool_array(value: Any) -> bool:
+    return getattr(value, "shape", None) == () and "bool" in str(value.dtype)
+
+
+def check_for_bools(numbers: dict[str, Any]) -> None:
+    for name, given in numbers.items():
+        if type(given) is float or given is None:
+            continue
+        for value in leaves_of(given):
+            if is_bool(value) or (not is_compiling() and _is_bool_array(value)):
+                text = f"{name} is of {type(value)}: it must be a number, not a bool. Leave it out to turn it off"
+                if bool(value) is _MISREAD.get(name):
+                    raise TypeError(text)
+                warn(text, DeprecationWarning)
+
+
+def _is_integer(value: Any) -> bool:
+    # The check for the abstract class is slow.
+    return not isinstance(value, bool) if isinstance(value, int) else value is not None and isinstance(value, Integral)
+
+
+def check_for_zero(name: str, given: Any, remedy: str) -> None:
+    """To servers a top-k of 0 means none. An array is not looked into, which would wait for a GPU."""
+    if any(_is_integer(value) and value == 0 for value in leaves_of(given)):
+        warn(f"a 0 in {name} leaves no token: pass {remedy} to turn top-k off")
+
+
+def filters(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]:
+    """The arguments, with the number that turns a filter off for None."""
+    floats = {
+        "temperature": 1.0 if temperature is None else temperature,
+        "min_p": 0.0 if min_p is None else min_p,
+        "top_p": 1.0 if top_p is None else top_p,
+    }
+    check_for_bools(floats)
+    if isinstance(ks, (list, tuple)):
+        check_for_zero("ks", ks, "-1")
+    return {"ks": ks, **floats}
+
+
+def groups_that_serve(groups: Any, best_groups: Any) -> Any:
+    if best_groups is None and _is_integer(groups) and groups > 1:
+        warn("groups without best_groups is read as best_groups=1, so that one group serves a token: pass best_groups")
+    return 1 if best_groups is None else best_groups
+
+
+def least_survivors(given: Any) -> Any:
+    if given is None:
+        return 0
+    if not _is_integer(given):
+        raise TypeError(f"min_tokens_to_keep is of {type(given)}: it must be an integer")
+    if given < 0:
+        raise ValueError(f"min_tokens_to_keep is {given}: it must not be negative")
+    return given
