@@ -8,6 +8,7 @@ from ._masks import pack_mask, token_mask
 from ._options import Options
 from ._prepare import prepare, set_dependent_launches
 from ._topk import Selected, TopK, plan, select, topk
+from ._tuning import tuning
 
 __all__ = [
     "Accumulator",
@@ -29,6 +30,7 @@ __all__ = [
     "set_dependent_launches",
     "token_mask",
     "topk",
+    "tuning",
 ]
 __version__ = _native.VERSION
 

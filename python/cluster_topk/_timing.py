@@ -62,6 +62,16 @@ def beside_torch(torch: Any, gpu: int | None, shape: tuple[int, int, int], secon
         return _fastest(timers, seconds), is_right
 
 
+def of_torch(torch: Any, x: Any, k: int, is_sorted: bool) -> float:
+    """The seconds of `torch.topk` on a GPU."""
+    with torch.cuda.device(x.device):
+        call = partial(torch.topk, x, k, sorted=is_sorted)
+        call()
+        timer = _on_gpu(torch, call)
+        # The first launch fills the caches, and the median of the others is what the tuner takes, too.
+        return sorted([timer() for _ in range(6)][1:])[2]
+
+
 def alone(numpy: Any, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:
     """The seconds of `topk` on the CPU, and whether it agrees with NumPy."""
     *size, k = shape

@@ -5,25 +5,27 @@ use crate::array::Device;
 use crate::dtype::{self, with_type};
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
+use crate::tuning;
 use cluster_topk::cudarc::driver::{result, sys};
 use cluster_topk::env::Cpu;
+use cluster_topk::tuning::Table;
 use cluster_topk::{Error, Gpu, KeyType};
 use pyo3::prelude::*;
 use std::collections::BTreeMap;
-use std::ptr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::{mem, ptr};
 
-/// By device and stream, and by whether its launches are dependent. An engine is never dropped: a CUDA graph may hold its kernels.
+/// By device and stream, and by whether its launches are dependent. An engine's stream and kernels are never dropped: a CUDA graph may hold them.
 static ENGINES: Mutex<Engines> = Mutex::new(BTreeMap::new());
 type Engines = BTreeMap<(Device, usize, bool), Engine>;
 
 static DEPENDENT_LAUNCHES: AtomicBool = AtomicBool::new(false);
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) enum Engine {
     Cpu(&'static Cpu),
-    Gpu(&'static Gpu),
+    Gpu(Arc<Gpu>),
 }
 
 /// Only under the GIL, so that no thread holds the lock when another forks.
@@ -35,7 +37,7 @@ impl Engine {
     /// The engine for the device and the current stream of a call.
     pub(crate) fn of(framework: &Framework<'_>) -> PyResult<Self> {
         let engine = Self::on(framework.py(), framework.device, framework.stream)?;
-        match engine {
+        match &engine {
             Self::Gpu(gpu) if is_of_other_context(gpu) => Err(raised(Error::NotPrimaryContext)),
             _ => Ok(engine),
         }
@@ -44,22 +46,34 @@ impl Engine {
     /// `stream` is 0, or the current stream of a framework.
     fn on(py: Python<'_>, device: Device, stream: usize) -> PyResult<Self> {
         let is_dependent = device != Device::Cpu && DEPENDENT_LAUNCHES.load(Ordering::Relaxed);
-        if let Some(&engine) = engines(py).get(&(device, stream, is_dependent)) {
-            return Ok(engine);
+        if let Some(engine) = engines(py).get(&(device, stream, is_dependent)) {
+            return Ok(engine.clone());
         }
-        let engine = py.detach(|| match device {
+        let engine = match device {
             // Not rayon's global pool, which could not be replaced after a fork.
-            Device::Cpu => Cpu::with_threads(0).map(|cpu| Self::Cpu(Box::leak(cpu.into()))),
-            Device::Gpu(ordinal) => keeping_context(|| {
+            Device::Cpu => Self::Cpu(Box::leak(py.detach(|| Cpu::with_threads(0)).map_err(raised)?.into())),
+            Device::Gpu(ordinal) => {
+                // Before anything is leaked. Another thread may replace the table while this one lacks the GIL.
+                tuning::table(py)?;
                 // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and is used only while a
                 // framework names this handle as a live stream of this device.
-                unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) }
-                    .map(|gpu| if is_dependent { gpu.with_dependent_launches() } else { gpu })
-                    .map(|gpu| Self::Gpu(Box::leak(gpu.into())))
-            }),
-        });
-        let engine = engine.map_err(raised)?;
-        Ok(*engines(py).entry((device, stream, is_dependent)).or_insert(engine))
+                let new = || unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) };
+                let gpu = py.detach(|| keeping_context(new)).map_err(raised)?;
+                mem::forget(gpu.clone());
+                let gpu = gpu.with_tuning(&*tuning::table(py)?);
+                Self::Gpu(Arc::new(if is_dependent { gpu.with_dependent_launches() } else { gpu }))
+            }
+        };
+        Ok(engines(py).entry((device, stream, is_dependent)).or_insert(engine).clone())
+    }
+}
+
+/// Gives the engines that exist another table. A call that has begun keeps its own, and so the workspace that it has asked for.
+pub(crate) fn retune(py: Python<'_>, table: &Table) {
+    for engine in engines(py).values_mut() {
+        if let Engine::Gpu(gpu) = engine {
+            *gpu = Gpu::clone(gpu).with_tuning(table).into();
+        }
     }
 }
 
@@ -84,9 +98,9 @@ fn is_of_other_context(gpu: &Gpu) -> bool {
 }
 
 /// The engine on the default stream of a GPU. All engines of a device share their kernels.
-pub(crate) fn default_gpu(py: Python<'_>, ordinal: usize) -> PyResult<&'static Gpu> {
+pub(crate) fn default_gpu(py: Python<'_>, ordinal: usize) -> PyResult<Gpu> {
     match Engine::on(py, Device::Gpu(ordinal), 0)? {
-        Engine::Gpu(gpu) => Ok(gpu),
+        Engine::Gpu(gpu) => Ok(Gpu::clone(&gpu)),
         Engine::Cpu(_) => unreachable!("the device is a GPU"),
     }
 }

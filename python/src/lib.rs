@@ -5,6 +5,7 @@
 //! | `topk` | that function and `select`: their arguments, and the request that they become |
 //! | `jobs` | sampling, filtering, routing and merging |
 //! | `trial` | the selections of `python -m cluster_topk` |
+//! | `tuning` | the table that the engines follow, and the tuner's reports |
 //! | `outcome` | a result, and the memory that the engine writes for it |
 //! | `inputs` | the arrays that a call reads beside its keys |
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
@@ -28,6 +29,7 @@ mod jobs;
 mod outcome;
 mod topk;
 mod trial;
+mod tuning;
 
 // Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held during a fork.
 #[pyo3::pymodule(gil_used = true)]
@@ -37,9 +39,11 @@ mod _native {
     #[pymodule_export]
     use crate::jobs::{filter::filter_logits, merge::accumulate, merge::merge, route::route, sample::sample};
     #[pymodule_export]
-    use crate::topk::{plan, prepare_select, select, topk};
+    use crate::topk::{candidates, plan, prepare_select, select, topk};
     #[pymodule_export]
     use crate::trial::{describe, families, trial};
+    #[pymodule_export]
+    use crate::tuning::{Report, follow_table, set_tuner};
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

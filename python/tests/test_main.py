@@ -58,7 +58,7 @@ def test_a_gpu_that_is_named_and_missing_gives_status_1():
 @pytest.mark.only("numpy", "torch")
 def test_without_a_gpu_it_says_why_and_uses_the_cpu(kind, small, monkeypatch, capsys):
     if kind.name == "numpy":
-        monkeypatch.setattr("cluster_topk.__main__._imported", lambda name: np if name == "numpy" else None)
+        monkeypatch.setattr("cluster_topk.__main__.imported", lambda name: np if name == "numpy" else None)
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     monkeypatch.setattr(_native, "describe", lambda gpu, describe=_native.describe: describe(99))
     assert main([]) == 0
@@ -88,7 +88,7 @@ def test_a_wrong_answer_gives_status_1(kind, part, small, monkeypatch, capsys):
 
 @pytest.mark.only("numpy", "torch")
 def test_a_wrong_answer_among_the_times_gives_status_1(kind, small, monkeypatch):
-    monkeypatch.setattr("cluster_topk.__main__._imported", lambda name: kind.xp if name == kind.name else None)
+    monkeypatch.setattr("cluster_topk.__main__.imported", lambda name: kind.xp if name == kind.name else None)
     monkeypatch.setattr(_timing, "topk", lambda x, k, topk=_timing.topk: topk(x, k, largest=False))
     assert main(["--cpu", "--seconds", "0"]) == 1
 

@@ -17,13 +17,13 @@ macro_rules! run {
             }
             Engine::Gpu(gpu) => {
                 type $M = DeviceMemory;
-                let env = Env::gpu(gpu.clone());
+                let env = Env::gpu(cluster_topk::Gpu::clone(&gpu));
                 run!(@workspace $framework, { $(let mut $state = $begun;)? $call.workspace_bytes(&env) }, held, buffer $(, $with_workspace)?);
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
                     keeping_context(|| match run!(@given $call, buffer $(, $with_workspace)?) {
                         // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
-                        call if is_capturing(gpu) => unsafe { call.capture(&env) },
+                        call if is_capturing(&gpu) => unsafe { call.capture(&env) },
                         call => call.run(&env),
                     })
                 })

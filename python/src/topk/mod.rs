@@ -15,7 +15,9 @@ use crate::error::without_panic;
 use crate::framework::Framework;
 use crate::inputs::Inputs;
 use crate::outcome::Outcome;
+use cluster_topk::plan::EnginePlan;
 use cluster_topk::{Direction, KeyType, NanOrder};
+use cluster_topk_abi::plan::Candidate;
 use fill::Filling;
 use keys::Keys;
 use options::{Options, nan_order, needs, read};
@@ -23,7 +25,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use results::{Outputs, Wanted};
-use run::Goal;
+use run::{Answer, Goal};
 use selection::Selection;
 
 /// The arguments of `torch.topk` from `x` to `sorted`, and the options.
@@ -37,7 +39,7 @@ pub(crate) fn topk<'py>(
     out: Option<&Object<'py>>,
 ) -> PyResult<(Option<Object<'py>>, Option<Object<'py>>)> {
     with_call(adapter, arguments, Outputs::of_pair(out)?, Function::TopK, |call| {
-        call.run(&call.selection, Goal::Results)?;
+        call.run(&call.selection, Goal::Results, None)?;
         Ok((call.result(&call.outcomes.values)?, call.result(&call.outcomes.indices)?))
     })
 }
@@ -52,7 +54,7 @@ pub(crate) fn select<'py>(
     let wanted = Outputs::of_all(outputs)?;
     let is_wanted = wanted.each().map(|wanted| !wanted.is_no());
     with_call(adapter, arguments, wanted, Function::Select, |call| {
-        call.run(&call.selection, Goal::Results)?;
+        call.run(&call.selection, Goal::Results, None)?;
         let result = |(outcome, is_wanted)| if is_wanted { call.result(outcome) } else { Ok(None) };
         call.outcomes.each().into_iter().zip(is_wanted).map(result).collect()
     })
@@ -71,9 +73,11 @@ pub(crate) fn plan<'py>(
         None => (Outputs::of_pair(out)?, Function::TopK),
     };
     with_call(adapter, arguments, wanted, of, |call| {
-        let plan = call.run(&call.selection, Goal::Plan)?.unwrap_or_default();
+        let Answer::Plan(plan) = call.run(&call.selection, Goal::Plan, None)? else {
+            unreachable!("it was the goal")
+        };
         let note = if call.is_copied { "\nx is copied first, for its layout" } else { "" };
-        Ok(format!("{}{note}", plan.trim_end()))
+        Ok(format!("{}{note}", plan.to_string().trim_end()))
     })
 }
 
@@ -93,9 +97,35 @@ pub(crate) fn prepare_select<'py>(
             call.run(
                 &Selection { keys, rows, ragged: None, tables, outputs, ..call.selection },
                 Goal::Kernels,
+                None,
             )
             .map(drop)
         })
+    })
+}
+
+/// Returns the selecting kernel of each launch that the tuner would try for this call of `select`. The launches of the kernel `to_load` are loaded.
+#[pyfunction]
+pub(crate) fn candidates<'py>(
+    adapter: &Object<'py>,
+    arguments: Arguments<'py>,
+    outputs: [Object<'py>; 7],
+    to_load: Option<String>,
+) -> PyResult<Vec<&'static str>> {
+    with_call(adapter, arguments, Outputs::of_all(outputs)?, Function::Select, |call| {
+        let (run, mut kernels) = (|goal, candidate| call.run(&call.selection, goal, candidate), Vec::new());
+        let Answer::Candidates(all) = run(Goal::Candidates, None)? else { return Ok(kernels) };
+        for candidate in all {
+            if let Answer::Plan(plan) = run(Goal::Plan, Some(candidate))?
+                && let EnginePlan::Gpu(plan) = &plan.engine
+            {
+                if to_load.as_deref() == Some(plan.kernel) {
+                    run(Goal::Kernels, Some(candidate))?;
+                }
+                kernels.push(plan.kernel);
+            }
+        }
+        Ok(kernels)
     })
 }
 
@@ -117,9 +147,9 @@ struct Call<'c, 'py> {
 
 impl<'py> Call<'_, 'py> {
     /// `selection` is that of the call, unless only kernels are loaded.
-    fn run(&self, selection: &Selection<'_>, goal: Goal) -> PyResult<Option<String>> {
+    fn run(&self, selection: &Selection<'_>, goal: Goal, candidate: Option<Candidate>) -> PyResult<Answer> {
         // SAFETY: the arrays outlive the call. An output is new, or has been found to overlap nothing.
-        unsafe { run::run(self.framework, selection, goal) }
+        unsafe { run::run(self.framework, selection, goal, candidate) }
     }
 
     fn result(&self, outcome: &Option<Outcome<'py>>) -> PyResult<Option<Object<'py>>> {

@@ -5,11 +5,14 @@ use crate::buffer::{Addressed, Buffer, Written};
 use crate::engine::{Engine, is_capturing, keeping_context};
 use crate::error::raised;
 use crate::framework::Framework;
+use crate::tuning::{Terms, Tuner};
 use cluster_topk::args::Argument;
 use cluster_topk::env::Cpu;
 use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::memory::HostMemory;
-use cluster_topk::{Env, Error, Gpu, Key, KeyType, Request};
+use cluster_topk::tuning::Report;
+use cluster_topk::{Env, Error, Gpu, Key, KeyType, Plan, Request};
+use cluster_topk_abi::plan::Candidate;
 use pyo3::prelude::*;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,9 +21,21 @@ pub(super) enum Goal {
     Plan,
     /// To load those that the call needs on a GPU.
     Kernels,
+    /// The launches that the tuner would try.
+    Candidates,
+    /// The results and a report; or neither, if the call is not to be tuned.
+    Tuning(Terms),
 }
 
-/// Does the work without the GIL. Returns the text of the plan, if that is the goal.
+/// Boxed, since most calls have none to move.
+pub(super) enum Answer {
+    None,
+    Plan(Box<Plan>),
+    Candidates(Vec<Candidate>),
+    Report(Box<Report>),
+}
+
+/// Does the work without the GIL. On a GPU a `candidate` replaces the launch of the table or the planner.
 ///
 /// # Safety
 ///
@@ -29,30 +44,41 @@ pub(super) unsafe fn run(
     framework: &Framework<'_>,
     selection: &Selection<'_>,
     goal: Goal,
-) -> PyResult<Option<String>> {
+    candidate: Option<Candidate>,
+) -> PyResult<Answer> {
     let (py, contract) = (framework.py(), selection.contract);
     let done = match Engine::of(framework)? {
-        Engine::Cpu(_) if goal == Goal::Kernels => Ok(None),
+        Engine::Cpu(_) if goal == Goal::Kernels => Ok(Answer::None),
         Engine::Cpu(cpu) => {
             let action = OnCpu(Env::new(cpu.clone()).require_contract(contract).map_err(raised)?, goal);
             // SAFETY: the caller's promise. As with the frameworks' own functions, the user's other threads leave the arrays alone meanwhile.
             py.detach(|| unsafe { selection.apply(action) })
         }
         Engine::Gpu(gpu) => {
-            let env = Env::gpu(gpu.clone()).require_contract(contract).map_err(raised)?;
+            let gpu = candidate.into_iter().fold(Gpu::clone(&gpu), Gpu::with_candidate);
+            let env = Env::gpu(gpu).require_contract(contract).map_err(raised)?;
+            let reach = |goal, buffer: Option<Buffer>| {
+                py.detach(|| {
+                    // SAFETY: a new array, or nothing is accessed. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
+                    let workspace = buffer.map(|buffer| unsafe { DeviceMemory::written(buffer) });
+                    // SAFETY: the caller's promise, and the same order. That with other streams is the user's, as for the framework's kernels.
+                    keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, goal)) })
+                })
+            };
+            // Without a workspace of the call's, the tuner allocates what each launch needs.
+            if goal == Goal::Results
+                && let Some(tuner) = Tuner::of_thread(py)
+                && let Answer::Report(report) = reach(Goal::Tuning(tuner.terms()?), None).map_err(raised)?
+            {
+                return tuner.keep(*report).map(|()| Answer::None);
+            }
             // SAFETY: the caller's promise; nothing is accessed.
             let bytes = unsafe { selection.apply(WorkspaceBytes(&env)) }.map_err(raised)?;
             let held = (bytes > 0 && goal == Goal::Results)
                 .then(|| framework.allocate(&[bytes], KeyType::U8, None))
                 .transpose()?;
             let unused = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
-            let buffer = (bytes > 0).then(|| held.as_ref().map_or(unused, |held| held.buffer));
-            py.detach(|| {
-                // SAFETY: a new array, or nothing is accessed. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
-                let workspace = buffer.map(|buffer| unsafe { DeviceMemory::written(buffer) });
-                // SAFETY: the caller's promise, and the same order. That with other streams is the user's, as for the framework's kernels.
-                keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, goal)) })
-            })
+            reach(goal, (bytes > 0).then(|| held.as_ref().map_or(unused, |held| held.buffer)))
         }
     };
     done.map_err(raised)
@@ -61,15 +87,15 @@ pub(super) unsafe fn run(
 struct OnCpu(Env<Cpu>, Goal);
 
 impl<'a> Action<'a, HostMemory> for OnCpu {
-    type Output = Result<Option<String>, Error>;
+    type Output = Result<Answer, Error>;
     fn on<K: Key, S: Argument<'a, HostMemory>, O>(
         self,
         request: Request<'a, 'a, K, HostMemory, S, O>,
     ) -> Self::Output {
         match self.1 {
-            Goal::Plan => request.plan(&self.0).map(|plan| Some(plan.to_string())),
-            Goal::Results => request.run(&self.0).map(|()| None),
-            Goal::Kernels => Ok(None),
+            Goal::Plan => request.plan(&self.0).map(|plan| Answer::Plan(plan.into())),
+            Goal::Results => request.run(&self.0).map(|()| Answer::None),
+            Goal::Kernels | Goal::Candidates | Goal::Tuning(_) => Ok(Answer::None),
         }
     }
 }
@@ -89,7 +115,7 @@ impl<'a> Action<'a, DeviceMemory> for WorkspaceBytes<'_> {
 struct OnGpu<'a>(&'a Env<Gpu>, Option<Written<'a, u8, DeviceMemory>>, Goal);
 
 impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
-    type Output = Result<Option<String>, Error>;
+    type Output = Result<Answer, Error>;
     fn on<K: Key, S: Argument<'a, DeviceMemory>, O>(
         self,
         mut request: Request<'a, 'a, K, DeviceMemory, S, O>,
@@ -99,11 +125,22 @@ impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
             request = request.workspace(workspace);
         }
         match goal {
-            Goal::Plan => request.plan(env).map(|plan| Some(plan.to_string())),
-            Goal::Kernels => request.prepare(env).map(|()| None),
-            // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
-            Goal::Results if is_capturing(env.engine()) => unsafe { request.capture(env) }.map(|()| None),
-            Goal::Results => request.run(env).map(|()| None),
+            Goal::Plan => request.plan(env).map(|plan| Answer::Plan(plan.into())),
+            Goal::Kernels => request.prepare(env).map(|()| Answer::None),
+            Goal::Candidates => request.candidates(env).map(Answer::Candidates),
+            Goal::Tuning(Terms { again, .. })
+                if is_capturing(env.engine()) || !again && request.is_tuned(env)? =>
+            {
+                Ok(Answer::None)
+            }
+            Goal::Tuning(Terms { limit, .. }) => {
+                request.tune_within(env, limit).map(|report| Answer::Report(report.into()))
+            }
+            Goal::Results if is_capturing(env.engine()) => {
+                // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
+                unsafe { request.capture(env) }.map(|()| Answer::None)
+            }
+            Goal::Results => request.run(env).map(|()| Answer::None),
         }
     }
 }

@@ -1,0 +1,218 @@
+"""`tuning`, `CLUSTER_TOPK_TUNING` and `python -m cluster_topk tune`, with times that the tests dictate."""
+
+import io
+import json
+import os
+import re
+import sys
+import threading
+
+import emulated
+import numpy as np
+import pytest
+from oracle import assert_same, expected, keys
+from process import python
+
+from cluster_topk import _native, _tune_command, plan, select, topk, tuning
+from cluster_topk.__main__ import main
+
+pytestmark = pytest.mark.only("emulated")
+X, K, WINNER = keys((1, 600)), 50, "serving-t512"
+NAMED = f"the tuning table names {WINNER}"
+
+
+@pytest.fixture
+def file(tmp_path, monkeypatch):
+    monkeypatch.setenv("EMULATED_TIMES", "serving_32_t512/1=5 *=10")
+    monkeypatch.setitem(sys.modules, "cupy", emulated)
+    monkeypatch.setattr(_tune_command, "_torch", lambda: None)
+    yield tmp_path / "table.json"
+    # The table outlives the block.
+    with tuning(tmp_path / "empty.json"):
+        pass
+
+
+def entries(file):
+    return json.loads(file.read_text())["entries"]
+
+
+def planned(*arguments, **options):
+    return plan(*arguments, **options, file=io.StringIO())
+
+
+def test_a_new_class_is_tuned_once_and_followed(kind, file, monkeypatch):
+    x, wanted = kind.put(X), expected(X, K)
+    untuned = planned(x, K)
+    assert "serving_32_t512" not in untuned
+    with emulated.stream(), tuning(file) as reports:
+        for k in (K, K - 1, 0):
+            assert_same(kind, topk(x, k), expected(X, k))
+        topk(X, 5)
+    assert [re.search(r"(\S+) .* 5.00  winner", report)[1].startswith(WINNER) for report in reports] == [True]
+    topk(x, 5)
+    assert [entry["candidate"].startswith(WINNER) for entry in entries(file)] == [True]
+    # With dictated times a graph does no work.
+    monkeypatch.delenv("EMULATED_TIMES")
+    # On the stream that had an engine before, and on a new one.
+    assert NAMED in planned(x, K)
+    with emulated.graph() as replay:
+        assert NAMED in planned(x, K)
+        results = topk(x, K)
+    replay()
+    assert_same(kind, results, wanted)
+
+    with tuning(file) as reports:
+        with tuning(file.with_name("inner.json")):
+            assert planned(x, K) == untuned
+        assert_same(kind, topk(x, K), wanted)
+    assert not reports
+    program = f"import cluster_topk, emulated; cluster_topk.plan(emulated.empty({X.shape}, 'float32'), {K})"
+    assert NAMED in python("-c", program, CLUSTER_TOPK_TUNING=str(file)).stdout
+
+
+def test_the_workspace_follows_the_table(kind, file):
+    host = keys((2, 6000))
+    x = kind.put(host)
+    with tuning(file, seconds=0) as reports:
+        topk(x, K)
+    with_workspace = re.search(r"(\S*workspace\S*) .* not reached", reports[0])[1]
+    for candidate, allocations in ((entries(file)[0]["candidate"], 2), (with_workspace, 3)):
+        file.write_text(re.sub(r'"candidate":"[^"]*"', f'"candidate":"{candidate}"', file.read_text()))
+        emulated.state.allocations.clear()
+        with tuning(file):
+            assert_same(kind, topk(x, K), expected(host, K))
+        assert len(emulated.state.allocations) == allocations
+        assert f"the tuning table names {candidate}" in planned(x, K)
+
+
+def test_a_call_that_needs_a_workspace_on_another_device(kind, file):
+    host = keys((2, 100), "float64")
+    with emulated.DEVICES[1]:
+        x = kind.put(host)
+    with tuning(file, seconds=0) as reports:
+        for _ in range(2):
+            indices = topk(x, 5, ks=[5, 2], order="sorted_by_index").indices.get()
+            assert np.sort(indices).tolist() == np.sort(expected(host, 5, ks=np.array([5, 2]))[1]).tolist()
+    assert len(reports) == 1
+    assert emulated.made("cuCtxGetCurrent") == emulated.DEVICES[0].context
+
+
+def test_nothing_is_tuned_in_a_capture_or_by_another_thread(kind, file, monkeypatch):
+    monkeypatch.delenv("EMULATED_TIMES")
+    x = kind.put(X)
+    topk(x, K)
+    with tuning(file) as reports:
+        with emulated.graph() as replay:
+            results = topk(x, K)
+        other = threading.Thread(target=topk, args=(x, K))
+        other.start()
+        other.join()
+    replay()
+    assert_same(kind, results, expected(X, K))
+    assert reports == entries(file) == []
+
+
+def test_a_damaged_file_is_named_and_kept(kind, file, capsys):
+    with tuning(file, seconds=0) as reports:
+        file.write_text("{")
+        with pytest.warns(RuntimeWarning, match="no further call is tuned: .*table.json is damaged"):
+            assert_same(kind, topk(kind.put(X), K), expected(X, K))
+        topk(kind.put(X), K)
+    assert len(reports) == 1
+    for path, seconds, error, message in [
+        (file, 1, ValueError, "table.json is damaged"),
+        (file.parent / "no" / "folder.json", 1, FileNotFoundError, "folder.json cannot be read or written"),
+        (None, 1, TypeError, "path is of"),
+        (file, -1, ValueError, "seconds is -1"),
+        (file, "1", TypeError, "seconds is of"),
+    ]:
+        with pytest.raises(error, match=message), tuning(path, seconds=seconds):
+            pass
+    assert main(["tune", str(file), "--shape", "1,9,1"]) == 1
+    assert f"FAILED: the tuning table {file} is damaged" in capsys.readouterr().out
+    program = "import cluster_topk, emulated; print('imported'); cluster_topk.topk(emulated.empty((2,), 'int32'), 1)"
+    for path, error in ((file, "ValueError"), (file.with_name("missing.json"), "FileNotFoundError")):
+        done = python("-c", program, CLUSTER_TOPK_TUNING=str(path))
+        assert done.stdout == "imported\n"
+        assert f"{error}: CLUSTER_TOPK_TUNING: the tuning table {path} " in done.stderr
+    assert file.read_text() == "{"
+
+
+def test_an_indexer_gets_the_best_launch_for_full_and_mixed_lengths(file, monkeypatch, capsys):
+    def dictating(*arguments, lengths, **options):
+        # The winner is not the first for either.
+        others = "serving_32_t256/1=2 *=50" if (lengths.get() == 600).all() else "serving_32_t256/1=50 *=4"
+        monkeypatch.setenv("EMULATED_TIMES", f"serving_32_t512/1=6 {others}")
+        return select(*arguments, lengths=lengths, **options)
+
+    monkeypatch.setattr(_tune_command, "select", dictating)
+    assert (
+        main(["tune", str(file), "--indexer", "50,600", "--batches", "1", "--form", "plain", "--processes", "1"]) == 0
+    )
+    lines = re.findall(rf"1 x 600, 50, plain +(\w+) +([\d.]+) +([\d.]+) +-  {WINNER}", capsys.readouterr().out)
+    assert [(name, tuned) for name, _, tuned in lines] == [("full", "6.0"), ("mixed", "6.0")]
+    assert [planner for _, planner, _ in lines] in (["2.0", "50.0"], ["50.0", "4.0"], ["6.0", "6.0"])
+    assert [entry["candidate"].startswith(WINNER) for entry in entries(file)] == [True]
+
+
+def test_an_indexer_has_entries_for_the_calls_of_servers(kind, file):
+    assert main(["tune", str(file), "--indexer", "50,600", "--batches", "2", "--processes", "1", "--seconds", "0"]) == 0
+    x, out = emulated.empty((2, 600), "float32"), emulated.empty((2, K + 8), "int32")[:, :K]
+    pages = {"page_table": emulated.empty((2, 10), "int32"), "page_size": 64}
+    for options in (
+        {"lengths": [9, 9], "max_length": 550},
+        {"lengths": [9], "next_n": 2},
+        {"starts": [1, 2], "ends": [9, 9]},
+        {"lengths": [9, 9], **pages},
+        {"lengths": [9, 9], "raw_indices": True, "indices": True, **pages},
+        {"lengths": [9, 9], "starts": [1, 2], "index_offsets": [3, 4]},
+    ):
+        assert "the tuning table names" in planned(x, K, sorted=False, **{"values": False, "indices": out, **options})
+
+
+def test_an_interrupted_run_keeps_what_it_has(file, monkeypatch, capsys):
+    def interrupting(x, k, **options):
+        if k == 9:
+            raise KeyboardInterrupt
+        return select(x, k, **options)
+
+    command = ["tune", str(file), "--shape", "1,99,1", "--shape", "1,99,9", "--processes", "1", "--seconds", "0"]
+    with monkeypatch.context() as patch:
+        patch.setattr(_tune_command, "select", interrupting)
+        assert main(command) == 130
+    assert [entry["k"] for entry in entries(file)] == [[1, 1]]
+    for more, skipped in (([], 1), (["--again"], 0)):
+        assert main([*command, *more]) == 0
+        assert capsys.readouterr().out.count("has an entry") == skipped
+        assert [entry["k"] for entry in entries(file)] == [[1, 1], [9, 16]]
+
+
+def test_a_wrong_launch_is_reported(kind, file, monkeypatch, capsys):
+    monkeypatch.setattr(_native.Report, "has_wrong_result", lambda report: True)
+    with tuning(file, seconds=0), pytest.warns(RuntimeWarning, match="two launches differ"):
+        topk(kind.put(X), 1)
+    assert main(["tune", str(file), "--shape", "1,99,1", "--processes", "1", "--seconds", "0"]) == 1
+    assert "FAILED: shapes with a wrong answer: 1" in capsys.readouterr().out
+
+
+def test_other_processes_compile(file):
+    (file.parent / "cupy.py").write_text("from emulated import asarray, cuda\n")
+    (file.parent / "torch.py").write_text("raise ImportError\n")
+    done = python(
+        *("-m", "cluster_topk", "tune", str(file), "--shape", "1,600,50", "--processes", "2", "--seconds", "0"),
+        PYTHONPATH=os.pathsep.join([str(file.parent), *sys.path]),
+        CLUSTER_TOPK_TUNING=str(file),
+        # Without time the tuner tries only the planner's choice, so only another process meets this.
+        EMULATED_JIT_FAILS=".entry serving_32_t256(",
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"Compiling \d+ kernels in 2 processes", done.stdout)
+    assert re.findall(r"(\S+) is left to the tuner", done.stdout) == ["serving_32_t256"]
+    assert re.search(r"1 x 600, 50 +known +10.0 +10.0 +-  \w", done.stdout)
+
+
+@pytest.mark.parametrize("words", ["", "--shape 1,2", "--shape 1,2,3", "--indexer 1,9 --batches 0", "--shape a"])
+def test_wrong_commands(file, words):
+    with pytest.raises(SystemExit, match="2"):
+        main(["tune", str(file), *words.split()])
+    assert not file.exists()
