@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any, TypeVar
-from weakref import WeakSet
+from weakref import WeakSet, ref
 
 import torch
 import transformers
@@ -33,8 +33,10 @@ def patch(model: _Model) -> _Model:
     if not is_known("transformers", transformers.__version__, "5.27"):
         return model
     for part in _parts(model):
-        if hasattr(type(part), _PROCESSORS) and not _is_patched(part):
-            setattr(part, _PROCESSORS, functools.partial(_with_our_warpers, getattr(part, _PROCESSORS)))
+        if hasattr(type(part), _PROCESSORS):
+            _restore(part)
+            original = vars(part).get(_PROCESSORS) or _WeakProcessors(part)
+            setattr(part, _PROCESSORS, functools.partial(_with_our_warpers, original))
     for module in {sys.modules.get(base.__module__) for part in _parts(model) for base in type(part).__mro__}:
         if module is None or not module.__name__.startswith("transformers.") or not hasattr(module, _SELECT):
             continue
@@ -48,10 +50,8 @@ def patch(model: _Model) -> _Model:
 
 def unpatch(model: _Model) -> _Model:
     """Undoes `patch`, and returns the model."""
-    for part in filter(_is_patched, _parts(model)):
-        (original,) = vars(part).pop(_PROCESSORS).args
-        if getattr(part, _PROCESSORS) != original:
-            setattr(part, _PROCESSORS, original)
+    for part in _parts(model):
+        _restore(part)
     for module, (original, models) in list(_selecting.items()):
         models.discard(model)
         if not models:
@@ -67,8 +67,31 @@ def _parts(model: Any) -> list[Any]:
     return list(model.modules())
 
 
-def _is_patched(part: Any) -> bool:
-    return getattr(vars(part).get(_PROCESSORS), "func", None) is _with_our_warpers
+def _restore(part: Any) -> None:
+    if getattr(vars(part).get(_PROCESSORS), "func", None) is _with_our_warpers:
+        (original,) = vars(part).pop(_PROCESSORS).args
+        if not isinstance(original, _WeakProcessors):
+            setattr(part, _PROCESSORS, original)
+
+
+class _WeakProcessors:
+    """The method of a model's class. Bound as usual and stored in the model, it would keep the weights after `del`."""
+
+    def __init__(self, model: Any) -> None:
+        self._model = ref(model)
+
+    @property
+    def __self__(self) -> Any:
+        if (model := self._model()) is None:
+            raise ReferenceError("this is a shallow copy of a patched model that is gone: patch the copy")
+        return model
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return getattr(type(self.__self__), _PROCESSORS)(self.__self__, *args, **kwargs)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A deep copy and a pickle then refer to the new model.
+        return _WeakProcessors, (self.__self__,)
 
 
 def _select_topk_indices(scores: Tensor, budget: int, deterministic: bool = False) -> Served:
