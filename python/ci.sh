@@ -4,7 +4,7 @@
 #   --torch          adds torch's tests, for which pip fetches gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch and NumPy
 #   --transformers   also tests that adapter, which downloads distilgpt2
-#   --integrations   tests the adapters for transformers, SGLang and vLLM, in place of the first tests
+#   --integrations   tests the adapters for transformers, SGLang (with a whole server) and vLLM, in place of the first tests
 #   --all            the first tests, --oldest and the adapters, with one build
 # EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built.
 set -euo pipefail
@@ -66,6 +66,7 @@ environments() {
 }
 
 # torch for the CPU, and no more of the servers' requirements than their modules import.
+# SGLang pins torch 2.15.0 and vLLM 2.14.0. conda-forge has neither for the CPU, and PyPI's builds bring gigabytes of CUDA.
 projects() {
     local vision=() install=("$work/projects/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile)
     ((${#adapters[@]} == 1)) || vision=('torchvision=*=cpu*')
@@ -77,10 +78,10 @@ projects() {
     fi
 }
 
-# A process for each, since a plugin stays loaded.
+# A process for each, since a plugin stays loaded. SGLang's tests start a whole server, whose three processes need the bytecode.
 adapter() {
     mkdir "$work/$1"
-    PYTHONPATH=$work/site LD_LIBRARY_PATH=$work/driver EMULATED_PROFILE=$work/$1 EMULATED_MULTIPROCESSORS=132 OMP_NUM_THREADS=1 \
+    PYTHONPATH=$work/site LD_LIBRARY_PATH=$work/driver EMULATED_PROFILE=$work/$1 EMULATED_MULTIPROCESSORS=132 OMP_NUM_THREADS=1 PYTHONDONTWRITEBYTECODE='' \
         "$work/projects/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays torch --adapter "$1" tests
 }
 
