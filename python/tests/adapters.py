@@ -3,12 +3,13 @@
 import logging
 import os
 import pathlib
+import sys
 from contextlib import contextmanager
 
 import numpy as np
 import torch
 
-from cluster_topk.integrations import _indexer, _log
+from cluster_topk.integrations import _comparison, _indexer, _log
 
 
 @contextmanager
@@ -17,6 +18,7 @@ def logged():
     lines, handler, logger = [], logging.Handler(), _log.logger
     handler.emit = lambda record: lines.append(record.getMessage().removeprefix("cluster_topk: "))
     _log._said.clear()
+    _comparison._tallies.clear()
     logger.setLevel(logging.INFO)
     logger.addHandler(handler)
     try:
@@ -27,6 +29,34 @@ def logged():
 
 def complaints(lines):
     return [line for line in lines if "left to" in line or "differs" in line]
+
+
+def first_calls(*names):
+    return [f"{name} has served its first call" for name in names]
+
+
+def calls_in(function):
+    """The functions of Python and of C that its second call reaches."""
+    names = []
+
+    def note(frame, event, called):
+        if event in ("call", "c_call"):
+            names.append(called.__name__ if called else frame.f_code.co_name)
+
+    function()
+    sys.setprofile(note)
+    try:
+        function()
+    finally:
+        sys.setprofile(None)
+    return names[1:-1]
+
+
+def torch_events(function):
+    """The operators of torch that it runs, with the shapes of their inputs, and its allocations."""
+    with torch.autograd.profiler.profile(record_shapes=True, profile_memory=True) as profile:
+        function()
+    return profile.function_events
 
 
 def scores(rows, length, pitch=None, seed=0):
@@ -67,13 +97,13 @@ def on_emulated_gpu(monkeypatch):
         view = np.lib.stride_tricks.as_strided(whole.view_[x.storage_offset() :], x.shape, strides)
         return emulated.ndarray(whole.memory, view)
 
-    def run(out, x, prepared_select=_indexer.prepared_select, **options):
-        there = {name: moved(value) for name, value in {"out": out, "scores": x, **options}.items()}
+    def run(out, x, options, raw, prepared_select=_indexer.prepared_select):
+        there = moved(out), moved(x), {name: moved(value) for name, value in options.items()}, moved(raw)
         profile.write_text("")
         made = len(emulated.state.allocations)
-        prepared_select(**there)
+        prepared_select(*there)
         assert len(emulated.state.allocations) == made, "nothing is copied"
-        out.copy_(torch.from_numpy(there["out"].get()))
+        out.copy_(torch.from_numpy(there[0].get()))
         launches.extend((line.split(",")[0], int(line.split(",")[7])) for line in profile.read_text().splitlines())
 
     launches, profile = [], pathlib.Path(os.environ["EMULATED_PROFILE"], "work.csv")

@@ -1,6 +1,6 @@
 """The adapter for SGLang, through its own loader and functions, against its own torch and Triton code on the CPU.
 
-The tests stand in for its compiled top-k module, and for the groups and settings of a server.
+The tests stand in for its compiled top-k module, and for the groups and settings of a server. The last starts one.
 """
 
 import importlib
@@ -8,12 +8,27 @@ import inspect
 import os
 import sys
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 os.environ["TRITON_INTERPRET"] = "1"
 
+import numpy as np
 import pytest
+import sglang_server
 import torch
-from adapters import as_sets, by_expert, complaints, ints, logged, on_emulated_gpu, scores
+import transformers
+from adapters import (
+    as_sets,
+    by_expert,
+    calls_in,
+    complaints,
+    first_calls,
+    ints,
+    logged,
+    on_emulated_gpu,
+    scores,
+    torch_events,
+)
 from sglang.srt import plugins
 from sglang.srt.layers import sampler
 from sglang.srt.layers.attention.dsv4 import indexer
@@ -22,6 +37,9 @@ from sglang.srt.layers.moe import topk as moe
 from sglang.srt.sampling.sampling_batch_info import SamplingBatchInfo, SamplingFacts
 from sglang.srt.sampling.sampling_params import TOP_K_ALL
 from torch.testing import assert_close
+
+from cluster_topk import _native, sample, select
+from cluster_topk.integrations import _draw, _replacement
 
 pytestmark = pytest.mark.only("torch")
 kernels = importlib.import_module("sglang.kernels.ops.attention.dsv4.topk")
@@ -117,6 +135,14 @@ def test_packed(quiet, module, rows):
     assert (as_sets(out), len(module.calls)) == (as_sets(expected), quiet)
 
 
+def test_the_wrapper_of_the_indexer_adds_few_calls():
+    x, table, out = scores(4, 256), TABLE.contiguous(), torch.empty(4, 16).int()
+    options = {"lengths": LENGTHS, "page_table": table, "page_size": 32}
+    bare = calls_in(lambda: select(x, 16, sorted=False, values=False, indices=out, **options))
+    wrapped = calls_in(lambda: kernels.topk_transform_paged_v2(x, LENGTHS, table, out, 32, None))
+    assert len(wrapped) <= len(bare) + 20, wrapped
+
+
 def test_deterministic_means_the_smaller_index(module):
     out = ints([7, 7])
     kernels.topk_transform_paged_v2(torch.ones(1, 8), ints(8), None, out, 1, None, deterministic=True)
@@ -207,6 +233,44 @@ def test_an_unknown_router_call_goes_to_the_original(triton_gate, options, reaso
     assert reason in line
 
 
+@pytest.mark.parametrize("scales", [False, True])
+def test_the_router_of_deepseek_v3(quiet, monkeypatch, scales):
+    logits, bias, rule = scores(5, 256), scores(1, 256, seed=1)[0] / 10, (8, True, 8, 4, 0, 2.5, scales)
+    weights, experts = inspect.unwrap(moe.biased_grouped_topk_impl)(logits, logits, bias, *rule)
+    # As on a GPU. Their compiled kernel is needed only for the check.
+    monkeypatch.setattr(moe, "_is_cuda", True)
+    monkeypatch.setattr(gate.moe_route_warp, "covered", lambda *_: True)
+    monkeypatch.setattr(gate.moe_route_warp, "bias_layout_ok", lambda *_: True)
+    kernel = SimpleNamespace(run=lambda *given: (given[2].copy_(weights), given[3].copy_(experts)))
+    monkeypatch.setattr(gate.moe_route_warp, "_jit_route_warp_module", lambda *_, **__: kernel if quiet else None)
+    with logged() as lines:
+        assert_close(by_expert(*moe.biased_grouped_topk_gpu(logits, logits, bias, *rule)), by_expert(weights, experts))
+        # In a check their gate calls that function, too, which must not count in its time.
+        for _ in range(9):
+            gate.moe_fused_gate(logits, bias, 8, "sigmoid", 0, True, 2.5, scales, 0.0, 8, 4)
+    names = "moe_route_warp", "moe_fused_gate"
+    assert lines == (
+        [f"{name}: 0 of 1 checked calls have differed" for name in names] if quiet else first_calls(*names)
+    )
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"num_fused_shared_experts": 1},
+        {"renormalize_epsilon": 0.5},
+        {"dp_real_rows": torch.tensor([2])},
+        {"packed_out": torch.empty(5, 6).int()},
+        {"input_ids": torch.arange(5)},
+    ],
+)
+def test_an_unknown_call_of_their_warp_router_goes_to_the_original(monkeypatch, options):
+    monkeypatch.setattr(gate.moe_route_warp, "_jit_route_warp_module", module := MagicMock())
+    with logged() as lines:
+        gate.moe_route_warp.moe_route_warp(LOGITS, BIAS, 6, **options)
+    assert (module().run.call_count, [line[:38] for line in lines]) == (1, ["moe_route_warp is left to the original"])
+
+
 @pytest.fixture
 def samplers(monkeypatch):
     """The sampler that a server would get, and their own."""
@@ -222,43 +286,153 @@ def samplers(monkeypatch):
     return sampler.create_sampler(), sampler.Sampler()
 
 
-def sampled(with_sampler, ks, top_ps, min_ps, **more):
-    """The tokens, the set that each was drawn from, and the log-probabilities that a client gets."""
+def batch_of(ks, top_ps, min_ps, temperatures=(0.7, 1.0, 1.3), **more):
     facts = SamplingFacts.from_top_ks(min(ks), max(ks), need_top_p=min(top_ps) < 1, need_min_p=max(min_ps) > 0)
-    floats = {"temperatures": [[0.7], [1.0], [1.3]], "top_ps": top_ps, "min_ps": min_ps}
-    batch = SamplingBatchInfo(
-        5000,
-        "cpu",
-        top_ks=ints(*ks),
-        facts=facts,
-        sampling_mask_batch_indices=torch.arange(3),
-        **more,
-        **{name: torch.tensor(values).float() for name, values in floats.items()},
-    )
-    output = LogitsProcessorOutput(next_token_logits=3 * scores(3, 5000))
-    tokens = with_sampler(output, batch, True, [0] * 3, [None] * 3, torch.arange(3))
+    floats = {"temperatures": [[each] for each in temperatures], "top_ps": top_ps, "min_ps": min_ps}
+    floats = {name: torch.tensor(values).float() for name, values in floats.items()}
+    return SamplingBatchInfo(5000, "cpu", top_ks=ints(*ks), facts=facts, **more, **floats)
+
+
+def tokens_of(with_sampler, logits, batch):
+    return with_sampler(LogitsProcessorOutput(next_token_logits=logits), batch, False, [], [], None)
+
+
+def sampled(with_sampler, ks, top_ps, min_ps, logprob_logits=None, **more):
+    """The tokens, the set that each was drawn from with its log-probabilities, and those of the tokens."""
+    rows = {
+        "sampling_mask_batch_indices": torch.arange(3),
+        "sampling_support_logprobs_capture_indices": torch.arange(3),
+    }
+    batch, output = batch_of(ks, top_ps, min_ps, **rows, **more), LogitsProcessorOutput(3 * scores(3, 5000))
+    tokens = with_sampler(output, batch, True, [0] * 3, [None] * 3, torch.arange(3), logprob_logits=logprob_logits)
     mask = output.sampling_mask_output
-    supports = [set(row[:length].tolist()) for row, length in zip(mask.token_ids, mask.lengths, strict=True)]
+    assert not mask.statuses.any()
+    supports = [
+        dict(zip(ids[:length].tolist(), logprobs[:length].tolist(), strict=True))
+        for ids, logprobs, length in zip(mask.token_ids, mask.support_logprobs, mask.lengths, strict=True)
+    ]
     return tokens, supports, output.next_token_logprobs
 
 
-@pytest.mark.parametrize(
-    ("ks", "top_ps", "min_ps"),
-    [
-        ([50, 1, TOP_K_ALL], [1, 1, 0.8], [0] * 3),
-        ([TOP_K_ALL] * 3, [0.5, 0.9, 0.7], [0] * 3),
-        ([TOP_K_ALL] * 3, [1] * 3, [0.1, 0.01, 0.3]),
-        ([30, 30, 400], [0.9, 0.6, 0.9], [0, 0.001, 0.05]),
-    ],
-)
+FILTERS = [
+    ([50, 1, TOP_K_ALL], [1, 1, 0.8], [0] * 3),
+    ([TOP_K_ALL] * 3, [0.5, 0.9, 0.7], [0] * 3),
+    ([TOP_K_ALL] * 3, [1] * 3, [0.1, 0.01, 0.3]),
+    ([30, 30, 400], [0.9, 0.6, 0.9], [0, 0.001, 0.05]),
+    ([64, 2, 5], [1] * 3, [0] * 3),
+    ([TOP_K_ALL] * 3, [0.9, 0.6, 0.9], [0.01, 0.001, 0.05]),
+]
+
+
+@pytest.mark.parametrize(("ks", "top_ps", "min_ps"), FILTERS)
 def test_the_sampler_draws_from_their_set(quiet, samplers, ks, top_ps, min_ps):
     ours, theirs = samplers
-    assert type(ours).__module__ == "cluster_topk.integrations.sglang"
+    assert type(ours).__module__.startswith("cluster_topk.integrations.")
     tokens, supports, log_probabilities = sampled(ours, ks, top_ps, min_ps)
-    assert supports == sampled(theirs, ks, top_ps, min_ps)[1]
+    assert supports == [pytest.approx(each, abs=1e-4) for each in sampled(theirs, ks, top_ps, min_ps)[1]]
     assert all(token in support for token, support in zip(tokens.tolist(), supports, strict=True))
     whole = (3 * scores(3, 5000) / torch.tensor([[0.7], [1.0], [1.3]])).log_softmax(-1)
     assert_close(log_probabilities, whole[range(3), tokens])
+
+
+@pytest.mark.parametrize("is_original", [False, True])
+@pytest.mark.parametrize("apart", [None, scores(3, 5000, seed=1)])
+def test_the_other_log_probabilities(samplers, monkeypatch, is_original, apart):
+    monkeypatch.setattr(sampler, "SGLANG_RETURN_ORIGINAL_LOGPROB", is_original)
+    # Both then draw the same tokens.
+    ours, theirs = (sampled(each, [9] * 3, [1e-6] * 3, [0] * 3, apart)[2] for each in samplers)
+    assert_close(ours, theirs)
+
+
+def kept_by_sglang(logits, temperature=1.0, top_k=TOP_K_ALL, top_p=1.0, min_p=0.0):
+    """The probabilities of a draw by their order of filters: each looks at the whole vocabulary."""
+    probs = (logits.double() / temperature).softmax(-1)
+    is_better = probs > probs[:, None]
+    kept = probs * ((is_better.sum(1) < top_k) & (is_better.double() @ probs < top_p) & (probs >= min_p * probs.max()))
+    return kept / kept.sum()
+
+
+@pytest.mark.parametrize(
+    "rule", [(6, 1, 0), (TOP_K_ALL, 0.5, 0), (6, 0.5, 0), (10**6, 0.5, 0), (TOP_K_ALL, 0.7, 0.2), (70, 1, 0.2)]
+)
+def test_tokens_are_as_frequent_as_they_are_likely(samplers, rule):
+    logits, rows = scores(1, 100), 2000
+    batch = batch_of(*([each] * rows for each in (*rule, 0.6)))
+    torch.manual_seed(0)
+    first, second = (tokens_of(samplers[0], logits.repeat(rows, 1), batch) for _ in range(2))
+    expected = rows * kept_by_sglang(logits[0], 0.6, *rule)
+    assert ((first.bincount(minlength=100) - expected).abs() <= 4 * expected.sqrt()).all()
+    # Each step has new random numbers, and the ranks of a server have the same.
+    torch.manual_seed(0)
+    assert (first.equal(second), first.equal(tokens_of(samplers[0], logits.repeat(rows, 1), batch))) == (False, True)
+
+
+@pytest.mark.parametrize(("ks", "top_ps", "min_ps"), FILTERS)
+def test_the_sampler_makes_no_pass_and_no_temporary_of_its_own(samplers, monkeypatch, ks, top_ps, min_ps):
+    def touches_the_vocabulary(with_sampler):
+        logits = scores(3, 5000)
+        events = torch_events(lambda: tokens_of(with_sampler, logits, batch))
+        return [each.name for each in events if each.cpu_memory_usage >= 5000 or [3, 5000] in each.input_shapes]
+
+    batch, jobs = batch_of(ks, top_ps, min_ps), MagicMock(wraps=_native)
+    assert touches_the_vocabulary(samplers[1])
+    for name in ("sample", "filter_logits"):
+        getattr(jobs, name).side_effect = getattr(_native, name)
+        monkeypatch.setattr(_native, name, getattr(jobs, name))
+    assert not touches_the_vocabulary(samplers[0])
+    needs_two = min(top_ps) < 1 and (min(ks) < TOP_K_ALL or max(min_ps) > 0)
+    assert [call[0] for call in jobs.method_calls] == ["filter_logits"] * needs_two + ["sample"]
+
+
+def test_a_row_without_any_token_gives_a_valid_one(samplers):
+    logits = torch.tensor([[-torch.inf] * 3, [torch.nan] * 3, [0, torch.nan, 99]])
+    assert tokens_of(samplers[0], logits, batch_of([2] * 3, [1] * 3, [0] * 3)).tolist() == [0, 0, 2]
+
+
+def test_the_original_never_gets_filtered_logits(samplers, monkeypatch):
+    monkeypatch.setattr(_draw, "sample", MagicMock(side_effect=RuntimeError("out of memory")))
+    with logged() as lines:
+        tokens_of(samplers[0], scores(3, 5000), batch_of([9] * 3, [1] * 3, [0] * 3))
+    assert lines == ["the sampler is left to the original: out of memory"]
+    with pytest.raises(_replacement.InputLostError, match="out of memory"):
+        tokens_of(samplers[0], scores(3, 5000), batch_of([9] * 3, [0.5] * 3, [0] * 3))
+
+
+def test_the_check_ignores_the_tail_of_a_row_without_a_filter(samplers, monkeypatch):
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    with logged() as lines:
+        for seed in range(10):
+            batch = batch_of([20, TOP_K_ALL, TOP_K_ALL], [1 - seed % 2 / 10, 1, 1], [0] * 3, (1, 1, 0.05))
+            tokens_of(samplers[0], 4 * scores(3, 50000, seed=seed), batch)
+    assert not complaints(lines)
+    assert lines[-1].startswith("the sampler: 0 of 10 checked calls have differed. The median call takes")
+
+
+def test_the_check_finds_another_set_and_another_token(samplers, monkeypatch):
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    batch, right = batch_of([30] * 3, [1] * 3, [0] * 3), sampler.top_k_top_p_min_p_filter_sorted_probs_torch
+    for owner, name, wrong in (
+        (sampler, right.__name__, lambda probs, ks, *more: right(probs, ks + 1, *more)),
+        (sampler, right.__name__, lambda probs, ks, *more: right(probs, ks - 1, *more)),
+        (_draw, "sample", lambda logits, *more, **rule: sample(-logits, *more, **rule)),
+    ):
+        with monkeypatch.context() as patch, logged() as lines:
+            patch.setattr(owner, name, wrong)
+            tokens_of(samplers[0], scores(3, 5000), batch)
+        assert complaints(lines)[0].startswith("the sampler differs in 3 of 3 rows")
+
+
+def test_no_draw_waits_for_the_compiler():
+    import emulated
+
+    _draw.prepare_draw(emulated.empty((1,), "float32"))
+    random = np.random.default_rng(0)
+    for rows, vocabulary in (2 ** random.uniform([0, 15], [10, 18.1], (50, 2))).astype(int).tolist():
+        logits = emulated.broadcast_to(emulated.empty((vocabulary,), "float32"), (rows, vocabulary))
+        # A capture refuses a kernel that is not loaded.
+        for k in (*_draw._BOUNDS, None):
+            with emulated.graph():
+                sample(logits, k, seed=0, position=0)
 
 
 def test_a_draw_with_a_seed_goes_to_the_original(samplers, monkeypatch):
@@ -270,3 +444,32 @@ def test_a_draw_with_a_seed_goes_to_the_original(samplers, monkeypatch):
         )
     assert ours.equal(theirs)
     assert lines == ["the sampler is left to the original: a draw with a seed depends on the rank of each token"]
+
+
+def test_a_whole_server(tmp_path):
+    torch.manual_seed(0)
+    sizes = {"vocab_size": 300, "hidden_size": 64, "intermediate_size": 64, "num_attention_heads": 2}
+    config = transformers.LlamaConfig(num_hidden_layers=1, initializer_range=0.2, **sizes)
+    (model := transformers.LlamaForCausalLM(config).eval()).save_pretrained(tmp_path)
+    rules = [{"top_k": 5}, {"top_p": 0.3}, {"min_p": 0.3}, {"top_k": 9, "top_p": 0.2, "min_p": 0.1, "temperature": 1.3}]
+    prompt, fixed, served = [5, 6, 7], {"max_new_tokens": 4, "ignore_eos": True}, first_calls("the sampler")[0]
+
+    with sglang_server.started(tmp_path, CLUSTER_TOPK="indexer,sampler,router") as server:
+        assert {address for address, _ in server.listening()} == {sglang_server.HOST}
+        server.generate(input_ids=prompt, sampling_params={"temperature": 0, **fixed})
+        assert served not in server.log.read_text()
+        # Each filter alone, and then in one batch with the others and with a row that has none.
+        for batch in (*([rule] * 8 for rule in rules), [*rules, {}, {"top_k": 1}] * 4):
+            parameters = [rule | fixed for rule in batch]
+            answers = server.generate(input_ids=[prompt] * len(batch), sampling_params=parameters, return_logprob=True)
+            assert len({tuple(answer["output_ids"]) for answer in answers}) > 2
+            for rule, answer in zip(batch, answers, strict=True):
+                tokens, logprobs = answer["output_ids"], answer["meta_info"]["output_token_logprobs"]
+                steps = model(torch.tensor([prompt + tokens])).logits[0, len(prompt) - 1 : -1].detach()
+                assert all(kept_by_sglang(row, **rule)[token] > 0 for row, token in zip(steps, tokens, strict=True))
+                expected = (steps / rule.get("temperature", 1)).log_softmax(-1)[range(4), tokens]
+                assert [each[0] for each in logprobs] == pytest.approx(expected.tolist(), abs=1e-3)
+        lines = server.log.read_text().splitlines()
+    assert not [line for line in lines if "Failed to" in line and "plugin" in line]
+    said = [line.partition("cluster_topk: ")[2] for line in lines if "cluster_topk: " in line]
+    assert [line for line in said if not line.startswith("installed")] == [served]

@@ -1,15 +1,19 @@
 """The adapter for transformers, against the same models without it. It downloads distilgpt2."""
 
 import copy
+import gc
+import pickle
 import sys
+import weakref
 from functools import partial
 
 import pytest
 import torch
 import transformers
-from adapters import complaints, logged
+from adapters import complaints, first_calls, logged
 from process import run
 
+from cluster_topk.integrations import _comparison
 from cluster_topk.integrations import transformers as adapter
 from cluster_topk.integrations.transformers import patch, unpatch
 
@@ -65,7 +69,10 @@ def generated(model, count, **options):
 def test_the_same_seed_gives_the_same_tokens(gpt2, calls, filters, steps):
     with logged() as lines:
         found = generated(patch(patch(gpt2)), 100, **filters)
-    assert (len(calls), lines) == (100 * steps, [])
+    names = [
+        f"{name.title().replace('_', '')}LogitsWarper" for name in ("top_k", "top_p", "min_p") if filters.get(name)
+    ]
+    assert (len(calls), lines) == (100 * steps, first_calls(*names))
     assert generated(unpatch(gpt2), 100, **filters) == found
     assert len(calls) == 100 * steps
     assert len(set(found[0])) > 30
@@ -90,6 +97,7 @@ def test_unknown_calls_go_to_the_original(gpt2):
         assert adapter.MinPLogitsWarper(1.0)(PROMPT, torch.tensor([[1.0, 3]]).double()).tolist() == [[-torch.inf, 3]]
     assert generated(unpatch(gpt2), 4, **options) == found
     assert lines == [
+        *first_calls("TopKLogitsWarper"),
         "TopPLogitsWarper is left to the original: it must keep several tokens, as for beams",
         "TopKLogitsWarper is left to the original: its filter_value is not -inf",
         "MinPLogitsWarper is left to the original: logits has the dtype torch.float64: it must be float32 or float16 "
@@ -115,6 +123,20 @@ def test_the_check_reports_differences_and_returns_the_original(gpt2, monkeypatc
         assert generated(gpt2, 3, top_k=9) == generated(unpatch(gpt2), 3, top_k=9)
     assert len(complaints(lines)) == 3
     assert lines[-1].startswith("TopKLogitsWarper differs in 1 of 1 rows. Row 0 has 1 other keys, first -inf for")
+
+
+def test_the_check_logs_both_times(monkeypatch):
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    # Ours takes 20 us and the original 300, except for the first call and one other.
+    calls = [[0, 9, 0, 9]] * 2 + [[1, 1 + 20e-6, 2, 2 + 300e-6]] * 8
+    monkeypatch.setattr(_comparison, "perf_counter", (time for call in calls for time in call).__next__)
+    with logged() as lines:
+        for _ in calls:
+            adapter.TopKLogitsWarper(1)(PROMPT, torch.tensor([[1.0, 3]]))
+    assert lines == [
+        "TopKLogitsWarper: 0 of 1 checked calls have differed",
+        "TopKLogitsWarper: 0 of 10 checked calls have differed. The median call takes 20 us, and the original's 300 us",
+    ]
 
 
 SMALL = {"vocab_size": 64, "hidden_size": 32, "num_hidden_layers": 2, "num_attention_heads": 2, "index_topk": 4}
@@ -174,6 +196,28 @@ def test_the_last_model_of_an_architecture_undoes_its_function():
     unpatch(other)
     assert module.select_topk_indices is original
     assert "_get_logits_processor" not in vars(other)
+
+
+@pytest.mark.parametrize(
+    "copied", [lambda model: model, copy.deepcopy, lambda model: pickle.loads(pickle.dumps(model)), copy.copy]
+)
+def test_del_frees_the_weights_at_once(copied, calls):
+    model = copied(patch(transformers.GPT2LMHeadModel(transformers.GPT2Config(n_layer=1, n_embd=12))))
+    gc.collect()
+    if copied is copy.copy:
+        with pytest.raises(ReferenceError, match="patch the copy"):
+            generated(model, 1, top_k=5)
+        patch(model)
+    generated(model, 1, top_k=5)
+    assert calls == ["filtered"]
+    gc.collect()
+    weight = weakref.ref(model.lm_head.weight)
+    gc.disable()
+    try:
+        del model
+        assert weight() is None
+    finally:
+        gc.enable()
 
 
 def test_the_entry_points_import_nothing_unasked():

@@ -4,23 +4,43 @@ The tests stand in for its compiled operators, where a call is to reach the orig
 """
 
 import sys
+from functools import partial
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import numpy as np
 import pytest
 import torch
-from adapters import as_sets, by_expert, complaints, ints, logged, on_emulated_gpu, scores
+from adapters import (
+    as_sets,
+    by_expert,
+    calls_in,
+    complaints,
+    first_calls,
+    ints,
+    logged,
+    on_emulated_gpu,
+    scores,
+    torch_events,
+)
 from torch.testing import assert_close
 from vllm import _custom_ops as ops
 from vllm import logger, plugins
 from vllm.config.logging import LoggingConfig
-from vllm.model_executor.layers.fused_moe.router import fused_topk_bias_router, fused_topk_router, grouped_topk_router
+from vllm.model_executor.layers.fused_moe.router import (
+    dsv4_topk,
+    fused_topk_bias_router,
+    fused_topk_router,
+    grouped_topk_router,
+)
 from vllm.model_executor.layers.indexer_topk import SparseIndexerTopk, get_indexer_topk
 from vllm.v1.sample.ops import topk_topp_sampler as sampler
 from vllm.v1.sample.ops.topk_topp_sampler import apply_top_k_top_p_pytorch
+from vllm.v1.worker.gpu import model_runner
 from vllm.v1.worker.gpu.sample import states
 
-from cluster_topk.integrations import _indexer, _log, _replacement
+from cluster_topk import select
+from cluster_topk.integrations import _filter, _indexer, _log, _replacement
 
 pytestmark = pytest.mark.only("torch")
 THEIR_FORWARD, THEIR_FILTER = SparseIndexerTopk.forward, sampler.apply_top_k_top_p
@@ -116,6 +136,13 @@ def test_prefill(quiet, operators, starts):
     assert (as_sets(out), len(operators)) == (as_sets(expected), quiet)
 
 
+def test_the_wrapper_of_the_indexer_adds_few_calls():
+    x, lengths, out, selector = scores(2, 256), ints([60], [9]), torch.empty(2, 8).int(), get_indexer_topk("auto")
+    bare = calls_in(lambda: select(x, 8, sorted=False, values=False, indices=out, lengths=lengths.ravel()))
+    wrapped = calls_in(lambda: selector.forward(x, lengths, 1, out, 8, 60))
+    assert len(wrapped) <= len(bare) + 20, wrapped
+
+
 def test_a_graph_is_not_bound_to_the_lengths_of_its_capture(operators, monkeypatch):
     monkeypatch.setattr(torch.cuda, "is_initialized", lambda: True)
     monkeypatch.setattr(torch.cuda, "is_current_stream_capturing", lambda: True)
@@ -153,7 +180,7 @@ def test_the_first_call_compiles_what_any_capture_needs(options):
         x = emulated.broadcast_to(emulated.empty((length,), "float16"), (rows, length))
         arrays = emulated.empty((rows, 512), "int32"), x
         lengths = emulated.full((rows // options.get("next_n", 1),), 0, "int32")
-        return lambda: _indexer.prepared_select(*arrays, lengths=lengths, **options)
+        return lambda: _indexer.prepared_select(*arrays, {"lengths": lengths, **options})
 
     with logged() as lines:
         call(2, 100)()
@@ -182,6 +209,25 @@ def test_the_filter(quiet, k, p):
     assert logits.equal(expected)
 
 
+def test_the_check_ignores_the_tail_of_a_row_without_a_filter(monkeypatch):
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    with logged() as lines:
+        # Their code removes the tokens whose probability has become 0.
+        states.apply_top_k_top_p(30 * scores(2, 5000), None, torch.tensor([0.9, 1.0]))
+    assert lines == ["apply_top_k_top_p: 0 of 1 checked calls have differed"]
+
+
+def test_their_warm_up_compiles_the_filter(monkeypatch):
+    prepared = []
+    monkeypatch.setattr(_filter, "compile_once", lambda what, like, prepare: prepared.append((what, like.device)))
+    # As with FlashInfer, the sampler itself does not reach the filter.
+    runner = MagicMock(**{"model_state.dummy_sampler_run.return_value": False})
+    runner.model.compute_logits.return_value = torch.zeros(1, 9).bfloat16()
+    monkeypatch.setattr(model_runner, "InputBatch", MagicMock())
+    model_runner.GPUModelRunner._dummy_sampler_run(runner, torch.zeros(1, 4))
+    assert prepared == [(("the sampler", torch.float32), torch.device("cpu"))]
+
+
 def test_beside_their_triton_kernel_the_filter_keeps_exactly_k(monkeypatch):
     monkeypatch.setattr(sampler, "HAS_TRITON", True)
     monkeypatch.setattr(sampler, "topk_topp_triton", SimpleNamespace(is_supported=lambda _: True), raising=False)
@@ -196,13 +242,71 @@ def routed_by_torch(scoring, groups, best_groups, renormalize, factor, bias, pad
     return function(LOGITS, LOGITS, 6, renormalize, groups, best_groups, scoring, factor, bias, padding)
 
 
-@pytest.mark.parametrize("dtype", [None, torch.uint32, torch.int64])
+@pytest.mark.parametrize("dtype", [None, torch.uint32])
 @pytest.mark.parametrize("renormalize", [False, True])
 @pytest.mark.parametrize("scoring", ["softmax", "sigmoid"])
 def test_fused_topk(scoring, renormalize, dtype):
-    weights, experts, sources = fused_topk_router.fused_topk(LOGITS, LOGITS, 6, renormalize, dtype, scoring)
+    weights, experts, _ = fused_topk_router.fused_topk(LOGITS, LOGITS, 6, renormalize, dtype, scoring)
     assert_close(by_expert(weights, experts), by_expert(*routed_by_torch(scoring, 1, 1, renormalize, 1.0, None)))
-    assert sources.tolist() == [[5 * rank + token for rank in range(6)] for token in range(5)]
+
+
+@pytest.mark.parametrize("name", ["topk_softmax", "topk_sigmoid"])
+def test_a_router_launches_nothing_beside_ours(monkeypatch, name):
+    weights, (experts, sources), calls = torch.empty(5, 6), torch.full((2, 5, 6), -7).int(), []
+    events = torch_events(lambda: getattr(ops, name)(weights, experts, sources, LOGITS, True, BIAS))
+    assert ([event.name for event in events], (experts >= 0).all()) == ([], True)
+    monkeypatch.setattr(torch.ops._moe_C, name, lambda *arguments: calls.append(arguments), raising=False)
+    with logged() as lines:
+        getattr(ops, name)(weights, experts.long(), sources, LOGITS)
+    assert (len(calls), lines) == (
+        1,
+        [f"{name} is left to the original: indices of 64 bits would take a second launch"],
+    )
+
+
+@pytest.fixture
+def deepseek_v4(monkeypatch):
+    """Routes as their router of that model does on a GPU, and gives the right result beside it."""
+    logits, bias = 2 * scores(5, 256), scores(1, 256, seed=1)[0] / 4
+    scored = torch.nn.functional.softplus(logits.double()).sqrt()
+    experts = (scored + bias).topk(6).indices
+    weights = 1.5 * torch.nn.functional.normalize(scored.gather(1, experts), p=1).float()
+    expected = weights.masked_fill(PADDING[:, None], 0), experts.int().masked_fill(PADDING[:, None], -1)
+
+    class Kernel:
+        def __getitem__(self, grid):
+            return lambda *given, **_: [out.copy_(right) for out, right in zip(given[3:], expected, strict=False)]
+
+    monkeypatch.setattr(dsv4_topk, "_dsv4_topk_kernel", Kernel(), raising=False)
+    monkeypatch.setattr(dsv4_topk, "triton", MagicMock())
+    monkeypatch.setattr(dsv4_topk, "current_platform", MagicMock())
+    monkeypatch.setattr(fused_topk_bias_router, "get_moe_padding_mask", lambda tokens: PADDING)
+    arguments = logits, logits, "sqrtsoftplus", bias, 6, True
+    return partial(fused_topk_bias_router.fused_topk_bias, *arguments, routed_scaling_factor=1.5), expected
+
+
+def test_the_router_of_deepseek_v4(quiet, deepseek_v4):
+    route, expected = deepseek_v4
+    with logged() as lines:
+        assert_close(route(), expected)
+    assert lines == (["dsv4_topk: 0 of 1 checked calls have differed"] if quiet else first_calls("dsv4_topk"))
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"indices_type": torch.int64}, "indices of 64 bits would take a second launch"),
+        (
+            {"bias_vl": torch.zeros(256), "image_sentinel_lo": 3, "input_tokens": ints(*range(5))},
+            "its image tokens have another bias",
+        ),
+    ],
+)
+def test_an_unknown_call_of_deepseek_v4_goes_to_the_original(deepseek_v4, options, reason):
+    route, expected = deepseek_v4
+    with logged() as lines:
+        assert_close(route(**options), expected, check_dtype=False)
+    assert lines == [f"dsv4_topk is left to the original: {reason}"]
 
 
 @pytest.mark.parametrize("renormalize", [False, True])
@@ -234,7 +338,7 @@ def test_grouped_topk(monkeypatch, scoring, renormalize, compiles):
     with logged() as lines:
         found = function(LOGITS, LOGITS, 6, renormalize, 8, 3, scoring, 2.5, BIAS, PADDING)
     assert_close(by_expert(*found), expected)
-    assert not lines
+    assert lines == first_calls("grouped_topk")
 
 
 def test_compiled_code_says_why_it_calls_the_original(monkeypatch):

@@ -2,11 +2,12 @@
 
 from typing import Any
 
+import torch
 from torch import Tensor
 
 from .. import filter_logits
+from ._comparison import Keys
 from ._log import compile_once
-from ._replacement import Keys
 
 
 def prepare_filter(like: Tensor) -> None:
@@ -20,4 +21,6 @@ def filtered(logits: Tensor, k: int | None = None, **options: Any) -> Tensor:
 
 
 def survivors(logits: Tensor) -> Keys:
-    return Keys(logits.detach().reshape(-1, logits.shape[-1]).float().sort(descending=True).values)
+    ordered = logits.detach().reshape(-1, logits.shape[-1]).float().sort(descending=True).values
+    # Nothing draws a token that is e^-44, or 2^-63, times as likely as the first. A top-p of 1 may keep it or not.
+    return Keys(ordered.masked_fill(ordered < ordered[:, :1] - 44, -torch.inf))

@@ -6,61 +6,74 @@ import torch
 from torch import Tensor
 
 from .. import _native, select
-from .._frameworks import looked_up
-from ._log import compile_once
-from ._replacement import Keys, expect
+from .._frameworks import direct
+from ._comparison import Keys
+from ._log import compile_once, steps
+from ._replacement import expect
 
 # The rows whose page tables a check searches at once.
 _CHECKED_ROWS = 256
+# The kinds of call whose kernels are loaded.
+_prepared: set[tuple[Any, ...]] = set()
 
 
-def select_into(out: Tensor, scores: Tensor, *, max_length: int | None = None, **options: Any) -> None:
-    """`select` with as many items as `out` has columns, in the form that a GPU serves with one launch."""
-    expect(scores.dim() == 2 and out.dim() == 2, "scores and indices must have two dimensions")
-    options = {name: value for name, value in options.items() if value is not None}
-    max_length = min(max_length or scores.shape[1], scores.shape[1])
+def select_into(out: Tensor, scores: Tensor, options: dict[str, Any], raw: Any = False) -> None:
+    """`select` with as many items as `out` has columns, in the form that a GPU serves with one launch.
+
+    This runs in every layer of every step, and each question to a tensor shows in the time of the host.
+    """
+    shape = scores.shape
+    expect(len(shape) == 2 == out.ndim, "scores and indices must have two dimensions")
+    most = width = shape[1]
     if "page_table" in options:
         table = options["page_table"]
-        expect(table.dim() == 2, "the page table must have two dimensions")
-        if "page_rows" not in options and len(table) > len(scores):
-            table = table[: len(scores)]
-        max_length = min(max_length, table.shape[1] * options["page_size"])
+        expect(len(of_table := table.shape) == 2, "the page table must have two dimensions")
+        if of_table[0] > shape[0] and "page_rows" not in options:
+            table = table[: shape[0]]
+        most = min(most, of_table[1] * options["page_size"])
         # A table with gaps would be copied.
-        options["page_table"] = _widened(table, table.stride(0))
-    if "starts" not in options:
-        # The fastest path reads 16 bytes at a time, also at the end of the last row.
-        scores = _widened(scores, scores.shape[1] + -scores.shape[1] % (16 // scores.element_size()))
-    prepared_select(out, scores, max_length=max_length, **options)
+        options["page_table"] = table if table.is_contiguous() else _widened(table, table.stride(0))
+    if not 0 < options.get("max_length", 0) < most:
+        options["max_length"] = most
+    # The fastest path reads 16 bytes at a time, also at the end of the last row.
+    if width % 16 and "starts" not in options:
+        scores = _widened(scores, width + -width % (16 // scores.element_size()))
+    prepared_select(out, scores, options, raw)
 
 
 def _widened(x: Tensor, width: int) -> Tensor:
     """The rows with the columns that follow them up to `width`, if the storage has these."""
-    if width <= x.shape[1] or width > x.stride(0) or x.stride(1) != 1 or torch.compiler.is_compiling():
+    (rows, length), strides = x.shape, x.stride()
+    if not length < width <= strides[0] or strides[1] != 1 or torch.compiler.is_compiling():
         return x
-    end = x.storage_offset() + (len(x) - 1) * x.stride(0) + width
-    return x.as_strided((len(x), width), x.stride()) if end * x.element_size() <= x.untyped_storage().nbytes() else x
+    end = x.storage_offset() + (rows - 1) * strides[0] + width
+    return x.as_strided((rows, width), strides) if end * x.element_size() <= x.untyped_storage().nbytes() else x
 
 
-def prepared_select(out: Any, scores: Any, *, raw_indices: Any = False, **options: Any) -> None:
+def prepared_select(out: Any, scores: Any, options: Any, raw: Any = False) -> None:
     """The first call of a kind loads the kernels for all shapes: a server meets new ones while it answers."""
-    k, names = out.shape[1], [name for name in options if name not in ("max_length", "page_size")]
+    k = out.shape[1]
+    if (framework := direct("scores", scores)) is None:
+        select(scores, k, sorted=False, values=False, indices=out, raw_indices=raw, **options)
+        return
+    # What `select` would pass on, after it had taken as long again to sort its keywords.
+    call = framework, (scores, k, -1, True, False, options), (False, out, raw, False, False, False, False)
+    if (kind := (scores.dtype, scores.device, k, raw is False, *options)) not in _prepared and _prepare(*call):
+        _prepared.add(kind)
+    _native.select(*call)
+    framework.mark_written((out,) if raw is False else (out, raw))
+
+
+def _prepare(framework: Any, arguments: Any, outputs: tuple[Any, ...]) -> bool:
+    scores, k, *_, options = arguments
 
     def prepare() -> None:
-        shapes = [(rows, length) for rows in _steps(2**16) for length in _steps(max(scores.shape[1], 2**20))]
-        given: Any = options
-        outputs = False, out, raw_indices, False, False, False, False
-        _native.prepare_select(looked_up("scores", scores), (scores, k, -1, True, False, given), outputs, shapes)
+        shapes = [(rows, length) for rows in steps(2**16) for length in steps(max(scores.shape[1], 2**20))]
+        _native.prepare_select(framework, arguments, outputs, shapes)
 
-    what = "the indexer", scores.dtype, f"k={k}", *names, *(() if raw_indices is False else ("raw_indices",))
-    compile_once(what, scores, prepare)
-    select(scores, k, sorted=False, values=False, indices=out, raw_indices=raw_indices, **options)
-
-
-def _steps(most: int) -> list[int]:
-    """Four numbers in each power of two."""
-    return sorted(
-        {most, *(min(step << shift >> 2, most) for shift in range(most.bit_length()) for step in range(4, 8))}
-    )
+    names = [name for name in options if name not in ("max_length", "page_size")]
+    what = "the indexer", scores.dtype, f"k={k}", *names, *(() if outputs[2] is False else ("raw_indices",))
+    return compile_once(what, scores, prepare)
 
 
 def keys_at(scores: Tensor, out: Tensor, places: Tensor, starts: Tensor | None = None) -> Keys:

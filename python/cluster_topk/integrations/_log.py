@@ -24,13 +24,31 @@ def inform(text: str) -> None:
     logger.info("cluster_topk: %s", text)
 
 
-def compile_once(what: tuple[Any, ...], like: Any, prepare: Callable[[], object]) -> None:
-    """Lets `prepare` load the kernels for `what` on the GPU of `like`, unless that is done or cannot be done now."""
-    if is_compiling() or (key := (what, like.device)) in _said:
-        return
-    if str(like.device) != "cpu" and not looked_up("x", like).is_capturing(like):
-        inform(f"compiling the kernels of {', '.join(map(str, what))} on {like.device}")
-        began = time.perf_counter()
-        prepare()
-        _said.add(key)
-        inform(f"compiled in {time.perf_counter() - began:.1f} s")
+def announce(name: str) -> None:
+    """SGLang sets its log up after the plugins are installed, and a model may never reach what they have replaced."""
+    if name not in _said:
+        _said.add(name)
+        inform(f"{name} has served its first call")
+
+
+def compile_once(what: tuple[Any, ...], like: Any, prepare: Callable[[], object]) -> bool:
+    """Lets `prepare` load the kernels for `what` on the GPU of `like`, once. False if that cannot be done now."""
+    if is_compiling():
+        return False
+    if (key := (what, like.device)) in _said or str(like.device) == "cpu":
+        return True
+    if looked_up("x", like).is_capturing(like):
+        return False
+    inform(f"compiling the kernels of {', '.join(map(str, what))} on {like.device}")
+    began = time.perf_counter()
+    prepare()
+    _said.add(key)
+    inform(f"compiled in {time.perf_counter() - began:.1f} s")
+    return True
+
+
+def steps(most: int) -> list[int]:
+    """The sizes to compile for: four numbers in each power of two."""
+    return sorted(
+        {most, *(min(step << shift >> 2, most) for shift in range(most.bit_length()) for step in range(4, 8))}
+    )

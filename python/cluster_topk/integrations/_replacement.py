@@ -1,43 +1,46 @@
-"""A function of ours in the place of another project's: when it takes a call, and how both are compared."""
+"""A function of ours in the place of another project's: when it takes a call, and when the original does."""
 
 import functools
 import inspect
 import os
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
 from importlib import metadata
-from typing import Any, NamedTuple
+from typing import Any
 
 import torch
-from torch import Tensor
 
 from .. import set_dependent_launches
 from . import _log
+from ._comparison import Keys, compare, timed
 
-# In compiled code the line is written while the call is traced.
+# With these ours leaves a call to the original. The package has written nothing then.
+REFUSALS = TypeError, ValueError, RuntimeError, BufferError
+# In compiled code the lines are written while the call is traced.
 _warn_once = torch.compiler.assume_constant_result(_log.warn_once)
-_checked: Counter[str] = Counter()
-_differed: Counter[str] = Counter()
-# Some routers round their scores to bfloat16.
-_TOLERANCE = 1e-2
+_announce = torch.compiler.assume_constant_result(_log.announce)
+# `os.environ.get` raises and catches two exceptions for a missing name, which would show in every call.
+_VARIABLES, _CHECK = vars(os.environ)["_data"], os.environ.encodekey("CLUSTER_TOPK_CHECK")
+# One original may call another that is replaced, too.
+_is_within_original = ContextVar("is_within_original", default=False)
 
 
-class Keys(NamedTuple):
-    """What a result has selected, in rows that do not depend on its order or on its choice among ties."""
-
-    exact: Tensor
-    rounded: Tensor | None = None
-
-
-class Served(NamedTuple):
+@dataclass(slots=True)
+class Served:
     """What a function of ours returns."""
 
     # What the original would return.
     result: Any
     # The keys of that result or of the original's, right after the call that made it.
     keys: Callable[[Any], Keys]
-    # The original's keys, if its result does not tell them.
-    reference: Callable[[], Keys] | None = None
+    # The original's keys, if its result does not tell them. It is given ours.
+    reference: Callable[[Keys], Keys] | None = None
+
+
+class InputLostError(Exception):
+    """Ours has failed after it had overwritten what the original would need."""
 
 
 def expect(condition: Any, otherwise: str) -> None:
@@ -46,8 +49,22 @@ def expect(condition: Any, otherwise: str) -> None:
         raise ValueError(otherwise)
 
 
-def is_checking() -> bool:
-    return os.environ.get("CLUSTER_TOPK_CHECK", "0") not in ("", "0")
+@contextmanager
+def without_fallback(has_overwritten: bool) -> Iterator[None]:
+    """Makes a refusal an error if the original would now give a wrong result."""
+    try:
+        yield
+    except REFUSALS as refusal:
+        if has_overwritten:
+            raise InputLostError(f"cluster_topk has overwritten its input, and then failed: {refusal}") from refusal
+        raise
+
+
+def _is_checking() -> bool:
+    return _CHECK in _VARIABLES and os.environ["CLUSTER_TOPK_CHECK"] not in ("", "0")
+
+
+is_checking: Callable[[], bool] = torch.compiler.assume_constant_result(_is_checking)
 
 
 def is_recorded() -> bool:
@@ -59,41 +76,29 @@ def is_recorded() -> bool:
 
 def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Calls ours, or the original if ours refuses. In a check it calls both, and returns the original's result."""
-    checks = is_checking()
     try:
-        expect(not (checks and is_recorded()), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph or in compiled code")
-        served = ours(*args, **kwargs)
-    except (TypeError, ValueError, RuntimeError, BufferError) as refusal:
-        # The package has written nothing then. torch's compiler cannot format an exception.
+        if not is_checking():
+            result = ours(*args, **kwargs).result
+            _announce(name)
+            return result
+        expect(not is_recorded(), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph or in compiled code")
+        checked = None if _is_within_original.get() else timed(ours, *args, **kwargs)
+    except REFUSALS as refusal:
+        # torch's compiler cannot format an exception.
         _warn_once(f"{name} is left to the original: {refusal.args[0] if refusal.args else type(refusal)}")
-        served = None
-    if served is None:
+        checked = None
+    if checked is None:
         return original(*args, **kwargs)
-    if not checks:
-        return served.result
-    found, expected = served.keys(served.result), served.reference and served.reference()
-    result = original(*args, **kwargs)
-    _compare(name, found, expected or served.keys(result))
+    served, our_seconds = checked
+    found = served.keys(served.result)
+    expected = served.reference and served.reference(found)
+    before = _is_within_original.set(True)
+    try:
+        result, their_seconds = timed(original, *args, **kwargs)
+    finally:
+        _is_within_original.reset(before)
+    compare(name, found, expected or served.keys(result), (our_seconds, their_seconds))
     return result
-
-
-def _compare(name: str, ours: Keys, theirs: Keys) -> None:
-    _checked[name] += 1
-    for one, other, tolerance in zip(ours, theirs, (0.0, _TOLERANCE), strict=True):
-        if one is None or other is None:
-            continue
-        differs = ~torch.isclose(one, other, rtol=tolerance, atol=0.0, equal_nan=True)
-        if differs.any():
-            _differed[name] += 1
-            row, column = differs.nonzero()[0].tolist()
-            _log.logger.warning(
-                "cluster_topk: %s differs in %d of %d rows. Row %d has %d other keys, first %r for the original's %r",
-                *(name, differs.any(-1).sum(), len(differs), row, differs[row].sum()),
-                *(one[row, column].item(), other[row, column].item()),
-            )
-            break
-    if str(_checked[name]).rstrip("0") == "1":
-        _log.inform(f"{name}: {_differed[name]} of {_checked[name]} checked calls have differed")
 
 
 def fits(name: str, ours: Callable[..., Served], original: Callable[..., Any]) -> bool:

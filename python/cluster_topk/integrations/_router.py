@@ -6,8 +6,9 @@ import torch
 from torch import Tensor
 
 from .. import Routed, route
+from ._comparison import Keys
 from ._log import compile_once
-from ._replacement import Keys, expect
+from ._replacement import expect
 
 
 def routed(logits: Tensor, k: int, *, groups: int, best_groups: int, scale: float, to_sum: bool, **more: Any) -> Routed:

@@ -1,28 +1,28 @@
 """The plugin for SGLang. Each function here has the name and the parameters of the one that it replaces."""
 
+import functools
 import importlib
 import pkgutil
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Any
 
 import torch
 from torch import Tensor
 
-from ._filter import filtered, prepare_filter
+from ._comparison import Keys
 from ._indexer import keys_at, select_into, unpaged
-from ._log import warn_once
-from ._replacement import Keys, Served, expect, fits, install_parts, serve
+from ._replacement import Served, expect, fits, install_parts, serve
 from ._router import keys_of, routed
 
 
 def install(parts: Sequence[str]) -> None:
     """Replaces some of "indexer", "sampler" and "router". SGLang applies the hooks once its plugins have run."""
     indexer = topk_transform_paged_v2, topk_transform_ragged_v2, topk_transform_packed_v2
+    routers: list[Callable[..., Served]] = [moe_fused_gate, moe_route_warp]
     installers = {
         "indexer": lambda: _hook("sglang.kernels.ops.attention.dsv4.topk", *indexer),
-        "sampler": _register_sampler,
-        "router": lambda: _hook("sglang.kernels.ops.moe.moe_fused_gate", moe_fused_gate),
+        "sampler": lambda: importlib.import_module("._sglang_sampler", __package__).register(),
+        "router": lambda: any([_hook(f"sglang.kernels.ops.moe.{ours.__name__}", ours) for ours in routers]),
     }
     install_parts("sglang", "1.0", parts, installers)
 
@@ -30,13 +30,10 @@ def install(parts: Sequence[str]) -> None:
 def _hook(module: str, *functions: Callable[..., Served]) -> bool:
     from sglang.srt.plugins.hook_registry import HookRegistry, HookType
 
-    def around(ours: Callable[..., Served]) -> Callable[..., Any]:
-        name = ours.__name__
-        return lambda original, /, *args, **kwargs: serve(name, ours, original, *args, **kwargs)
-
     known = [ours for ours in functions if fits(ours.__name__, ours, pkgutil.resolve_name(f"{module}:{ours.__name__}"))]
     for ours in known:
-        HookRegistry.register(f"{module}.{ours.__name__}", around(ours), HookType.AROUND)
+        around = functools.partial(serve, ours.__name__, ours)
+        HookRegistry.register(f"{module}.{ours.__name__}", around, HookType.AROUND)
     return bool(known)
 
 
@@ -55,14 +52,18 @@ def topk_transform_paged_v2(
 ) -> Served:
     out, raw = out_page_indices, out_raw_indices
     expect(not trigger_at_entry, "trigger_at_entry wants the next kernel to run beside it")
-    pages = {} if page_tables is None else {"page_table": page_tables, "page_size": page_size}
-    select_into(out, scores, lengths=seq_lens, raw_indices=raw, **pages)
+    options: dict[str, Any] = {"lengths": seq_lens}
+    if page_tables is not None:
+        options["page_table"], options["page_size"] = page_tables, page_size
+    select_into(out, scores, options, False if raw is None else raw)
+    return Served(None, lambda _: _paged_keys(scores, seq_lens, page_tables, page_size, out, raw))
 
-    def keys(_: None) -> Keys:
-        found = keys_at(scores, out, out if page_tables is None else unpaged(out, page_tables, page_size, seq_lens))
-        return found if raw is None else Keys(torch.cat([found.exact, keys_at(scores, raw, raw).exact], 1))
 
-    return Served(None, keys)
+def _paged_keys(
+    scores: Tensor, lengths: Tensor, table: Tensor | None, page_size: int, out: Tensor, raw: Tensor | None
+) -> Keys:
+    found = keys_at(scores, out, out if table is None else unpaged(out, table, page_size, lengths))
+    return found if raw is None else Keys(torch.cat([found.exact, keys_at(scores, raw, raw).exact], 1))
 
 
 def topk_transform_ragged_v2(
@@ -74,7 +75,10 @@ def topk_transform_ragged_v2(
     row_starts: Tensor | None = None,
     deterministic: bool = False,
 ) -> Served:
-    select_into(out_indices, scores, lengths=seq_lens, starts=row_starts, index_offsets=out_offsets)
+    options = {"lengths": seq_lens, "index_offsets": out_offsets}
+    if row_starts is not None:
+        options["starts"] = row_starts
+    select_into(out_indices, scores, options)
     return Served(None, lambda _: keys_at(scores, out_indices, out_indices - out_offsets[:, None], row_starts))
 
 
@@ -89,8 +93,11 @@ def topk_transform_packed_v2(
     row_to_batch: Tensor | None = None,
     deterministic: bool = False,
 ) -> Served:
-    out, pages = out_page_indices, {"page_table": page_tables, "page_size": page_size, "page_rows": row_to_batch}
-    select_into(out, scores, lengths=seq_lens, starts=row_starts, **pages)
+    out = out_page_indices
+    options = {"lengths": seq_lens, "starts": row_starts, "page_table": page_tables, "page_size": page_size}
+    if row_to_batch is not None:
+        options["page_rows"] = row_to_batch
+    select_into(out, scores, options)
     return Served(
         None, lambda _: keys_at(scores, out, unpaged(out, page_tables, page_size, seq_lens, row_to_batch), row_starts)
     )
@@ -122,7 +129,8 @@ def moe_fused_gate(
     sqrtsoftplus_log1p: bool = False,
 ) -> Served:
     expect(scoring_func.lower() in _ACTIVATIONS, "its scoring_func is unknown")
-    expect(num_fused_shared_experts == 0, "it has fused shared experts")
+    # Their columns would take a second launch.
+    expect(num_fused_shared_experts == 0, "it has fused shared experts, without --disable-shared-experts-fusion")
     expect(moe_softcapping == 0 and renormalize_epsilon == 0, "it has moe_softcapping or a renormalize_epsilon")
     expect(input_ids is None and packed_out is None, "it has input_ids or a packed_out")
     expect(dp_real_rows is None, "it has dp_real_rows")
@@ -147,56 +155,40 @@ def moe_fused_gate(
     return Served((weights, experts), lambda found: keys_of(scores, bias, *found))
 
 
-def _register_sampler() -> bool:
-    theirs: Any = importlib.import_module("sglang.srt.layers.sampler")
-    original = theirs.Sampler._sample_from_probs
-
-    def ours(self: Any, probs: Tensor, sampling_info: Any, positions: Tensor, simple_sampling_case: bool) -> Served:
-        expect(sampling_info.sampling_seeds is None, "a draw with a seed depends on the rank of each token")
-        kept = _truncated(probs, sampling_info)
-
-        def reference() -> Keys:
-            ordered, each = probs.sort(descending=True).values, sampling_info
-            limits = each.top_ks, each.top_ps, each.min_ps, each.facts.need_min_p
-            theirs.top_k_top_p_min_p_filter_sorted_probs_torch(ordered, *limits)
-            return Keys(ordered)
-
-        # The draw is theirs, as for a batch without any filter.
-        drawn = original(self, kept, sampling_info, positions, True)
-        return Served(drawn, lambda _: Keys(probs.where(kept > 0, 0).sort(descending=True).values), reference)
-
-    class Sampler(theirs.Sampler):
-        def __init__(self) -> None:
-            super().__init__()
-            # The first request with a filter may come at any time.
-            if torch.cuda.is_initialized():
-                # What fails here fails again in the first call, which says why.
-                with suppress(ValueError, RuntimeError):
-                    prepare_filter(torch.empty(0, dtype=torch.float32, device="cuda"))
-
-        def _sample_from_probs(
-            self, probs: Tensor, sampling_info: Any, positions: Tensor, simple_sampling_case: bool
-        ) -> Any:
-            arguments = self, probs, sampling_info, positions, simple_sampling_case
-            return original(*arguments) if simple_sampling_case else serve("the sampler", ours, original, *arguments)
-
-    if not fits("the sampler", ours, original):
-        return False
-    # Under the names of their own backends, so that no flag is needed, and the original knows what to do.
-    for backend in ("flashinfer", "pytorch"):
-        if backend in theirs._CUSTOM_SAMPLER_FACTORIES:
-            warn_once(f"the sampling backend {backend} is left to the plugin that has replaced it")
-        else:
-            theirs.register_sampler_backend(backend, Sampler)
-    return Sampler in theirs._CUSTOM_SAMPLER_FACTORIES.values()
-
-
-def _truncated(probs: Tensor, batch: Any) -> Tensor:
-    """The probabilities, with 0 for the tokens that a filter removes. The caller needs `probs` as they are."""
-    logits, facts = probs.log(), batch.facts
-    # Their top-p is a share of the whole vocabulary, so it comes first.
-    if facts.need_top_p:
-        filtered(logits, top_p=batch.top_ps, out=logits)
-    if facts.need_top_k or facts.need_min_p:
-        filtered(logits, ks=batch.top_ks, min_p=batch.min_ps if facts.need_min_p else 0.0, out=logits)
-    return logits.exp_()
+def moe_route_warp(
+    scores: Tensor,
+    bias: Tensor | None,
+    topk: int,
+    scoring_func: str = "sigmoid",
+    num_fused_shared_experts: int = 0,
+    renormalize: bool = True,
+    routed_scaling_factor: float | None = 1.0,
+    apply_routed_scaling_factor_on_output: bool = False,
+    num_expert_group: int = 1,
+    topk_group: int = 1,
+    num_token_non_padded: Tensor | None = None,
+    renormalize_epsilon: float = 0.0,
+    packed_out: Tensor | None = None,
+    input_ids: Tensor | None = None,
+    bias_alt: Tensor | None = None,
+    bias_alt_token_id: int | None = None,
+    dp_real_rows: Tensor | None = None,
+) -> Served:
+    # It means by each parameter what that function does.
+    return moe_fused_gate(
+        scores,
+        bias,
+        topk,
+        scoring_func,
+        num_fused_shared_experts,
+        renormalize,
+        routed_scaling_factor,
+        apply_routed_scaling_factor_on_output,
+        num_expert_group=num_expert_group,
+        topk_group=topk_group,
+        num_token_non_padded=num_token_non_padded,
+        renormalize_epsilon=renormalize_epsilon,
+        packed_out=packed_out,
+        input_ids=input_ids,
+        dp_real_rows=dp_real_rows,
+    )

@@ -1,21 +1,24 @@
 """The plugin for vLLM. Each function here has the name and the parameters of the one that it replaces."""
 
+import functools
 import logging
 import pkgutil
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 import torch
 from torch import Tensor
 
 from . import _log
-from ._filter import filtered, survivors
+from ._filter import filtered, prepare_filter, survivors
 from ._indexer import keys_at, select_into
-from ._replacement import Served, expect, fits, install_parts, is_checking, is_recorded, replaced
+from ._replacement import REFUSALS, Served, expect, fits, install_parts, is_checking, is_recorded, replaced
 from ._router import keys_of, routed
 
 _SAMPLER = "vllm.v1.sample.ops.topk_topp_sampler"
+_DSV4 = "vllm.model_executor.layers.fused_moe.router.dsv4_topk"
 _installed: set[Callable[..., Served]] = set()
 
 
@@ -23,10 +26,11 @@ def install(parts: Sequence[str]) -> None:
     """Replaces some of "indexer", "sampler" and "router". vLLM may ask for that more than once."""
     _log.logger = logging.getLogger("vllm.cluster_topk")
     indexer = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
+    operators = topk_softmax, topk_sigmoid, grouped_topk
     installers = {
         "indexer": lambda: _replace(indexer, forward, forward_prefill),
-        "sampler": lambda: _replace(_SAMPLER, apply_top_k_top_p),
-        "router": lambda: _replace("vllm._custom_ops", topk_softmax, topk_sigmoid, grouped_topk),
+        "sampler": _replace_sampler,
+        "router": lambda: _replace(_DSV4, dsv4_topk) | _replace("vllm._custom_ops", *operators),
     }
     install_parts("vllm", "0.36", parts, installers)
 
@@ -39,38 +43,64 @@ def _replace(path: str, *functions: Callable[..., Served]) -> bool:
         if ours in _installed or not fits(label, ours, original):
             continue
         _installed.add(ours)
-        function = replaced(label, ours, original)
-        # Modules that are loaded already may have imported the function by its name.
-        for place in [owner, *(module for key, module in list(sys.modules.items()) if key.startswith("vllm."))]:
-            if getattr(place, "__dict__", {}).get(name) is original:
-                setattr(place, name, function)
+        _rebind(owner, name, replaced(label, ours, original))
     return not _installed.isdisjoint(functions)
 
 
-def _indices(selector: Any, logits: Tensor, indices: Tensor, k: int) -> Tensor:
+def _rebind(owner: Any, name: str, function: Callable[..., Any]) -> None:
+    original = getattr(owner, name)
+    # Modules that are loaded already may have imported the function by its name.
+    for place in [owner, *(module for key, module in list(sys.modules.items()) if key.startswith("vllm."))]:
+        if getattr(place, "__dict__", {}).get(name) is original:
+            setattr(place, name, function)
+
+
+def _replace_sampler() -> bool:
+    if apply_top_k_top_p in _installed:
+        return True
+    # Their warm-up gives its filters to FlashInfer, but tells this function of the device.
+    owner = pkgutil.resolve_name(_SAMPLER)
+    reserve = owner.maybe_reserve_topk_topp_workspace
+
+    @functools.wraps(reserve)
+    def warm_up(vllm_config: Any, device: torch.device, vocab_size: int) -> None:
+        reserve(vllm_config, device, vocab_size)
+        # What fails here fails again in the first call, which says why.
+        with suppress(*REFUSALS):
+            prepare_filter(torch.empty(0, dtype=torch.float32, device=device))
+
+    if is_replaced := _replace(_SAMPLER, apply_top_k_top_p):
+        _rebind(owner, reserve.__name__, warm_up)
+    return is_replaced
+
+
+def _indices(selector: Any, rows: int, indices: Tensor, k: int) -> Tensor:
     """The rows of the buffer that a call writes."""
     expect(selector._backend == "auto", "sparse_indexer_topk_backend names a kernel")
-    expect(indices.dim() == 2 and indices.shape[1] == k, "topk_indices must have topk_tokens columns")
-    return indices if len(indices) == len(logits) else indices[: len(logits)]
+    if indices.shape == (rows, k):
+        return indices
+    expect(indices.shape[1:] == (k,), "topk_indices must have topk_tokens columns")
+    return indices[:rows]
 
 
 def forward(
     self: Any, logits: Tensor, seq_lens: Tensor, next_n: int, topk_indices: Tensor, topk_tokens: int, max_seq_len: int
 ) -> Served:
-    out = _indices(self, logits, topk_indices, topk_tokens)
-    # There may be a length for each row whatever `next_n` is. A graph will see other lengths than this step has.
-    shared = None if seq_lens.numel() == len(logits) else next_n
-    bound = None if is_recorded() else max_seq_len
-    select_into(out, logits, lengths=seq_lens.reshape(-1), next_n=shared, max_length=bound)
+    out = _indices(self, rows := logits.shape[0], topk_indices, topk_tokens)
+    # A graph will see other lengths than this step has.
+    options = {"lengths": seq_lens.ravel(), "max_length": 0 if is_recorded() else max_seq_len or 0}
+    # There may be a length for each row whatever `next_n` is.
+    if next_n != 1 and seq_lens.numel() != rows:
+        options["next_n"] = next_n
+    select_into(out, logits, options)
     return Served(None, lambda _: keys_at(logits, out, out))
 
 
 def forward_prefill(
     self: Any, logits: Tensor, row_starts: Tensor | None, row_ends: Tensor, topk_indices: Tensor, topk_tokens: int
 ) -> Served:
-    out = _indices(self, logits, topk_indices, topk_tokens)
-    rows: dict[str, Any] = {"lengths": row_ends} if row_starts is None else {"starts": row_starts, "ends": row_ends}
-    select_into(out, logits, **rows)
+    out = _indices(self, logits.shape[0], topk_indices, topk_tokens)
+    select_into(out, logits, {"lengths": row_ends} if row_starts is None else {"starts": row_starts, "ends": row_ends})
     return Served(None, lambda _: keys_at(logits, out, out, row_starts))
 
 
@@ -93,7 +123,7 @@ def topk_softmax(
     e_score_correction_bias: Tensor | None = None,
     is_padding: Tensor | None = None,
 ) -> Served:
-    outputs, bias = (topk_weights, topk_ids, token_expert_indices), e_score_correction_bias
+    outputs, bias = (topk_weights, topk_ids), e_score_correction_bias
     return _route_into(*outputs, gating_output, bias, "softmax", scale=1.0, to_sum=renormalize, padding=is_padding)
 
 
@@ -107,33 +137,44 @@ def topk_sigmoid(
     routed_scaling_factor: float = 1.0,
     is_padding: Tensor | None = None,
 ) -> Served:
-    outputs = topk_weights, topk_ids, token_expert_indices
-    bias, scale = e_score_correction_bias, routed_scaling_factor
+    outputs, bias, scale = (topk_weights, topk_ids), e_score_correction_bias, routed_scaling_factor
     return _route_into(*outputs, gating_output, bias, "sigmoid", scale=scale, to_sum=renormalize, padding=is_padding)
 
 
 def _route_into(
-    weights: Tensor, experts: Tensor, sources: Tensor, logits: Tensor, bias: Tensor | None, activation: str, **rule: Any
+    weights: Tensor, experts: Tensor, logits: Tensor, bias: Tensor | None, activation: str, **rule: Any
 ) -> Served:
-    tokens, k = weights.shape
-    expect(sources.shape == weights.shape, "token_expert_indices must have the shape of the weights")
+    # `token_expert_indices` stays as it is: every caller in vLLM discards it.
+    expect(experts.dtype != torch.int64, "indices of 64 bits would take a second launch")
+    k = weights.shape[1]
     routed(logits, k, activation=activation, groups=1, best_groups=1, bias=bias, out=(experts, weights), **rule)
-    sources.copy_(_counting(tokens * k, sources.device).view(k, tokens).T)
     return Served(None, lambda _: keys_of(logits, bias, weights, experts))
 
 
-_numbers: dict[tuple[torch.device, int], Tensor] = {}
-
-
-def _counting(count: int, device: torch.device) -> Tensor:
-    """The numbers below `count`. They are kept, which saves a launch, and never freed, since graphs read them."""
-    if not torch.compiler.is_compiling():
-        key = device, 1 << count.bit_length()
-        if key not in _numbers and not is_recorded():
-            _numbers[key] = torch.arange(key[1], dtype=torch.int32, device=device)
-        if key in _numbers:
-            return _numbers[key][:count]
-    return torch.arange(count, dtype=torch.int32, device=device)
+def dsv4_topk(
+    gating_output: Tensor,
+    correction_bias: Tensor,
+    indices_dtype: torch.dtype,
+    routed_scaling_factor: float,
+    is_padding: Tensor | None = None,
+    input_ids: Tensor | None = None,
+    bias_vl: Tensor | None = None,
+    image_sentinel_lo: int = 0,
+) -> Served:
+    expect(bias_vl is None or image_sentinel_lo <= 0, "its image tokens have another bias")
+    expect(indices_dtype == torch.int32, "indices of 64 bits would take a second launch")
+    experts, weights = routed(
+        gating_output,
+        sys.modules[_DSV4]._TOPK,
+        activation="sqrt_softplus",
+        groups=1,
+        best_groups=1,
+        bias=correction_bias,
+        scale=routed_scaling_factor,
+        to_sum=True,
+        padding=is_padding,
+    )
+    return Served((weights, experts), lambda found: keys_of(gating_output, correction_bias, *found))
 
 
 def grouped_topk(

@@ -1,0 +1,40 @@
+"""One token for each row of logits, by torch's random numbers."""
+
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from .. import _native, sample
+from .._frameworks import looked_up
+from ._log import compile_once, steps
+
+# A small bound of k is fastest, and each has its own kernels. Beyond the last nothing is sorted.
+_BOUNDS = 64, 1024
+
+
+def prepare_draw(like: Any) -> None:
+    """Loads the kernels for float32 logits of the usual vocabularies, on the device of `like`."""
+
+    def prepare() -> None:
+        framework = looked_up("like", like)
+        logits = framework.allocate(like, (1, 2**13), "float32", 0)
+        shapes = [(rows, length) for rows in steps(2**13) for length in steps(2**19) if length > 30_000]
+        # `sample` begins with this selection: of the candidates, or without a bound of the best token.
+        options: Any = {"nans": "last"}
+        for k in (*_BOUNDS, None):
+            sample(logits, k, seed=0, position=0)
+            wanted = True, framework.allocate(like, (1, k or 1), "int32", None), False, False, False, False, False
+            _native.prepare_select(framework, (logits, k or 1, -1, True, True, options), wanted, shapes)
+
+    compile_once(("the draw",), like, prepare)
+
+
+def drawn(logits: Tensor, most_k: int | None, **rule: Any) -> Tensor:
+    """`sample`, for `ks` of at most `most_k`."""
+    rows, vocabulary = logits.shape
+    k = next((bound for bound in _BOUNDS if (most_k or vocabulary) <= bound <= vocabulary), None)
+    # The ranks of a server seed that generator alike, and must draw the same tokens.
+    seeds = torch.randint(2**62, (rows,), device=logits.device)
+    # A row without any token gives -1, by which a server would index its embeddings.
+    return sample(logits, k, seed=seeds, position=0, **rule).tokens.clamp_(min=0)

@@ -1,0 +1,113 @@
+"""SGLang's sampler, with our draw for the batches that have a filter."""
+
+from contextlib import suppress
+from typing import Any
+
+import torch
+from sglang.srt.layers import sampler as theirs
+from torch import Tensor
+
+from ._comparison import Keys
+from ._draw import drawn, prepare_draw
+from ._filter import filtered, prepare_filter
+from ._log import warn_once
+from ._replacement import REFUSALS, Served, expect, fits, is_checking, serve, without_fallback
+
+# Sums of float32 probabilities are no more exact. By so much a check lets a limit move.
+_ROUNDING = 1e-5
+
+
+def register() -> bool:
+    if not fits("the sampler", _forward, theirs.Sampler.forward):
+        return False
+    # Under the names of their own backends, so that no flag is needed, and the original knows what to do.
+    for backend in ("flashinfer", "pytorch"):
+        if backend in theirs._CUSTOM_SAMPLER_FACTORIES:
+            warn_once(f"the sampling backend {backend} is left to the plugin that has replaced it")
+        else:
+            theirs.register_sampler_backend(backend, Sampler)
+    return Sampler in theirs._CUSTOM_SAMPLER_FACTORIES.values()
+
+
+class Sampler(theirs.Sampler):
+    def __init__(self) -> None:
+        super().__init__()
+        # The first request with a filter may come at any time.
+        if torch.cuda.is_initialized():
+            # What fails here fails again in the first call, which says why.
+            with suppress(*REFUSALS):
+                prepare_filter(like := torch.empty(0, dtype=torch.float32, device="cuda"))
+                prepare_draw(like)
+
+    def forward(self, logits_output: Any, sampling_info: Any, *args: Any, **kwargs: Any) -> Any:
+        original, arguments = theirs.Sampler.forward, (self, logits_output, sampling_info, *args)
+        if sampling_info.facts.all_greedy or not sampling_info.facts.truncates:
+            return original(*arguments, **kwargs)
+        return serve("the sampler", _forward, original, *arguments, **kwargs)
+
+
+def _forward(
+    self: Any,
+    logits_output: Any,
+    sampling_info: Any,
+    return_logprob: bool,
+    top_logprobs_nums: list[int],
+    token_ids_logprobs: list[Any],
+    positions: Tensor,
+    *,
+    logprob_logits: Tensor | None = None,
+) -> Served:
+    logits, batch, facts = logits_output.next_token_logits, sampling_info, sampling_info.facts
+    expect(batch.sampling_seeds is None, "a draw with a seed depends on the rank of each token")
+    if return_logprob:
+        whole = logits if logprob_logits is None else logprob_logits
+        logprobs = (whole if theirs.SGLANG_RETURN_ORIGINAL_LOGPROB else whole / batch.temperatures).log_softmax(-1)
+
+    kept, rule = logits, {"temperature": batch.temperatures.view(-1)}
+    # Their top-p is a share of the whole vocabulary, and ours of what the other filters leave.
+    is_top_p_apart = facts.need_top_p and (facts.need_top_k or facts.need_min_p)
+    if is_top_p_apart:
+        # The original overwrites the logits, too.
+        kept = filtered(logits, top_p=batch.top_ps, out=None if is_checking() else logits, **rule)
+    elif facts.need_top_p:
+        rule["top_p"] = batch.top_ps
+    if facts.need_top_k:
+        rule["ks"] = batch.top_ks
+    if facts.need_min_p:
+        rule["min_p"] = batch.min_ps
+
+    with without_fallback(is_top_p_apart and kept is logits):
+        tokens = drawn(kept, facts.max_top_k, **rule)
+        if return_logprob:
+            wanted = top_logprobs_nums, token_ids_logprobs
+            self.output_logprob_processor.compute_logprobs(logprobs, *wanted, tokens).write_output_to(logits_output)
+        self._sync_token_ids_across_tp(tokens, batch)
+        if (rows := batch.sampling_mask_batch_indices) is not None:
+            survivors = kept[rows]
+            filtered(survivors, out=survivors, **{name: each[rows] for name, each in rule.items()})
+            weights = survivors.div_(batch.temperatures[rows]).softmax(-1)
+            capture = theirs._SamplingMaskCapture(weights, None, None, rows)
+            with_logprobs = batch.sampling_support_logprobs_capture_indices
+            logits_output.sampling_mask_output = self._build_sampling_mask_output(tokens, capture, with_logprobs)
+
+    def keys(tokens: Tensor) -> Keys:
+        survives = filtered(kept, **rule) > -torch.inf
+        # A token from elsewhere spoils its row.
+        survives = survives & survives.gather(1, tokens.long()[:, None])
+        return Keys(_probabilities(logits, batch).where(survives, 0).sort(descending=True).values)
+
+    return Served(tokens, keys, lambda ours: _reference(logits, batch, ours))
+
+
+def _probabilities(logits: Tensor, batch: Any) -> Tensor:
+    return (logits.double() / batch.temperatures).softmax(-1)
+
+
+def _reference(logits: Tensor, batch: Any, ours: Keys) -> Keys:
+    """What their filter keeps. A token within rounding of a limit, also of a top-p of 1, counts as ours has decided."""
+    fewest = _probabilities(logits, batch).sort(descending=True).values
+    most = fewest.clone()
+    for each, factor in ((fewest, 1 - _ROUNDING), (most, 1 + _ROUNDING)):
+        limits = batch.top_ks, batch.top_ps * factor, batch.min_ps / factor, batch.facts.need_min_p
+        theirs.top_k_top_p_min_p_filter_sorted_probs_torch(each, *limits)
+    return Keys(ours.exact.clamp(fewest, most))
