@@ -17,13 +17,13 @@ macro_rules! run {
             }
             Engine::Gpu(gpu) => {
                 type $M = DeviceMemory;
-                let env = Env::gpu(gpu.clone());
+                let env = Env::gpu(cluster_topk::Gpu::clone(&gpu));
                 run!(@workspace $framework, { $(let mut $state = $begun;)? $call.workspace_bytes(&env) }, held, buffer $(, $with_workspace)?);
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
                     keeping_context(|| match run!(@given $call, buffer $(, $with_workspace)?) {
                         // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
-                        call if is_capturing(gpu) => unsafe { call.capture(&env) },
+                        call if is_capturing(&gpu) => unsafe { call.capture(&env) },
                         call => call.run(&env),
                     })
                 })
@@ -82,7 +82,7 @@ impl MaskedRows {
     /// The rows along the last dimension, which `x` has, and their mask.
     fn of<'py>(inputs: &mut Inputs<'_, 'py>, x: Array<'py>, mask: Option<Argument<'py>>) -> PyResult<Self> {
         let (shape, _) = split(&x)?;
-        let keys = Masked { shape: &x.shape, dim: shape.len(), counts_along: true };
+        let keys = Masked { shape: &x.shape, dim: shape.len(), options: None };
         let mask = mask.map(|mask| inputs.mask((mask, None), &shape, keys)).transpose()?;
         let (rows, keys, copy) = Rows::of(inputs.framework, &x, shape.len(), Reading::Rows)?;
         let Rows::Pitched { count, length, pitch, stride } = rows else { unreachable!("rows are pitched") };
