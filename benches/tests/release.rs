@@ -113,16 +113,21 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
 }
 
 #[test]
-fn modules_are_recorded_only_if_the_tests_pass() {
-    let tests = "case $* in *--list*) echo 'one::a: test';; *) test ! -e broken;; esac";
-    let folder = gathered("passed", &[("gpu-tests", tests), ("bin/nvidia-smi", "echo 'A GPU, 1.2'")]);
-    let recorded = || {
-        release(&folder, "release", "--results out --only tests --seconds warm=0");
-        fs::read_to_string(folder.join("work/release/passed.txt")).ok()
-    };
-    assert_eq!(recorded().unwrap(), "# A GPU, driver 1.2, commit 1234567\n0123  a.zst\n");
-    fs::write(folder.join("broken"), "").unwrap();
-    assert_eq!(recorded(), None);
+fn the_tests_leave_their_verdicts_and_the_modules_that_they_reach() {
+    let tests = "case $* in
+        *--list*) printf '%s::a: test\\n' hangs limits one;;
+        *--exact*) echo 'cluster-topk: compiling b_t1 of b';;
+        *limits::) printf 'cluster-topk: compiling %s of %s\\n' a a b_t1 b; printf 'failures:\\n    limits::a\\ntest result: FAILED\\n'; exit 1;;
+        *) echo 'test hangs::a ... cluster-topk: compiling c of c'; exec sleep 1000;;
+    esac";
+    let folder = gathered(
+        "passed",
+        &[("gpu-tests", tests), ("bin/nvidia-smi", "echo 'A GPU, 1.2'"), ("bin/nproc", "echo 2")],
+    );
+    assert!(!release(&folder, "release", "--results out --only tests --seconds warm=0,tests=4").0);
+    let left = |name| fs::read_to_string(folder.join("work/release").join(name)).unwrap();
+    assert_eq!(left("tested.txt"), "# A GPU, driver 1.2, commit 1234567\n0123  a.zst\n");
+    assert_eq!(left("verdicts.txt"), "open hangs c\nended limits a b\nopen one \nfailed limits::a b\n");
 }
 
 /// The rows of a part.

@@ -89,7 +89,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// # Safety
     ///
-    /// All its bytes were zero once. Since then only calls that got the same bytes by this method have written to it, and no two ran at once.
+    /// Those last bytes were zero once. Since then only calls that got the same bytes by this method have written to it, and no two ran at once.
     #[allow(unsafe_code, reason = "the kernel trusts its counters")]
     pub unsafe fn zeroed_workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         (self.call.workspace, self.call.is_workspace_zeroed) = (Some(bytes.into_view_mut()), true);

@@ -7,6 +7,7 @@ mod fuzz;
 mod gather;
 mod mutants;
 mod package;
+mod passed;
 mod plan;
 mod plot;
 mod process;

@@ -1,5 +1,6 @@
 //! From what `run-gpu.sh --release` has packed to the goals' figures, the documentation's tables and pictures, and the cost model.
 
+use crate::passed::Record;
 use crate::{plan, plot, process, tables, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -20,8 +21,9 @@ pub(crate) struct Results {
 
 /// The measurements of the cost model, in an archive.
 const FITS: [&str; 2] = ["fit.csv", "fit-options.csv"];
-/// The hashes of the modules, if the tests have passed.
-const PASSED: &str = "passed.txt";
+/// The files of the [`Record`], and those of a run that renew it.
+const RECORD: [&str; 2] = ["passed.txt", "reached.txt"];
+const TESTED: [&str; 2] = ["tested.txt", "verdicts.txt"];
 /// The table of the tuner.
 const TUNING: &str = "tuning.json";
 /// These help to choose between our own launches, and say nothing about the library as it ships.
@@ -109,11 +111,16 @@ fn document(unpacked: &Path, parts: &[String]) -> Result<()> {
     let [results, drawn, shown] =
         ["benches/results", "target/plots", "docs/plots"].map(|path| workspace::root().join(path));
     if COMPARISONS.iter().all(|name| parts.iter().any(|part| part == name)) {
-        let mut old = files(&results)?.into_iter().filter(|name| name != PASSED);
+        let mut old = files(&results)?.into_iter().filter(|name| !RECORD.contains(&&**name));
         old.try_for_each(|name| fs::remove_file(results.join(name)))?;
     }
-    if unpacked.join(PASSED).exists() {
-        fs::copy(unpacked.join(PASSED), results.join(PASSED))?;
+    if let [Ok(tested), Ok(verdicts)] = TESTED.map(|name| fs::read_to_string(unpacked.join(name))) {
+        let [passed, reached] = RECORD.map(|name| fs::read_to_string(results.join(name)).unwrap_or_default());
+        let Record { passed, reached } = Record { passed, reached }.after(&tested, &verdicts);
+        RECORD
+            .iter()
+            .zip([passed, reached])
+            .try_for_each(|(name, text)| fs::write(results.join(name), text))?;
     }
     for name in parts {
         fs::copy(unpacked.join(name), results.join(format!("h200-{name}")))?;

@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::{fs, io};
 
-/// A comment that names the run, and the lines of `sha256sum` for its modules. `cargo xtask results` writes it if the tests have passed.
+/// For each run a comment that names it, and the lines of `sha256sum` for the modules that it has passed. `cargo xtask results` writes it.
 const PASSED: &str = "benches/results/passed.txt";
 
 /// The sentence that says so. `root` is the root of the workspace.
@@ -20,14 +20,14 @@ pub(super) fn sentence(root: &Path) -> io::Result<String> {
         all += 1;
         same += usize::from(passed.lines().any(|line| line.starts_with(&hash)));
     }
-    let run = passed.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or_default();
+    let run = Vec::from_iter(passed.lines().filter_map(|line| line.strip_prefix("# "))).join("; ");
     Ok(match same {
         0 => format!(
             "None of the {all} kernel modules has passed a complete test run on a GPU since it last changed.\n"
         ),
         _ if same == all => format!("All {all} kernel modules have passed the tests on a GPU ({run}).\n"),
         _ => format!(
-            "Of the {all} kernel modules, {same} have passed the tests on a GPU ({run}). The others have changed since.\n"
+            "Of the {all} kernel modules, {same} have passed the tests on a GPU ({run}). The others have failed a test, or changed since.\n"
         ),
     })
 }

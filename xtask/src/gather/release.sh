@@ -112,12 +112,19 @@ part_warm() {
         exit "$status"' warm "${jobs[@]}"
 }
 
+# Leaves what `cargo xtask results` makes the record of passed modules from, even if it runs out of time.
 part_tests() {
-    local cores
+    local cores status groups=$work/logs/tests/groups one
     cores=$(nproc)
-    rm -f "$work/passed.txt"
-    LOGS=$work/logs/tests limited ./run-gpu.sh --no-sanitizers --jobs "$((cores > 4 ? cores - 2 : 2))" || return
-    { echo "# $machine, commit $(cat commit.txt)"; cat modules.txt; } >"$work/passed.txt"
+    LOGS=$work/logs/tests limited ./run-gpu.sh --no-sanitizers --jobs "$((cores > 4 ? cores - 2 : 2))"
+    status=$?
+    { echo "# $machine, commit $(cat commit.txt)"; cat modules.txt; } >"$work/tested.txt"
+    verdict() { echo "$1 $2 $(grep -os 'cluster-topk: compiling [a-z0-9_]* of [a-z0-9_]*' "$3" | sed 's/.* //' | sort -u | paste -s -d ' ')"; }
+    {
+        for one in $(cat "$groups.txt"); do verdict "$([[ -e $groups/$one.ended ]] && echo ended || echo open)" "$one" "$groups/$one.log"; done
+        for one in "$groups"/*.failed; do [[ ! -e $one ]] || verdict failed "$(basename "$one" .failed)" "$one"; done
+    } >"$work/verdicts.txt"
+    return "$status"
 }
 
 bench() { # bench OPTION...: the rows go to PART.csv
@@ -167,7 +174,7 @@ part_python() { limited python-tests/run.sh; }
 digest() {
     grep -E '^ *[0-9]+ s  .* rows$' "$log" | sed 's/^ *//; s/  */ /g' | paste -s -d ';' | grep .
     grep '^# cut short' "$log" | head -n 10 | cut -c 1-200
-    grep -E -e 'ratios:|^# skipped|wrong:|no result within|: signal|built for|^Error|panicked|run again alone' \
+    grep -E -e 'ratios:|^# skipped|wrong:|no result within|: signal|built for|^Error|panicked' \
         -e '^test .*FAILED|^(FAILED|SKIPPED):|^passed: .*check|[0-9]+ (passed|failed).* in [0-9.]+s( |$)' "$log" |
         grep -v '^test result: ok' | uniq | head -n 10 | cut -c 1-200
 }
@@ -201,7 +208,7 @@ for part in "${plan[@]%=*}"; do
         {
             digest
             # Where each of the processes stood.
-            [[ $verdict != "OUT OF TIME" || ! -d $work/logs/$part ]] || grep -rLE --exclude={tests,example-*}.log '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
+            [[ $verdict != "OUT OF TIME" || ! -d $work/logs/$part ]] || grep -rLE --exclude={{tests,example-*}.log,*.txt,*.ended} '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
                 while read -r file; do echo "unfinished: ${file##*/}: $(tail -n 1 "$file" | cut -c 1-150)"; done
         } | sed 's/^/    /'
     } | say

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the GPU tests, then a reduced set of them under each tool of compute-sanitizer, which must first catch a planted fault.
 # One test needs several GPUs, and is skipped, saying so, on a machine with one.
-# run-gpu.sh [--quick] [--no-tests] [--no-sanitizers] [--jobs N]: N modules of the tests run side by side, each in its own process
+# run-gpu.sh [--quick] [--no-tests] [--no-sanitizers] [--jobs N]: N groups of the tests run side by side, each in its own process
 # run-gpu.sh --bench [OPTION...]: instead times this library and the programs in peers/; `./gpu-bench --help` lists the options.
 # run-gpu.sh --release|--release-2 [OPTION...]: all measurements, or all further tests, in parts; README.md lists the options.
 set -uo pipefail
@@ -81,21 +81,32 @@ sanitize() { # sanitize TOOL CANARY
 # This test compiles all kernels in one process. It comes last, so that it finds most of them in the driver's cache, and delays no other.
 last=graphs::prepare_all_
 
-# What a module prints is kept together. Some take tens of GB of the GPU's memory: a module that fails beside others is run again alone.
-side_by_side() {
-    local module modules status=0
-    rm -f "$logs"/*.again
-    modules=$(./gpu-tests --require-gpu --list | sed -n 's/::.*: test$//p' | sort -u)
-    [[ -n $modules ]] || { echo "gpu-tests lists no tests"; return 1; }
-    xargs <<<"$modules" -P "$jobs" -I{} bash -c \
-        './gpu-tests --require-gpu --skip "$1" {}:: >"$0/{}.log" 2>&1 || mv "$0/{}.log" "$0/{}.again"; cat "$0/{}".{log,again} 2>/dev/null; true' "$logs" "$last"
-    for module in "$logs"/*.again; do
-        [[ -e $module ]] || continue
-        module=$(basename "$module" .again)
-        printf '\n%s failed, and is run again alone\n' "$module"
-        ./gpu-tests --require-gpu --skip "$last" "$module::" 2>&1 | tee "$logs/$module.log"
-        [[ ${PIPESTATUS[0]} == 0 ]] || status=1
+# A group of tests in a process of its own. A test that fails runs again in another, which shows the kernels that it reaches.
+group() {
+    local log=$logs/groups/$1 name status=0
+    ./gpu-tests --require-gpu --skip "$last" "$1::" >"$log.log" 2>&1 || status=1
+    grep -v '^cluster-topk: compiling' "$log.log"
+    for name in $(sed -n 's/^    \([^ ]*::[^ ]*\)$/\1/p' "$log.log"); do
+        ./gpu-tests --require-gpu --exact "$name" >"$logs/groups/$name.failed" 2>&1
     done
+    ! grep -q '^test result' "$log.log" || touch "$log.ended"
+    return "$status"
+}
+
+# Some groups take tens of GB of the GPU's memory, and run one after the other. One takes all of it, and runs alone.
+side_by_side() {
+    local groups large='beyond|limits' status=0
+    rm -rf "$logs/groups" && mkdir "$logs/groups"
+    groups=$(./gpu-tests --require-gpu --list | sed -n 's/::.*: test$//p' | sort -u | tee "$logs/groups.txt")
+    [[ -n $groups ]] || { echo "gpu-tests lists no tests"; return 1; }
+    export -f group
+    export logs last CLUSTER_TOPK_LOG_KERNELS=1
+    # shellcheck disable=SC2016 # the inner shell expands it
+    each() { xargs -r -P "$1" -n 1 bash -c 'group "$0"'; }
+    grep -xE "$large" <<<"$groups" | each 1 &
+    { grep -vxE "$large|lifetimes" <<<"$groups" || true; } | each "$((jobs - 1))" || status=1
+    wait "$!" || ! grep -qxE "$large" <<<"$groups" || status=1
+    { grep -x lifetimes <<<"$groups" || true; } | each 1 || status=1
     return "$status"
 }
 

@@ -80,7 +80,7 @@ pub(super) const MODEL: CostModel = CostModel {
         usual_kilo_thread: 1550,
         kilo_slot: 221,
         kilo_key: 107,
-        idle_percent: 30,
+        idle_percent: 45,
         sample: 1000,
         streaming_kilo_thread: 2500,
         streamed_kilo_key: 45,

@@ -84,6 +84,9 @@ impl Modules {
 
     /// What the driver gets to compile for a kernel of `module`.
     fn text(&self, module: &str, entry: &str, is_dependent: bool) -> Result<String, Error> {
+        if std::env::var_os("CLUSTER_TOPK_LOG_KERNELS").is_some() {
+            eprintln!("cluster-topk: compiling {entry} of {module}");
+        }
         let mut text = alone(&ptx(module)?, entry).ok_or(MISSING)?;
         if let Some(Edit(edit)) = &self.edit {
             text = edit(&text);

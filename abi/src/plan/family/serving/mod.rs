@@ -63,12 +63,14 @@ pub(super) fn launch<const THREADS: u32>(
     let [time, mixed_time] = estimate::times(shape, &plan, demand, &planner.limits);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
     let is_needed = demand.lengths_vary || planner.gathering_width(demand).is_none();
+    // Small blocks have too few warps to keep a stream going.
+    let is_small = THREADS < 512 && demand.usual_len().div_ceil(width) > plan.held;
     Some(Launch {
         serving: Some(plan),
         workspace_bytes: slabs * (ServingPlan::COUNTER_BYTES + 8 * u64::from(plan.slab)),
         zeroed_bytes: slabs * ServingPlan::COUNTER_BYTES,
         mixed_time,
-        is_trusted: form == Form::Usual || is_divided && is_needed && planner.forced.is_none(),
+        is_trusted: (form == Form::Usual || is_divided && is_needed && planner.forced.is_none()) && !is_small,
         ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), time)
     })
 }
