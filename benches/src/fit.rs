@@ -9,6 +9,7 @@ use cluster_topk_abi::plan::{
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::selector::BackendOverride;
 use rayon::prelude::*;
+use std::collections::HashMap;
 
 /// The measurements that [`CostModel::H200`] is fitted to.
 ///
@@ -61,21 +62,21 @@ fn is_radix(candidate: Candidate) -> bool {
 pub struct Case {
     /// The shape.
     pub demand: Demand,
+    /// Whether the lengths were mixed, and not all rows full.
+    pub is_mixed: bool,
     /// The choices, and how long each took.
     pub measured: Vec<(Candidate, f64)>,
 }
 
 impl Case {
-    /// The shapes in a file. Rows without a choice, with other options than the indexer's, or with mixed lengths are left out.
+    /// The shapes in a file. Rows without a choice, or with other options or lengths than the indexer's, are left out.
     #[must_use]
     pub fn all(rows: &[Row]) -> Vec<Self> {
         let mut cases: Vec<Self> = Vec::new();
         for row in rows {
-            // The estimates are for full rows.
-            let (name, lengths_vary) = (
-                row.name.trim_end_matches("+fill").trim_end_matches("+pages"),
-                row.lengths == "full-on-device",
-            );
+            let (name, is_mixed) =
+                (row.name.trim_end_matches("+fill").trim_end_matches("+pages"), row.lengths == "mixed");
+            let lengths_vary = is_mixed || row.lengths == "full-on-device";
             let is_fitted = !name.contains('+') && (lengths_vary || row.lengths == "full");
             let Some(choice) = candidate_of(name).filter(|_| is_fitted) else {
                 continue;
@@ -90,9 +91,9 @@ impl Case {
             let demand =
                 Demand { lengths_vary, is_known: !lengths_vary, has_options: name != row.name, ..demand };
             let measured = (choice, row.microseconds);
-            match cases.iter_mut().find(|case| case.demand == demand) {
+            match cases.iter_mut().find(|case| (case.demand, case.is_mixed) == (demand, is_mixed)) {
                 Some(case) => case.measured.push(measured),
-                None => cases.push(Self { demand, measured: vec![measured] }),
+                None => cases.push(Self { demand, is_mixed, measured: vec![measured] }),
             }
         }
         cases
@@ -141,20 +142,23 @@ impl Case {
     }
 
     fn ratios_by_choice(&self, costs: CostModel) -> impl Iterator<Item = (Candidate, f64)> {
-        let planner = h200(ClusterPolicy::DEFAULT, costs);
+        let (planner, mut of_families) = (h200(ClusterPolicy::DEFAULT, costs), HashMap::new());
         self.measured.iter().filter_map(move |&(candidate, time)| {
-            let own = if candidate.family.is_serving() {
-                self.offer(&planner, candidate)
-            } else {
-                self.best(&planner, candidate.family)
+            let estimate = |offer: Choice| {
+                (offer.candidate, if self.is_mixed { offer.launch.mixed_time } else { offer.time })
             };
-            own.filter(|offer| offer.candidate == candidate)
-                .map(|offer| (candidate, offer.time as f64 / 1000.0 / time))
+            let (own, estimate) = match candidate.family {
+                family if family.is_serving() => self.offer(&planner, candidate).map(estimate),
+                family => {
+                    *of_families.entry(family).or_insert_with(|| self.best(&planner, family).map(estimate))
+                }
+            }?;
+            (own == candidate).then_some((candidate, estimate as f64 / 1000.0 / time))
         })
     }
 
     fn offer(&self, planner: &Planner, candidate: Candidate) -> Option<Choice> {
-        planner.offer(candidate, &self.demand, self.demand.lengths_vary)
+        planner.offer(candidate, &self.demand, false)
     }
 
     fn best(&self, planner: &Planner, family: Family) -> Option<Choice> {
@@ -162,15 +166,29 @@ impl Case {
         offers.min_by_key(|offer| (!offer.launch.is_trusted, offer.time))
     }
 
+    /// The planner does not see lengths on the device, so it is not judged by the fastest launch for one kind of them, but by its estimates. Those of
+    /// slow launches count less, and that of a launch which several runs have timed must not be wrong by a fifth.
+    fn loss_of_estimates(&self, costs: CostModel) -> f64 {
+        let times =
+            |candidate| self.measured.iter().filter(move |(one, _)| *one == candidate).map(|(_, time)| *time);
+        let fastest = self.measured.iter().map(|(_, time)| *time).fold(f64::INFINITY, f64::min);
+        let loss = |(candidate, ratio): (Candidate, f64)| {
+            let gross =
+                if times(candidate).count() > 1 { ((ratio - 1.0).abs() - 0.17).clamp(0.0, 0.1) } else { 0.0 };
+            (ratio.ln() / 3.0 * (fastest / times(candidate).fold(0.0, f64::max)).powi(2)).powi(2)
+                + gross.powi(2) * 10.0
+        };
+        self.ratios_by_choice(costs).map(loss).sum()
+    }
+
     /// How badly a model serves this case, which is also given with a bias against the grid.
     fn loss(&self, biased: &Self, costs: CostModel) -> f64 {
-        let (chosen, has_staging) =
-            (self.choice(costs), self.measured.iter().any(|&(one, _)| is_staging(one)));
-        let staging = if has_staging { self.choice_under(STAGING, costs) } else { chosen };
-        let cluster = has_staging
-            .then(|| self.best(&h200(STAGING, costs), Family::ClusterRadix))
-            .flatten()
-            .map_or(staging, |offer| offer.candidate);
+        if self.demand.lengths_vary {
+            return self.loss_of_estimates(costs);
+        }
+        let (chosen, staging) = (self.choice(costs), self.choice_under(STAGING, costs));
+        let cluster =
+            self.best(&h200(STAGING, costs), Family::ClusterRadix).map_or(staging, |offer| offer.candidate);
         // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of backends, only measured ones count.
         let unmeasured = |is_of_kind: fn(Candidate) -> bool| {
             if self.measured.iter().any(|&(choice, _)| is_of_kind(choice)) { 0.1 } else { 0.0 }
@@ -185,17 +203,9 @@ impl Case {
         let unbiased = [self.regret_of(chosen, |_| true), self.regret_of(staging, is_staging)];
         let excess = unbiased.into_iter().flatten().filter(|&regret| regret > NOISE);
         let errors = biased.ratios_by_choice(costs).map(|(choice, ratio)| {
-            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer. That of the chosen launch must not be wrong by
-            // more, and that of a launch which several runs have timed not by a fifth.
-            let runs = self.measured.iter().filter(|(one, _)| *one == choice).count();
-            let tolerated = if runs > 1 {
-                0.17
-            } else if choice == chosen {
-                0.3
-            } else {
-                f64::INFINITY
-            };
-            (ratio.ln() / 30.0).powi(2) + ((ratio - 1.0).abs() - tolerated).clamp(0.0, 0.1).powi(2) * 10.0
+            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer. That of the chosen launch must not be wrong by more.
+            let gross = if choice == chosen { ((ratio - 1.0).abs() - 0.3).clamp(0.0, 0.1) } else { 0.0 };
+            (ratio.ln() / 30.0).powi(2) + gross.powi(2) * 10.0
         });
         regrets.into_iter().chain(excess).map(|regret| regret.powi(2)).chain(errors).sum()
     }

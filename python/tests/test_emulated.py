@@ -54,6 +54,33 @@ def test_results_and_workspace_are_the_frameworks(kind):
     assert len(emulated.state.allocations) == 2 + 3
 
 
+def test_a_workspace_for_long_rows_is_zeroed_once_for_a_stream_and_once_for_each_graph(tmp_path):
+    code = '''
+import emulated, numpy as np, pathlib, sys
+from cluster_topk import _frameworks, select
+emulated.use(_frameworks.CuPy)
+work, rng = pathlib.Path(sys.argv[1], "work.csv"), np.random.default_rng(0)
+x = rng.permutation(1 << 17).astype("float32")[None]
+there, lengths, out = emulated.asarray(x), emulated.asarray(np.int32([100_000])), emulated.empty((1, 8), "int32")
+def thrice():
+    for _ in range(3):
+        select(there, 8, lengths=lengths, values=False, indices=out)
+def steps():
+    assert sorted(out.get()[0]) == sorted(np.argsort(x[0, :100_000])[-8:])
+    print(*(line.split(",")[0].split("_")[0] for line in work.read_text().splitlines()))
+    work.write_text("")
+thrice(), steps(), thrice(), steps()
+for _ in range(2):
+    with emulated.graph() as replay:
+        thrice()
+    replay(), emulated.call("cuCtxSynchronize"), steps()
+'''
+    settings = {"EMULATED_GPU": "A100", "EMULATED_MULTIPROCESSORS": "8", "EMULATED_PROFILE": str(tmp_path)}
+    run = python("-c", code, str(tmp_path), **settings)
+    first, later = "memset serving serving serving", "serving serving serving"
+    assert run.stdout.splitlines() == [first, later, first, first], run.stderr
+
+
 def test_a_graph_selects_from_what_the_arrays_hold_then(kind):
     x, lengths = kind.put(keys((2, 100))), kind.put([100, 100])
     topk(x, 5, lengths=lengths)

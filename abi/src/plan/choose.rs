@@ -4,7 +4,7 @@ use super::family::{Trusted, sorts_by_network};
 use super::{Candidate, Choice, Demand, DeviceLimits, Family, Form, NoPlan, ServingVariant};
 use crate::arch::ComputeCapability;
 use crate::policy::{ClusterPolicy, ClusterSizing};
-use crate::selector::{Backend, BackendOverride, select};
+use crate::selector::{Backend, BackendOverride as Override, select};
 
 /// What the choice depends on, beside the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,26 +32,23 @@ impl Planner {
     };
 
     /// Every candidate that can serve a call within the caps and the backend. Of two with the same launch only the usual one is listed.
-    pub fn candidates(&self, demand: &Demand, backend: BackendOverride) -> impl Iterator<Item = Choice> {
+    pub fn candidates(&self, demand: &Demand, backend: Override) -> impl Iterator<Item = Choice> {
         self.listed(demand, backend, false)
     }
 
-    fn listed(
-        &self,
-        demand: &Demand,
-        backend: BackendOverride,
-        only_trusted: bool,
-    ) -> impl Iterator<Item = Choice> {
+    /// All, or only the `trusted` ones.
+    fn listed(&self, demand: &Demand, backend: Override, trusted: bool) -> impl Iterator<Item = Choice> {
         let selected = select(self.capability, demand.max_segment_size, backend).ok();
         let (is_forced, is_portable) =
-            (backend != BackendOverride::Automatic, self.policy.sizing == ClusterSizing::Portable);
+            (backend != Override::Automatic, self.policy.sizing == ClusterSizing::Portable);
         let may_be_short = demand.lengths_vary && !is_forced && !is_portable && self.forced.is_none();
         let is_allowed = move |&Candidate { family, width, form, is_around }: &Candidate| {
             let own = family.words().backend;
-            // Portable clusters are asked for in place of the grid. `SampledBlock` has left slots of the output unwritten on an H200, and the
+            let is_other = own == Backend::Grid || own == Backend::Baseline && !demand.has_options;
+            // Portable clusters are asked for in place of other backends. `SampledBlock` has left slots of the output unwritten on an H200, and the
             // cause is not known.
             let is_barred = is_forced && selected != Some(own)
-                || is_portable && selected == Some(Backend::Cluster) && own == Backend::Grid
+                || is_portable && selected == Some(Backend::Cluster) && is_other
                 || family == Family::SampledBlock;
             (!is_barred || self.forced == Some(family))
                 && (own != Backend::Cluster || self.policy.tries_width(width))
@@ -61,7 +58,7 @@ impl Planner {
         let mut usual = None;
         Candidate::all().filter(is_allowed).filter_map(move |candidate| {
             let trusts = self.trusts(candidate, demand, selected?, may_be_short);
-            let offer = (trusts || !only_trusted).then(|| self.offer(candidate, demand, may_be_short))?;
+            let offer = (trusts || !trusted).then(|| self.offer(candidate, demand, may_be_short))?;
             let launch = offer.map(|offer| (offer.launch.shape, offer.launch.params, offer.launch.serving));
             if candidate.form == Form::Usual {
                 usual = launch;
@@ -77,12 +74,7 @@ impl Planner {
     /// # Errors
     ///
     /// If no kernel serves the call, or none of the backend that is forced.
-    pub fn choose(
-        &self,
-        demand: &Demand,
-        backend: BackendOverride,
-        workspace: u64,
-    ) -> Result<Choice, NoPlan> {
+    pub fn choose(&self, demand: &Demand, backend: Override, workspace: u64) -> Result<Choice, NoPlan> {
         let selected =
             select(self.capability, demand.max_segment_size, backend).map_err(NoPlan::Unsupported)?;
         // A forced family comes first, and serves the options itself if it can.
@@ -97,14 +89,12 @@ impl Planner {
         let is_served =
             self.forced.is_none() && self.listed(demand, backend, true).any(|offer| offer.is_trusted);
         for offer in self.listed(demand, backend, is_served) {
-            for (best, may_win) in
-                [(&mut fastest, true), (&mut affordable, offer.whole_workspace() <= workspace)]
-            {
-                if may_win
-                    && best.is_none_or(|best| (standing(&offer), offer.time) < (standing(&best), best.time))
-                {
-                    *best = Some(offer);
-                }
+            let beats = |best: Choice| (standing(&offer), offer.time) < (standing(&best), best.time);
+            if fastest.is_none_or(beats) {
+                fastest = Some(offer);
+            }
+            if offer.whole_workspace() <= workspace && affordable.is_none_or(beats) {
+                affordable = Some(offer);
             }
         }
         // Cluster radix serves all that clusters can, so it knows what is in the way.

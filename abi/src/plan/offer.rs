@@ -92,25 +92,14 @@ impl Planner {
             (warps.is_some(), GUESSED.behind_warps_percent),
         ];
         let time = if may_be_short { launch.time.midpoint(launch.mixed_time) } else { launch.time };
-        let time = percents
-            .iter()
-            .filter(|(applies, _)| *applies)
-            .fold(time, |time, (_, percent)| time.saturating_mul(*percent) / 100);
+        let percents = percents.into_iter().filter_map(|(applies, percent)| applies.then_some(percent));
+        let time = percents.fold(time, |time, percent| time.saturating_mul(percent) / 100);
         let time = time.saturating_add(match demand.around {
             Around::Nothing => 0,
             Around::MapIndices => GUESSED.launch,
             Around::Compaction(_) => GUESSED.compaction,
         });
-        Some(Choice {
-            candidate,
-            demand,
-            launch,
-            warps,
-            sort,
-            time,
-            is_trusted: false,
-            why: "",
-            wanted_workspace: None,
-        })
+        let (is_trusted, why, wanted_workspace) = (false, "", None);
+        Some(Choice { candidate, demand, launch, warps, sort, time, is_trusted, why, wanted_workspace })
     }
 }

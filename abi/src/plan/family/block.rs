@@ -37,11 +37,8 @@ fn of(family: Family, waves: [u64; 2], planner: &Planner, demand: &Demand) -> Op
     let (tile, kernel, resident) = Tile::of(family, demand, demand.max_segment_size)?;
     let (keys, threads) = (tile.capacity(), tile.threads);
     let shape = LaunchShape::of(demand.num_segments.try_into().ok()?, threads, bytes(demand, keys, threads));
-    let of_network = if overflows_buckets(tile, demand) {
-        u64::from(demand.items().div_ceil(1024)) * GUESSED.network_kilo_item
-    } else {
-        0
-    };
+    let sorted = if overflows_buckets(tile, demand) { demand.items() } else { 0 };
+    let of_network = u64::from(sorted.div_ceil(1024)) * GUESSED.network_kilo_item;
     // As many blocks that read ahead share a multiprocessor as plain ones do, although they have half the threads.
     let taken = if family == Family::BlockPipelined { 2 * threads } else { threads };
     let time = GUESSED.time(demand, &planner.limits, taken, waves, of_network);

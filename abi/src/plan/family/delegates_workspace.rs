@@ -13,22 +13,16 @@ const MAX_BLOCKS: u32 = Prefilter::POLICY.threads / 4;
 
 /// Plans a launch in which all blocks run at once, with at least two for each segment. None if the policy does not allow it, if the device has too
 /// few multiprocessors or too little shared memory, or if k is too large for the delegates of a block.
-#[must_use]
-pub(super) fn launch(
-    _: Candidate,
-    Planner { policy, limits, .. }: &Planner,
-    demand: &Demand,
-) -> Option<Launch> {
+pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let Planner { policy, limits, .. } = planner;
     let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
     let k = demand.items();
     let (key_bytes, word) = (demand.key_width.bytes(), word_bytes(demand.key_width));
     let threads = Prefilter::POLICY.threads;
     let blocks = (limits.multiprocessors / segments).min(MAX_BLOCKS).min(len / (16 / key_bytes) / threads);
     // For narrow keys the form with options would take five times as long to compile as `sampled_cluster_32`.
-    if demand.has_options && key_bytes != 4 {
-        return None;
-    }
-    if policy.read_once_max_k == 0 || blocks < 2 || k > GridPolicy::MAX_LISTED {
+    let lacks_form = demand.has_options && key_bytes != 4;
+    if lacks_form || policy.read_once_max_k == 0 || blocks < 2 || k > GridPolicy::MAX_LISTED {
         return None;
     }
     // An odd number is what was timed.
@@ -42,22 +36,12 @@ pub(super) fn launch(
     let shape = LaunchShape::of(segments * blocks, threads, bytes(candidates));
     let params =
         LaunchParams { groups: segments, members: blocks, candidates, listed: k, ..LaunchParams::NONE };
+    let (kernel, kept) = (kernel_of!(demand, "delegates_workspace"), prefilter.rank * blocks);
+    let time = limits.costs.delegates.time(demand, limits, kept, [blocks, 1, limits.multiprocessors]);
     are_few.then_some(Launch {
         second_blocks: Some(segments),
         workspace_bytes: prefilter.segment_bytes(word, blocks) * u64::from(segments),
-        ..Launch::of(
-            Family::DelegatesWorkspace,
-            kernel_of!(demand, "delegates_workspace"),
-            shape,
-            params,
-            candidates,
-            limits.costs.delegates.time(
-                demand,
-                limits,
-                prefilter.rank * blocks,
-                [blocks, 1, limits.multiprocessors],
-            ),
-        )
+        ..Launch::of(Family::DelegatesWorkspace, kernel, shape, params, candidates, time)
     })
 }
 

@@ -2,15 +2,12 @@
 
 use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner, Tile};
 use crate::params::LaunchParams;
+use crate::plan::CostModel;
 use crate::policy::{ClusterLists, HeldTile, SegmentLines};
 
 /// None unless k is small and the cluster holds a segment. The estimate holds for one width, with which all clusters run at once.
-pub(super) fn launch(
-    Candidate { family, width, .. }: Candidate,
-    planner: &Planner,
-    demand: &Demand,
-) -> Option<Launch> {
-    let Planner { policy, limits, .. } = planner;
+pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let (Candidate { family, width, .. }, Planner { policy, limits, .. }) = (candidate, planner);
     let (Tile { keys_per_thread, .. }, kernel, _) = Tile::of(family, demand, 0)?;
     let tile = HeldTile { keys_per_thread, ..HeldTile::of(demand.key_width) };
     let (k, len) = (demand.items(), demand.len());
@@ -34,19 +31,12 @@ pub(super) fn launch(
     let candidates = ClusterLists::row_len(candidates(width));
     let ClusterLists { headers: selecting_bytes, bytes: shared_bytes, .. } =
         ClusterLists::of_tile(tile, width, candidates, k);
-    let shape = LaunchShape {
-        blocks: demand.num_segments as u32 * width,
-        threads: tile.threads,
-        shared_bytes,
-        cluster_width: width,
-    };
+    let blocks = demand.num_segments as u32 * width;
+    let shape = LaunchShape { blocks, threads: tile.threads, shared_bytes, cluster_width: width };
     let params =
         LaunchParams { members: width, candidates, listed: k, selecting_bytes, ..LaunchParams::NONE };
-    let costs = if family == Family::HeldCluster {
-        limits.costs.held_cluster
-    } else {
-        limits.costs.held_cluster_long
-    };
+    let CostModel { held_cluster, held_cluster_long, .. } = limits.costs;
+    let costs = if family == Family::HeldCluster { held_cluster } else { held_cluster_long };
     let time = costs.time(demand, limits, candidates * width, [width, 1, limits.usable_by(width)]);
     (shared_bytes <= limits.smem_per_block_optin_bytes)
         .then_some(Launch { is_trusted, ..Launch::of(family, kernel, shape, params, tile.capacity(), time) })

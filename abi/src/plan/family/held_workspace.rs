@@ -5,20 +5,14 @@ use crate::params::LaunchParams;
 use crate::policy::{GridTileWorkspace, HeldTile, SegmentLines};
 
 /// As few blocks as hold a segment. None if one is enough, if not all run at once, or if k is too large for the list of a block.
-pub(super) fn launch(
-    _: Candidate,
-    Planner { policy, limits, .. }: &Planner,
-    demand: &Demand,
-) -> Option<Launch> {
-    if policy.read_once_max_k == 0 {
-        return None;
-    }
+pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let Planner { policy, limits, .. } = planner;
     let tile = HeldTile::of(demand.key_width);
     let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
     let k = demand.items();
     let most = (limits.multiprocessors / segments).min(GridTileWorkspace::max_blocks(tile.threads));
     let least = len.div_ceil(tile.capacity());
-    if least <= 1 {
+    if least <= 1 || policy.read_once_max_k == 0 {
         return None;
     }
     let serves = |blocks: &u32| {
@@ -36,21 +30,12 @@ pub(super) fn launch(
         listed: k,
         ..LaunchParams::NONE
     };
+    let of_segment = GridTileWorkspace::segment_bytes(tile.word_bytes, blocks, GridTileWorkspace::ROW_LEN);
+    let (kernel, time) = (kernel_for!(demand.key_width, "held_workspace"), limits.costs.held_workspace);
     (shape.shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch {
         second_blocks: Some(segments),
-        workspace_bytes: GridTileWorkspace::segment_bytes(
-            tile.word_bytes,
-            blocks,
-            GridTileWorkspace::ROW_LEN,
-        ) * u64::from(segments),
-        ..Launch::of(
-            Family::HeldWorkspace,
-            kernel_for!(demand.key_width, "held_workspace"),
-            shape,
-            params,
-            tile.capacity(),
-            limits.costs.held_workspace,
-        )
+        workspace_bytes: of_segment * u64::from(segments),
+        ..Launch::of(Family::HeldWorkspace, kernel, shape, params, tile.capacity(), time)
     })
 }
 

@@ -5,11 +5,8 @@ use crate::params::LaunchParams;
 use crate::policy::{ClusterFilter, ClusterLists};
 
 /// None if a block cannot sort so many items, or if its shared memory is too small.
-pub(super) fn launch(
-    Candidate { width, .. }: Candidate,
-    planner: &Planner,
-    demand: &Demand,
-) -> Option<Launch> {
+pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let width = candidate.width;
     let (limits, k, len) = (&planner.limits, demand.items(), demand.usual_len().max(demand.items()));
     planner
         .gathering_width(demand)

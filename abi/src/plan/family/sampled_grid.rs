@@ -51,11 +51,8 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
     } else {
         (Family::SampledCooperative, kernel_of!(demand, "sampled_cooperative"))
     };
-    let shape = LaunchShape::of(
-        groups * members,
-        policy.threads,
-        GridMemory::of(policy, word, candidates, listed).bytes,
-    );
+    let bytes = GridMemory::of(policy, word, candidates, listed).bytes;
+    let shape = LaunchShape::of(groups * members, policy.threads, bytes);
     // Up to half of what a block keeps room for is a margin.
     let overflows = (kept / 2).max(k.into()) > u64::from(candidates) * u64::from(members);
     let CostModel { sampled_block, sampled_cooperative, unlisted_kilo_item, overflow_kib, .. } = limits.costs;
@@ -74,18 +71,12 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
         .time(demand, limits, candidates / members, [members, at_once, limits.multiprocessors])
         .saturating_add(waves.saturating_mul(of_wave));
     let workspace = GridWorkspace::of(policy, word, groups, members, candidates);
+    let params = LaunchParams { groups, members, candidates, listed, ..LaunchParams::NONE };
     Launch {
         is_cooperative: members > 1,
         workspace_bytes: workspace.bytes(),
         zeroed_bytes: workspace.zeroed_bytes(),
-        ..Launch::of(
-            family,
-            kernel,
-            shape,
-            LaunchParams { groups, members, candidates, listed, ..LaunchParams::NONE },
-            candidates,
-            time,
-        )
+        ..Launch::of(family, kernel, shape, params, candidates, time)
     }
 }
 

@@ -16,8 +16,6 @@ pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option
     let is_trusted = demand.num_segments / u64::from(Subwarps::MIN_SEGMENTS_PER_MULTIPROCESSOR)
         >= planner.limits.multiprocessors.into()
         && (demand.max_segment_size <= 128 || demand.max_k >= Subwarps::MIN_K_OF_LONG);
-    Some(Launch {
-        is_trusted,
-        ..Launch::of(Family::Subwarp, kernel, shape, LaunchParams::NONE, tile.capacity(), time)
-    })
+    let launch = Launch::of(Family::Subwarp, kernel, shape, LaunchParams::NONE, tile.capacity(), time);
+    Some(Launch { is_trusted, ..launch })
 }

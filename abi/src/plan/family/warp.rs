@@ -11,25 +11,17 @@ pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option
     let (Tile { keys_per_thread: keys_of_lane, .. }, kernel, _) =
         Tile::of(Family::Warp, demand, demand.max_segment_size)?;
     let (warps, warp_bytes) = (WarpMemory::WARPS_PER_BLOCK, bytes(demand, keys_of_lane));
-    let shape = LaunchShape::of(
-        u32::try_from(demand.num_segments).ok()?.div_ceil(warps),
-        32 * warps,
-        warps * warp_bytes,
-    );
+    let blocks = u32::try_from(demand.num_segments).ok()?.div_ceil(warps);
+    let shape = LaunchShape::of(blocks, 32 * warps, warps * warp_bytes);
     // To copy all keys, a warp does not search.
     let selects_many = demand.items() > FEW_ITEMS && (demand.max_k < demand.max_segment_size || demand.sorts);
     let of_items =
         u64::from(demand.items().saturating_sub(FEW_ITEMS) * keys_of_lane / 32) * GUESSED.warp_item;
     let wave = if selects_many { GUESSED.warp_wave_of_many_items + of_items } else { GUESSED.warp_wave };
     let wave = if demand.has_options { wave * GUESSED.options_percent / 100 } else { wave };
-    Some(Launch::of(
-        Family::Warp,
-        kernel,
-        shape,
-        LaunchParams { warp_bytes, ..LaunchParams::NONE },
-        32 * keys_of_lane,
-        GUESSED.time(demand, &planner.limits, 32, [wave; 2], 0),
-    ))
+    let time = GUESSED.time(demand, &planner.limits, 32, [wave; 2], 0);
+    let params = LaunchParams { warp_bytes, ..LaunchParams::NONE };
+    Some(Launch::of(Family::Warp, kernel, shape, params, 32 * keys_of_lane, time))
 }
 
 /// Warps that take the rows of up to 1,024 keys, each by the method for its length, and leave the others.

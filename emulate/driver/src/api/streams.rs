@@ -146,6 +146,24 @@ pub unsafe extern "C" fn cuStreamIsCapturing(stream: CUstream, status: *mut Stat
 }
 
 #[unsafe(no_mangle)]
+pub unsafe extern "C" fn cuStreamGetCaptureInfo(
+    stream: CUstream,
+    status: *mut Status,
+    id: *mut u64,
+) -> CUresult {
+    let _ = answer(|driver| {
+        let stream = driver.stream(stream)?;
+        // SAFETY: the driver's own rule.
+        unsafe {
+            give(id, driver.streams.get(&stream).and_then(|stream| stream.capture).unwrap_or(0) as u64)
+        };
+        Ok(())
+    });
+    // SAFETY: as above.
+    unsafe { cuStreamIsCapturing(stream, status) }
+}
+
+#[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuThreadExchangeStreamCaptureMode(mode: *mut CUstreamCaptureMode) -> CUresult {
     // SAFETY: the driver's own rule.
     let before = MODE.replace(unsafe { mode.read() });

@@ -7,6 +7,7 @@ mod sort;
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
+use cluster_topk_abi::params::Assignment;
 use cluster_topk_abi::plan::{Choice, Demand, DeviceLimits, Family, KernelName, Launch, Planner};
 use cluster_topk_abi::selector::{Backend, BackendOverride};
 use cluster_topk_device::{KERNELS, Kernel};
@@ -129,8 +130,10 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
         | Family::ServingClusterLarge => {
             let plan = launch.serving.unwrap();
             holds(
-                has_groups
+                (has_groups || plan.assignment == Assignment::Divided && launch.zeroed_bytes > 0)
                     && shape.cluster_width == params.members
+                    && plan.slab <= plan.capacity
+                    && plan.readers * 512 <= plan.capacity
                     && plan.memory.bytes == shape.shared_bytes,
             );
             holds(

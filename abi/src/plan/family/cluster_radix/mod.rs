@@ -128,10 +128,8 @@ fn search(
 pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     planner.capability.cluster_capable().then_some(())?;
     // A single block for short segments, and a portable launch, have their width whatever is searched for.
-    planner
-        .radix_launch(demand, Some(candidate))
-        .ok()
-        .filter(|launch| launch.params.members == candidate.width)
+    let launch = planner.radix_launch(demand, Some(candidate)).ok()?;
+    (launch.params.members == candidate.width).then_some(launch)
 }
 
 impl Planner {
@@ -159,11 +157,8 @@ impl Planner {
             _ => kernel_for!(demand.key_width, "radix_resident"),
         };
         // The search has checked that the blocks fit 32 bits. A portable kernel has its width compiled in.
-        let shape = LaunchShape::of(
-            demand.num_segments as u32 * width,
-            policy.threads_per_block,
-            plan.shape.dynamic_smem_bytes,
-        );
+        let blocks = demand.num_segments as u32 * width;
+        let shape = LaunchShape::of(blocks, policy.threads_per_block, plan.shape.dynamic_smem_bytes);
         let shape = LaunchShape { cluster_width: if is_portable { 1 } else { width }, ..shape };
         let params = LaunchParams {
             members: width,
@@ -174,9 +169,7 @@ impl Planner {
             ..LaunchParams::NONE
         };
         let block_keys = u64::from(plan.stages) * TileGeometry::of(policy, demand.key_width, 0).chunk_keys();
-        Ok(Launch {
-            radix: Some(plan),
-            ..Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32, time)
-        })
+        let launch = Launch::of(Family::ClusterRadix, kernel, shape, params, block_keys as u32, time);
+        Ok(Launch { radix: Some(plan), ..launch })
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{ServingVariant, blocks_at_once};
 use crate::params::{Assignment, Sample, ServingPlan, Start, UsualRows};
-use crate::plan::{Demand, DeviceLimits, LaunchShape, Loads, Planner, SMEM_RESERVED_PER_BLOCK};
+use crate::plan::{Demand, DeviceLimits, LaunchShape, Loads, Planner, SMEM_RESERVED_PER_BLOCK as RESERVED};
 use crate::policy::ServingMemory;
 
 /// Up to so many keys for each thread, one block that holds them takes less time than a stream or a cluster.
@@ -33,12 +33,8 @@ pub(super) fn launch(
     let sharing =
         if is_divided { sharing } else { sharing.min(blocks.div_ceil(limits.usable_by(width))).max(1) };
     let memory = |buckets, capacity| ServingMemory::of(buckets, k, capacity, is_ordered.then_some(threads));
-    let room = |buckets, sharing: u32| {
-        ((most + SMEM_RESERVED_PER_BLOCK) / sharing)
-            .saturating_sub(memory(buckets, 0).slots + SMEM_RESERVED_PER_BLOCK)
-            / 32
-            * 4
-    };
+    let of_block = |sharing: u32| ((most + RESERVED) / sharing).saturating_sub(RESERVED);
+    let room = |buckets, sharing| of_block(sharing).saturating_sub(memory(buckets, 0).slots) / 32 * 4;
 
     // Held keys need no index, and take half a place.
     let (share, are_adjacent) = (len.div_ceil(width), demand.loads == Loads::Bulk && !demand.has_absent_keys);
@@ -62,12 +58,8 @@ pub(super) fn launch(
             room(1024, sharing) >= least && readers(sharing) >= warps.min(LEAST_READERS / sharing)
         };
         let sharing = (1..=sharing).rfind(is_enough).unwrap_or(1);
-        let readers = readers(sharing);
-        (
-            1024,
-            room(1024, sharing).min((wanted + readers * TURN).max(for_held(len.min(held)))).max(least),
-            readers,
-        )
+        let useful = (wanted + readers(sharing) * TURN).max(for_held(len.min(held)));
+        (1024, room(1024, sharing).min(useful).max(least), readers(sharing))
     };
     // The usual path keeps a page entry for each thread there.
     let capacity = capacity.max(threads / 2).next_multiple_of(4);
@@ -79,11 +71,8 @@ pub(super) fn launch(
         while step > LEAST_STEP && !fits(needs(step)) {
             step -= step / 8;
         }
-        if planner.variant == ServingVariant::Misled {
-            Sample { step, rank: k / step + 1 }
-        } else {
-            sample(step)
-        }
+        let misleads = planner.variant == ServingVariant::Misled;
+        if misleads { Sample { step, rank: k / step + 1 } } else { sample(step) }
     };
     let shared_sample =
         fitted(&|all| of_member(all, width.max(2)) <= candidates && (!is_divided || all <= capacity));

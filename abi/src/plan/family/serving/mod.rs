@@ -29,12 +29,10 @@ pub enum ServingVariant {
     Misled,
 }
 
-pub(super) fn launch<const THREADS: u32>(
-    Candidate { family, width, form, .. }: Candidate,
-    planner: &Planner,
-    demand: &Demand,
-) -> Option<Launch> {
-    let kernel = match (THREADS, width) {
+/// With blocks of `T` threads.
+pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let Candidate { family, width, form, .. } = one;
+    let kernel = match (T, width) {
         (256, 1) => kernel_for!(demand.key_width, "serving", "_t256"),
         (512, 1) => kernel_for!(demand.key_width, "serving", "_t512"),
         (_, 1) => kernel_for!(demand.key_width, "serving", "_t1024"),
@@ -50,37 +48,30 @@ pub(super) fn launch<const THREADS: u32>(
         Form::Streamed => ServingVariant::Streams,
         _ => planner.variant,
     };
-    let (rows, is_divided) = (demand.num_segments, form == Form::Divided);
-    let (shape, plan) = layout::launch(THREADS, width, is_divided, &Planner { variant, ..*planner }, demand)?;
+    let (rows, is_usual, is_divided) = (demand.num_segments, form == Form::Usual, form == Form::Divided);
+    let (shape, plan) = layout::launch(T, width, is_divided, &Planner { variant, ..*planner }, demand)?;
     // A block lists its rows, and adds up the lengths of all in 32 bits.
     let most_rows = MAX_DIVIDED_ROWS.min(u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1));
-    let splits = demand.len() > plan.alone_len
-        && shape.blocks > 1
-        && rows <= most_rows
-        && rows * u64::from(demand.len()) < 1 << 41;
-    (splits || !is_divided).then_some(())?;
+    let are_few = rows <= most_rows && rows * u64::from(demand.len()) < 1 << 41;
+    (!is_divided || are_few && demand.len() > plan.alone_len && shape.blocks > 1).then_some(())?;
     let slabs = if is_divided { rows.min((shape.blocks / 2).into()) } else { 0 };
     let [time, mixed_time] = estimate::times(shape, &plan, demand, &planner.limits);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
-    let is_needed = demand.lengths_vary || planner.gathering_width(demand).is_none();
+    let divides = is_divided && (demand.lengths_vary || planner.gathering_width(demand).is_none());
     // Small blocks have too few warps to keep a stream going.
-    let is_small = THREADS < 512 && demand.usual_len().div_ceil(width) > plan.held;
+    let is_small = T < 512 && demand.usual_len().div_ceil(width) > plan.held;
     Some(Launch {
         serving: Some(plan),
         workspace_bytes: slabs * (ServingPlan::COUNTER_BYTES + 8 * u64::from(plan.slab)),
         zeroed_bytes: slabs * ServingPlan::COUNTER_BYTES,
         mixed_time,
-        is_trusted: (form == Form::Usual || is_divided && is_needed && planner.forced.is_none()) && !is_small,
+        is_trusted: if planner.forced.is_some() { is_usual } else { (is_usual || divides) && !is_small },
         ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), time)
     })
 }
 
 /// If most rows are short, a launch of warps that takes these from a launch of single `blocks`. Few are left then, so a block looks at several.
-pub(in crate::plan) fn warps_before(
-    blocks: &mut Launch,
-    planner: &Planner,
-    demand: &Demand,
-) -> Option<Launch> {
+pub(crate) fn warps_before(blocks: &mut Launch, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let has_short_rows = demand.mean_length.is_some_and(|mean| mean <= MEAN_OF_WARPS)
         && demand.num_segments / SEGMENTS_FOR_WARPS >= planner.limits.multiprocessors.into();
     let plan = blocks.serving.as_mut().filter(|_| has_short_rows && blocks.shape.cluster_width == 1)?;
