@@ -88,8 +88,12 @@ impl Case {
                 _ => KeyWidth::W64,
             };
             let demand = Demand::rows(key_width, row.segments as u64, row.length as u64, row.k as u64);
-            let demand =
-                Demand { lengths_vary, is_known: !lengths_vary, has_options: name != row.name, ..demand };
+            let demand = Demand {
+                lengths_vary,
+                is_known: !lengths_vary,
+                has_options: row.name.contains("+pages"),
+                ..demand
+            };
             let measured = (choice, row.microseconds);
             match cases.iter_mut().find(|case| (case.demand, case.is_mixed) == (demand, is_mixed)) {
                 Some(case) => case.measured.push(measured),
@@ -167,14 +171,14 @@ impl Case {
     }
 
     /// The planner does not see lengths on the device, so it is not judged by the fastest launch for one kind of them, but by its estimates. Those of
-    /// slow launches count less, and that of a launch which several runs have timed must not be wrong by a fifth.
+    /// slow launches count less, and that of a published launch, which stands alone or twice in its case, must not be wrong by a fifth.
     fn loss_of_estimates(&self, costs: CostModel) -> f64 {
         let times =
             |candidate| self.measured.iter().filter(move |(one, _)| *one == candidate).map(|(_, time)| *time);
         let fastest = self.measured.iter().map(|(_, time)| *time).fold(f64::INFINITY, f64::min);
         let loss = |(candidate, ratio): (Candidate, f64)| {
-            let gross =
-                if times(candidate).count() > 1 { ((ratio - 1.0).abs() - 0.17).clamp(0.0, 0.1) } else { 0.0 };
+            let is_published = self.measured.len() == 1 || times(candidate).count() > 1;
+            let gross = if is_published { ((ratio - 1.0).abs() - 0.17).clamp(0.0, 0.1) } else { 0.0 };
             (ratio.ln() / 3.0 * (fastest / times(candidate).fold(0.0, f64::max)).powi(2)).powi(2)
                 + gross.powi(2) * 10.0
         };
@@ -242,6 +246,7 @@ fn coefficients(model: &mut CostModel) -> impl Iterator<Item = &mut u64> {
         kilo_slot,
         kilo_key,
         idle_percent,
+        stream,
         sample,
         streaming_kilo_thread,
         streamed_kilo_key,
@@ -265,6 +270,7 @@ fn coefficients(model: &mut CostModel) -> impl Iterator<Item = &mut u64> {
     times
         .flat_map(|Time { alone, sharing }| [alone, sharing])
         .chain(reads)
+        .chain(stream)
         .chain([unit, held_workspace, unlisted_kilo_item, overflow_kib])
         .chain([
             launch,

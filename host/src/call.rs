@@ -34,8 +34,6 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     /// Whether the rows of each output are filled up to its pitch, and not up to the segment's `k`. Without `fill` this is an error.
     pub(crate) fills_to_pitch: bool,
     pub(crate) workspace: Option<M::ViewMut<'o, u8>>,
-    /// Whether its end is zero, and is to stay so.
-    pub(crate) is_workspace_zeroed: bool,
 }
 
 impl<K: Key, M: Memory> Call<'_, '_, K, M> {
@@ -69,7 +67,6 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
                 ties: self.kth.ties.as_deref_mut(),
             },
             workspace: self.workspace.as_deref_mut(),
-            is_workspace_zeroed: self.is_workspace_zeroed,
             ..*self
         }
     }
@@ -101,7 +98,6 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
             fill: self.fill.map(cast),
             fills_to_pitch: self.fills_to_pitch,
             workspace: self.workspace,
-            is_workspace_zeroed: self.is_workspace_zeroed,
         }
     }
 }

@@ -105,7 +105,7 @@ pub use owned::topk;
 pub use owned::{MaskBits, Ragged, Top};
 pub use payload::{Index, Payload};
 pub use plan::Plan;
-pub use request::{Request, ZEROED_WORKSPACE_EXTRA, select};
+pub use request::{Request, select};
 pub use segments::Segments;
 pub use table::{Mask, MaskWord, PageTable};
 

@@ -9,7 +9,6 @@ use crate::memory::{Memory, Output};
 use crate::payload::{Index, Payload, payload_width};
 use crate::plan::Plan;
 use crate::requirement::Requirements;
-use cluster_topk_abi::params::ServingPlan;
 use core::marker::PhantomData;
 
 mod eligible;
@@ -32,11 +31,6 @@ pub struct Request<'i, 'o, K: Key, M: Memory, S, O> {
     pub(crate) call: Call<'i, 'o, K, M>,
     marker: PhantomData<(S, O)>,
 }
-
-/// The bytes that a [zeroed workspace](Request::zeroed_workspace) has beyond those that its calls need.
-pub const ZEROED_WORKSPACE_EXTRA: usize = COUNTERS + 16;
-/// The counters of the most rows that a launch splits. They begin at a multiple of 16 bytes.
-pub(crate) const COUNTERS: usize = ServingPlan::MAX_BLOCKS as usize / 2 * ServingPlan::COUNTER_BYTES as usize;
 
 /// Outputs: keys alone.
 #[derive(Clone, Copy, Debug)]
@@ -77,22 +71,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
-        (self.call.workspace, self.call.is_workspace_zeroed) = (Some(bytes.into_view_mut()), false);
-        self
-    }
-
-    /// Provides a [workspace](Self::workspace) that the caller has zeroed once, and keeps. A launch that divides rows by their lengths then needs no
-    /// fill in front of it.
-    ///
-    /// It needs [`ZEROED_WORKSPACE_EXTRA`](crate::ZEROED_WORKSPACE_EXTRA) bytes more than [`workspace_bytes`](Self::workspace_bytes). These are its
-    /// last ones, and every call leaves them zero. Errors and plans count its size without them.
-    ///
-    /// # Safety
-    ///
-    /// Those last bytes were zero once. Since then only calls that got the same bytes by this method have written to it, and no two ran at once.
-    #[allow(unsafe_code, reason = "the kernel trusts its counters")]
-    pub unsafe fn zeroed_workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
-        (self.call.workspace, self.call.is_workspace_zeroed) = (Some(bytes.into_view_mut()), true);
+        self.call.workspace = Some(bytes.into_view_mut());
         self
     }
 
@@ -103,6 +82,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// * Few long segments, for which the grid backend uses the whole GPU: for each segment that is worked on at once, 25 KiB and candidate
     ///   buffers of at most 800 KiB. On sm_90 and newer the call also works without, on clusters; the [plan](Self::plan) says so. Older GPUs need
     ///   it for few segments of more than 16,384 keys.
+    /// * Long rows with lengths on the device, and before sm_90 with options, if the blocks divide them: up to 227 KiB for every two blocks. The call
+    ///   also works without.
     /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item in a
     ///   [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same for more than about 5,000 items of a
     ///   shorter segment, if the host knows `k` and the lengths; such a call also works without, but is expected to be slower.
@@ -116,8 +97,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// For keys of 16 or 32 bits and `k` up to 4,096 the selecting kernel serves these options itself, and they need no workspace.
     /// The exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and an axis other than the last.
     ///
-    /// It depends only on what the host knows: the number of segments, the upper bounds of `k` and of the lengths, the key type and the
-    /// requirement. No kernel is loaded for the answer. With [`Env::best_available`] it is 0: that engine allocates its own.
+    /// It depends only on what the host knows: the number of segments, the upper bounds of `k` and of the lengths, the key type, the
+    /// requirement, and the engine's tuning table. No kernel is loaded for the answer. With [`Env::best_available`] it is 0: that engine allocates its own.
     ///
     /// Fewer segments can need a larger workspace, since several thread blocks then work on each. If the number of segments varies, ask for every
     /// number that you use, and allocate the largest size.

@@ -34,7 +34,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     /// compiling kernels. A launch whose result differs from that of the planner's choice is reported and dropped.
     ///
     /// The tuner allocates a workspace and a copy of the outputs. If the request has a [workspace](Self::workspace), only launches that need no
-    /// more compete. Without one they are timed as with a [zeroed workspace](Self::zeroed_workspace). The engine stays as it is: give the report to a [`Table`](crate::tuning::Table), and that to [`Gpu::with_tuning`].
+    /// more compete. The engine stays as it is: give the report to a [`Table`](crate::tuning::Table), and that to [`Gpu::with_tuning`].
     ///
     /// # Errors
     ///

@@ -11,8 +11,8 @@ from weakref import ref
 from ._frameworks import is_compiling
 from ._warn import run_by_tracer, warn
 
-# By the id of the array, for as long as it lives.
-SMALLEST: dict[int, object] = {}
+# By the id of the array, for as long as it lives: a weak reference, and its `_state`.
+SMALLEST: dict[int, tuple[object, object]] = {}
 ADVICE = "pass largest=False, or largest=True for the largest among them"
 _has_seen_smallest = False
 
@@ -21,6 +21,13 @@ _has_seen_smallest = False
 def _see_smallest() -> None:
     global _has_seen_smallest
     _has_seen_smallest = True
+
+
+def _state(values: Any) -> object:
+    """What changes if the array is written. None if only a wait for a GPU could tell."""
+    if hasattr(values, "__array_interface__"):
+        return values.flat[:64].tobytes()
+    return values._version if hasattr(values, "is_inference") and not values.is_inference() else None
 
 
 def remember(values: Any, largest: bool) -> None:
@@ -32,7 +39,7 @@ def remember(values: Any, largest: bool) -> None:
         # An array may be written again.
         SMALLEST.pop(id(values), None)
     else:
-        SMALLEST[id(values)] = ref(values, partial(SMALLEST.pop, id(values)))
+        SMALLEST[id(values)] = ref(values, partial(SMALLEST.pop, id(values))), _state(values)
 
 
 @run_by_tracer
@@ -46,4 +53,8 @@ def are_smallest(parts: Sequence[Any]) -> bool:
     if is_compiling():
         _doubt()
         return False
-    return any(id(part) in SMALLEST for part in parts)
+    states = [state for part in parts if id(part) in SMALLEST and (state := _state(part)) == SMALLEST[id(part)][1]]
+    if states and all(state is None for state in states):
+        warn(f"these are results of largest=False, unless they have been written since: {ADVICE}")
+        return False
+    return bool(states)

@@ -253,7 +253,7 @@ def merge(
         ids: int64, int32 or uint32 in the same form. -1, or 2**32 - 1 in uint32, marks an empty place.
         k: The length of the results.
         largest: As for `topk`, and True by default. To leave it out for arrays that a call with `largest=False` has
-            returned is a ValueError. Copies of these, and arrays within compiled code, are not recognised.
+            returned is a ValueError, or a warning if they may have been written since. Copies are not recognised.
         id_offsets: Integers of shape `(parts,)`, added to the ids of each part.
         nans: As for `topk`.
     """

@@ -136,7 +136,7 @@ def _options(arguments: list[str]) -> tuple[argparse.Namespace, list[_Case]]:
     parser = argparse.ArgumentParser(prog="python -m cluster_topk tune", description=__doc__)
     add, many = parser.add_argument, dict[str, Any](type=numbers, action="append", default=[])
     add("table", help="the file, which is made if it is missing")
-    add("--indexer", **many, metavar="K,LENGTH", help="a server's, up to this length, on full and on mixed rows")
+    add("--indexer", **many, metavar="K,LENGTH", help="a server's, with this bound, on full and on mixed rows")
     add("--batches", type=numbers, default=_BATCHES, metavar="N,...", help="its rows (default: 1,2,4,...,256)")
     forms = "only this form of its call: plain, with a page table, or with raw indices, next_n or ends (default: all)"
     add("--form", choices=_FORMS, action="append", help=forms)

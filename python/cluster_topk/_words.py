@@ -109,6 +109,5 @@ def refuse_flags(framework: Framework, mask: Any, has_shape_of_keys: bool) -> No
     """
     if has_shape_of_keys or (not framework.is_capturing(mask) and set(leaves_of(mask.tolist())) - {0} == {1}):
         raise TypeError(
-            "mask has an integer for each key, but integers are words of 32 keys: pass booleans, such as mask != 0, "
-            "or pack_mask of them"
+            "mask has an integer for each key, but integers are words of 32 keys: pass booleans, such as mask != 0"
         )

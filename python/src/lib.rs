@@ -10,7 +10,7 @@
 //! | `inputs` | the arrays that a call reads beside its keys |
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
 //! | `engine` | the engines that are kept, and how a request gets to one |
-//! | `workspace` | the zeroed workspaces that are kept |
+//! | `counters` | the zeroed counters of divided launches, for each stream and graph |
 //! | `array`, `dtype` | an imported array, and the type of its elements |
 //! | `exchange` | how torch describes an array, and names its stream |
 //! | `buffer` | its memory, as the library takes it |
@@ -20,6 +20,7 @@
 mod argument;
 mod array;
 mod buffer;
+mod counters;
 mod dtype;
 mod engine;
 mod error;
@@ -31,7 +32,6 @@ mod outcome;
 mod topk;
 mod trial;
 mod tuning;
-mod workspace;
 
 // Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held during a fork.
 #[pyo3::pymodule(gil_used = true)]

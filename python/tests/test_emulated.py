@@ -54,8 +54,8 @@ def test_results_and_workspace_are_the_frameworks(kind):
     assert len(emulated.state.allocations) == 2 + 3
 
 
-def test_a_workspace_for_long_rows_is_zeroed_once_for_a_stream_and_once_for_each_graph(tmp_path):
-    code = '''
+def test_long_rows_are_divided_without_a_fill_in_streams_and_graphs(tmp_path):
+    code = """
 import emulated, numpy as np, pathlib, sys
 from cluster_topk import _frameworks, select
 emulated.use(_frameworks.CuPy)
@@ -69,16 +69,16 @@ def steps():
     assert sorted(out.get()[0]) == sorted(np.argsort(x[0, :100_000])[-8:])
     print(*(line.split(",")[0].split("_")[0] for line in work.read_text().splitlines()))
     work.write_text("")
-thrice(), steps(), thrice(), steps()
-for _ in range(2):
+thrice(), emulated.call("cuCtxSynchronize"), work.write_text(""), thrice(), steps()
+for _ in range(6):
     with emulated.graph() as replay:
         thrice()
     replay(), emulated.call("cuCtxSynchronize"), steps()
-'''
+"""
     settings = {"EMULATED_GPU": "A100", "EMULATED_MULTIPROCESSORS": "8", "EMULATED_PROFILE": str(tmp_path)}
     run = python("-c", code, str(tmp_path), **settings)
-    first, later = "memset serving serving serving", "serving serving serving"
-    assert run.stdout.splitlines() == [first, later, first, first], run.stderr
+    # Graphs get the counters that the last eager call has left, and then fill.
+    assert run.stdout.splitlines() == 6 * [" ".join(3 * ["serving"])] + [" ".join(3 * ["memset serving"])], run.stderr
 
 
 def test_a_graph_selects_from_what_the_arrays_hold_then(kind):

@@ -60,16 +60,22 @@ def test_the_smallest_are_not_merged_as_the_largest(kind):
     x = kind.put([[5, 3, 9], [7, 1, 8]], "float32")
     near, known = topk(x, 2, largest=False), len(_direction.SMALLEST)
     others = select(x, 2, largest=False), merge([near], 2, largest=False), Accumulator(2, largest=False).add(x)
+    # CuPy does not tell whether an array has been written, so there it is a warning.
+    refusal = ValueError if _direction._state(near.values) is not None else UserWarning
     for part in (near, *others):
         for arguments in ([[topk(x, 2), part]], [[part[0]], [part[1]]], part[:2]):
-            with pytest.raises(ValueError, match="results of largest=False"):
+            with pytest.raises(refusal, match="results of largest=False"):
                 merge(*arguments, 1)
     del others, part, arguments
     assert len(_direction.SMALLEST) <= known
     merged = [merge([near], 1, largest=largest).values for largest in (False, True)]
     assert kind.lists(merged) == [[[3], [1]], [[5], [7]]]
-    with pytest.warns(UserWarning, match="x is a result of largest=False"):
+    with pytest.warns(UserWarning, match="results? of largest=False"):
         assert kind.get(Accumulator(1).add(near.values).values).tolist() == [[5], [7]]
+    if refusal is ValueError:
+        scores, ids = topk(x, 2, largest=False)
+        scores *= -1
+        assert kind.get(merge([(scores, ids)], 1).values).tolist() == [[-3], [-1]]
     # Written again, the same arrays hold the largest.
     assert kind.get(merge([topk(x, 2, out=near)], 1).values).tolist() == [[9], [8]]
 

@@ -187,7 +187,7 @@ def test_the_last_model_of_an_architecture_undoes_its_function():
     module = sys.modules[type(one).__module__]
     original = module.select_topk_indices
     twin = copy.deepcopy(patch(one))
-    assert twin._get_logits_processor.args[0].__self__ is twin
+    assert twin._get_logits_processor.__self__ is twin
     patch(other)
     unpatch(one)
     assert module.select_topk_indices is not original
@@ -195,7 +195,7 @@ def test_the_last_model_of_an_architecture_undoes_its_function():
     assert compiled(torch.tensor([[1, -torch.inf, 2]]), 5).tolist() == [[2, 0, -1]]
     unpatch(other)
     assert module.select_topk_indices is original
-    assert "_get_logits_processor" not in vars(other)
+    assert not {"_get_logits_processor", "_cluster_topk"} & set(vars(other))
 
 
 @pytest.mark.parametrize(
@@ -204,10 +204,6 @@ def test_the_last_model_of_an_architecture_undoes_its_function():
 def test_del_frees_the_weights_at_once(copied, calls):
     model = copied(patch(transformers.GPT2LMHeadModel(transformers.GPT2Config(n_layer=1, n_embd=12))))
     gc.collect()
-    if copied is copy.copy:
-        with pytest.raises(ReferenceError, match="patch the copy"):
-            generated(model, 1, top_k=5)
-        patch(model)
     generated(model, 1, top_k=5)
     assert calls == ["filtered"]
     gc.collect()

@@ -33,11 +33,21 @@ impl Planner {
 
     /// Every candidate that can serve a call within the caps and the backend. Of two with the same launch only the usual one is listed.
     pub fn candidates(&self, demand: &Demand, backend: Override) -> impl Iterator<Item = Choice> {
-        self.listed(demand, backend, false)
+        self.listed(demand, backend, |_, _| true)
     }
 
-    /// All, or only the `trusted` ones.
-    fn listed(&self, demand: &Demand, backend: Override, trusted: bool) -> impl Iterator<Item = Choice> {
+    /// One of them, even if its launch is the usual one's.
+    pub fn candidate(&self, wanted: Candidate, demand: &Demand, backend: Override) -> Option<Choice> {
+        self.listed(demand, backend, |one, _| one == wanted).next()
+    }
+
+    /// Those that are `wanted`, by their name and by whether they are trusted.
+    fn listed(
+        &self,
+        demand: &Demand,
+        backend: Override,
+        wanted: impl Fn(Candidate, bool) -> bool,
+    ) -> impl Iterator<Item = Choice> {
         let selected = select(self.capability, demand.max_segment_size, backend).ok();
         let (is_forced, is_portable) =
             (backend != Override::Automatic, self.policy.sizing == ClusterSizing::Portable);
@@ -58,7 +68,7 @@ impl Planner {
         let mut usual = None;
         Candidate::all().filter(is_allowed).filter_map(move |candidate| {
             let trusts = self.trusts(candidate, demand, selected?, may_be_short);
-            let offer = (trusts || !trusted).then(|| self.offer(candidate, demand, may_be_short))?;
+            let offer = wanted(candidate, trusts).then(|| self.offer(candidate, demand, may_be_short))?;
             let launch = offer.map(|offer| (offer.launch.shape, offer.launch.params, offer.launch.serving));
             if candidate.form == Form::Usual {
                 usual = launch;
@@ -86,9 +96,9 @@ impl Planner {
         };
         let (mut fastest, mut affordable) = (None::<Choice>, None::<Choice>);
         // Pricing takes the host's time, so the others are priced only if they can win.
-        let is_served =
-            self.forced.is_none() && self.listed(demand, backend, true).any(|offer| offer.is_trusted);
-        for offer in self.listed(demand, backend, is_served) {
+        let is_served = self.forced.is_none()
+            && self.listed(demand, backend, |_, trusts| trusts).any(|offer| offer.is_trusted);
+        for offer in self.listed(demand, backend, |_, trusts| trusts || !is_served) {
             let beats = |best: Choice| (standing(&offer), offer.time) < (standing(&best), best.time);
             if fastest.is_none_or(beats) {
                 fastest = Some(offer);

@@ -18,6 +18,7 @@ pub mod tuning;
 
 pub use caps::ClusterCaps;
 pub use cluster_topk_abi::policy::{ClusterSizing, PolicyError, Streaming};
+pub use driver::counters::Counters;
 pub use driver::memory::{DeviceMemory, DeviceView, DeviceViewMut};
 pub(crate) use driver::stream_order::Lifetimes;
 #[cfg(feature = "cust")]
@@ -64,6 +65,7 @@ pub struct Gpu {
     tuned: Option<Arc<Tuned>>,
     /// A candidate that serves every call that it can.
     pinned: Option<Candidate>,
+    counters: Option<Counters>,
     modules: Arc<Modules>,
     /// Whether kernels are launched by programmatic dependent launch.
     dependent_launches: bool,
@@ -124,6 +126,7 @@ impl Gpu {
             tuned: Tuned::of(&Table::new(), &model),
             model,
             pinned: None,
+            counters: None,
             modules,
             dependent_launches: false,
         })

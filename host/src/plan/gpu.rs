@@ -167,7 +167,7 @@ impl fmt::Display for GpuPlan {
         if let Some(bytes) = self.wanted_workspace {
             let gain = match self.backend {
                 Backend::Baseline if !self.kernel.starts_with("serving") => {
-                    "a second kernel could sort the items"
+                    "other kernels could select or sort the items"
                 }
                 _ => "all multiprocessors could work on a segment",
             };

@@ -111,7 +111,6 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
             fill: None,
             fills_to_pitch: false,
             workspace: None,
-            is_workspace_zeroed: false,
         };
         Request { call, marker: PhantomData }
     }

@@ -231,7 +231,6 @@ impl Candidates {
             fill: None,
             fills_to_pitch: false,
             workspace: None,
-            is_workspace_zeroed: false,
         }
     }
 
@@ -288,7 +287,6 @@ impl Candidates {
             fill: call.fill.map(|fill| if is_index { index_as_value(fill, width) } else { fill }),
             fills_to_pitch: false,
             workspace: None,
-            is_workspace_zeroed: false,
         }
     }
 }

@@ -230,7 +230,6 @@ impl Copying<'_> {
             fill: None,
             fills_to_pitch: false,
             workspace: None,
-            is_workspace_zeroed: false,
         }
     }
 

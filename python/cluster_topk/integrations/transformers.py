@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any, TypeVar
-from weakref import WeakSet, ref
+from weakref import WeakSet
 
 import torch
 import transformers
@@ -21,6 +21,7 @@ __all__ = ["patch", "unpatch"]
 
 _Model = TypeVar("_Model")
 _PROCESSORS, _SELECT = "_get_logits_processor", "select_topk_indices"
+_MARK = "_cluster_topk"
 # For each module of transformers whose `select_topk_indices` is ours: the original, and the models that have asked.
 _selecting: dict[ModuleType, tuple[Callable[..., Any], WeakSet[Any]]] = {}
 
@@ -35,8 +36,10 @@ def patch(model: _Model) -> _Model:
     for part in _parts(model):
         if hasattr(type(part), _PROCESSORS):
             _restore(part)
-            original = vars(part).get(_PROCESSORS) or _WeakProcessors(part)
-            setattr(part, _PROCESSORS, functools.partial(_with_our_warpers, original))
+            if own := vars(part).get(_PROCESSORS):
+                setattr(part, _PROCESSORS, functools.partial(_with_our_warpers, own))
+            else:
+                setattr(part, _MARK, _Mark(type(part)))
     for module in {sys.modules.get(base.__module__) for part in _parts(model) for base in type(part).__mro__}:
         if module is None or not module.__name__.startswith("transformers.") or not hasattr(module, _SELECT):
             continue
@@ -68,30 +71,30 @@ def _parts(model: Any) -> list[Any]:
 
 
 def _restore(part: Any) -> None:
+    vars(part).pop(_MARK, None)
     if getattr(vars(part).get(_PROCESSORS), "func", None) is _with_our_warpers:
-        (original,) = vars(part).pop(_PROCESSORS).args
-        if not isinstance(original, _WeakProcessors):
-            setattr(part, _PROCESSORS, original)
+        setattr(part, _PROCESSORS, *vars(part)[_PROCESSORS].args)
 
 
-class _WeakProcessors:
-    """The method of a model's class. Bound as usual and stored in the model, it would keep the weights after `del`."""
+class _Mark:
+    """Says that a model is patched. Its class looks for it: a bound method in the model would keep it after `del`."""
 
-    def __init__(self, model: Any) -> None:
-        self._model = ref(model)
+    def __init__(self, model_class: type) -> None:
+        self._class, original = model_class, getattr(model_class, _PROCESSORS)
+        if hasattr(original, _MARK):
+            return
 
-    @property
-    def __self__(self) -> Any:
-        if (model := self._model()) is None:
-            raise ReferenceError("this is a shallow copy of a patched model that is gone: patch the copy")
-        return model
+        @functools.wraps(original)
+        def processors(model: Any, *args: Any, **kwargs: Any) -> Any:
+            theirs = functools.partial(original, model, *args, **kwargs)
+            return _with_our_warpers(theirs) if _MARK in vars(model) else theirs()
 
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        return getattr(type(self.__self__), _PROCESSORS)(self.__self__, *args, **kwargs)
+        setattr(processors, _MARK, True)
+        setattr(model_class, _PROCESSORS, processors)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # A deep copy and a pickle then refer to the new model.
-        return _WeakProcessors, (self.__self__,)
+        # The class of another process must look for it, too.
+        return _Mark, (self._class,)
 
 
 def _select_topk_indices(scores: Tensor, budget: int, deterministic: bool = False) -> Served:

@@ -2,11 +2,11 @@
 
 use super::selection::{Action, Selection};
 use crate::buffer::{Addressed, Buffer, Written};
+use crate::counters::counting;
 use crate::engine::{Engine, is_capturing, keeping_context};
 use crate::error::raised;
 use crate::framework::Framework;
 use crate::tuning::{Terms, Tuner};
-use crate::workspace::Kept;
 use cluster_topk::args::Argument;
 use cluster_topk::env::Cpu;
 use cluster_topk::gpu::DeviceMemory;
@@ -56,39 +56,36 @@ pub(super) unsafe fn run(
             py.detach(|| unsafe { selection.apply(action) })
         }
         Engine::Gpu(gpu) => {
-            let gpu = candidate.into_iter().fold(Gpu::clone(&gpu), Gpu::with_candidate);
+            let may_divide = selection.tables.lengths.is_some() || selection.ragged.is_some();
+            let gpu = if may_divide && matches!(goal, Goal::Results | Goal::Tuning(_)) {
+                counting(&gpu, framework).map_err(raised)?
+            } else {
+                Gpu::clone(&gpu)
+            };
+            let gpu = candidate.into_iter().fold(gpu, Gpu::with_candidate);
             let env = Env::gpu(gpu).require_contract(contract).map_err(raised)?;
-            let reach = |goal, buffer: Option<Buffer>, is_zeroed| {
+            let reach = |goal, buffer: Option<Buffer>| {
                 py.detach(|| {
                     // SAFETY: a new array, or nothing is accessed. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
                     let workspace = buffer.map(|buffer| unsafe { DeviceMemory::written(buffer) });
                     // SAFETY: the caller's promise, and the same order. That with other streams is the user's, as for the framework's kernels.
-                    keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, is_zeroed, goal)) })
+                    keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, goal)) })
                 })
             };
             // Without a workspace of the call's, the tuner allocates what each launch needs.
             if goal == Goal::Results
                 && let Some(tuner) = Tuner::of_thread(py)
-                && let Answer::Report(report) = reach(Goal::Tuning(tuner.terms()?), None, false).map_err(raised)?
+                && let Answer::Report(report) = reach(Goal::Tuning(tuner.terms()?), None).map_err(raised)?
             {
                 return tuner.keep(*report).map(|()| Answer::None);
             }
             // SAFETY: the caller's promise; nothing is accessed.
             let bytes = unsafe { selection.apply(WorkspaceBytes(&env)) }.map_err(raised)?;
-            if bytes > 0
-                && goal == Goal::Results
-                && (selection.tables.lengths.is_some() || selection.ragged.is_some())
-                && let Some(kept) = Kept::take(framework, env.engine(), bytes)?
-            {
-                let done = reach(goal, Some(kept.buffer), true);
-                kept.give_back(py);
-                return done.map_err(raised);
-            }
             let held = (bytes > 0 && goal == Goal::Results)
                 .then(|| framework.allocate(&[bytes], KeyType::U8, None))
                 .transpose()?;
             let unused = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
-            reach(goal, (bytes > 0).then(|| held.as_ref().map_or(unused, |held| held.buffer)), false)
+            reach(goal, (bytes > 0).then(|| held.as_ref().map_or(unused, |held| held.buffer)))
         }
     };
     done.map_err(raised)
@@ -122,8 +119,7 @@ impl<'a> Action<'a, DeviceMemory> for WorkspaceBytes<'_> {
     }
 }
 
-/// With the workspace, and whether that is [`Kept`].
-struct OnGpu<'a>(&'a Env<Gpu>, Option<Written<'a, u8, DeviceMemory>>, bool, Goal);
+struct OnGpu<'a>(&'a Env<Gpu>, Option<Written<'a, u8, DeviceMemory>>, Goal);
 
 impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
     type Output = Result<Answer, Error>;
@@ -131,10 +127,9 @@ impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
         self,
         mut request: Request<'a, 'a, K, DeviceMemory, S, O>,
     ) -> Self::Output {
-        let Self(env, workspace, is_zeroed, goal) = self;
+        let Self(env, workspace, goal) = self;
         if let Some(workspace) = workspace {
-            // SAFETY: its end was zeroed on this stream, and only these calls have had it since, one at a time.
-            request = if is_zeroed { unsafe { request.zeroed_workspace(workspace) } } else { request.workspace(workspace) };
+            request = request.workspace(workspace);
         }
         match goal {
             Goal::Plan => request.plan(env).map(|plan| Answer::Plan(plan.into())),

@@ -3,7 +3,6 @@
 use super::device::Device;
 use super::harness::Tests;
 use super::hostile;
-use cluster_topk::ZEROED_WORKSPACE_EXTRA;
 use cluster_topk::env::BestAvailable;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable, cudarc};
@@ -80,17 +79,10 @@ pub(crate) fn run_case<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, cas
         let bytes = request.workspace_bytes(&env).expect("it is in order");
         // Ties are counted among collected keys.
         assert!(bytes > 0 || !(case.tells_kth && case.tells_ties) || case.keys.is_empty() || case.k == 0);
-        // Any bytes, or in one case of three a workspace that is kept zero at its end.
-        let extra = if case.seed.is_multiple_of(3) { ZEROED_WORKSPACE_EXTRA } else { 0 };
-        workspace = stream.clone_htod(&vec![if extra > 0 { 0 } else { 0xa7u8 }; bytes.max(1) + extra]).expect("the GPU has room");
-        // SAFETY: it is new, and zero.
-        let request = if extra > 0 { unsafe { request.zeroed_workspace(&mut workspace) } } else { request.workspace(&mut workspace) };
+        workspace = stream.clone_htod(&vec![0xa7u8; bytes.max(1)]).expect("the GPU has room");
+        let request = request.workspace(&mut workspace);
         kernel = of_gpu(&request.plan(&env).expect("it is in order")).kernel;
         request.run(&env).expect("it is in order");
-        if extra > 0 && bytes > 0 {
-            let end = stream.clone_dtoh(&workspace.slice(bytes..)).unwrap_or_else(|_| panic!("{kernel} failed"));
-            assert!(end.iter().all(|&byte| byte == 0), "{kernel} has left a counter");
-        }
         if hostile::are_changing() {
             let failed = format!("{kernel} failed");
             case.check_rest(&stream.clone_dtoh(&keys_out).expect(&failed), &stream.clone_dtoh(&indices_out).expect(&failed));

@@ -27,6 +27,7 @@ pub(crate) fn add(tests: &mut Tests) {
     }
     add!(options_cost_no_launch, "2");
     add!(options_cost_no_launch_of_a_group, "132");
+    add!(counters_spare_the_fill, "8");
     add!(short_rows_in_wide_buffers, "132");
     add!(ragged_segments_by_their_mean, "2");
     add!(no_keys_are_slow, "132");
@@ -179,10 +180,7 @@ impl Call<'_> {
         .require_contract(contract)
         .unwrap();
         let bytes = request.workspace_bytes(&env).unwrap();
-        let work = counted(stream, &keys, || {
-            // SAFETY: it is new, and zero.
-            unsafe { request.zeroed_workspace(&mut workspace) }.run(&env).unwrap()
-        });
+        let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
 
         let indices = stream.clone_dtoh(&indices).unwrap();
         for (row, indices) in host.chunks(pitch).zip(indices.chunks(k)).filter(|_| options.is_empty()) {
@@ -345,6 +343,34 @@ fn multiprocessors_read_alike() {
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
         assert!(2 * work.most_read <= 3 * work.read / 132, "{rows} x {pitch}: {work:?}");
         assert!(!work.is_cooperative && work.steps == ["memset", "serving_32_t1024"], "{work:?}");
+    }
+}
+
+/// Each call must leave them zero for the next, also one whose sample has misled. A split row passes twelve barriers.
+fn counters_spare_the_fill() {
+    let (stream, len) = (&stream(), 100_000);
+    let gpu = Gpu::on(stream.clone()).unwrap().with_candidate(divided(Family::ServingLarge));
+    // SAFETY: all calls are on one stream.
+    let gpu = unsafe { gpu.clone().with_counters(&cluster_topk::gpu::Counters::new(&gpu).unwrap()) }.unwrap();
+    for (nth, variant) in
+        [ServingVariant::Usual, ServingVariant::Misled, ServingVariant::Usual].into_iter().enumerate()
+    {
+        let on_host = Vec::from_iter((0..2 * len).map(|index| ((index + nth) * 7919 % 1_000_003) as f32));
+        let (keys, mut expected) = (stream.clone_htod(&on_host).unwrap(), vec![0u32; 2 * 512]);
+        max_indices(Segments::rows(&on_host, 2, len), 512, &mut expected).run(&Env::cpu()).unwrap();
+        let env = Env::gpu(gpu.clone().with_serving_variant(variant)).require((
+            NotGuaranteed,
+            Unspecified,
+            Unsorted,
+        ));
+        let mut out = stream.alloc_zeros::<u32>(2 * 512).unwrap();
+        let request = max_indices(Segments::rows(&keys, 2, len), 512, &mut out);
+        let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
+        let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
+        assert!(work.steps == ["serving_32_t1024"] && (work.path[0] == 12 || nth == 1), "{work:?}");
+        let mut found = stream.clone_dtoh(&out).unwrap();
+        found.chunks_mut(512).chain(expected.chunks_mut(512)).for_each(<[u32]>::sort_unstable);
+        assert_eq!(found, expected);
     }
 }
 

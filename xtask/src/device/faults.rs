@@ -36,7 +36,7 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// loops over keys, but for those that go over all keys again when a sample was misleading. So does `sampled_cluster`, whose loops that sample and
 /// filter have no spill. The kernels that sort by groups spill about 60 times a
 /// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they rewrite keys, too.
-/// On sm_90 and sm_100 the serving kernels do not spill, but for two words, once a row, in single blocks with keys of 16 bits.
+/// On sm_80 and sm_90 the serving kernels do not spill. On sm_100 their clusters spill two words for keys of 16 bits.
 /// Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
@@ -71,8 +71,7 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("warp_options_16_by_length", "sm_", 400),
     ("warp_options_32_by_length", "sm_", 450),
     ("serving_", "sm_120", 104),
-    ("serving_16", "sm_", 16),
-    ("serving_16", "sm_80", 40),
+    ("serving_cluster_16", "sm_100", 28),
     ("delegates_workspace_options_", "sm_", 1100),
     ("sampled_cooperative_options_", "sm_", 1300),
     ("sampled_cooperative_options_16", "sm_", 1700),

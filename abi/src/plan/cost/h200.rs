@@ -1,4 +1,4 @@
-//! Fitted to the measurements in `benches/fit/`. `cargo xtask plan fit` writes this file.
+//! Fitted to the measurements in `benches/fit/`, which have no streamed rows: their costs are guesses. `cargo xtask plan fit` writes this file.
 
 use super::{CostModel, ReadCosts, ServingCosts, Time};
 
@@ -72,15 +72,16 @@ pub(super) const MODEL: CostModel = CostModel {
     unlisted_kilo_item: 3186,
     overflow_kib: 439,
     serving: ServingCosts {
-        launch: 423,
-        search: 1241,
+        launch: 596,
+        search: 1121,
         exchange: 437,
         batch: 54,
         kilo_thread: 3400,
         usual_kilo_thread: 1819,
         kilo_slot: 221,
         kilo_key: 93,
-        idle_percent: 37,
+        idle_percent: 34,
+        stream: [1600, 245],
         sample: 2000,
         streaming_kilo_thread: 1500,
         streamed_kilo_key: 45,
@@ -88,6 +89,6 @@ pub(super) const MODEL: CostModel = CostModel {
         division: 1200,
         handover: 1800,
         kilo_item: 163,
-        mebibyte: 313,
+        mebibyte: 345,
     },
 };

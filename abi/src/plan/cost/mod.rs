@@ -77,6 +77,8 @@ pub struct ServingCosts {
     pub kilo_key: u64,
     /// By how many percent instructions take longer with half of the threads that a multiprocessor can run.
     pub idle_percent: u64,
+    /// What stands for `batch` and `mebibyte` in a stream.
+    pub stream: [u64; 2],
     /// What a block waits for its sample.
     pub sample: u64,
     /// The instructions of 1,024 threads for a streamed row, without those for keys.

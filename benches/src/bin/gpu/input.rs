@@ -69,8 +69,7 @@ macro_rules! with_request {
             ($begun:expr) => {{
                 let request = extras::with_options($begun, (options, shape), &*mask, kth, better);
                 let $request = match &mut $input.workspace {
-                    // SAFETY: `plan` has made it of zeros, and only these calls use it, on one stream.
-                    Some(workspace) => unsafe { request.zeroed_workspace(workspace) },
+                    Some(workspace) => request.workspace(workspace),
                     None => request,
                 };
                 $body
@@ -169,9 +168,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         let env = &setting.env(gpu)?;
         self.workspace = None;
         let bytes = with_request!(self, setting, 0, |request| request.workspace_bytes(env)?);
-        self.workspace = (bytes > 0)
-            .then(|| gpu.stream().alloc_zeros::<u8>(bytes + cluster_topk::ZEROED_WORKSPACE_EXTRA))
-            .transpose()?;
+        self.workspace = (bytes > 0).then(|| gpu.stream().alloc_zeros::<u8>(bytes)).transpose()?;
         Ok(with_request!(self, setting, 0, |request| request.plan(env)?))
     }
 

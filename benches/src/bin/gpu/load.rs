@@ -17,7 +17,10 @@ pub(crate) fn engine(ordinal: usize) -> Result<Gpu, Box<dyn Error>> {
     let context = CudaContext::new(ordinal)?;
     // SAFETY: everything runs on one stream, so nothing needs events; a capture could not wait for them.
     unsafe { context.disable_event_tracking() };
-    Ok(Gpu::on(context.new_stream()?)?)
+    let gpu = Gpu::on(context.new_stream()?)?;
+    let counters = cluster_topk::gpu::Counters::new(&gpu)?;
+    // SAFETY: the benchmark launches all calls and graphs on this one stream.
+    Ok(unsafe { gpu.with_counters(&counters) }?)
 }
 
 /// Prints how long each family of kernels takes to load: for keys as wide as `only`, or else for each width.

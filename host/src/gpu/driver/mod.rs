@@ -3,6 +3,7 @@
 
 #[cfg(test)]
 pub(super) mod built;
+pub(super) mod counters;
 pub(super) mod default_stream;
 pub(super) mod embedded;
 pub(super) mod graph;

@@ -221,7 +221,6 @@ pub(crate) fn run<K: Key>(
         fill: call.fill,
         fills_to_pitch: call.fills_to_pitch,
         workspace: None,
-        is_workspace_zeroed: false,
     };
     call.workspace = staging.workspace(gpu.workspace_bytes(&call, spec)?)?;
     gpu.run(call, spec)?;

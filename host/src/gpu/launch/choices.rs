@@ -2,7 +2,7 @@
 //! does on the host.
 
 use crate::gpu::tuning::Tuned;
-use cluster_topk_abi::plan::{Candidate, Choice, Demand, NoPlan, Planner};
+use cluster_topk_abi::plan::{Around, Candidate, Choice, Demand, NoPlan, Planner};
 use cluster_topk_abi::selector::BackendOverride;
 use std::cell::RefCell;
 
@@ -19,7 +19,7 @@ pub(super) struct Preference<'t> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Chosen {
     pub(super) choice: Choice,
-    /// Whether the planner would take another candidate.
+    /// Whether the selection within a compaction takes this candidate, too, and not the planner's.
     pub(super) overrules: bool,
     /// If a table has an entry for the call: that it was taken, or why not.
     pub(super) entry: Option<Result<(), &'static str>>,
@@ -63,23 +63,30 @@ fn answer(
     backend: BackendOverride,
     workspace: u64,
 ) -> Result<Chosen, NoPlan> {
-    let mut planned = planner.choose(demand, backend, workspace)?;
     let entry = pinned.map(Ok).or_else(|| table?.find(demand, planner, backend));
-    let preferred = entry.map(|entry| match entry? {
-        same if same == planned.candidate => Ok(Choice { wanted_workspace: None, ..planned }),
+    let offer = entry
+        .map(|entry| planner.candidate(entry?, demand, backend).ok_or("its launch cannot serve this call"));
+    let told = |entry: Option<_>| entry.filter(|_| pinned.is_none());
+    if let Some(Ok(offer)) = offer
+        && offer.whole_workspace() <= workspace
+    {
+        let compacts = matches!(offer.demand.around, Around::Compaction(_));
+        let overrules = compacts && planner.choose(demand, backend, u64::MAX)?.candidate != offer.candidate;
+        return Ok(Chosen {
+            choice: Choice { why: "the least time by measurement", ..offer },
+            overrules,
+            entry: told(Some(Ok(()))),
+        });
+    }
+    let mut choice = planner.choose(demand, backend, workspace)?;
+    let entry = offer.map(|offer| match offer? {
+        same if same.candidate == choice.candidate => Ok(()),
         other => {
-            let offer = planner.candidates(demand, backend).find(|offer| offer.candidate == other);
-            let offer = offer.ok_or("its launch cannot serve this call")?;
-            if offer.whole_workspace() > workspace {
-                planned.wanted_workspace = Some(offer.whole_workspace());
-                return Err("its launch needs a larger workspace");
-            }
-            Ok(Choice { why: "the least time by measurement", ..offer })
+            choice.wanted_workspace = Some(other.whole_workspace());
+            Err("its launch needs a larger workspace")
         }
     });
-    let choice = preferred.and_then(Result::ok).unwrap_or(planned);
-    let entry = preferred.filter(|_| pinned.is_none()).map(|preferred| preferred.map(drop));
-    Ok(Chosen { choice, overrules: choice.candidate != planned.candidate, entry })
+    Ok(Chosen { choice, overrules: false, entry: told(entry) })
 }
 
 #[cfg(test)]

@@ -84,9 +84,7 @@ impl<'p> LoweredCall<'p> {
         let call = choice.sort.map_or(call, |sort| OrderParams::of(call, sort.rows, start).selection());
         let launch = if of_warps { choice.warps? } else { choice.launch };
         if let Some(plan) = launch.serving {
-            let kept = self.planned.numbers.workspace.filter(|_| self.planned.numbers.zeroed > 0);
-            let counters = kept.map_or(workspace, |kept| self.workspace() + kept.len as u64);
-            let addresses = [counters, workspace + launch.zeroed_bytes];
+            let addresses = [self.planned.counters.unwrap_or(workspace), workspace + launch.zeroed_bytes];
             return Some(Params::Serving(ServingParams::of(
                 call,
                 plan,

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::gpu::driver::{self, Function};
 use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
 use crate::gpu::lower::{DeviceCall, DeviceShape, SegmentsForm};
-use crate::gpu::{DeviceMemory, Gpu};
+use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
@@ -27,6 +27,8 @@ pub(crate) struct Planned {
     pub(super) compact: Option<WorkspaceLayout>,
     /// The selection that then sorts them by index.
     pub(super) places: Option<Selection>,
+    /// The address of the engine's counters, if it has any.
+    pub(super) counters: Option<u64>,
 }
 
 /// An ordinary call: the whole one, or a part of one whose items go through the workspace.
@@ -68,6 +70,7 @@ impl Gpu {
             items: Selection { shape, choice: chosen.choice },
             compact: None,
             places: None,
+            counters: self.counters.as_ref().map(Counters::address),
         };
         let Some(layout) = layout.filter(|_| chosen.choice.demand.around == around) else {
             return Ok(planned);

@@ -29,6 +29,8 @@ pub(super) struct Written {
     /// For unsorted output: of each segment the sum of its items' hashes. The items are then zero in `bytes`.
     sums: Vec<u64>,
     bytes: Vec<Vec<u8>>,
+    /// The elements of items that are as they were.
+    pub(super) unwritten: usize,
 }
 
 /// Device memory, and its address. It is used on `stream` alone.
@@ -91,6 +93,13 @@ impl Rehearsal {
             .map(|output| stream.clone_dtoh(&output.bytes).map_err(failed("cuMemcpyDtoH")));
         let mut bytes = copied.collect::<Result<Vec<_>, _>>()?;
         driver::wait_for(stream)?;
+        let of_items = self
+            .outputs
+            .iter()
+            .zip(&bytes)
+            .filter_map(|(output, bytes)| Some(bytes.chunks(output.items?.0.max(1))));
+        let unwritten =
+            of_items.flatten().filter(|element| element.iter().all(|&byte| byte == UNWRITTEN as u8)).count();
         let is_ordered = self.numbers.contract.is_sorted() || self.numbers.contract.is_by_index();
         let (segments, inner) =
             (if is_ordered { 0 } else { shape.num_segments as usize }, shape.axis.inner.max(1) as usize);
@@ -110,6 +119,6 @@ impl Rehearsal {
             (0..shape.max_k.min(shape.max_size) as usize).map(hash).fold(0, u64::wrapping_add)
         };
         let sums = (0..segments).map(sum).collect();
-        Ok(Written { sums, bytes })
+        Ok(Written { sums, bytes, unwritten })
     }
 }

@@ -77,7 +77,7 @@ impl Steps {
         self.0.push(Step { work: Work::Launch { job, kernel, shape, is_cooperative }, workspace });
     }
 
-    /// Adds the steps of a selection whose workspace starts at `start`. A call that `has_counters` keeps them zero behind its workspace.
+    /// Adds the steps of a selection whose workspace starts at `start`. If the engine `has_counters`, a divided launch needs none there.
     fn select(&mut self, part: Part, choice: &Choice, start: u64, has_counters: bool) {
         let span = |from: u64, bytes: u64| {
             start.saturating_add(from)..start.saturating_add(from).saturating_add(bytes)
@@ -125,7 +125,7 @@ impl Planned {
     pub(super) fn steps(&self) -> Steps {
         let (Self { numbers, shape, items, places, .. }, mut steps) = (self, Steps::default());
         let Some(layout) = &self.compact else {
-            steps.select(Part::Items, &items.choice, 0, numbers.zeroed > 0);
+            steps.select(Part::Items, &items.choice, 0, self.counters.is_some());
             if items.choice.demand.around == Around::MapIndices {
                 steps.launch(Job::MapIndices, map_indices::launch(shape), false, 0..0);
             }
@@ -144,9 +144,9 @@ impl Planned {
             steps.fill(layout.selected_offset..layout.sorted_offset, u32::MAX);
         }
         // The two selections use the same memory, one after the other.
-        steps.select(Part::Items, &items.choice, layout.rest_offset, numbers.zeroed > 0);
+        steps.select(Part::Items, &items.choice, layout.rest_offset, self.counters.is_some());
         places.iter().for_each(|places| {
-            steps.select(Part::Places, &places.choice, layout.rest_offset, numbers.zeroed > 0)
+            steps.select(Part::Places, &places.choice, layout.rest_offset, self.counters.is_some())
         });
         compact(&mut steps, &compact::Job::AFTER);
         steps

@@ -4,7 +4,6 @@ use super::choices::Chosen;
 use super::params::LoweredCall;
 use super::planned::Planned;
 use super::rehearsal::{Rehearsal, Written, allocated};
-use crate::ZEROED_WORKSPACE_EXTRA;
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::driver::embedded::MODULES_HASH;
@@ -90,11 +89,7 @@ impl Gpu {
             return self.run(call, spec).map(|()| Report { scope: None, trials: Vec::new() });
         }
         self.make_current()?;
-        let given = planned.numbers.workspace.take();
-        let limit = given.map_or(u64::MAX, |given| given.len as u64);
-        if given.is_none() || planned.numbers.zeroed > 0 {
-            planned.numbers.zeroed = ZEROED_WORKSPACE_EXTRA;
-        }
+        let limit = planned.numbers.workspace.take().map_or(u64::MAX, |given| given.len as u64);
         call.workspace = None;
         let mut streams = StreamOrder::new(&self.stream, Lifetimes::Ordered);
         acquire(&mut call, &mut planned.numbers, &mut streams)?;
@@ -135,7 +130,10 @@ impl Gpu {
                     timed.push((nth, tuner.time(&graph)?, graph));
                     second_round += begin.elapsed();
                 }
-                Ok(false) => trials[nth].outcome = Outcome::Wrong,
+                Ok(false) => {
+                    trials[nth].outcome = Outcome::Wrong;
+                    tuner.clear_counters()?;
+                }
                 Err(error) if matches!(error, Error::Jit { .. }) || error.is_out_of_memory() => {
                     trials[nth].outcome = Outcome::Failed(error.to_string());
                 }
@@ -168,14 +166,12 @@ impl Tuner<'_> {
         let mut planned =
             self.gpu.clone().with_candidate(candidate).plan_kernels(numbers, self.spec, self.limit)?;
         self.gpu.load(&planned)?;
-        let bytes = (planned.steps().workspace_bytes() as usize).next_multiple_of(16) + numbers.zeroed;
+        let bytes = planned.steps().workspace_bytes() as usize;
         if self.workspaces.last().is_none_or(|(largest, _)| largest.len() < bytes) {
             self.workspaces.push(allocated(&self.gpu.stream, bytes)?);
         }
-        planned.numbers.workspace = self
-            .workspaces
-            .last()
-            .map(|(buffer, address)| Region { address: *address, len: buffer.len() - numbers.zeroed });
+        planned.numbers.workspace =
+            self.workspaces.last().map(|&(_, address)| Region { address, len: bytes });
         Ok(planned)
     }
 
@@ -189,9 +185,11 @@ impl Tuner<'_> {
         unsafe { steps.enqueue(&functions, &lowered, stream) }
     }
 
-    /// What a candidate writes under the strictest contract that takes the same kernels. All right ones then select the same items.
-    fn written(&mut self, candidate: Candidate) -> Result<Written, Error> {
-        let Contract { tie_break, ordering, .. } = self.rehearsal.numbers.contract;
+    /// What a candidate writes under the strictest contract that takes the same kernels. All right ones then select the same items. And how many
+    /// slots it leaves unwritten under the caller's contract, which may take other steps.
+    fn written(&mut self, candidate: Candidate) -> Result<(Written, usize), Error> {
+        let own = self.rehearsal.numbers;
+        let Contract { tie_break, ordering, .. } = own.contract;
         let contract = Contract {
             determinism: Determinism::GpuToGpu,
             tie_break: if tie_break == TieBreak::Unspecified {
@@ -205,9 +203,23 @@ impl Tuner<'_> {
                 ordering
             },
         };
-        let (planned, stream) =
-            (self.planned(candidate, DeviceCall { contract, ..self.rehearsal.numbers })?, &self.gpu.stream);
-        self.rehearsal.written(&planned.shape, stream, || self.launch(&planned, stream.cu_stream()))
+        let mut under = |numbers| {
+            let (planned, stream) = (self.planned(candidate, numbers)?, &self.gpu.stream);
+            self.rehearsal.written(&planned.shape, stream, || self.launch(&planned, stream.cu_stream()))
+        };
+        let strict = under(DeviceCall { contract, ..own })?;
+        let unwritten = if contract == own.contract { strict.unwritten } else { under(own)?.unwritten };
+        Ok((strict, unwritten))
+    }
+
+    /// A wrong launch may have left them in any state.
+    #[allow(unsafe_code, reason = "a fill takes an address")]
+    fn clear_counters(&self) -> Result<(), Error> {
+        // SAFETY: whoever gave them to the engine has promised that they are used in the order of its stream.
+        self.gpu
+            .counters
+            .iter()
+            .try_for_each(|counters| unsafe { counters.clear(self.gpu.stream.cu_stream()) })
     }
 
     fn graph(&mut self, candidate: Candidate) -> Result<Graph, Error> {

@@ -231,7 +231,6 @@ impl WorkspaceLayout {
             fill: None,
             indexer: Indexer::NONE,
             workspace: self.rest_of(workspace),
-            zeroed: call.zeroed,
         })
     }
 

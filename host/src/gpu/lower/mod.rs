@@ -352,8 +352,6 @@ pub struct DeviceCall {
     pub indexer: Indexer,
     /// Device memory beside the outputs, in bytes.
     pub workspace: Option<Region>,
-    /// The zero bytes behind it, which kernels leave so. If there are any, they have room for the counters of any launch.
-    pub zeroed: usize,
 }
 
 impl DeviceCall {
@@ -401,11 +399,6 @@ impl DeviceCall {
             key[..size_of::<K>()].copy_from_slice(bytemuck::bytes_of(&fill.key));
             Fill { key: u64::from_le_bytes(key), value: fill.value, index: fill.index }
         });
-        let workspace = call.workspace.as_ref().map(M::view_mut_len::<u8>);
-        // The counters begin at a multiple of 16. A buffer that is too short for them has room for nothing.
-        let zeroed = workspace
-            .filter(|_| call.is_workspace_zeroed)
-            .map_or(0, |len| len.min(crate::request::COUNTERS + len % 16));
         Self {
             key_type: K::TYPE,
             direction: call.direction,
@@ -433,8 +426,7 @@ impl DeviceCall {
             keys_pitch: call.keys_pitch,
             fill,
             indexer: Indexer::of(call),
-            workspace: workspace.map(|len| Region::of_len(len - zeroed)),
-            zeroed,
+            workspace: call.workspace.as_ref().map(|bytes| Region::of_len(M::view_mut_len::<u8>(bytes))),
         }
     }
 }

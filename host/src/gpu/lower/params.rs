@@ -117,12 +117,7 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
         let name = BufferName::Workspace;
         let given = call.workspace.ok_or(Error::WorkspaceMissing { required: workspace_bytes })?;
         long_enough(name, workspace_bytes.into(), given.len)?;
-        workspace = buffers.written(
-            name,
-            Region { len: given.len + call.zeroed, ..given },
-            1,
-            const { Workspace::ALIGN as usize },
-        )?;
+        workspace = buffers.written(name, given, 1, const { Workspace::ALIGN as usize })?;
     }
     no_overlap(&buffers.written, &buffers.read)?;
     Ok(Lowered { params, workspace })

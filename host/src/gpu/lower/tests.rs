@@ -44,7 +44,6 @@ const CALL: DeviceCall = DeviceCall {
     fill: None,
     indexer: super::Indexer::NONE,
     workspace: None,
-    zeroed: 0,
 };
 
 fn lowered(call: &DeviceCall) -> Result<KernelParams, Error> {

@@ -3,7 +3,8 @@
 use super::table::Entry;
 use super::{Class, Scope, Table};
 use core::ops::RangeInclusive;
-use serde_json::{Value, json};
+use miniserde::json::{self, Number, Value};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -98,12 +99,21 @@ impl Table {
 fn text(table: &Table) -> String {
     let line = |Entry { scope: Scope { gpu, multiprocessors, modules, class }, candidate }: &Entry| {
         let [rows, length, k] =
-            [&class.rows, &class.length, &class.k].map(|range| [range.start(), range.end()]);
-        let entry = json!({
-            "gpu": gpu, "multiprocessors": multiprocessors, "modules": modules, "key_bits": class.key_bits, "rows": rows, "length": length, "k": k,
-            "order": class.order, "lengths": class.lengths, "options": class.options, "candidate": candidate,
-        });
-        format!("\n  {entry}")
+            [&class.rows, &class.length, &class.k].map(|range| [*range.start(), *range.end()]);
+        let fields: [(_, &dyn miniserde::Serialize); 11] = [
+            ("gpu", gpu),
+            ("multiprocessors", multiprocessors),
+            ("modules", modules),
+            ("key_bits", &class.key_bits),
+            ("rows", &rows),
+            ("length", &length),
+            ("k", &k),
+            ("order", &class.order),
+            ("lengths", &class.lengths),
+            ("options", &class.options),
+            ("candidate", candidate),
+        ];
+        format!("\n  {}", json::to_string(&BTreeMap::from(fields)))
     };
     format!(
         "{{\"version\": {VERSION}, \"entries\": [{}\n]}}\n",
@@ -112,14 +122,15 @@ fn text(table: &Table) -> String {
 }
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Table, Fault> {
-    let file: Value = serde_json::from_slice(bytes).map_err(|error| Fault::Damaged(error.to_string()))?;
-    match field(&file, "version", |version| version.as_u64().filter(|&version| version > 0))
+    let file = str::from_utf8(bytes).ok().and_then(|text| json::from_str::<Value>(text).ok());
+    let file = file.ok_or_else(|| Fault::Damaged("it is not JSON".into()))?;
+    match field(&file, "version", |version| number(version).filter(|&version| version > 0))
         .map_err(Fault::Damaged)?
     {
         VERSION => {}
         newer => return Err(Fault::Version(newer)),
     }
-    let entries = field(&file, "entries", Value::as_array).map_err(Fault::Damaged)?.iter().zip(1..);
+    let entries = field(&file, "entries", array).map_err(Fault::Damaged)?.iter().zip(1..);
     let entries = entries.map(|(value, nth)| {
         entry(value).map_err(|reason| Fault::Damaged(format!("in entry {nth}, {reason}")))
     });
@@ -127,29 +138,38 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Table, Fault> {
 }
 
 fn field<'v, T>(object: &'v Value, name: &str, read: impl Fn(&'v Value) -> Option<T>) -> Result<T, String> {
-    read(&object[name]).ok_or_else(|| format!("`{name}` is missing or has a wrong value"))
+    let value = if let Value::Object(fields) = object { fields.get(name) } else { None };
+    value.and_then(read).ok_or_else(|| format!("`{name}` is missing or has a wrong value"))
+}
+
+const fn number(value: &Value) -> Option<u64> {
+    if let Value::Number(Number::U64(number)) = value { Some(*number) } else { None }
+}
+
+fn array(value: &Value) -> Option<&[Value]> {
+    if let Value::Array(values) = value { Some(values) } else { None }
 }
 
 fn entry(value: &Value) -> Result<Entry, String> {
     fn string(value: &Value) -> Option<String> {
-        value.as_str().map(String::from)
+        if let Value::String(text) = value { Some(text.clone()) } else { None }
     }
     fn range(value: &Value) -> Option<RangeInclusive<u64>> {
-        let [least, most] = &value.as_array()?[..] else { return None };
-        Some(least.as_u64()?..=most.as_u64()?).filter(|range| !range.is_empty())
+        let [least, most] = array(value)? else { return None };
+        Some(number(least)?..=number(most)?).filter(|range| !range.is_empty())
     }
     let class = Class {
-        key_bits: field(value, "key_bits", Value::as_u64)?,
+        key_bits: field(value, "key_bits", number)?,
         rows: field(value, "rows", range)?,
         length: field(value, "length", range)?,
         k: field(value, "k", range)?,
         order: field(value, "order", string)?,
         lengths: field(value, "lengths", string)?,
-        options: field(value, "options", |options| options.as_array()?.iter().map(string).collect())?,
+        options: field(value, "options", |options| array(options)?.iter().map(string).collect())?,
     };
     let scope = Scope {
         gpu: field(value, "gpu", string)?,
-        multiprocessors: field(value, "multiprocessors", Value::as_u64)?,
+        multiprocessors: field(value, "multiprocessors", number)?,
         modules: field(value, "modules", string)?,
         class,
     };
@@ -191,8 +211,8 @@ mod tests {
         fs::create_dir_all(&folder).unwrap();
         assert!(matches!(Table::load(&file), Err(TableError::Io { .. })));
         for (damaged, why) in [
-            (String::new(), "is damaged: EOF"),
-            (FIRST[..100].into(), "is damaged: EOF"),
+            (String::new(), "is damaged: it is not JSON"),
+            (FIRST[..100].into(), "is damaged: it is not JSON"),
             ("[]".into(), "is damaged: `version`"),
             (FIRST.replace("[513,1024]", "[1024,513]"), "is damaged: in entry 2, `rows`"),
             (FIRST.replace(":132", ":-1"), "is damaged: in entry 1, `multiprocessors`"),

@@ -69,10 +69,11 @@ fn time(
     let (waves, of_busiest) = (rows.div_ceil(at_once), (rows * u64::from(resident)).div_ceil(at_once));
     let exchange = if is_shared && width > 1 { costs.exchange * u64::from(width.ilog2() + 2) } else { 0 };
     let bytes = len * u64::from(demand.key_width.bytes());
-    let of_device = (rows.saturating_mul((bytes * costs.mebibyte) >> 10) >> 10)
+    let [batch, mebibyte] = if is_usual || holds { [costs.batch, costs.mebibyte] } else { costs.stream };
+    let of_device = (rows.saturating_mul((bytes * mebibyte) >> 10) >> 10)
         .saturating_mul(Limits::H200.multiprocessors.into())
         / u64::from(limits.multiprocessors);
-    let reading = of_device.max(waves.saturating_mul(costs.batch * bytes / (in_flight * parts)));
+    let reading = of_device.max(waves.saturating_mul(batch * bytes / (in_flight * parts)));
     // With fewer threads than it can run, a multiprocessor waits for each of their instructions.
     let idle = u64::from(Limits::THREADS_AT_ONCE) / (threads * of_busiest.clamp(1, resident.into())) - 1;
     let computing =

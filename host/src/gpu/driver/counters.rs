@@ -1,0 +1,85 @@
+//! The counters of divided launches, if the caller keeps them.
+
+use super::{failed, set_words};
+use crate::error::{BufferName, Error};
+use crate::gpu::Gpu;
+use cluster_topk_abi::params::ServingPlan;
+use cudarc::driver::{CudaContext, result};
+use std::sync::Arc;
+
+/// Enough for the most rows that a launch splits.
+const BYTES: u64 = ServingPlan::MAX_BLOCKS as u64 / 2 * ServingPlan::COUNTER_BYTES;
+
+/// 8 KiB of device memory that is zeroed once, and that every call leaves zero.
+///
+/// A launch that divides rows by their lengths counts its blocks in the workspace, so a fill of that runs in front of it. An engine
+/// [with these counters](Gpu::with_counters) needs no fill. Clones share the memory.
+#[derive(Clone, Debug)]
+pub struct Counters(Arc<Allocation>);
+
+#[derive(Debug)]
+struct Allocation {
+    address: u64,
+    context: Arc<CudaContext>,
+}
+
+impl Counters {
+    /// New ones, for the engines in the context of `gpu`. Make them outside of captures. It does not wait for the engine's stream.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Driver`].
+    pub fn new(gpu: &Gpu) -> Result<Self, Error> {
+        gpu.make_current()?;
+        // SAFETY: the memory is zeroed before anything reads it.
+        let address = unsafe { result::malloc_sync(BYTES as usize) }.map_err(failed("cuMemAlloc"))?;
+        let counters = Self(Arc::new(Allocation { address, context: gpu.stream.context().clone() }));
+        let stream = result::stream::create(result::stream::StreamKind::NonBlocking)
+            .map_err(failed("cuStreamCreate"))?;
+        // SAFETY: the stream and the memory are this function's own, here and below.
+        let zeroed = unsafe { counters.clear(stream) };
+        // SAFETY: as above.
+        let waited = unsafe { result::stream::synchronize(stream).and(result::stream::destroy(stream)) };
+        zeroed.and(waited.map_err(failed("cuStreamSynchronize"))).map(|()| counters)
+    }
+
+    pub(in crate::gpu) fn address(&self) -> u64 {
+        self.0.address
+    }
+
+    /// # Safety
+    ///
+    /// The stream is live, and ordered with every launch that uses the counters.
+    pub(in crate::gpu) unsafe fn clear(&self, stream: cudarc::driver::sys::CUstream) -> Result<(), Error> {
+        // SAFETY: the caller's promise; that is the whole allocation.
+        unsafe { set_words(stream, self.0.address, BYTES, 0) }
+    }
+}
+
+impl Gpu {
+    /// The same engine, whose divided launches use these [`Counters`] in place of a fill.
+    ///
+    /// # Safety
+    ///
+    /// No two calls with the same counters run at once. That holds for the calls of one stream, but not for graphs that are launched side by side.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::WrongDevice`] if they were made in another context.
+    pub unsafe fn with_counters(self, counters: &Counters) -> Result<Self, Error> {
+        if counters.0.context.cu_ctx() != self.stream.context().cu_ctx() {
+            return Err(Error::WrongDevice { buffer: BufferName::Workspace });
+        }
+        Ok(Self { counters: Some(counters.clone()), ..self })
+    }
+}
+
+impl Drop for Allocation {
+    fn drop(&mut self) {
+        // Launches may still use it. Errors cannot be returned from here.
+        if self.context.synchronize().is_ok() {
+            // SAFETY: the memory is this object's own, and the context has no work left.
+            let _ = unsafe { result::free_sync(self.address) };
+        }
+    }
+}
