@@ -104,20 +104,21 @@ fn equal_keys_do_not_delay_the_first_thread() {
 fn every_launch_is_checked_once_for_the_fit() {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-written.csv");
     let text = benchmark(&["--fit", file.to_str().unwrap(), "--fit-only=plain", "bf16,1,17000,10"]);
-    let launches: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# choice ")).collect();
-    let all = "held-cluster-w2 held-cluster-w8 held-cluster-w4 held-cluster-long-w1 held-cluster-long-w8 held-cluster-long-w4 \
-               held-cluster-long-w2 held-workspace delegates-workspace sampled-cluster-w8 sampled-cluster-w4 sampled-cluster-w2 \
-               sampled-cluster-w1 sampled-block sampled-cooperative cluster-radix-w4-s1 serving-t256 serving-t512 serving-t1024 \
-               serving-cluster-t256-w8 serving-cluster-t256-w4 serving-cluster-t256-w2 \
-               serving-cluster-t512-w4 serving-cluster-t512-w8 serving-cluster-t512-w2 \
-               serving-cluster-t1024-w2 serving-cluster-t1024-w8 serving-cluster-t1024-w4";
+    let mut launches: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# choice ")).collect();
+    let all = "cluster-radix-w4 delegates-workspace held-cluster-long-w1 held-cluster-long-w2 held-cluster-long-w4 held-cluster-long-w8 \
+               held-cluster-w2 held-cluster-w4 held-cluster-w8 held-workspace sampled-cluster-w1 sampled-cluster-w2 sampled-cluster-w4 \
+               sampled-cluster-w8 sampled-cooperative serving-cluster-t1024-w2 serving-cluster-t1024-w4 serving-cluster-t1024-w8 \
+               serving-cluster-t256-w2 serving-cluster-t256-w4 serving-cluster-t256-w8 serving-cluster-t512-w2 serving-cluster-t512-w4 \
+               serving-cluster-t512-w8 serving-t1024 serving-t256 serving-t256-divided serving-t512 serving-t512-divided";
+    assert_eq!(launches[0], "held-cluster-w2", "the planner's choice comes first");
+    launches.sort_unstable();
     assert_eq!(launches.join(" "), all);
     assert_eq!(text.matches("# checked").count(), launches.len());
     assert!(!file.exists(), "nothing was timed");
 
     // Blocks with all their shared memory and with half of it, whichever the cost model prefers.
     let text = benchmark(&["--fit", file.to_str().unwrap(), "--fit-only=plain", "u64,9,16400,5000"]);
-    for launch in ["cluster-radix-w1-s9", "cluster-radix-w1-s5"] {
+    for launch in ["cluster-radix-w1", "cluster-radix-w1-half"] {
         assert!(text.contains(&format!("# choice {launch}\n")), "{text}");
     }
 }

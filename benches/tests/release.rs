@@ -171,9 +171,10 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
         "ours-pairs-nondet-serving-t256+mask full",
     ];
     assert_eq!(Vec::from_iter(calls), expected);
-    let demands =
-        Case::all(&rows).into_iter().map(|case| (case.demand.lengths_vary, case.demand.has_options));
-    assert_eq!(Vec::from_iter(demands), [(true, true), (true, false)]);
+    let demands = Case::all(&rows)
+        .into_iter()
+        .map(|case| (case.demand.lengths_vary, case.demand.has_options, case.is_mixed));
+    assert_eq!(Vec::from_iter(demands), [(true, true, false), (true, false, false), (true, true, true)]);
     // It serves lengths, but options go to another kernel, whose time is not its own.
     let blocks = rows.iter().filter(|row| row.name.contains("-nondet-block-more-threads"));
     assert_eq!(Vec::from_iter(blocks.map(|row| &row.name)), ["ours-index-nondet-block-more-threads"]);

@@ -96,9 +96,12 @@ impl Planner {
         };
         let (mut fastest, mut affordable) = (None::<Choice>, None::<Choice>);
         // Pricing takes the host's time, so the others are priced only if they can win.
-        let is_served = self.forced.is_none()
-            && self.listed(demand, backend, |_, trusts| trusts).any(|offer| offer.is_trusted);
-        for offer in self.listed(demand, backend, |_, trusts| trusts || !is_served) {
+        let is_forced = |one: Candidate, _| self.forced == Some(one.family);
+        let forces = self.forced.is_some() && self.listed(demand, backend, is_forced).next().is_some();
+        let is_served =
+            !forces && self.listed(demand, backend, |_, trusts| trusts).any(|offer| offer.is_trusted);
+        let may_win = |one, trusts| if forces { is_forced(one, trusts) } else { trusts || !is_served };
+        for offer in self.listed(demand, backend, may_win) {
             let beats = |best: Choice| (standing(&offer), offer.time) < (standing(&best), best.time);
             if fastest.is_none_or(beats) {
                 fastest = Some(offer);

@@ -36,9 +36,15 @@ pub(crate) fn add(tests: &mut Tests) {
         "serving_32_t256/1=9.8 serving_32_t512/1=5:5:5:5:5:5:10 serving_32_t1024/1=1:1:1:10:10:10:1:1:1:10 *=10"
     );
     add!(an_entry_counts_where_it_was_measured, "serving_32_t512/1=5 *=10");
-    add!(an_entry_needs_its_workspace, "held_workspace_32/1=5 *=10");
+    add!(an_entry_needs_its_workspace, "delegates_workspace_32/1=2 *=10");
     add!(ranks_share_a_file, "*=10");
-    tests.add("few::the_tuner_finds_every_candidate_right", every_candidate_is_right);
+    // The emulated driver has no times of its own, and a GPU takes none from a test.
+    tests.add_on_emulated("tuning::every_candidate_is_right", &[("EMULATED_TIMES", "*=10")], || {
+        every_candidate_is_right(&gpu());
+    });
+    tests.add("quick::the_tuner_finds_every_candidate_right", |device: &'static Device| {
+        every_candidate_is_right(device.runner.gpu());
+    });
     tests.add("few::no_tuning_during_a_capture", not_during_a_capture);
 }
 
@@ -195,7 +201,7 @@ fn an_entry_needs_its_workspace() {
 
     let mut workspace = gpu.stream().alloc_zeros::<u8>(bytes).unwrap();
     let request = call.of(K).workspace(&mut workspace);
-    assert_eq!(of_gpu(&request.plan(&env).unwrap()).kernel, "held_workspace_32");
+    assert_eq!(of_gpu(&request.plan(&env).unwrap()).kernel, "delegates_workspace_32");
     request.prepare(&env).unwrap();
     begin(gpu.stream());
     // SAFETY: engine and buffers outlive the launch of the graph, which is waited for.
@@ -228,8 +234,7 @@ fn ranks_share_a_file() {
 }
 
 /// So a table changes no result. With lengths on the device and an option the tuner tries other launches.
-fn every_candidate_is_right(device: &'static Device) {
-    let gpu = device.runner.gpu();
+fn every_candidate_is_right(gpu: &Gpu) {
     let (mut call, env) = (Call::new(gpu), Env::gpu(gpu.clone()));
     let lengths = gpu.stream().clone_htod(&[LENGTH as i32, 30]).unwrap();
     let plain = call.tune(gpu);

@@ -5,7 +5,7 @@ use crate::params::{LaunchParams, ServingPlan};
 use crate::policy::{WarpMemory, word_bytes};
 
 /// The largest k that a warp selects fast.
-const FEW_ITEMS: u32 = 128;
+pub(super) const FEW_ITEMS: u32 = 128;
 
 pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let (Tile { keys_per_thread: keys_of_lane, .. }, kernel, _) =

@@ -31,9 +31,14 @@ impl Gpu {
     pub(crate) fn describe(&self, planned: &Planned, spec: &Spec, reason: &str) -> Plan {
         let (Planned { numbers, shape, chosen, items, compact, places, .. }, steps) =
             (planned, planned.steps());
-        let choice @ Choice { launch, sort, why, .. } = &items.choice;
+        let choice @ Choice { warps, sort, why, .. } = &items.choice;
+        // Warps take most rows, if there are any.
+        let launch = &warps.unwrap_or(choice.launch);
         let FamilyWords { backend, worker, .. } = launch.family.words();
-        let is_further = |job| !matches!(job, Job::Select(Part::Items, _) | Job::Sort(Part::Items));
+        let is_further = |job| match job {
+            Job::Select(Part::Items, _) => warps.is_some(),
+            job => !matches!(job, Job::SelectShort(Part::Items) | Job::Sort(Part::Items)),
+        };
         let mut further_kernels: Vec<_> = steps
             .launches()
             .filter(|&(job, ..)| is_further(job))
@@ -49,7 +54,7 @@ impl Gpu {
             compute_capability: self.planner.capability,
             backend,
             why,
-            worker: if choice.candidate.form == Form::Divided {
+            worker: if choice.candidate.form == Form::Divided && warps.is_none() {
                 "a wave of thread blocks, divided by the lengths"
             } else {
                 worker

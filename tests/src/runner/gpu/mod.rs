@@ -179,7 +179,8 @@ impl GpuRunner {
             }
             (forced, _) => panic!("{forced:?} was not heeded: {plan}"),
         }
-        let of_split_rows = if gpu.worker.contains("divided") { gpu.workspace_bytes } else { 0 };
+        let may_split = gpu.worker.contains("divided") || gpu.kernel.ends_with("_by_length");
+        let of_split_rows = if may_split { gpu.workspace_bytes } else { 0 };
         let of_order = gpu.order.as_ref().map_or(of_split_rows, |order| order.workspace_bytes);
         let planned = gpu.grid.as_ref().map_or(of_order, |grid| grid.workspace_bytes);
         assert_eq!(planned, workspace_bytes, "{plan}");

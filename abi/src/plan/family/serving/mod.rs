@@ -58,8 +58,10 @@ pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &D
     let [time, mixed_time] = estimate::times(shape, &plan, demand, &planner.limits);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
     let divides = is_divided && (demand.lengths_vary || planner.gathering_width(demand).is_none());
-    // Small blocks have too few warps to keep a stream going.
-    let is_small = T < 512 && demand.usual_len().div_ceil(width) > plan.held;
+    // Small blocks have too few warps to keep a stream going. And no call was timed that a warp serves fast.
+    let is_small = T < 512
+        && demand.mean_length.unwrap_or(demand.max_segment_size) > (width * plan.held).into()
+        || demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS;
     Some(Launch {
         serving: Some(plan),
         workspace_bytes: slabs * (ServingPlan::COUNTER_BYTES + 8 * u64::from(plan.slab)),
