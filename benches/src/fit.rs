@@ -175,12 +175,13 @@ impl Case {
     fn loss_of_estimates(&self, costs: CostModel) -> f64 {
         let times =
             |candidate| self.measured.iter().filter(move |(one, _)| *one == candidate).map(|(_, time)| *time);
-        let fastest = self.measured.iter().map(|(_, time)| *time).fold(f64::INFINITY, f64::min);
+        let fastest =
+            self.measured.iter().map(|(_, time)| *time).min_by(f64::total_cmp).unwrap_or(f64::INFINITY);
         let loss = |(candidate, ratio): (Candidate, f64)| {
             let is_published = self.measured.len() == 1 || times(candidate).count() > 1;
             let gross = if is_published { ((ratio - 1.0).abs() - 0.17).clamp(0.0, 0.1) } else { 0.0 };
-            (ratio.ln() / 3.0 * (fastest / times(candidate).fold(0.0, f64::max)).powi(2)).powi(2)
-                + gross.powi(2) * 10.0
+            let slowest = times(candidate).max_by(f64::total_cmp).unwrap_or(0.0);
+            (ratio.ln() / 3.0 * (fastest / slowest).powi(2)).powi(2) + gross.powi(2) * 10.0
         };
         self.ratios_by_choice(costs).map(loss).sum()
     }

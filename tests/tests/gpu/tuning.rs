@@ -207,6 +207,8 @@ fn an_entry_needs_its_workspace() {
     // SAFETY: engine and buffers outlive the launch of the graph, which is waited for.
     unsafe { request.capture(&env) }.unwrap();
     end(gpu.stream()).unwrap().launch().unwrap();
+    // With dictated times a graph only moves the clock.
+    call.of(K).workspace(&mut workspace).run(&env).unwrap();
     call.is_answered(&gpu);
 
     let mut small = gpu.stream().alloc_zeros::<u8>(16).unwrap();

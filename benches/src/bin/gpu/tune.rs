@@ -44,5 +44,8 @@ pub(crate) fn shape<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     }
     let mut table = Table::new();
     reports.iter().for_each(|report| table.insert(report));
-    Ok(if table.is_empty() { () } else { table.save(file)? })
+    if !table.is_empty() {
+        table.save(file)?;
+    }
+    Ok(())
 }

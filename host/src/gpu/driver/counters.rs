@@ -39,8 +39,10 @@ impl Counters {
         // SAFETY: the stream and the memory are this function's own, here and below.
         let zeroed = unsafe { counters.clear(stream) };
         // SAFETY: as above.
-        let waited = unsafe { result::stream::synchronize(stream).and(result::stream::destroy(stream)) };
-        zeroed.and(waited.map_err(failed("cuStreamSynchronize"))).map(|()| counters)
+        let waited = unsafe { result::stream::synchronize(stream) }.map_err(failed("cuStreamSynchronize"));
+        // SAFETY: as above, and this is the stream's last use.
+        let destroyed = unsafe { result::stream::destroy(stream) }.map_err(failed("cuStreamDestroy"));
+        zeroed.and(waited).and(destroyed).map(|()| counters)
     }
 
     pub(in crate::gpu) fn address(&self) -> u64 {
