@@ -288,7 +288,7 @@ def arange(count, dtype):
 
 
 def take(x, places):
-    return computed(lambda x, places: np.take(x, places, mode="wrap"), x, places)
+    return computed(lambda x, places: np.take(x, places % x.size), x, places)
 
 
 def indices(shape):

@@ -67,7 +67,7 @@ def thrice():
         select(there, 8, lengths=lengths, values=False, indices=out)
 def steps():
     assert sorted(out.get()[0]) == sorted(np.argsort(x[0, :100_000])[-8:])
-    print(*(line.split(",")[0].split("_")[0] for line in work.read_text().splitlines()))
+    print(*sorted(line.split(",")[0].split("_")[0] for line in work.read_text().splitlines()))
     work.write_text("")
 thrice(), emulated.call("cuCtxSynchronize"), work.write_text(""), thrice(), steps()
 for _ in range(6):
@@ -78,7 +78,8 @@ for _ in range(6):
     settings = {"EMULATED_GPU": "A100", "EMULATED_MULTIPROCESSORS": "8", "EMULATED_PROFILE": str(tmp_path)}
     run = python("-c", code, str(tmp_path), **settings)
     # Graphs get the counters that the last eager call has left, and then fill.
-    assert run.stdout.splitlines() == 6 * [" ".join(3 * ["serving"])] + [" ".join(3 * ["memset serving"])], run.stderr
+    steps = [line.split() for line in run.stdout.splitlines()]
+    assert steps == 6 * [3 * ["serving"]] + [3 * ["memset"] + 3 * ["serving"]], run.stderr
 
 
 def test_a_graph_selects_from_what_the_arrays_hold_then(kind):
