@@ -260,14 +260,15 @@ fn the_order_of_nans_is_free() {
     }
 }
 
-/// The calls of an indexer for one row, as the planner serves them.
+/// The calls of an indexer for one row, as the planner serves them. More warps execute more instructions, so the smallest block has its own limit.
 fn the_usual_path() {
     let stream = &stream();
-    for (pitch, k, most, cluster_barriers) in
-        [(4096, 512, 7000.0, 0), (8192, 2048, 16_000.0, 0), (131_072, 2048, 16_000.0, 3)]
-    {
-        // More warps execute more instructions: the least limit is that of the smallest block.
-        let forced = (pitch == 4096).then_some((Family::ServingSmall, 132));
+    for (pitch, k, forced, most, cluster_barriers) in [
+        (4096, 512, Some((Family::ServingSmall, 132)), 7000.0, 0),
+        (4096, 512, None, 9000.0, 0),
+        (8192, 2048, None, 16_000.0, 0),
+        (131_072, 2048, None, 16_000.0, 3),
+    ] {
         let call =
             Call { length: Some(pitch), options: &["pages", "fill"], forced, ..Call::plain(1, pitch, k) };
         let work = call.of_normal_keys(stream);

@@ -56,7 +56,7 @@ fn the_selecting_kernel_serves_options() {
 }
 
 #[test]
-fn short_rows_pay_for_no_fill_and_no_cooperative_launch() {
+fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
     for (planner, demand) in calls() {
         for has_options in [false, true] {
             let ragged =
