@@ -48,8 +48,10 @@ pub(crate) fn counting(gpu: &Gpu, framework: &Framework<'_>) -> Result<Gpu, Erro
 fn capture_of(gpu: &Gpu) -> Result<Option<u64>, ()> {
     type Ask = unsafe extern "C" fn(CUstream, *mut Status, *mut u64) -> CUresult;
     static ASK: LazyLock<Option<Ask>> = LazyLock::new(|| {
-        // SAFETY: an engine has loaded the driver. Every driver has this first form of the function, which cudarc's newer bindings lack.
-        unsafe { sys::culib().get(b"cuStreamGetCaptureInfo") }.ok().map(|ask| *ask)
+        // SAFETY: an engine has loaded the driver.
+        let driver = unsafe { sys::culib() };
+        // SAFETY: `Ask` is the first form of the function, which every driver has and cudarc's newer bindings lack.
+        unsafe { driver.get(b"cuStreamGetCaptureInfo") }.ok().map(|ask| *ask)
     });
     gpu.stream().context().bind_to_thread().map_err(drop)?;
     let (ask, mut status, mut id) = (ASK.ok_or(())?, Status::CU_STREAM_CAPTURE_STATUS_NONE, 0);
