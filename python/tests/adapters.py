@@ -99,8 +99,12 @@ def on_emulated_gpu(monkeypatch):
 
     def run(out, x, options, raw, prepared_select=_indexer.prepared_select):
         there = moved(out), moved(x), {name: moved(value) for name, value in options.items()}, moved(raw)
-        profile.write_text("")
         made = len(emulated.state.allocations)
+        # The first call of a stream zeroes its counters.
+        prepared_select(*there)
+        there[0].set(out.numpy())
+        emulated.call("cuCtxSynchronize")
+        profile.write_text("")
         prepared_select(*there)
         assert len(emulated.state.allocations) == made, "nothing is copied"
         out.copy_(torch.from_numpy(there[0].get()))
