@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 /// A capture cannot allocate, so an eager call leaves so many for later ones.
-const SPARE: usize = 4;
+const SPARE: usize = 5;
 
 #[derive(Default)]
 struct OfDevice {
@@ -32,10 +32,11 @@ pub(crate) fn counting(gpu: &Gpu, framework: &Framework<'_>) -> Result<Gpu, Erro
         let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
         let (OfDevice { used, spare }, place) =
             (all.entry(framework.device).or_default(), (framework.stream, capture));
-        while capture.is_none() && spare.len() <= SPARE {
+        let is_new = !used.contains_key(&place);
+        while capture.is_none() && spare.len() < SPARE + usize::from(is_new) {
             spare.push(Counters::new(gpu)?);
         }
-        if !used.contains_key(&place) {
+        if is_new {
             used.extend(spare.pop().map(|counters| (place, counters)));
         }
         // SAFETY: only the calls of one stream have them, or those of one graph, whose launches follow one another.
