@@ -83,3 +83,30 @@ fn all_nans_of_a_sign_move_to_the_other_end() {
         }
     }
 }
+
+#[test]
+fn magnitudes_are_ordered_as_positive_keys_are() {
+    let types = [KeyType::I16, KeyType::F16, KeyType::BF16];
+    for (key_type, nans) in types.into_iter().flat_map(|one| NanOrder::ALL.map(|nans| (one, nans))) {
+        for direction in Direction::ALL {
+            let [mut call, of_positives] = [key_type, key_type.of_magnitudes()].map(|key_type| {
+                let mut call = KernelParams::empty(key_type, direction, Contract::WEAKEST);
+                call.set_order(nans, 0);
+                call
+            });
+            call.set_magnitudes();
+            let [order, of_positives] = [&call, &of_positives].map(WordOrder::of);
+            for key in 0..=u16::MAX {
+                let positive =
+                    if key_type == KeyType::I16 { (key as i16).unsigned_abs() } else { key & 0x7fff };
+                let [key, positive] = [key, positive].map(|key| u32::from(key) << 16);
+                assert_eq!(
+                    order.ordered(key),
+                    of_positives.ordered(positive),
+                    "{key_type} {nans:?} {direction} {key:x}"
+                );
+                assert_eq!(order.within(order.ordered(key), 0xffff), None);
+            }
+        }
+    }
+}

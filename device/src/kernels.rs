@@ -3,7 +3,7 @@
 #![allow(unused_imports, reason = "a build compiles a part of the entry points, or none")]
 
 use crate::apps::compact::{collect, kth, write_items};
-use crate::apps::{draw, join_lists, map_indices, route, shard_candidates};
+use crate::apps::{draw, join_lists, map_indices, place, route, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeK, Streaming};
 #[cfg(target_arch = "nvptx64")]
@@ -170,6 +170,9 @@ cluster_topk_abi::with_tiles!(tiles_and! {
     any "draw" "_log_softmax", 1024: draw::vocabulary::log_softmax::<K>[DrawParams], 16 => 1, 32 => 1;
     any "draw" "_filter", 1024: draw::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
     any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "place" "_scatter", 256: place::scatter::<K, 256>[ScatterParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    any "place" "_list", 1024: place::list[PackParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    any "place" "_pack", 256: place::pack::<K, 256>[PackParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     // It reads no keys, and serves those of any width.
     any "map_indices" "", 256: map_indices::run::<256>[MapParams], 32 => 4;
 });

@@ -7,6 +7,7 @@ use crate::memory::{HostMemory, Memory};
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, OutputOrdering};
 use crate::table::{Mask, PageTable};
+use cluster_topk_abi::key_order::{KeyKind, Magnitude};
 use cluster_topk_abi::params::{RouterRule, RouterShape, ScalarType};
 use cluster_topk_abi::selector::BackendOverride;
 
@@ -129,7 +130,7 @@ impl<K: Key, M: Memory> KthOut<'_, K, M> {
     }
 }
 
-/// Which keys may be selected, which are in any case, and where NaNs stand.
+/// Which keys may be selected, which are in any case, and how they compare.
 #[derive(Clone, Copy)]
 pub(crate) struct Eligible<'i, M: Memory> {
     pub(crate) mask: Option<Mask<'i, M>>,
@@ -140,6 +141,7 @@ pub(crate) struct Eligible<'i, M: Memory> {
     pub(crate) nans: NanOrder,
     /// Whether keys equal to −∞ are absent, as if the mask excluded them.
     pub(crate) skips_negative_infinity: bool,
+    pub(crate) by_magnitude: bool,
 }
 
 impl<M: Memory> Eligible<'_, M> {
@@ -150,12 +152,19 @@ impl<M: Memory> Eligible<'_, M> {
         last: 0,
         nans: NanOrder::BySignAndPayload,
         skips_negative_infinity: false,
+        by_magnitude: false,
     };
 
     /// Whether all keys of type `key` are eligible in their usual order.
     pub(crate) fn is_all(&self, key: KeyType) -> bool {
         let usual = self.nans == NanOrder::BySignAndPayload || key.nans_of_a_sign() == 0;
-        self.mask.is_none() && self.first == 0 && self.last == 0 && usual && self.skipped_bits(key).is_none()
+        let has_all = self.mask.is_none() && self.first == 0 && self.last == 0;
+        has_all && usual && self.skipped_bits(key).is_none() && self.magnitude(key).is_none()
+    }
+
+    /// What becomes of keys of type `key` before they compare, if anything does.
+    pub(crate) fn magnitude(&self, key: KeyType) -> Option<Magnitude> {
+        (self.by_magnitude && key.kind() != KeyKind::Unsigned).then(|| Magnitude::of(key))
     }
 
     /// The bits of the keys of type `key` that are skipped, if any are.

@@ -149,7 +149,7 @@ pub enum Error {
         /// The value given, as it prints.
         value: String,
     },
-    /// Logits, or the chunk of an accumulator, are segments of another form than rows of one length that the host knows.
+    /// Logits, keys to be sparsified, or the chunk of an accumulator are segments of another form than rows of one length that the host knows.
     #[error(
         "this call takes rows of one length: write `Segments::rows(&keys, rows, length)` with a plain length"
     )]
@@ -350,6 +350,9 @@ pub enum Error {
         /// What was asked for. For a selection that is an upper bound of what all threads need.
         bytes: u64,
     },
+    /// The segments of a call with [packed](crate::packing) results are not ragged.
+    #[error("packed results are those of ragged segments: write `Segments::ragged(&keys, &offsets)`")]
+    NotRagged,
 }
 
 /// Why a pool of threads could not be started. Two are equal if they read the same.
@@ -457,6 +460,10 @@ names! {
         Padding = "the buffer of padding flags",
         /// The output of filtered logits.
         Filtered = "the output of filtered logits",
+        /// The output of sparse rows, or of their flags.
+        Sparse = "the output of sparse rows",
+        /// The offsets of packed rows.
+        OffsetsOut = "the output of offsets",
     }
 }
 

@@ -11,7 +11,7 @@ use crate::request::Request;
 use crate::requirement::Requirements;
 
 /// A call that an environment of type `V` can run, with a workspace that lives for `'w`: a [`Request`], or a job of [`sampling`](crate::sampling),
-/// [`routing`](crate::routing) or [`merging`](crate::merging). Sealed.
+/// [`routing`](crate::routing), [`merging`](crate::merging), [`sparsity`](crate::sparsity) or [`packing`](crate::packing). Sealed.
 ///
 /// The methods mean what those of [`Request`] do, and have their errors. Code for any job is written once:
 ///

@@ -28,6 +28,8 @@
 //! | from logits to tokens | [`sampling`] |
 //! | group-limited expert routing | [`routing`] |
 //! | a search over shards or chunks | [`merging`] |
+//! | zeros for all but the best keys | [`sparsity`] |
+//! | results of ragged segments without padding | [`packing`] |
 //! | one call that allocates its results | [`Top`] |
 //! | what would run, and why | [`Request::plan`], [`Plan`] |
 //! | the launch that is the fastest on this GPU | `tuning` |
@@ -69,6 +71,7 @@ pub mod manual;
 pub mod memory;
 pub mod merging;
 mod owned;
+pub mod packing;
 mod payload;
 pub mod plan;
 pub mod request;
@@ -78,6 +81,7 @@ mod rows;
 pub mod sampling;
 pub mod segments;
 pub mod sharded;
+pub mod sparsity;
 mod table;
 #[cfg(feature = "gpu")]
 mod tune;

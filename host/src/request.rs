@@ -88,7 +88,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///   [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same for more than about 5,000 items of a
     ///   shorter segment, if the host knows `k` and the lengths; such a call also works without, but is expected to be slower.
     /// * Requests with a [`mask`](Self::mask), [`always_first`](Self::always_first), [`always_last`](Self::always_last),
-    ///   `skip_negative_infinity`, [`kth_keys`](Self::kth_keys) or its counts, and [`Segments::axis`](crate::Segments::axis): for
+    ///   `skip_negative_infinity`, `by_magnitude`, [`kth_keys`](Self::kth_keys) or its counts, and [`Segments::axis`](crate::Segments::axis): for
     ///   each key up to 4 bytes and the width of a key, and for each item 4 bytes. Segments of unequal length, except ragged ones, each count as
     ///   long as the longest.
     /// * `SortedByIndex`: 8 bytes for each item, and at least 16 more for each if a segment gives more than 16,384. Keys with a

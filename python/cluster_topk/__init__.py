@@ -7,6 +7,7 @@ from ._jobs import Accumulator, Merged, Routed, Sampled, Scored, filter_logits, 
 from ._masks import pack_mask, token_mask
 from ._options import Options
 from ._prepare import prepare, set_dependent_launches
+from ._sparse import Packed, sparsify, topk_packed
 from ._topk import Selected, TopK, plan, select, topk
 from ._tuning import tuning
 
@@ -14,6 +15,7 @@ __all__ = [
     "Accumulator",
     "Merged",
     "Options",
+    "Packed",
     "Routed",
     "Sampled",
     "Scored",
@@ -28,8 +30,10 @@ __all__ = [
     "sample",
     "select",
     "set_dependent_launches",
+    "sparsify",
     "token_mask",
     "topk",
+    "topk_packed",
     "tuning",
 ]
 __version__ = _native.VERSION

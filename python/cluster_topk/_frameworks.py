@@ -101,6 +101,10 @@ class Framework(ABC):
         """Whether the framework has to know of a call, for a gradient or a trace."""
         return False
 
+    def is_plain_on_cpu(self, x: Any) -> bool:
+        """Whether the native module may work on this array in place of the framework's own functions."""
+        return False
+
     def mark_written(self, out: Any) -> None:
         """Tells it that these arrays were written without its knowledge."""
         return
@@ -157,6 +161,10 @@ class NumPy(Framework):
 
     def dtype_name(self, dtype: Any) -> str:
         return str(self.module.dtype(dtype))
+
+    def is_plain_on_cpu(self, x: Any) -> bool:
+        # DLPack describes only the machine's own order of bytes.
+        return bool(self.module.__name__ == "numpy" and x.dtype.isnative)
 
 
 class CuPy(NumPy):

@@ -304,7 +304,8 @@ class Accumulator:
 
         Args:
             x: The chunk. All have the same rows, dtype and device.
-            ids: Integers of shape `(length,)`, for all rows. By default the columns of all chunks side by side.
+            ids: Integers in the shape of `x`, or `(length,)` for all rows. By default the columns of all chunks side by
+                side. Mask the elements that have none.
             mask: As for `topk`.
         """
         framework = looked_up("x", x)

@@ -1,7 +1,8 @@
-"""Masks from booleans and from token ids. They are made by the framework, on the device of their argument."""
+"""Masks from booleans and from token ids. They are made on the device of their argument."""
 
 from typing import Any
 
+from . import _native
 from ._frameworks import framework_of
 from ._words import words
 
@@ -31,6 +32,8 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
         raise TypeError(f"length is of {type(length)}: it must be an integer")
     if not tokens.shape or not 0 <= length < 2**31:
         raise ValueError("tokens must have a dimension, and length must lie within 0..=2147483647")
+    if framework.is_plain_on_cpu(tokens):
+        return _native.token_mask(framework, tokens, length, bool(allowed))
     # Padding marks a further word, since to leave it out would wait for the device.
     count = (length + 31) // 32
     with framework.working(tokens):

@@ -22,6 +22,7 @@ class Options(TypedDict, total=False):
     mask: Any
     mask_rows: Any
     skip_negative_infinity: bool | None
+    by_magnitude: bool | None
     always_first: int | None
     always_last: int | None
     index_offsets: Any

@@ -12,6 +12,7 @@ from torch import Tensor
 
 from . import _native
 from ._direction import remember
+from ._frameworks import is_compiling
 from ._operands import (
     array,
     bits,
@@ -37,7 +38,7 @@ _ALL_ARRAYS = (*_ARRAYS, "starts", "index_offsets", "mask_rows", "page_rows", "o
 _OTHERS = {"page_size": "SymInt", "fill_value": "Scalar", "fill_index": "SymInt", "index_dtype": "ScalarType"}
 _OTHERS |= dict.fromkeys(("nans", "determinism", "tie_break", "order"), "str")
 _ALL_OTHERS = _OTHERS | dict.fromkeys(("max_length", "always_first", "always_last"), "SymInt")
-_ALL_OTHERS |= {"skip_negative_infinity": "bool", "next_n": "SymInt"}
+_ALL_OTHERS |= {"skip_negative_infinity": "bool", "next_n": "SymInt", "by_magnitude": "bool"}
 # The results of `select`, which are flags of its operator. One that is not wanted is an empty tensor.
 _RESULTS = ("values", "indices", "raw_indices", "item_counts", "kth_values", "better_counts", "tie_counts")
 
@@ -47,7 +48,7 @@ def _schema(arrays: tuple[str, ...], others: dict[str, str], flags: tuple[str, .
     parameters += [f"Tensor? {name}=None" for name in arrays]
     parameters += ["*", *(f"{kind}? {name}=None" for name, kind in others.items())]
     # Exported programs need newer parameters to follow the older ones.
-    newer = [parameters.pop()] if "next_n" in others else []
+    newer = [parameters.pop(-2), parameters.pop()] if "next_n" in others else []
     parameters += [*(f"bool {name}={name in _RESULTS[:2]}" for name in flags), *newer]
     return f"({', '.join(parameters)}) -> ({', '.join(['Tensor'] * max(len(flags), 2))})"
 
@@ -152,6 +153,26 @@ def _backward(ctx: Any, of_values: Tensor, of_indices: Tensor | None) -> tuple[T
     return gradient, *[None] * 8
 
 
+class _Eager(torch.autograd.Function):  # type: ignore[misc]
+    """`topk` of whole rows where only a gradient is needed. An operator takes the host several times as long."""
+
+    OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_break", "order"))
+
+    @staticmethod
+    def forward(ctx: Any, x: Tensor, arguments: Any) -> Any:
+        values, indices = _native.topk(TORCH, arguments, None)
+        ctx.shape, ctx.dim = x.shape, arguments[2]
+        ctx.save_for_backward(indices)
+        ctx.set_materialize_grads(False)
+        return values, indices
+
+    @staticmethod
+    def backward(ctx: Any, of_values: Any, of_indices: None) -> tuple[Tensor | None, None]:
+        if of_values is None:
+            return None, None
+        return of_values.new_zeros(ctx.shape).scatter_(ctx.dim, ctx.saved_tensors[0], of_values), None
+
+
 def _register(name: str, schema: str, run: Any, fake: Any) -> Any:
     operator = torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema)
     operator.register_fake(fake)
@@ -250,6 +271,11 @@ def select(
 
 
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
+    is_eager = not is_compiling() and out is None and _Eager.OPTIONS.issuperset(options)
+    if is_eager and not TORCH.needs_operator(keys := x.detach(), None):
+        results = list(_Eager.apply(x, (keys, k, dim, largest, sorted, options)))
+        remember(results[0], largest)
+        return results
     numbers, given = _operands(x, k, dim, largest, sorted, options)
     if out is not None:
         if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):

@@ -99,6 +99,7 @@ def topk(
             make the call wait for a GPU.
         mask_rows: Integers of shape `rows`: the row of a `mask` of two dimensions that each uses. Negative for none.
         skip_negative_infinity: Treats elements equal to -inf as masked.
+        by_magnitude: Compares absolute values. The values keep their signs.
         always_first: So many elements at the front of each row are selected whatever their value, and come first.
         always_last: The same for its end. They come next.
         index_offsets: A number, or integers of shape `rows`, added to the indices ahead of a `page_table`.
@@ -107,7 +108,7 @@ def topk(
         page_rows: Integers of shape `rows`: the row of a `page_table` of two dimensions that each uses.
         page_size: The elements of a page.
         fill_value: The value behind the items of a row that has fewer than `k`. By default the worst of the dtype,
-            such as -inf.
+            such as -inf, or 0 for the largest by magnitude.
         fill_index: The index there. By default -1, or 2**32 - 1 in uint32.
         index_dtype: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
         nans: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload".

@@ -102,6 +102,9 @@ class Torch(Framework):
         except (AttributeError, LookupError, TypeError):
             return False  # the native module says what is wrong with it
 
+    def is_plain_on_cpu(self, x: Tensor) -> bool:
+        return not _is_compiling() and x.is_cpu and x.layout == torch.strided and not self.needs_operator(x, None)
+
     mark_written = staticmethod(_increment_each if is_before(torch, (2, 5)) else _increment_version)
 
 

@@ -6,6 +6,7 @@ import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from . import _native
 from ._conversions import leaves_of
 
 if TYPE_CHECKING:
@@ -14,6 +15,8 @@ if TYPE_CHECKING:
 
 def words(framework: Framework, allowed: Any) -> Any:
     """The mask for booleans along the last dimension."""
+    if framework.is_plain_on_cpu(allowed):
+        return _native.pack_mask(framework, allowed.view(framework.module.uint8))
     *rows, length = allowed.shape
     count = (length + 31) // 32
     with framework.working(allowed):

@@ -1,7 +1,7 @@
-"""Registers the operators `topk`, `select`, `sample`, `route` and `merge` in `torch.ops.cluster_topk`.
+"""Registers the package's operators, such as `topk`, in `torch.ops.cluster_topk`.
 
 The package's functions register them when they need to. Import this module to load a program that was exported with
 them.
 """
 
-from . import _job_operators, _selection_operators  # noqa: F401
+from . import _job_operators, _selection_operators, _sparse_operators  # noqa: F401

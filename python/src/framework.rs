@@ -193,6 +193,18 @@ impl<'py> Framework<'py> {
         self.output(logits.name, copy, &logits.shape, &[logits.dtype])
     }
 
+    /// The array that is `given` for a result of booleans, or a new one.
+    pub(crate) fn booleans(&self, given: Option<Argument<'py>>, shape: &[usize]) -> PyResult<Argument<'py>> {
+        match given {
+            Some(out) if out.value.is_instance(&self.import.class)? => Ok(out),
+            Some(out) => Err(out.wrong_class(&format!("of {}", self.import.class))),
+            None => {
+                let arguments = (&self.first, PyTuple::new(self.py(), shape)?, "bool", self.py().None());
+                Ok(Argument::new("out", self.call(intern!(self.py(), "allocate"), arguments)?))
+            }
+        }
+    }
+
     /// A view of booleans as uint8.
     pub(crate) fn bytes_of_flags(&self, flags: &Argument<'py>) -> PyResult<Object<'py>> {
         self.call(intern!(self.py(), "bytes_of_flags"), (&self.first, flags.name, &flags.value))

@@ -3,7 +3,8 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `topk` | that function and `select`: their arguments, and the request that they become |
-//! | `jobs` | sampling, filtering, routing and merging |
+//! | `jobs` | sampling, filtering, routing, merging, and sparse and packed rows |
+//! | `masks` | masks from booleans and ids, on the CPU |
 //! | `trial` | the selections of `python -m cluster_topk` |
 //! | `tuning` | the table that the engines follow, and the tuner's reports |
 //! | `outcome` | a result, and the memory that the engine writes for it |
@@ -28,6 +29,7 @@ mod exchange;
 mod framework;
 mod inputs;
 mod jobs;
+mod masks;
 mod outcome;
 mod topk;
 mod trial;
@@ -40,6 +42,10 @@ mod _native {
     use crate::engine::{forget_threads, prepare, set_dependent_launches};
     #[pymodule_export]
     use crate::jobs::{filter::filter_logits, merge::accumulate, merge::merge, route::route, sample::sample};
+    #[pymodule_export]
+    use crate::jobs::{pack::topk_packed, sparsify::sparsify};
+    #[pymodule_export]
+    use crate::masks::{pack_mask, token_mask};
     #[pymodule_export]
     use crate::topk::{candidates, plan, prepare_select, select, topk};
     #[pymodule_export]

@@ -34,5 +34,10 @@ macro_rules! every_job {
             [2, 3, 1]
         );
         assert_eq!($download(&ids), [0, 1]);
+        assert_eq!(
+            $serve(cluster_topk::sparsity::sparsify(Largest, rows, 2, &mut filtered), $env),
+            [2, 3, 2]
+        );
+        assert_eq!($download(&filtered), [0.0, 0.9, 0.4, 0.7, 0.0, 0.8]);
     }};
 }

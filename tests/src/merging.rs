@@ -92,6 +92,19 @@ impl Case {
         self.best(0..self.ids.len(), id)
     }
 
+    /// A row of ids for each query: those of the columns, with the query's number in the lowest bits.
+    #[must_use]
+    pub fn id_rows(&self) -> Vec<i64> {
+        (0..self.queries as i64).flat_map(|query| self.ids.iter().map(move |id| id & !3 | query)).collect()
+    }
+
+    /// The best keys with [these ids](Self::id_rows).
+    #[must_use]
+    pub fn expected_by_id_rows(&self) -> (Vec<u8>, Vec<i64>) {
+        let (keys, ids) = self.expected(|column| self.ids[column] & !3);
+        (keys, ids.iter().enumerate().map(|(at, id)| id | (at / self.k) as i64).collect())
+    }
+
     /// The best of each part, one behind the other. `id` gets a column and the first of its part.
     #[must_use]
     pub fn lists(&self, id: impl Fn(usize, usize) -> i64) -> (Vec<u8>, Vec<i64>) {

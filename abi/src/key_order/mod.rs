@@ -23,11 +23,13 @@
 mod direction;
 mod key_bits;
 mod key_type;
+mod magnitude;
 mod masks;
 mod nan;
 
 pub use direction::Direction;
 pub use key_bits::KeyBits;
 pub use key_type::{KeyKind, KeyType, KeyWidth};
+pub use magnitude::Magnitude;
 pub use masks::KeyMasks;
 pub use nan::{NanOrder, Ranking};

@@ -2,6 +2,7 @@
 //! the collected keys, and a last kernel writes the items.
 
 use super::{Axis, KernelParams, TableRows};
+use crate::key_order::Magnitude;
 
 /// Which keys of a segment may be selected.
 ///
@@ -83,6 +84,8 @@ pub struct CollectParams {
     pub axis: Axis,
     /// Where they go.
     pub to: Collected,
+    /// What becomes of each key before it is rewritten.
+    pub magnitude: Magnitude,
     /// Device address of a `u32` for each block: the number of eligible keys in its part of the segment. 0 if each block counts the keys before its part
     /// itself.
     pub counts: u64,

@@ -33,6 +33,8 @@ bitflags! {
         const OPTIONS = 1 << 10;
         /// The sizes of strided rows count from the front of the row, not from its start. Plain selecting kernels ignore it.
         const ENDS = 1 << 11;
+        /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the serving kernel is told so, by its [`WordOrder`](super::WordOrder).
+        const BY_MAGNITUDE = 1 << 12;
     }
 }
 

@@ -14,10 +14,12 @@ pub struct JoinParams {
     pub ids: u64,
     /// The id of an empty place in these lists.
     pub no_id: i64,
-    /// Device address of `table_len` `i64`, in which the lists' ids are looked up; 0 if they are not.
+    /// Device address of `table_len` `i64` for each query, in which the lists' ids are looked up; 0 if they are not.
     pub table: u64,
     /// See `table`.
     pub table_len: u64,
+    /// Elements from those of a query to the next one's.
+    pub table_pitch: u64,
     /// Without a table: what is added to the ids of each part.
     pub offsets: ScalarSource,
     /// Device address of the rows' keys: `held` + `parts` × `length` for each query, which is at most 2^31 − 1.

@@ -30,6 +30,7 @@ mod launch;
 mod map;
 mod options;
 mod order;
+mod place;
 mod route;
 mod samples;
 mod scalar;
@@ -48,6 +49,7 @@ pub use launch::{LaunchParams, Step};
 pub use map::{IndexMap, MapParams, PageTable};
 pub use options::{Options, Rewrite, TableRows};
 pub use order::{GroupOrderParams, OrderParams};
+pub use place::{PackParams, ScatterParams};
 pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
@@ -105,7 +107,7 @@ pub struct KernelParams {
     /// The index that fills the rest of a row, cut to the index type; with [`Flags::FILL`].
     pub fill_index: i64,
 
-    /// The order-preserving map of the key type, in the low bits.
+    /// The order-preserving map of the key type, or of its magnitudes, in the low bits.
     pub key_masks: KeyMasks<u64>,
     /// What is added after that map and the direction, modulo the width of a key: it moves the NaNs of one sign to the other end.
     pub key_shift: u64,
@@ -129,7 +131,7 @@ pub struct KernelParams {
     pub value_kind: ValueKind,
     /// How segments are laid out.
     pub segment_form: SegmentForm,
-    /// The type of the keys. Kernels go by [`key_masks`](Self::key_masks); this is for reports.
+    /// The type of the keys. Kernels go by [`key_masks`](Self::key_masks); this is for the host.
     pub key_type: KeyType,
     /// So many adjacent strided rows share an element of the sizes: it is the last one's, and each has a key more than the one before. At least 1. Plain
     /// selecting kernels ignore it.
@@ -179,6 +181,12 @@ impl KernelParams {
         let (key_type, direction) = (self.key_type, self.flags.direction());
         self.key_shift = Ranking::of(key_type, direction, nans).shift;
         self.options.rewrite = Rewrite::of(key_type, direction, self.key_shift, skipped);
+    }
+
+    /// Lets keys compare by their magnitudes.
+    pub const fn set_magnitudes(&mut self) {
+        self.flags = self.flags.union(Flags::BY_MAGNITUDE);
+        self.key_masks = self.key_type.of_magnitudes().masks();
     }
 
     /// These parameters for a kernel that serves the options itself. If it rewrites the keys, it selects the least of unsigned integers.

@@ -1,7 +1,7 @@
 //! What the serving kernel is told.
 
 use super::{Flags, KernelParams, Options, UsualRows};
-use crate::key_order::{Direction, KeyKind, Ranking};
+use crate::key_order::{Direction, KeyKind, KeyType, Magnitude, Ranking};
 use crate::policy::ServingMemory;
 
 /// Parameters of the serving kernel.
@@ -130,11 +130,11 @@ impl ServingPlan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct WordOrder {
-    /// The bits that are flipped in a negative key: a float's magnitude.
+    /// The bits that are flipped in a negative key: a float's magnitude, or those that make it positive.
     magnitude: u32,
     /// 1 or −1, for the direction.
     factor: u32,
-    /// Minus `factor` for floats, which makes the flip a negation. Otherwise 0.
+    /// Minus `factor` where the flip is to be a negation. Otherwise 0.
     carry: u32,
     /// The ordered key of zero.
     pub zero: u32,
@@ -144,7 +144,7 @@ pub struct WordOrder {
     pub kept_around_zero: u32,
     /// The bits of the key that is absent, −∞; 0 if none is.
     pub skipped: u32,
-    /// Not 0 if the NaNs of one sign have moved to the other end.
+    /// Not 0 if the best keys are no interval of bit patterns: the NaNs of one sign have moved to the other end, or magnitudes count.
     shift: u32,
 }
 
@@ -152,7 +152,18 @@ impl WordOrder {
     /// That of a call.
     #[must_use]
     pub fn of(call: &KernelParams) -> Self {
-        let (key_type, unused) = (call.key_type, 32u32.saturating_sub(call.key_type.width().bits()));
+        let unused = 32u32.saturating_sub(call.key_type.width().bits());
+        if !call.flags.contains(Flags::BY_MAGNITUDE) {
+            return Self::by_value(call, call.key_type, unused);
+        }
+        let (Magnitude { flipped, carry }, order) =
+            (Magnitude::of(call.key_type), Self::by_value(call, call.key_type.of_magnitudes(), unused));
+        // The unused bits of an integer are flipped too, so that the carry passes them.
+        let magnitude = if carry == 0 { (flipped as u32) << unused } else { u32::MAX };
+        Self { magnitude, carry: order.factor.wrapping_neg() * carry as u32, shift: 1, ..order }
+    }
+
+    fn by_value(call: &KernelParams, key_type: KeyType, unused: u32) -> Self {
         let is_largest = call.flags.direction() == Direction::Largest;
         let (is_float, factor) = (key_type.kind() == KeyKind::Float, if is_largest { u32::MAX } else { 1 });
         let middle = if key_type.kind() == KeyKind::Unsigned { 0 } else { 1u32 << 31 };
@@ -182,7 +193,7 @@ impl WordOrder {
     }
 
     /// A test for the keys up to the ordered key `greatest`: `key × [0] + [1]` is at most `[2]`, whatever its `unused` bits are. None if
-    /// there is no such key, if NaNs have moved, or if an absent key would pass.
+    /// there is no such key, if they are no interval, or if an absent key would pass.
     #[must_use]
     #[inline(always)]
     pub fn within(&self, greatest: u32, unused: u32) -> Option<[u32; 3]> {
@@ -191,9 +202,9 @@ impl WordOrder {
         let is_before_all = self.magnitude != 0 && greatest < self.zero && distance > self.magnitude;
         let distance = distance.min(self.magnitude & !unused);
         let (first, span) = if greatest < self.zero {
-            (better + distance, self.magnitude - distance)
+            (better.wrapping_add(distance), self.magnitude - distance)
         } else {
-            (better, (1 << 31) + distance)
+            (better, distance.wrapping_add(1 << 31))
         };
         let of_integers = [self.factor, self.zero | self.factor >> 1 & unused, greatest | unused];
         let is_simple = self.shift == 0 && (self.skipped == 0 || self.ordered(self.skipped) > greatest);

@@ -82,6 +82,7 @@ impl UsualRows {
         let (options, k) = (&call.options, call.k.immediate as u64);
         let is_planned = plan.start != Start::General && plan.assignment == Assignment::Own;
         let takes_any = call.key_type.kind() == KeyKind::Float
+            && !call.flags.contains(Flags::BY_MAGNITUDE)
             && options.eligible == Eligibility::ALL
             && options.rewrite.skipped == 0;
         let writes_indices = matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32)

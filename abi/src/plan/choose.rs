@@ -3,6 +3,7 @@
 use super::family::{Trusted, sorts_by_network};
 use super::{Candidate, Choice, Demand, DeviceLimits, Family, Form, NoPlan, ServingVariant};
 use crate::arch::ComputeCapability;
+use crate::params::ServingPlan;
 use crate::policy::{ClusterPolicy, ClusterSizing};
 use crate::selector::{Backend, BackendOverride as Override, select};
 
@@ -65,10 +66,11 @@ impl Planner {
                 && (demand.has_options || !is_around)
                 && (form != Form::Divided || !is_forced && !is_portable)
         };
-        let mut usual = None;
+        let (trusts, mut usual) = (trusts(demand, selected, may_be_short), None);
         Candidate::all().filter(is_allowed).filter_map(move |candidate| {
-            let trusts = self.trusts(candidate, demand, selected?, may_be_short);
-            let offer = wanted(candidate, trusts).then(|| self.offer(candidate, demand, may_be_short))?;
+            let trusts = trusts(candidate);
+            let offer = (selected.is_some() && wanted(candidate, trusts))
+                .then(|| self.offer(candidate, demand, may_be_short))?;
             let launch = offer.map(|offer| (offer.launch.shape, offer.launch.params, offer.launch.serving));
             if candidate.form == Form::Usual {
                 usual = launch;
@@ -94,25 +96,27 @@ impl Planner {
             }
             _ => (1, !choice.is_trusted, !choice.launch.is_trusted),
         };
-        let (mut fastest, mut affordable) = (None::<Choice>, None::<Choice>);
+        // The fastest of some candidates, and the fastest for which the workspace suffices.
+        let best_of = |wanted: &dyn Fn(Candidate, bool) -> bool| {
+            let (mut fastest, mut affordable) = (None::<Choice>, None::<Choice>);
+            for offer in self.listed(demand, backend, wanted) {
+                let beats = |best: Choice| (standing(&offer), offer.time) < (standing(&best), best.time);
+                if fastest.is_none_or(beats) {
+                    fastest = Some(offer);
+                }
+                if offer.whole_workspace() <= workspace && affordable.is_none_or(beats) {
+                    affordable = Some(offer);
+                }
+            }
+            fastest.map(|fastest| (fastest, affordable))
+        };
         // Pricing takes the host's time, so the others are priced only if they can win.
-        let is_forced = |one: Candidate, _| self.forced == Some(one.family);
-        let forces = self.forced.is_some() && self.listed(demand, backend, is_forced).next().is_some();
-        let is_served =
-            !forces && self.listed(demand, backend, |_, trusts| trusts).any(|offer| offer.is_trusted);
-        let may_win = |one, trusts| if forces { is_forced(one, trusts) } else { trusts || !is_served };
-        for offer in self.listed(demand, backend, may_win) {
-            let beats = |best: Choice| (standing(&offer), offer.time) < (standing(&best), best.time);
-            if fastest.is_none_or(beats) {
-                fastest = Some(offer);
-            }
-            if offer.whole_workspace() <= workspace && affordable.is_none_or(beats) {
-                affordable = Some(offer);
-            }
-        }
+        let best = (self.forced.and_then(|family| best_of(&|one, _| one.family == family)))
+            .or_else(|| best_of(&|_, trusts| trusts).filter(|(fastest, _)| fastest.is_trusted))
+            .or_else(|| best_of(&|_, _| true));
         // Cluster radix serves all that clusters can, so it knows what is in the way.
         let why_not = || (selected == Backend::Cluster).then(|| self.cluster_radix(demand).err()).flatten();
-        let fastest = fastest.ok_or_else(|| why_not().unwrap_or(NoPlan::NothingLaunchable))?;
+        let (fastest, affordable) = best.ok_or_else(|| why_not().unwrap_or(NoPlan::NothingLaunchable))?;
         let affordable = affordable.filter(|offer| standing(offer) == standing(&fastest));
         let chosen = affordable.or_else(|| self.lone_block(&fastest, demand, workspace)).unwrap_or(fastest);
         Ok(Choice { wanted_workspace: (chosen != fastest).then(|| fastest.whole_workspace()), ..chosen })
@@ -130,20 +134,6 @@ impl Planner {
         Some(Choice { why: fastest.why, ..large })
     }
 
-    /// Whether the table of families says that a candidate's estimate holds for a call, whose length has `selected` a backend.
-    fn trusts(&self, candidate: Candidate, demand: &Demand, selected: Backend, may_be_short: bool) -> bool {
-        let (.., trusted) = candidate.family.row();
-        let kind = match (demand.can_be_listed(), may_be_short, demand.has_options) {
-            (true, true, _) => Trusted::LENGTHS,
-            (true, false, true) => Trusted::OPTIONS,
-            _ => Trusted::PLAIN,
-        };
-        let is_long = selected != Backend::Baseline || demand.is_known && sorts_by_network(demand);
-        // Options that the serving kernel has are not worth further launches.
-        let lacks_options = candidate.is_around && demand.can_be_listed();
-        (is_long || !trusted.contains(Trusted::IF_LONG)) && trusted.contains(kind) && !lacks_options
-    }
-
     /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.
     pub(super) fn gathering_width(&self, demand: &Demand) -> Option<u32> {
         let width = self
@@ -151,6 +141,23 @@ impl Planner {
             .read_once_width(demand.items().into())
             .filter(|_| self.capability.cluster_capable())?;
         Some(width.min(self.limits.max_cluster_width))
+    }
+}
+
+/// Whether the table of families says that a candidate's estimate holds for a call, whose length has `selected` a backend.
+fn trusts(demand: &Demand, selected: Option<Backend>, may_be_short: bool) -> impl Fn(Candidate) -> bool {
+    let kind = match (demand.can_be_listed(), may_be_short, demand.has_options) {
+        (true, true, _) => Trusted::LENGTHS,
+        (true, false, true) => Trusted::OPTIONS,
+        _ => Trusted::PLAIN,
+    };
+    let is_long = selected != Some(Backend::Baseline) || demand.is_known && sorts_by_network(demand);
+    let needs_block = demand.by_magnitude && demand.len() <= ServingPlan::WARP_LEN;
+    move |candidate| {
+        let (.., trusted) = candidate.family.row();
+        // Options that the serving kernel has are not worth further launches, unless these let a warp replace a block.
+        let lacks_options = candidate.is_around && demand.can_be_listed() && !needs_block;
+        (is_long || !trusted.contains(Trusted::IF_LONG)) && trusted.contains(kind) && !lacks_options
     }
 }
 

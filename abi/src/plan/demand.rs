@@ -61,6 +61,8 @@ pub struct Demand {
     pub by_index: bool,
     /// Whether one of these leaves keys out: a mask, or skipping −∞.
     pub has_absent_keys: bool,
+    /// Whether one of these is the order of magnitudes.
+    pub by_magnitude: bool,
     /// What serves the options if the selecting kernel does not.
     pub around: Around,
 }
@@ -81,6 +83,7 @@ impl Demand {
             has_options: false,
             by_index: false,
             has_absent_keys: false,
+            by_magnitude: false,
             around: Around::Nothing,
         }
     }

@@ -54,10 +54,16 @@ impl Planner {
     pub fn offer(&self, candidate: Candidate, call: &Demand, may_be_short: bool) -> Option<Choice> {
         let (family, serves_options) = (candidate.family, call.has_options && !candidate.is_around);
         let mut demand = if serves_options {
-            (family.has_options_form() && call.can_be_listed())
+            ((family.is_serving() || family.has_options_form() && !call.by_magnitude) && call.can_be_listed())
                 .then_some(Demand { around: Around::Nothing, ..*call })?
         } else {
-            Demand { has_options: false, by_index: false, has_absent_keys: false, ..*call }
+            Demand {
+                has_options: false,
+                by_index: false,
+                has_absent_keys: false,
+                by_magnitude: false,
+                ..*call
+            }
         };
         let (backend, items) = (family.words().backend, demand.items());
         let sorted_by = match backend {

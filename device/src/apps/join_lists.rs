@@ -65,7 +65,7 @@ fn item<K: Scalar>(params: &JoinParams, query: u64, place: u32) -> (u64, i64) {
     } else if params.table == 0 {
         listed.wrapping_add(read(&params.offsets, part))
     } else if (listed as u64) < params.table_len {
-        read_scalar(params.table + listed as u64 * 8, ScalarType::I64)
+        read_scalar(params.table + (query * params.table_pitch + listed as u64) * 8, ScalarType::I64)
     } else {
         JoinParams::NO_ID
     };

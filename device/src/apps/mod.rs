@@ -4,5 +4,6 @@ pub mod compact;
 pub mod draw;
 pub mod join_lists;
 pub mod map_indices;
+pub mod place;
 pub mod route;
 pub mod shard_candidates;

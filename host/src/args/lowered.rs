@@ -63,6 +63,21 @@ impl<M: Memory> Source<'_, M> {
     }
 }
 
+impl<'a> Lowered<'a, HostMemory> {
+    /// The same number, borrowed for less time. The compiler cannot tell that for every memory.
+    pub(crate) const fn shortened<'s>(self) -> Lowered<'s, HostMemory>
+    where
+        'a: 's,
+    {
+        let source = match self.source {
+            Source::Immediate(value) => Source::Immediate(value),
+            Source::Deferred(view) => Source::Deferred(view.shortened()),
+            Source::Sequence(view) => Source::Sequence(view.shortened()),
+        };
+        Lowered { source, lo: self.lo, hi: self.hi }
+    }
+}
+
 impl Source<'_, HostMemory> {
     /// The number of segment `i`; `None` where its buffer is too short.
     pub(crate) fn get(&self, i: usize) -> Option<i128> {
@@ -112,8 +127,15 @@ macro_rules! int_view {
                 }
             }
         }
-        impl IntView<'_, HostMemory> {
+        impl<'a> IntView<'a, HostMemory> {
+            const fn shortened<'s>(self) -> IntView<'s, HostMemory> where 'a: 's {
+                match self {
+                    $(Self::$variant(view) => IntView::$variant(view),)*
+                }
+            }
+
             /// The `i`-th integer, exactly; `None` past the end.
+            #[inline]
             pub(crate) fn get(&self, i: usize) -> Option<i128> {
                 match self {
                     $(Self::$variant(view) => view.get(i).map(|&value| value as i128),)*
@@ -127,6 +149,13 @@ macro_rules! int_view {
                         let wider = |[least, greatest]: [$t; 2], &value: &$t| [least.min(value), greatest.max(value)];
                         view[positions].iter().fold([<$t>::MAX, <$t>::MIN], wider).map(|value| value as i128)
                     })*
+                }
+            }
+
+            /// The bitwise or of the integers at `positions`, which exist. It bounds them unless it is negative, and unlike their extremes takes vector instructions.
+            pub(crate) fn union(&self, positions: core::ops::Range<usize>) -> i128 {
+                match self {
+                    $(Self::$variant(view) => view[positions].iter().fold(0, |all, value| all | value) as i128,)*
                 }
             }
 

@@ -11,7 +11,7 @@ use crate::request::select;
 use crate::rows::dimensions;
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::Mask;
-use crate::validate::long_enough;
+use crate::validate::{long_enough, row_elements};
 
 /// Holds the `k` best keys of each query, and their ids, while one chunk of keys after another is added. The [module](super) has the rules.
 ///
@@ -108,14 +108,20 @@ pub struct Adding<'a, 'i, 'o, K: Key, M: Memory> {
 pub(super) struct Chunk<'i, K: Key, M: Memory> {
     keys: Segments<'i, K, M, WholeBuffer>,
     mask: Option<Mask<'i, M>>,
-    pub(super) ids: Option<M::View<'i, i64>>,
+    /// With the distance between the rows of two queries.
+    pub(super) ids: Option<(M::View<'i, i64>, usize)>,
     pub(super) first_id: u64,
 }
 
 impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
     /// Gives the columns of the chunk their ids: one list for all queries.
-    pub fn ids(mut self, ids: impl Input<'i, Elem = i64, Memory = M>) -> Self {
-        self.chunk.ids = Some(ids.into_view());
+    pub fn ids(self, ids: impl Input<'i, Elem = i64, Memory = M>) -> Self {
+        self.id_rows(ids, 0)
+    }
+
+    /// Gives each query ids of its own: that of its key `j` is element `query × pitch + j`. [Mask](Self::mask) the keys that have none.
+    pub fn id_rows(mut self, ids: impl Input<'i, Elem = i64, Memory = M>, pitch: usize) -> Self {
+        self.chunk.ids = Some((ids.into_view(), pitch));
         self
     }
 
@@ -140,7 +146,10 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
             return Err(Error::OutOfBounds { argument, segment: None, lo: queries, hi: queries, value });
         }
         match &self.chunk.ids {
-            Some(ids) => long_enough(BufferName::Ids, length as u128, M::view_len::<i64>(ids))?,
+            Some((ids, pitch)) => {
+                let reached = row_elements(rows.max(1) as u64, *pitch as u64, length as u64, 1);
+                long_enough(BufferName::Ids, reached, M::view_len::<i64>(ids))?;
+            }
             None => drop(checked_id(i128::from(self.chunk.first_id) + length.saturating_sub(1) as i128)?),
         }
         Ok(length)
@@ -167,14 +176,17 @@ impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
 
 /// The outputs of a chunk's selection as the lists of one part. Without `ids`, its columns count from `first_id`.
 pub(super) fn lists_of_chunk<'l, K: Key, M: Memory>(
-    ids: Option<M::View<'l, i64>>,
+    ids: Option<(M::View<'l, i64>, usize)>,
     first_id: u64,
     [queries, k]: [usize; 2],
     keys: impl Input<'l, Elem = K, Memory = M>,
     columns: impl Input<'l, Elem = i32, Memory = M>,
 ) -> Lists<'l, K, M> {
     let counted = IdMap::Offsets(Lowered::any(Source::Immediate(first_id.into())));
-    Lists { map: ids.map_or(counted, IdMap::Table), ..Lists::new(keys, columns, [1, queries, k]) }
+    Lists {
+        map: ids.map_or(counted, |(ids, pitch)| IdMap::Table(ids, pitch)),
+        ..Lists::new(keys, columns, [1, queries, k])
+    }
 }
 
 impl<K: Key, M: Memory> core::fmt::Debug for Accumulator<'_, K, M> {

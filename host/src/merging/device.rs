@@ -3,14 +3,18 @@
 
 use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
-use super::{Adding, Best, Goal, Lists, Merging, spec};
+use super::{Adding, Best, Goal, Lists, Merging, NO_ID, spec};
+use crate::args::DeferredSequence;
 use crate::call::{Call, Spec};
 use crate::composite::{Outline, composite};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{DeviceMemory, DeviceViewMut, Gpu, Lifetimes, Part, Scratch};
 use crate::key::Key;
+use crate::request::select;
 use crate::requirement::Contract;
+use crate::segments::Segments;
+use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{JoinParams, ScalarSource, ScalarType};
 use cluster_topk_abi::plan::KernelName;
@@ -62,15 +66,14 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         };
         let places = held + lists.places() as usize;
         let all = goal.queries.saturating_mul(places);
-        let (keys, ids, lengths) = (scratch.take(all), scratch.take(all), scratch.take(goal.queries));
-        let last = goal.selection(
-            places,
+        let (keys, ids, lengths) = (scratch.take(all), scratch.take(all), scratch.take::<u32>(goal.queries));
+        let rows = Segments::rows(
             keys.view(),
-            ids.view(),
-            lengths.view(),
-            out.0.view_mut(),
-            out.1.view_mut(),
+            goal.queries,
+            DeferredSequence::new(lengths.view()).bounds(0..=places),
         );
+        let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
+        let last = last.nan_order(goal.nans).fill_with(goal.worst(), NO_ID).call;
         let last = scratch.serve(gpu, last, &spec)?;
         Ok(Steps { first, lists, rows: [keys.address, ids.address, lengths.address], last })
     }
@@ -119,10 +122,11 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             New::Chunk(_, columns) => (0, columns),
         };
         let (ids, id_type) = launch.integers(BufferName::Ids, &lists.ids, listed)?;
-        let (offsets, table) = match &lists.map {
-            IdMap::Offsets(offsets) => (launch.number(BufferName::IdOffsets, offsets, parts)?, 0),
-            IdMap::Table(table) => {
-                (ScalarSource::immediate(0), launch.read(BufferName::Ids, table, columns)?)
+        let (offsets, table, table_pitch) = match &lists.map {
+            IdMap::Offsets(offsets) => (launch.number(BufferName::IdOffsets, offsets, parts)?, 0, 0),
+            &IdMap::Table(ref table, pitch) => {
+                let reached = row_elements(queries as u64, pitch as u64, columns as u64, 1) as usize;
+                (ScalarSource::immediate(0), launch.read(BufferName::Ids, table, reached)?, pitch as u64)
             }
         };
         let params = JoinParams {
@@ -133,6 +137,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             no_id: lists.no_id as i64,
             table,
             table_len: columns as u64,
+            table_pitch,
             offsets,
             row_keys: rows[0],
             row_ids: rows[1],

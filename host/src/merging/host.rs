@@ -3,7 +3,7 @@
 use super::accumulator::lists_of_chunk;
 use super::lists::IdMap;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
-use crate::call::Spec;
+use crate::call::{Call, Spec};
 use crate::cpu::filled;
 use crate::env::{Engine, Env};
 use crate::error::Error;
@@ -11,6 +11,9 @@ use crate::job::job;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
+use crate::request::select;
+use crate::segments::Segments;
+use crate::table::Mask;
 
 job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Merging<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 job!(['a, K: Key, E: Engine<HostMemory>, R, A, D, B] Adding<'a, '_, '_, K, HostMemory>: 'a, HostMemory, Env<E, R, A, D, B>);
@@ -24,10 +27,9 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         self.check()?;
         let (Goal { queries, k, .. }, places) = (self.goal, self.lists.places() as usize);
-        let (ids, lengths) = (filled(0, queries * places)?, filled(places as u32, queries)?);
-        let (mut keys_out, mut ids_out) = (filled(K::zeroed(), queries * k)?, filled(0, queries * k)?);
+        let (mut keys, mut ids) = (filled(K::zeroed(), queries * k)?, filled(0, queries * k)?);
         env.engine.plan(
-            &self.goal.selection(places, self.lists.keys, &ids, &lengths, &mut keys_out, &mut ids_out),
+            &selection(self.goal, (self.lists.keys, places), None, &mut keys, &mut ids),
             &spec(env.contract),
         )
     }
@@ -76,7 +78,22 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
     }
 }
 
-/// Selects from the first `held` places of each row of `best` and from the lists, into `best`.
+/// The selection from joined rows of so many `places`, as far as the rows of `items` have their bits set. It writes places for ids.
+fn selection<'i, 'o, K: Key>(
+    goal: Goal,
+    (keys, places): (&'i [K], usize),
+    items: Option<&'i [u32]>,
+    keys_out: &'o mut [K],
+    places_out: &'o mut [i64],
+) -> Call<'i, 'o, K, HostMemory> {
+    let request = select(goal.direction, Segments::rows(keys, goal.queries, places), goal.k);
+    let request = request.keys_and_indices(keys_out, places_out).nan_order(goal.nans);
+    let mut call = request.fill_with(goal.worst(), NO_ID).call;
+    call.eligible.mask = items.map(|words| Mask::rows(words, places.div_ceil(32)));
+    call
+}
+
+/// Selects from the first `held` places of each row of `best` and from the lists, into `best`. Only the keys are joined: few ids are needed.
 fn join<K: Key>(
     engine: &impl Engine<HostMemory>,
     spec: &Spec,
@@ -89,32 +106,62 @@ fn join<K: Key>(
         return Ok(());
     }
     let [parts, queries, length] = lists.shape;
-    let places = held + parts * length;
-    let (mut keys, mut ids) = (filled(K::zeroed(), queries * places)?, filled(0, queries * places)?);
-    let mut lengths = filled(0u32, queries)?;
-    for (query, count) in lengths.iter_mut().enumerate() {
-        let mut push = |key: K, id: i64| {
-            let at = query * places + *count as usize;
-            (keys[at], ids[at]) = (key, id);
-            *count += 1;
-        };
-        for at in (query * held..(query + 1) * held).filter(|&at| best.ids[at] != NO_ID) {
-            push(best.keys[at], best.ids[at]);
+    // Parts without places may be billions.
+    let (parts, places) = (if length > 0 { parts } else { 0 }, held + parts * length);
+    let offset = |part| {
+        if let IdMap::Offsets(offsets) = &lists.map { offsets.source.get(part).unwrap_or(0) } else { 0 }
+    };
+    let id = |offset: i128, query: usize, listed: i128| match lists.map {
+        IdMap::Offsets(_) => listed + offset,
+        IdMap::Table(table, pitch) => table[query * pitch + listed as usize].into(),
+    };
+    let (held_ids, words, mut has_gaps) = (best.ids[..queries * held].to_vec(), places.div_ceil(32), false);
+    let mut items = filled(u32::MAX, queries * words)?;
+    let mut leave_out = |query: usize, place: usize| {
+        items[query * words + place / 32] ^= 1 << (place % 32);
+        has_gaps = true;
+    };
+    (0..held_ids.len()).filter(|&at| held_ids[at] == NO_ID).for_each(|at| leave_out(at / held, at % held));
+    for part in 0..parts {
+        let (first, offset) = (part * queries * length, offset(part));
+        let most = lists.ids.union(first..first + queries * length);
+        let is_plain = matches!(lists.map, IdMap::Offsets(_)) && most >= 0 && most != lists.no_id;
+        if is_plain && offset >= 0 && checked_id(most + offset).is_ok() {
+            continue;
         }
-        // Parts without places may be billions.
-        for part in 0..if length > 0 { parts } else { 0 } {
-            let first = (part * queries + query) * length;
+        for (query, first) in (first..).step_by(length).take(queries).enumerate() {
             lists.ids.try_for_each(first..first + length, |at, listed| {
-                if listed != lists.no_id {
-                    let id = match lists.map {
-                        IdMap::Offsets(offsets) => listed + offsets.source.get(part).unwrap_or(0),
-                        IdMap::Table(table) => table[listed as usize].into(),
-                    };
-                    push(lists.keys[at], checked_id(id)?);
+                if listed == lists.no_id {
+                    leave_out(query, held + part * length + at - first);
+                    return Ok(());
                 }
-                Ok::<(), Error>(())
+                checked_id(id(offset, query, listed)).map(drop)
             })?;
         }
     }
-    engine.run(goal.selection(places, &keys, &ids, &lengths, &mut *best.keys, &mut *best.ids), spec)
+    // For each place of the lists, where the first query has its id, and the offset of that.
+    let (mut keys, mut origins) = (filled(K::zeroed(), queries * places)?, filled((0, 0), places - held)?);
+    for (part, origins) in origins.chunks_mut(length.max(1)).enumerate() {
+        let offset = offset(part) as i64;
+        (part * queries * length..).zip(origins).for_each(|(at, origin)| *origin = (at, offset));
+    }
+    for (query, row) in keys.chunks_mut(places.max(1)).enumerate() {
+        row[..held].copy_from_slice(&best.keys[query * held..][..held]);
+        for (part, list) in row[held..].chunks_mut(length.max(1)).enumerate() {
+            list.copy_from_slice(&lists.keys[(part * queries + query) * length..][..length]);
+        }
+    }
+    engine.run(selection(goal, (&keys, places), has_gaps.then_some(&items), best.keys, best.ids), spec)?;
+    for (query, row) in best.ids.chunks_mut(goal.k).take(queries).enumerate() {
+        for place in row.iter_mut().take_while(|place| **place != NO_ID) {
+            *place = match (*place as usize).checked_sub(held) {
+                None => held_ids[query * held + *place as usize],
+                Some(at) => {
+                    let (first, offset) = origins[at];
+                    id(offset.into(), query, lists.ids.get(first + query * length).unwrap_or(0)) as i64
+                }
+            };
+        }
+    }
+    Ok(())
 }

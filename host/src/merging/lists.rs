@@ -23,8 +23,8 @@ pub struct Lists<'i, K: Key, M: Memory> {
 pub(super) enum IdMap<'i, M: Memory> {
     /// A number for each part is added.
     Offsets(Lowered<'i, M>),
-    /// They are looked up.
-    Table(M::View<'i, i64>),
+    /// They are looked up in rows of this pitch, one for each query.
+    Table(M::View<'i, i64>, usize),
 }
 
 impl<'i, K: Key, M: Memory> Lists<'i, K, M> {

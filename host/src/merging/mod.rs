@@ -32,15 +32,13 @@ mod lists;
 pub use accumulator::{Accumulator, Adding};
 pub use lists::{Lists, Merging, merge};
 
-use crate::args::{DeferredSequence, LIMIT};
-use crate::call::{Call, Spec};
+use crate::args::LIMIT;
+use crate::call::Spec;
 use crate::env::BackendOverride;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
-use crate::memory::{Input, Memory, Output};
-use crate::request::select;
+use crate::memory::Memory;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
-use crate::segments::Segments;
 use crate::validate::{known_k, known_size, long_enough, segment_count};
 use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_abi::params::JoinParams;
@@ -101,24 +99,6 @@ impl Goal {
         };
         let bits = if self.direction == Direction::Largest { least } else { greatest };
         bytemuck::cast(<K::Ordered as cluster_topk_abi::key_order::KeyBits>::from_u64(bits))
-    }
-
-    /// The selection from the joined lists: rows of `places` keys and ids, of which `lengths` are items.
-    fn selection<'i, 'o, K: Key, M: Memory>(
-        self,
-        places: usize,
-        keys: impl Input<'i, Elem = K, Memory = M>,
-        ids: impl Input<'i, Elem = i64, Memory = M>,
-        lengths: impl Input<'i, Elem = u32, Memory = M>,
-        keys_out: impl Output<'o, Elem = K, Memory = M>,
-        ids_out: impl Output<'o, Elem = i64, Memory = M>,
-    ) -> Call<'i, 'o, K, M> {
-        let rows = Segments::rows(keys, self.queries, DeferredSequence::new(lengths).bounds(0..=places));
-        select(self.direction, rows, self.k)
-            .pairs(ids, keys_out, ids_out)
-            .nan_order(self.nans)
-            .fill_with(self.worst(), NO_ID)
-            .call
     }
 }
 

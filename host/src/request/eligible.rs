@@ -1,4 +1,4 @@
-//! Masks, keys that are skipped or always selected, and the order of NaNs.
+//! Masks, keys that are skipped or always selected, and the order of magnitudes and of NaNs.
 
 use super::Request;
 use crate::key::{Key, NanOrder};
@@ -58,6 +58,23 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// The first keys have priority. If `k` leaves too few places for all of the last ones, those nearest the end are selected.
     pub fn always_last(mut self, keys: usize) -> Self {
         self.call.eligible.last = keys;
+        self
+    }
+
+    /// Compares keys by their absolute values, and writes them with their signs. `x` and `−x` tie, and every NaN counts as a positive one.
+    ///
+    /// ```
+    /// use cluster_topk::prelude::*;
+    /// let mut best = [0i8; 3];
+    /// max_keys(&[3, -128, -5, 127, 5], 3, &mut best).by_magnitude().run(&Env::cpu())?;
+    /// assert_eq!(best, [-128, 127, -5]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    ///
+    /// The GPU engine must copy the keys to the [workspace](Self::workspace_bytes) where it must for a [`mask`](Self::mask): for `k` above 4,096, and
+    /// keys of 8 or 64 bits. It also does so for many rows of up to 1,024 keys, if it has a workspace and expects to be faster.
+    pub fn by_magnitude(mut self) -> Self {
+        self.call.eligible.by_magnitude = true;
         self
     }
 

@@ -87,7 +87,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         self.request(None, PayloadOut::None).kth_keys(kth_keys)
     }
 
-    fn request<'o, O>(
+    pub(crate) fn request<'o, O>(
         self,
         keys_out: Option<M::ViewMut<'o, K>>,
         payload: PayloadOut<'i, 'o, M>,

@@ -5,7 +5,8 @@ use crate::args::{Lowered, Source};
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::logit::Logit;
 use crate::memory::{HostMemory, Memory};
-use crate::validate::{known_k, long_enough, usable_bounds};
+use crate::rows::most_items;
+use crate::validate::known_k;
 use cluster_topk_abi::params::DrawRule;
 
 #[derive(Clone, Copy)]
@@ -41,19 +42,10 @@ impl<'i, M: Memory> Rule<'i, M> {
 
     /// Checks what the host knows in any memory, and returns the upper bound of `k`.
     pub(super) fn checked(&self, [rows, length]: [usize; 2]) -> Result<usize, Error> {
-        let Lowered { source, lo, hi } = self.k;
-        let max_k = match source {
-            Source::Immediate(k) => known_k(None, k, lo, hi)?,
-            _ => usable_bounds(ArgumentName::K, lo, hi)? as usize,
-        };
+        let max_k = most_items(self.k, rows)?;
         if max_k > length {
             let (hi, value) = (length as i128, max_k as i128);
             return Err(Error::OutOfBounds { argument: ArgumentName::K, segment: None, lo: 0, hi, value });
-        }
-        match source {
-            Source::Immediate(_) => {}
-            Source::Deferred(k) => long_enough(BufferName::Ks, rows.min(1) as u128, k.len())?,
-            Source::Sequence(ks) => long_enough(BufferName::Ks, rows as u128, ks.len())?,
         }
         for (parameter, buffer, range) in self.floats() {
             parameter.covers(buffer, rows)?;

@@ -105,7 +105,7 @@ impl Terms {
         let Form::Rows { count, size, starts, rule, .. } = &call.form else {
             return Err(ShardError::NotOneNumber { argument: ArgumentName::SegmentSize }.into());
         };
-        let Eligible { mask, first, last, nans, skips_negative_infinity } = &call.eligible;
+        let Eligible { mask, first, last, nans, skips_negative_infinity, by_magnitude } = &call.eligible;
         for (is_used, method) in [
             (call.index_map.offset.is_some(), "index_offsets"),
             (call.index_map.pages.is_some(), "page_table"),
@@ -118,6 +118,7 @@ impl Terms {
             (spec.contract.is_by_index(), "SortedByIndex"),
             (*nans != NanOrder::BySignAndPayload, "nan_order"),
             (*skips_negative_infinity, "skip_negative_infinity"),
+            (*by_magnitude, "by_magnitude"),
             (starts.is_some(), "starts"),
             (rule.are_ends, "ends"),
             (rule.next_n != 1, "next_n"),

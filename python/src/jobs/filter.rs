@@ -1,9 +1,8 @@
 //! `filter_logits`.
 
 use super::parameters::Filters;
-use super::{LOGITS, MaskedRows, split};
+use super::{LOGITS, MaskedRows, Source, in_place, split};
 use crate::argument::{Argument, Arguments, Object};
-use crate::array::Array;
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::without_panic;
@@ -65,19 +64,6 @@ pub(crate) fn filter_logits<'py>(
         run(Source::Apart(rows), outcome.buffer, pitch.unwrap_or(length))?;
         outcome.finish(&framework)
     })
-}
-
-/// The memory and the pitch of both arrays, which have one shape, if they are the same rows.
-fn in_place(logits: &Array<'_>, out: &Array<'_>) -> Option<(Buffer, usize)> {
-    let (buffer, pitch) = (out.buffer?, out.pitch()?);
-    (logits.buffer?.address == buffer.address && logits.pitch()? == pitch).then_some((buffer, pitch))
-}
-
-#[derive(Clone, Copy)]
-enum Source {
-    Apart(MaskedRows),
-    /// The output, which has so many rows of such a length.
-    InPlace([usize; 2]),
 }
 
 struct Call<'f> {

@@ -112,7 +112,12 @@ pub(crate) fn accumulate<'py>(
         let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
         let ((rows, length), k, dtype) = (split(&x)?, arguments.get("k")?.count()?, x.dtype);
         let inputs = &mut Inputs::new(&framework);
-        let ids = arguments.optional("ids", |ids| inputs.of_shape(ids, &[length], Elements::INT64))?;
+        let ids = arguments.optional("ids", |ids| {
+            let ids = inputs.array(ids, Elements::INT64)?;
+            let is_shared = ids.shape.len() < 2;
+            ids.expect_shape(&with_last(if is_shared { &[] } else { &rows }, length))?;
+            Ok((inputs.contiguous(ids)?, if is_shared { 0 } else { length }))
+        })?;
         let chunk = MaskedRows::of(inputs, x, arguments.optional("mask", Ok)?)?;
         let (shape, resumes) = (with_last(&rows, k), so_far.is_some());
         let held = |name, object, dtype| {
@@ -152,7 +157,8 @@ pub(crate) fn accumulate<'py>(
 struct Add {
     goal: Goal,
     chunk: MaskedRows,
-    ids: Option<Buffer>,
+    /// With the distance between their rows.
+    ids: Option<(Buffer, usize)>,
     /// Unless this is the first chunk.
     next_id: Option<u64>,
 }
@@ -180,6 +186,10 @@ impl Add {
         let (rows, mask) = unsafe { self.chunk.read::<K, M>() };
         let adding = if let Some(mask) = mask { to.add(rows).mask(mask) } else { to.add(rows) };
         // SAFETY: as above; the import has checked the type.
-        if let Some(ids) = self.ids { adding.ids(unsafe { M::read(ids) }) } else { adding }
+        if let Some((ids, pitch)) = self.ids {
+            adding.id_rows(unsafe { M::read(ids) }, pitch)
+        } else {
+            adding
+        }
     }
 }

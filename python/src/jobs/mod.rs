@@ -1,23 +1,24 @@
-//! What is built on the selection: sampling, filtering, routing and merging. `_jobs.py` describes the arguments.
+//! What is built on the selection: sampling, filtering, routing, merging, and sparse and packed rows. `_jobs.py` and `_sparse.py` describe the arguments.
 
-/// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call `with_workspace` gets one on a GPU.
+/// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call `with_workspace` gets one on a GPU, and may run `under` a contract.
 ///
 /// `$call` is evaluated more than once, but only one of its values exists at a time. It may borrow `$state`.
 macro_rules! run {
-    ($framework:expr, $([$state:ident = $begun:expr])? $M:ident => $call:expr $(, $with_workspace:ident)?) => {{
+    ($framework:expr, $([$state:ident = $begun:expr])? $M:ident => $call:expr $(, $with_workspace:ident $(under $contract:expr)?)?) => {{
         use crate::engine::{Engine, is_capturing, keeping_context};
         use cluster_topk::{Env, gpu::DeviceMemory, memory::HostMemory};
         let done = match Engine::of($framework)? {
             Engine::Cpu(cpu) => {
                 type $M = HostMemory;
+                let env = Env::new(cpu.clone())$($(.require_contract($contract).map_err(crate::error::raised)?)?)?;
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
-                    $call.run(&Env::new(cpu.clone()))
+                    $call.run(&env)
                 })
             }
             Engine::Gpu(gpu) => {
                 type $M = DeviceMemory;
-                let env = Env::gpu(cluster_topk::Gpu::clone(&gpu));
+                let env = Env::gpu(cluster_topk::Gpu::clone(&gpu))$($(.require_contract($contract).map_err(crate::error::raised)?)?)?;
                 run!(@workspace $framework, { $(let mut $state = $begun;)? $call.workspace_bytes(&env) }, held, buffer $(, $with_workspace)?);
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
@@ -46,16 +47,20 @@ macro_rules! run {
 
 pub(crate) mod filter;
 pub(crate) mod merge;
+pub(crate) mod pack;
 mod parameters;
 pub(crate) mod route;
 pub(crate) mod sample;
+pub(crate) mod sparsify;
 
-use crate::argument::Argument;
+use crate::argument::{Argument, Arguments};
 use crate::array::{Array, Dims};
 use crate::buffer::{Addressed, Buffer};
 use crate::inputs::{Inputs, Masked, Table};
+use crate::topk::options::nan_order;
 use crate::topk::rows::{Reading, Rows};
-use cluster_topk::{Key, KeyType, Mask, Segments};
+use cluster_topk::requirement::{Contract, TieBreak};
+use cluster_topk::{Direction, Key, KeyType, Mask, NanOrder, Segments};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
@@ -66,6 +71,45 @@ fn split(array: &Array<'_>) -> PyResult<(Dims, usize)> {
     let name = array.name;
     let missing = || PyValueError::new_err(format!("{name} has no dimensions: it must have at least one"));
     array.shape.split_last().map(|(&length, rows)| (rows.into(), length)).ok_or_else(missing)
+}
+
+/// Which keys are the best.
+#[derive(Clone, Copy)]
+struct Order {
+    direction: Direction,
+    nans: NanOrder,
+    by_magnitude: bool,
+    contract: Contract,
+}
+
+impl Order {
+    fn of(arguments: &Arguments<'_>) -> PyResult<Self> {
+        let tie_break = arguments.get("tie_break")?.choice(&TieBreak::ALL, TieBreak::word)?;
+        Ok(Self {
+            direction: if arguments.get("largest")?.flag()? {
+                Direction::Largest
+            } else {
+                Direction::Smallest
+            },
+            nans: nan_order(arguments.get("nans")?)?,
+            by_magnitude: arguments.get("by_magnitude")?.flag()?,
+            contract: Contract { tie_break, ..Contract::DEFAULT },
+        })
+    }
+}
+
+/// The memory and the pitch of both arrays, which have one shape, if they are the same rows.
+fn in_place(keys: &Array<'_>, out: &Array<'_>) -> Option<(Buffer, usize)> {
+    let (buffer, pitch) = (out.buffer?, out.pitch()?);
+    (keys.buffer?.address == buffer.address && keys.pitch()? == pitch).then_some((buffer, pitch))
+}
+
+/// The keys of a call that writes rows of their length.
+#[derive(Clone, Copy)]
+enum Source {
+    Apart(MaskedRows),
+    /// The output, which has so many rows of such a length.
+    InPlace([usize; 2]),
 }
 
 #[derive(Clone, Copy)]

@@ -33,12 +33,10 @@ impl<'py> Filling<'py> {
         let may_lack_kth = has_kth && (keys.may_be_short || keys.k <= first.saturating_add(last));
         let mut fills = None;
         if keys.may_be_short || may_lack_kth {
-            let value = Fill::value(
-                py,
-                options.fill_value.as_ref(),
-                keys.buffer.dtype,
-                direction == Direction::Largest,
-            )?;
+            let (given, is_largest) = (options.fill_value.as_ref(), direction == Direction::Largest);
+            let zero = Argument::new("fill_value", 0.into_bound_py_any(py)?);
+            let given = given.or((keys.tables.by_magnitude && is_largest).then_some(&zero));
+            let value = Fill::value(py, given, keys.buffer.dtype, is_largest)?;
             fills = Some([value, Fill::index(py, options.fill_index.as_ref(), index)?]);
         }
         let zero = may_lack_kth.then(|| 0.into_bound_py_any(py)).transpose()?;

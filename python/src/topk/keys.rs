@@ -82,7 +82,7 @@ impl<'py> Keys<'py> {
 }
 
 /// The dimension, counted from the front, and `k`. That `may_exceed` the length of a dimension, if there is one.
-fn checked(shape: &[usize], dim: i128, k: i128, may_exceed: bool) -> PyResult<(usize, usize)> {
+pub(crate) fn checked(shape: &[usize], dim: i128, k: i128, may_exceed: bool) -> PyResult<(usize, usize)> {
     let dims = shape.len().max(1) as i128;
     if !(-dims..dims).contains(&dim) {
         return Err(PyIndexError::new_err(format!(

@@ -1,9 +1,9 @@
 //! `topk`, `select` and `plan`: from the arguments to buffers that the library takes, and back.
 
 mod fill;
-mod keys;
+pub(crate) mod keys;
 pub(crate) mod options;
-mod ragged;
+pub(crate) mod ragged;
 mod results;
 pub(crate) mod rows;
 mod run;

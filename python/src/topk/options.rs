@@ -37,7 +37,7 @@ macro_rules! options {
 }
 options! {
     lengths starts offsets begins ends max_length next_n ks
-    mask mask_rows skip_negative_infinity always_first always_last nans
+    mask mask_rows skip_negative_infinity always_first always_last nans by_magnitude
     index_offsets page_table page_rows page_size index_dtype fill_value fill_index
     determinism tie_break order
 }
@@ -70,6 +70,7 @@ pub(super) struct Tables {
     pub(super) ks: Option<Buffer>,
     pub(super) mask: Option<Table>,
     pub(super) skips_negative_infinity: bool,
+    pub(super) by_magnitude: bool,
     /// The keys at the front and at the end of a row that are always selected.
     pub(super) always: [usize; 2],
     pub(super) index_offsets: Option<IndexOffsets>,
@@ -201,9 +202,20 @@ impl<'py> Options<'py> {
         })?;
         let count = |option| read(option, |count| count.count()).map(Option::unwrap_or_default);
         let always = [count(&mut self.always_first)?, count(&mut self.always_last)?];
-        let skips_negative_infinity =
-            read(&mut self.skip_negative_infinity, |flag| flag.flag())? == Some(true);
-        Ok(Tables { lengths, starts, ks, mask, skips_negative_infinity, always, index_offsets, pages })
+        let flag = |option| read(option, |flag| flag.flag()).map(Option::unwrap_or_default);
+        let (skips_negative_infinity, by_magnitude) =
+            (flag(&mut self.skip_negative_infinity)?, flag(&mut self.by_magnitude)?);
+        Ok(Tables {
+            lengths,
+            starts,
+            ks,
+            mask,
+            skips_negative_infinity,
+            by_magnitude,
+            always,
+            index_offsets,
+            pages,
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Rows of any length in an array of one dimension.
 
-use super::options::{Options, needs, read};
+use super::options::{Options, needs};
 use crate::argument::Argument;
 use crate::array::Array;
 use crate::buffer::{Addressed, Buffer};
@@ -12,7 +12,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
 #[derive(Clone, Copy)]
-pub(super) struct Ragged {
+pub(crate) struct Ragged {
     /// Without `ends`, each row ends where the next begins.
     begins: Buffer,
     ends: Option<Buffer>,
@@ -29,8 +29,23 @@ impl Ragged {
         needs(&options.begins, options.ends.is_some() && options.offsets.is_none(), "ends, and no offsets")?;
         needs(&options.ends, options.offsets.is_none(), "begins")?;
         let begins = options.offsets.take().or(options.begins.take());
-        needs(&begins, x.shape.len() == 1, "an x of one dimension")?;
-        let Some(begins @ Argument { name, .. }) = begins else { return Ok(None) };
+        begins
+            .map(|begins| Self::new(inputs, x, begins, options.ends.take(), options.max_length.take()))
+            .transpose()
+    }
+
+    /// Without `ends`, the `begins` are offsets.
+    pub(crate) fn new<'py>(
+        inputs: &mut Inputs<'_, 'py>,
+        x: &Array<'py>,
+        begins: Argument<'py>,
+        ends: Option<Argument<'py>>,
+        max_length: Option<Argument<'py>>,
+    ) -> PyResult<Self> {
+        let name = begins.name;
+        if x.shape.len() != 1 {
+            return Err(PyValueError::new_err(format!("{name} needs an x of one dimension")));
+        }
         let begins = inputs.array(begins, Elements::PLACES)?;
         let [count] = begins.shape[..] else {
             let shape = &begins.shape;
@@ -38,21 +53,21 @@ impl Ragged {
                 "{name} has the shape {shape:?}: it must have one dimension"
             )));
         };
-        Ok(Some(Self {
+        Ok(Self {
             begins: inputs.contiguous(begins)?,
-            ends: read(&mut options.ends, |ends| inputs.of_shape(ends, &[count], Elements::PLACES))?,
-            max_length: read(&mut options.max_length, |most| most.count())?,
-        }))
+            ends: ends.map(|ends| inputs.of_shape(ends, &[count], Elements::PLACES)).transpose()?,
+            max_length: max_length.map(|most| most.count()).transpose()?,
+        })
     }
 
-    pub(super) const fn count(self) -> usize {
+    pub(crate) const fn count(self) -> usize {
         if self.ends.is_some() { self.begins.len } else { self.begins.len.saturating_sub(1) }
     }
 
     /// # Safety
     ///
     /// The buffers are as [`Addressed::read`] requires, and the keys are `K`s.
-    pub(super) unsafe fn segments<'a, K: Key, M: Addressed>(
+    pub(crate) unsafe fn segments<'a, K: Key, M: Addressed>(
         self,
         keys: Buffer,
     ) -> Segments<'a, K, M, WholeBuffer> {

@@ -170,7 +170,7 @@ impl Selection<'_> {
         &self,
         request: Request<'a, 'a, K, M, S, O>,
     ) -> Request<'a, 'a, K, M, S, O> {
-        let (&Tables { mask, always: [first, last], skips_negative_infinity, .. }, outputs) =
+        let (&Tables { mask, always: [first, last], skips_negative_infinity, by_magnitude, .. }, outputs) =
             (self.tables, self.outputs);
         let mut request = request.nan_order(self.nans).always_first(first).always_last(last);
         if let Some(pitch) = self.pitch {
@@ -182,6 +182,9 @@ impl Selection<'_> {
         }
         if skips_negative_infinity {
             request = request.skip_negative_infinity();
+        }
+        if by_magnitude {
+            request = request.by_magnitude();
         }
         // Without items the entry point has borrowed it.
         if let Some(kth) = outputs.kth_values.filter(|_| outputs.values.or(outputs.indices).is_some()) {

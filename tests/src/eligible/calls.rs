@@ -58,6 +58,9 @@ macro_rules! eligible_request {
                 if case.skips_negative_infinity {
                     $request = $request.skip_negative_infinity();
                 }
+                if case.by_magnitude {
+                    $request = $request.by_magnitude();
+                }
                 if case.fills_to_pitch {
                     $request = $request.fill_to_pitch();
                 }

@@ -4,6 +4,7 @@ mod buffers;
 mod calls;
 mod indexer;
 mod limits;
+mod sparse;
 
 use crate::generators::{Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
@@ -59,6 +60,7 @@ pub struct Case<K> {
     pub first: usize,
     pub last: usize,
     pub nans: NanOrder,
+    pub by_magnitude: bool,
     /// What is added to indices.
     pub offset: Option<u32>,
     pub fill: Option<(K, u32)>,
@@ -97,6 +99,16 @@ fn infinity<K: TestKey>() -> u64 {
 /// The bits of −∞, likewise.
 fn negative_infinity<K: TestKey>() -> u64 {
     infinity::<K>() | 1 << (K::BITS - 1)
+}
+
+/// A number that grows with the absolute value of a key.
+fn magnitude<K: TestKey>(key: K) -> u64 {
+    let unused = 64 - K::BITS;
+    match K::NAME.as_bytes()[0] {
+        b'u' => key.bits(),
+        b'i' => ((key.bits() << unused) as i64 >> unused).unsigned_abs(),
+        _ => key.bits() << unused << 1,
+    }
 }
 
 impl<K: TestKey> Case<K> {
@@ -177,6 +189,7 @@ impl<K: TestKey> Case<K> {
             first: pick(rng, &ends_of_rows),
             last: pick(rng, &ends_of_rows),
             nans: pick(rng, &NanOrder::ALL),
+            by_magnitude: false,
             offset: rng.random_bool(0.3).then(|| rng.random_range(0..1000)),
             fill: rng.random_bool(0.3).then(|| (K::from_bits64(77), 7777)),
             tells_kth: rng.random_bool(0.4),
@@ -260,7 +273,9 @@ impl<K: TestKey> Case<K> {
     /// Compares two keys, best first. NaNs that were moved to one end are in no particular order there.
     fn best_first(&self, left: K, right: K) -> Ordering {
         let (l, r) = (self.rank(left), self.rank(right));
-        let ascending = l.cmp(&r).then(if l == 0 { left.order(right) } else { Ordering::Equal });
+        let order =
+            if self.by_magnitude { magnitude(left).cmp(&magnitude(right)) } else { left.order(right) };
+        let ascending = l.cmp(&r).then(if l == 0 { order } else { Ordering::Equal });
         if self.direction == Direction::Largest { ascending.reverse() } else { ascending }
     }
 

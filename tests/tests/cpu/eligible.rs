@@ -1,8 +1,11 @@
 //! Masks, items that are always selected, the place of NaNs and the options of an indexer, on the CPU engine.
 
-use cluster_topk::Env;
 use cluster_topk::env::Cpu;
+use cluster_topk::prelude::*;
+use cluster_topk::requirement::{Contract, TieBreak};
+use cluster_topk::{Direction, MaskBits};
 use cluster_topk_tests::eligible::{Case, UNTOUCHED, outputs_agree};
+use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::{each_key_type, eligible_request};
 
@@ -24,7 +27,11 @@ fn check<K: TestKey>(case: &Case<K>, cpu: &Cpu) {
 fn agree<K: TestKey>() {
     let pools = [1, 3].map(|threads| Cpu::with_threads(threads).expect("threads can be started"));
     for seed in 0..3000 {
-        check(&Case::<K>::of(seed, if seed % 50 == 0 { 0..=20_000 } else { 0..=400 }), &pools[1]);
+        let case = Case::<K>::of(seed, if seed % 50 == 0 { 0..=20_000 } else { 0..=400 });
+        check(&case, &pools[1]);
+        if seed % 5 == 0 {
+            check(&Case { by_magnitude: true, ..case }, &pools[1]);
+        }
     }
     // Many segments are selected in batches, and those along an axis are copied together.
     for seed in 0..600 {
@@ -36,6 +43,9 @@ fn agree<K: TestKey>() {
             case.skips_negative_infinity = false;
         }
         check(&case, &pools[seed as usize / 20 % 2]);
+        if seed % 4 == 0 {
+            check(&Case { by_magnitude: true, ..case }, &pools[1]);
+        }
     }
 }
 
@@ -60,6 +70,40 @@ fn long_segments() {
             words.chunks_mut(10).for_each(|words| words[1..].fill(0));
         }
         check(&case, &cpu);
+        if number % 3 == 0 {
+            check(&Case { by_magnitude: true, ..case }, &cpu);
+        }
+    }
+}
+
+/// Without items a large `k` takes another method. It finds what the selection does, whose results are judged above, to the sign of a zero.
+#[test]
+fn kth_keys_alone() {
+    for seed in 0..400 {
+        let (rng, len) = (&mut rng(seed), 30_000 + seed as usize);
+        let distribution = Distribution::random(rng);
+        let (keys, k) =
+            (keys::<f32>(rng, distribution, 2 * len), pick(rng, &[len / 3, len / 2, len - 9, len, 2 * len]));
+        let (mask, direction) =
+            (MaskBits::from_bools((0..len).map(|i| i % 7 > 0)), pick(rng, &Direction::ALL));
+        let [is_masked, by_magnitude, skips, is_reversed] =
+            [(); 4].map(|()| pick(rng, &[false, false, true]));
+        let tie_break = if is_reversed { TieBreak::PreferLargerIndex } else { TieBreak::PreferSmallerIndex };
+        let env = Env::cpu().require_contract(Contract { tie_break, ..Contract::DEFAULT }).unwrap();
+        let (rows, mut items) = (Segments::rows(&keys, 2, len), vec![0u32; 2 * k]);
+        macro_rules! found {
+            ($kth:ident => $request:expr) => {{
+                let (mut $kth, [mut better, mut ties, mut counts]) = ([7f32; 2], [[7; 2]; 3]);
+                let request = $request.always_first(seed as usize % 3).item_counts(&mut counts);
+                let request = if is_masked { request.mask(mask.mask()) } else { request };
+                let request = if by_magnitude { request.by_magnitude() } else { request };
+                let request = if skips { request.skip_negative_infinity() } else { request };
+                request.better_counts(&mut better).tie_counts(&mut ties).run(&env).unwrap();
+                ($kth.map(f32::to_bits), better, ties, counts)
+            }};
+        }
+        let expected = found!(kth => select(direction, rows, k).indices(&mut items).kth_keys(&mut kth));
+        assert_eq!(found!(kth => select(direction, rows, k).kth(&mut kth)), expected, "seed {seed}");
     }
 }
 

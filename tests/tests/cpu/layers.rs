@@ -15,7 +15,7 @@ const LIBRARY: &[&[&str]] = &[
     &["request", "rows"],
     &["job"],
     &["composite", "entry", "graph", "routing", "sharded", "tune"],
-    &["owned", "sampling", "merging"],
+    &["owned", "sampling", "merging", "sparsity", "packing"],
     &["manual"],
     &["lib"],
 ];

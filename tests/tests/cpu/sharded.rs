@@ -373,6 +373,7 @@ fn errors_are_found_before_keys_are_exchanged() {
         is_refused!("item_counts", max_indices(rows, 1, &mut out).item_counts(&mut beside));
         is_refused!("fill_to_pitch", max_indices(rows, 1, &mut out).fill_with(0).fill_to_pitch());
         is_refused!("skip_negative_infinity", max_indices(rows, 1, &mut out).skip_negative_infinity());
+        is_refused!("by_magnitude", max_indices(rows, 1, &mut out).by_magnitude());
     });
 
     let negative = each_rank(2, |rank| match rank.place().rank {

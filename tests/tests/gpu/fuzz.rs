@@ -7,6 +7,7 @@ use super::eligible::run_case;
 use super::harness::{Tests, quietly};
 use super::jobs;
 use super::kernels::divided;
+use super::sparse;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk_abi::plan::{Family, ServingVariant};
@@ -75,6 +76,8 @@ enum Job {
     Draw,
     Route,
     Merge,
+    /// Sparse rows, and packed ones.
+    Sparse,
 }
 
 /// All that decides a case.
@@ -91,6 +94,7 @@ struct Recipe {
     variant: ServingVariant,
     /// Whether a forced family divides the rows by their lengths, if it can.
     divides: bool,
+    by_magnitude: bool,
 }
 
 /// A power of two of at most `most`, or its neighbour: kernels and methods change there. Now and then any number.
@@ -180,6 +184,7 @@ impl Recipe {
                 2 => Job::Merge,
                 3..7 => Job::Arguments,
                 7..13 => Job::Indexer,
+                13 => Job::Sparse,
                 _ => Job::Options,
             },
             key: pick(rng, &["f32", "f32", "f32", "u32", "i32", "bf16", "f16", "u16", "i8", "f64"]),
@@ -190,6 +195,7 @@ impl Recipe {
             variant: ServingVariant::Usual,
             forced: rng.random_bool(0.3).then(|| pick(rng, Family::ALL)),
             divides: seed % 5 < 3,
+            by_magnitude: seed % 11 > 8,
         }
     }
 
@@ -210,6 +216,7 @@ impl Recipe {
         let all = shapes
             .map(|shape| Self { shape, ..self.clone() })
             .chain(parts.map(|part| Self { without: [&self.without[..], &[part]].concat(), ..self.clone() }))
+            .chain(self.by_magnitude.then(|| Self { by_magnitude: false, ..self.clone() }))
             .chain(self.forced.map(|_| Self { forced: None, ..self.clone() }));
         Vec::from_iter(all).into_iter()
     }
@@ -245,7 +252,10 @@ impl Recipe {
     }
 
     fn select<K: TestKey + DeviceRepr + ValidAsZeroBits>(&self, gpu: Gpu) {
-        if let Job::Arguments = self.job {
+        let run_case = |case| run_case(&gpu, &Case::<K> { by_magnitude: self.by_magnitude, ..case });
+        if let Job::Sparse = self.job {
+            sparse::jobs::<K>(&gpu, self.seed, self.shape);
+        } else if let Job::Arguments = self.job {
             let mut case = case::<K>(self.seed, self.shape.row);
             // If only the type of the lengths gives the pitch, a GPU refuses rows that begin behind the keys. It cannot see that they are empty.
             if let Form::Rows { count, size, pitch: None } = &case.request.form
@@ -253,17 +263,17 @@ impl Recipe {
             {
                 case.keys.resize(case.keys.len().max(count.saturating_sub(1) * size.upper()), K::default());
             }
-            run(&GpuRunner::on(gpu), &with_mapped_indices(case.request, case.keys.len()), &case.keys);
+            run(&GpuRunner::on(gpu.clone()), &with_mapped_indices(case.request, case.keys.len()), &case.keys);
         } else if let Job::Indexer = self.job {
             // Mostly whole vectors.
             let row = self.shape.row.max(1).next_multiple_of(if self.seed.is_multiple_of(7) { 1 } else { 8 });
-            run_case(&gpu, &Case::<K>::of_indexer(self.seed, Shape { row, ..self.shape }));
+            run_case(Case::of_indexer(self.seed, Shape { row, ..self.shape }));
         } else if let Job::HardIndexer = self.job {
-            run_case(&gpu, &Case::<K>::of_hard_indexer(self.seed, self.shape, MOST_KEYS));
+            run_case(Case::of_hard_indexer(self.seed, self.shape, MOST_KEYS));
         } else {
             let mut case = Case::<K>::of_shape(self.seed, self.shape);
             self.without.iter().for_each(|&part| case.remove(part));
-            run_case(&gpu, &case);
+            run_case(case);
         }
     }
 }

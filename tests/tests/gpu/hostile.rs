@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Tests, quietly};
-use super::{jobs, kernels};
+use super::{jobs, kernels, sparse};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr, DeviceRepr, ValidAsZeroBits};
 use cluster_topk_tests::generators::{Distribution, keys, rng, some};
@@ -56,6 +56,7 @@ fn barriers(file: &str) {
         }
     }
     (0..12).for_each(|seed| jobs(gpu, seed));
+    sparse::of_two_tiles(gpu);
     let (rows, mut kernels) = (fs::read_to_string(file).unwrap(), BTreeMap::<_, BTreeMap<_, bool>>::new());
     for row in rows.lines() {
         let [kernel, line, _, noticed] = row.split(',').collect::<Vec<_>>()[..] else { panic!("{row}") };

@@ -77,7 +77,7 @@ fn workspace(gpu: &Gpu, bytes: Result<usize, Error>) -> CudaSlice<u8> {
     gpu.stream().clone_htod(&vec![0x7b; bytes.unwrap().max(1)]).unwrap()
 }
 
-fn captured(gpu: &Gpu, capture: impl FnOnce()) -> CudaGraph {
+pub(crate) fn captured(gpu: &Gpu, capture: impl FnOnce()) -> CudaGraph {
     gpu.stream().begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_THREAD_LOCAL).unwrap();
     capture();
     gpu.stream().end_capture(CUgraphInstantiate_flags(0)).unwrap().expect("it holds a call")
@@ -512,6 +512,21 @@ fn merged<K: Key + DeviceRepr + Default + PartialEq>(gpu: &Gpu, case: &merging::
     }
     let has_ids = |column| case.parts.iter().skip(1).step_by(2).any(|part| part.contains(&column));
     check(&best, &|column| if has_ids(column) { case.ids[column] } else { column as i64 });
+
+    let (mut best, ids) = (outputs(), upload(gpu, &case.id_rows()));
+    let mut accumulator = Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);
+    for part in &case.parts {
+        let (keys, mask) = case.chunk(part);
+        let (keys, words, ids) =
+            (upload(gpu, &widened(&keys)), upload(gpu, mask.words()), ids.slice(part.start..));
+        let adding =
+            accumulator.add(Segments::rows(&keys, case.queries, part.len())).mask(mask.mask_in(&words));
+        let adding = adding.id_rows(&ids, case.ids.len());
+        let mut workspace = workspace(gpu, adding.workspace_bytes(&env));
+        adding.workspace(&mut workspace).run(&env).unwrap();
+    }
+    let (keys, ids) = case.expected_by_id_rows();
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), (widened(&keys), ids), "{case:?}");
 }
 
 /// Each launch of the graph adds the chunk that its buffers hold then.

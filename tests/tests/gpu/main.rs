@@ -47,6 +47,7 @@ mod sets;
 mod sharded;
 mod skewed;
 mod slow;
+mod sparse;
 mod special;
 mod streams;
 mod ties;
@@ -78,6 +79,7 @@ fn main() -> ExitCode {
     every_kernel::add(&mut tests);
     contracts::add(&mut tests);
     special::add(&mut tests);
+    sparse::add(&mut tests);
     ties::add(&mut tests);
     skewed::add(&mut tests);
     prefilter::add(&mut tests);

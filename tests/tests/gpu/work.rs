@@ -27,6 +27,7 @@ pub(crate) fn add(tests: &mut Tests) {
     }
     add!(options_cost_no_launch, "2");
     add!(options_cost_no_launch_of_a_group, "132");
+    add!(magnitudes_are_not_copied, "2");
     add!(counters_spare_the_fill, "8");
     add!(short_rows_in_wide_buffers, "132");
     add!(ragged_segments_by_their_mean, "2");
@@ -176,6 +177,7 @@ impl Call<'_> {
             "raw" => raw_indices(&mut raw),
             "counts" => item_counts(&mut counts),
             "skip" => skip_negative_infinity(),
+            "magnitude" => by_magnitude(),
         }
         if has("by index") {
             contract.ordering = OutputOrdering::SortedByIndex;
@@ -243,6 +245,16 @@ fn options_cost_no_launch_of_a_group() {
     // With a workspace the planner expects more blocks than a cluster has to be faster.
     Call { forced: Some((Family::ServingCluster, 132)), ..Call::plain(1, 300_000, 512) }
         .options_cost_nothing("serving_cluster", &[]);
+}
+
+fn magnitudes_are_not_copied() {
+    for (rows, pitch, k) in [(5, 100, 50), (2, 70_000, 4096)] {
+        let work = Call { options: &["magnitude"], ..Call::plain(rows, pitch, k) }.of_normal_keys(&stream());
+        assert!(work.steps.len() == 1 && work.workspace == 0 && work.read < 5 * rows * pitch, "{work:?}");
+    }
+    // A warp for each of many short rows is worth a copy.
+    let work = Call { options: &["magnitude"], ..Call::plain(300, 16, 4) }.of_normal_keys(&stream());
+    assert!(work.steps.iter().all(|step| !step.starts_with("serving")), "{work:?}");
 }
 
 fn the_order_of_nans_is_free() {

@@ -1,5 +1,5 @@
 //! Compacts the *eligible* keys of each segment, which are those that may be selected, before a selecting kernel reads them. They stay in the order
-//! of their indices, and are [rewritten](cluster_topk_abi::params::Rewrite) if the call asks for it.
+//! of their indices, and become magnitudes or are [rewritten](cluster_topk_abi::params::Rewrite) if the call asks for it.
 //!
 //! Each block takes a part of a segment. A key's position among the collected keys is the number of eligible keys before it, so each block first
 //! counts the set bits of the mask before its part. In long segments many blocks would count the same words, so a first launch counts the
@@ -135,10 +135,8 @@ unsafe fn collect<K: Key, const THREADS: u32>(
                 if bits[nth].wrapping_shr(thread::lane()) & 1 != 0 {
                     let below = (bits[nth] & warp::lanes_below()).count_ones();
                     let place = start + u64::from(places.load(word + nth as u32) + below);
-                    keys.store(
-                        place,
-                        if rewrite.is_none() { loaded[nth] } else { rewrite.apply(loaded[nth]) },
-                    );
+                    let key = params.magnitude.apply(loaded[nth]);
+                    keys.store(place, if rewrite.is_none() { key } else { rewrite.apply(key) });
                     if to.indices != 0 {
                         indices.store(place, index(nth));
                     }

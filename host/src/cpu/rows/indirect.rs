@@ -1,6 +1,6 @@
 //! Selection in three steps: make the keys contiguous, select their positions by the usual methods, and write the items.
 //!
-//! It serves calls with long strided segments, a mask, keys that are skipped or always selected, the k-th key, or long rows
+//! It serves calls with long strided segments, a mask, magnitudes, keys that are skipped or always selected, the k-th key, or long rows
 //! sorted by index. The last two steps take a batch of short segments at a time, or one long segment.
 
 use super::context::Context;
@@ -8,12 +8,14 @@ use super::path::Indirect;
 use super::scratch::IndirectScratch;
 use crate::cpu::batch::{Batch, BatchItems, BatchSelector, Extremes, LANES};
 use crate::cpu::io::eligible::Division;
+use crate::cpu::io::eligible::allowed::Allowed;
 use crate::cpu::io::eligible::searched::{Kth, Source};
-use crate::cpu::io::output::{Row, RowsOut};
+use crate::cpu::io::output::{Row, RowPayload, RowsOut};
 use crate::cpu::ranks::Ranks;
 use crate::cpu::rules::Rules;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::segment::kth;
 use crate::cpu::segment::select::{select_allowed, select_indices};
 use crate::key::Key;
 use crate::validate::HostSegment;
@@ -69,9 +71,12 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             let parts = inputs.chunks(per_part).zip(placed.chunks(per_part));
             for (first, (inputs, placed)) in (first..).step_by(per_part).zip(parts) {
                 let part = Part { first, task: segments.clone(), inputs, keys, segments: placed, stride };
+                if selector.is_none() && self.find_kth(&part, &mut out) {
+                    continue;
+                }
                 if self.path.streams(self.eligibility, placed[0].len) {
                     self.stream(&part, positions, &mut out);
-                } else if self.eligibility.excludes_keys() {
+                } else if self.eligibility.changes_keys() {
                     let (keys, workers) =
                         ((Ranks::new(keys, self.order), stride), self.workers(placed[0].len));
                     let source =
@@ -89,6 +94,27 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
     }
 
+    /// Writes the k-th key of one segment without selecting its items. Returns false if these are wanted, or are the faster way.
+    fn find_kth(&self, part: &Part<'_, K>, out: &mut RowsOut<'_, K>) -> bool {
+        let (input, division) = (part.inputs[0], self.eligibility.divide(part.inputs[0]));
+        let has_items = out.keys.is_some() || !matches!(out.payload, RowPayload::None);
+        if has_items || part.stride > 1 || !kth::is_faster(input.len, division.k) {
+            return false;
+        }
+        let keys = Ranks::new(&part.keys[part.segments[0].start..], self.order);
+        let allowed = self.eligibility.allowed(part.first, keys, &division);
+        let Some((kth, ties)) = kth::find(allowed, division.k, self.rules.ties) else { return false };
+        out.row = Row::of(part.first - part.task.start, self.pitches);
+        write_kth(keys.keys[kth.position as usize], kth.better, || ties, out);
+        self.finish_row(
+            part.first,
+            division.k + division.always[0].len() + division.always[1].len(),
+            input.k,
+            out,
+        );
+        true
+    }
+
     /// Selects from the keys that are allowed in one long segment, and writes its row.
     fn stream(&self, part: &Part<'_, K>, indices: &mut Vec<u32>, out: &mut RowsOut<'_, K>) {
         let (segment, division) = (part.segments[0], self.eligibility.divide(part.inputs[0]));
@@ -102,10 +128,10 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
         out.row = Row::of(part.first - part.task.start, self.pitches);
         if !out.kth.is_none()
-            && let Some(kth) = Kth::of(keys, indices)
+            && let Some(kth) = Kth::of(allowed, indices)
         {
             let index = kth.position as usize;
-            write_kth(keys.keys[index], kth.better, || allowed.count_equal(keys.rank(index)), out);
+            write_kth(keys.keys[index], kth.better, || allowed.count_equal(allowed.rank(index)), out);
         }
         self.write_row(part, 0, &division, indices, out);
     }
@@ -164,7 +190,7 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
             searched.replace_excluded(selected, self.rules.ties);
             out.row = Row::of(part.first - part.task.start + lane, self.pitches);
             if !out.kth.is_none()
-                && let Some(kth) = Kth::of(searched.ranks, selected)
+                && let Some(kth) = Kth::of(Allowed::all(searched.ranks), selected)
             {
                 let mut index = [kth.position];
                 searched.to_indices(&division, &mut index);

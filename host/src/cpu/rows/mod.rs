@@ -67,7 +67,7 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     let (values, payload) = RowPayload::of(call.payload);
     let mean = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
     let (stride, bytes) = (call.element_stride, shape.total_keys * size_of::<K>() as u128);
-    let prefetches = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.excludes_keys();
+    let prefetches = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.changes_keys();
     let grain = (MIN_KEYS_PER_TASK / mean).max(1) as usize;
     let grain = if stride > 1 { grain.next_multiple_of(path.alignment()) } else { grain };
     memory::check::<K>(shape, (path, &eligibility), axis_rows.map(|rows| (rows, grain)), threads)?;
@@ -80,13 +80,17 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
         // A deferred `k` may be below its bound.
         let has_full_rows = shape.has_one_k() && shape.segment(0).k >= rows.payload;
         let writes_all =
-            call.fills_to_pitch || (has_full_rows && (call.fill.is_some() || !eligibility.excludes_keys()));
+            call.fills_to_pitch || (has_full_rows && (call.fill.is_some() || !eligibility.changes_keys()));
         Box::new(AxisOut::take(&mut out, shape, writes_all))
     });
     let context = Context {
         keys: call.keys,
         values: StridedValues { bytes: values, start: 0, stride },
-        order: Order::of::<K>(key, call.direction, call.eligible.nans),
+        order: Order::of::<K>(
+            if call.eligible.by_magnitude { key.of_magnitudes() } else { key },
+            call.direction,
+            call.eligible.nans,
+        ),
         rules,
         finish: finish.as_ref(),
         eligibility: &eligibility,

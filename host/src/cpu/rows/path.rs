@@ -92,7 +92,7 @@ impl Path {
     pub(super) const fn streams(self, eligibility: &Eligibility<'_>, len: usize) -> bool {
         let is_contiguous =
             matches!(self, Self::Indirect(Indirect { method: None, is_contiguous: true, .. }));
-        is_contiguous && eligibility.excludes_keys() && len > MAX_COPIED_LEN
+        is_contiguous && eligibility.changes_keys() && len > MAX_COPIED_LEN
     }
 
     /// An upper bound of the bytes of one thread's copies, for segments of `len` keys.
@@ -101,7 +101,7 @@ impl Path {
         let gathered = indirect.gathered.map_or(0, |count| gather::scratch_bytes::<K>(count, len));
         let copied = if self.streams(eligibility, len) { MAX_COPIED_LEN } else { len };
         let ranks = copy::scratch_bytes::<K>(indirect.batch_len(), copied);
-        gathered + if eligibility.excludes_keys() { ranks } else { 0 }
+        gathered + if eligibility.changes_keys() { ranks } else { 0 }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Few items of a short segment are found without scratch memory ([`few`], [`counting`], [`short`]). Sorted segments are recognised ([`monotone`]). For
 //! the others the k-th key is bounded from below, by [`delegates`] for a small k and by a [`sample`] for a large one, so that few keys are left to select from.
-//! Long segments with a mask, and those that mislead the sample, are [`streamed`].
+//! Long segments with a mask, and those that mislead the sample, are [`streamed`]. A large k without items needs only the [`kth`] key.
 
 mod bisection;
 pub(super) mod candidate;
@@ -10,6 +10,7 @@ mod counting;
 pub(super) mod delegates;
 mod few;
 pub(super) mod filter;
+pub(super) mod kth;
 pub(super) mod monotone;
 pub(super) mod sample;
 pub(super) mod select;

@@ -6,7 +6,7 @@
 use super::{bisection, delegates};
 use crate::cpu::io::eligible::allowed::Allowed;
 use crate::cpu::ranks::Ranks;
-use crate::key::Key;
+use crate::key::{Key, Ranked};
 use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 
@@ -29,7 +29,8 @@ pub(super) fn bound<K: Key>(
     slack: u32,
     sample: &mut Vec<K::Ordered>,
 ) -> Option<K::Ordered> {
-    bound_by(ranks, |keys| ranks.range(keys), k, slack, usize::MAX, sample)
+    take(ranks, |keys| ranks.range(keys), usize::MAX, sample);
+    bound_by(sample, ranks.len(), k, slack)
 }
 
 /// The same for the keys that are allowed, from a sample of at most `most` keys.
@@ -40,31 +41,50 @@ pub(super) fn bound_of_allowed<K: Key>(
     most: usize,
     sample: &mut Vec<K::Ordered>,
 ) -> Option<K::Ordered> {
-    bound_by(allowed.ranks, |keys| keys.map(|i| allowed.rank_or_zero(i)), k, slack, most, sample)
+    take(allowed.ranks, |keys| keys.map(|i| allowed.rank_or_zero(i)), most, sample);
+    bound_by(sample, allowed.ranks.len(), k, slack)
 }
 
-/// `of` gives the ranks of neighbouring keys.
+/// Two ranks between which the k-th of the keys that are allowed probably lies.
+pub(super) fn interval<K: Key>(
+    allowed: Allowed<'_, K>,
+    k: usize,
+    sample: &mut Vec<K::Ordered>,
+) -> [K::Ordered; 2] {
+    take(allowed.ranks, |keys| keys.map(|i| allowed.rank_or_zero(i)), usize::MAX, sample);
+    // Six standard deviations of independent keys, since neighbours are often alike.
+    let (expected, margin) =
+        ((k as u64 * sample.len() as u64 / allowed.ranks.len() as u64) as usize, 3 * sample.len().isqrt());
+    let mut nth = |place: usize| {
+        (place < sample.len()).then(|| *sample.select_nth_unstable_by(place, |a, b| b.cmp(a)).1)
+    };
+    [
+        nth(expected + margin).unwrap_or(K::Ordered::ZERO),
+        expected.checked_sub(margin).and_then(nth).unwrap_or(K::Ordered::ONES),
+    ]
+}
+
+fn bound_by<R: Ranked>(sample: &[R], len: usize, k: usize, slack: u32) -> Option<R> {
+    let expected = (k as u64 * sample.len() as u64 / len as u64) as usize;
+    // For independent keys, the number of sampled keys among the k best has a standard deviation of at most the root of its expectation.
+    let above = expected + ((5 * expected.isqrt() / 2 + 2) << slack.min(16));
+    (above < sample.len()).then(|| bisection::kth(sample, above + 1).0)
+}
+
+/// Takes a sample of at most `most` keys. `of` gives the ranks of neighbouring ones.
 #[inline(always)]
-fn bound_by<K: Key, I: Iterator<Item = K::Ordered>>(
+fn take<K: Key, I: Iterator<Item = K::Ordered>>(
     ranks: Ranks<'_, K>,
     of: impl Fn(Range<usize>) -> I,
-    k: usize,
-    slack: u32,
     most: usize,
     sample: &mut Vec<K::Ordered>,
-) -> Option<K::Ordered> {
+) {
     let len = ranks.len();
     let size = size(len).min(most);
     // Single keys would cost a cache line each, so each place gives up to a line of neighbouring keys.
     let neighbours = (size / MIN_PLACES).min(delegates::lanes::<K::Ordered>());
     let places = size / neighbours;
     let size = places * neighbours;
-    let expected = (k as u64 * size as u64 / len as u64) as usize;
-    // For independent keys, the number of sampled keys among the k best has a standard deviation of at most the root of its expectation.
-    let above = expected + ((5 * expected.isqrt() / 2 + 2) << slack.min(16));
-    if above >= size {
-        return None;
-    }
     // Multiples of the golden ratio: evenly spread, and in step with no period that the keys may have.
     let starts = (0..places as u32).map(|i| {
         let fraction = i.wrapping_mul(0x9E37_79B9);
@@ -79,7 +99,6 @@ fn bound_by<K: Key, I: Iterator<Item = K::Ordered>>(
         starts.clone().for_each(|start| ranks.prefetch(start));
         starts.for_each(|start| sample.extend(of(start..start + neighbours)));
     }
-    Some(bisection::kth(sample, above + 1).0)
 }
 
 #[cfg(test)]

@@ -125,7 +125,7 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Pass<'_, '_, K> {
                 let mut passed = allowed.passing(simd, block, Predicate::AtLeast(least));
                 while passed != 0 {
                     let index = block * BLOCK + Ties::First.take_bit(&mut passed);
-                    found[count] = Indexed::new(rules, allowed.ranks.rank(index), index);
+                    found[count] = Indexed::new(rules, allowed.rank(index), index);
                     count += 1;
                 }
                 if count >= BATCH {

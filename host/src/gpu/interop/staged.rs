@@ -162,14 +162,14 @@ impl<'o> Staging<'_, 'o> {
         &mut self,
         eligible: Eligible<'_, HostMemory>,
     ) -> Result<Eligible<'static, DeviceMemory>, Error> {
-        let Eligible { mask, first, last, nans, skips_negative_infinity } = eligible;
+        let Eligible { mask, first, last, nans, skips_negative_infinity, by_magnitude } = eligible;
         let mask = match mask {
             Some(Mask { words, rows, row_map }) => {
                 Some(Mask { words: self.integers(words)?, rows, row_map: self.optional(row_map)? })
             }
             None => None,
         };
-        Ok(Eligible { mask, first, last, nans, skips_negative_infinity })
+        Ok(Eligible { mask, first, last, nans, skips_negative_infinity, by_magnitude })
     }
 
     fn index_map(&mut self, map: IndexMap<'_, HostMemory>) -> Result<IndexMap<'static, DeviceMemory>, Error> {

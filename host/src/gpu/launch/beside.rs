@@ -1,6 +1,7 @@
 //! A small kernel that runs beside selections or instead of one: its buffers, a workspace that it shares with them, and its launch.
 #![allow(unsafe_code, reason = "a launch is unsafe, and parts of a workspace are addresses")]
 
+use super::map_indices::of_items;
 use crate::args::{IntView, Lowered, Source};
 use crate::call::{Call, Spec};
 use crate::error::{BufferName, Error};
@@ -205,9 +206,25 @@ impl<'s> Beside<'s> {
         // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams` keeps their order and lifetimes.
         unsafe { self.function.launch(self.gpu.stream.cu_stream(), (shape, false), params) }
     }
+
+    /// [`launch`](Self::launch) with a thread for each of up to `items` items of every row. `params` gets the binary logarithm of a row's threads.
+    ///
+    /// # Safety
+    ///
+    /// As for `launch`.
+    pub(crate) unsafe fn launch_for_items<P: Copy>(
+        &self,
+        [rows, items]: [usize; 2],
+        params: impl Fn(u32) -> P,
+    ) -> Result<(), Error> {
+        let (shape, threads_log2) = of_items(rows as u64, items as u64);
+        // SAFETY: the caller's promise.
+        unsafe { self.launch(shape.blocks, [shape.threads, 0], &params(threads_log2)) }
+    }
 }
 
 /// Hands out the parts of a workspace, one behind the other.
+#[derive(Clone, Copy)]
 pub(crate) struct Scratch {
     address: u64,
     given: Option<usize>,
@@ -250,6 +267,11 @@ pub(crate) struct Part<T> {
 }
 
 impl<T> Part<T> {
+    /// Its address, without any element.
+    pub(crate) const fn emptied<U>(self) -> Part<U> {
+        Part { address: self.address, count: 0, elements: PhantomData }
+    }
+
     pub(crate) const fn view<'a>(self) -> DeviceView<'a, T> {
         // SAFETY: by the rule above the memory is checked and ordered before it is accessed. A step before has written what is read.
         unsafe { DeviceView::from_raw(self.address, self.count) }

@@ -5,6 +5,7 @@ use super::params::Params;
 use crate::gpu::lower::compact::{WorkspaceLayout, writes_twice};
 use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions, Lowered, PayloadRegions};
 use cluster_topk_abi::kernel_for;
+use cluster_topk_abi::key_order::Magnitude;
 use cluster_topk_abi::params::{
     CollectParams, Collected, Flags, KernelParams, KthParams, Options, ValueKind, WriteParams,
 };
@@ -107,6 +108,11 @@ impl Job {
                 call,
                 axis,
                 to: from,
+                magnitude: if numbers.eligible.by_magnitude {
+                    Magnitude::of(call.key_type)
+                } else {
+                    Magnitude::NONE
+                },
                 counts: layout.counts_offset.map_or(0, |offset| at + offset),
                 blocks_per_segment,
                 only_counts: (self == Self::CountEligible).into(),

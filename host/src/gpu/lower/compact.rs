@@ -1,6 +1,6 @@
 //! Calls whose selecting kernel does not serve their options. They take several steps, with intermediate results in the workspace: pure functions over plain numbers.
 //!
-//! 1. For masks, k-th keys and segments along an axis, a kernel compacts the eligible keys.
+//! 1. For masks, magnitudes, k-th keys and segments along an axis, a kernel compacts the eligible keys.
 //! 2. An ordinary call selects among the compacted keys, or among all keys, and writes their places.
 //! 3. For `SortedByIndex` another ordinary call sorts the places: it selects all of them, the smallest first.
 //! 4. If they are asked for, kernels write the k-th keys and count better and equal ones.
@@ -79,6 +79,7 @@ impl WorkspaceLayout {
         let tells_kth = call.kth != KthRegions::NONE;
         let collects = tells_kth
             || !call.eligible.keeps_indices()
+            || call.eligible.by_magnitude
             || shape.axis.inner > 1
             || call.indexer.derives_lengths();
         let by_index = call.contract.is_by_index();
@@ -176,10 +177,10 @@ impl WorkspaceLayout {
         }
         let integers =
             |offset, scalar| Integers { region: self.region(workspace, offset, shape.num_segments), scalar };
-        let (key_type, direction) = if call.eligible.skipped == 0 {
-            (call.key_type, call.direction)
-        } else {
-            (unsigned(call.key_type.width()), Direction::Smallest)
+        let (key_type, direction) = match call.eligible {
+            EligibleKeys { skipped: 1.., .. } => (unsigned(call.key_type.width()), Direction::Smallest),
+            EligibleKeys { by_magnitude: true, .. } => (call.key_type.of_magnitudes(), call.direction),
+            _ => (call.key_type, call.direction),
         };
         DeviceCall {
             key_type,

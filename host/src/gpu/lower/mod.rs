@@ -187,7 +187,7 @@ impl KthRegions {
     }
 }
 
-/// Which keys of each segment may be selected, which are in any case, and where NaNs stand.
+/// Which keys of each segment may be selected, which are in any case, and how they compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EligibleKeys {
     /// The words of the mask, and whether all segments share them.
@@ -200,12 +200,20 @@ pub struct EligibleKeys {
     pub nans: NanOrder,
     /// The bits of the key that is absent; 0 if none is.
     pub skipped: u64,
+    /// Whether keys have signs that do not count.
+    pub by_magnitude: bool,
 }
 
 impl EligibleKeys {
     /// All keys, in their usual order.
-    pub const ALL: Self =
-        Self { mask: None, first: 0, last: 0, nans: NanOrder::BySignAndPayload, skipped: 0 };
+    pub const ALL: Self = Self {
+        mask: None,
+        first: 0,
+        last: 0,
+        nans: NanOrder::BySignAndPayload,
+        skipped: 0,
+        by_magnitude: false,
+    };
 
     fn of<K: Key, M: Memory>(eligible: &Eligible<'_, M>) -> Self {
         if eligible.is_all(K::TYPE) {
@@ -213,7 +221,9 @@ impl EligibleKeys {
         }
         let (first, last) = eligible.ends();
         let mask = eligible.mask.as_ref().map(|mask| (integers(&mask.words), mask.rows));
-        Self { mask, first, last, nans: eligible.nans, skipped: eligible.skipped_bits(K::TYPE).unwrap_or(0) }
+        let (skipped, by_magnitude) =
+            (eligible.skipped_bits(K::TYPE).unwrap_or(0), eligible.magnitude(K::TYPE).is_some());
+        Self { mask, first, last, nans: eligible.nans, skipped, by_magnitude }
     }
 
     /// Whether every key may be selected, so that the eligible ones have the same indices.

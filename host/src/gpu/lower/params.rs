@@ -35,6 +35,9 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
     let mut params = KernelParams::empty(call.key_type, call.direction, call.contract);
     params.keys_in = buffers.read(BufferName::Keys, call.keys, key_bytes, key_bytes)?;
     params.set_order(call.eligible.nans, call.eligible.skipped);
+    if call.eligible.by_magnitude {
+        params.set_magnitudes();
+    }
     params.keys_len = shape.readable_elements;
     params.key_element_stride = call.element_stride as u64;
     params.num_segments = shape.num_segments as u32;

@@ -45,6 +45,7 @@ fn options(demand: &Demand) -> impl Iterator<Item = &'static str> {
         ("in_kernel", has_others && demand.has_options),
         ("in_further_launches", has_others && !demand.has_options),
         ("absent_keys", demand.has_absent_keys),
+        ("by_magnitude", demand.by_magnitude),
         ("strided", demand.loads == Loads::Plain),
     ]
     .into_iter()

@@ -1,7 +1,7 @@
 //! Filtering logits in device memory: one kernel.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
-use super::{Filtering, Logits, Shape};
+use super::{Filtering, Rows, Shape};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{DeviceMemory, Gpu, Lifetimes, Scratch};
@@ -70,7 +70,7 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         if written == 0 {
             return gpu.check_capture(lifetimes);
         }
-        let apart = if let Logits::Apart(logits) = self.logits { Some(logits.lower()) } else { None };
+        let apart = if let Rows::Apart(logits) = self.logits { Some(logits.lower()) } else { None };
         let mut launch = gpu.beside(Self::KERNEL, lifetimes)?;
         let out = launch.write(BufferName::Filtered, &mut self.out, written)?.address;
         let vocabulary = match &apart {

@@ -1,6 +1,6 @@
 //! Filtering logits in host memory.
 
-use super::{Filtering, Logits, Shape};
+use super::{Filtering, Rows, Shape};
 use crate::cpu::{Vocabulary, filled, keep_survivors};
 use crate::env::{Engine, Env};
 use crate::error::Error;
@@ -20,11 +20,11 @@ job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Filtering<'_, 'o, K, Host
 macro_rules! with_candidates {
     ($filtering:expr, $shape:expr, $candidates:ident => $body:expr) => {
         match $filtering.logits {
-            Logits::Apart(logits) => {
+            Rows::Apart(logits) => {
                 let $candidates = Candidates { logits, mask: None };
                 $body
             }
-            Logits::InPlace([rows, length]) => {
+            Rows::InPlace([rows, length]) => {
                 let logits = Segments::rows(&*$filtering.out, rows, length).pitch($shape.pitch).unbounded();
                 let $candidates = Candidates { logits, mask: None };
                 $body
@@ -62,7 +62,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         let mut outs = Vec::from_iter(self.out[..written].chunks_mut(pitch).map(|out| &mut out[..length]));
         cpu.share(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
             for (row, out) in (first..).zip(outs) {
-                if let Logits::Apart(logits) = logits {
+                if let Rows::Apart(logits) = logits {
                     match (Candidates { logits, mask: None }).row(row, length) {
                         (from, 1) => out.copy_from_slice(&from[..length]),
                         (from, stride) => {

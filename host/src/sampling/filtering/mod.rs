@@ -5,13 +5,13 @@ mod device;
 mod host;
 
 use super::{IntoParameter, Rule};
-use crate::args::{KArg, LIMIT};
+use crate::args::KArg;
 use crate::error::{BufferName, Error};
 use crate::logit::Logit;
 use crate::memory::{Memory, Output};
-use crate::rows::dimensions;
-use crate::segments::{IntoSegments, Segments, WholeBuffer};
-use crate::validate::{known_size, long_enough, pitched_rows, segment_count};
+use crate::rows::Rows;
+use crate::segments::IntoSegments;
+use crate::validate::{long_enough, pitched_rows};
 
 /// Copies each row of `logits` to `filtered_out`, with −∞ for the tokens that would not [survive](super) in [`sample`](super::sample).
 ///
@@ -34,7 +34,7 @@ pub fn filter_logits<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     k: impl KArg<'i, G::Memory>,
     filtered_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Filtering<'i, 'o, G::Key, G::Memory> {
-    let (logits, out) = (Logits::Apart(logits.into_segments().unbounded()), filtered_out.into_view_mut());
+    let (logits, out) = (Rows::Apart(logits.into_segments().unbounded()), filtered_out.into_view_mut());
     Filtering { logits, rule: Rule::of(k.lower()), keeps_ties: false, out, pitch: None }
 }
 
@@ -55,13 +55,7 @@ pub fn filter_logits_in_place<'i, 'o, K: Logit, M: Memory>(
     k: impl KArg<'i, M>,
 ) -> Filtering<'i, 'o, K, M> {
     let out = logits.into_view_mut();
-    Filtering {
-        logits: Logits::InPlace(shape),
-        rule: Rule::of(k.lower()),
-        keeps_ties: false,
-        out,
-        pitch: None,
-    }
+    Filtering { logits: Rows::InPlace(shape), rule: Rule::of(k.lower()), keeps_ties: false, out, pitch: None }
 }
 
 /// Logits to be filtered, by `run`. Made by [`filter_logits`] or [`filter_logits_in_place`].
@@ -69,18 +63,11 @@ pub fn filter_logits_in_place<'i, 'o, K: Logit, M: Memory>(
 /// The environment, and parameters outside their ranges, count as they do for [`Sampling`](super::Sampling).
 #[must_use = "nothing is filtered before `run`"]
 pub struct Filtering<'i, 'o, K: Logit, M: Memory> {
-    logits: Logits<'i, K, M>,
+    logits: Rows<'i, K, M>,
     rule: Rule<'i, M>,
     keeps_ties: bool,
     out: M::ViewMut<'o, K>,
     pitch: Option<usize>,
-}
-
-#[derive(Clone, Copy)]
-enum Logits<'i, K: Logit, M: Memory> {
-    Apart(Segments<'i, K, M, WholeBuffer>),
-    /// In the output, which has this shape.
-    InPlace([usize; 2]),
 }
 
 /// The numbers of a valid call.
@@ -127,13 +114,7 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
 
     /// Checks what the host knows in any memory.
     fn checked(&self) -> Result<Shape, Error> {
-        let [rows, length] = match self.logits {
-            Logits::Apart(logits) if logits.lower().2 == 0 => return Err(Error::ZeroStride),
-            Logits::Apart(logits) => dimensions(logits)?,
-            Logits::InPlace([rows, length]) => {
-                [segment_count(rows as i128, 1)? as usize, known_size(None, length as i128, 0, LIMIT.into())?]
-            }
-        };
+        let [rows, length] = self.logits.dimensions()?;
         let max_k = self.rule.checked([rows, length])?;
         let pitch = self.pitch.unwrap_or(length);
         let written = pitched_rows(rows, length, pitch)?;
@@ -152,8 +133,8 @@ impl<K: Logit, M: Memory> core::fmt::Debug for Filtering<'_, '_, K, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut out = f.debug_struct("Filtering");
         match &self.logits {
-            Logits::Apart(logits) => out.field("logits", logits),
-            Logits::InPlace(shape) => out.field("shape", shape),
+            Rows::Apart(logits) => out.field("logits", logits),
+            Rows::InPlace(shape) => out.field("shape", shape),
         };
         self.rule.describe(&mut out);
         out.field("keeps_ties", &self.keeps_ties).finish_non_exhaustive()

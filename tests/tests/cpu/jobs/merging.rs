@@ -57,6 +57,27 @@ fn accumulated_chunks_are_the_best_of_all_keys() {
     }
 }
 
+#[test]
+fn each_query_has_its_own_ids() {
+    for case in cases() {
+        let env = Env::cpu().require_contract(case.contract).unwrap();
+        let mut best = (vec![1; case.queries * case.k], vec![7; case.queries * case.k]);
+        let mut accumulator =
+            Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);
+        let ids = case.id_rows();
+        for part in &case.parts {
+            let (keys, mask) = case.chunk(part);
+            let adding = accumulator.add(Segments::rows(&keys, case.queries, part.len())).mask(mask.mask());
+            adding.id_rows(&ids[part.start..], case.ids.len()).run(&env).unwrap();
+        }
+        assert_eq!(best, case.expected_by_id_rows(), "{case:?}");
+    }
+    let (mut keys, mut ids) = ([9; 2], [9; 2]);
+    let mut best = Accumulator::new(Largest, [2, 1], &mut keys, &mut ids);
+    let refused = best.add(Segments::rows(&[1; 4], 2, 2)).id_rows(&[0; 4], 3).run(&Env::cpu());
+    assert_eq!(refused, too_short(BufferName::Ids, 5, 4));
+}
+
 /// An unsorted result would lose the order of equal keys, by which the next chunk's ties are broken.
 #[test]
 fn weaker_orders_keep_the_ties() {

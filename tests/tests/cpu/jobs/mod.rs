@@ -6,6 +6,7 @@ mod merging;
 mod routing;
 mod sampling;
 mod short_way;
+mod sparse;
 
 use cluster_topk::{ArgumentName, BufferName, Error};
 

@@ -65,7 +65,7 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
             }
         }
     }
-    let others = ["compact", "shard_candidates", "route", "map_indices", "draw", "join_lists"];
+    let others = ["compact", "shard_candidates", "route", "map_indices", "draw", "join_lists", "place"];
     let selecting = KERNELS.iter().map(|kernel| kernel.entry).filter(|entry| {
         !others.iter().any(|other| entry.starts_with(other)) && !entry.ends_with("_by_length")
     });

@@ -61,7 +61,7 @@ pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &D
     // Small blocks have too few warps to keep a stream going. And no call was timed that a warp serves fast.
     let is_small = T < 512
         && demand.mean_length.unwrap_or(demand.max_segment_size) > (width * plan.held).into()
-        || demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS;
+        || demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
     Some(Launch {
         serving: Some(plan),
         workspace_bytes: slabs * (ServingPlan::COUNTER_BYTES + 8 * u64::from(plan.slab)),
@@ -74,7 +74,7 @@ pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &D
 
 /// If most rows are short, a launch of warps that takes these from a launch of single `blocks`. Few are left then, so a block looks at several.
 pub(crate) fn warps_before(blocks: &mut Launch, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let has_short_rows = demand.mean_length.is_some_and(|mean| mean <= MEAN_OF_WARPS)
+    let has_short_rows = demand.mean_length.is_some_and(|mean| mean <= MEAN_OF_WARPS && !demand.by_magnitude)
         && demand.num_segments / SEGMENTS_FOR_WARPS >= planner.limits.multiprocessors.into();
     let plan = blocks.serving.as_mut().filter(|_| has_short_rows && blocks.shape.cluster_width == 1)?;
     let warps = warp::by_length(planner, demand)?;

@@ -4,7 +4,7 @@ use super::WORD;
 use crate::cpu::ranks::{BLOCK, Ranks};
 use crate::cpu::runtime::simd::{Lane, Predicate, Simd, Vectorized, dispatch};
 use crate::key::Key;
-use cluster_topk_abi::key_order::KeyBits;
+use cluster_topk_abi::key_order::{KeyBits, Magnitude};
 
 /// The keys that may be selected from a contiguous segment.
 #[derive(Clone, Copy)]
@@ -17,21 +17,31 @@ pub(crate) struct Allowed<'a, K: Key> {
     pub(crate) mask: Option<&'a [u32]>,
     /// The rank of the keys that are skipped, if any are.
     pub(crate) skipped: Option<K::Ordered>,
+    /// What becomes of the other keys before they are ranked, if anything does.
+    pub(crate) magnitude: Option<Magnitude>,
 }
 
 impl<'a, K: Key> Allowed<'a, K> {
     /// Every key.
     pub(crate) const fn all(ranks: Ranks<'a, K>) -> Self {
-        Self { ranks, first: 0, mask: None, skipped: None }
+        Self { ranks, first: 0, mask: None, skipped: None, magnitude: None }
+    }
+
+    /// The rank of key `i`.
+    #[inline(always)]
+    pub(crate) fn rank(self, i: usize) -> K::Ordered {
+        let key = bytemuck::cast::<K, K::Ordered>(self.ranks.keys[i]);
+        self.ranks
+            .order
+            .rank::<K>(bytemuck::cast(self.magnitude.map_or(key, |magnitude| magnitude.apply(key))))
     }
 
     /// The rank of key `i`, or zero if it may not be selected.
     #[inline(always)]
     pub(crate) fn rank_or_zero(self, i: usize) -> K::Ordered {
-        let rank = self.ranks.rank(i);
         let is_set = self.mask.is_none_or(|words| words[i / WORD] >> (i % WORD) & 1 == 1);
-        let is_allowed = is_set & (i >= self.first) & (self.skipped != Some(rank));
-        core::hint::select_unpredictable(is_allowed, rank, K::Ordered::ZERO)
+        let is_allowed = is_set & (i >= self.first) & (self.skipped != Some(self.ranks.rank(i)));
+        core::hint::select_unpredictable(is_allowed, self.rank(i), K::Ordered::ZERO)
     }
 
     /// The number of blocks of [`BLOCK`] keys.
@@ -54,11 +64,24 @@ impl<K: Key<Ordered: Lane>> Allowed<'_, K> {
             return 0;
         }
         self.ranks.prefetch_ahead(start, BLOCK);
-        bits &= self.ranks.bitmask(simd, start, predicate);
+        bits &= match self.magnitude {
+            None => self.ranks.bitmask(simd, start, predicate),
+            Some(magnitude) => {
+                let keys = magnitudes::<_, BLOCK>(
+                    magnitude,
+                    bytemuck::cast_slice::<K, K::Ordered>(&self.ranks.keys[start..]),
+                );
+                let passed = Ranks::<K>::new(bytemuck::cast_slice(&keys), self.ranks.order)
+                    .bitmask(simd, 0, predicate);
+                passed & u64::MAX >> (start + BLOCK).saturating_sub(self.ranks.len())
+            }
+        };
         if bits == 0 {
             return 0;
         }
-        if let Some(skipped) = self.skipped.filter(|&skipped| predicate.holds(skipped)) {
+        if let Some(skipped) =
+            self.skipped.filter(|&skipped| self.magnitude.is_some() || predicate.holds(skipped))
+        {
             bits &= !self.ranks.bitmask(simd, start, Predicate::Equal(skipped));
         }
         bits & u64::MAX.unbounded_shl(self.first.saturating_sub(start) as u32)
@@ -68,6 +91,24 @@ impl<K: Key<Ordered: Lane>> Allowed<'_, K> {
     pub(crate) fn count_equal(self, rank: K::Ordered) -> u32 {
         dispatch(CountEqual { allowed: self, rank })
     }
+}
+
+/// The magnitudes of the first `N` keys, followed by zeros if they are fewer.
+#[inline(always)]
+pub(super) fn magnitudes<R: KeyBits, const N: usize>(magnitude: Magnitude, keys: &[R]) -> [R; N] {
+    let mut block = keys.first_chunk().copied().unwrap_or_else(|| padded(keys));
+    for key in &mut block {
+        *key = magnitude.apply(*key);
+    }
+    block
+}
+
+/// The last keys of the buffer, followed by zeros.
+#[cold]
+pub(super) fn padded<R: KeyBits, const N: usize>(keys: &[R]) -> [R; N] {
+    let mut block = [R::ZERO; N];
+    block[..keys.len()].copy_from_slice(keys);
+    block
 }
 
 /// The work of [`Allowed::count_equal`].

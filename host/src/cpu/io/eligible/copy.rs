@@ -3,6 +3,7 @@
 //! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes, or that are [skipped](skip), get rank zero.
 //! Words without a set bit are left out, so the copy is short if the mask is sparse.
 
+use super::allowed::{Allowed, magnitudes, padded};
 use super::searched::{Source, Word};
 use super::skip::{self, RawKeys};
 use super::{Division, Eligibility, WORD};
@@ -68,6 +69,7 @@ impl<R: Pooled> RankCopies<R> {
         let Places { words, segments: to, origins } = &self.places;
         let words = &words[..count];
         let ranks = aligned(&mut self.ranks, count * WORD + PADDING);
+        let keys = Allowed { magnitude: eligibility.magnitude, ..Allowed::all(keys) };
         workers.for_each_part(&mut ranks.as_chunks_mut().0[..count], STRIPE / WORD, |first_word, out| {
             dispatch(Copying { keys, stride, words, origins, to, first_word, out });
         });
@@ -140,7 +142,7 @@ fn nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &m
 
 /// Fills `out` with the words of the copies from `first_word` on. `to` says where each copy lies.
 struct Copying<'c, K: Key> {
-    keys: Ranks<'c, K>,
+    keys: Allowed<'c, K>,
     stride: usize,
     words: &'c [Word],
     origins: &'c [usize],
@@ -175,20 +177,17 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
 #[inline(always)]
 fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
     simd: S,
-    keys: Ranks<'_, K>,
+    Allowed { ranks: keys, magnitude, .. }: Allowed<'_, K>,
     start: usize,
     bits: u32,
     out: &mut [R; WORD],
 ) {
     keys.prefetch_ahead(start, WORD);
-    let last;
     let rest: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
-    let word = match rest.first_chunk() {
-        Some(word) => word,
-        None => {
-            last = padded(rest);
-            &last
-        }
+    let word: &[R; WORD] = match (rest.first_chunk(), magnitude) {
+        (Some(word), None) => word,
+        (_, Some(magnitude)) => &magnitudes(magnitude, rest),
+        (None, None) => &padded(rest),
     };
     let (lanes, zero) = (R::Vector::<S>::LEN, R::Vector::<S>::splat(simd, R::ZERO));
     for first in (0..WORD / lanes).map(|vector| vector * lanes) {
@@ -201,7 +200,7 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
 /// Like [`copy_word`], for strided keys. It reads only those whose bit is set.
 #[inline(always)]
 fn copy_strided_word<R: Pooled, K: Key<Ordered = R>>(
-    keys: Ranks<'_, K>,
+    keys: Allowed<'_, K>,
     start: usize,
     stride: usize,
     mut bits: u32,
@@ -213,12 +212,4 @@ fn copy_strided_word<R: Pooled, K: Key<Ordered = R>>(
         out[bit] = keys.rank(start + bit * stride);
         bits &= bits - 1;
     }
-}
-
-/// The last keys of the buffer, followed by zeros.
-#[cold]
-fn padded<K: Key>(keys: &[K]) -> [K; WORD] {
-    let mut word = [K::zeroed(); WORD];
-    word[..keys.len()].copy_from_slice(keys);
-    word
 }

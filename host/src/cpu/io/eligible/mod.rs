@@ -1,6 +1,6 @@
 //! Segments of which not every key may be selected.
 //!
-//! An ordinary selection runs on the keys between the ends that are always selected. With a mask or skipped keys it runs on a [`copy`] of a short
+//! An ordinary selection runs on the keys between the ends that are always selected. With a mask, skipped keys or magnitudes it runs on a [`copy`] of a short
 //! segment; of a long one it reads the keys that are [`allowed`] where they lie.
 
 pub(crate) mod allowed;
@@ -15,7 +15,7 @@ use crate::memory::HostMemory;
 use crate::table::Mask;
 use crate::validate::HostSegment;
 use allowed::Allowed;
-use cluster_topk_abi::key_order::KeyBits;
+use cluster_topk_abi::key_order::{KeyBits, Magnitude};
 use core::ops::Range;
 
 /// The keys that one word of a mask stands for.
@@ -32,6 +32,7 @@ pub(crate) struct Eligibility<'a> {
     segments: usize,
     /// The bits of the keys that are skipped, if any are.
     skipped: Option<u64>,
+    magnitude: Option<Magnitude>,
 }
 
 /// How the keys of a segment and its `k` are divided.
@@ -47,17 +48,18 @@ pub(crate) struct Division {
 impl<'a> Eligibility<'a> {
     pub(crate) fn of(eligible: &Eligible<'a, HostMemory>, key: KeyType, segments: usize) -> Self {
         let Eligible { mask, first, last, .. } = *eligible;
-        Self { always_first: first, always_last: last, mask, segments, skipped: eligible.skipped_bits(key) }
+        let (skipped, magnitude) = (eligible.skipped_bits(key), eligible.magnitude(key));
+        Self { always_first: first, always_last: last, mask, segments, skipped, magnitude }
     }
 
-    /// Whether keys between the ends may be absent.
-    pub(crate) const fn excludes_keys(&self) -> bool {
-        self.mask.is_some() || self.skipped.is_some()
+    /// Whether keys between the ends may be absent, or compare as others. The loops of plain calls are spared both.
+    pub(crate) const fn changes_keys(&self) -> bool {
+        self.mask.is_some() || self.skipped.is_some() || self.magnitude.is_some()
     }
 
     /// Whether the selection runs on all keys of a segment. Then a position is an index.
     pub(crate) const fn has_all_keys(&self) -> bool {
-        !self.excludes_keys() && self.always_first == 0 && self.always_last == 0
+        !self.changes_keys() && self.always_first == 0 && self.always_last == 0
     }
 
     /// The keys that may be selected between the ends of segment `number`, which starts with `keys`.
@@ -70,6 +72,7 @@ impl<'a> Eligibility<'a> {
         Allowed {
             ranks: keys.prefix(division.between.end),
             first: division.between.start,
+            magnitude: self.magnitude,
             mask: self.mask.and_then(|mask| mask.row(number, self.segments)),
             skipped: self
                 .skipped

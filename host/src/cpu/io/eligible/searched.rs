@@ -35,8 +35,8 @@ pub(crate) struct Kth {
 
 impl Kth {
     /// The worst of the selected `positions`, if there are any.
-    pub(crate) fn of<K: Key>(ranks: Ranks<'_, K>, positions: &[u32]) -> Option<Self> {
-        let ranks = positions.iter().map(|&position| (ranks.rank(position as usize), position));
+    pub(crate) fn of<K: Key>(keys: Allowed<'_, K>, positions: &[u32]) -> Option<Self> {
+        let ranks = positions.iter().map(|&position| (keys.rank(position as usize), position));
         let (worst, position) = ranks.clone().min()?;
         let better = ranks.filter(|&(rank, _)| rank > worst).count() as u32;
         Some(Self { position, better })

@@ -1,0 +1,49 @@
+use super::{KeyBits, KeyKind, KeyType};
+
+/// The map from keys to their absolute values. A NaN becomes the positive one with its payload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct Magnitude {
+    /// The bits that are flipped in a negative key.
+    pub flipped: u64,
+    /// What is added then: 0 or 1.
+    pub carry: u64,
+}
+
+impl Magnitude {
+    /// Keys stay as they are.
+    pub const NONE: Self = Self { flipped: 0, carry: 0 };
+
+    /// That of keys of a type.
+    #[must_use]
+    #[inline(always)]
+    pub const fn of(key_type: KeyType) -> Self {
+        match key_type.kind() {
+            KeyKind::Unsigned => Self::NONE,
+            KeyKind::Signed => Self { flipped: u64::MAX, carry: 1 },
+            KeyKind::Float => Self { flipped: key_type.width().sign_bit(), carry: 0 },
+        }
+    }
+
+    /// The bits of a key's magnitude.
+    #[must_use]
+    #[inline(always)]
+    pub fn apply<K: KeyBits>(self, key: K) -> K {
+        let negated = K::from_u64((key.to_u64() ^ self.flipped).wrapping_add(self.carry));
+        if key >= K::from_u64(K::WIDTH.sign_bit()) { negated } else { key }
+    }
+}
+
+impl KeyType {
+    /// The type of its magnitudes. That of the least signed integer needs the sign bit.
+    #[must_use]
+    pub const fn of_magnitudes(self) -> Self {
+        match self {
+            Self::I8 => Self::U8,
+            Self::I16 => Self::U16,
+            Self::I32 => Self::U32,
+            Self::I64 => Self::U64,
+            other => other,
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The items of ragged segments, one row right behind the other. Unlike rows of one pitch, they take no more places than there are items.
+//!
+//! ```
+//! use cluster_topk::{Direction::Largest, prelude::*};
+//!
+//! // The better half of the nodes of three graphs.
+//! let (scores, graphs, ks) = ([3, 1, 4, 1, /**/ /**/ 5, 9], [0, 4, 4, 6], [2, 0, 1]);
+//! let (mut best, mut nodes, mut offsets) = ([0; 3], [0; 3], [0; 4]);
+//! select(Largest, Segments::ragged(&scores, &graphs), DeferredSequence::new(&ks).bounds(0..=2))
+//!     .packed(&mut best, &mut nodes, &mut offsets)
+//!     .global_indices()
+//!     .run(&Env::cpu())?;
+//! assert_eq!((best, nodes, offsets), ([4, 3, 9], [2, 0, 5], [0, 2, 2, 3]));
+//! # Ok::<(), cluster_topk::Error>(())
+//! ```
+//!
+//! Segments are selected from in *classes* of lengths, each up to eight times as long as the one before. So the rows between the steps have at most
+//! eight places for each key. A GPU takes three or more launches for each class up to the segments' [`max_length`](crate::Segments::max_length), and a
+//! workspace. The target architectures and the backend of the environment are ignored.
+
+#[cfg(feature = "gpu")]
+mod device;
+mod host;
+
+use crate::args::Lowered;
+use crate::call::{Call, Eligible, Form, PayloadOut, Spec};
+use crate::env::BackendOverride;
+use crate::error::{BufferName, Error};
+use crate::key::{Key, NanOrder};
+use crate::memory::{Memory, Output};
+use crate::request::{Selecting, select};
+use crate::requirement::Contract;
+use crate::rows::most_items;
+use crate::segments::{Segments, WholeBuffer};
+use crate::validate::{declared_length, long_enough, segment_count};
+use core::ops::RangeInclusive;
+
+impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
+    /// Writes the keys and the indices of ragged segments [packed](self): the min(`k`, length) items of segment `i` lie from `offsets_out[i]` up to
+    /// `offsets_out[i + 1]`. What lies behind the last row stays as it is.
+    ///
+    /// Outputs that are too short are an error in host memory. In device memory the rows and their offsets end with the shorter output.
+    pub fn packed<'o>(
+        self,
+        keys_out: impl Output<'o, Elem = K, Memory = M>,
+        indices_out: impl Output<'o, Elem = i64, Memory = M>,
+        offsets_out: impl Output<'o, Elem = i64, Memory = M>,
+    ) -> Packing<'i, 'o, K, M> {
+        Packing {
+            whole: self.request::<()>(None, PayloadOut::None).call,
+            keys_out: keys_out.into_view_mut(),
+            indices_out: indices_out.into_view_mut(),
+            offsets_out: offsets_out.into_view_mut(),
+            are_global: false,
+        }
+    }
+}
+
+/// Items to be packed, by `run`. Made by [`Selecting::packed`].
+#[must_use = "nothing is written before `run`"]
+pub struct Packing<'i, 'o, K: Key, M: Memory> {
+    /// The selection from all segments, without outputs.
+    whole: Call<'i, 'o, K, M>,
+    keys_out: M::ViewMut<'o, K>,
+    indices_out: M::ViewMut<'o, i64>,
+    offsets_out: M::ViewMut<'o, i64>,
+    are_global: bool,
+}
+
+/// The numbers of a valid call. All but the first are upper bounds.
+#[derive(Clone, Copy)]
+struct Shape {
+    segments: usize,
+    /// Of all segments together.
+    keys: usize,
+    longest: usize,
+    max_k: usize,
+}
+
+impl<'o, K: Key, M: Memory> Packing<'_, 'o, K, M> {
+    /// As [`Request::by_magnitude`](crate::Request::by_magnitude).
+    pub fn by_magnitude(mut self) -> Self {
+        self.whole.eligible.by_magnitude = true;
+        self
+    }
+
+    /// As [`Request::nan_order`](crate::Request::nan_order).
+    pub fn nan_order(mut self, nans: NanOrder) -> Self {
+        self.whole.eligible.nans = nans;
+        self
+    }
+
+    /// Lets indices count as the segments' offsets do, and not from the start of each segment.
+    pub fn global_indices(self) -> Self {
+        Self { are_global: true, ..self }
+    }
+
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    pub fn workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        self.whole.workspace = Some(bytes.into_view_mut());
+        self
+    }
+
+    /// Checks what the host knows in any memory.
+    fn checked(&self) -> Result<Shape, Error> {
+        let Form::Ragged { offsets, max_length } = &self.whole.form else { return Err(Error::NotRagged) };
+        if self.whole.element_stride == 0 {
+            return Err(Error::ZeroStride);
+        }
+        let segments = segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
+        let keys = M::view_len::<K>(&self.whole.keys).div_ceil(self.whole.element_stride);
+        long_enough(BufferName::OffsetsOut, segments as u128 + 1, M::view_mut_len::<i64>(&self.offsets_out))?;
+        let longest = keys.min(declared_length(*max_length)? as usize);
+        Ok(Shape { segments, keys, longest, max_k: most_items(self.whole.k, segments)? })
+    }
+}
+
+impl Shape {
+    /// The lengths of each class. There is at least one.
+    fn classes(self) -> impl Iterator<Item = RangeInclusive<usize>> {
+        let after = move |length: usize, base: usize| length + 1..=base.saturating_mul(8).min(self.longest);
+        let first = after(0, self.keys.div_ceil(self.segments.max(1)));
+        core::iter::successors(Some(first), move |class| {
+            (*class.end() < self.longest).then(|| after(*class.end(), *class.end()))
+        })
+    }
+}
+
+/// The selection of a class as the `whole` call asks for it.
+fn selection<'i, 'o, K: Key, M: Memory>(
+    whole: &Call<'_, '_, K, M>,
+    class: Segments<'i, K, M, WholeBuffer>,
+    ks: Lowered<'i, M>,
+    indices: impl Output<'o, Elem = u32, Memory = M>,
+) -> Call<'i, 'o, K, M> {
+    let (Eligible { nans, by_magnitude, .. }, class) =
+        (whole.eligible, class.element_stride(whole.element_stride));
+    Call {
+        eligible: Eligible { nans, by_magnitude, ..Eligible::ALL },
+        ..select(whole.direction, class, ks).indices(indices).call
+    }
+}
+
+const fn spec(contract: Contract) -> Spec {
+    Spec { contract, backend: BackendOverride::Automatic }
+}
+
+impl<K: Key, M: Memory> core::fmt::Debug for Packing<'_, '_, K, M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Packing")
+            .field("direction", &self.whole.direction)
+            .field("k", &self.whole.k.source)
+            .finish_non_exhaustive()
+    }
+}

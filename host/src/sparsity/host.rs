@@ -1,0 +1,86 @@
+//! Sparse rows in host memory.
+
+use super::{Out, Rows, Shape, Sparsifying, spec};
+use crate::call::Call;
+use crate::cpu::{Cpu, filled};
+use crate::env::{Engine, Env};
+use crate::error::Error;
+use crate::job::job;
+use crate::key::Key;
+use crate::memory::HostMemory;
+use crate::plan::Plan;
+use crate::segments::Segments;
+
+job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Sparsifying<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
+
+/// The keys and the indices of the items.
+type Items<K> = (Vec<K>, Vec<u32>);
+
+/// Stands behind the indices of a row whose `k` is below its bound.
+const NO_INDEX: u32 = u32::MAX;
+
+impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
+    /// The [plan](crate::Job::plan) of the selection.
+    ///
+    /// # Errors
+    ///
+    /// Those of `run`.
+    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
+        Ok(self.with_selection(self.checked()?, |call| env.engine.plan(&call, &spec(env.contract)))?.0)
+    }
+
+    /// Selects on the engine of `env`, and writes the rows on the CPU.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Request::run`](crate::Request::run), and [`Error::NotRows`]. Nothing is written then.
+    pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+        let shape = self.checked()?;
+        let ((), (keys, indices)) =
+            self.with_selection(shape, |call| env.engine.run(call, &spec(env.contract)))?;
+        match self.out {
+            Out::Keys(out) => scatter(&env.engine.cpu(), shape, &indices, |at| keys[at], out),
+            Out::Flags(out) => scatter(&env.engine.cpu(), shape, &indices, |_| 1, out),
+        }
+        Ok(())
+    }
+
+    fn with_selection<T>(
+        &self,
+        Shape { rows, length, items, pitch, .. }: Shape,
+        then: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
+    ) -> Result<(T, Items<K>), Error> {
+        let mut keys = filled(K::zeroed(), if self.goal.has_keys { rows * items } else { 0 })?;
+        let mut indices = filled(NO_INDEX, rows * items)?;
+        let done = match (self.keys, &self.out) {
+            (Rows::Apart(rows), _) => {
+                then(self.goal.selection((rows, self.k), items, &mut keys, &mut indices))
+            }
+            (_, Out::Keys(out)) => {
+                let rows = (Segments::rows(&**out, rows, length).pitch(pitch), self.k.shortened());
+                then(self.goal.selection(rows, items, &mut keys, &mut indices))
+            }
+            (Rows::InPlace(_), Out::Flags(_)) => unreachable!("flags are no keys"),
+        };
+        Ok((done?, (keys, indices)))
+    }
+}
+
+/// Clears the rows of `out`, and writes what `item` gives for each place of the `indices`.
+fn scatter<T: Key>(
+    cpu: &Cpu,
+    shape: Shape,
+    indices: &[u32],
+    item: impl Fn(usize) -> T + Send + Sync,
+    out: &mut [T],
+) {
+    let Shape { rows, length, items, pitch, written } = shape;
+    let mut outs = Vec::from_iter(out[..written].chunks_mut(pitch.max(1)).take(rows));
+    cpu.share(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
+        for (row, out) in (first..).zip(outs) {
+            out[..length].fill(T::zeroed());
+            let places = (row * items..(row + 1) * items).take_while(|&at| indices[at] != NO_INDEX);
+            places.for_each(|at| out[indices[at] as usize] = item(at));
+        }
+    });
+}

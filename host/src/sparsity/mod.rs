@@ -1,0 +1,172 @@
+//! Rows in which all but the `k` best keys are zero: the activation of a top-k autoencoder, and the step of gradient compression and pruning.
+//!
+//! ```
+//! use cluster_topk::sparsity::{flag_best, sparsify, sparsify_in_place};
+//! use cluster_topk::{Direction::Largest, prelude::*};
+//!
+//! let (mut weights, mut sparse, mut flags) = ([1, -7, 3, /**/ 3, 3, 3], [9; 6], [9; 6]);
+//! sparsify(Largest, Segments::rows(&weights, 2, 3), 2, &mut sparse).run(&Env::cpu())?;
+//! flag_best(Largest, Segments::rows(&weights, 2, 3), 2, &mut flags).run(&Env::cpu())?;
+//! assert_eq!((sparse, flags), ([1, 0, 3, 3, 3, 0], [1, 0, 1, 1, 1, 0]));
+//! sparsify_in_place(Largest, &mut weights, [1, 6], 2).by_magnitude().run(&Env::cpu())?;
+//! assert_eq!(weights, [0, -7, 3, 0, 0, 0]);
+//! # Ok::<(), cluster_topk::Error>(())
+//! ```
+//!
+//! A row keeps exactly min(`k`, length) keys, bit for bit: those that a selection under the same determinism and tie-break gives. The order, the target
+//! architectures and the backend of the environment are ignored. The GPU engine needs a workspace, which holds the items.
+
+#[cfg(feature = "gpu")]
+mod device;
+mod host;
+
+use crate::args::{KArg, Lowered};
+use crate::call::{Call, Eligible, Spec};
+use crate::env::BackendOverride;
+use crate::error::{BufferName, Error};
+use crate::key::{Direction, Key, NanOrder};
+use crate::memory::{Memory, Output};
+use crate::request::select;
+use crate::requirement::{Contract, OutputOrdering};
+use crate::rows::{Rows, most_items};
+use crate::segments::IntoSegments;
+use crate::validate::{long_enough, pitched_rows};
+
+/// Copies `rows` of one length to `sparse_out`, with zeros for all but the `k` best keys of each. A plain buffer is one row.
+pub fn sparsify<'i, 'o, G: IntoSegments<'i>>(
+    direction: Direction,
+    rows: G,
+    k: impl KArg<'i, G::Memory>,
+    sparse_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
+) -> Sparsifying<'i, 'o, G::Key, G::Memory> {
+    let rows = Rows::Apart(rows.into_segments().unbounded());
+    Sparsifying::new(direction, rows, k.lower(), Out::Keys(sparse_out.into_view_mut()))
+}
+
+/// [`sparsify`] for an array of the `shape` `[rows, length]` that is its own output.
+pub fn sparsify_in_place<'i, 'o, K: Key, M: Memory>(
+    direction: Direction,
+    keys: impl Output<'o, Elem = K, Memory = M>,
+    shape: [usize; 2],
+    k: impl KArg<'i, M>,
+) -> Sparsifying<'i, 'o, K, M> {
+    Sparsifying::new(direction, Rows::InPlace(shape), k.lower(), Out::Keys(keys.into_view_mut()))
+}
+
+/// Writes 1 for each key that [`sparsify`] would keep, and 0 for the others.
+pub fn flag_best<'i, 'o, G: IntoSegments<'i>>(
+    direction: Direction,
+    rows: G,
+    k: impl KArg<'i, G::Memory>,
+    flags_out: impl Output<'o, Elem = u8, Memory = G::Memory>,
+) -> Sparsifying<'i, 'o, G::Key, G::Memory> {
+    let rows = Rows::Apart(rows.into_segments().unbounded());
+    Sparsifying::new(direction, rows, k.lower(), Out::Flags(flags_out.into_view_mut()))
+}
+
+/// Rows to be made sparse, by `run`. Made by [`sparsify`], [`sparsify_in_place`] or [`flag_best`].
+#[must_use = "nothing is written before `run`"]
+pub struct Sparsifying<'i, 'o, K: Key, M: Memory> {
+    goal: Goal,
+    keys: Rows<'i, K, M>,
+    k: Lowered<'i, M>,
+    out: Out<'o, K, M>,
+    pitch: Option<usize>,
+    workspace: Option<M::ViewMut<'o, u8>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Goal {
+    direction: Direction,
+    nans: NanOrder,
+    by_magnitude: bool,
+    has_keys: bool,
+}
+
+enum Out<'o, K: Key, M: Memory> {
+    Keys(M::ViewMut<'o, K>),
+    Flags(M::ViewMut<'o, u8>),
+}
+
+/// The numbers of a valid call.
+#[derive(Clone, Copy)]
+struct Shape {
+    rows: usize,
+    length: usize,
+    /// The most items of a row.
+    items: usize,
+    pitch: usize,
+    /// The elements from the first that is written to the last.
+    written: usize,
+}
+
+impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
+    fn new(direction: Direction, keys: Rows<'i, K, M>, k: Lowered<'i, M>, out: Out<'o, K, M>) -> Self {
+        let has_keys = matches!(out, Out::Keys(_));
+        let goal = Goal { direction, nans: NanOrder::default(), by_magnitude: false, has_keys };
+        Self { goal, keys, k, out, pitch: None, workspace: None }
+    }
+
+    /// As [`Request::by_magnitude`](crate::Request::by_magnitude).
+    pub fn by_magnitude(self) -> Self {
+        Self { goal: Goal { by_magnitude: true, ..self.goal }, ..self }
+    }
+
+    /// As [`Request::nan_order`](crate::Request::nan_order).
+    pub fn nan_order(self, nans: NanOrder) -> Self {
+        Self { goal: Goal { nans, ..self.goal }, ..self }
+    }
+
+    /// The distance between the rows of the output, in elements: at least their length, the default. What lies between them stays as it is.
+    pub fn output_pitch(self, elements: usize) -> Self {
+        Self { pitch: Some(elements), ..self }
+    }
+
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
+        Self { workspace: Some(bytes.into_view_mut()), ..self }
+    }
+
+    /// Checks what the host knows in any memory.
+    fn checked(&self) -> Result<Shape, Error> {
+        let [rows, length] = self.keys.dimensions()?;
+        let (items, pitch) = (most_items(self.k, rows)?.min(length), self.pitch.unwrap_or(length));
+        let written = pitched_rows(rows, length, pitch)?;
+        let given = match &self.out {
+            Out::Keys(out) => M::view_mut_len::<K>(out),
+            Out::Flags(out) => M::view_mut_len::<u8>(out),
+        };
+        long_enough(BufferName::Sparse, written, given)?;
+        let pitch = if rows > 1 { pitch } else { length };
+        Ok(Shape { rows, length, items, pitch, written: written as usize })
+    }
+}
+
+impl Goal {
+    /// The selection of the items, into rows of `items`. `keys` are not written for flags.
+    fn selection<'i, 'o, G: IntoSegments<'i>>(
+        self,
+        (rows, k): (G, Lowered<'i, G::Memory>),
+        items: usize,
+        keys: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
+        indices: impl Output<'o, Elem = u32, Memory = G::Memory>,
+    ) -> Call<'i, 'o, G::Key, G::Memory> {
+        let call = select(self.direction, rows, k).indices(indices).output_pitch(items).call;
+        let eligible = Eligible { nans: self.nans, by_magnitude: self.by_magnitude, ..Eligible::ALL };
+        Call { eligible, keys_out: self.has_keys.then(|| keys.into_view_mut()), ..call }
+    }
+}
+
+const fn spec(asked: Contract) -> Spec {
+    let contract = Contract { ordering: OutputOrdering::Unsorted, ..asked };
+    Spec { contract, backend: BackendOverride::Automatic }
+}
+
+impl<K: Key, M: Memory> core::fmt::Debug for Sparsifying<'_, '_, K, M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Sparsifying")
+            .field("goal", &self.goal)
+            .field("k", &self.k.source)
+            .finish_non_exhaustive()
+    }
+}

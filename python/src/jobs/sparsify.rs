@@ -1,0 +1,110 @@
+//! `sparsify`.
+
+use super::{MaskedRows, Order, Source, in_place};
+use crate::argument::{Argument, Arguments, Object};
+use crate::array::Dims;
+use crate::buffer::{Addressed, Buffer};
+use crate::dtype::with_type;
+use crate::error::without_panic;
+use crate::framework::Framework;
+use crate::inputs::{Elements, Inputs, bounded, with_last};
+use crate::outcome::{Layout, Outcome, Target, common_pitch};
+use crate::topk::keys::checked;
+use cluster_topk::sparsity::{self, Sparsifying};
+use cluster_topk::{Key, KeyType};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+/// Returns the sparse array, or the flags.
+#[pyfunction]
+pub(crate) fn sparsify<'py>(
+    adapter: &Object<'py>,
+    x: &Object<'py>,
+    arguments: Bound<'py, PyDict>,
+) -> PyResult<Object<'py>> {
+    without_panic(|| {
+        let ((framework, x), arguments) =
+            (Framework::of(adapter, "x", x, &KeyType::ALL)?, Arguments(arguments));
+        let (order, are_flags, dim) = (
+            Order::of(&arguments)?,
+            arguments.get("flags")?.flag()?,
+            arguments.optional("dim", |dim| dim.integer())?,
+        );
+        let (shape, dtype, is_whole) = (x.shape.clone(), x.dtype, dim.is_none() || x.shape.is_empty());
+        let all = shape.iter().fold(1usize, |all, &length| all.saturating_mul(length));
+        let mut rows = if is_whole { Dims::from_slice(&[all]) } else { shape.clone() };
+        let (dim, k) = checked(&rows, dim.unwrap_or(0), arguments.get("k")?.integer()?, false)?;
+        let (length, inputs) = (rows.remove(dim), &mut Inputs::new(&framework));
+        let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &rows, Elements::INTEGERS))?;
+        let (mut out, mut flags, written) =
+            (arguments.optional("out", Ok)?, None, if are_flags { KeyType::U8 } else { dtype });
+        if are_flags {
+            let booleans = flags.insert(framework.booleans(out, &shape)?);
+            out = Some(Argument::new("out", framework.bytes_of_flags(booleans)?));
+        }
+        let out = out
+            .map(|Argument { name, value }| framework.output(name, value, &shape, &[written]))
+            .transpose()?;
+        let run = |source, out, pitch| {
+            let call = Call { source, order, k, ks, are_flags, out, pitch };
+            with_type!(dtype, K => {
+                // SAFETY: the arrays live until this function returns, in the memory of the engine. The output overlaps no input but keys that are it.
+                run!(&framework, M => unsafe { call.sparsifying::<K, M>() }, with_workspace under order.contract)
+            })
+        };
+        let is_moved = dim < rows.len();
+        if let Some(out) =
+            out.as_ref().filter(|out| !are_flags && !is_moved && (!is_whole || out.contiguous.is_some()))
+            && let Some((buffer, pitch)) = in_place(&x, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
+        {
+            run(Source::InPlace([all / length.max(1), length]), buffer, if is_whole { all } else { pitch })?;
+            return Ok(out.object.clone());
+        }
+        let keys = if is_whole {
+            MaskedRows { keys: inputs.contiguous(x)?, count: 1, length, pitch: length, stride: 1, mask: None }
+        } else {
+            MaskedRows::of(inputs, if is_moved { framework.moved_last(&x, dim)? } else { x }, None)?
+        };
+        let (target, moved) = (out.map(Target::Given), with_last(&rows, length));
+        let pitch = common_pitch(&[&target], &[], inputs, keys.keys).filter(|_| !is_whole && !is_moved);
+        let layout = Layout { shape: &shape, moved: is_moved.then_some((dim, &moved[..])), pitch };
+        let outcome =
+            Outcome::prepare(inputs, target.unwrap_or(Target::New), (layout, written), None, keys.keys)?;
+        run(Source::Apart(keys), outcome.buffer, pitch.unwrap_or(length))?;
+        let result = outcome.finish(&framework)?;
+        Ok(flags.map_or(result, |flags| flags.value))
+    })
+}
+
+struct Call {
+    source: Source,
+    order: Order,
+    k: usize,
+    ks: Option<Buffer>,
+    are_flags: bool,
+    out: Buffer,
+    pitch: usize,
+}
+
+impl Call {
+    /// # Safety
+    ///
+    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The keys are `K`s, and the output holds those or flags.
+    unsafe fn sparsifying<'a, K: Key, M: Addressed>(&self) -> Sparsifying<'a, 'a, K, M> {
+        let Order { direction, nans, by_magnitude, .. } = self.order;
+        // SAFETY: the caller's promise, here and below.
+        let k = unsafe { bounded::<M>(self.ks, self.k) };
+        // SAFETY: as above.
+        let (keys, out) =
+            (|rows: MaskedRows| unsafe { rows.read::<K, M>() }.0, || unsafe { M::written::<K>(self.out) });
+        let call = match self.source {
+            // SAFETY: as above.
+            Source::Apart(rows) if self.are_flags => {
+                sparsity::flag_best(direction, keys(rows), k, unsafe { M::written(self.out) })
+            }
+            Source::Apart(rows) => sparsity::sparsify(direction, keys(rows), k, out()),
+            Source::InPlace(shape) => sparsity::sparsify_in_place(direction, out(), shape, k),
+        };
+        if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans).output_pitch(self.pitch)
+    }
+}

@@ -1,0 +1,162 @@
+"""Magnitudes, sparse arrays, packed rows, and ids for each query."""
+
+import numpy as np
+import pytest
+from oracle import assert_same, expected, keys, words
+
+from cluster_topk import Accumulator, pack_mask, select, sparsify, token_mask, topk, topk_packed
+
+DTYPES = ["float32", "float16", "int8", "int64"]
+
+
+def best(x, k, dim=-1, largest=True, by_magnitude=False, **options):
+    """The indices, by the oracle. Python's integers have every magnitude."""
+    compared = x
+    if by_magnitude:
+        compared = np.abs(x) if x.dtype.kind == "f" else np.abs(x.astype(object)).astype(np.uint64)
+    return expected(compared, k, dim, largest, **options)[1]
+
+
+def kept(x, k, dim=-1, *arguments, **options):
+    rows = x.reshape(-1) if dim is None else np.moveaxis(x, dim, -1)
+    flags = (best(rows, k, -1, *arguments, **options)[..., None] == np.arange(rows.shape[-1])).any(-2)
+    return flags.reshape(x.shape) if dim is None else np.moveaxis(flags, -1, dim)
+
+
+def sparse(x, flags):
+    return np.where(flags, x, x.dtype.type(0))
+
+
+@pytest.mark.parametrize("dtype", DTYPES)
+@pytest.mark.parametrize(("dim", "largest"), [(-1, True), (-1, False), (0, True)])
+def test_magnitudes_keep_their_signs(kind, dtype, dim, largest):
+    x = keys((9, 40), dtype)
+    indices = best(x, 7, dim, largest, True)
+    found = topk(kind.put(x), 7, dim, largest, by_magnitude=True)
+    assert_same(kind, found, (np.take_along_axis(x, indices, dim), indices))
+
+
+def test_the_worst_magnitude_is_zero(kind):
+    found = select(kind.put([1.0, -2.0]), 3, by_magnitude=True, kth_values=True)
+    assert kind.lists([found.values, found.indices, found.kth_values]) == [[-2, 1, 0], [1, 0, -1], 1]
+
+
+@pytest.mark.parametrize("dtype", DTYPES)
+@pytest.mark.parametrize("dim", [-1, 1, None])
+def test_sparsify(kind, dtype, dim):
+    x, by_magnitude, larger_index = keys((2, 6, 11), dtype), dtype != "float16", dtype in ("float32", "int8")
+    options = {"by_magnitude": by_magnitude, "tie_break": f"prefer_{'larger' if larger_index else 'smaller'}_index"}
+    flags, given = kept(x, 4, dim, dtype != "int8", by_magnitude, larger_index=larger_index), kind.put(x)
+    results = [sparsify(given, 4, dim, dtype != "int8", flags=flag, **options) for flag in (False, True)]
+    assert_same(kind, [*results, given], [sparse(x, flags), flags, x])
+    assert sparsify(given, 4, dim, dtype != "int8", out=given, **options) is given
+    assert_same(kind, [given], [sparse(x, flags)])
+
+
+@pytest.mark.parametrize("dim", [-1, 0, None])
+def test_sparsify_views(kind, dim):
+    x = keys((5, 12))
+    for part in (np.s_[:, 2:9], np.s_[:, ::2]):
+        whole, flags, wanted = kind.put(x), kind.put(np.ones(x.shape, bool)), (x.copy(), np.ones(x.shape, bool))
+        sparsify(whole[part], 3, dim, flags=True, out=flags[part])
+        sparsify(whole[part], 3, dim, out=whole[part])
+        wanted[1][part] = kept(x[part], 3, dim)
+        wanted[0][part] = sparse(x[part], wanted[1][part])
+        assert_same(kind, (whole, flags), wanted)
+
+
+def test_sparsify_with_a_k_for_each_row_and_without_elements(kind):
+    x, ks = keys((3, 9)), np.array([0, 4, 2])
+    assert_same(kind, [sparsify(kind.put(x), 4, ks=kind.put(ks))], [sparse(x, kept(x, 4, ks=ks))])
+    assert kind.lists([sparsify(kind.put(5), k) for k in (0, 1)]) == [0, 5]
+    for shape, dim in [((0, 3), -1), ((3, 0), -1), ((0, 3), None), ((0, 3), 0)]:
+        assert tuple(sparsify(kind.put(np.zeros(shape)), 0, dim).shape) == shape
+
+
+def test_sparsify_refuses(kind):
+    x = kind.put([[1.0, 2.0], [3.0, 4.0]])
+    for error, text, arguments in [
+        (ValueError, "k is 3", {"k": 3}),
+        (ValueError, "k is 5", {"k": 5, "dim": None}),
+        (TypeError, "k is of", {"k": 0.5}),
+        (IndexError, "dim is 2", {"dim": 2}),
+        (ValueError, "ks has the shape", {"ks": [1]}),
+        (ValueError, "tie_break is", {"tie_break": "first"}),
+        (TypeError, "by_magnitude is of", {"by_magnitude": "yes"}),
+        (TypeError, "out has the dtype", {"flags": True}),
+        (TypeError, "out is of", {"flags": True, "out": [[True] * 2] * 2}),
+        (ValueError, "out has the shape", {"out": x[:1]}),
+    ]:
+        with pytest.raises(error, match=text):
+            sparsify(x, **{"k": 1, "out": x, **arguments})
+    assert kind.lists([x]) == [[[1, 2], [3, 4]]]
+
+
+@pytest.mark.parametrize("dtype", DTYPES)
+def test_packed_rows(kind, dtype):
+    lengths = np.array([3, 0, 200, 1, *[4] * 20])
+    offsets, ks, by_magnitude = np.cumsum([2, *lengths]), (lengths + 1) // 2, dtype != "float16"
+    x, options = keys(offsets[-1] + 1, dtype), {"by_magnitude": by_magnitude}
+    rows = [best(x[a:b], k, **options) for a, b, k in zip(offsets, offsets[1:], ks, strict=False)]
+    local, of_rows = np.concatenate(rows), np.cumsum([0, *ks])
+    places = local + np.repeat(offsets[:-1], ks)
+    options |= kind.put_all({"offsets": offsets, "ks": ks})
+    assert_same(kind, topk_packed(kind.put(x), **options), (x[places], local, of_rows))
+    padded = np.append(x[places], x.dtype.type(0)), np.append(places, -1), of_rows
+    assert_same(kind, topk_packed(kind.put(x), 100, global_indices=True, size=len(local) + 1, **options), padded)
+
+
+def test_packed_rows_of_one_k(kind):
+    x = kind.put([3, 9, 1, 9, 4, 9, 1, 9, 5, 9])[::2]
+    found = topk_packed(x, 2, offsets=[0, 4, 5], largest=False, order="sorted_by_index")
+    assert kind.lists(found) == [[1, 1, 5], [1, 3, 0], [0, 2, 3]]
+    assert kind.lists(topk_packed(x, 2, offsets=[0])) == [[], [], [0]]
+
+
+def test_packed_rows_refuse(kind):
+    x = kind.put([3, 1, 4])
+    on_cpu = [(ValueError, "too short", {"size": 1}), (ValueError, "not monotone", {"offsets": [0, 2, 1]})]
+    for error, text, arguments in [
+        (TypeError, "neither k nor ks", {"k": None}),
+        (ValueError, "k is -1", {"k": -1}),
+        (TypeError, "offsets is of", {"offsets": None}),
+        (ValueError, "ks has the shape", {"ks": [1, 1]}),
+        (ValueError, "one dimension", {"x": x.reshape((1, 3))}),
+        (ValueError, "order is", {"order": "any"}),
+        *(on_cpu if kind.device == "cpu" else ()),
+    ]:
+        with pytest.raises(error, match=text):
+            topk_packed(**{"x": x, "k": 2, "offsets": [0, 3], **arguments})
+
+
+@pytest.mark.only("emulated")
+def test_packed_rows_in_a_graph(kind):
+    x, offsets = kind.put([3, 1, 4]), kind.put([0, 1, 3])
+    topk_packed(x, 1, offsets=offsets)
+    with kind.xp.graph() as launch:
+        with pytest.raises(RuntimeError, match="need a size"):
+            topk_packed(x, 1, offsets=offsets)
+        found = topk_packed(x, 1, offsets=offsets, size=3)
+    x.set([5, 9, 2])
+    launch()
+    assert kind.lists(found) == [[5, 9, 0], [0, 0, -1], [0, 1, 2]]
+
+
+def test_ids_for_each_query(kind):
+    x, ids, accumulator = keys((2, 3, 20)), np.arange(120).reshape(2, 3, 20) * 7, Accumulator(4)
+    for part in (np.s_[..., :3], np.s_[..., 3:]):
+        accumulator.add(kind.put(x[part]), ids=kind.put(ids)[part])
+    values, indices = expected(x, 4)
+    assert_same(kind, accumulator.best, (values, np.take_along_axis(ids, indices, -1)))
+    with pytest.raises(ValueError, match=r"ids has the shape \[3, 20\]: it must be \[2, 3, 20\]"):
+        accumulator.add(kind.put(x), ids=kind.put(ids[0]))
+
+
+@pytest.mark.parametrize("length", [0, 1, 32, 95])
+def test_masks_of_views_and_of_any_ids(kind, length):
+    allowed = np.random.default_rng(0).random((3, 2 * length)) < 0.5
+    assert_same(kind, [pack_mask(kind.put(allowed)[:, ::2])], [words(allowed[:, ::2])])
+    tokens = np.array([[0, 0, 31, -1], [94, 95, 32, 127]], np.int8)
+    listed = (tokens[..., None] == np.arange(length)).any(1)
+    masks = [token_mask(kind.put(tokens), length, allowed=flag) for flag in (True, False)]
+    assert_same(kind, masks, [words(listed), words(~listed)])
