@@ -15,7 +15,7 @@
 //! ```
 //!
 //! Segments are selected from in *classes* of lengths, each up to eight times as long as the one before. So the rows between the steps have at most
-//! eight places for each key. A GPU takes three or more launches for each class up to the segments' [`max_length`](crate::Segments::max_length), and a
+//! eight places for each key and segment. A GPU takes three or more launches for each class up to the segments' [`max_length`](crate::Segments::max_length), and a
 //! workspace. The target architectures and the backend of the environment are ignored.
 
 #[cfg(feature = "gpu")]

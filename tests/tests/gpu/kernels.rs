@@ -8,7 +8,7 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::UsualRows;
 use cluster_topk_abi::plan::{Candidate, Demand, Family, Form, Planner, ServingVariant};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
-use cluster_topk_tests::generators::{Distribution, keys, rng};
+use cluster_topk_tests::generators::{Distribution, keys, rng, scores};
 use cluster_topk_tests::key::TestKey;
 use std::collections::BTreeSet;
 
@@ -42,6 +42,14 @@ impl Call {
                 let mut case = Case::of_indexer(seed, shape);
                 // A row that is only copied.
                 case.ends[0] = case.ends[0].min(k as u32);
+                if seed % 6 == 3 {
+                    // A full row whose k-th key is that of most others.
+                    let (last, scores) = (shape.segments - 1, scores::<K>(&mut rng(seed), row));
+                    let score =
+                        |index: usize| scores[if index.is_multiple_of(2 * row / k) { index } else { 0 }];
+                    case.keys.splice(last * row.., (0..row).map(score));
+                    case.ends[last] = case.begins[last] + row as u32;
+                }
                 return Case { states_bound: true, ..case };
             }
             Kind::Ragged => return Case::of_one_long_row(seed, shape),

@@ -351,7 +351,8 @@ fn a_stream_is_under_way_and_has_few_barriers() {
 /// One row in ten is full, and the others have 1,024 to 8,192 keys. Each multiprocessor runs one block.
 fn multiprocessors_read_alike() {
     let stream = &stream();
-    for (rows, pitch) in [(1, 1 << 20), (64, 1 << 17), (256, 1 << 18)] {
+    // For the first two the planner takes clusters, which were faster in a prototype.
+    for (rows, pitch, is_pinned) in [(1, 1 << 20, true), (64, 1 << 17, true), (256, 1 << 18, false)] {
         let length = |row: usize| if row % 10 == 3 || rows == 1 { pitch } else { 1024 + row * 2731 % 7168 };
         let (rng, mut keys) = (&mut rng(3), vec![0.0; rows * pitch]);
         (0..rows).for_each(|row| keys[row * pitch..][..length(row)].fill_with(|| rng.random()));
@@ -360,13 +361,15 @@ fn multiprocessors_read_alike() {
         let mut out = stream.alloc_zeros::<u32>(rows * 2048).unwrap();
         let segments =
             Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=pitch)).pitch(pitch);
-        let env = Env::gpu(Gpu::on(stream.clone()).unwrap().with_candidate(divided(Family::ServingLarge)));
+        let gpu = Gpu::on(stream.clone()).unwrap();
+        let env = Env::gpu(if is_pinned { gpu.with_candidate(divided(Family::ServingLarge)) } else { gpu });
         let env = env.require((NotGuaranteed, Unspecified, Unsorted));
         let request = max_indices(segments, 2048, &mut out);
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
-        assert!(2 * work.most_read <= 3 * work.read / 132, "{rows} x {pitch}: {work:?}");
-        assert!(!work.is_cooperative && work.steps == ["memset", "serving_32_t1024"], "{work:?}");
+        let (kernel, blocks) = if is_pinned { ("serving_32_t1024", 132) } else { ("serving_32_t512", 264) };
+        assert!(2 * work.most_read <= 3 * work.read / blocks, "{rows} x {pitch}: {work:?}");
+        assert!(!work.is_cooperative && work.steps == ["memset", kernel], "{work:?}");
     }
 }
 
@@ -462,6 +465,9 @@ fn no_keys_are_slow() {
         (general(of_batch(Family::ServingCluster, 1, 132)), 1.6, 2.0),
         (of_batch(Family::ServingCluster, 1, 132), 1.6, 2.0),
         (of_batch(Family::ServingCluster, 1, 2), 1.6, 1.6),
+        // One block, with the keys in its registers and streamed.
+        (Call { pitch: 32_768, ..of_batch(Family::ServingLarge, 1, 132) }, 2.0, 1.6),
+        (of_batch(Family::ServingLarge, 1, 1), 2.0, 1.6),
         // It takes a second attempt.
         (of_batch(Family::SampledCluster, 3, 7), 1.7, 1.7),
     ] {

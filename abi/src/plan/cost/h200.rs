@@ -83,7 +83,7 @@ pub(super) const MODEL: CostModel = CostModel {
         idle_percent: 34,
         stream: [1600, 245],
         sample: 2000,
-        streaming_kilo_thread: 1500,
+        streaming_kilo_thread: 1200,
         streamed_kilo_key: 45,
         kilo_candidate: 300,
         division: 1200,

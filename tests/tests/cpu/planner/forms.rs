@@ -124,3 +124,20 @@ fn caps_and_a_forced_grid_need_no_workspace() {
         assert!(choice.demand.around == Around::Nothing && choice.workspace_bytes() == 0, "{choice:?}");
     }
 }
+
+/// The launches that were the fastest for a prototype of the serving kernel on an H200, in the mean of full rows and mixed lengths.
+#[test]
+fn long_rows_get_the_launches_of_the_prototype() {
+    for (rows, len, shape) in [
+        (1, 1 << 20, (16, 1024, 16)),
+        (64, 1 << 17, (128, 1024, 2)),
+        (128, 1 << 15, (128, 1024, 1)),
+        (64, 1 << 20, (132, 1024, 1)),
+        (256, 1 << 18, (264, 512, 1)),
+    ] {
+        let plain = Demand::rows(KeyWidth::W32, rows, len, 2048);
+        let demand = Demand { has_options: true, lengths_vary: true, is_known: false, ..plain };
+        let found = choice(&Planner::H200, &demand).launch.shape;
+        assert_eq!((found.blocks, found.threads, found.cluster_width), shape, "{rows} x {len}");
+    }
+}
