@@ -163,8 +163,8 @@ class NumPy(Framework):
         return str(self.module.dtype(dtype))
 
     def is_plain_on_cpu(self, x: Any) -> bool:
-        # DLPack describes only the machine's own order of bytes.
-        return bool(self.module.__name__ == "numpy" and x.dtype.isnative)
+        # DLPack describes only the machine's own order of bytes, and strides of whole elements.
+        return bool(self.module.__name__ == "numpy" and x.dtype.isnative and x.flags.aligned)
 
 
 class CuPy(NumPy):

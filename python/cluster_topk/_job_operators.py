@@ -17,7 +17,7 @@ from ._operands import (
     flag,
     integer,
     is_array,
-    needs_backward,
+    may_need_gradient,
     needs_transform,
     number,
     varies,
@@ -241,7 +241,7 @@ def filter_logits(
     arrays.append(array("mask", mask, logits))
     operands = logits.detach(), None if k is None else integer("k", k), array("ks", ks, logits), *arrays
     kept = torch.ops.cluster_topk.filter_logits.default(*operands, keep_ties=flag("keep_ties", keep_ties), **numbers)
-    if needs_backward(logits) or needs_transform(logits):
+    if may_need_gradient(logits):
         kept = logits.where(kept > -torch.inf, kept)
     if out is not None and not isinstance(out, Tensor):
         raise TypeError(f"out is of {type(out)}: it must be of {Tensor}")

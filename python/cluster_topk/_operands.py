@@ -95,10 +95,23 @@ def needs_transform(x: Tensor) -> Any:
     return may_have_tangent or (x.requires_grad and torch._C._are_functorch_transforms_active())
 
 
+def may_need_gradient(x: Tensor) -> Any:
+    """In any mode. Within `vmap` a tensor does not show whether it requires one."""
+    is_hidden = torch._C._are_functorch_transforms_active() and torch.is_grad_enabled() and x.is_floating_point()
+    return needs_backward(x) or needs_transform(x) or is_hidden
+
+
 def without_gradient(name: str, x: Tensor, results: str) -> Tensor:
     if needs_backward(x) or needs_transform(x):
         raise TypeError(f"{results} have no gradient: pass {name}.detach()")
     return x.detach()
+
+
+def from_front(x: Tensor, dim: int, batched: int = 0) -> int:
+    dims = max(x.dim() - batched, 1)
+    if not -dims <= dim < dims:
+        raise IndexError(f"dim is {dim}: it must lie within {-dims}..={dims - 1}")
+    return dim % dims
 
 
 def expect_k(k: int, most: int) -> None:

@@ -19,8 +19,10 @@ from ._operands import (
     computed,
     expect_k,
     flag,
+    from_front,
     integer,
     is_array,
+    may_need_gradient,
     needs_backward,
     needs_transform,
     number,
@@ -75,13 +77,6 @@ def _run_select(*arguments: Any, **options: Any) -> Any:
     return tuple(x.new_empty(0) if result is None else result for result in results)
 
 
-def _from_front(x: Tensor, dim: int, batched: int = 0) -> int:
-    dims = max(x.dim() - batched, 1)
-    if not -dims <= dim < dims:
-        raise IndexError(f"dim is {dim}: it must lie within {-dims}..={dims - 1}")
-    return dim % dims
-
-
 def _begins(options: Mapping[str, Any]) -> Any:
     """Those of ragged rows, or None."""
     return options["offsets"][:-1] if "offsets" in options else options.get("begins")
@@ -89,7 +84,7 @@ def _begins(options: Mapping[str, Any]) -> Any:
 
 def _fake_select(*arguments: Any, **options: Any) -> Any:
     (x, k, dim, *_), wanted, given = _named(*arguments, **options)
-    dim, begins = _from_front(x, dim), _begins(given)
+    dim, begins = from_front(x, dim), _begins(given)
     expect_k(k, 2**31 - 1 if x.dim() else 1)
     rows = (*x.shape[:dim], *x.shape[dim + 1 :]) if begins is None else begins.shape
     items = (*x.shape[:dim], k, *x.shape[dim + 1 :])[: x.dim()] if begins is None else (*rows, k)
@@ -102,7 +97,7 @@ def _fake_select(*arguments: Any, **options: Any) -> Any:
 
 
 def _fake_topk(x: Tensor, k: int, dim: int = -1, *arguments: Any, **options: Any) -> Any:
-    expect_k(k, (x.shape or [1])[_from_front(x, dim)])
+    expect_k(k, (x.shape or [1])[from_front(x, dim)])
     return _fake_select(x, k, dim, *arguments, **options)[:2]
 
 
@@ -119,7 +114,7 @@ def _batched(name: str, info: Any, in_dims: tuple[int | None, ...], *arguments: 
         each = [[one[item] if isinstance(one, Tensor) else one for one in in_front] for item in range(size)]
         results = [operator(*operands, **options) for operands in each]
         return tuple(map(torch.stack, zip(*results, strict=True))), 0
-    dim = _from_front(x, dim, batched=1) + 1
+    dim = from_front(x, dim, batched=1) + 1
     rows, ones = (*x.shape[:dim], *x.shape[dim + 1 :]), [1] * (x.dim() - 2)
     # What all rows of one call share may differ within the batch.
     if "index_offsets" in given and given["index_offsets"].dim() == 1:
@@ -161,7 +156,7 @@ class _Eager(torch.autograd.Function):  # type: ignore[misc]
     @staticmethod
     def forward(ctx: Any, x: Tensor, arguments: Any) -> Any:
         values, indices = _native.topk(TORCH, arguments, None)
-        ctx.shape, ctx.dim = x.shape, arguments[2]
+        ctx.shape, ctx.dim = x.shape, integer("dim", arguments[2])
         ctx.save_for_backward(indices)
         ctx.set_materialize_grads(False)
         return values, indices
@@ -170,7 +165,7 @@ class _Eager(torch.autograd.Function):  # type: ignore[misc]
     def backward(ctx: Any, of_values: Any, of_indices: None) -> tuple[Tensor | None, None]:
         if of_values is None:
             return None, None
-        return of_values.new_zeros(ctx.shape).scatter_(ctx.dim, ctx.saved_tensors[0], of_values), None
+        return of_values.new_zeros(ctx.shape).scatter_add_(ctx.dim, ctx.saved_tensors[0], of_values), None
 
 
 def _register(name: str, schema: str, run: Any, fake: Any) -> Any:
@@ -217,7 +212,7 @@ def _operands(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options:
             given[name] = array(name, value, x)
         else:
             given[name] = _other(name, value, x)
-    dim = _from_front(x, integer("dim", dim))
+    dim = from_front(x, integer("dim", dim))
     return (integer("k", k), dim, flag("largest", largest), flag("sorted", sorted)), given
 
 
@@ -250,7 +245,7 @@ def select(
     for name in ("indices", "raw_indices"):
         if isinstance(out[name], Tensor):
             given.setdefault("index_dtype", _index_dtype(name, out[name]))
-    has_gradient = wanted["values"] and (needs_backward(x) or needs_transform(x))
+    has_gradient = wanted["values"] and may_need_gradient(x)
     flags = {**wanted, "indices": True, "raw_indices": True, "item_counts": True} if has_gradient else wanted
     fill = given.pop("fill_value") if varies(given.get("fill_value")) else None
     if fill is not None:
@@ -282,8 +277,9 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
             raise TypeError("out must be a tuple of two arrays: values and indices")
         given.setdefault("index_dtype", _index_dtype("out[1]", out[1]))
     hides_places = needs_backward(x) and ("page_table" in given or "fill_index" in given)
+    is_transformed = needs_transform(x) or (may_need_gradient(x) and not needs_backward(x))
     is_plain = all(name in _ARRAYS or name in _OTHERS for name in given) and not varies(given.get("fill_value"))
-    if hides_places or needs_transform(x) or not is_plain:
+    if hides_places or is_transformed or not is_plain:
         length = x.shape[numbers[1]] if x.dim() else 1
         if _begins(given) is None and numbers[0] > length:
             raise ValueError(f"k is {k}: it must lie within 0..={length}")

@@ -82,9 +82,9 @@ def topk_packed(
     """
     if k is None and ks is None:
         raise TypeError("neither k nor ks is given: pass the number of items, or one for each row")
-    given: dict[str, Any] = {"k": 2**31 - 1 if k is None else k, "offsets": offsets, "ks": ks, "size": size}
-    given |= {"largest": largest, "by_magnitude": by_magnitude, "nans": nans, "tie_break": tie_break, "order": order}
-    given |= {"global_indices": global_indices, "max_length": max_length}
+    rows = {"k": 2**31 - 1 if k is None else k, "offsets": offsets, "ks": ks, "size": size, "max_length": max_length}
+    ranking = {"largest": largest, "by_magnitude": by_magnitude, "nans": nans, "tie_break": tie_break, "order": order}
+    given: dict[str, Any] = {**rows, **ranking, "global_indices": global_indices}
     if (framework := direct("x", x)) is None:
         from . import _sparse_operators
 

@@ -7,7 +7,7 @@ import torch
 from torch import Tensor
 
 from . import _native
-from ._operands import array, flag, integer, needs_backward, needs_transform, word, written
+from ._operands import array, expect_k, flag, from_front, integer, may_need_gradient, word, written
 from ._sparse import packed
 from ._torch import TORCH
 
@@ -27,7 +27,8 @@ def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, **options: Any) ->
     return tuple(packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, **options}))
 
 
-def _fake_sparsify(x: Tensor, *operands: Any, flags: bool, **options: Any) -> Tensor:
+def _fake_sparsify(x: Tensor, k: int, ks: Any, *, dim: Any, flags: bool, **options: Any) -> Tensor:
+    expect_k(k, x.numel() if dim is None else (x.shape or [1])[from_front(x, dim)])
     return x.new_empty(x.shape, dtype=torch.bool if flags else x.dtype)
 
 
@@ -56,7 +57,7 @@ def sparsify(x: Tensor, k: int, ks: Any, out: Any, **given: Any) -> Any:
     if out is not None and not isinstance(out, Tensor):
         raise TypeError(f"out is of {type(out)}: it must be of {Tensor}")
     options = _checked(given)
-    has_gradient = not options["flags"] and (needs_backward(x) or needs_transform(x))
+    has_gradient = not options["flags"] and may_need_gradient(x)
     options["flags"] = options["flags"] or has_gradient
     result = torch.ops.cluster_topk.sparsify.default(x.detach(), integer("k", k), array("ks", ks, x), **options)
     return written([x.where(result, 0) if has_gradient else result], {"out": out})[0]
@@ -65,7 +66,7 @@ def sparsify(x: Tensor, k: int, ks: Any, out: Any, **given: Any) -> Any:
 def topk_packed(x: Tensor, k: int, offsets: Any, ks: Any, **given: Any) -> Any:
     if (offsets := array("offsets", offsets, x)) is None:
         raise TypeError(f"offsets is of {type(None)}: it must be of {Tensor}")
-    options, has_gradient = _checked(given), needs_backward(x) or needs_transform(x)
+    options, has_gradient = _checked(given), may_need_gradient(x)
     operands, are_global = (x.detach(), integer("k", k), offsets, array("ks", ks, x)), options["global_indices"]
     options["global_indices"] = are_global or has_gradient
     values, indices, of_rows = torch.ops.cluster_topk.topk_packed.default(*operands, **options)

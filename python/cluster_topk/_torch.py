@@ -11,7 +11,12 @@ from ._frameworks import Framework
 from ._versions import is_before, require
 
 try:
-    from torch._C import _are_functorch_transforms_active, _increment_version, _len_torch_dispatch_stack
+    from torch._C import (
+        _are_functorch_transforms_active,
+        _increment_version,
+        _len_torch_dispatch_stack,
+        _len_torch_function_stack,
+    )
 except ImportError:
     require(torch, "a call with tensors")
     raise
@@ -24,6 +29,10 @@ _is_tracing = getattr(torch._C, "_is_tracing", lambda: False)
 _guards = getattr(getattr(torch._C, "_dynamo", None), "guards", None)
 _empty_on_cpu, _empty_on_gpu = (getattr(_guards, f"_empty_strided_{device}", None) for device in ("cpu", "cuda"))
 _current_gpu = getattr(torch._C, "_cuda_getDevice", lambda: None)
+
+
+def _traces_before_dispatch() -> Any:
+    return torch._C._dispatch_tls_is_dispatch_key_included(torch._C.DispatchKey.PreDispatch)
 
 
 def _increment_each(out: Any) -> None:
@@ -91,7 +100,7 @@ class Torch(Framework):
         # Bypassed, a trace would lack the call, a gradient would be lost, or a pending negation.
         if _len_torch_dispatch_stack() or _is_tracing() or type(x) is not Tensor or x.requires_grad or x.is_neg():
             return True
-        if forward_ad._current_level >= 0:
+        if forward_ad._current_level >= 0 or (_len_torch_function_stack() and _traces_before_dispatch()):
             return True
         if out is None:
             # These tensors have no memory, which is an error with `out`. Each check shows in the benchmark.

@@ -160,3 +160,9 @@ def test_masks_of_views_and_of_any_ids(kind, length):
     listed = (tokens[..., None] == np.arange(length)).any(1)
     masks = [token_mask(kind.put(tokens), length, allowed=flag) for flag in (True, False)]
     assert_same(kind, masks, [words(listed), words(~listed)])
+
+
+@pytest.mark.only("numpy")
+def test_tokens_in_packed_records():
+    records = np.array([(1, 3), (1, 33)], [("flag", "i1"), ("token", "i4")])
+    assert token_mask(records["token"], 64, allowed=True).tolist() == [8, 2]

@@ -1,11 +1,13 @@
 """The gradients and operators of magnitudes, sparse arrays and packed rows."""
 
+import numpy as np
 import pytest
 import torch
 from torch.autograd import gradcheck, gradgradcheck
+from torch.fx.experimental.proxy_tensor import make_fx
 
 import cluster_topk.ops  # noqa: F401
-from cluster_topk import pack_mask, sparsify, token_mask, topk, topk_packed
+from cluster_topk import filter_logits, pack_mask, sparsify, token_mask, topk, topk_packed
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 
@@ -15,7 +17,7 @@ CALLS = {
     "rows": lambda x: sparsify(x, 2),
     "whole": lambda x: sparsify(x, 5, None, by_magnitude=True),
     "in place": lambda x: sparsify(y := x * 2, 2, 0, out=y),
-    "packed": lambda x: topk_packed(x.reshape(-1), offsets=[1, 1, 8, 12], ks=[1, 3, 2], size=7).values,
+    "packed": lambda x: topk_packed(x.reshape(-1), offsets=x.new_tensor([1, 1, 8, 12]).long(), k=3, size=7).values,
 }
 
 
@@ -36,6 +38,40 @@ def test_compiled(kind, name):
     x = keys(kind).requires_grad_()
     results = [call(x) for call in (CALLS[name], torch.compile(CALLS[name], fullgraph=True, backend="aot_eager"))]
     torch.testing.assert_close(*[(each, torch.autograd.grad(each.square().sum(), x)) for each in results])
+
+
+@pytest.mark.filterwarnings("ignore:There is a performance drop")
+@pytest.mark.parametrize("name", [*(name for name in CALLS if name != "in place"), "filtered"])
+def test_gradients_around_vmap(kind, name):
+    call = CALLS.get(name, lambda x: filter_logits(x, 2).clamp(min=-9))
+    x = torch.stack([keys(kind), -keys(kind)]).float().requires_grad_()
+    (expected,) = torch.autograd.grad(sum(call(each).square().sum() for each in x), x)
+    assert torch.autograd.grad(torch.vmap(call)(x).square().sum(), x)[0].equal(expected)
+    # An assertion of older versions fails for every operator with a rule for `vmap`.
+    if torch.__version__ >= "2.6":
+        assert torch.func.grad(lambda x: torch.vmap(call)(x).square().sum())(x).equal(expected)
+
+
+def test_a_gradient_along_any_integer(kind):
+    x = keys(kind).requires_grad_()
+    gradients = [torch.autograd.grad(topk(x, 1, dim).values.sum(), x)[0] for dim in (0, np.array(0), torch.tensor([0]))]
+    assert all(gradient.equal((x == x.amax(0)).double()) for gradient in gradients)
+
+
+@pytest.mark.parametrize("requires_grad", [False, True])
+def test_a_trace_before_dispatch_has_the_calls(kind, requires_grad):
+    def calls(x):
+        return topk(x, 2).values, pack_mask(x > 0), sparsify(x, 1)
+
+    x = keys(kind).requires_grad_(requires_grad)
+    torch.testing.assert_close(make_fx(calls, pre_dispatch=True)(x)(-x), calls(-x))
+
+
+def test_arguments_are_checked_without_memory():
+    with pytest.raises(IndexError, match="dim is 5"):
+        sparsify(torch.empty(3, device="meta"), 1, 5)
+    with pytest.raises(ValueError, match="k is 9"):
+        sparsify(torch.empty(3, device="meta"), 9)
 
 
 def test_a_kept_zero_gets_its_gradient_and_x_may_be_overwritten(kind):

@@ -2,7 +2,8 @@
 
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
-use cluster_topk::{Mask, PageTable};
+use cluster_topk::sparsity::{sparsify, sparsify_in_place};
+use cluster_topk::{Direction::Largest, Mask, PageTable};
 use cluster_topk_tests::generators::{pick, rng};
 use proptest::prelude::*;
 use rand::RngExt;
@@ -250,6 +251,33 @@ fn route(Garbage { seed, keys, values, out }: Garbage) -> bool {
     ran.is_ok()
 }
 
+/// Sparse and packed rows. Whether the call went through.
+fn sparse(Garbage { seed, keys, out, .. }: Garbage) -> bool {
+    let rng = &mut rng(seed);
+    let mut number = || if rng.random_bool(0.85) { rng.random_range(0..9) } else { pick(rng, &NUMBERS) };
+    let [count, size, k, pitch, stride, output_pitch] = [(); 6].map(|()| number());
+    let offsets = [0, 8, 16].map(|least: i64| least.wrapping_add(number()));
+    let (keys, env) = (Vec::from_iter((0..keys as i16).map(|i| i * 7 % 5 - 2)), &Env::cpu());
+    let (mut kept, mut indices, mut of_rows) = (vec![-9i16; out], vec![-9; out], vec![-9; out % 7]);
+    let (rows, ragged) = (Segments::rows(&keys, count, size), Segments::ragged(&keys, &offsets));
+    let ran = match seed % 3 {
+        0 => sparsify(Largest, rows.pitch(pitch as usize).element_stride(stride as usize), k, &mut kept)
+            .output_pitch(output_pitch as usize)
+            .run(env),
+        1 => sparsify_in_place(Largest, &mut kept, [count as usize, size as usize], k)
+            .output_pitch(output_pitch as usize)
+            .by_magnitude()
+            .run(env),
+        _ => select(Largest, ragged.element_stride(stride as usize).max_length(size), k)
+            .packed(&mut kept, &mut indices, &mut of_rows)
+            .run(env),
+    };
+    let is_untouched =
+        kept.iter().all(|&key| key == -9) && indices.iter().chain(&of_rows).all(|&at| at == -9);
+    assert!(ran.is_ok() || is_untouched, "{ran:?} has written");
+    ran.is_ok()
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300_000, ..ProptestConfig::default() })]
     #[test]
@@ -259,6 +287,7 @@ proptest! {
         call_with_methods(garbage);
         call_as_indexer(garbage);
         route(garbage);
+        sparse(garbage);
     }
 }
 
@@ -270,6 +299,7 @@ fn some_garbage_is_fine() {
         (call_with_methods, "other"),
         (call_as_indexer, "indexing"),
         (route, "routed"),
+        (sparse, "sparse"),
     ] {
         let fine = (0..10_000).filter(|&seed| call(Garbage { seed, keys: 60, values: 60, out: 80 })).count();
         assert!((500..9000).contains(&fine), "{fine} of 10000 {name} calls went through");
