@@ -139,9 +139,12 @@ fn in_a_graph(gpu: &Gpu) {
     jobs!(job => assert!(matches!(job.run(&env), Err(Error::WorkspaceMissing { .. }))));
     assert_eq!(download(gpu, &rows), [9; 3]);
     jobs!(job => job.prepare(&env).unwrap());
-    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
-    let graph =
-        captured(gpu, || jobs!(job => unsafe { job.workspace(&mut workspace).capture(&env) }.unwrap()));
+    let graph = captured(gpu, || {
+        jobs!(job => {
+            // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+            unsafe { job.workspace(&mut workspace).capture(&env) }.unwrap()
+        })
+    });
     for (given, expected) in [([-5, 1, 2, 3], [-5, 3, 0]), ([1, 8, -2, 9], [0, 9, 8])] {
         gpu.stream().memcpy_htod(&given, &mut keys).unwrap();
         graph.launch().unwrap();
