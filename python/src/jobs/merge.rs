@@ -185,11 +185,8 @@ impl Add {
         // SAFETY: the caller's promise.
         let (rows, mask) = unsafe { self.chunk.read::<K, M>() };
         let adding = if let Some(mask) = mask { to.add(rows).mask(mask) } else { to.add(rows) };
+        let Some((ids, pitch)) = self.ids else { return adding };
         // SAFETY: as above; the import has checked the type.
-        if let Some((ids, pitch)) = self.ids {
-            adding.id_rows(unsafe { M::read(ids) }, pitch)
-        } else {
-            adding
-        }
+        adding.id_rows(unsafe { M::read(ids) }, pitch)
     }
 }

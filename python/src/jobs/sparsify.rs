@@ -98,8 +98,8 @@ impl Call {
         let (keys, out) =
             (|rows: MaskedRows| unsafe { rows.read::<K, M>() }.0, || unsafe { M::written::<K>(self.out) });
         let call = match self.source {
-            // SAFETY: as above.
             Source::Apart(rows) if self.are_flags => {
+                // SAFETY: as above.
                 sparsity::flag_best(direction, keys(rows), k, unsafe { M::written(self.out) })
             }
             Source::Apart(rows) => sparsity::sparsify(direction, keys(rows), k, out()),
