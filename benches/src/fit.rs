@@ -50,7 +50,7 @@ pub fn candidate_of(name: &str) -> Option<Candidate> {
 /// Whether it is the grid or the clusters that stage chunks, and so not a kernel that reads once.
 #[must_use]
 pub fn is_staging(candidate: Candidate) -> bool {
-    is_radix(candidate) || matches!(candidate.family, Family::SampledCooperative | Family::SampledBlock)
+    is_radix(candidate) || candidate.family == Family::SampledCooperative
 }
 
 fn is_radix(candidate: Candidate) -> bool {
@@ -133,8 +133,6 @@ impl Case {
 
     fn regret_of(&self, chosen: Candidate, counts: impl Fn(Candidate) -> bool) -> Option<f64> {
         let (_, time) = self.measured.iter().find(|(choice, _)| *choice == chosen)?;
-        // The planner must not choose that family.
-        let counts = |choice: Candidate| counts(choice) && choice.family != Family::SampledBlock;
         let others = self.measured.iter().filter(|(choice, _)| counts(*choice)).map(|(_, time)| time);
         Some(time / others.min_by(|one, other| one.total_cmp(other))? - 1.0)
     }
@@ -230,7 +228,6 @@ fn coefficients(model: &mut CostModel) -> impl Iterator<Item = &mut u64> {
         held_cluster,
         held_cluster_long,
         sampled_cluster,
-        sampled_block,
         sampled_cooperative,
         delegates,
         unlisted_kilo_item,
@@ -260,14 +257,11 @@ fn coefficients(model: &mut CostModel) -> impl Iterator<Item = &mut u64> {
     let times = [wave, resident_chunk, streamed_chunk, every_pass_chunk, large_k_wave]
         .into_iter()
         .chain(large_k_chunk);
-    let reads =
-        [held_cluster, held_cluster_long, sampled_cluster, sampled_block, sampled_cooperative, delegates]
-            .into_iter()
-            .flat_map(
-                |ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean }| {
-                    [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
-                },
-            );
+    let reads = [held_cluster, held_cluster_long, sampled_cluster, sampled_cooperative, delegates]
+        .into_iter()
+        .flat_map(|ReadCosts { fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean }| {
+            [fixed, kilo_kept, neighbour, kilo_item, of_block, of_busiest, of_mean]
+        });
     times
         .flat_map(|Time { alone, sharing }| [alone, sharing])
         .chain(reads)

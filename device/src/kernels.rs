@@ -127,8 +127,6 @@ cluster_topk_abi::with_tiles!(tiles_and! {
         | options: 32 => 1;
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
         8 => SAMPLED_CLUSTER_BLOCKS, 16 => SAMPLED_CLUSTER_BLOCKS, 32 => SAMPLED_CLUSTER_BLOCKS, 64 => SAMPLED_CLUSTER_BLOCKS;
-    any "sampled_block" "", SAMPLED_BLOCK_THREADS: gather::cooperative::run_single::<K, SAMPLED_BLOCK_THREADS, 1024>[KernelParams],
-        8 => SAMPLED_BLOCK_BLOCKS, 16 => SAMPLED_BLOCK_BLOCKS, 32 => SAMPLED_BLOCK_BLOCKS, 64 => SAMPLED_BLOCK_BLOCKS;
     any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
         | options: 16 => 1, 32 => 1;
 

@@ -96,7 +96,7 @@ class RunOfTies:
     def run(self, gpu: int | None) -> tuple[str, bool] | None:
         """What has run and whether it was right, for either tie-break."""
         for rows, length, k in RUNS:
-            # In the first shape, row 5 gives the last warp of `sampled_block` four candidates.
+            # In the first shape, row 5 gives the last warp of a block of 256 threads four candidates.
             pitch, first, count = (37, min(13_100, length // 2), 200) if length > 1000 else (1, length // 2, 2 * k)
             ones = struct.pack("<f", 1) * count
             keys = (bytes(4 * first) + ones).ljust(4 * (length + rows * pitch), b"\0")

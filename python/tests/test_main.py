@@ -28,8 +28,8 @@ def test_every_family_is_checked():
     for is_run in (False, True):
         verdicts = dict(line.split()[:2] for line in lines if ("a run of ties" in line) == is_run)
         assert {family: verdicts[family] for family in _native.families()} == dict.fromkeys(_native.families(), "right")
-    of_the_fault = "sampled_block_32 for a run of ties in float32, 8 x 262,144, k = 64"
-    assert _check.RunOfTies("sampled-block").run(0) == (of_the_fault, True)
+    of_the_fault = "sampled_cooperative_32 for a run of ties in float32, 8 x 262,144, k = 64"
+    assert _check.RunOfTies("sampled-cooperative").run(0) == (of_the_fault, True)
 
 
 @pytest.mark.only("emulated")

@@ -23,8 +23,7 @@ pub(crate) struct Sweep {
 /// The file with the constants.
 const TUNABLES: &str = "abi/src/policy/tunables.rs";
 /// Beginnings of names that released command lines have, and what they stand for.
-const ALIASES: [(&str, &str); 3] =
-    [("filter_", "sampled_cluster_"), ("batch_", "sampled_block_"), ("staging_", "radix_")];
+const ALIASES: [(&str, &str); 2] = [("filter_", "sampled_cluster_"), ("staging_", "radix_")];
 
 pub(crate) fn run(Sweep { points, out }: &Sweep) -> Result<()> {
     let original = fs::read_to_string(workspace::root().join(TUNABLES))?;

@@ -56,11 +56,9 @@ impl Planner {
         let is_allowed = move |&Candidate { family, width, form, is_around }: &Candidate| {
             let own = family.words().backend;
             let is_other = own == Backend::Grid || own == Backend::Baseline && !demand.has_options;
-            // Portable clusters are asked for in place of other backends. `SampledBlock` has left slots of the output unwritten on an H200, and the
-            // cause is not known.
+            // Portable clusters are asked for in place of other backends.
             let is_barred = is_forced && selected != Some(own)
-                || is_portable && selected == Some(Backend::Cluster) && is_other
-                || family == Family::SampledBlock;
+                || is_portable && selected == Some(Backend::Cluster) && is_other;
             (!is_barred || self.forced == Some(family))
                 && (own != Backend::Cluster || self.policy.tries_width(width))
                 && (demand.has_options || !is_around)
@@ -122,16 +120,22 @@ impl Planner {
         Ok(Choice { wanted_workspace: (chosen != fastest).then(|| fastest.whole_workspace()), ..chosen })
     }
 
-    /// Where [`Family::SampledBlock`] would be the fastest, programs rely on needing no workspace. A large block for each segment takes its place.
+    /// A block for each segment, in place of a launch of the grid backend that needs more workspace than the call has. Programs rely on needing
+    /// none for many segments. For few, such blocks leave most of the GPU idle, and the call asks for its workspace instead.
     fn lone_block(&self, fastest: &Choice, demand: &Demand, workspace: u64) -> Option<Choice> {
+        const MOST_SLOWDOWN: u64 = 2;
         let family = fastest.candidate.family;
-        (self.forced != Some(family) && family.words().backend == Backend::Grid).then_some(())?;
-        let alone = |family| {
-            self.offer(Candidate { family, is_around: demand.has_options, ..fastest.candidate }, demand, true)
+        if self.forced == Some(family) || family.words().backend != Backend::Grid {
+            return None;
+        }
+        let candidate = Candidate {
+            family: Family::SampledCooperative,
+            is_around: demand.has_options,
+            ..fastest.candidate
         };
-        alone(Family::SampledBlock).filter(|small| small.time <= fastest.time)?;
-        let large = alone(Family::SampledCooperative).filter(|large| large.whole_workspace() <= workspace)?;
-        Some(Choice { why: fastest.why, ..large })
+        let lone = self.offer(candidate, demand, true)?;
+        let is_fast_enough = lone.time <= fastest.time.saturating_mul(MOST_SLOWDOWN);
+        (is_fast_enough && lone.whole_workspace() <= workspace).then_some(Choice { why: fastest.why, ..lone })
     }
 
     /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.

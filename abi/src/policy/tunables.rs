@@ -11,17 +11,9 @@ pub const SAMPLED_CLUSTER_BLOCKS: u32 = 2;
 /// multiprocessor to itself.
 pub const GRID_THREADS: u32 = 1024;
 
-/// Threads of a block of `sampled_block`: a power of two below [`GRID_THREADS`].
-pub const SAMPLED_BLOCK_THREADS: u32 = 256;
-/// Its blocks.
-pub const SAMPLED_BLOCK_BLOCKS: u32 = 4;
-
 /// Threads of a block of the kernels of cluster radix: 512 or 1,024.
 pub const RADIX_THREADS: u32 = 512;
 /// Their blocks.
 pub const RADIX_BLOCKS: u32 = 2;
 /// Bytes of a chunk: a multiple of 128.
 pub const CHUNK_BYTES: u32 = 16_384;
-
-// The number of threads tells `sampled_block` and `sampled_cooperative` apart.
-const _: () = assert!(SAMPLED_BLOCK_THREADS < GRID_THREADS);

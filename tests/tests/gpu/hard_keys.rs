@@ -35,7 +35,7 @@ const CASES: &[(Call, &[&str], [f64; 3])] = &[
     ((Family::DelegatesWorkspace, 2, 65_536, 500, SORTED), &["in one thread"], [1.25, 0.25, 0.0]),
     ((Family::SampledCluster, 4, 131_072, 200, LARGER_SORTED), &["equal", "ascending", "masked"], [1.5, 0.35, 2.0]),
     ((Family::SampledCluster, 4, 131_072, 200, ANY), &["sampled lines"], [2.0, 0.7, 5.0]),
-    ((Family::SampledBlock, 4, 65_536, 50, SORTED), &["equal", "ascending", "descending", "masked"], [1.5, 1.1, 0.0]),
+    ((Family::SampledCooperative, 4, 65_536, 50, SORTED), &["equal", "ascending", "descending", "masked"], [1.5, 1.1, 0.0]),
     ((Family::SampledCluster, 4, 65_536, 600, ANY), &["two masks"], [2.6, 0.45, 2.0]),
     // So many blocks take the sample together.
     ((Family::SampledCooperative, 32, 131_072, 3, SORTED), &["equal"], [1.25, 0.4, 0.0]),

@@ -76,7 +76,9 @@ fn barriers(file: &str) {
 fn keys_change() {
     let gpu = Device::get().unwrap().runner.gpu();
     // More items than a block has room for: it counts them, and then reads all keys again to write them.
-    for mut call in kernels::calls::<f32>(gpu).into_iter().filter(|call| call.entry == "sampled_block_32") {
+    for mut call in
+        kernels::calls::<f32>(gpu).into_iter().filter(|call| call.entry == "sampled_cooperative_32")
+    {
         (call.shape.row, call.shape.k) = (40_000, 30_000);
         (0..8).for_each(|nth| _ = run_case(&call.gpu, &call.case::<f32>(6 * nth)));
     }

@@ -27,10 +27,11 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("few::a_run_of_ties_at_many_positions", |device| {
         moving_run(&device.runner, 16, 1 << 18, 2000 + 16 * PITCH)
     });
-    // In row 5 all candidates are ties, and the last warp has four of them. On an H200 that row has left slots of the output unwritten. If each
-    // round does so, the compiler is at fault. A race fails only some rounds, and racecheck, which runs this test, names its addresses.
+    // In row 5 all candidates are ties. An abandoned convergence barrier can leave slots of such a row unwritten, in most rounds but not in all.
+    // So can a race: racecheck, which runs this test, names its addresses.
     tests.add("quick::all_candidates_are_ties", |device| {
-        let runner = device.runner.with(device.runner.gpu().clone().with_forced_family(Family::SampledBlock));
+        let runner =
+            device.runner.with(device.runner.gpu().clone().with_forced_family(Family::SampledCooperative));
         let round = || moving_run(&runner, 8, 1 << 18, 2000 + 300 * PITCH);
         let rounds = if emulated::is_used() { 1 } else { 20 };
         let failed = (0..rounds).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
@@ -57,7 +58,7 @@ fn segment<K: TestKey>(device: &Device, seed: u64, max_len: usize) {
 /// On each family that estimates the k-th key, as far as it serves the case.
 fn by_every_estimate(device: &Device) {
     use Family::*;
-    let long = [HeldCluster, HeldWorkspace, DelegatesWorkspace, SampledCluster, SampledBlock];
+    let long = [HeldCluster, HeldWorkspace, DelegatesWorkspace, SampledCluster];
     let long = long.into_iter().chain([SampledCooperative, ClusterRadix]).map(|family| (family, 20_000));
     for (nth, (family, len)) in (0..).zip(long.chain([(Warp, 1000), (Block, 4000)])) {
         let runner = device.runner.with(device.runner.gpu().clone().with_forced_family(family));

@@ -121,7 +121,7 @@ fn the_fastest_wins() {
         "{text}"
     );
     assert!(report.trials()[1..].is_sorted_by_key(|trial| trial.estimate), "{text}");
-    assert!(!text.contains("sampled-block") && text.contains("sampled-cooperative"), "{text}");
+    assert!(text.contains("sampled-cooperative"), "{text}");
     assert_eq!(call.plan(&gpu), untuned, "the engine stays as it is");
 
     let (table, file) = (table_of(&report), folder.path().join("table.json"));
@@ -181,7 +181,7 @@ fn an_entry_counts_where_it_was_measured() {
         ("\"modules\":\"", "\"modules\":\"0", "another build"),
         (&report.winner().unwrap().name, "of-a-later-version", "another build"),
         (&report.winner().unwrap().name, "warp", "cannot serve this call"),
-        (&report.winner().unwrap().name, "sampled-block", "cannot serve this call"),
+        (&report.winner().unwrap().name, "sampled-block", "another build"),
     ] {
         fs::write(&file, saved.replace(from, to)).unwrap();
         let plan = call.plan(&gpu.clone().with_tuning(&Table::load(&file).unwrap()));

@@ -55,8 +55,6 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("sampled_cooperative_", "sm_", 1000),
     ("delegates_workspace_", "sm_", 1000),
     ("held_workspace_", "sm_", 1000),
-    ("sampled_block_", "sm_", 880),
-    ("sampled_block_8", "sm_80", 990),
     ("sampled_cluster_", "sm_", 780),
     ("sampled_cluster_8", "sm_", 1260),
     ("sort_grid_", "sm_", 640),

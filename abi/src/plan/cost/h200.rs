@@ -42,15 +42,6 @@ pub(super) const MODEL: CostModel = CostModel {
         of_busiest: 3823,
         of_mean: 24925,
     },
-    sampled_block: ReadCosts {
-        fixed: 681,
-        kilo_kept: 922,
-        neighbour: 0,
-        kilo_item: 3105,
-        of_block: 45041,
-        of_busiest: 6,
-        of_mean: 17402,
-    },
     sampled_cooperative: ReadCosts {
         fixed: 14406,
         kilo_kept: 0,

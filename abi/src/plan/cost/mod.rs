@@ -42,9 +42,7 @@ pub struct CostModel {
     pub held_cluster_long: ReadCosts,
     /// The clusters that sample.
     pub sampled_cluster: ReadCosts,
-    /// The small blocks that sample.
-    pub sampled_block: ReadCosts,
-    /// The large ones, which cooperate.
+    /// The blocks that sample, and may cooperate.
     pub sampled_cooperative: ReadCosts,
     /// The blocks that keep delegates.
     pub delegates: ReadCosts,

@@ -104,7 +104,6 @@ families! {
     HeldWorkspace       "held-workspace"        Grid     GROUP   held_workspace::launch,      [1],            [],                        PLAIN | IF_LONG;
     DelegatesWorkspace  "delegates-workspace"   Grid     GROUP   delegates_workspace::launch, [1],            [],                        PLAIN | OPTIONS | IF_LONG;
     SampledCluster      "sampled-cluster"       Cluster  CLUSTER sampled_cluster::launch,     [1, 2, 4, 8],   [],                        PLAIN | IF_LONG;
-    SampledBlock        "sampled-block"         Grid     GROUP   sampled_grid::by_blocks,     [1],            [],                        ;
     SampledCooperative  "sampled-cooperative"   Grid     GROUP   sampled_grid::cooperative,   [1],            [],                        PLAIN | OPTIONS | IF_LONG;
     ClusterRadix        "cluster-radix"         Cluster  CLUSTER cluster_radix::launch,       CLUSTER_WIDTHS, [Half],                    PLAIN | IF_LONG;
     ServingSmall        "serving-t256"          Baseline BLOCK   serving::launch::<256>,      [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS;

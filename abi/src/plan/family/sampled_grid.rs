@@ -1,4 +1,4 @@
-//! Blocks that keep the keys within a bound from a sample, without clusters: a small one for each of many segments, or a cooperative group.
+//! Blocks that keep the keys within a bound from a sample, without clusters: one for each segment, or a cooperative group.
 
 use super::{Candidate, Demand, DeviceLimits, Family, Launch, LaunchShape, Planner};
 use crate::arith;
@@ -6,34 +6,25 @@ use crate::params::LaunchParams;
 use crate::plan::CostModel;
 use crate::policy::{GridMemory, GridPolicy, GridWorkspace, word_bytes};
 
-/// None if a block of so few threads cannot sort what it selects.
-pub(super) fn by_blocks(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    (demand.sorted() <= GridPolicy::BATCH.order().capacity())
-        .then(|| launch(GridPolicy::BATCH, demand, &planner.limits))
-}
-
 #[allow(clippy::unnecessary_wraps, reason = "like every family's")]
 pub(super) fn cooperative(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    Some(launch(GridPolicy::DEFAULT, demand, &planner.limits))
+    Some(launch(demand, &planner.limits))
 }
 
-/// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys. Under [`GridPolicy::BATCH`] each segment has one block.
+/// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys.
 ///
 /// A block has room for as many candidates as a sample is expected to leave of the longest segment, with a margin, or for as many as shared
 /// memory holds. Then the last block that finishes a segment can take all of them.
 #[must_use]
-fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch {
+fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
+    let policy = GridPolicy::DEFAULT;
     let (word, len) = (word_bytes(demand.key_width), demand.usual_len().max(demand.items()));
     let (k, sorted) = (demand.items(), demand.sorted());
     // Segments beyond the limit of a launch would have more output than a GPU has memory.
     let groups = demand.num_segments.clamp(1, i32::MAX as u64) as u32;
-    let members = if policy.is_batch() {
-        1
-    } else {
-        // A row is a vector of 16 bytes for each thread.
-        let rows = arith::div_ceil(len as u64 * demand.key_width.bytes() as u64, 16 * policy.threads as u64);
-        arith::max(arith::min(limits.cooperating_blocks(groups as u64) as u64, rows), 1) as u32
-    };
+    // A row is a vector of 16 bytes for each thread.
+    let rows = arith::div_ceil(len as u64 * demand.key_width.bytes() as u64, 16 * policy.threads as u64);
+    let members = arith::max(arith::min(limits.cooperating_blocks(groups as u64) as u64, rows), 1) as u32;
 
     // Items that one block sorts or lists pass through the buffer of the candidates.
     let least = policy.threads.max(if demand.has_options { k } else { sorted });
@@ -43,32 +34,23 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
     let has_list = k <= GridPolicy::MAX_LISTED && room(policy, word, k, limits) >= needed;
     let listed = if has_list { k } else { sorted };
     // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the best key of each thread.
-    let expected = arith::min(if policy.is_batch() { kept } else { 3 * kept }, len as u64);
+    let expected = arith::min(3 * kept, len as u64);
     let expected = arith::min(expected, room(policy, word, listed, limits)) as u32;
     let candidates = if expected > least { expected } else { least };
-    let (family, kernel) = if policy.is_batch() {
-        (Family::SampledBlock, kernel_for!(demand.key_width, "sampled_block"))
-    } else {
-        (Family::SampledCooperative, kernel_of!(demand, "sampled_cooperative"))
-    };
+    let kernel = kernel_of!(demand, "sampled_cooperative");
     let bytes = GridMemory::of(policy, word, candidates, listed).bytes;
     let shape = LaunchShape::of(groups * members, policy.threads, bytes);
     // Up to half of what a block keeps room for is a margin.
     let overflows = (kept / 2).max(k.into()) > u64::from(candidates) * u64::from(members);
-    let CostModel { sampled_block, sampled_cooperative, unlisted_kilo_item, overflow_kib, .. } = limits.costs;
-    let (costs, at_once) = if policy.is_batch() {
-        (sampled_block, (1..=4).rfind(|&blocks| limits.have_room(blocks, shape.shared_bytes)).unwrap_or(1))
-    } else {
-        (sampled_cooperative, 1)
-    };
+    let CostModel { sampled_cooperative, unlisted_kilo_item, overflow_kib, .. } = limits.costs;
     let overflowing =
         if overflows { overflow_kib * u64::from(len) * u64::from(demand.key_width.bytes()) } else { 0 };
     let of_wave = (overflowing + unlisted_kilo_item * u64::from(k - if has_list { k } else { 0 }))
         / 1024
         / u64::from(members);
     let waves = demand.num_segments.div_ceil(limits.multiprocessors.max(1).into());
-    let time = costs
-        .time(demand, limits, candidates / members, [members, at_once, limits.multiprocessors])
+    let time = sampled_cooperative
+        .time(demand, limits, candidates / members, [members, 1, limits.multiprocessors])
         .saturating_add(waves.saturating_mul(of_wave));
     let workspace = GridWorkspace::of(policy, word, groups, members, candidates);
     let params = LaunchParams { groups, members, candidates, listed, ..LaunchParams::NONE };
@@ -76,7 +58,7 @@ fn launch(policy: GridPolicy, demand: &Demand, limits: &DeviceLimits) -> Launch 
         is_cooperative: members > 1,
         workspace_bytes: workspace.bytes(),
         zeroed_bytes: workspace.zeroed_bytes(),
-        ..Launch::of(family, kernel, shape, params, candidates, time)
+        ..Launch::of(Family::SampledCooperative, kernel, shape, params, candidates, time)
     }
 }
 
@@ -95,32 +77,13 @@ pub(super) mod tests {
         Demand { sorts, ..Demand::rows(KeyWidth::W32, segments, size, k) }
     }
 
-    /// A sample of 4,096 of 131,072 keys has 64 of the 2,048 best, and its key of rank 109 bounds them. Three and more blocks share the memory
-    /// of a multiprocessor.
-    #[test]
-    fn a_small_block_has_room_for_what_its_sample_leaves() {
-        let plan = launch(GridPolicy::BATCH, &demand(512, 1 << 17, 2048, false), &DeviceLimits::H200);
-        assert_eq!((plan.params.groups, plan.params.members, plan.workspace_bytes), (512, 1, 0));
-        assert!((32 * 136..32 * 220).contains(&plan.block_keys), "{plan:?}");
-        assert!(3 * (plan.shape.shared_bytes + 1024) <= 228 << 10, "{plan:?}");
-        // There is always room for 4,096 keys, or for all of a shorter segment.
-        let room = |length, k| {
-            launch(GridPolicy::BATCH, &demand(512, length, k, false), &DeviceLimits::H200).block_keys
-        };
-        assert_eq!((room(1 << 17, 1), room(1000, 10), room(10, 1)), (4096, 1000, 256));
-    }
-
     #[test]
     fn each_segment_has_a_group() {
-        let blocks = |policy, segments| {
-            let plan = launch(policy, &demand(segments, 1 << 20, 2048, true), &DeviceLimits::H200);
+        let blocks = |segments| {
+            let plan = launch(&demand(segments, 1 << 20, 2048, true), &DeviceLimits::H200);
             (plan.params.groups, plan.params.members)
         };
-        assert_eq!(
-            [3, 67, 5000].map(|segments| blocks(GridPolicy::DEFAULT, segments)),
-            [(3, 44), (67, 1), (5000, 1)]
-        );
-        assert_eq!(blocks(GridPolicy::BATCH, 5000), (5000, 1));
+        assert_eq!([3, 67, 5000].map(blocks), [(3, 44), (67, 1), (5000, 1)]);
     }
 
     /// With 99 KiB a list of 4,096 items would leave room for fewer than 4,096 candidates, so that every segment would be read again.
@@ -128,10 +91,8 @@ pub(super) mod tests {
     fn candidates_come_before_the_list() {
         let demand = Demand { key_width: KeyWidth::W64, ..demand(512, 1 << 17, 4096, false) };
         let small = DeviceLimits { smem_per_block_optin_bytes: 99 << 10, ..DeviceLimits::H200 };
-        for policy in [GridPolicy::DEFAULT, GridPolicy::BATCH] {
-            let plan = launch(policy, &demand, &small);
-            assert!(plan.params.listed == 0 && plan.block_keys > 7000, "{plan:?}");
-            assert_eq!(launch(policy, &demand, &DeviceLimits::H200).params.listed, 4096);
-        }
+        let plan = launch(&demand, &small);
+        assert!(plan.params.listed == 0 && plan.block_keys > 7000, "{plan:?}");
+        assert_eq!(launch(&demand, &DeviceLimits::H200).params.listed, 4096);
     }
 }

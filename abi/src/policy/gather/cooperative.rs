@@ -1,7 +1,7 @@
-//! `sampled_cooperative` and `sampled_block`: their memory in a block and between blocks, and the rank of the sampled key that bounds the k-th.
+//! `sampled_cooperative`: its memory in a block and between blocks, and the rank of the sampled key that bounds the k-th.
 
 use crate::arith;
-use crate::policy::tunables::{GRID_THREADS, SAMPLED_BLOCK_BLOCKS, SAMPLED_BLOCK_THREADS};
+use crate::policy::tunables::GRID_THREADS;
 use crate::policy::{OrderMemory, OrderPolicy, SelectMemory};
 
 /// What the grid kernels are compiled with.
@@ -14,11 +14,8 @@ pub struct GridPolicy {
 }
 
 impl GridPolicy {
-    /// The policy of kernels for few segments: as many threads as a block may have.
+    /// As many threads as a block may have.
     pub const DEFAULT: Self = Self { threads: GRID_THREADS, buckets: 2048 };
-
-    /// The policy of kernels for many segments, one block for each: several share a multiprocessor, so that some load while others select.
-    pub const BATCH: Self = Self { threads: SAMPLED_BLOCK_THREADS, buckets: 1024 };
 
     /// The most selected items that a block lists in shared memory before it writes them.
     pub const MAX_LISTED: u32 = 4096;
@@ -49,18 +46,6 @@ impl GridPolicy {
 
     /// The least number of blocks that sample a segment together. Fewer gain less by a tighter bound than they lose by a barrier.
     pub const SAMPLING_TOGETHER: u32 = 32;
-
-    /// Whether this is [`BATCH`](Self::BATCH).
-    #[must_use]
-    pub const fn is_batch(self) -> bool {
-        self.threads == Self::BATCH.threads
-    }
-
-    /// Blocks that run on a multiprocessor at once, as far as registers go.
-    #[must_use]
-    pub const fn blocks_per_multiprocessor(self) -> u32 {
-        if self.is_batch() { SAMPLED_BLOCK_BLOCKS } else { 1 }
-    }
 
     /// How a block sorts the selected items.
     #[must_use]
@@ -263,12 +248,6 @@ mod tests {
         }
         // At least what is expected, whatever that is.
         assert!(sample_rank(i32::MAX as u32, i32::MAX as u32, 1 << 16) > 1 << 16);
-    }
-
-    #[test]
-    fn blocks_share_the_registers_of_a_multiprocessor() {
-        assert_eq!(GridPolicy::DEFAULT.blocks_per_multiprocessor(), 1);
-        assert_eq!(GridPolicy::BATCH.blocks_per_multiprocessor(), 4);
     }
 
     /// Rank 100, or 125 where the search stops: 125 + 50 + 8 parts of 32 keys each, and up to 6.1 % more of the 50.

@@ -257,7 +257,11 @@ unsafe fn all_fit<K: Key, T: Tuning>(memory: Memory<K, T>, group: &Group<K, T>) 
     let fits = lane >= group.width()
         || memory.sent_by_rank().load(lane) <= ReceiveBuffer::<K>::of(memory, group).per_block;
     // SAFETY: the whole block is here, so the whole warp is.
-    unsafe { warp::all(warp::ALL, fits) }
+    let all_fit = unsafe { warp::all(warp::ALL, fits) };
+    // True in every lane, which ptxas does not know. If it takes the branch on the result for uniform, it abandons a convergence barrier there,
+    // and the shuffles of `rank_sent` may run with a part of the warp: see "Abandoned barriers" in docs/gpu.md.
+    let depends_on_lane = warp::lanes_below() != u32::MAX;
+    all_fit & depends_on_lane
 }
 
 /// Ranks this block's keys among all that were sent, and calls `store` with the rank, the index and the key of each that is

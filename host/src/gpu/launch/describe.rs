@@ -100,14 +100,9 @@ impl Gpu {
     }
 
     fn describe_grid(&self, choice @ Choice { launch, demand, .. }: &Choice) -> GridPlan {
-        let policy =
-            if launch.family == Family::SampledBlock { GridPolicy::BATCH } else { GridPolicy::DEFAULT };
         GridPlan {
             blocks_per_segment: launch.params.members,
-            segments_at_once: launch
-                .params
-                .groups
-                .min(self.planner.limits.multiprocessors * policy.blocks_per_multiprocessor()),
+            segments_at_once: launch.params.groups.min(self.planner.limits.multiprocessors),
             method: match launch.family {
                 Family::HeldWorkspace => GridMethod::Registers,
                 Family::DelegatesWorkspace => GridMethod::Prefilter,

@@ -48,24 +48,17 @@ fn the_grid_takes_few_long_segments() {
     }
 }
 
-/// It has left slots of the output unwritten.
+/// Programs rely on it, also where the fastest launch has a workspace.
 #[test]
-fn small_blocks_sample_only_if_they_are_forced() {
+fn many_long_segments_need_no_workspace() {
     for (segments, size, k) in
         [(512, 1 << 17, 2048), (256, 1 << 17, 64), (1024, 1 << 15, 1024), (270, 1 << 16, 256)]
     {
-        let family = |planner: Planner, backend| {
-            planner.choose(&demand(segments, size, k, false), backend, 0).unwrap().launch.family
-        };
-        for (planner, backend) in [AMPERE, Planner::H200]
-            .into_iter()
-            .flat_map(|planner| [(planner, Automatic), (planner, ForceGrid)])
-        {
-            assert_ne!(family(planner, backend), Family::SampledBlock);
-            assert_eq!(
-                family(Planner { forced: Some(Family::SampledBlock), ..planner }, backend),
-                Family::SampledBlock
-            );
+        for planner in [AMPERE, Planner::H200] {
+            for backend in [Automatic, ForceGrid] {
+                let choice = planner.choose(&demand(segments, size, k, false), backend, 0).unwrap();
+                assert_eq!(choice.whole_workspace(), 0, "{segments} x {size}, {k}: {choice:?}");
+            }
         }
     }
 }

@@ -112,7 +112,7 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
             holds(has_groups && shape.blocks <= limits.multiprocessors && params.listed == demand.items());
             holds(launch.second_blocks.is_some() && (covers || family == Family::DelegatesWorkspace));
         }
-        Family::SampledBlock | Family::SampledCooperative => {
+        Family::SampledCooperative => {
             holds(
                 params.groups * params.members == shape.blocks
                     && launch.is_cooperative == (params.members > 1),

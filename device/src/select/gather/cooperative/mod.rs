@@ -1,4 +1,4 @@
-//! Gather for any k, by any number of blocks that exchange results through global memory. For many segments, [`run_single`] gives each a single block.
+//! Gather for any k, by any number of blocks that exchange results through global memory.
 //!
 //! 1. *Sample.* Every block bounds the k-th item by the same sample of the keys; many blocks take a larger one together.
 //! 2. *Filter.* All keys are read once. Each block keeps those of its part that are within the bound, its candidates.
@@ -43,18 +43,6 @@ const SHORT: u32 = 16;
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
     let mut worker = Worker::<K, THREADS, BUCKETS>::new(params, params.launch.members);
-    // SAFETY: the whole group is here.
-    unsafe { worker.run() };
-}
-
-/// [`run`] for groups of one block, without the code for larger ones.
-///
-/// # Safety
-///
-/// As for [`run`]; [`LaunchParams::members`](cluster_topk_abi::params::LaunchParams::members) is 1.
-#[inline(always)]
-pub unsafe fn run_single<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
-    let mut worker = Worker::<K, THREADS, BUCKETS>::new(params, 1);
     // SAFETY: the whole group is here.
     unsafe { worker.run() };
 }
