@@ -1,7 +1,7 @@
 //! `device compare`: whether two builds have the same machine code, up to the names of kernels and labels.
 
 use super::build;
-use super::cuda_tools::CudaTools;
+use super::cuda_tools::{Assembler, CudaTools};
 use super::ptx::Ptx;
 use super::ptxas::{Usage, assemble};
 use crate::{process, workspace};
@@ -39,7 +39,7 @@ pub(crate) fn compare(before: &Path, arch: &str) -> Result<()> {
     let only = |these: &Kernels, others: &Kernels| -> Kernels {
         these.clone().into_iter().filter(|(_, ptx)| !others.values().any(|other| other == ptx)).collect()
     };
-    let tools = CudaTools::fetch()?;
+    let tools = CudaTools::fetch(Assembler::NEWEST)?;
     let (old, new) = (codes(&tools, &only(&old, &new), arch)?, codes(&tools, &only(&new, &old), arch)?);
     println!("{:<7} {:<36} {:>5} {:>7} {:>7}", "only", "kernel", "regs", "spills", "instr");
     let mut changed = 0;

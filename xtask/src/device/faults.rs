@@ -1,6 +1,8 @@
-//! What a kernel must not have: local memory, panics, and spills beyond the known ones.
+//! What a kernel must not have: local memory, panics, spills beyond the known ones, and harmful abandoned barriers.
 
+use super::convergence::Verdict;
 use super::ptxas::Usage;
+use super::record::Assembly;
 use std::collections::BTreeMap;
 
 /// Faults that show in the PTX: local memory, and what panics leave. Of each kind the first line, and how many.
@@ -93,6 +95,14 @@ pub(super) fn usage_faults(name: &str, arch: &str, usage: Usage) -> Vec<String> 
         faults.push(format!("{name} ({arch}): a stack frame of {} bytes", usage.stack));
     }
     faults
+}
+
+/// The fault that shows in the machine code of the kernel `name`.
+pub(super) fn convergence_fault(name: &str, assembly: &Assembly, verdict: &Verdict) -> Option<String> {
+    if verdict.harmful.is_empty() {
+        return None;
+    }
+    Some(format!("{name} ({assembly}): a harmful abandoned barrier: {}", verdict.harmful))
 }
 
 #[cfg(test)]

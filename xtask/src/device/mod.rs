@@ -7,17 +7,25 @@
 mod build;
 mod check;
 mod compare;
+mod convergence;
 mod cuda_tools;
 mod debian;
 mod expected;
 mod faults;
+mod form;
+mod job;
+#[path = "../../../host/src/gpu/driver/kernel_text.rs"]
+mod kernel_text;
+mod listing;
 mod manifest;
 #[path = "../../../host/src/gpu/driver/numbering.rs"]
 mod numbering;
 mod prebuilt;
+mod predicates;
 mod ptx;
 mod ptxas;
 mod record;
+mod reports;
 mod rust_src;
 mod sass;
 mod sites;
@@ -45,8 +53,8 @@ pub(crate) enum Command {
     },
     /// Compile, then print each kernel's registers, memory and barrier sites. ptxas assembles the modules that `device/assembled.csv` lacks.
     ///
-    /// Fails if `host/prebuilt` holds other modules, and on a spill, local memory, a panic path or trap, or a count of barrier sites that
-    /// `device/expected-barriers.toml` does not have.
+    /// Fails if `host/prebuilt` holds other modules, and on a spill, local memory, a panic path or trap, a harmful abandoned convergence
+    /// barrier, or a count of barrier sites that `device/expected-barriers.toml` does not have.
     Check(check::Check),
     /// Compile, then list the kernels whose machine code differs from that of an earlier build, up to names and labels.
     Compare {

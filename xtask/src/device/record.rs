@@ -1,62 +1,89 @@
-//! `device/assembled.csv`: what ptxas has reported for each kernel. The same text, architecture and ptxas give the same report, so the check
+//! `device/assembled.csv`: what ptxas has made of each kernel. The same text, architecture and ptxas give the same report, so the check
 //! assembles only what the file lacks.
 
+use super::convergence::Verdict;
+use super::form::Form;
 use super::ptxas::Usage;
 use crate::workspace;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
 use std::path::PathBuf;
+use std::{fmt, fs};
 
-/// What a report is kept under. After a change of the flags of ptxas, or of how copies are counted, reassemble.
+/// What a report is kept under. After a change of the flags of ptxas, or of how machine code is judged, reassemble.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Assembly {
     pub(super) module: String,
+    pub(super) form: Form,
     pub(super) arch: String,
-    /// The first 64 bits of the SHA-256 of the module's text.
-    hash: String,
-    ptxas: String,
+    pub(super) ptxas: String,
+    /// The [`hash`] of the module's text in that form.
+    pub(super) hash: String,
 }
 
-impl Assembly {
-    pub(super) fn of(module: &str, text: &str, arch: &str, ptxas: &str) -> Self {
-        let hash = Sha256::digest(text)[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-        Self { module: module.into(), arch: arch.into(), hash, ptxas: ptxas.into() }
+impl fmt::Display for Assembly {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {:?} form, ptxas {}, {}", self.module, self.form, self.ptxas, self.arch)
     }
 }
 
-/// What each kernel of a module uses, by its name.
-pub(super) type Report = BTreeMap<String, Usage>;
+/// What has come of an assembly.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Report {
+    /// The [`hash`] of the cubin. Another text may give the same one, which then need not be disassembled.
+    pub(super) cubin: String,
+    pub(super) kernels: BTreeMap<String, (Usage, Verdict)>,
+}
+
 pub(super) type Record = BTreeMap<Assembly, Report>;
 
+/// The first 64 bits of the SHA-256.
+pub(super) fn hash(bytes: &[u8]) -> String {
+    Sha256::digest(bytes)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 const HEADER: &str = "# Written by `cargo xtask device check --bless`.\n\
-                      # module,arch,hash,ptxas,kernel,registers,shared,stack,spill_stores,spill_loads,bulk_copies\n";
+                      # module,form,arch,ptxas,hash,kernel,cubin,registers,shared,stack,spill_stores,spill_loads,bulk_copies,abandoned,harmful\n";
 
 pub(super) fn path() -> PathBuf {
     workspace::root().join("device/assembled.csv")
 }
 
-pub(super) fn read(from: impl Read) -> Result<Record> {
+pub(super) fn read() -> Result<Record> {
+    let text = fs::read_to_string(path()).with_context(|| format!("cannot read {}", path().display()))?;
+    parse(&text).with_context(|| format!("{} is damaged; `--reassemble --bless` renews it", path().display()))
+}
+
+/// Replaces the file in one step, so that a run that is killed leaves a whole one.
+pub(super) fn save(record: &Record) -> Result<()> {
+    let draft = path().with_extension("csv.new");
+    fs::write(&draft, text(record)?)?;
+    Ok(fs::rename(draft, path())?)
+}
+
+fn parse(text: &str) -> Result<Record> {
     let mut record = Record::new();
-    for row in
-        csv::ReaderBuilder::new().has_headers(false).comment(Some(b'#')).from_reader(from).deserialize()
-    {
-        let (assembly, kernel, usage) = row
-            .with_context(|| format!("{} is damaged; `--reassemble --bless` renews it", path().display()))?;
-        record.entry(assembly).or_default().insert(kernel, usage);
+    // A file with other columns lacks every report.
+    let rows = text.strip_prefix(HEADER).unwrap_or_default();
+    for row in csv::ReaderBuilder::new().has_headers(false).from_reader(rows.as_bytes()).deserialize() {
+        let (assembly, kernel, cubin, usage, verdict) = row?;
+        let report = record.entry(assembly).or_default();
+        report.cubin = cubin;
+        report.kernels.insert(kernel, (usage, verdict));
     }
     Ok(record)
 }
 
-pub(super) fn write(record: &Record, mut to: impl Write) -> Result<()> {
-    to.write_all(HEADER.as_bytes())?;
-    let mut rows = csv::WriterBuilder::new().has_headers(false).from_writer(to);
+fn text(record: &Record) -> Result<String> {
+    let mut rows = csv::WriterBuilder::new().has_headers(false).from_writer(Vec::from(HEADER));
     for (assembly, report) in record {
-        report.iter().try_for_each(|(kernel, usage)| rows.serialize((assembly, kernel, usage)))?;
+        for (kernel, (usage, verdict)) in &report.kernels {
+            rows.serialize((assembly, kernel, &report.cubin, usage, verdict))?;
+        }
     }
-    Ok(rows.flush()?)
+    Ok(String::from_utf8(rows.into_inner()?)?)
 }
 
 #[cfg(test)]
@@ -64,18 +91,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_counts_only_for_its_text_architecture_and_assembler() {
+    fn a_report_counts_only_for_its_text_form_architecture_and_assembler() {
         let usage = Usage { registers: 64, spill_loads: 12, bulk_copies: 2, ..Usage::default() };
-        let report = Report::from([("warp_32x8".into(), usage), ("warp_32x2".into(), Usage::default())]);
-        let of = |[text, arch, ptxas]: [&str; 3]| Assembly::of("warp_32", text, arch, ptxas);
-        let mut file = Vec::new();
-        write(&Record::from([(of(["ret;", "sm_90", "13.3.1"]), report.clone())]), &mut file).unwrap();
-        let record = read(&file[..]).unwrap();
-        assert_eq!(record.get(&of(["ret;", "sm_90", "13.3.1"])), Some(&report));
+        let verdict = Verdict { abandoned: 2, harmful: "B1 of 10; B0 of 20".into() };
+        let kernels = [("warp_32x8".into(), (usage, verdict)), ("warp_32x2".into(), Default::default())];
+        let report = Report { cubin: hash(b"code"), kernels: kernels.into() };
+        let of = |form, [text, arch, ptxas]: [&str; 3]| Assembly {
+            module: "warp_32".into(),
+            form,
+            arch: arch.into(),
+            ptxas: ptxas.into(),
+            hash: hash(text.as_bytes()),
+        };
+        let same = ["ret;", "sm_90", "13.3.1"];
+        let file = text(&Record::from([(of(Form::Plain, same), report.clone())])).unwrap();
+        let record = parse(&file).unwrap();
+        assert_eq!(record.get(&of(Form::Plain, same)), Some(&report));
+        assert_eq!(record.get(&of(Form::Dependent, same)), None);
         for other in [["ret; ", "sm_90", "13.3.1"], ["ret;", "sm_80", "13.3.1"], ["ret;", "sm_90", "13.3.2"]]
         {
-            assert_eq!(record.get(&of(other)), None);
+            assert_eq!(record.get(&of(Form::Plain, other)), None);
         }
-        assert!(read(&file[..file.len() - 4]).is_err());
+        assert!(parse(&file[..file.len() - 24]).is_err());
+        assert_eq!(parse(&file.replace(",harmful", "")).unwrap(), Record::new());
     }
 }

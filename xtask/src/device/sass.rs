@@ -1,8 +1,8 @@
 //! `device sass`: a kernel's machine code, with how often each instruction was executed if a profile says so.
 
 use super::build;
-use super::check::section;
-use super::cuda_tools::CudaTools;
+use super::cuda_tools::{Assembler, CudaTools};
+use super::listing::section;
 use super::manifest::Module;
 use super::target::TARGETS;
 use crate::{process, workspace};
@@ -17,7 +17,7 @@ type Line = u32;
 /// Prints the machine code of the entry point `entry`. `profile` is a file that the emulated driver has written for it.
 pub(crate) fn sass(entry: &str, arch: &str, profile: Option<&Path>) -> Result<()> {
     let manifest = build::compile_all(false, &[])?;
-    let tools = CudaTools::fetch()?;
+    let tools = CudaTools::fetch(Assembler::NEWEST)?;
     let serves = |module: &&Module| {
         let target = TARGETS.iter().find(|target| target.name == module.target);
         target.is_some_and(|target| target.assembled_for.contains(&arch))

@@ -1,6 +1,7 @@
 //! The kernels that the embedded modules hold, for tests that compare launches with them.
 
-use super::embedded::{ENTRY, MODULES, ptx};
+use super::embedded::{MODULES, ptx};
+use super::kernel_text::ENTRY;
 use cluster_topk_abi::plan::KernelName;
 use std::sync::LazyLock;
 

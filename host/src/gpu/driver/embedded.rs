@@ -1,8 +1,7 @@
-//! The device code in the library, and the text of each kernel.
+//! The device code in the library.
 
 use super::numbering;
 use crate::error::Error;
-use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use ruzstd::decoding::StreamingDecoder;
 use std::io::Read;
 
@@ -34,36 +33,11 @@ pub(in crate::gpu) fn ptx(name: &str) -> Result<String, Error> {
     Ok(numbering::absolute(&ptx))
 }
 
-/// What a kernel's PTX begins with.
-pub(super) const ENTRY: &str = ".visible .entry ";
-/// What the name of a kernel ends in whose clusters have 8 blocks, whatever the launch says.
-const PORTABLE: &str = "_portable";
-
-/// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and share only the module's head.
-pub(super) fn alone(module: &str, entry: &str) -> Option<String> {
-    let (mut parts, stored) = (module.split(ENTRY), entry.trim_end_matches(PORTABLE));
-    let head = parts.next()?;
-    let kernel =
-        parts.find(|kernel| kernel.strip_prefix(stored).is_some_and(|rest| rest.starts_with('(')))?;
-    let (text, fixed) = (
-        [head, ENTRY, kernel].concat(),
-        format!("\n.reqnctapercluster {MAX_PORTABLE_CLUSTER_WIDTH}, 1, 1\n{{\n"),
-    );
-    Some(if stored == entry { text } else { text.replace(stored, entry).replacen("\n{\n", &fixed, 1) })
-}
-
-/// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one before it in the stream still runs,
-/// and its first instruction waits for that one's end. It does not release the next kernel early: that made some shapes slower.
-pub(super) fn dependent(ptx: &str) -> String {
-    const WAIT: &str = "\n{\n\tgriddepcontrol.wait;\n";
-    let ptx = ptx.replacen(".target sm_80", ".target sm_90", 1).replacen(".version 7.4", ".version 7.8", 1);
-    ptx.replacen("\n{\n", WAIT, 1)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{MODULES, alone, dependent, ptx};
+    use super::{MODULES, ptx};
     use crate::gpu::driver::built::KERNELS;
+    use crate::gpu::driver::kernel_text::{alone, dependent};
     use crate::gpu::driver::probe::empty_kernel;
     use cluster_topk_abi::arch::ComputeCapability;
 

@@ -7,6 +7,7 @@ pub(super) mod counters;
 pub(super) mod default_stream;
 pub(super) mod embedded;
 pub(super) mod graph;
+mod kernel_text;
 pub(super) mod memory;
 pub(super) mod modules;
 mod numbering;

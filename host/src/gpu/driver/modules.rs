@@ -1,7 +1,8 @@
 //! The kernels that are loaded into a context.
 
 use super::Function;
-use super::embedded::{ENTRY, Embedded, MISSING, MODULES, alone, dependent, ptx};
+use super::embedded::{Embedded, MISSING, MODULES, ptx};
+use super::kernel_text::{ENTRY, alone, dependent};
 use crate::error::Error;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::KernelName;

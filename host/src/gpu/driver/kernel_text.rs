@@ -1,0 +1,31 @@
+//! The text that the driver gets for a kernel: cut from its module, and changed for the kind of launch.
+//!
+//! `cargo xtask device check` includes this file, too, and so assembles what the driver will.
+
+use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
+
+/// What a kernel's PTX begins with.
+pub(super) const ENTRY: &str = ".visible .entry ";
+/// What the name of a kernel ends in whose clusters have 8 blocks, whatever the launch says.
+pub(super) const PORTABLE: &str = "_portable";
+
+/// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and share only the module's head.
+pub(super) fn alone(module: &str, entry: &str) -> Option<String> {
+    let (mut parts, stored) = (module.split(ENTRY), entry.trim_end_matches(PORTABLE));
+    let head = parts.next()?;
+    let kernel =
+        parts.find(|kernel| kernel.strip_prefix(stored).is_some_and(|rest| rest.starts_with('(')))?;
+    let (text, fixed) = (
+        [head, ENTRY, kernel].concat(),
+        format!("\n.reqnctapercluster {MAX_PORTABLE_CLUSTER_WIDTH}, 1, 1\n{{\n"),
+    );
+    Some(if stored == entry { text } else { text.replace(stored, entry).replacen("\n{\n", &fixed, 1) })
+}
+
+/// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one before it in the stream still runs,
+/// and its first instruction waits for that one's end. It does not release the next kernel early: that made some shapes slower.
+pub(super) fn dependent(ptx: &str) -> String {
+    const WAIT: &str = "\n{\n\tgriddepcontrol.wait;\n";
+    let ptx = ptx.replacen(".target sm_80", ".target sm_90", 1).replacen(".version 7.4", ".version 7.8", 1);
+    ptx.replacen("\n{\n", WAIT, 1)
+}

@@ -1,0 +1,87 @@
+//! Makes the reports that a record lacks: assembles, disassembles and judges.
+
+use super::convergence;
+use super::cuda_tools::CudaTools;
+use super::faults::convergence_fault;
+use super::job::Job;
+use super::listing::{self, Operation};
+use super::ptxas::{Usage, assemble};
+use super::record::{self, Record, Report};
+use crate::{process, workspace};
+use anyhow::{Context, Result};
+use rayon::prelude::*;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+/// Adds the reports of those `jobs` that `record` lacks, and calls `save` after each. Returns how many they were.
+pub(super) fn complete(
+    record: &mut Record,
+    jobs: &[Job<'_>],
+    save: impl Fn(&Record) -> Result<()> + Sync,
+) -> Result<usize> {
+    let mut lacking: Vec<&Job<'_>> = jobs.iter().filter(|job| !record.contains_key(&job.assembly)).collect();
+    lacking.sort_by_key(|job| job.rank());
+    let mut tools = BTreeMap::new();
+    for job in &lacking {
+        if let Entry::Vacant(entry) = tools.entry(job.assembler.version) {
+            entry.insert(CudaTools::fetch(job.assembler)?);
+        }
+    }
+    let record = Mutex::new(record);
+    let locked = || record.lock().unwrap_or_else(PoisonError::into_inner);
+    let seen = |cubin: &str| locked().values().find(|report| report.cubin == cubin).cloned();
+    let done = AtomicUsize::new(0);
+    let work = |job: &&Job<'_>| {
+        let assembly = &job.assembly;
+        let report =
+            report(&tools[job.assembler.version], job, seen).with_context(|| assembly.to_string())?;
+        eprintln!("{}/{} {assembly}", done.fetch_add(1, Ordering::Relaxed) + 1, lacking.len());
+        for (name, (_, verdict)) in &report.kernels {
+            if let Some(fault) = convergence_fault(name, assembly, verdict) {
+                eprintln!("{fault}");
+            }
+        }
+        let mut record = locked();
+        record.insert(assembly.clone(), report);
+        save(&record)
+    };
+    // A bridge hands the jobs out in their order, whereas `par_iter` would give each thread a stretch of them.
+    let results: Vec<Result<()>> = lacking.iter().par_bridge().map(work).collect();
+    // A failure does not stop the others, since nobody may be watching a long run.
+    results.into_iter().collect::<Result<()>>()?;
+    Ok(lacking.len())
+}
+
+/// `seen` gives the report on a cubin, by its hash, if there is one.
+fn report(tools: &CudaTools, job: &Job<'_>, seen: impl Fn(&str) -> Option<Report>) -> Result<Report> {
+    let assembly = &job.assembly;
+    let directory = workspace::device_dir().join("cubin").join(&assembly.ptxas).join(&assembly.arch);
+    fs::create_dir_all(&directory)?;
+    let source = directory.join(format!("{}.{:?}.ptx", assembly.module, assembly.form).to_lowercase());
+    // It stays, for whoever wants to look at the place of a fault.
+    let cubin = source.with_extension("cubin");
+    fs::write(&source, job.text.as_bytes())?;
+    let usages = assemble(tools, &source, &assembly.arch, &cubin)?;
+    fs::remove_file(source)?;
+    let hash = record::hash(&fs::read(&cubin)?);
+    // To disassemble takes nearly as long as to assemble.
+    seen(&hash).map_or_else(|| inspect(tools, &cubin, hash, usages), Ok)
+}
+
+fn inspect(tools: &CudaTools, cubin: &Path, hash: String, usages: BTreeMap<String, Usage>) -> Result<Report> {
+    let text = process::stdout(tools.nvdisasm().arg("--print-code").arg(cubin))?;
+    let listing = listing::parse(&text)?;
+    let mut kernels = BTreeMap::new();
+    for (name, usage) in usages {
+        let code = listing.get(name.as_str()).filter(|code| !code.is_empty());
+        let code = code.with_context(|| format!("nvdisasm lists no code of {name}"))?;
+        let copies = code.iter().filter(|instruction| instruction.operation == Operation::BulkCopy);
+        let usage = Usage { bulk_copies: copies.count().try_into()?, ..usage };
+        kernels.insert(name, (usage, convergence::judge(code)));
+    }
+    Ok(Report { cubin: hash, kernels })
+}
