@@ -49,6 +49,10 @@ pub enum Rule {
     BulkNotComplete,
     /// A block exits, and none of its threads has seen a bulk copy into it complete.
     BulkInFlight,
+    /// The destination of a `cp.async` is accessed before its thread has waited for it.
+    CopyNotComplete,
+    /// A thread exits without having waited for a `cp.async`. No other can, so the copy may outlast the block.
+    CopyInFlight,
     /// A block waits for another one of the grid, and the launch does not promise that both run at once.
     NotCooperative,
     /// Threads wait for each other in loops, or the launch has run longer than it may.

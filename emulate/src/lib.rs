@@ -40,6 +40,7 @@
 //! * Blocks of a cluster start at different times. One block's access to another's shared memory must be ordered after the other's
 //!   start, and before the exit of one of its threads.
 //! * Bulk copies land late, in pieces, and in any order; never before the copy is issued.
+//! * A `cp.async` lands when its thread waits for it. Until then nobody may access its destination, and the thread may not exit.
 //!
 //! # What it does not show
 //!

@@ -87,6 +87,9 @@ ops! {
     MbarrierTryWait "Mbarrier::try_wait", orders;
     BulkCopy "bulk::copy";
     BulkPrefetch "bulk::prefetch";
+    CopyStart "copy::start";
+    CopyCommit "copy::commit";
+    CopyWait "copy::wait", orders;
 }
 
 impl Op {

@@ -1,4 +1,5 @@
-//! Runs each launch again without one of its barriers or fences, or with an atomic operation of a narrower scope, and records whether that is a fault.
+//! Runs each launch again without one of its barriers, fences or waits for copies, or with an atomic operation of a narrower scope, and records
+//! whether that is a fault.
 //!
 //! The file that `EMULATED_MUTATIONS` names gets a row `KERNEL,LINE,OPERATION,NOTICED` for each such run. A mutation that was noticed is not run again.
 

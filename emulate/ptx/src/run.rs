@@ -4,7 +4,7 @@ use crate::arithmetic::{binary, compare, convert, extract_bits, fused_multiply_a
 use crate::instruction::{Instruction, Memory, Operation, Shuffle, Source, Special, Target};
 use crate::path::Path;
 use crate::{Kernel, profile};
-use cluster_topk_emulate::device::{self, Atomic, From, LoadOrder, Space, mbarrier};
+use cluster_topk_emulate::device::{self, Atomic, From, LoadOrder, Space, copy, mbarrier};
 use cluster_topk_emulate::{Scope, set_line};
 use std::collections::VecDeque;
 
@@ -18,21 +18,9 @@ struct Thread<'k, const PROFILES: bool> {
     parameter: &'k [u8],
     /// Instructions so far.
     executed: u64,
-    /// The copies that it has not waited for, and the groups that it has committed.
-    copies: VecDeque<Copy>,
-    groups: u64,
+    /// For a profile: of each copy in flight, the oldest first, the depth of its bytes on the thread's path.
+    copy_depths: VecDeque<u32>,
 }
-
-/// A copy of 16 bytes to shared memory. It writes [`IN_FLIGHT`] when it starts, and its bytes as late as it may.
-struct Copy {
-    group: u64,
-    to: u64,
-    bytes: u128,
-    /// The depth of its bytes on the thread's path.
-    depth: u32,
-}
-
-const IN_FLIGHT: u128 = 0x7f7f_7f7f_ff7f_ff7f_7f7f_7f7f_ff7f_ff7f;
 
 /// Executes `kernel` as the thread that calls it.
 pub(crate) fn run(kernel: &Kernel, parameter: &[u8]) {
@@ -46,15 +34,14 @@ fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
         path,
         parameter,
         executed: 0,
-        copies: VecDeque::new(),
-        groups: 0,
+        copy_depths: VecDeque::new(),
     };
     let mut counts = vec![0; if PROFILES { kernel.basic_blocks + 1 } else { 0 }];
     let (mut at, mut arrival) = (0, 0);
     while let Some(Instruction { guard: (guard, runs_if), operation, line, begins }) = kernel.code.get(at) {
         if PROFILES {
             counts[*begins as usize] += 1;
-            thread.path.begin(operation, *guard, 16 * thread.copies.len() as u32);
+            thread.path.begin(operation, *guard, 16 * thread.copy_depths.len() as u32);
         }
         at += 1;
         thread.executed += 1;
@@ -277,20 +264,18 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 mbarrier::bulk_copy(self.word(to), bytes, self.get(from), bytes, self.word(barrier));
             }
             Operation::Copy(to, from) => {
-                let [to, from] = self.all([to, from]);
-                profile::read(from, 16);
-                let (bytes, depth) = (device::load(device::global(), from, 16), self.path.of_load());
-                device::store(device::own_shared(), to, 16, IN_FLIGHT);
-                self.copies.push_back(Copy { group: self.groups, to, bytes, depth });
+                let (to, from) = (self.word(to), self.get(from));
+                copy::start(to, from);
+                if PROFILES {
+                    profile::read(from, 16);
+                    self.copy_depths.push_back(self.path.of_load());
+                }
             }
-            Operation::CommitCopies => self.groups += 1,
+            Operation::CommitCopies => copy::commit(),
             Operation::WaitForCopies(pending) => {
-                let end = self.groups.saturating_sub(self.get(pending));
-                while let Some(Copy { to, bytes, depth, .. }) =
-                    self.copies.pop_front_if(|copy| copy.group < end)
-                {
-                    device::store(device::own_shared(), to, 16, bytes);
-                    self.path.loads = self.path.loads.max(depth);
+                let landed = copy::wait(self.word(pending));
+                if PROFILES {
+                    self.path.loads = self.copy_depths.drain(..landed).fold(self.path.loads, u32::max);
                 }
             }
             // Nothing but the address is checked.

@@ -4,6 +4,7 @@
 //! from its caller, so such a layer marks its functions `#[track_caller]`. All panic outside a launch.
 
 mod collective;
+pub mod copy;
 pub mod mbarrier;
 mod memory;
 

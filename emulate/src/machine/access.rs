@@ -113,6 +113,9 @@ impl Machine {
             fault.other = Some(other);
             return Err(fault);
         }
+        if let Some(copier) = shared.copier(offset, len) {
+            return Err(self.copy_not_complete(self.place(space, address), copier));
+        }
         if let Err(old) = shared.shadow.access(offset as usize, len as usize, how, &by)
             && (self.change_interval == 0 || old.tid >= ENGINE)
         {

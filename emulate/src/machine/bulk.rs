@@ -93,6 +93,9 @@ impl Machine {
         if self.is_mbarrier(block, to, bytes) {
             return Err(self.fault_at(Rule::MbarrierInUse, place, "the destination holds a barrier"));
         }
+        if let Some(copier) = self.own_block().shared.copier(to, bytes) {
+            return Err(self.copy_not_complete(place, copier));
+        }
         self.fenced_destination(block, to, bytes)?;
         if let Some(awaited) = self.own_block().shared.awaits(to, bytes) {
             let mut fault =

@@ -13,6 +13,7 @@ impl Machine {
                 self.fault(Rule::BarrierNotReached, "it exits between cluster::arrive and cluster::wait")
             );
         }
+        self.check_copies_landed()?;
         self.me().state = State::Exited;
         self.exit_warp()?;
         self.own_block().live -= 1;

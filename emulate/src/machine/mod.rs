@@ -8,6 +8,7 @@ mod atomic;
 mod barrier;
 mod bulk;
 mod cluster;
+mod copy;
 mod exit;
 mod mbarrier;
 mod order;
@@ -66,6 +67,7 @@ pub(crate) struct Thread {
     cluster_phase: Option<u64>,
     /// Atomic loads and tries in a row.
     spins: u32,
+    in_flight: copy::InFlight,
 }
 
 impl Thread {
@@ -158,6 +160,7 @@ impl Machine {
             order: order::Ordering::default(),
             cluster_phase: None,
             spins: 0,
+            in_flight: copy::InFlight::default(),
         };
         Self {
             threads: (0..launch.blocks * launch.threads).map(thread).collect(),
