@@ -37,7 +37,8 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
 fn map_of_plans() {
     let mut map = String::from(
         "# architecture, bits of a key, segments x length, k: kernels, blocks x threads / blocks of a cluster, shared memory, workspace\n\
-         # Further lines where it differs for sorted output, for lengths on the device, for options, for both, or for ragged segments of this mean length.\n",
+         # Further lines where it differs: for floats with indices of 32 bits, for sorted output, for such floats with lengths on the device,\n\
+         # with options or with both, or for ragged segments of this mean length.\n",
     );
     for (arch, multiprocessors) in [(80, 108), (86, 84), (90, 132), (120, 170)] {
         let capability = ComputeCapability::new(arch / 10, arch % 10);
@@ -64,10 +65,16 @@ fn map_of_plans() {
             {
                 let rows = Demand::rows(key_width, num_segments, max_segment_size, max_k);
                 let with = |sorts, is_known: bool, has_options| {
-                    launch(
-                        &planner,
-                        &Demand { sorts, is_known, lengths_vary: !is_known, has_options, ..rows },
-                    )
+                    let has_usual_rows = !sorts && (has_options || !is_known);
+                    let demand = Demand {
+                        sorts,
+                        is_known,
+                        lengths_vary: !is_known,
+                        has_options,
+                        has_usual_rows,
+                        ..rows
+                    };
+                    launch(&planner, &demand)
                 };
                 let of = |sorts, is_known| with(sorts, is_known, false);
                 let [plain, sorted] = [false, true].map(|sorts| of(sorts, true));
@@ -86,6 +93,7 @@ fn map_of_plans() {
                     )
                 };
                 let others = [
+                    ("floats", launch(&planner, &Demand { has_usual_rows: true, ..rows }), &plain),
                     ("sorted", sorted.clone(), &plain),
                     ("lengths", of(false, false), &plain),
                     ("sorted lengths", of(true, false), &sorted),

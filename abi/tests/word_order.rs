@@ -110,3 +110,37 @@ fn magnitudes_are_ordered_as_positive_keys_are() {
         }
     }
 }
+
+#[test]
+fn the_float_test_admits_the_keys_within_a_bound() {
+    let order_of = |key_type, direction, nans| {
+        let mut call = KernelParams::empty(key_type, direction, Contract::WEAKEST);
+        call.set_order(nans, 0);
+        WordOrder::of(&call)
+    };
+    for key_type in [KeyType::BF16, KeyType::F32] {
+        let order = order_of(key_type, Direction::Largest, NanOrder::Largest);
+        for bound in [0, 1, 0x3c00, 0x7f7f, 0x7f80, 0x8000, 0x8001, 0xbc00, 0xff80] {
+            for beyond in [0, 0x1234, 0xffff] {
+                let greatest = order.ordered(bound << 16).saturating_add(beyond);
+                let least = order.least_float(greatest).unwrap();
+                for key in (0..=0xffffu32).map(|key| key << 16) {
+                    let passes = f32::from_bits(key).is_nan() || f32::from_bits(key) >= least;
+                    assert_eq!(passes, order.ordered(key) <= greatest, "{key_type:?} {greatest:x} {key:x}");
+                }
+            }
+        }
+        assert_eq!(order.least_float(u32::MAX), Some(f32::NEG_INFINITY));
+        assert_eq!(order.least_float(order.ordered(0x7fc0_0000)), None);
+    }
+    for (key_type, direction, nans) in [
+        (KeyType::F16, Direction::Largest, NanOrder::Largest),
+        (KeyType::I32, Direction::Largest, NanOrder::Largest),
+        (KeyType::F32, Direction::Smallest, NanOrder::Smallest),
+        (KeyType::F32, Direction::Largest, NanOrder::Smallest),
+        (KeyType::F32, Direction::Largest, NanOrder::BySignAndPayload),
+    ] {
+        let order = order_of(key_type, direction, nans);
+        assert_eq!(order.least_float(order.zero), None, "{key_type:?} {direction:?} {nans:?}");
+    }
+}

@@ -91,6 +91,8 @@ impl Case {
             let demand = Demand {
                 lengths_vary,
                 is_known: !lengths_vary,
+                // Plain calls were timed without the serving kernel, so they are judged without it.
+                has_usual_rows: lengths_vary,
                 has_options: row.name.contains("+pages"),
                 ..demand
             };

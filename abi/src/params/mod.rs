@@ -37,6 +37,7 @@ mod scalar;
 mod serving;
 mod usual;
 mod value;
+mod word_order;
 
 pub use axis::Axis;
 pub use draw::{DrawParams, DrawRule, Mass, Measure, RowParameter, Sums, Vocabulary};
@@ -53,10 +54,11 @@ pub use place::{PackParams, ScatterParams};
 pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};
-pub use serving::{Assignment, Sample, ServingParams, ServingPlan, Start, WordOrder};
+pub use serving::{Assignment, Handover, Sample, ServingParams, ServingPlan, Start};
 use static_assertions::{assert_impl_all, const_assert_eq};
 pub use usual::{UsualFlags, UsualRows};
 pub use value::ValueKind;
+pub use word_order::WordOrder;
 
 use crate::key_order::{Direction, KeyMasks, KeyType, NanOrder, Ranking};
 use crate::requirement::Contract;

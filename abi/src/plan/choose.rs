@@ -1,6 +1,6 @@
 //! Which candidate serves a call: of those whose estimates hold for such a call, the one of least time.
 
-use super::family::{Trusted, sorts_by_network};
+use super::family::{Trusted, serving, sorts_by_network};
 use super::{Candidate, Choice, Demand, DeviceLimits, Family, Form, NoPlan, ServingVariant};
 use crate::arch::ComputeCapability;
 use crate::params::ServingPlan;
@@ -64,7 +64,9 @@ impl Planner {
                 && (demand.has_options || !is_around)
                 && (form != Form::Divided || !is_forced && !is_portable)
         };
-        let (trusts, mut usual) = (trusts(demand, selected, may_be_short), None);
+        let kind = self.kind_of(demand, backend, may_be_short);
+        let trusts = trusts(demand, selected, kind);
+        let mut usual = None;
         Candidate::all().filter(is_allowed).filter_map(move |candidate| {
             let trusts = trusts(candidate);
             let offer = (selected.is_some() && wanted(candidate, trusts))
@@ -75,8 +77,28 @@ impl Planner {
             }
             let offer = offer.filter(|_| candidate.form == Form::Usual || launch != usual)?;
             let why = why(&offer, selected?, is_forced || self.forced == Some(candidate.family));
-            Some(Choice { is_trusted: trusts && offer.launch.is_trusted, why, ..offer })
+            let is_unsuited = kind.contains(Trusted::USUAL_ROWS)
+                && candidate.family.is_serving()
+                && !serving::suits_plain_call(&offer.launch, demand, selected == Some(Backend::Baseline));
+            Some(Choice { is_trusted: trusts && offer.launch.is_trusted && !is_unsuited, why, ..offer })
         })
+    }
+
+    /// The columns of the table of families in which a call stands.
+    fn kind_of(&self, demand: &Demand, backend: Override, may_be_short: bool) -> Trusted {
+        // A caller who chooses a backend or shapes its clusters asks for the plain kernels of that backend.
+        let is_left_to_planner = backend == Override::Automatic && self.policy == ClusterPolicy::DEFAULT;
+        if !demand.can_be_listed() {
+            Trusted::PLAIN
+        } else if may_be_short {
+            Trusted::LENGTHS
+        } else if demand.has_options {
+            Trusted::OPTIONS
+        } else if demand.has_usual_rows && demand.is_known && is_left_to_planner {
+            Trusted::PLAIN | Trusted::USUAL_ROWS
+        } else {
+            Trusted::PLAIN
+        }
     }
 
     /// Chooses the kernels of a call that has `workspace` bytes of workspace. If it needs more in any case, it is planned as if it had them.
@@ -148,26 +170,24 @@ impl Planner {
     }
 }
 
-/// Whether the table of families says that a candidate's estimate holds for a call, whose length has `selected` a backend.
-fn trusts(demand: &Demand, selected: Option<Backend>, may_be_short: bool) -> impl Fn(Candidate) -> bool {
-    let kind = match (demand.can_be_listed(), may_be_short, demand.has_options) {
-        (true, true, _) => Trusted::LENGTHS,
-        (true, false, true) => Trusted::OPTIONS,
-        _ => Trusted::PLAIN,
-    };
+/// Whether the table of families says that a candidate's estimate holds for a call of a `kind`, whose length has `selected` a backend.
+fn trusts(demand: &Demand, selected: Option<Backend>, kind: Trusted) -> impl Fn(Candidate) -> bool {
     let is_long = selected != Some(Backend::Baseline) || demand.is_known && sorts_by_network(demand);
     let needs_block = demand.by_magnitude && demand.len() <= ServingPlan::WARP_LEN;
     move |candidate| {
         let (.., trusted) = candidate.family.row();
         // Options that the serving kernel has are not worth further launches, unless these let a warp replace a block.
         let lacks_options = candidate.is_around && demand.can_be_listed() && !needs_block;
-        (is_long || !trusted.contains(Trusted::IF_LONG)) && trusted.contains(kind) && !lacks_options
+        (is_long || !trusted.contains(Trusted::IF_LONG)) && trusted.intersects(kind) && !lacks_options
     }
 }
 
 fn why(Choice { launch, demand, .. }: &Choice, selected: Backend, is_forced: bool) -> &'static str {
     match (selected, launch.family.words().backend) {
         _ if is_forced => "forced",
+        _ if launch.serving.is_some() && demand.is_known && !demand.has_options => {
+            "the least time by estimate"
+        }
         _ if launch.family != Family::Warp && (demand.has_options || launch.serving.is_some()) => {
             "the least time by estimate, with options or with lengths on the device"
         }

@@ -63,6 +63,8 @@ pub struct Demand {
     pub has_absent_keys: bool,
     /// Whether one of these is the order of magnitudes.
     pub by_magnitude: bool,
+    /// Whether the call has [`UsualRows`](crate::params::UsualRows), given aligned keys: among other things, float keys and unsorted indices of 32 bits.
+    pub has_usual_rows: bool,
     /// What serves the options if the selecting kernel does not.
     pub around: Around,
 }
@@ -84,6 +86,7 @@ impl Demand {
             by_index: false,
             has_absent_keys: false,
             by_magnitude: false,
+            has_usual_rows: false,
             around: Around::Nothing,
         }
     }

@@ -28,14 +28,24 @@ impl ServingMemory {
     pub const SCRATCH: u32 = 0;
     /// The four words that the block tells its cluster about its keys.
     pub const RECORD: u32 = 512;
-    /// Six words of 64 bits that say where the row lies.
+    /// Twice 24 words that say where a row lies. A block's rows use them in turn.
     pub const ROW: u32 = Self::RECORD + 16;
-    /// Four words that say what becomes of its indices. The usual path has its splitter here.
-    pub const MAP: u32 = Self::ROW + 48;
+    /// Eight words that say what becomes of its indices. The usual path has its splitter here.
+    pub const MAP: u32 = Self::ROW + 2 * 96;
     /// Four words for the block's part of a split row. The usual path tells its cluster about a plateau here.
-    pub const SPLIT: u32 = Self::MAP + 16;
-    /// Four arrays of `FINE` sums over the blocks of a cluster. Before that, the histogram of a sample.
-    pub const SUMS: u32 = Self::SPLIT + 16;
+    pub const SPLIT: u32 = Self::MAP + 32;
+    /// The last of these: a count of the threads that have found the block's first row.
+    pub const CLAIMS: u32 = Self::SPLIT + 12;
+    /// Twelve words that say which keys of a streamed row are candidates.
+    pub const CUTOFF: u32 = Self::SPLIT + 16;
+    /// Eight words for the buckets of these.
+    pub const BUCKETS: u32 = Self::CUTOFF + 48;
+    /// Twelve words for what one warp has found in a histogram.
+    pub const FOUND: u32 = Self::BUCKETS + 32;
+    /// 16 words for the keys before and behind the vectors of a streamed row.
+    pub const EDGES: u32 = Self::FOUND + 48;
+    /// Four arrays of `FINE` sums over the blocks of a cluster. Before that, the sums of the lengths, and the histogram of a sample.
+    pub const SUMS: u32 = Self::EDGES + 64;
     /// The rows that are assigned by length. The usual path has the translated indices of its splitter here.
     pub const ROWS: u32 = Self::SUMS + 16 * Self::FINE;
     /// The items of the splitter.

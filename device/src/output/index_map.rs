@@ -8,6 +8,9 @@ use crate::primitives::segment::read;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{IndexMap, PageTable};
 
+/// What stands for the shift of a map that is no [`NarrowMap`].
+const NOT_NARROW: u32 = u32::MAX;
+
 /// The map of one segment.
 #[derive(Debug)]
 pub struct SegmentMap<'p> {
@@ -45,7 +48,7 @@ impl<'p> SegmentMap<'p> {
         })
     }
 
-    /// The words of a [`NarrowMap`], for other threads. The last is 0 unless offset and table are as servers have them, and it `is_wanted`.
+    /// The words of a [`NarrowMap`], for other threads. They are none unless offset and table are as servers have them, and it `is_wanted`.
     #[inline(always)]
     pub fn narrow(&self, is_wanted: bool) -> [u32; 4] {
         let PageTable { page_size, scalar, rows, address, .. } = self.table;
@@ -54,7 +57,8 @@ impl<'p> SegmentMap<'p> {
                 && scalar.bytes() == 4
                 && (self.offset as u64 | rows.pitch) < 1 << 31;
         let row = address.wrapping_add(4 * self.row);
-        [row as u32, (row >> 32) as u32, self.offset as u32, (is_narrow && is_wanted).into()]
+        let page_shift = if is_narrow && is_wanted { page_size.trailing_zeros() % 32 } else { NOT_NARROW };
+        [row as u32, (row >> 32) as u32, self.offset as u32, page_shift]
     }
 
     /// Asks for the first entries of the `len` keys from index `first` on to be brought to the cache. All lanes of a warp.
@@ -62,7 +66,7 @@ impl<'p> SegmentMap<'p> {
     pub fn prefetch(&self, first: u32, len: u32, lane: u32) {
         if self.table.page_size != 0 && self.table.scalar.bytes() == 4 {
             let page = |index: u32| index.wrapping_shr(31 - self.table.page_size.leading_zeros());
-            let end = u64::from(page(first) + page(len).min(511) + 1).min(self.table.rows.pitch) as u32;
+            let end = u64::from(page(first) + page(len).min(4095) + 1).min(self.table.rows.pitch) as u32;
             strided(page(first) + 8 * lane, end, 8 * WARP)
                 .for_each(|page| self.row::<u32>().prefetch(page.into()));
         }
@@ -91,6 +95,8 @@ pub struct NarrowMap<'p> {
     /// The address of its row.
     row: u64,
     offset: u32,
+    /// A page has two to this power of keys.
+    page_shift: u32,
 }
 
 impl<'p> NarrowMap<'p> {
@@ -98,18 +104,33 @@ impl<'p> NarrowMap<'p> {
     ///
     /// These are the words that [`SegmentMap::narrow`] has given for this table.
     #[inline(always)]
-    pub unsafe fn of_words(table: &'p PageTable, [low, high, offset, is_map]: [u32; 4]) -> Option<Self> {
-        (is_map != 0).then_some(Self { table, row: u64::from(high) << 32 | u64::from(low), offset })
+    pub unsafe fn of_words(table: &'p PageTable, words: [u32; 4]) -> Option<Self> {
+        let [low, high, offset, page_shift] = words;
+        let row = u64::from(high) << 32 | u64::from(low);
+        Self::are_words(words).then_some(Self { table, row, offset, page_shift })
     }
 
-    /// Maps four indices, whose loads are in flight together. Any thread.
+    /// Whether [`SegmentMap::narrow`] has given those of a map.
     #[inline(always)]
-    pub fn of_four(&self, indices: [u32; 4]) -> [u32; 4] {
+    pub fn are_words(words: [u32; 4]) -> bool {
+        words[3] != NOT_NARROW
+    }
+
+    /// The entries of the pages of several indices, whose loads are in flight together; zeros without a table. Any thread.
+    #[inline(always)]
+    pub fn entries<const N: usize>(&self, indices: [u32; N]) -> [u32; N] {
         let (size, pitch) = (self.table.page_size, self.table.rows.pitch);
-        let (sums, shift) = (indices.map(|index| index.wrapping_add(self.offset)), size.trailing_zeros());
         // SAFETY: the host checked that the buffer holds all rows.
         let row = unsafe { Global::<u32>::new(self.row, pitch) };
-        let entry = |sum: u32| row.load(sum.wrapping_shr(shift).min((pitch as u32).wrapping_sub(1)).into());
-        if size == 0 { sums } else { sums.map(|sum| entry(sum).wrapping_shl(shift) | sum & (size - 1)) }
+        let page = |index: u32| index.wrapping_add(self.offset).wrapping_shr(self.page_shift);
+        let entry = |index| row.load(page(index).min((pitch as u32).wrapping_sub(1)).into());
+        if size == 0 { [0; N] } else { indices.map(entry) }
+    }
+
+    /// What becomes of an index whose page has this [entry](Self::entries).
+    #[inline(always)]
+    pub fn translated(&self, index: u32, entry: u32) -> u32 {
+        let size = self.table.page_size;
+        entry.wrapping_mul(size).wrapping_add(index.wrapping_add(self.offset) & size.wrapping_sub(1))
     }
 }

@@ -35,7 +35,7 @@ pub struct Mask {
     /// Its words.
     pub words: Global<u32>,
     /// The bit of the window's first key.
-    first: u32,
+    pub(crate) first: u32,
 }
 
 impl Mask {

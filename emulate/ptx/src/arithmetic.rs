@@ -35,6 +35,7 @@ pub(crate) fn unary(function: Unary, of: Type, a: u64) -> u64 {
         Unary::Absolute => (a as i64).wrapping_abs() as u64,
         Unary::CountOnes => a.count_ones().into(),
         Unary::ReverseBits => a.reverse_bits() >> (64 - of.bits),
+        Unary::HighestBit => a.checked_ilog2().unwrap_or(u32::MAX).into(),
         Unary::LeadingZeros => u64::from(a.leading_zeros() - (64 - of.bits)),
     }
 }
@@ -180,6 +181,10 @@ mod tests {
         assert_eq!(unary(Unary::ReverseBits, of("b32"), 0b1101), 0xb000_0000);
         assert_eq!(unary(Unary::LeadingZeros, of("b32"), 1), 31);
         assert_eq!(unary(Unary::LeadingZeros, of("b64"), 0), 64);
+        assert_eq!(
+            [0, 1, 0x8000_0001].map(|bits| unary(Unary::HighestBit, of("u32"), bits)),
+            [0xffff_ffff, 0, 31]
+        );
         assert_eq!(unary(Unary::CountOnes, of("b32"), u64::MAX), 32);
         for (value, absolute) in [(-5, 5), (7, 7), (i32::MIN, i32::MIN)] {
             assert_eq!(unary(Unary::Absolute, of("s32"), value as u32 as u64) as i32, absolute);

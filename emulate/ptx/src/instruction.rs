@@ -80,6 +80,7 @@ pub(crate) enum Unary {
     Absolute,
     CountOnes,
     LeadingZeros,
+    HighestBit,
     ReverseBits,
     Reciprocal,
 }

@@ -236,6 +236,7 @@ impl<'t> Names<'t> {
                 "popc" => Operation::Unary(Unary::CountOnes, of?, target(0)?, source(1)?),
                 "brev" => Operation::Unary(Unary::ReverseBits, of?, target(0)?, source(1)?),
                 "clz" => Operation::Unary(Unary::LeadingZeros, of?, target(0)?, source(1)?),
+                "bfind" if rest == "u32" => Operation::Unary(Unary::HighestBit, of?, target(0)?, source(1)?),
                 "mad" => Operation::MultiplyAdd(target(0)?, [source(1)?, source(2)?, source(3)?]),
                 "shf" if rest == "l.wrap.b32" => {
                     Operation::FunnelShiftLeft(target(0)?, [source(1)?, source(2)?, source(3)?])

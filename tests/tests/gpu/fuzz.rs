@@ -10,6 +10,7 @@ use super::kernels::divided;
 use super::sparse;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
+use cluster_topk::gpu::Counters;
 use cluster_topk_abi::plan::{Family, ServingVariant};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
 use cluster_topk_tests::generators::{case, log_uniform, pick, rng, with_mapped_indices};
@@ -47,12 +48,14 @@ fn fuzz(device: &Device, recipe_of: fn(u64) -> Recipe, usual: Range<u64>) {
         let (first, end) = seeds.split_once("..").expect("FIRST..END");
         first.parse().expect("a seed")..end.parse().expect("a seed")
     });
+    // Each case finds them as the last has left them.
+    let counters = &Counters::new(device.runner.gpu()).unwrap();
     for seed in given.unwrap_or(usual) {
         let mut recipe = recipe_of(seed);
-        let Err(mut failure) = quietly(|| recipe.run(device)) else { continue };
+        let Err(mut failure) = quietly(|| recipe.run(device, counters)) else { continue };
         // After a fault of a kernel every call fails.
         while device.stream().synchronize().is_ok() {
-            let fails = |simpler: Recipe| Some((quietly(|| simpler.run(device)).err()?, simpler));
+            let fails = |simpler: Recipe| Some((quietly(|| simpler.run(device, counters)).err()?, simpler));
             let Some(simpler) = recipe.simpler().find_map(fails) else { break };
             (failure, recipe) = simpler;
         }
@@ -94,6 +97,7 @@ struct Recipe {
     variant: ServingVariant,
     /// Whether a forced family divides the rows by their lengths, if it can.
     divides: bool,
+    has_counters: bool,
     by_magnitude: bool,
 }
 
@@ -195,6 +199,7 @@ impl Recipe {
             variant: ServingVariant::Usual,
             forced: rng.random_bool(0.3).then(|| pick(rng, Family::ALL)),
             divides: seed % 5 < 3,
+            has_counters: seed % 7 < 5,
             by_magnitude: seed % 11 > 8,
         }
     }
@@ -221,7 +226,7 @@ impl Recipe {
         Vec::from_iter(all).into_iter()
     }
 
-    fn run(&self, device: &Device) {
+    fn run(&self, device: &Device, counters: &Counters) {
         let gpu = device
             .runner
             .gpu()
@@ -229,6 +234,8 @@ impl Recipe {
             .with_max_multiprocessors(self.multiprocessors)
             .unwrap()
             .with_serving_variant(self.variant);
+        // SAFETY: all cases run on the device's one stream.
+        let gpu = if self.has_counters { unsafe { gpu.with_counters(counters) }.unwrap() } else { gpu };
         let gpu = if self.has_clusters { gpu } else { gpu.treated_as(8, 0) };
         let gpu = self.forced.into_iter().fold(gpu, Gpu::with_forced_family);
         let gpu =

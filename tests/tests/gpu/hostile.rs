@@ -107,8 +107,15 @@ pub(crate) fn changing<K: DeviceRepr + Copy>(buffer: CudaSlice<K>) -> CudaSlice<
         bytemuck::cast_slice(&keys::<u64>(rng, distribution, own.len() / 8 + 1))[..own.len()].to_vec();
     let mixed = (0..own.len()).map(|at| if at / width % 10 == 3 { other[at] } else { own[at] }).collect();
     let tied = own[..width].repeat(buffer.len());
-    let others = [other, mixed, tied].map(|bytes| stream.clone_htod(&bytes).unwrap());
-    let addresses = others.each_ref().map(|other| other.device_ptr(&stream).0);
+    change(&buffer, &[other, mixed, tied]);
+    buffer
+}
+
+/// From now on `buffer` changes while kernels read it: between what it holds and these bytes.
+pub(crate) fn change<K>(buffer: &CudaSlice<K>, others: &[Vec<u8>]) {
+    let stream = buffer.stream();
+    let others = Vec::from_iter(others.iter().map(|bytes| stream.clone_htod(bytes).unwrap()));
+    let addresses = Vec::from_iter(others.iter().map(|other| other.device_ptr(stream).0));
     // SAFETY: the driver is loaded already.
     let driver = unsafe { libloading::Library::new("libcuda.so") }.unwrap();
     // SAFETY: the emulated driver defines it so.
@@ -116,6 +123,5 @@ pub(crate) fn changing<K: DeviceRepr + Copy>(buffer: CudaSlice<K>) -> CudaSlice<
         unsafe { driver.get::<unsafe extern "C" fn(u64, *const u64, usize) -> u32>(b"emulatedChange") }
             .unwrap();
     // SAFETY: there are so many addresses.
-    assert_eq!(unsafe { change(buffer.device_ptr(&stream).0, addresses.as_ptr(), addresses.len()) }, 0);
-    buffer
+    assert_eq!(unsafe { change(buffer.device_ptr(stream).0, addresses.as_ptr(), addresses.len()) }, 0);
 }

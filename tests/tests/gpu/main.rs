@@ -49,6 +49,7 @@ mod skewed;
 mod slow;
 mod sparse;
 mod special;
+mod streamed;
 mod streams;
 mod ties;
 mod tuning;
@@ -93,6 +94,7 @@ fn main() -> ExitCode {
     hostile::add(&mut tests);
     hard_keys::add(&mut tests);
     work::add(&mut tests);
+    streamed::add(&mut tests);
     sets::add(&mut tests);
     large_k::add(&mut tests);
     limits::add(&mut tests);

@@ -35,6 +35,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(no_period_is_slow, "132");
     add!(second_attempts, "132");
     add!(the_usual_path, "132");
+    add!(plain_calls_take_the_usual_path, "132");
     add!(the_longest_path, "132");
     add!(a_stream_is_under_way_and_has_few_barriers, "132");
     add!(multiprocessors_read_alike, "132");
@@ -58,19 +59,19 @@ struct Call<'a> {
 }
 
 #[derive(Debug, Default)]
-struct Work {
+pub(crate) struct Work {
     /// The kernels, and `memset` for a fill.
-    steps: Vec<String>,
+    pub(crate) steps: Vec<String>,
     is_cooperative: bool,
     workspace: usize,
     /// Bytes of keys.
     read: usize,
     /// The instructions of the busiest block of each launch, added up.
-    busiest: f64,
+    pub(crate) busiest: f64,
     /// The most bytes that one block has read from one buffer.
     most_read: usize,
     /// Block barriers, cluster barriers and dependent loads on the longest path of the last launch.
-    path: [u32; 3],
+    pub(crate) path: [u32; 3],
     /// The most bytes that a block has had on their way at a barrier.
     in_flight: usize,
 }
@@ -81,20 +82,20 @@ const OPTIONS: [&str; 13] = [
 ];
 
 /// An engine with counters, as that of Python has them.
-fn counting(stream: &Arc<CudaStream>) -> Gpu {
+pub(crate) fn counting(stream: &Arc<CudaStream>) -> Gpu {
     let gpu = Gpu::on(stream.clone()).unwrap();
     let counters = cluster_topk::gpu::Counters::new(&gpu).unwrap();
     // SAFETY: all calls are on that stream.
     unsafe { gpu.with_counters(&counters) }.unwrap()
 }
 
-fn stream() -> Arc<CudaStream> {
+pub(crate) fn stream() -> Arc<CudaStream> {
     fs::create_dir_all(env::var_os("EMULATED_PROFILE").unwrap()).unwrap();
     CudaContext::new(0).unwrap().new_stream().unwrap()
 }
 
 /// The work of what `run` enqueues.
-fn counted(stream: &Arc<CudaStream>, keys: &CudaSlice<f32>, run: impl FnOnce()) -> Work {
+pub(crate) fn counted<K>(stream: &Arc<CudaStream>, keys: &CudaSlice<K>, run: impl FnOnce()) -> Work {
     let folder = PathBuf::from(env::var_os("EMULATED_PROFILE").unwrap());
     stream.synchronize().unwrap();
     fs::write(folder.join("work.csv"), "").unwrap();
@@ -301,6 +302,29 @@ fn the_usual_path() {
     }
 }
 
+/// Where the serving kernel was faster than the plain ones on an H200. Sorted output is not for that path, and keeps its kernels.
+fn plain_calls_take_the_usual_path() {
+    let stream = &stream();
+    for (rows, pitch) in [(1, 8192), (1, 32_768), (8, 32_768), (1, 131_072)] {
+        let work = Call::plain(rows, pitch, 2048).of_normal_keys(stream);
+        assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving")), "{work:?}");
+        assert_eq!(work.path[2], 1, "{rows} x {pitch}: {work:?}");
+    }
+    // A row of whole vectors, whose indices have 64 bits; one that ends within a vector; one of integers.
+    let env = Env::gpu(counting(stream)).require((NotGuaranteed, Unspecified, Unsorted));
+    let floats = logits(stream, 32_768);
+    let odd = logits(stream, 32_767);
+    let integers = stream.clone_htod(&Vec::from_iter(0..32_768u32)).unwrap();
+    let mut wide = stream.alloc_zeros::<i64>(2048).unwrap();
+    let mut narrow = stream.alloc_zeros::<u32>(2048).unwrap();
+    let work = counted(stream, &floats, || {
+        max_indices(Segments::rows(&floats, 1, 32_768), 2048, &mut wide).run(&env).unwrap();
+        max_indices(Segments::rows(&odd, 1, 32_767), 2048, &mut narrow).run(&env).unwrap();
+        max_indices(Segments::rows(&integers, 1, 32_768), 2048, &mut narrow).run(&env).unwrap();
+    });
+    assert!(work.steps.len() == 3 && work.steps.iter().all(|kernel| kernel.starts_with("held")), "{work:?}");
+}
+
 /// On the general path the loads are those of the length, of the keys, and of the page table.
 fn the_longest_path() {
     let stream = &stream();
@@ -327,8 +351,8 @@ fn the_longest_path() {
 fn a_stream_is_under_way_and_has_few_barriers() {
     let stream = &stream();
     for (family, multiprocessors, pitch, in_flight, barriers) in [
-        (Family::ServingLarge, 1, 32_768, 128 << 10, [6, 0]),
-        (Family::Serving, 1, 65_536, 64 << 10, [6, 0]),
+        (Family::ServingLarge, 1, 32_768, 128 << 10, [7, 0]),
+        (Family::Serving, 1, 65_536, 64 << 10, [7, 0]),
         (Family::ServingClusterLarge, 2, 131_072, 128 << 10, [6, 2]),
         (Family::ServingClusterLarge, 132, 1 << 20, 128 << 10, [6, 2]),
     ] {
@@ -368,12 +392,14 @@ fn multiprocessors_read_alike() {
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
         let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
         let (kernel, blocks) = if is_pinned { ("serving_32_t1024", 132) } else { ("serving_32_t512", 264) };
-        assert!(2 * work.most_read <= 3 * work.read / blocks, "{rows} x {pitch}: {work:?}");
+        // Up to half of the blocks are kept for the short rows, which have few keys.
+        let most_halves = if rows == 1 { 3 } else { 4 };
+        assert!(2 * work.most_read <= most_halves * work.read / blocks, "{rows} x {pitch}: {work:?}");
         assert!(!work.is_cooperative && work.steps == ["memset", kernel], "{work:?}");
     }
 }
 
-/// Each call must leave them zero for the next, also one whose sample has misled. A split row passes twelve barriers.
+/// Each call must leave them ready for the next, also one whose sample has misled. A split row passes twelve barriers.
 fn counters_spare_the_fill() {
     let (stream, len) = (&stream(), 100_000);
     let gpu = counting(stream).with_candidate(divided(Family::ServingLarge));
@@ -459,7 +485,7 @@ fn no_keys_are_slow() {
     };
     let general = |call| Call { variant: ServingVariant::General, ..call };
     for (call, most, most_on_plateaus) in [
-        (Call::plain(1, 131_072, 2048), 1.5, 1.5),
+        (of_batch(Family::HeldCluster, 1, 132), 1.5, 1.5),
         (Call::plain(1, 1 << 20, 1024), 1.5, 1.5),
         // A ramp takes a second pass, and so do ties.
         (general(of_batch(Family::ServingCluster, 1, 132)), 1.6, 2.0),
@@ -510,7 +536,12 @@ fn no_keys_are_slow() {
 fn second_attempts() {
     let stream = &stream();
     for (call, lines, reads, most) in [
-        (Call::plain(1, 131_072, 2048), SegmentLines::shuffled(131_072, 3, 8, 16), 3.0..5.1, 4.0),
+        (
+            Call { forced: Some((Family::HeldCluster, 132)), ..Call::plain(1, 131_072, 2048) },
+            SegmentLines::shuffled(131_072, 3, 8, 16),
+            3.0..5.1,
+            4.0,
+        ),
         (
             Call { forced: Some((Family::HeldWorkspace, 132)), ..Call::plain(1, 300_000, 256) },
             SegmentLines::short(300_000, 3, 19, 4),

@@ -45,6 +45,8 @@ bitflags::bitflags! {
         const LENGTHS = 4;
         /// Of all these, only calls with long rows: the family has not been timed on short ones.
         const IF_LONG = 8;
+        /// Plain calls with usual rows, if the launch [suits them](serving::suits_plain_call).
+        const USUAL_ROWS = 16;
     }
 }
 
@@ -106,12 +108,12 @@ families! {
     SampledCluster      "sampled-cluster"       Cluster  CLUSTER sampled_cluster::launch,     [1, 2, 4, 8],   [],                        PLAIN | IF_LONG;
     SampledCooperative  "sampled-cooperative"   Grid     GROUP   sampled_grid::cooperative,   [1],            [],                        PLAIN | OPTIONS | IF_LONG;
     ClusterRadix        "cluster-radix"         Cluster  CLUSTER cluster_radix::launch,       CLUSTER_WIDTHS, [Half],                    PLAIN | IF_LONG;
-    ServingSmall        "serving-t256"          Baseline BLOCK   serving::launch::<256>,      [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS;
-    Serving             "serving-t512"          Baseline BLOCK   serving::launch::<512>,      [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS;
-    ServingLarge        "serving-t1024"         Baseline BLOCK   serving::launch::<1024>,     [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS;
-    ServingClusterSmall "serving-cluster-t256"  Cluster  CLUSTER serving::launch::<256>,      [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS;
-    ServingCluster      "serving-cluster-t512"  Cluster  CLUSTER serving::launch::<512>,      [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS;
-    ServingClusterLarge "serving-cluster-t1024" Cluster  CLUSTER serving::launch::<1024>,     [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS;
+    ServingSmall        "serving-t256"          Baseline BLOCK   serving::launch::<256>,      [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS | USUAL_ROWS;
+    Serving             "serving-t512"          Baseline BLOCK   serving::launch::<512>,      [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS | USUAL_ROWS;
+    ServingLarge        "serving-t1024"         Baseline BLOCK   serving::launch::<1024>,     [1],            [Late, Streamed, Divided], OPTIONS | LENGTHS | USUAL_ROWS;
+    ServingClusterSmall "serving-cluster-t256"  Cluster  CLUSTER serving::launch::<256>,      [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS | USUAL_ROWS;
+    ServingCluster      "serving-cluster-t512"  Cluster  CLUSTER serving::launch::<512>,      [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS | USUAL_ROWS;
+    ServingClusterLarge "serving-cluster-t1024" Cluster  CLUSTER serving::launch::<1024>,     [2, 4, 8, 16],  [Late, Streamed],          OPTIONS | LENGTHS | USUAL_ROWS;
 }
 
 impl Family {

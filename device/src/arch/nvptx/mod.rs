@@ -12,6 +12,7 @@ pub mod bulk;
 pub(super) mod clock;
 #[cfg(feature = "cluster")]
 pub mod cluster;
+pub mod compare;
 pub mod copy;
 pub mod fence;
 pub mod float;

@@ -1,6 +1,6 @@
 //! Filling a block's slots with all of its keys, and loading single keys.
 
-use super::{Row, lane, own, shared};
+use super::{Row, lane, shared, thread_index};
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
@@ -8,6 +8,7 @@ use crate::arch::{Vec16, begin_stage, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
+use core::marker::PhantomData;
 
 /// Loads of a thread that are in flight together.
 pub(super) const BATCH: usize = 4;
@@ -27,13 +28,16 @@ pub(super) struct Slots {
     pub(super) first: u32,
     /// Whether the keys are in global memory only.
     pub(super) are_unread: bool,
-    /// Whether they come from a stream, which has counted them for the first pass of a search. Its first bucket has all better keys, too.
-    pub(super) are_candidates: bool,
 }
 
 impl Slots {
-    pub(super) const UNREAD: Self =
-        Self { count: 0, are_adjacent: false, first: 0, are_unread: true, are_candidates: true };
+    pub(super) const UNREAD: Self = Self { are_unread: true, ..Self::of_candidates(0) };
+
+    /// Those of `count` candidates.
+    #[inline(always)]
+    pub(super) const fn of_candidates(count: u32) -> Self {
+        Self { count, are_adjacent: false, first: 0, are_unread: false }
+    }
 }
 
 /// The least and the greatest of some ordered keys. The greatest is that of the keys plus a bias, which lets the keys that are to be ignored wrap around.
@@ -67,9 +71,11 @@ impl Extremes {
 
 /// The keys of a row as aligned vectors of 16 bytes. The keys before and behind these are its *edges*; all keys are, unless they are adjacent.
 pub(super) struct Vectors<K> {
-    pub(super) keys: Global<K>,
+    pub(super) address: u64,
+    /// The keys before them.
     pub(super) head: u32,
     pub(super) count: u32,
+    of: PhantomData<K>,
 }
 
 impl<K: Key> Vectors<K> {
@@ -79,13 +85,28 @@ impl<K: Key> Vectors<K> {
     pub(super) fn of(window: &Segment<'_, K>, are_adjacent: bool) -> Self {
         let (keys, len) = (window.keys(), window.len());
         let head = if are_adjacent { keys.elements_to_align16().min(len) } else { len };
-        Self { keys: keys.slice(head.into(), (len - head).into()), head, count: (len - head) / Self::KEYS }
+        let address = window.address().wrapping_add(u64::from(head) * u64::from(K::BYTES));
+        Self { address, head, count: (len - head) / Self::KEYS, of: PhantomData }
+    }
+
+    /// # Safety
+    ///
+    /// These are the numbers that [`of`](Self::of) has given.
+    #[inline(always)]
+    pub(super) unsafe fn at(address: u64, head: u32, count: u32) -> Self {
+        Self { address, head, count, of: PhantomData }
+    }
+
+    #[inline(always)]
+    pub(super) fn keys(&self) -> Global<K> {
+        // SAFETY: they lie within the window.
+        unsafe { Global::new(self.address, u64::from(self.count) * u64::from(Self::KEYS)) }
     }
 
     /// Loads those of the vectors `first`, `first + step`, … that lie below `end`, as the first does.
     #[inline(always)]
     fn load(&self, first: u32, step: u32, end: u32) -> [Vec16; BATCH] {
-        let keys = self.keys.slice(u64::from(first) * u64::from(Self::KEYS), u64::MAX);
+        let keys = self.keys().slice(u64::from(first) * u64::from(Self::KEYS), u64::MAX);
         core::array::from_fn(|nth| match nth as u32 * step {
             0 => keys.load16_once(0),
             ahead => keys.load16_once_below((ahead * Self::KEYS).into(), ahead, end - first),
@@ -118,11 +139,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// Puts a contiguous part of the keys into the slots. Whole vectors stay whole there, so the edges share theirs with empty slots.
     #[inline(always)]
-    pub(super) fn hold(&self, window: &Segment<'_, K>) -> (Slots, Extremes) {
+    pub(super) fn hold(&self) -> (Slots, Extremes) {
         begin_stage!("hold");
-        let (vectors, order, per_vector) =
-            (Vectors::of(window, true), &self.params.order, Vectors::<K>::KEYS);
-        let (share, rank, len) = (self.group.share(vectors.count), self.group.rank, window.len());
+        let (window, order) = (self.window(), &self.params.order);
+        let (vectors, per_vector) = (self.vectors(), Vectors::<K>::KEYS);
+        let len = window.len();
+        let (share, rank) = (self.group.share(vectors.count), self.group.rank);
         let (first, end) = (vectors.count.min(rank * share), vectors.count.min((rank + 1) * share));
         let front = if rank == 0 && vectors.head > 0 { per_vector } else { 0 };
         let first_index = (vectors.head + first * per_vector).wrapping_sub(front);
@@ -131,7 +153,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let count = back + if has_tail { per_vector } else { 0 };
 
         // The last threads load the edges, since they have the fewest vectors.
-        let edge = THREADS - 1 - own();
+        let edge = THREADS - 1 - thread_index();
         let edge = if edge < front { edge } else { edge - front + back };
         let index = first_index.wrapping_add(edge);
         let of_edge = if edge < count && index < len {
@@ -140,7 +162,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             0
         };
         let (slots, mut extremes) = (self.slots(), Extremes::NONE);
-        for next in strided(first + own(), end, const { BATCH as u32 * THREADS }) {
+        for next in strided(first + thread_index(), end, const { BATCH as u32 * THREADS }) {
             for (nth, &vector) in vectors.load(next, THREADS, end).iter().enumerate() {
                 let number = next + nth as u32 * THREADS;
                 for lane in (0..K::PER_VEC16 / 4).map(|quad| 4 * quad) {
@@ -158,29 +180,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             extremes.add(ordered, order.bias);
             slots.store(edge, ordered);
         }
-        (
-            Slots { count, are_adjacent: true, first: first_index, are_unread: false, are_candidates: false },
-            extremes,
-        )
+        (Slots { count, are_adjacent: true, first: first_index, are_unread: false }, extremes)
     }
 
-    /// Loads single keys, `N` at a time: key `index_of(n)` for this thread's numbers `n` below `places`. Calls `each` with the ordered key and the
-    /// preference of those that are there.
+    /// Loads this thread's keys of the window one by one, `N` at a time. Calls `each` with the ordered key and the preference of those that are there.
     #[inline(always)]
-    pub(super) fn each_loose<const N: usize>(
-        &self,
-        places: u32,
-        index_of: impl Fn(u32) -> u32,
-        mut each: impl FnMut(u32, u32),
-    ) {
+    pub(super) fn each_loose<const N: usize>(&self, mut each: impl FnMut(u32, u32)) {
         let (window, order, preference) = (&self.window(), &self.params.order, self.preference());
         let (len, mask) = (window.len(), &window.mask);
         let (reader, threads) = (self.reader(), self.reader().size * THREADS);
         // Warps take turns, so that the blocks have like shares of few keys, too.
-        let first = (own() & !(WARP - 1)) * reader.size + reader.rank * WARP + lane();
-        for next in strided(first, places, N as u32 * threads) {
-            let indices: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads)
-                .map(|place| if place < places { index_of(place) } else { len });
+        let first = (thread_index() & !(WARP - 1)) * reader.size + reader.rank * WARP + lane();
+        for next in strided(first, len, N as u32 * threads) {
+            let indices: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads);
             let keys = indices.map(|index| load_key(window, index.min(len - 1)));
             for nth in 0..N {
                 if indices[nth] < len && !order.skips(keys[nth]) && (!mask.is_there || mask.bit(indices[nth]))

@@ -1,7 +1,7 @@
 //! The blocks that select from a row: one, or a whole cluster. They read each other's counts, and send items to the leader, the block of rank 0.
 
 use super::fill::Extremes;
-use super::{Memory, lane, own, shared};
+use super::{Memory, lane, shared, thread_index};
 #[cfg(feature = "cluster")]
 use crate::arch::cluster;
 use crate::arch::shared::Shared;
@@ -27,6 +27,14 @@ pub(super) struct Kept {
     /// The candidates of all blocks together, and the most of one block. Both include those that found no slot.
     pub(super) all: u32,
     pub(super) most: u32,
+}
+
+/// One count of each block, added up.
+#[derive(Clone, Copy)]
+pub(super) struct Sum {
+    pub(super) all: u32,
+    /// That of the blocks of a lower rank.
+    pub(super) ahead: u32,
 }
 
 impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
@@ -134,7 +142,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         let of_warps = shared::<u64>(Memory::SCRATCH, warps);
         let Extremes { least, biased } = extremes.of_warp();
         if lane == 0 {
-            of_warps.store(own() / WARP, u64::from(biased) << 32 | u64::from(least));
+            of_warps.store(thread_index() / WARP, u64::from(biased) << 32 | u64::from(least));
         }
         block::sync();
         let both = of_warps.load(lane % warps);
@@ -151,7 +159,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     /// Notes four words for the group, which has had a barrier since it read the last ones.
     #[inline(always)]
     pub(super) fn record(self, words: [u32; 4]) {
-        if own() == 0 {
+        if thread_index() == 0 {
             // SAFETY: `RECORD` has four words.
             unsafe { shared::<u32>(Memory::RECORD, 4) }.store16(0, Vec16(words));
         }
@@ -168,14 +176,13 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         if self.has_peers() { Self::load16(record, rank, 0).0 } else { record.load16(0).0 }
     }
 
-    /// Waits until all blocks have filtered by the bounds that they have recorded, and adds up their `counter`s.
+    /// Compares the bounds that the blocks have recorded, and adds up their `counter`s.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, in a launch of the serving kernel.
+    /// All lanes of a warp call it together, between two barriers of the group.
     #[inline(always)]
     pub(super) unsafe fn kept(self, counter: Shared<u32>) -> Kept {
-        self.sync();
         let [least, greatest, admits_all, _] = self.recorded(lane() & (self.size - 1));
         let kept = Kept {
             range: [least, greatest],
@@ -194,6 +201,38 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
             return Kept { is_alike: warp::all(warp::ALL, differs == 0), all, most, ..kept };
         }
         kept
+    }
+
+    /// The sum of this lane's count, one of 32, over all blocks.
+    ///
+    /// # Safety
+    ///
+    /// The call lies between two barriers of the group.
+    #[inline(always)]
+    pub(super) unsafe fn sum_of_lane(self, counts: Shared<u32>) -> Sum {
+        #[cfg(feature = "cluster")]
+        if self.has_peers() {
+            return if self.size <= 4 {
+                self.sum_of_members::<4>(counts)
+            } else {
+                self.sum_of_members::<{ Memory::MAX_MEMBERS as usize }>(counts)
+            };
+        }
+        Sum { all: counts.load(lane()), ahead: 0 }
+    }
+
+    /// The same for a cluster of at most `N` blocks. All loads are in flight together.
+    ///
+    /// # Safety
+    ///
+    /// As above.
+    #[cfg(feature = "cluster")]
+    #[inline(always)]
+    unsafe fn sum_of_members<const N: usize>(self, counts: Shared<u32>) -> Sum {
+        let count = counts.slice(lane(), 1);
+        let each: [u32; N] = core::array::from_fn(|rank| count.at(rank as u32 & (self.size - 1)).load(0));
+        let below = |end: u32| (0..N).map(|rank| if (rank as u32) < end { each[rank] } else { 0 }).sum();
+        Sum { all: below(self.size), ahead: below(self.rank) }
     }
 
     /// Array `nth` of sums, for as many as there are `counts`.
@@ -220,7 +259,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         let (all, ahead) = (Self::sums(counts, 2 * level), Self::sums(counts, 2 * level + 1));
         // A lane for each block, so that all loads are in flight together.
         let rank = lane() % Memory::MAX_MEMBERS;
-        for first in strided(own() / WARP * 8, counts.len(), const { THREADS / WARP * 8 }) {
+        for first in strided(thread_index() / WARP * 8, counts.len(), const { THREADS / WARP * 8 }) {
             let at = first + lane() / Memory::MAX_MEMBERS * 4;
             let four = if rank < self.size { Self::load16(counts, rank, at) } else { Vec16([0; 4]) };
             let mut through = four;

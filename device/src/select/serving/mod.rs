@@ -1,25 +1,39 @@
-//! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. A call with few rows spends its time on barriers and
-//! dependent loads, so this kernel has few of both. It tries the [`usual`] path first. All other rows take the general one:
+//! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. A call with few rows spends its time on barriers,
+//! dependent loads and the instructions of one block, so this kernel has few of these. It tries the [`usual`] path first. All other rows take the
+//! general one:
 //!
 //! ```text
-//! for each row of this group:                          assign
-//!     slots = the block's keys, if they fit            fill
-//!             else those within a bound                sample, stream
-//!     of a split row, the last block takes all slots   split
-//!     splitter = search(slots)                         one histogram, over the range that the keys have
-//!     list the keys that are better than the splitter  write
-//!     the leader ranks the few keys of the splitter
-//!     each block translates and writes its list
+//! for each row of this group:                               assign
+//!     one thread finds where the row lies                   place
+//!     if the slots hold the block's keys:
+//!         load them                                         fill
+//!     else:
+//!         bound the k-th key by a sample                    sample, bound
+//!         keep and count the keys within the bound          stream, marks, edges
+//!         of a split row, the last block takes them all     split
+//!         one warp finds the splitter in their counts       candidates
+//!     search, until the splitter has few keys               search, buckets
+//!     list the keys that are better than the splitter       list
+//!     write them, while the leader ranks the splitter's     write
 //! ```
 //!
 //! A *group* is one block or a cluster. A *slot* holds an ordered key in shared memory. Items are ordered by key and then by
 //! [preference](crate::primitives::ties), so no contract changes the steps.
 //!
-//! If keys change while the kernel runs, the result is arbitrary, but every loop ends and no access is out of bounds.
+//! An instruction that all 32 warps of a block execute takes eight cycles. So one warp computes what is the same for all, and leaves it in shared
+//! memory.
+//!
+//! If keys or lengths change while the kernel runs, the result is arbitrary, but every loop ends and no access is out of bounds.
 
 mod assign;
+mod bound;
+mod buckets;
+mod candidates;
+mod edges;
 mod fill;
 mod group;
+mod list;
+mod marks;
 mod place;
 mod sample;
 mod search;
@@ -31,17 +45,17 @@ mod write;
 use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, opaque, thread};
-use crate::output::row::Part;
 use crate::primitives::ordered_key::Key;
-use crate::primitives::segment::Segment;
 use crate::primitives::ties::Preference;
-use crate::stages::cutoff::Cutoff;
-use assign::Reader;
+use assign::{Job, Reader};
+use candidates::Outcome;
 use cluster_topk_abi::params::{Assignment, ServingParams, UsualRows};
 use cluster_topk_abi::policy::ServingMemory as Memory;
 use core::marker::PhantomData;
 use fill::Slots;
 use group::Group;
+use list::Listed;
+use place::Method;
 use search::Splitter;
 
 /// Selects from the rows that the launch assigns to this block, or to its cluster.
@@ -57,37 +71,39 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     if usual.k != 0 && usual::select::<K, THREADS, IN_CLUSTER>(usual, parameter) {
         return;
     }
-    if !IN_CLUSTER {
-        assign::list_rows::<THREADS>(&parameter.get());
-    }
+    let mut job = assign::first_job::<THREADS, IN_CLUSTER>(parameter);
     let mut nth = 0;
     loop {
-        let (params, group) = (parameter.get(), Group::<THREADS, IN_CLUSTER>::whole());
-        let (number, split) = assign::row::<THREADS, IN_CLUSTER>(&params.plan, nth);
-        if number == assign::END {
+        if job.is_some() {
+            Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, nth, Reader::ALONE).remember(job);
+        }
+        block::sync();
+        let (method, reader) = place::method_and_reader(nth);
+        if method == Method::NOTHING {
             return;
         }
-        if nth > 0 {
-            group.sync();
+        let row = Row::<K, THREADS, IN_CLUSTER>::read_by(parameter, nth, reader);
+        // One warp does, while the others begin to load keys.
+        if thread_index() >= THREADS - thread::WARP {
+            row.afresh().prepare_write();
         }
-        let row = Row::<K, THREADS, IN_CLUSTER> { parameter, params, group, split, key: PhantomData };
-        row.prepare_write(number.into());
-        let whole = Segment::<K>::whole(&params.call, number.into());
-        let window = whole.window();
-        let is_shared = window.len() > params.plan.alone_len;
-        if is_shared || row.reader().rank == 0 {
-            let row = if is_shared { row } else { Row { group: Group::ALONE, split: Reader::ALONE, ..row } };
-            row.remember(&whole, &window, nth);
-            let part = row.select(&window);
-            if part.len > 0 || part.first == 0 {
-                row.afresh().write(part);
-            }
-            nth = row.nth();
+        let listed = match method {
+            Method::FIRST_KEYS => row.afresh().list_first(),
+            Method::HOLD => row.afresh().select_held(),
+            _ => row.select_streamed(),
+        };
+        if listed.has_work() {
+            row.afresh().write(listed);
         }
         if IN_CLUSTER || parameter.get().plan.assignment == Assignment::Own {
             return;
         }
         nth += 1;
+        let next = assign::later_job(nth);
+        if !next.is_some() {
+            return;
+        }
+        job = if thread_index() == 0 { next } else { Job::NONE };
     }
 }
 
@@ -95,9 +111,12 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 ///
 /// Only [`run`] makes one, so the launch has all parts of [`ServingMemory`](Memory). All threads of the group call its methods together,
 /// and branch only on values that they share. The barriers in the methods rest on that.
+#[derive(Clone, Copy)]
 struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
     parameter: Parameter<ServingParams>,
     params: ServingParams,
+    /// How many rows the block has had before.
+    nth: u32,
     group: Group<THREADS, IN_CLUSTER>,
     /// Its place among the blocks of a split row. Each of those is a group of its own.
     split: Reader,
@@ -108,83 +127,71 @@ struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
 const ATTEMPTS: u32 = 2;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// Leaves this block's part of the selected items in its list. `window` has the keys between those that are always selected.
-    ///
-    /// # Safety
-    ///
-    /// All threads of the group call it together, with the window that has been remembered.
+    /// Row `nth` of a block with this place among all that read it.
     #[inline(always)]
-    unsafe fn select(&self, window: &Segment<'_, K>) -> Part {
-        let (plan, are_all_there) =
-            (&self.params.plan, !window.mask.is_there && self.params.order.skipped == 0);
-        if window.selected() == 0 || window.selected() == window.len() && are_all_there {
-            return self.list_first(window);
-        }
-        self.clear_counts();
-        let holds = are_all_there
-            && self.params.call.key_element_stride == 1
-            && self.split.size == 1
-            && self.group.share(window.len()) <= plan.held;
-        if holds {
-            let (slots, extremes) = self.hold(window);
-            let (extremes, k) = (self.group.exchange(extremes), self.window().selected());
-            // The worst infinity often stands for a masked key, and would stretch the range.
-            let greatest = extremes.biased.wrapping_sub(self.params.order.bias);
-            let splitter = self.afresh().search(slots, extremes.least, greatest, k);
-            return self.afresh().list(slots, splitter, k);
-        }
-        self.afresh().select_streamed(*window)
+    fn read_by(parameter: Parameter<ServingParams>, nth: u32, reader: Reader) -> Self {
+        let group = if IN_CLUSTER { Group { rank: reader.rank, size: reader.size } } else { Group::ALONE };
+        let split = if IN_CLUSTER { Reader::ALONE } else { reader };
+        Self { parameter, params: parameter.get(), nth, group, split, key: PhantomData }
     }
 
-    /// [`select`](Self::select) from keys that the slots do not hold.
+    /// Lists this block's part of the selected items, from keys that the slots hold.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, after [`clear_counts`](Self::clear_counts).
+    /// All threads of the group call it together.
     #[inline(always)]
-    unsafe fn select_streamed(mut self, mut window: Segment<'_, K>) -> Part {
+    unsafe fn select_held(&self) -> Listed {
+        self.clear_counts();
+        let (slots, extremes) = self.hold();
+        let extremes = self.group.exchange(extremes);
+        // The worst infinity often stands for a masked key, and would stretch the range.
+        let greatest = extremes.biased.wrapping_sub(self.params.order.bias);
+        let k = self.window().selected();
+        let splitter = self.afresh().search(slots, Splitter::among(extremes.least, greatest, k), 0);
+        self.afresh().list(slots, splitter, k)
+    }
+
+    /// The same from keys that the slots do not hold.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together.
+    #[inline(always)]
+    unsafe fn select_streamed(mut self) -> Listed {
         let mut attempt = 0;
-        loop {
-            let plan = self.afresh().params.plan;
-            let sample = if self.reader().size > 1 { plan.shared_sample } else { plan.sample };
-            let columns = self.afresh().sample(&window, sample.step, attempt);
-            let mut bound = self.afresh().bound(columns, sample);
-            let rereads = attempt == ATTEMPTS;
-            if rereads {
-                bound.cutoff = Cutoff::ALL;
-            }
-            self.afresh().filter(bound);
+        let first_pass = loop {
+            let is_last_attempt = attempt == ATTEMPTS;
+            self.afresh().find_bound(attempt);
+            self.afresh().filter();
             let is_split = !IN_CLUSTER && self.split.size > 1;
             if is_split && !self.afresh().hand_over() {
-                return Part { first: 1, len: 0, all: 0 };
+                return Listed::NOTHING;
             }
             // The other blocks may have left, so a further attempt is this one's alone.
             self.split = Reader::ALONE;
-            let (kept, row) = (self.group.kept(self.counter(Memory::KEPT)), self.afresh());
-            let (plan, k) = (&row.params.plan, self.window().selected());
-            let fits = kept.most <= if is_split { plan.slab } else { plan.candidates() };
-            let is_kept = !rereads && kept.is_alike && fits && (kept.all >= k || kept.admits_all);
-            if !is_kept {
-                self.group.sync();
-                row.clear_counts();
+            let first_pass = self.afresh().first_pass(is_split, is_last_attempt);
+            if first_pass.outcome != Outcome::MISLED {
+                break first_pass;
             }
-            if is_kept || rereads {
-                if rereads {
-                    block::sync();
-                }
-                let slots =
-                    if rereads { Slots::UNREAD } else { row.kept(self.counter(Memory::KEPT).load(0)) };
-                // Blocks with other buckets would disagree about their barriers. Keys have changed then, and nothing is selected.
-                let (rank, mut splitter) = (if kept.is_alike { k.min(kept.all) } else { 0 }, Splitter::NONE);
-                if rank > 0 {
-                    splitter = row.search(slots, kept.range[0], kept.range[1], rank);
-                }
-                return self.afresh().list(slots, splitter, rank);
-            }
+            // The next attempt clears what peers may still be reading.
+            self.group.sync();
             // Opaque, so that the loop is not unrolled.
-            let remembered = row.window();
-            (window.range, window.mask, attempt) = (remembered.range, remembered.mask, opaque(attempt + 1));
+            attempt = opaque(attempt + 1);
+        };
+        let mut slots = Slots::of_candidates(first_pass.kept);
+        let mut splitter = first_pass.splitter;
+        if first_pass.outcome != Outcome::DECIDED {
+            let reads_again = first_pass.outcome == Outcome::READ_AGAIN;
+            if reads_again {
+                self.group.sync();
+                self.afresh().clear_counts();
+                block::sync();
+            }
+            slots = if reads_again { Slots::UNREAD } else { self.afresh().padded(slots) };
+            splitter = self.afresh().search(slots, splitter, u32::from(!reads_again));
         }
+        self.afresh().list(slots, splitter, first_pass.selected)
     }
 
     /// The block's place among all that read the row.
@@ -222,12 +229,12 @@ unsafe fn shared<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
 
 /// The thread's index. The compiler does not compute what follows from it ahead of the loops over rows and stages, where that would take registers.
 #[inline(always)]
-fn own() -> u32 {
+fn thread_index() -> u32 {
     opaque(thread::index())
 }
 
 /// The thread's lane, likewise.
 #[inline(always)]
 fn lane() -> u32 {
-    own() % thread::WARP
+    thread_index() % thread::WARP
 }

@@ -1,65 +1,137 @@
-//! Where a row lies: a few words of shared memory.
+//! Where a row lies, and how it is read: a few words of shared memory. One thread computes them. Each step loads what it needs of them, so that no
+//! step takes registers from another.
 
-use super::{Memory, Row, own, shared};
+use super::assign::{Job, Reader};
+use super::fill::Vectors;
+use super::{Memory, Row, shared};
+use crate::arch::Vec16;
 use crate::arch::shared::Shared;
 use crate::primitives::options::{Mask, table_row};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
+use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::sanitize::SegmentRange;
 
-/// The first element of the keys between those that are always selected.
+/// The words of [`Memory::ROW`] for the keys between those that are always selected: their first element in two words, their number, and the items
+/// of the output row.
 const WINDOW: u32 = 0;
-/// That of all keys.
-const WHOLE: u32 = 2;
-/// Behind each of the two: the items of the output row in the high half, and the keys in the low one.
-const LENGTHS: u32 = 1;
-/// The number of the row in the low half, and in the high one how many the block has had before.
-const NUMBER: u32 = 4;
-/// Its row of the mask, or [`NO_MASK`].
-const MASK: u32 = 5;
-const NO_MASK: u64 = u64::MAX;
+/// The same for all keys.
+const WHOLE: u32 = 4;
+/// The window's vectors: their address in two words, the keys before them, and their number.
+const VECTORS: u32 = 8;
+/// The method, and the rank and the size of the reader.
+const METHOD: u32 = 12;
+/// The first word of the row's mask, in two words, and whether it has one.
+const MASK: u32 = 16;
+const HAS_MASK: u32 = 18;
+/// Whether there are vectors, and none of their keys is absent.
+const ARE_VECTORS_WHOLE: u32 = 19;
+/// The number of the row.
+const NUMBER: u32 = 20;
+const WORDS: u32 = 24;
+const _: () = assert!(Memory::ROW + 2 * 4 * WORDS == Memory::MAP);
+
+/// How a block selects from a row. It passes through shared memory, so it is a word.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Method(u32);
+
+impl Method {
+    /// It has no row, or leaves the row to another block.
+    pub(super) const NOTHING: Self = Self(0);
+    /// All keys are selected, or none.
+    pub(super) const FIRST_KEYS: Self = Self(1);
+    /// The slots hold its keys.
+    pub(super) const HOLD: Self = Self(2);
+    const STREAM: Self = Self(3);
+}
+
+/// Those of the block's job `nth`. Jobs take two sets in turn, so that a thread can find the next row while others still write the last.
+///
+/// # Safety
+///
+/// In a launch of the serving kernel. A barrier lies between a store and the loads of other threads.
+#[inline(always)]
+unsafe fn words(nth: u32) -> Shared<u32> {
+    shared(Memory::ROW + nth % 2 * 4 * WORDS, WORDS)
+}
+
+/// # Safety
+///
+/// One thread of a block of the serving kernel calls it, and a barrier follows.
+#[inline(always)]
+pub(super) unsafe fn set_method(nth: u32, method: Method, reader: Reader) {
+    words(nth).store16(METHOD, Vec16([method.0, reader.rank, reader.size, 0]));
+}
+
+/// # Safety
+///
+/// A barrier has followed [`set_method`].
+#[inline(always)]
+pub(super) unsafe fn method_and_reader(nth: u32) -> (Method, Reader) {
+    let Vec16([method, rank, size, _]) = words(nth).load16(METHOD);
+    (Method(method), Reader { rank, size })
+}
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
     #[inline(always)]
-    fn words(&self) -> Shared<u64> {
-        // SAFETY: `ROW` has so many words.
-        unsafe { shared(Memory::ROW, MASK + 1) }
+    fn words(&self) -> Shared<u32> {
+        // SAFETY: there are rows only in such a launch, and `run` has a barrier behind `remember`.
+        unsafe { words(self.nth) }
     }
 
-    /// Stores where the row lies. Each step loads what it needs of that after a barrier, so that no step takes registers from another.
+    /// Finds and stores where the row of a job lies, and how the block selects from it.
+    ///
+    /// # Safety
+    ///
+    /// One thread calls it, behind the barrier that has followed the last job's. The call has that row.
     #[inline(always)]
-    pub(super) fn remember(&self, whole: &Segment<'_, K>, window: &Segment<'_, K>, nth: u32) {
-        if own() == 0 {
-            let (words, mask) = (
-                self.words(),
-                if window.mask.is_there {
-                    table_row(&self.params.call.options.eligible.rows, whole.number).0
-                } else {
-                    NO_MASK
-                },
-            );
-            let store = |at, segment: &Segment<'_, K>| {
-                words.store(at, segment.range.first);
-                words.store(at + LENGTHS, u64::from(segment.row_len) << 32 | u64::from(segment.len()));
-            };
-            store(WINDOW, window);
-            store(WHOLE, whole);
-            words.store(NUMBER, u64::from(nth) << 32 | whole.number);
-            words.store(MASK, mask);
-        }
-    }
+    pub(super) unsafe fn remember(&self, job: Job) {
+        let (call, plan) = (&self.params.call, &self.params.plan);
+        let whole = if job.len != Job::UNKNOWN_LEN && call.flags.contains(Flags::PADDED) {
+            // To load the length again would delay the keys.
+            let full = Segment::<K>::checked(call, job.row.into());
+            Segment { range: SegmentRange { len: job.len, ..full.range }, ..full }
+        } else {
+            Segment::<K>::whole(call, job.row.into())
+        };
+        let window = whole.window();
+        let are_all_there = !window.mask.is_there && self.params.order.skipped == 0;
+        let are_adjacent = call.key_element_stride == 1;
+        let takes_first_keys = window.selected() == 0 || window.selected() == window.len() && are_all_there;
+        let is_shared = window.len() > plan.alone_len && !takes_first_keys;
+        let row = Self::read_by(self.parameter, self.nth, if is_shared { job.reader } else { Reader::ALONE });
+        let fits = row.split.size == 1 && row.group.share(window.len()) <= plan.held;
+        let method = if !is_shared && job.reader.rank > 0 {
+            Method::NOTHING
+        } else if takes_first_keys {
+            Method::FIRST_KEYS
+        } else if are_all_there && are_adjacent && fits {
+            Method::HOLD
+        } else {
+            Method::STREAM
+        };
+        set_method(self.nth, method, row.reader());
 
-    /// How many rows the block has had before.
-    #[inline(always)]
-    pub(super) fn nth(&self) -> u32 {
-        (self.words().load(NUMBER) >> 32) as u32
+        let words = self.words();
+        let store = |at, wide: u64, third, fourth| {
+            words.store16(at, Vec16([wide as u32, (wide >> 32) as u32, third, fourth]));
+        };
+        store(WINDOW, window.range.first, window.len(), window.row_len());
+        store(WHOLE, whole.range.first, whole.len(), whole.row_len());
+        let vectors = Vectors::of(&window, are_adjacent && (method == Method::HOLD || plan.readers > 0));
+        store(VECTORS, vectors.address, vectors.head, vectors.count);
+        let mask =
+            if window.mask.is_there { table_row(&call.options.eligible.rows, whole.number).0 } else { 0 };
+        store(MASK, mask, window.mask.is_there.into(), (are_all_there && vectors.count > 0).into());
+        words.store(NUMBER, job.row);
     }
 
     /// The keys between those that are always selected.
     #[inline(always)]
     pub(super) fn window(&self) -> Segment<'_, K> {
-        let row = Some(self.words().load(MASK)).filter(|&row| row != NO_MASK);
-        Segment { mask: Mask::of_window(&self.params.call, row), ..self.recalled(WINDOW) }
+        let first_word = self.words().cast::<u64>().load(MASK / 2);
+        let mask = Mask { is_there: self.has_mask(), ..Mask::of_window(&self.params.call, Some(first_word)) };
+        Segment { mask, ..self.recalled(WINDOW) }
     }
 
     #[inline(always)]
@@ -67,19 +139,32 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         self.recalled(WHOLE)
     }
 
+    /// Those of the window. A streamed row has none if no warp has a ring.
+    #[inline(always)]
+    pub(super) fn vectors(&self) -> Vectors<K> {
+        let Vec16([low, high, head, count]) = self.words().load16(VECTORS);
+        // SAFETY: `remember` has stored those of the window.
+        unsafe { Vectors::at(u64::from(high) << 32 | u64::from(low), head, count) }
+    }
+
+    #[inline(always)]
+    pub(super) fn has_mask(&self) -> bool {
+        self.words().load(HAS_MASK) != 0
+    }
+
+    /// Whether the window has vectors, and none of their keys is absent.
+    #[inline(always)]
+    pub(super) fn are_vectors_whole(&self) -> bool {
+        self.words().load(ARE_VECTORS_WHOLE) != 0
+    }
+
     #[inline(always)]
     fn recalled(&self, at: u32) -> Segment<'_, K> {
         let (words, call) = (self.words(), &self.params.call);
-        let range = SegmentRange {
-            first: words.load(at),
-            stride: call.key_element_stride,
-            len: words.load(at + LENGTHS) as u32,
-        };
+        let first = words.cast::<u64>().load(at / 2);
+        let range = SegmentRange { first, stride: call.key_element_stride, len: words.load(at + 2) };
         // SAFETY: these are the numbers of a segment of the call.
-        Segment {
-            range,
-            row_len: (words.load(at + LENGTHS) >> 32) as u32,
-            ..unsafe { Segment::checked(call, (words.load(NUMBER) as u32).into()) }
-        }
+        let segment = unsafe { Segment::checked(call, words.load(NUMBER).into()) };
+        Segment { range, row_len: words.load(at + 3), ..segment }
     }
 }

@@ -3,17 +3,16 @@
 //! A pass divides the range that the keys really have into buckets, counts, and goes on with the bucket of that item, the *splitter*. On usual keys one
 //! pass leaves a few dozen keys in the splitter. Once all keys of the splitter are equal, the slots are rewritten so that further passes go by preference.
 
-use super::fill::{EMPTY, Extremes, Slots};
+use super::buckets::{Buckets, among_ties, bucket_of};
+use super::fill::{Extremes, Slots};
 use super::group::Group;
-use super::{Memory, Row, lane, own, shared};
+use super::{Memory, Row, lane, shared, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
-use crate::arch::{Vec16, begin_stage, block, opaque, warp};
+use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
-use crate::primitives::{Bucket, strided, warp_inclusive_sum};
-use cluster_topk_abi::params::WordOrder;
-use core::hint::select_unpredictable;
+use crate::primitives::{Bucket, strided};
 
 /// The values of the slots among which the item lies.
 #[derive(Clone, Copy)]
@@ -27,87 +26,24 @@ pub(super) struct Splitter {
     pub(super) better_ahead: u32,
     pub(super) ahead: u32,
     /// Whether values have become preferences, and the ordered key that all those slots then share.
-    is_tied: bool,
-    tied: u32,
+    pub(super) is_tied: bool,
+    pub(super) tied: u32,
 }
 
 impl Splitter {
     /// That of a search among no keys.
-    pub(super) const NONE: Self =
-        Self { least: 0, greatest: 0, count: 0, rank: 0, better_ahead: 0, ahead: 0, is_tied: false, tied: 0 };
-}
+    pub(super) const NONE: Self = Self::among(0, 0, 0);
 
-/// The value of an item if the search goes by the preferences of the key `tied`.
-#[inline(always)]
-pub(super) fn among_ties(tied: u32, ordered: u32, preference: u32) -> u32 {
-    let of_tie = preference.saturating_add(1);
-    if ordered == tied {
-        of_tie
-    } else if ordered < tied {
-        0
-    } else {
-        EMPTY
-    }
-}
-
-/// Buckets of equal width over the values `least..=least + span`. The `gap + 1` values from `least + gap_start` on count as one.
-///
-/// Half of all floats lie between −1 and 1, and few keys do. So all but the highest powers of two share a bucket with zero.
-pub(super) struct Buckets {
-    least: u32,
-    span: u32,
-    gap_start: u32,
-    gap: u32,
-    shift: u32,
-}
-
-impl Buckets {
-    /// A gap can leave most keys in one bucket, pass after pass, so only early passes over keys have one.
+    /// The beginning of a search for the item of `rank` among these values.
     #[inline(always)]
-    pub(super) fn of(least: u32, greatest: u32, order: &WordOrder, has_gap: bool, buckets: u32) -> Self {
-        let (zero, kept) = (order.zero, if has_gap { order.kept_around_zero } else { u32::MAX });
-        let (span, below, above) =
-            (greatest.wrapping_sub(least), zero.wrapping_sub(least), greatest.wrapping_sub(zero));
-        let reach = if below <= span { below.max(above).saturating_sub(kept) } else { 0 };
-        let gap = below.min(reach) + above.min(reach);
-        let shift = buckets.leading_zeros().saturating_add(1).saturating_sub((span - gap).leading_zeros());
-        Self { least, span, gap_start: below - below.min(reach), gap, shift }
-    }
-
-    /// The bucket of a value within the range.
-    #[inline(always)]
-    pub(super) fn bucket(&self, value: u32) -> u32 {
-        let offset = value.wrapping_sub(self.least);
-        offset
-            .min(offset.max(self.gap_start.wrapping_add(self.gap)).wrapping_sub(self.gap))
-            .wrapping_shr(self.shift)
-    }
-
-    /// The counter of `value` among all of the block: that of its bucket, or one that nobody reads. To count under a condition would take a branch.
-    #[inline(always)]
-    fn counter(&self, value: u32) -> u32 {
-        let (first, is_within) =
-            ((Memory::HISTOGRAM - Memory::COUNTERS) / 4, value.wrapping_sub(self.least) <= self.span);
-        opaque(select_unpredictable(is_within, self.bucket(value), Memory::IGNORED.wrapping_sub(first)))
-            .wrapping_add(first)
-    }
-
-    /// The least and the greatest value of a bucket.
-    #[inline(always)]
-    pub(super) fn values(&self, bucket: u32) -> (u32, u32) {
-        let last = self.span - self.gap;
-        let first = bucket.wrapping_shl(self.shift).min(last);
-        let last = (first | !u32::MAX.wrapping_shl(self.shift)).min(last);
-        let opened = |offset: u32, is_behind| {
-            self.least.wrapping_add(if is_behind { offset + self.gap } else { offset })
-        };
-        (opened(first, first > self.gap_start), opened(last, last >= self.gap_start))
+    pub(super) const fn among(least: u32, greatest: u32, rank: u32) -> Self {
+        Self { least, greatest, count: 0, rank, better_ahead: 0, ahead: 0, is_tied: false, tied: 0 }
     }
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
     #[inline(always)]
-    fn histogram(&self) -> Shared<u32> {
+    pub(super) fn histogram(&self) -> Shared<u32> {
         // SAFETY: the plan has made `HISTOGRAM` a word for each bucket.
         unsafe { shared(Memory::HISTOGRAM, self.params.plan.buckets) }
     }
@@ -132,42 +68,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     pub(super) fn clear_counts(&self) {
         let counts = self.counts();
-        strided(4 * own(), counts.len(), 4 * THREADS).for_each(|at| counts.store16(at, Vec16([0; 4])));
-    }
-
-    /// What counts a candidate for the first pass of a search, in its bucket and in the coarse count of that.
-    #[inline(always)]
-    pub(super) fn counting(&self, [least, greatest]: [u32; 2]) -> impl Fn(u32) {
-        let buckets = Buckets::of(least, greatest, &self.params.order, true, self.params.plan.buckets);
-        let (fine, coarse) =
-            (self.histogram(), self.counts().slice((Memory::COARSE - Memory::COUNTERS) / 4, WARP));
-        move |ordered| {
-            if ordered <= greatest {
-                let bucket = buckets.bucket(ordered.max(least));
-                fine.add(bucket, 1);
-                coarse.add(bucket / Memory::FINE, 1);
-            }
-        }
-    }
-
-    /// The slots once `count` candidates have been put into them. Empty ones complete the last four, by the thread that reads them.
-    #[inline(always)]
-    pub(super) fn kept(&self, count: u32) -> Slots {
-        let (capacity, slots) = (self.params.plan.capacity, self.slots());
-        if own() == count / 4 % THREADS {
-            for at in strided(count, count.next_multiple_of(4), 1) {
-                slots.store(at, EMPTY);
-                slots.store(capacity + at, u32::MAX);
-            }
-        }
-        Slots { count, are_unread: false, ..Slots::UNREAD }
+        strided(4 * thread_index(), counts.len(), 4 * THREADS)
+            .for_each(|at| counts.store16(at, Vec16([0; 4])));
     }
 
     /// Calls `each` with the place and the values of this thread's slots, four at a time.
     #[inline(always)]
     fn each_four(&self, slots: Slots, mut each: impl FnMut(u32, [u32; 4])) {
         let values = self.slots();
-        strided(4 * own(), slots.count, 4 * THREADS).for_each(|at| each(at, values.load16(at).0));
+        strided(4 * thread_index(), slots.count, 4 * THREADS).for_each(|at| each(at, values.load16(at).0));
     }
 
     /// The preferences of the four slots from `at` on.
@@ -188,47 +97,50 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 if splitter.is_tied { among_ties(splitter.tied, ordered, preference) } else { ordered }
             };
             let each = |ordered, preference| each(value(ordered, preference), preference);
-            self.each_loose::<1>(self.window().len(), |index| index, each);
+            self.afresh().each_loose::<1>(each);
         }
     }
 
-    /// Finds a splitter that holds the item of `rank`, and so few items that the leader can rank them. The first pass goes from `least` to `greatest`.
-    /// No slot has a smaller value, unless they are candidates.
+    /// Narrows a splitter to so few items that the leader can rank them. The search has had `pass` passes. Before the first, no slot has a smaller
+    /// value than the splitter's least, but keys that are read again may have.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together. A barrier of the group has followed the counting, or one of the block
-    /// [`clear_counts`](Self::clear_counts).
+    /// All threads of the group call it together. Before the first pass, a barrier of the block has followed [`clear_counts`](Self::clear_counts).
     #[inline(always)]
-    pub(super) unsafe fn search(&self, slots: Slots, least: u32, greatest: u32, rank: u32) -> Splitter {
-        let (mut splitter, mut pass) = (Splitter { least, greatest, rank, ..Splitter::NONE }, 0);
+    pub(super) unsafe fn search(&self, slots: Slots, mut splitter: Splitter, mut pass: u32) -> Splitter {
         loop {
-            begin_stage!("count");
-            let (params, has_gap) = (&self.params, pass < 2 && !splitter.is_tied);
-            let buckets =
-                Buckets::of(splitter.least, splitter.greatest, &params.order, has_gap, params.plan.buckets);
-            let is_open = slots.are_candidates && pass == 0;
-            // Keys that are read again belong to other blocks than they did in the stream.
-            if !is_open || slots.are_unread {
-                let counts = self.counts();
-                let count = |value| counts.add(buckets.counter(value), 1);
-                self.each_four(slots, |_, values| values.into_iter().for_each(count));
-                self.afresh().each_unread(slots, &splitter, |value, _| {
-                    count(value.max(if is_open { least } else { 0 }))
-                });
-                self.afresh().count_coarsely();
+            if pass > 0 {
+                self.afresh().tighten(slots, &mut splitter);
             }
+            begin_stage!("count");
+            let has_gap = pass < 2 && !splitter.is_tied;
+            let buckets = Buckets::of(
+                splitter.least,
+                splitter.greatest,
+                &self.params.order,
+                has_gap,
+                self.params.plan.buckets,
+            );
+            // The first bucket then has all better keys, too.
+            let is_open = slots.are_unread && pass == 0;
+            let least = splitter.least;
+            let counts = self.counts();
+            let count = |value| counts.add(buckets.counter(value), 1);
+            self.each_four(slots, |_, values| values.into_iter().for_each(count));
+            self.each_unread(slots, &splitter, |value, _| count(value.max(if is_open { least } else { 0 })));
+            self.afresh().count_coarsely();
             let is_found = self.afresh().narrow(&mut splitter, &buckets);
-            if is_open && splitter.least == buckets.least {
+            if is_open && splitter.least == least {
                 splitter.least = 0;
             }
-            let (is_small, is_single) =
-                (splitter.count <= Memory::ranked(THREADS), splitter.least == splitter.greatest);
+            let is_small = splitter.count <= Memory::ranked(THREADS);
+            let is_one_item = splitter.is_tied && splitter.least == splitter.greatest;
             // Only if keys have changed are there too few in a later pass.
-            if if is_found { is_small || is_single && splitter.is_tied } else { pass > 0 } {
+            let is_done = if is_found { is_small || is_one_item } else { pass > 0 };
+            if is_done {
                 return splitter;
             }
-            self.afresh().tighten(slots, &mut splitter);
             pass += 1;
         }
     }
@@ -247,7 +159,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     unsafe fn count_coarsely(&self) {
         block::sync();
-        for nth in strided(own() / WARP, self.params.plan.buckets / Memory::FINE, const { THREADS / WARP }) {
+        for nth in
+            strided(thread_index() / WARP, self.params.plan.buckets / Memory::FINE, const { THREADS / WARP })
+        {
             let sum = warp::reduce_add(warp::ALL, self.fine(nth).load16(4 * lane()).0.iter().sum());
             if lane() == 0 {
                 shared::<u32>(Memory::COARSE, WARP).store(nth, sum);
@@ -334,30 +248,4 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             }
         }
     }
-}
-
-/// The bucket of the item of `rank`, from 1 on, among `N` counts for each lane. It lies behind all if these have too few items.
-///
-/// # Safety
-///
-/// All 32 lanes call it together.
-#[inline(always)]
-pub(super) unsafe fn bucket_of<const N: u32>(counts: Shared<u32>, rank: u32) -> Bucket {
-    let among_lanes = |count: u32, rank: u32| {
-        let through = warp_inclusive_sum(count);
-        let index = warp::ballot(warp::ALL, through < rank).count_ones();
-        let before = warp::reduce_max(warp::ALL, if through < rank { through } else { 0 });
-        Bucket { index, before, count: warp::shuffle(warp::ALL, count, index) }
-    };
-    if N == 1 {
-        return among_lanes(counts.load(lane()), rank);
-    }
-    let of_lane = among_lanes(
-        (0..N / 4).map(|nth| counts.load16(N * lane() + 4 * nth).0.iter().sum::<u32>()).sum(),
-        rank,
-    );
-    // Each lane takes one of that lane's counts.
-    let at = N * of_lane.index + lane();
-    let within = among_lanes(counts.load_below(at, at, N * WARP, 0), rank - of_lane.before);
-    Bucket { index: N * of_lane.index + within.index, before: of_lane.before + within.before, ..within }
 }

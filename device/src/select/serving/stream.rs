@@ -1,12 +1,12 @@
 //! Reading a row that the slots do not hold, and keeping its candidates.
 //!
 //! A warp reads a *turn* of 2 KiB at a time. Its *ring* in shared memory has room for two, so the next is on its way while it filters one. A lane
-//! reads only what it has copied itself, and the loop has no barrier. The rings lie behind the candidates: one stage in each half of the slots.
+//! reads only what it has copied itself, and the loop has no barrier. The rings lie behind the candidates: one *buffer* in each half of the slots.
 
 use super::fill::{BATCH, Vectors};
-use super::sample::{Bound, drawn};
-use super::write::each_bit;
-use super::{Memory, Row, lane, own};
+use super::marks::{KeyTest, each_bit};
+use super::sample::drawn;
+use super::{Memory, Row, lane, shared, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
 use crate::arch::{Vec16, begin_stage, copy, opaque};
@@ -20,13 +20,13 @@ use core::array::from_fn;
 const TURN: u32 = BATCH as u32 * WARP;
 const _: () = assert!(16 * TURN == ServingPlan::TURN_BYTES);
 
-impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// The keys that pass the rings.
-    #[inline(always)]
-    fn streamed(&self) -> Vectors<K> {
-        Vectors::of(&self.window(), self.params.call.key_element_stride == 1 && self.params.plan.readers > 0)
-    }
+/// The words of [`Memory::CUTOFF`]: the test for the turns that keep the ties with the cutoff, and that for the others.
+const WITH_TIES: u32 = 0;
+const WITHOUT_TIES: u32 = 4;
+/// The cutoff, and the vectors with which the former turns begin: the first, and how many.
+const CUTOFF_AND_TURNS: u32 = 8;
 
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
     /// The first vector of the block's turn `nth`. The order of the blocks changes, so that no period of the keys puts the best ones into one block.
     #[inline(always)]
     fn turn(&self, nth: u32) -> u32 {
@@ -35,145 +35,150 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         TURN * (nth * reader.size + place.min(place.wrapping_sub(reader.size)))
     }
 
-    /// This lane's first vector in a stage of its warp's ring.
+    /// This lane's first vector in each buffer of its warp's ring.
     #[inline(always)]
-    fn stage(&self, nth: u32) -> Shared<u32> {
-        let plan = &self.params.plan;
-        let first = nth * plan.capacity + plan.candidates() + 4 * (own() / WARP * TURN + lane());
-        self.slots().slice(first, 4 * (TURN - WARP + 1))
+    fn ring(&self) -> [Shared<u32>; 2] {
+        let (plan, index) = (&self.params.plan, thread_index());
+        let first = plan.candidates() + 4 * (index / WARP * TURN + index % WARP);
+        [first, first + plan.capacity].map(|first| self.slots().slice(first, 4 * (TURN - WARP + 1)))
     }
 
     /// Asks for a turn. Beyond the row's end its last vector is copied again.
     #[inline(always)]
-    fn request(vectors: &Vectors<K>, turn: u32, stage: Shared<u32>) {
-        let (first, keys) = (turn + lane(), u64::from(Vectors::<K>::KEYS));
-        let start = |ahead: u32, vector: u64| {
-            copy::start(stage.slice(4 * ahead, 4), vectors.keys.slice(vector * keys, keys))
-        };
-        if turn + TURN <= vectors.count {
-            (0..BATCH as u32).for_each(|nth| start(nth * WARP, u64::from(first) + u64::from(nth * WARP)));
-        } else if turn < vectors.count {
-            strided(0, opaque(TURN), WARP)
-                .for_each(|ahead| start(ahead, (first + ahead).min(vectors.count - 1).into()));
+    fn request(vectors: &Vectors<K>, turn: u32, buffer: Shared<u32>) {
+        if turn < vectors.count {
+            let first = turn + lane();
+            let per_vector = u64::from(Vectors::<K>::KEYS);
+            let vector = |number: u32| vectors.keys().slice(u64::from(number) * per_vector, u64::MAX);
+            if turn + TURN <= vectors.count {
+                let first = vector(first);
+                for ahead in (0..BATCH as u32).map(|nth| nth * WARP) {
+                    copy::start(
+                        buffer.slice(4 * ahead, 4),
+                        first.slice(u64::from(ahead) * per_vector, per_vector),
+                    );
+                }
+            } else {
+                for ahead in strided(0, opaque(TURN), WARP) {
+                    copy::start(buffer.slice(4 * ahead, 4), vector((first + ahead).min(vectors.count - 1)));
+                }
+            }
         }
         copy::commit();
     }
 
-    /// Fills the rings. [`filter`](Self::filter) follows.
+    /// Fills the rings, and loads the edges. [`filter`](Self::filter) follows.
     #[inline(always)]
     pub(super) fn start_stream(&self) {
-        let (vectors, warp, readers) = (self.streamed(), own() / WARP, self.params.plan.readers);
+        let warp = thread_index() / WARP;
+        let readers = self.params.plan.readers;
         if warp < readers {
-            (0..2).for_each(|nth| Self::request(&vectors, self.turn(warp + nth * readers), self.stage(nth)));
+            let (vectors, [first, second]) = (self.vectors(), self.ring());
+            Self::request(&vectors, self.turn(warp), first);
+            Self::request(&vectors, self.turn(warp + readers), second);
         }
+        if warp == 0 {
+            self.afresh().load_edges();
+        }
+    }
+
+    #[inline(always)]
+    fn cutoff_words(&self) -> Shared<u32> {
+        // SAFETY: `CUTOFF` has twelve words.
+        unsafe { shared(Memory::CUTOFF, 12) }
+    }
+
+    /// Says what the filter keeps. One thread, and a barrier follows.
+    ///
+    /// Ties with the cutoff are kept or dropped a turn at a time. So some more may be kept, but none is dropped that is better than one that is kept.
+    #[inline(always)]
+    pub(super) fn set_cutoff(&self, cutoff: Cutoff<u32>) {
+        let (words, order, vectors) = (self.cutoff_words(), &self.params.order, self.vectors());
+        KeyTest::up_to::<K>(cutoff.ordered, order).store(words, WITH_TIES);
+        let mut turns_with_ties = [0, u32::MAX];
+        if cutoff.preference != u32::MAX {
+            let better = cutoff.ordered.checked_sub(1);
+            better
+                .map_or(KeyTest::NEVER, |better| KeyTest::up_to::<K>(better, order))
+                .store(words, WITHOUT_TIES);
+            let (first, count) =
+                self.preference().vectors_within(cutoff.preference, vectors.head, Vectors::<K>::KEYS);
+            turns_with_ties = if first < vectors.count { [first - first % TURN, count] } else { [0, 0] };
+        }
+        let [first, count] = turns_with_ties;
+        words.store16(CUTOFF_AND_TURNS, Vec16([cutoff.ordered, cutoff.preference, first, count]));
     }
 
     /// Puts the candidates of this block's turns into the slots, and counts them, also those that find no slot.
-    ///
-    /// Ties with the bound are kept or dropped a turn at a time. So some more may be kept, but none is dropped that is better than one that is kept.
     #[inline(always)]
-    pub(super) fn filter(&self, bound: Bound) {
+    pub(super) fn filter(&self) {
         begin_stage!("filter");
-        // Later steps load it from there, and leave their registers to the loop.
-        self.group.record([bound.least, bound.greatest, (bound.cutoff == Cutoff::ALL).into(), 0]);
-        let (plan, order, cutoff) = (&self.params.plan, &self.params.order, bound.cutoff);
-        let (vectors, per_vector, preference) = (self.streamed(), Vectors::<K>::KEYS, self.preference());
-        let (kept, keep) =
-            (self.counter(Memory::KEPT), self.keeper([bound.least, bound.greatest], plan.candidates()));
-        let streamed = vectors.count * per_vector;
-        if self.window().len() > streamed {
-            let index_of = |edge| if edge < vectors.head { edge } else { edge + streamed };
-            self.each_loose::<BATCH>(self.window().len() - streamed, index_of, |ordered, preference| {
-                if cutoff.admits(ordered, preference) {
-                    keep(kept.fetch_add(0, 1), ordered, preference);
-                }
-            });
+        let warp = thread_index() / WARP;
+        if warp == 0 || self.vectors().count == 0 {
+            let Vec16([ordered, preference, ..]) = self.cutoff_words().load16(CUTOFF_AND_TURNS);
+            self.afresh().filter_edges(Cutoff { ordered, preference });
         }
-        // Without a factor, ordered keys are compared.
-        let test_of = |greatest| {
-            order.within(greatest, if K::BYTES == 2 { 0xffff } else { 0 }).unwrap_or([0, 0, greatest])
-        };
-        let (has_mask, mut test, mut nth) =
-            (self.window().mask.is_there, test_of(cutoff.ordered), own() / WARP);
-        let mut turns =
-            [if nth < plan.readers { self.turn(nth) } else { u32::MAX }, self.turn(nth + plan.readers)];
-        let (mut stage, mut is_second) = (self.stage(0), false);
-        // Only the last turn of a block can lie behind the row.
-        while turns[0] < vectors.count {
-            let turn = turns[0];
-            let index_of = |number: u32| vectors.head + number * per_vector;
-            let mut is_dropped = false;
-            if cutoff.preference != u32::MAX {
-                let preferred = if preference.is_reversed() {
-                    index_of(vectors.count.min(turn + TURN)) - 1
-                } else {
-                    index_of(turn)
-                };
-                let (greatest, is_before_all) = cutoff
-                    .ordered
-                    .overflowing_sub((preference.of_index(preferred) > cutoff.preference).into());
-                (test, is_dropped) = (test_of(opaque(greatest)), is_before_all);
-            }
-            copy::wait::<1>();
-            let batch: [Vec16; BATCH] = from_fn(|nth| stage.load16(4 * WARP * nth as u32));
-            let marked = |test: &dyn Fn(u32, u32) -> bool| {
-                let is_marked = |nth: usize| {
-                    test(batch[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4], nth as u32)
-                };
-                (0..BATCH * K::PER_VEC16)
-                    .fold(0u32, |marks, nth| if is_marked(nth) { marks | 1 << nth } else { marks })
-            };
-            let [factor, addend, most] = test;
-            let mut marks = if is_dropped {
-                0
-            } else if factor != 0 {
-                let factors = [opaque(factor << (32 - 8 * K::BYTES)), factor];
-                marked(&|word, nth| word.wrapping_mul(factors[nth as usize % 2]).wrapping_add(addend) <= most)
-            } else {
-                let passes = |key| (order.ordered(key) <= most) & !order.skips(key);
-                marked(&|word, nth| passes(Vectors::<K>::key_of(opaque(word), nth)))
-            };
-            let first = turn + lane();
-            if turn + TURN > vectors.count {
-                marks &= !u32::MAX
-                    .unbounded_shl(opaque(vectors.count.saturating_sub(first)).div_ceil(WARP) * per_vector);
-            }
-            if has_mask {
-                let mask = self.window().mask;
-                let bits = [0, 1, 2, 3]
-                    .map(|nth| mask.bits(index_of((first + nth * WARP).min(vectors.count - 1)), per_vector));
-                marks &= (0..BATCH).fold(0, |all, nth| {
-                    all | (bits[nth] & ((1 << per_vector) - 1)) << (nth as u32 * per_vector)
-                });
-            }
-            let mut at = if marks == 0 { 0 } else { kept.fetch_add(0, marks.count_ones()) };
-            each_bit(marks, |bit| {
-                let ahead = bit + opaque(bit / per_vector) * ((WARP - 1) * per_vector);
-                let key = (stage.cast::<K>().load(ahead).widen() as u32) << (32 - 8 * K::BYTES);
-                keep(at, order.ordered(key), preference.of_index(index_of(first) + ahead));
-                at += 1;
-            });
-            nth += plan.readers;
-            turns = [turns[1], self.turn(nth + plan.readers)];
-            Self::request(&vectors, turns[1], stage);
-            (stage, is_second) = (
-                stage
-                    .slice(if is_second { plan.capacity.wrapping_neg() } else { plan.capacity }, stage.len()),
-                !is_second,
-            );
+        if warp < self.params.plan.readers {
+            self.afresh().filter_turns(warp);
         }
     }
 
-    /// What counts a candidate, and puts its ordered key and its preference into a slot if that lies below `end`.
+    /// Filters the block's turn `nth`, and the warp's further ones.
     #[inline(always)]
-    pub(super) fn keeper(&self, range: [u32; 2], end: u32) -> impl Fn(u32, u32, u32) {
-        let (slots, count) = (self.slots(), self.counting(range));
-        move |at, ordered, preference| {
-            count(ordered);
-            if at < end {
-                slots.store(at, ordered);
-                slots.store(self.params.plan.capacity + at, preference);
+    fn filter_turns(&self, mut nth: u32) {
+        let (plan, order) = (&self.params.plan, &self.params.order);
+        let (vectors, per_vector) = (self.vectors(), Vectors::<K>::KEYS);
+        let cutoff_words = self.cutoff_words();
+        let Vec16([.., first_with_ties, with_ties]) = cutoff_words.load16(CUTOFF_AND_TURNS);
+        let (kept, keep) = (self.counter(Memory::KEPT), self.keeper());
+        let has_mask = self.has_mask();
+        // From a key to the next, the preference rises or falls by one.
+        let [first_preference, next_preference, ..] =
+            self.preference().of_four(vectors.head + lane() * per_vector);
+        let preference_step = opaque(next_preference.wrapping_sub(first_preference));
+        let (mut turn, mut next_turn) = (self.turn(nth), self.turn(nth + plan.readers));
+        let [mut buffer, mut next_buffer] = self.ring();
+        // Only the last turn of a block can lie behind the row.
+        while turn < vectors.count {
+            let keeps_ties = turn.wrapping_sub(first_with_ties) < with_ties;
+            let test = KeyTest::load(cutoff_words, if keeps_ties { WITH_TIES } else { WITHOUT_TIES });
+            copy::wait::<1>();
+            let mut marks = test.marks::<K>(from_fn(|nth| buffer.load16(4 * WARP * nth as u32)), order);
+            if has_mask | (turn + TURN > vectors.count) {
+                marks &= self.afresh().keys_that_are_there(turn);
             }
+            if marks != 0 {
+                let mut at = kept.fetch_add(0, marks.count_ones());
+                let of_turn =
+                    (turn * per_vector).wrapping_mul(preference_step).wrapping_add(first_preference);
+                each_bit(marks, |bit| {
+                    let ahead = bit + opaque(bit / per_vector) * ((WARP - 1) * per_vector);
+                    let key = (buffer.cast::<K>().load(ahead).widen() as u32) << (32 - 8 * K::BYTES);
+                    keep(at, order.ordered(key), ahead.wrapping_mul(preference_step).wrapping_add(of_turn));
+                    at += 1;
+                });
+            }
+            nth += plan.readers;
+            (turn, next_turn) = (next_turn, self.turn(nth + plan.readers));
+            Self::request(&vectors, next_turn, buffer);
+            (buffer, next_buffer) = (next_buffer, buffer);
         }
+    }
+
+    /// A bit for each of this lane's keys of a turn that lies within the row, and that the mask allows.
+    #[inline(always)]
+    fn keys_that_are_there(&self, turn: u32) -> u32 {
+        let (vectors, per_vector, mask) = (self.vectors(), Vectors::<K>::KEYS, self.window().mask);
+        let first = turn + lane();
+        let of_lane = vectors.count.saturating_sub(first).div_ceil(WARP).min(BATCH as u32);
+        let in_row = !u32::MAX.unbounded_shl(of_lane * per_vector);
+        if !mask.is_there {
+            return in_row;
+        }
+        let bits: [u32; BATCH] = from_fn(|nth| {
+            let vector = (first + nth as u32 * WARP).min(vectors.count - 1);
+            mask.bits(vectors.head + vector * per_vector, per_vector) & ((1 << per_vector) - 1)
+        });
+        in_row & (0..BATCH).fold(0, |all, nth| all | bits[nth] << (nth as u32 * per_vector))
     }
 }

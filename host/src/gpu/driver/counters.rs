@@ -7,10 +7,9 @@ use cluster_topk_abi::params::ServingPlan;
 use cudarc::driver::{CudaContext, result};
 use std::sync::Arc;
 
-/// Enough for the most rows that a launch splits.
-const BYTES: u64 = ServingPlan::MAX_BLOCKS as u64 / 2 * ServingPlan::COUNTER_BYTES;
+const BYTES: u64 = ServingPlan::counter_bytes(Counters::SLABS);
 
-/// 8 KiB of device memory that is zeroed once, and that every call leaves zero.
+/// 8 KiB of device memory that is zeroed once, and that every call leaves ready for the next, even one whose lengths change while it runs.
 ///
 /// A launch that divides rows by their lengths counts its blocks in the workspace, so a fill of that runs in front of it. An engine
 /// [with these counters](Gpu::with_counters) needs no fill. Clones share the memory.
@@ -24,6 +23,9 @@ struct Allocation {
 }
 
 impl Counters {
+    /// The most rows that a launch splits.
+    pub(in crate::gpu) const SLABS: u64 = ServingPlan::MAX_BLOCKS as u64 / 2;
+
     /// New ones, for the engines in the context of `gpu`. Make them outside of captures. It does not wait for the engine's stream.
     ///
     /// # Errors

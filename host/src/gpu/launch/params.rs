@@ -4,9 +4,10 @@ use super::map_indices;
 use super::planned::{Planned, Selection};
 use super::steps::{Job, Part};
 use crate::error::Error;
+use crate::gpu::Counters;
 use crate::gpu::lower::{Lowered, lower};
 use cluster_topk_abi::params::{
-    CollectParams, GroupOrderParams, KernelParams, KthParams, LaunchParams, MapParams, OrderParams,
+    CollectParams, GroupOrderParams, Handover, KernelParams, KthParams, LaunchParams, MapParams, OrderParams,
     ServingParams, Step, WriteParams,
 };
 
@@ -84,13 +85,12 @@ impl<'p> LoweredCall<'p> {
         let call = choice.sort.map_or(call, |sort| OrderParams::of(call, sort.rows, start).selection());
         let launch = if of_warps { choice.warps? } else { choice.launch };
         if let Some(plan) = launch.serving {
-            let addresses = [self.planned.counters.unwrap_or(workspace), workspace + launch.zeroed_bytes];
-            return Some(Params::Serving(ServingParams::of(
-                call,
-                plan,
-                choice.demand.has_options,
-                addresses,
-            )));
+            let slabs = workspace + launch.zeroed_bytes;
+            let handover = match self.planned.counters {
+                Some(counters) => Handover { counters, lasting_slabs: Counters::SLABS, slabs },
+                None => Handover { counters: workspace, lasting_slabs: 0, slabs },
+            };
+            return Some(Params::Serving(ServingParams::of(call, plan, choice.demand.has_options, handover)));
         }
         let call = if choice.demand.has_options { call.with_options() } else { call };
         Some(Params::Select(KernelParams {

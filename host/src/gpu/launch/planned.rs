@@ -149,6 +149,7 @@ fn demand_of(call: &DeviceCall, shape: &DeviceShape, around: Around) -> Demand {
         by_index: has_options && call.contract.is_by_index(),
         has_absent_keys: has_options && (call.eligible.mask.is_some() || call.eligible.skipped != 0),
         by_magnitude: has_options && call.eligible.by_magnitude,
+        has_usual_rows: call.has_usual_rows(shape),
         around,
         mean_length: matches!(call.segments, SegmentsForm::Ragged { .. })
             .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),

@@ -14,6 +14,7 @@ mod shape;
 mod shapes_agree;
 #[cfg(test)]
 mod tests;
+mod usual_rows;
 
 pub use params::{Lowered, lower};
 pub use shape::DeviceShape;

@@ -86,7 +86,8 @@ pub(super) fn launch(
     // The peers of a row that one block has in its registers leave at once, so the general path must not need them either.
     let (in_registers, alone_len) =
         (threads * UsualRows::KEYS_OF_THREAD, if are_adjacent { held } else { held.min(candidates) });
-    let may_be_usual = are_adjacent
+    let may_be_usual = demand.has_usual_rows
+        && are_adjacent
         && !is_ordered
         && (demand.lengths_vary || share <= in_registers)
         && (width == 1 || alone_len >= in_registers.min(len));
@@ -107,7 +108,7 @@ pub(super) fn launch(
         held,
         capacity,
         readers,
-        slab: if is_divided { (2 * needs(shared_sample.step)).min(capacity) } else { 0 },
+        slab: if is_divided { (2 * needs(shared_sample.step)).next_multiple_of(4).min(capacity) } else { 0 },
         buckets,
         sample: fitted(&|all| all <= candidates),
         shared_sample,
@@ -123,6 +124,6 @@ fn sample(k: u32, step: u32) -> Sample {
 
 /// The candidates that it leaves, with as much to spare, or a turn of ties. The search for the bound has some slack, and sampled keys share columns.
 fn needs(Sample { step, rank }: Sample, threads: u32, turn_keys: u32) -> u32 {
-    (rank * 9 / 8 + rank * rank / (6 * threads)) * step
+    (rank + Sample::slack(rank) + rank * rank / (6 * threads)) * step
         + ((4 * rank.isqrt() + 6) * step).max(turn_keys + step)
 }

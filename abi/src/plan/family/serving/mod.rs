@@ -4,7 +4,7 @@ mod estimate;
 mod layout;
 
 use super::{Candidate, Demand, DeviceLimits, Form, Launch, LaunchShape, Planner, warp};
-use crate::params::{Assignment, LaunchParams, ServingPlan};
+use crate::params::{Assignment, LaunchParams, ServingPlan, Start};
 use crate::policy::ServingMemory;
 
 /// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too long for a warp.
@@ -55,6 +55,7 @@ pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &D
     let are_few = rows <= most_rows && rows * u64::from(demand.len()) < 1 << 41;
     (!is_divided || are_few && demand.len() > plan.alone_len && shape.blocks > 1).then_some(())?;
     let slabs = if is_divided { rows.min((shape.blocks / 2).into()) } else { 0 };
+    let counter_bytes = if is_divided { ServingPlan::counter_bytes(slabs) } else { 0 };
     let [time, mixed_time] = estimate::times(shape, &plan, demand, &planner.limits);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
     let divides = is_divided && (demand.lengths_vary || planner.gathering_width(demand).is_none());
@@ -64,12 +65,22 @@ pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &D
         || demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
     Some(Launch {
         serving: Some(plan),
-        workspace_bytes: slabs * (ServingPlan::COUNTER_BYTES + 8 * u64::from(plan.slab)),
-        zeroed_bytes: slabs * ServingPlan::COUNTER_BYTES,
+        workspace_bytes: counter_bytes + slabs * 8 * u64::from(plan.slab),
+        zeroed_bytes: counter_bytes,
         mixed_time,
         is_trusted: if planner.forced.is_some() { is_usual } else { (is_usual || divides) && !is_small },
         ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), time)
     })
+}
+
+/// Whether the launch may compete for a plain call: every row takes the usual path, which is the one that was timed. The estimates of the other
+/// kernels for `short` rows are guesses that hold only beside each other, so there all rows must also run at once.
+pub(crate) fn suits_plain_call(launch: &Launch, demand: &Demand, short: bool) -> bool {
+    match launch.serving.map(|plan| plan.start) {
+        Some(Start::Early) => demand.len() > ServingPlan::WARP_LEN,
+        Some(Start::AfterLength) => !short,
+        Some(Start::General) | None => false,
+    }
 }
 
 /// If most rows are short, a launch of warps that takes these from a launch of single `blocks`. Few are left then, so a block looks at several.

@@ -18,7 +18,8 @@ mod tile;
 
 use super::Memory;
 use super::group::Group;
-use super::write::{each_bit, rank_undecided};
+use super::list::rank_undecided;
+use super::marks::each_bit;
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;

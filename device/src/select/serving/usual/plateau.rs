@@ -3,7 +3,7 @@
 
 use super::super::fill::Extremes;
 use super::super::group::Group;
-use super::super::{Memory, lane, own, shared};
+use super::super::{Memory, lane, shared, thread_index};
 use super::splitter::Splitter;
 use super::tile::Tile;
 use crate::arch::thread::WARP;
@@ -43,7 +43,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         return None;
     }
     let [better, ties] = tile.compared(named.least);
-    let ties = ties & Tile::<K>::before(len.saturating_sub(own() / WARP * WARP * UsualRows::KEYS_OF_THREAD));
+    let ties = ties
+        & Tile::<K>::before(len.saturating_sub(thread_index() / WARP * WARP * UsualRows::KEYS_OF_THREAD));
     let (before, of_block) =
         Team::<THREADS, false>::new().sums(better.count_ones() << 16 | ties.count_ones());
     let (before, of_warp) =
@@ -54,7 +55,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let (mut all, mut ahead) = ([of_block >> 16, of_block & 0xffff], [0; 2]);
     if group.has_peers() {
         let record = shared::<u32>(Memory::SPLIT, 4);
-        if own() == 0 {
+        if thread_index() == 0 {
             record.store16(0, Vec16([all[0], all[1], 0, 0]));
         }
         group.sync();

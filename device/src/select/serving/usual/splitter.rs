@@ -1,6 +1,7 @@
 //! The bucket of the k-th key. One warp of each block finds it, in two steps of 32 counts.
 
 use super::super::Memory;
+use super::super::buckets::sum_of_part;
 use super::super::group::Group;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
@@ -50,10 +51,7 @@ impl Splitter {
         let (is_first_warp, lane) = (thread::index() < WARP, thread::index() % WARP);
         block::sync();
         if is_first_warp {
-            // Each lane begins with other banks.
-            let four =
-                |nth: u32| histogram().load16(WARP * lane + (lane + nth) % 8 * 4).0.iter().sum::<u32>();
-            coarse.store(lane, (0..8).map(four).sum());
+            coarse.store(lane, sum_of_part(histogram(), lane));
         }
         if group.has_peers() {
             group.sync();

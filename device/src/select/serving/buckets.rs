@@ -1,0 +1,137 @@
+//! The buckets of a histogram, and the search for a rank among their counts.
+
+use super::fill::EMPTY;
+use super::{Memory, lane};
+use crate::arch::shared::Shared;
+use crate::arch::thread::WARP;
+use crate::arch::{Vec16, opaque, warp};
+use crate::primitives::{Bucket, warp_inclusive_sum};
+use cluster_topk_abi::params::WordOrder;
+use core::hint::select_unpredictable;
+
+/// The value of an item if the search goes by the preferences of the key `tied`.
+#[inline(always)]
+pub(super) fn among_ties(tied: u32, ordered: u32, preference: u32) -> u32 {
+    let of_tie = preference.saturating_add(1);
+    if ordered == tied {
+        of_tie
+    } else if ordered < tied {
+        0
+    } else {
+        EMPTY
+    }
+}
+
+/// Buckets of equal width over the values `least..=least + span`. The `gap + 1` values up to `least + gap_end` count as one.
+///
+/// Half of all floats lie between −1 and 1, and few keys do. So all but the highest powers of two share a bucket with zero.
+pub(super) struct Buckets {
+    least: u32,
+    span: u32,
+    gap_end: u32,
+    gap: u32,
+    shift: u32,
+}
+
+impl Buckets {
+    /// A gap can leave most keys in one bucket, pass after pass, so only early passes over keys have one.
+    #[inline(always)]
+    pub(super) fn of(least: u32, greatest: u32, order: &WordOrder, has_gap: bool, buckets: u32) -> Self {
+        let (zero, kept) = (order.zero, if has_gap { order.kept_around_zero } else { u32::MAX });
+        let (span, below, above) =
+            (greatest.wrapping_sub(least), zero.wrapping_sub(least), greatest.wrapping_sub(zero));
+        let reach = if below <= span { below.max(above).saturating_sub(kept) } else { 0 };
+        let gap = below.min(reach) + above.min(reach);
+        let shift = buckets.leading_zeros().saturating_add(1).saturating_sub((span - gap).leading_zeros());
+        Self { least, span, gap_end: below.wrapping_add(above.min(reach)), gap, shift }
+    }
+
+    /// Stores them in eight words.
+    #[inline(always)]
+    pub(super) fn store(&self, words: Shared<u32>) {
+        words.store16(0, Vec16([self.least, self.span, self.gap_end, self.gap]));
+        words.store(4, self.shift);
+    }
+
+    #[inline(always)]
+    pub(super) fn load(words: Shared<u32>) -> Self {
+        let Vec16([least, span, gap_end, gap]) = words.load16(0);
+        Self { least, span, gap_end, gap, shift: words.load(4) % 32 }
+    }
+
+    /// The least and the greatest value of all buckets.
+    #[inline(always)]
+    pub(super) fn range(&self) -> (u32, u32) {
+        (self.least, self.least.wrapping_add(self.span))
+    }
+
+    /// The bucket of a value within the range.
+    #[inline(always)]
+    pub(super) fn bucket(&self, value: u32) -> u32 {
+        let offset = value.wrapping_sub(self.least);
+        offset.min(offset.max(self.gap_end).wrapping_sub(self.gap)).wrapping_shr(self.shift)
+    }
+
+    /// The counter of `value` among all of the block: that of its bucket, or one that nobody reads. To count under a condition would take a branch.
+    #[inline(always)]
+    pub(super) fn counter(&self, value: u32) -> u32 {
+        let (first, is_within) =
+            ((Memory::HISTOGRAM - Memory::COUNTERS) / 4, value.wrapping_sub(self.least) <= self.span);
+        opaque(select_unpredictable(is_within, self.bucket(value), Memory::IGNORED.wrapping_sub(first)))
+            .wrapping_add(first)
+    }
+
+    /// The least and the greatest value of a bucket.
+    #[inline(always)]
+    pub(super) fn values(&self, bucket: u32) -> (u32, u32) {
+        let last = self.span - self.gap;
+        let first = bucket.wrapping_shl(self.shift).min(last);
+        let last = (first | !u32::MAX.wrapping_shl(self.shift)).min(last);
+        let opened = |offset: u32, is_behind| {
+            self.least.wrapping_add(if is_behind { offset + self.gap } else { offset })
+        };
+        let gap_start = self.gap_end.wrapping_sub(self.gap);
+        (opened(first, first > gap_start), opened(last, last >= gap_start))
+    }
+}
+
+/// The sum of the 32 counts of part `lane`, among 32 such parts.
+#[inline(always)]
+pub(super) fn sum_of_part(counts: Shared<u32>, lane: u32) -> u32 {
+    // Each lane begins with other banks.
+    let four = |nth: u32| counts.load16(WARP * lane + (lane + nth) % 8 * 4).0.iter().sum::<u32>();
+    (0..8).map(four).sum()
+}
+
+/// The lane of the item of `rank`, from 1 on, if each has `count` items. It is 32 if they have too few.
+///
+/// # Safety
+///
+/// All 32 lanes call it together.
+#[inline(always)]
+pub(super) unsafe fn among_lanes(count: u32, rank: u32) -> Bucket {
+    let through = warp_inclusive_sum(count);
+    let index = warp::ballot(warp::ALL, through < rank).count_ones();
+    let before = warp::reduce_max(warp::ALL, if through < rank { through } else { 0 });
+    Bucket { index, before, count: warp::shuffle(warp::ALL, count, index) }
+}
+
+/// The bucket of the item of `rank`, from 1 on, among `N` counts for each lane. It lies behind all if these have too few items.
+///
+/// # Safety
+///
+/// All 32 lanes call it together.
+#[inline(always)]
+pub(super) unsafe fn bucket_of<const N: u32>(counts: Shared<u32>, rank: u32) -> Bucket {
+    if N == 1 {
+        return among_lanes(counts.load(lane()), rank);
+    }
+    let of_lane = among_lanes(
+        (0..N / 4).map(|nth| counts.load16(N * lane() + 4 * nth).0.iter().sum::<u32>()).sum(),
+        rank,
+    );
+    // Each lane takes one of that lane's counts.
+    let at = N * of_lane.index + lane();
+    let within = among_lanes(counts.load_below(at, at, N * WARP, 0), rank - of_lane.before);
+    Bucket { index: N * of_lane.index + within.index, before: of_lane.before + within.before, ..within }
+}

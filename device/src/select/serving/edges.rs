@@ -1,0 +1,47 @@
+//! The keys of a streamed row that lie before and behind its vectors: at most 14, or all if it has no vectors. Real lengths mostly leave some.
+
+use super::fill::{BATCH, Vectors, load_key};
+use super::{Memory, Row, shared, thread_index};
+use crate::arch::shared::Shared;
+use crate::primitives::ordered_key::Key;
+use crate::stages::cutoff::Cutoff;
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+    /// If the row has vectors, the first threads of its first block take an edge each. Calls `each` with the index of this thread's, and with
+    /// its word of shared memory.
+    #[inline(always)]
+    fn with_own_edge(&self, each: impl FnOnce(u32, Shared<u32>)) {
+        let (vectors, nth) = (self.vectors(), thread_index());
+        let index = if nth < vectors.head { nth } else { nth + vectors.count * Vectors::<K>::KEYS };
+        if vectors.count > 0 && self.reader().rank == 0 && index < self.window().len() {
+            // SAFETY: `EDGES` has 16 words, and less than a vector lies on either side of the vectors.
+            each(index, unsafe { shared(Memory::EDGES + 4 * nth, 1) });
+        }
+    }
+
+    /// Loads them beside the sample, so that the filter waits for nothing. The first warp.
+    #[inline(always)]
+    pub(super) fn load_edges(&self) {
+        self.with_own_edge(|index, word| word.store(0, load_key(&self.window(), index)));
+    }
+
+    /// Keeps the edges that are within the cutoff. The first warp, or all if the row has no vectors.
+    #[inline(always)]
+    pub(super) fn filter_edges(&self, cutoff: Cutoff<u32>) {
+        let (kept, keep) = (self.counter(Memory::KEPT), self.keeper());
+        let filter = |ordered, preference| {
+            if cutoff.admits(ordered, preference) {
+                keep(kept.fetch_add(0, 1), ordered, preference);
+            }
+        };
+        if self.vectors().count == 0 {
+            return self.each_loose::<BATCH>(filter);
+        }
+        self.with_own_edge(|index, word| {
+            let (key, order, mask) = (word.load(0), &self.params.order, self.window().mask);
+            if !order.skips(key) && (!mask.is_there || mask.bit(index)) {
+                filter(order.ordered(key), self.preference().of_index(index));
+            }
+        });
+    }
+}

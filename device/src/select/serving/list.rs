@@ -1,0 +1,197 @@
+//! From the splitter to the lists. Each block lists its own items that are better than the splitter, and only the keys of the splitter travel to
+//! the leader, which ranks them.
+//!
+//! Sorted output and the k-th key need all items in one place. The blocks then send their lists to the leader, too.
+
+use super::fill::Slots;
+use super::marks::each_bit;
+use super::search::Splitter;
+use super::{Memory, Row, lane, shared, thread_index};
+use crate::arch::shared::Shared;
+use crate::arch::thread::WARP;
+use crate::arch::{begin_stage, block, opaque, warp};
+use crate::output::row::Part;
+use crate::primitives::ordered_key::Key;
+use crate::primitives::set::Set;
+use crate::primitives::strided;
+
+/// What a block has to write.
+#[derive(Clone, Copy)]
+pub(super) struct Listed {
+    /// The items in its list.
+    pub(super) part: Part,
+    /// The items of the splitter that it has got, and how many of these are selected. They follow its own.
+    pub(super) undecided: u32,
+    pub(super) wanted: u32,
+}
+
+impl Listed {
+    /// That of a block that leaves the row to others.
+    pub(super) const NOTHING: Self = Self::decided(Part { first: 1, len: 0, all: 0 });
+
+    #[inline(always)]
+    const fn decided(part: Part) -> Self {
+        Self { part, undecided: 0, wanted: 0 }
+    }
+
+    /// The block with the first item also finishes the row, even an empty one.
+    #[inline(always)]
+    pub(super) fn has_work(&self) -> bool {
+        self.part.len > 0 || self.part.first == 0
+    }
+}
+
+impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
+    /// The preferences of the items that this block writes.
+    #[inline(always)]
+    pub(super) fn listed(&self) -> Shared<u32> {
+        let memory = &self.params.plan.memory;
+        // SAFETY: `list` ends where `slots` begins.
+        unsafe { shared(memory.list, (memory.slots - memory.list) / 4) }
+    }
+
+    /// The items of the splitter: a value, and behind it a preference.
+    #[inline(always)]
+    pub(super) fn undecided(&self) -> Shared<u64> {
+        // SAFETY: `UNDECIDED` has room for as many as any block ranks.
+        unsafe { shared(Memory::UNDECIDED, Memory::ranked(THREADS)) }
+    }
+
+    /// Lists the first keys, if all keys are selected, or none.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, and the block has the row to itself.
+    #[inline(always)]
+    pub(super) unsafe fn list_first(&self) -> Listed {
+        let (count, preference, list) = (self.window().selected(), self.preference(), self.listed());
+        strided(thread_index(), count, THREADS).for_each(|at| list.store(at, preference.of_index(at)));
+        block::sync();
+        Listed::decided(Part::whole(count))
+    }
+
+    /// Lists the `all` best items of the group, the last of which lies in the splitter.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the group call it together, with the splitter that has been found in these slots.
+    #[inline(always)]
+    pub(super) unsafe fn list(&self, slots: Slots, splitter: Splitter, all: u32) -> Listed {
+        begin_stage!("list");
+        if slots.are_adjacent {
+            self.list_held(slots, &splitter);
+        } else {
+            let (values, place) = (self.slots(), self.placer(&splitter, all));
+            let preferences = values.slice(self.params.plan.capacity, slots.count);
+            strided(thread_index(), slots.count, THREADS)
+                .for_each(|at| place(values.load(at), preferences.load(at)));
+            self.each_unread(slots, &splitter, place);
+        }
+        let (group, list) = (self.group, self.listed());
+        // The leader's items come first, with those of the splitter.
+        let first = (splitter.rank + splitter.better_ahead).min(all);
+        let own_items = || self.counter(Memory::LISTED).load(0).min(all - first);
+        let sends = group.rank > 0 && self.is_gathered();
+        if sends {
+            block::sync();
+            strided(thread_index(), own_items(), THREADS)
+                .for_each(|at| group.send(list, first + at, list.load(at)));
+        }
+        group.sync();
+        if group.rank > 0 {
+            return Listed::decided(Part {
+                first: first.max(1),
+                len: if sends { 0 } else { own_items() },
+                all,
+            });
+        }
+        let undecided = splitter.count.min(Memory::ranked(THREADS));
+        Listed { part: Part { first: 0, len: own_items(), all }, undecided, wanted: splitter.rank }
+    }
+
+    /// What lists an item, sends it to the leader or drops it, by its value and its preference.
+    ///
+    /// # Safety
+    ///
+    /// As for [`list`](Self::list).
+    #[inline(always)]
+    unsafe fn placer(&self, splitter: &Splitter, all: u32) -> impl Fn(u32, u32) {
+        let (list, listed) = (self.listed(), self.counter(Memory::LISTED));
+        let (undecided, sent) = (self.undecided(), self.counter(Memory::SENT));
+        // Keys that are read again may have changed, so no count of the search can be trusted here.
+        move |value, preference| {
+            if value < splitter.least {
+                let at = listed.fetch_add(0, 1);
+                if at < all {
+                    list.store(at, preference);
+                }
+            } else if value <= splitter.greatest {
+                let at = splitter.ahead + sent.fetch_add(0, 1);
+                if at < undecided.len() {
+                    self.group.send(undecided, at, u64::from(value) << 32 | u64::from(preference));
+                }
+            }
+        }
+    }
+
+    /// Few of all keys are selected, so a thread marks many slots before it looks at single ones.
+    ///
+    /// # Safety
+    ///
+    /// As for [`list`](Self::list).
+    #[inline(always)]
+    unsafe fn list_held(&self, slots: Slots, splitter: &Splitter) {
+        let (values, list, preference) = (self.slots(), self.listed(), self.preference());
+        let preference_of = |at| preference.of_index(slots.first.wrapping_add(at));
+        for first in strided(4 * thread_index(), slots.count, 32 * THREADS) {
+            // A bit for each of up to 32 slots. Those of the last four are the lowest.
+            let (mut better, mut within) = (0u32, 0u32);
+            let mut last = first;
+            for at in strided(first, slots.count.min(first + 32 * THREADS), 4 * THREADS) {
+                let four = values.load16(at).0;
+                better = better << 4 | Set::matching(&four, |value| value < splitter.least).low_word();
+                within = within << 4 | Set::matching(&four, |value| value <= splitter.greatest).low_word();
+                last = at;
+            }
+            let slot_of = |bit: u32| last + bit - opaque(bit / 4) * (4 * THREADS + 4);
+            let mut next = self.counter(Memory::LISTED).fetch_add(0, better.count_ones());
+            each_bit(better, |bit| {
+                list.store(next, preference_of(slot_of(bit)));
+                next += 1;
+            });
+            each_bit(within & !better, |bit| {
+                let item =
+                    u64::from(values.load(slot_of(bit))) << 32 | u64::from(preference_of(slot_of(bit)));
+                let at = splitter.ahead + self.counter(Memory::SENT).fetch_add(0, 1);
+                self.group.send(self.undecided(), at, item);
+            });
+        }
+    }
+}
+
+/// Calls `each` with the rank, the place and the preference of the `wanted` best of `count` items. No thread gets more than one of them.
+///
+/// # Safety
+///
+/// All threads of the block call it together, and there are no more items than threads.
+#[inline(always)]
+pub(super) unsafe fn rank_undecided<const THREADS: u32>(
+    undecided: Shared<u64>,
+    count: u32,
+    wanted: u32,
+    mut each: impl FnMut(u32, u32, u32),
+) {
+    begin_stage!("rank");
+    // Eight lanes for each item. They take turns at getting it.
+    for first in strided(thread_index() / WARP * 4, count, const { THREADS / 8 }) {
+        let (at, helper) = (first + lane() / 8, lane() % 8);
+        let item = undecided.load(at.min(count - 1));
+        let before = strided(helper, count, 8).map(|other| u32::from(undecided.load(other) < item)).sum();
+        let rank = [1, 2, 4]
+            .into_iter()
+            .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::ALL, sum, lanes));
+        if helper == first / const { THREADS / 8 } && at < count && rank < wanted {
+            each(rank, at, item as u32);
+        }
+    }
+}

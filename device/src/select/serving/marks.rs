@@ -1,0 +1,94 @@
+//! Which keys of a turn are within the bound. That is most of what a streamed key costs, so the usual orders have tests of two or three instructions.
+
+use super::fill::{BATCH, Vectors};
+use crate::arch::compare::{highest_bit, push_at_most, push_not_less};
+use crate::arch::shared::Shared;
+use crate::arch::{Vec16, opaque};
+use crate::primitives::ordered_key::Key;
+use cluster_topk_abi::params::WordOrder;
+use core::array::from_fn;
+
+/// A test of keys. It passes through shared memory, so its kind is a word.
+#[derive(Clone, Copy)]
+pub(super) struct KeyTest {
+    kind: u32,
+    factor: u32,
+    addend: u32,
+    limit: u32,
+}
+
+/// The key, as an `f32`, is not less than the limit.
+const FLOAT: u32 = 0;
+/// `key × factor + addend` is at most the limit.
+const INTERVAL: u32 = 1;
+/// The key is not absent, and its ordered key is at most the limit.
+const ORDERED: u32 = 2;
+const NEVER: u32 = 3;
+
+impl KeyTest {
+    /// No key passes.
+    pub(super) const NEVER: Self = Self { kind: NEVER, factor: 0, addend: 0, limit: 0 };
+
+    /// The cheapest test for the keys up to the ordered key `greatest`.
+    #[inline(always)]
+    pub(super) fn up_to<K: Key>(greatest: u32, order: &WordOrder) -> Self {
+        let unused = if K::BYTES == 2 { 0xffff } else { 0 };
+        if let Some(least) = order.least_float(greatest) {
+            Self { kind: FLOAT, limit: least.to_bits(), ..Self::NEVER }
+        } else if let Some([factor, addend, limit]) = order.within(greatest, unused) {
+            Self { kind: INTERVAL, factor, addend, limit }
+        } else {
+            Self { kind: ORDERED, limit: greatest, ..Self::NEVER }
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn store(self, words: Shared<u32>, at: u32) {
+        words.store16(at, Vec16([self.kind, self.factor, self.addend, self.limit]));
+    }
+
+    #[inline(always)]
+    pub(super) fn load(words: Shared<u32>, at: u32) -> Self {
+        let Vec16([kind, factor, addend, limit]) = words.load16(at);
+        Self { kind, factor, addend, limit }
+    }
+
+    /// A bit for each key of a lane's vectors that passes.
+    #[inline(always)]
+    pub(super) fn marks<K: Key>(self, batch: [Vec16; BATCH], order: &WordOrder) -> u32 {
+        let word_of = |nth: usize| batch[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4];
+        let keys = 0..BATCH * K::PER_VEC16;
+        let fours = (0..keys.end / 4).rev();
+        // The kinds are compared one by one, the usual first. Without `opaque` the compiler would search among them.
+        if self.kind == INTERVAL {
+            // The factor also moves the lower key of a word to the highest bits.
+            let factors = [opaque(self.factor << (32 - 8 * K::BYTES)), self.factor];
+            let value = |nth: usize| word_of(nth).wrapping_mul(factors[nth % 2]).wrapping_add(self.addend);
+            fours.fold(0, |marks, four| push_at_most(marks, from_fn(|nth| value(4 * four + nth)), self.limit))
+        } else if opaque(self.kind) == FLOAT {
+            let value = |nth: usize| f32::from_bits(Vectors::<K>::key_of(word_of(nth), nth as u32));
+            let least = f32::from_bits(self.limit);
+            fours.fold(0, |marks, four| push_not_less(marks, from_fn(|nth| value(4 * four + nth)), least))
+        } else if self.kind == ORDERED {
+            keys.fold(0, |marks, nth| {
+                // Opaque, so that none of this is computed ahead of the branches.
+                let key = Vectors::<K>::key_of(opaque(word_of(nth)), nth as u32);
+                if (order.ordered(key) <= self.limit) & !order.skips(key) { marks | 1 << nth } else { marks }
+            })
+        } else {
+            0
+        }
+    }
+}
+
+/// Calls `each` with the number of each bit that is set.
+#[inline(always)]
+pub(super) fn each_bit(mut bits: u32, mut each: impl FnMut(u32)) {
+    while bits != 0 {
+        let bit = highest_bit(bits);
+        // SAFETY: a bit is set, and a word has 32.
+        unsafe { core::hint::assert_unchecked(bit < 32) };
+        each(bit);
+        bits ^= 1 << bit;
+    }
+}
