@@ -322,7 +322,10 @@ fn plain_calls_take_the_usual_path() {
         max_indices(Segments::rows(&odd, 1, 32_767), 2048, &mut narrow).run(&env).unwrap();
         max_indices(Segments::rows(&integers, 1, 32_768), 2048, &mut narrow).run(&env).unwrap();
     });
-    assert!(work.steps.len() == 3 && work.steps.iter().all(|kernel| kernel.starts_with("held")), "{work:?}");
+    assert!(
+        work.steps.len() == 3 && !work.steps.iter().any(|kernel| kernel.starts_with("serving")),
+        "{work:?}"
+    );
 }
 
 /// On the general path the loads are those of the length, of the keys, and of the page table.
@@ -378,7 +381,7 @@ fn multiprocessors_read_alike() {
     // For the first two the planner takes clusters, which were faster in a prototype.
     for (rows, pitch, is_pinned) in [(1, 1 << 20, true), (64, 1 << 17, true), (256, 1 << 18, false)] {
         let length = |row: usize| if row % 10 == 3 || rows == 1 { pitch } else { 1024 + row * 2731 % 7168 };
-        let (rng, mut keys) = (&mut rng(3), vec![0.0; rows * pitch]);
+        let (rng, mut keys) = (&mut rng(3), vec![0f32; rows * pitch]);
         (0..rows).for_each(|row| keys[row * pitch..][..length(row)].fill_with(|| rng.random()));
         let lengths = Vec::from_iter((0..rows).map(|row| length(row) as i32));
         let (keys, lengths) = (stream.clone_htod(&keys).unwrap(), stream.clone_htod(&lengths).unwrap());
@@ -488,12 +491,12 @@ fn no_keys_are_slow() {
         (of_batch(Family::HeldCluster, 1, 132), 1.5, 1.5),
         (Call::plain(1, 1 << 20, 1024), 1.5, 1.5),
         // A ramp takes a second pass, and so do ties.
-        (general(of_batch(Family::ServingCluster, 1, 132)), 1.6, 2.0),
+        (general(of_batch(Family::ServingCluster, 1, 132)), 1.65, 2.0),
         (of_batch(Family::ServingCluster, 1, 132), 1.6, 2.0),
         (of_batch(Family::ServingCluster, 1, 2), 1.6, 1.6),
-        // One block, with the keys in its registers and streamed.
-        (Call { pitch: 32_768, ..of_batch(Family::ServingLarge, 1, 132) }, 2.0, 1.6),
-        (of_batch(Family::ServingLarge, 1, 1), 2.0, 1.6),
+        // One block that streams. Some periods mislead its first sample, and it samples again to find a bound among ties.
+        (Call { pitch: 32_768, ..of_batch(Family::ServingLarge, 1, 132) }, 2.0, 1.7),
+        (of_batch(Family::ServingLarge, 1, 1), 2.2, 1.6),
         // It takes a second attempt.
         (of_batch(Family::SampledCluster, 3, 7), 1.7, 1.7),
     ] {

@@ -4,7 +4,7 @@
 //! pass leaves a few dozen keys in the splitter. Once all keys of the splitter are equal, the slots are rewritten so that further passes go by preference.
 
 use super::buckets::{Buckets, among_ties, bucket_of};
-use super::fill::{Extremes, Slots};
+use super::fill::{EMPTY, Extremes, Slots};
 use super::group::Group;
 use super::{Memory, Row, lane, shared, thread_index};
 use crate::arch::shared::Shared;
@@ -13,6 +13,7 @@ use crate::arch::{Vec16, begin_stage, block, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
 use crate::primitives::{Bucket, strided};
+use core::array::from_fn;
 
 /// The values of the slots among which the item lies.
 #[derive(Clone, Copy)]
@@ -210,42 +211,67 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     unsafe fn tighten(&self, slots: Slots, splitter: &mut Splitter) {
         begin_stage!("tighten");
+        self.group.sync();
+        self.clear_counts();
         loop {
-            self.group.sync();
-            self.clear_counts();
-            let rewrites = splitter.least == splitter.greatest && !splitter.is_tied;
-            let key = splitter.least;
-            if rewrites {
-                *splitter = Splitter {
-                    least: 1,
-                    greatest: self.window().len(),
-                    is_tied: true,
-                    tied: key,
-                    ..*splitter
-                };
+            if splitter.least == splitter.greatest && !splitter.is_tied {
+                self.rewrite_as_ties(slots, splitter);
             }
-            let (within, mut extremes) = (splitter.least..=splitter.greatest, Extremes::NONE);
-            self.each_four(slots, |at, mut values| {
-                let preferences = self.preferences(slots, at, self.preference());
-                if rewrites {
-                    values = core::array::from_fn(|nth| among_ties(key, values[nth], preferences[nth]));
-                    self.slots().store16(at, Vec16(values));
-                }
-                for nth in 0..4 {
-                    if within.contains(&values[nth]) && preferences[nth] < self.window().len() {
-                        extremes.add(values[nth], 0);
-                    }
-                }
-            });
-            // To read the keys for this would take as long as the pass that it may save.
-            if slots.are_unread {
-                extremes = Extremes { least: splitter.least, biased: splitter.greatest };
-            }
+            let extremes = if slots.are_unread {
+                // To read the keys for this would take as long as the pass that it may save.
+                Extremes { least: splitter.least, biased: splitter.greatest }
+            } else {
+                self.extremes_within(slots, splitter)
+            };
             let Extremes { least, biased } = self.group.exchange(extremes);
             (splitter.least, splitter.greatest) = (least, biased.max(least));
             if least < biased || splitter.is_tied {
                 return;
             }
+            // The next exchange overwrites what others may still be reading.
+            self.group.sync();
+        }
+    }
+
+    /// Replaces the values of this thread's slots by those [among the ties](among_ties) with the splitter's one key.
+    #[inline(always)]
+    fn rewrite_as_ties(&self, slots: Slots, splitter: &mut Splitter) {
+        let (key, preference, values) = (splitter.least, self.preference(), self.slots());
+        *splitter =
+            Splitter { least: 1, greatest: self.window().len(), is_tied: true, tied: key, ..*splitter };
+        self.each_four(slots, |at, keys| {
+            let preferences = self.preferences(slots, at, preference);
+            values.store16(at, Vec16(from_fn(|nth| among_ties(key, keys[nth], preferences[nth]))));
+        });
+    }
+
+    /// The extremes of this thread's slots that lie within the splitter.
+    #[inline(always)]
+    fn extremes_within(&self, slots: Slots, splitter: &Splitter) -> Extremes {
+        let Splitter { least, greatest, .. } = *splitter;
+        // The distances from both ends. Those of a value outside the splitter wrap around, and exceed its width.
+        let mut distances = [u32::MAX; 2];
+        let mut add = |value: u32| {
+            distances =
+                [distances[0].min(value.wrapping_sub(least)), distances[1].min(greatest.wrapping_sub(value))];
+        };
+        if greatest == EMPTY {
+            let preference = self.preference();
+            self.each_four(slots, |at, values| {
+                let preferences = self.preferences(slots, at, preference);
+                (0..4)
+                    .filter(|&nth| preferences[nth] <= preference.greatest())
+                    .for_each(|nth| add(values[nth]));
+            });
+        } else {
+            self.each_four(slots, |_, values| values.into_iter().for_each(&mut add));
+        }
+        // With a splitter of all values, a thread without any has the distances that give no extremes.
+        let [above, below] = distances;
+        if above <= greatest - least {
+            Extremes { least: least + above, biased: greatest - below }
+        } else {
+            Extremes::NONE
         }
     }
 }

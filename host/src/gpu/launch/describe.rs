@@ -11,7 +11,7 @@ use crate::plan::{
     Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, Waves, WidthReason,
 };
 use cluster_topk_abi::plan::{Choice, Family, FamilyWords, Form, Launch};
-use cluster_topk_abi::policy::{GridPolicy, OrderPolicy};
+use cluster_topk_abi::policy::OrderPolicy;
 
 impl Gpu {
     pub(crate) fn plan<K: Key>(

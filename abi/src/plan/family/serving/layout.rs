@@ -66,7 +66,7 @@ pub(super) fn launch(
     let (candidates, held) = (capacity - readers * TURN, held.min(2 * capacity - ServingMemory::PADDING));
     // A round of a sample takes no longer than a part of one, and four rounds are in flight together.
     let fitted = |fits: &dyn Fn(u32) -> bool| {
-        let round = demand.usual_len() / (4 * threads);
+        let round = demand.usual_len().div_ceil(4 * threads);
         let mut step = round.min(128).max(round / 4).clamp(LEAST_STEP, 4096);
         while step > LEAST_STEP && !fits(needs(step)) {
             step -= step / 8;
