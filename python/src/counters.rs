@@ -12,7 +12,7 @@ use cluster_topk::{Error, Gpu};
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-/// A capture cannot allocate, so an eager call leaves so many for later ones.
+/// A captured call allocates none, so an eager call leaves so many for later captures.
 const SPARE: usize = 5;
 
 #[derive(Default)]
@@ -34,7 +34,9 @@ pub(crate) fn counting(gpu: &Gpu, framework: &Framework<'_>) -> Result<Gpu, Erro
             (all.entry(framework.device).or_default(), (framework.stream, capture));
         let is_new = !used.contains_key(&place);
         while capture.is_none() && spare.len() < SPARE + usize::from(is_new) {
-            spare.push(Counters::new(gpu)?);
+            // The framework's cache may hold all memory. Any other failure of the driver recurs in the call, which reports it.
+            let Ok(counters) = Counters::new(gpu) else { break };
+            spare.push(counters);
         }
         if is_new {
             used.extend(spare.pop().map(|counters| (place, counters)));

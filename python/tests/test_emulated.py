@@ -6,7 +6,7 @@ import emulated
 import numpy as np
 import pytest
 from oracle import assert_same, expected, keys
-from process import python
+from process import python, run
 
 from cluster_topk import (
     Accumulator,
@@ -76,10 +76,50 @@ for _ in range(6):
     replay(), emulated.call("cuCtxSynchronize"), steps()
 """
     settings = {"EMULATED_GPU": "A100", "EMULATED_MULTIPROCESSORS": "8", "EMULATED_PROFILE": str(tmp_path)}
-    run = python("-c", code, str(tmp_path), **settings)
+    done = python("-c", code, str(tmp_path), **settings)
     # Graphs get the counters that the last eager call has left, and then fill.
-    steps = [line.split() for line in run.stdout.splitlines()]
-    assert steps == 6 * [3 * ["serving"]] + [3 * ["memset"] + 3 * ["serving"]], run.stderr
+    steps = [line.split() for line in done.stdout.splitlines()]
+    assert steps == 6 * [3 * ["serving"]] + [3 * ["memset"] + 3 * ["serving"]], done.stderr
+
+
+# A process has no counters before its first call with `lengths`.
+WITH_LENGTHS = """
+import emulated, numpy as np, threading
+from cluster_topk import topk
+x, lengths = emulated.asarray(np.float32([[1, 3, 2, 9]])), emulated.asarray(np.int32([3]))
+out = topk(x, 1)
+def call():
+    topk(x, 1, lengths=lengths, out=out)
+"""
+
+
+def test_new_counters_leave_the_capture_of_another_thread_alone():
+    program = """
+call()
+with emulated.graph():
+    call()
+captured = emulated.made("cuStreamCreate", 1)
+emulated.state.stream = emulated.made("cuStreamCreate", 1)
+emulated.call("cuCtxSynchronize")
+emulated.call("cuStreamBeginCapture_v2", captured, 0)
+thread = threading.Thread(target=lambda: (emulated.DEVICES[0].__enter__(), call(), print("called")))
+thread.start(), thread.join()
+emulated.call("cuStreamEndCapture", captured, emulated.byref(emulated.c_uint64()))
+print(out.indices.get().item())
+"""
+    assert run(WITH_LENGTHS + program).split() == ["called", "1"]
+
+
+def test_a_call_goes_without_counters_if_memory_lacks():
+    program = """
+free = emulated.c_uint64()
+emulated.call("cuCtxSynchronize")
+emulated.call("cuMemGetInfo_v2", emulated.byref(free), emulated.byref(emulated.c_uint64()))
+emulated.made("cuMemAlloc_v2", free.value - 1024)
+call()
+print(out.indices.get().item())
+"""
+    assert run(WITH_LENGTHS + program).split() == ["1"]
 
 
 def test_a_graph_selects_from_what_the_arrays_hold_then(kind):

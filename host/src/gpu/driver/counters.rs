@@ -1,6 +1,6 @@
 //! The counters of divided launches, if the caller keeps them.
 
-use super::{failed, set_words};
+use super::{failed, relaxed, set_words};
 use crate::error::{BufferName, Error};
 use crate::gpu::Gpu;
 use cluster_topk_abi::params::ServingPlan;
@@ -14,6 +14,9 @@ const BYTES: u64 = ServingPlan::MAX_BLOCKS as u64 / 2 * ServingPlan::COUNTER_BYT
 ///
 /// A launch that divides rows by their lengths counts its blocks in the workspace, so a fill of that runs in front of it. An engine
 /// [with these counters](Gpu::with_counters) needs no fill. Clones share the memory.
+///
+/// They may be made and dropped while any thread captures a graph, and the capture stays valid. The drop of the last clone waits for the device. A
+/// graph does not keep them alive: keep the engine that it was captured with, which holds a clone, until its last launch has completed.
 #[derive(Clone, Debug)]
 pub struct Counters(Arc<Allocation>);
 
@@ -24,13 +27,18 @@ struct Allocation {
 }
 
 impl Counters {
-    /// New ones, for the engines in the context of `gpu`. Make them outside of captures. It does not wait for the engine's stream.
+    /// New ones, for the engines in the context of `gpu`. It does not wait for the engine's stream.
     ///
     /// # Errors
     ///
     /// [`Error::Driver`].
     pub fn new(gpu: &Gpu) -> Result<Self, Error> {
         gpu.make_current()?;
+        // In another mode the allocation and the wait would fail, and invalidate the captures that are under way.
+        relaxed(|| Self::zeroed(gpu))?
+    }
+
+    fn zeroed(gpu: &Gpu) -> Result<Self, Error> {
         // SAFETY: the memory is zeroed before anything reads it.
         let address = unsafe { result::malloc_sync(BYTES as usize) }.map_err(failed("cuMemAlloc"))?;
         let counters = Self(Arc::new(Allocation { address, context: gpu.stream.context().clone() }));
@@ -78,10 +86,11 @@ impl Gpu {
 
 impl Drop for Allocation {
     fn drop(&mut self) {
-        // Launches may still use it. Errors cannot be returned from here.
-        if self.context.synchronize().is_ok() {
-            // SAFETY: the memory is this object's own, and the context has no work left.
-            let _ = unsafe { result::free_sync(self.address) };
+        // Launches may still use it, but no mode allows `cuCtxSynchronize` while a stream of the context is being captured. Errors cannot be
+        // returned from here.
+        if self.context.bind_to_thread().is_ok() {
+            // SAFETY: the memory is this object's own, and comes from `cuMemAlloc`, so that `cuMemFree` waits for the launches.
+            let _ = relaxed(|| unsafe { result::free_sync(self.address) });
         }
     }
 }
