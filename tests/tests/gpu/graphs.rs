@@ -6,7 +6,7 @@ use super::ties::normal;
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
 use cluster_topk::cudarc::driver::{CudaContext, CudaGraph, CudaSlice, CudaStream};
 use cluster_topk::env::{BackendOverride, Env};
-use cluster_topk::gpu::ClusterCaps;
+use cluster_topk::gpu::{ClusterCaps, Counters};
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::Requirements;
 use cluster_topk::{Error, Gpu};
@@ -60,6 +60,7 @@ pub(crate) fn add(tests: &mut Tests) {
         Ok(())
     });
     tests.add("graphs::a_context_that_tracks_events_is_refused", tracked);
+    tests.add("graphs::a_capture_outlasts_counters_that_are_made_or_dropped", counters_during_a_capture);
 }
 
 /// What becomes of a call.
@@ -310,4 +311,20 @@ fn all_prepared() {
         end(&stream).expect("the capture holds a launch").launch().expect("the GPU failed");
         batch.check(&stream, &filled);
     }
+}
+
+/// On the capturing thread, and on another one.
+fn counters_during_a_capture(device: &'static Device) {
+    let gpu = device.runner.gpu();
+    let stream = gpu.stream().context().new_stream().expect("a stream can be made");
+    let older = [(); 2].map(|()| Counters::new(gpu).expect("the GPU has room"));
+    let replace = |counters: Counters| {
+        drop(counters);
+        Counters::new(gpu).expect("a capture does not forbid it")
+    };
+    let [own, others] = older;
+    stream.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_GLOBAL).expect("a capture can begin");
+    drop(replace(own));
+    std::thread::scope(|scope| drop(scope.spawn(|| replace(others)).join().expect("it does not panic")));
+    drop(end(&stream));
 }
