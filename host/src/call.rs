@@ -238,6 +238,28 @@ pub(crate) enum Form<'a, M: Memory> {
     Windows { begins: IntView<'a, M>, ends: IntView<'a, M>, max_length: Option<i128> },
 }
 
+impl<'a> Form<'a, HostMemory> {
+    /// The same form, borrowed for less time.
+    pub(crate) fn shortened<'s>(self) -> Form<'s, HostMemory>
+    where
+        'a: 's,
+    {
+        match self {
+            Self::Rows { count, size, pitch, starts, rule } => {
+                let starts = starts.map(|starts| starts.shortened());
+                Form::Rows { count, size: size.shortened(), pitch, starts, rule }
+            }
+            Self::Axis { outer, length, inner, element_stride, max_length } => {
+                Form::Axis { outer, length, inner, element_stride, max_length }
+            }
+            Self::Ragged { offsets, max_length } => Form::Ragged { offsets: offsets.shortened(), max_length },
+            Self::Windows { begins, ends, max_length } => {
+                Form::Windows { begins: begins.shortened(), ends: ends.shortened(), max_length }
+            }
+        }
+    }
+}
+
 /// How the lengths of rows follow from the sizes that are given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SizeRule {

@@ -13,7 +13,7 @@ pub(crate) struct Outline<'i, K: Key> {
     pub(crate) spec: Spec,
     pub(crate) first: Call<'i, 'static, K, DeviceMemory>,
     pub(crate) later: Vec<Call<'i, 'static, K, DeviceMemory>>,
-    pub(crate) kernels: [Option<KernelName>; 2],
+    pub(crate) kernels: [Option<KernelName>; 3],
     pub(crate) workspace_bytes: usize,
 }
 

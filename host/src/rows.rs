@@ -6,7 +6,10 @@ use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
 use crate::memory::Memory;
 use crate::segments::{Segments, WholeBuffer};
-use crate::validate::{known_k, known_size, long_enough, row_elements, segment_count, usable_bounds};
+use crate::table::Mask;
+use crate::validate::{
+    known_k, known_size, long_enough, mask_words, row_elements, segment_count, usable_bounds,
+};
 
 /// The number of rows and their length, which the key buffer holds.
 pub(crate) fn dimensions<K: Key, M: Memory>(
@@ -57,4 +60,14 @@ pub(crate) fn most_items<M: Memory>(
     };
     let most = usable_bounds(ArgumentName::K, lo, hi)? as usize;
     long_enough(BufferName::Ks, needed as u128, given).map(|()| most)
+}
+
+/// Checks the sizes of a mask for so many `segments`, the longest of which has `length` keys as far as the host knows.
+pub(crate) fn mask_covers<M: Memory>(
+    mask: Option<Mask<'_, M>>,
+    [segments, length]: [usize; 2],
+) -> Result<(), Error> {
+    let Some(Mask { words, rows, row_map }) = mask else { return Ok(()) };
+    mask_words((words.len(), rows), segments as u64, length as u64)?;
+    row_map.map_or(Ok(()), |map| long_enough(BufferName::MaskRowMap, segments as u128, map.len()))
 }

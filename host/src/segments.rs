@@ -3,7 +3,7 @@
 use crate::args::{Argument, Constant, Integer, LIMIT, Lowered, SegmentCount, SizeArg, Source};
 use crate::call::{Form, SizeRule};
 use crate::key::Key;
-use crate::memory::{Input, Memory};
+use crate::memory::{HostMemory, Input, Memory};
 use core::marker::PhantomData;
 
 #[cfg(feature = "ndarray")]
@@ -45,6 +45,21 @@ pub struct Segments<'a, K: Key, M: Memory, S> {
     layout: Layout<'a, M>,
     element_stride: usize,
     bound: PhantomData<S>,
+}
+
+impl<'a, K: Key, S> Segments<'a, K, HostMemory, S> {
+    /// The same segments, borrowed for less time. The compiler cannot tell that for every memory.
+    pub(crate) fn shortened<'s>(self) -> Segments<'s, K, HostMemory, S>
+    where
+        'a: 's,
+    {
+        let layout = match self.layout {
+            Layout::Single { max_length } => Layout::Single { max_length },
+            Layout::Axis { shape, max_length } => Layout::Axis { shape, max_length },
+            Layout::Form(form) => Layout::Form(form.shortened()),
+        };
+        Segments { keys: self.keys, layout, element_stride: self.element_stride, bound: PhantomData }
+    }
 }
 
 /// How a buffer is cut into segments, as its user says it.

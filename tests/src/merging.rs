@@ -92,6 +92,17 @@ impl Case {
         self.best(0..self.ids.len(), id)
     }
 
+    /// Ids with −1 for the columns that do not count, and flags for a mask. If that `has_a_share`, it excludes every other one of them instead.
+    #[must_use]
+    pub fn with_empty_places(&self, has_a_share: bool) -> (Vec<i64>, Vec<bool>) {
+        let place = |column: usize| match self.allowed[column] {
+            true => (self.ids[column], true),
+            false if has_a_share && column.is_multiple_of(2) => (self.ids[column], false),
+            false => (-1, true),
+        };
+        (0..self.ids.len()).map(place).unzip()
+    }
+
     /// A row of ids for each query: those of the columns, with the query's number in the lowest bits.
     #[must_use]
     pub fn id_rows(&self) -> Vec<i64> {

@@ -124,6 +124,12 @@ impl Case {
         (Self { wants_survivors: false, ..self.clone() }, (drawn.0, unwritten.1, unwritten.2, drawn.3))
     }
 
+    /// The case without a mask, and then with it if it has one.
+    pub fn without_and_with_mask(self) -> impl Iterator<Item = Self> {
+        let unmasked = Self { allowed: None, ..self.clone() };
+        std::iter::once(unmasked).chain(self.allowed.is_some().then_some(self))
+    }
+
     /// The mask, if there is one.
     #[must_use]
     pub fn mask(&self) -> Option<MaskBits> {
@@ -212,12 +218,13 @@ impl Case {
         })
     }
 
-    /// What the CPU engine makes of logits of type `K` without the mask, with their gaps. In place and into a copy it must make the same.
+    /// What the CPU engine makes of logits of type `K`, with their gaps. In place and into a copy it must make the same.
     #[must_use]
     pub fn filtered_on_cpu<K: Logit>(&self, convert: fn(f32) -> K, keeps_ties: bool) -> Vec<u32> {
         let (logits, pitch) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.length + 1);
         let (mut copy, mut in_place) = (vec![convert(99.0); logits.len()], logits.clone());
         let ks = || DeferredSequence::new(&self.ks).bounds(0..=self.max_k);
+        let mask = self.mask();
         for filtering in [
             filter_logits(Segments::rows(&logits, self.rows, self.length).pitch(pitch), ks(), &mut copy),
             filter_logits_in_place(&mut in_place, [self.rows, self.length], ks()),
@@ -226,6 +233,7 @@ impl Case {
                 .temperature(DeferredSequence::new(&self.temperatures))
                 .min_p(DeferredSequence::new(&self.min_ps))
                 .top_p(DeferredSequence::new(&self.top_ps));
+            let filtering = if let Some(mask) = &mask { filtering.mask(mask.mask()) } else { filtering };
             filtering.output_pitch(pitch).run(&Env::cpu()).expect("the case is valid");
         }
         assert!(bits_of(&copy) == bits_of(&in_place), "another result in place");
@@ -238,9 +246,9 @@ impl Case {
     ///
     /// If not.
     pub fn check_filtered(&self, filtered: &[u32], keeps_ties: bool) {
-        let (case, gone) = (Self { allowed: None, ..self.clone() }, f32::NEG_INFINITY.to_bits());
+        let gone = f32::NEG_INFINITY.to_bits();
         for (row, found) in filtered.chunks(self.length + 1).enumerate() {
-            let (candidates, given) = (case.candidates(row, keeps_ties), &self.logits[row * found.len()..]);
+            let (candidates, given) = (self.candidates(row, keeps_ties), &self.logits[row * found.len()..]);
             let [fewest, most] = self.surviving(row, &candidates);
             let count = found[..self.length].iter().filter(|&&bits| bits != gone).count();
             assert!((fewest..=most).contains(&count), "row {row}: {count} survivors for {fewest} to {most}");

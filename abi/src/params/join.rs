@@ -1,4 +1,4 @@
-use super::{ScalarSource, ScalarType};
+use super::{Eligibility, ScalarSource, ScalarType};
 
 /// Parameters of the kernel `join_lists`, which copies the items that several lists have for a query into one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,4 +49,26 @@ impl JoinParams {
     pub const THREADS: u32 = 256;
     /// Its dynamic shared memory: a `u32` of each warp.
     pub const SHARED_BYTES: u32 = 4 * (Self::THREADS / 32);
+}
+
+/// Parameters of the kernel that makes the mask of a chunk with ids, so that no empty place is selected from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct MarkParams {
+    /// Device address of the ids: `length` `i64` for each row.
+    pub ids: u64,
+    /// Elements from those of a row to the next one's.
+    pub id_pitch: u64,
+    /// The mask that the chunk has already.
+    pub given: Eligibility,
+    /// Device address of the new mask: `length` / 32 words for each row, rounded up.
+    pub words: u64,
+    /// The number of rows.
+    pub rows: u32,
+    /// The keys of one.
+    pub length: u32,
+    /// The threads that share a row: two to this power.
+    pub threads_log2: u32,
+    /// Zero.
+    pub reserved: u32,
 }

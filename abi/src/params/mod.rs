@@ -43,13 +43,13 @@ pub use draw::{DrawParams, DrawRule, Mass, Measure, RowParameter, Sums, Vocabula
 pub use eligible::{CollectParams, Collected, Eligibility, WriteParams};
 pub use filter::{FilterParams, FilterRule};
 pub use flags::Flags;
-pub use join::JoinParams;
+pub use join::{JoinParams, MarkParams};
 pub use kth::KthParams;
 pub use launch::{LaunchParams, Step};
 pub use map::{IndexMap, MapParams, PageTable};
 pub use options::{Options, Rewrite, TableRows};
 pub use order::{GroupOrderParams, OrderParams};
-pub use place::{PackParams, ScatterParams};
+pub use place::{CountParams, PackParams, ScatterParams};
 pub use route::{RouteParams, RouterRule, RouterShape, Scaling, Scoring};
 pub use samples::{CandidateParams, Samples};
 pub use scalar::{ScalarForm, ScalarSource, ScalarType};

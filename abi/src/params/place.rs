@@ -45,6 +45,8 @@ pub struct PackParams {
     pub ks: u64,
     /// Likewise, the number of its segment.
     pub numbers: u64,
+    /// Device address of an `i64` for each slot: the row that its segment has in the mask of the call. 0 without a mask.
+    pub mask_rows: u64,
     /// Device address of the selected indices, a `u32` each.
     pub selected: u64,
     /// Items from a slot's row there to the next.
@@ -64,4 +66,21 @@ impl PackParams {
     pub const THREADS: u32 = 1024;
     /// Its dynamic shared memory: two `u32` of each warp.
     pub const SHARED_BYTES: u32 = 8 * (Self::THREADS / 32);
+}
+
+/// Parameters of the kernel that counts the items of ragged segments under a mask. The offsets of packed rows need them before any is selected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct CountParams {
+    /// The whole call.
+    pub call: KernelParams,
+    /// Device address of a `u32` for each segment: the number of its items.
+    pub counts: u64,
+}
+
+impl CountParams {
+    /// Threads of a block, which serves a segment.
+    pub const THREADS: u32 = 256;
+    /// Its dynamic shared memory: a `u32` of each warp.
+    pub const SHARED_BYTES: u32 = 4 * (Self::THREADS / 32);
 }

@@ -2,12 +2,14 @@
 //!
 //! The items keep their order, which decides ties. Empty places are left out: no key is worse than all others, so none could stand for them.
 
+use super::place::row_of_thread;
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
+use crate::primitives::options::table_row;
 use crate::primitives::segment::{read, read_scalar};
 use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
-use cluster_topk_abi::params::{JoinParams, ScalarType};
+use cluster_topk_abi::params::{JoinParams, MarkParams, ScalarType};
 
 const THREADS: u32 = JoinParams::THREADS;
 
@@ -70,4 +72,34 @@ fn item<K: Scalar>(params: &JoinParams, query: u64, place: u32) -> (u64, i64) {
         JoinParams::NO_ID
     };
     (params.keys + at * key_bytes, id)
+}
+
+/// Writes a mask that allows the keys of a chunk which have an id, and which the given mask allows. A thread writes a word at a time.
+///
+/// # Safety
+///
+/// Launched with blocks of [`JoinParams::THREADS`] threads, at least as many threads as the rows take together; `params` describes live device memory.
+#[inline(always)]
+pub unsafe fn mark(params: &MarkParams) {
+    let (row, own, threads) = row_of_thread::<THREADS>(params.threads_log2);
+    if row >= params.rows.into() {
+        return;
+    }
+    let count = params.length.div_ceil(32);
+    let ids = Global::<u64>::new(params.ids + row * params.id_pitch * 8, params.length.into());
+    let words = Global::<u32>::new(params.words + row * u64::from(count) * 4, count.into());
+    let (first_word, has_no_row) = table_row(&params.given.rows, row);
+    let given = Global::<u32>::new(params.given.mask + first_word * 4, params.given.words.into());
+    let allows_all = params.given.mask == 0 || has_no_row;
+    for word in strided(own, count, threads) {
+        let mut bits = 0;
+        for bit in 0..(params.length - 32 * word).min(32) {
+            let has_id = ids.load((32 * word + bit).into()) as i64 != JoinParams::NO_ID;
+            bits |= u32::from(has_id) << bit;
+        }
+        if !allows_all {
+            bits &= if word < params.given.words { given.load(word.into()) } else { 0 };
+        }
+        words.store(word.into(), bits);
+    }
 }

@@ -4,14 +4,17 @@ use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
 use crate::output::row::{Part, Row};
+use crate::primitives::options::Mask;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::{Segment, read};
-use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
-use cluster_topk_abi::params::{PackParams, ScatterParams};
+use crate::primitives::{
+    block_exclusive_sum, block_reduce_add, block_reduce_scratch, block_scan_scratch, strided,
+};
+use cluster_topk_abi::params::{CountParams, Eligibility, PackParams, ScalarForm, ScatterParams};
 
 /// This thread's row, its number among the threads of that row, and how many they are.
 #[inline(always)]
-fn row_of_thread<const THREADS: u32>(threads_log2: u32) -> (u64, u32, u32) {
+pub(super) fn row_of_thread<const THREADS: u32>(threads_log2: u32) -> (u64, u32, u32) {
     let own = u64::from(thread::block_index()) * u64::from(THREADS) + u64::from(thread::index());
     let threads = 1u32.wrapping_shl(threads_log2);
     (own.wrapping_shr(threads_log2), own as u32 & threads.wrapping_sub(1), threads)
@@ -42,6 +45,30 @@ pub unsafe fn scatter<K: Key, const THREADS: u32>(params: &ScatterParams) {
     }
 }
 
+/// Writes how many items a segment has under the mask of the call.
+///
+/// # Safety
+///
+/// Launched with a block for each segment, as [`CountParams`] says; `params` describes live device memory.
+#[inline(always)]
+pub unsafe fn count(params: &CountParams) {
+    const THREADS: u32 = CountParams::THREADS;
+    let number = u64::from(thread::block_index());
+    // Keys are not read, so their type does not matter.
+    let segment = Segment::<u8>::whole(&params.call, number);
+    let mask = Mask::of(&params.call, number);
+    let words = segment.len().div_ceil(32).min(mask.words.len() as u32);
+    let mut own = 0;
+    for word in strided(thread::index(), if mask.is_there { words } else { 0 }, THREADS) {
+        own += Eligibility::within(mask.words.load(word.into()), word, 0, segment.len()).count_ones();
+    }
+    let allowed = block_reduce_add::<THREADS>(Shared::carve(0, block_reduce_scratch(THREADS)), own);
+    if thread::index() == 0 {
+        let items = if mask.is_there { allowed.min(segment.selected()) } else { segment.selected() };
+        Global::<u32>::new(params.counts, params.call.num_segments.into()).store(number, items);
+    }
+}
+
 /// Writes the offsets of all packed rows, and lists the segments of a class that have items.
 ///
 /// # Safety
@@ -60,6 +87,12 @@ pub unsafe fn list(params: &PackParams) {
         Global::<u64>::new(params.ends, slots).store(slot.into(), end);
         Global::<u32>::new(params.ks, slots).store(slot.into(), k);
         Global::<u32>::new(params.numbers, slots).store(slot.into(), number);
+        if params.mask_rows != 0 {
+            let map = &call.options.eligible.rows.map;
+            let row =
+                if map.form == ScalarForm::Immediate { number.into() } else { read(map, number.into()) };
+            Global::<u64>::new(params.mask_rows, slots).store(slot.into(), row as u64);
+        }
     };
     let sums = |nth: u32, value| block_exclusive_sum::<THREADS>(Shared::carve(4 * words * nth, words), value);
     let (mut items, mut listed) = (0, 0);

@@ -128,7 +128,7 @@ macro_rules! int_view {
             }
         }
         impl<'a> IntView<'a, HostMemory> {
-            const fn shortened<'s>(self) -> IntView<'s, HostMemory> where 'a: 's {
+            pub(crate) const fn shortened<'s>(self) -> IntView<'s, HostMemory> where 'a: 's {
                 match self {
                     $(Self::$variant(view) => IntView::$variant(view),)*
                 }

@@ -1,5 +1,6 @@
 //! Draws a token from a whole row, or filters it, without sorting it. One histogram serves top-k, top-p and the draw; each then searches one bucket.
 
+use crate::cpu::io::eligible::replace_masked;
 use crate::cpu::runtime::scratch::filled;
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::error::Error;
@@ -30,6 +31,11 @@ impl Vocabulary {
                 .zip(logits.iter().step_by(stride))
                 .for_each(|(to, &logit)| *to = logit.into());
         }
+    }
+
+    /// Makes the loaded tokens impossible whose bit is not set.
+    pub(crate) fn leave_out_masked(&mut self, words: &[u32]) {
+        replace_masked(&mut self.logits, words, f32::NEG_INFINITY);
     }
 
     /// A token that the mask allows, and its log-probability. The best allowed token has the logit that `rule` says.

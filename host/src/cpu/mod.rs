@@ -7,6 +7,7 @@
 //! | [`mod@plan`] | reports what would run |
 //! | [`rows`] | shares the segments between threads, and loops over them |
 //! | [`mod@route`], [`draw`] | group-limited expert routing; the draw of a token from a whole row |
+//! | [`threshold`] | keeps the best keys of a row where they lie, without a list of them |
 //! | [`batch`] | selects from 16 short segments at once |
 //! | [`segment`] | selects from one segment |
 //! | [`io`] | copies keys in, and writes items out |
@@ -25,9 +26,11 @@ mod rows;
 mod rules;
 mod runtime;
 mod segment;
+pub(crate) mod threshold;
 
 pub(crate) use draw::{Vocabulary, keep_survivors};
 pub use engine::Cpu;
+pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;
 pub(crate) use route::route;
 pub(crate) use runtime::scratch::filled;

@@ -8,7 +8,7 @@ use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{Input, Memory, Output};
 use crate::request::select;
-use crate::rows::dimensions;
+use crate::rows::{dimensions, mask_covers};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::Mask;
 use crate::validate::{long_enough, row_elements};
@@ -47,12 +47,7 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         ids_out: impl Output<'o, Elem = i64, Memory = M>,
     ) -> Self {
         let best = Best { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
-        Self {
-            goal: Goal { direction, nans: NanOrder::default(), queries, k },
-            best,
-            has_begun: false,
-            next_id: 0,
-        }
+        Self { goal: Goal::new(direction, [queries, k]), best, has_begun: false, next_id: 0 }
     }
 
     /// Goes on from the results that the outputs hold already. The next key gets the id `next_id`.
@@ -65,6 +60,13 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
     #[must_use]
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.goal.nans = nans;
+        self
+    }
+
+    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does. The keys keep their signs.
+    #[must_use]
+    pub fn by_magnitude(mut self) -> Self {
+        self.goal.by_magnitude = true;
         self
     }
 
@@ -106,20 +108,22 @@ pub struct Adding<'a, 'i, 'o, K: Key, M: Memory> {
 
 #[derive(Clone, Copy)]
 pub(super) struct Chunk<'i, K: Key, M: Memory> {
-    keys: Segments<'i, K, M, WholeBuffer>,
-    mask: Option<Mask<'i, M>>,
+    pub(super) keys: Segments<'i, K, M, WholeBuffer>,
+    pub(super) mask: Option<Mask<'i, M>>,
     /// With the distance between the rows of two queries.
     pub(super) ids: Option<(M::View<'i, i64>, usize)>,
     pub(super) first_id: u64,
 }
 
 impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
-    /// Gives the columns of the chunk their ids: one list for all queries.
+    /// Gives the columns of the chunk their ids: one list for all queries. A column with the id −1 is an empty place, whatever its key.
+    ///
+    /// The GPU engine makes a mask of the ids, in a further launch, and then selects as it does with a [`mask`](Self::mask).
     pub fn ids(self, ids: impl Input<'i, Elem = i64, Memory = M>) -> Self {
         self.id_rows(ids, 0)
     }
 
-    /// Gives each query ids of its own: that of its key `j` is element `query × pitch + j`. [Mask](Self::mask) the keys that have none.
+    /// Gives each query ids of its own: that of its key `j` is element `query × pitch + j`. Otherwise they are as [`ids`](Self::ids).
     pub fn id_rows(mut self, ids: impl Input<'i, Elem = i64, Memory = M>, pitch: usize) -> Self {
         self.chunk.ids = Some((ids.into_view(), pitch));
         self
@@ -145,6 +149,7 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
             let (argument, queries, value) = (ArgumentName::SegmentCount, goal.queries as i128, rows as i128);
             return Err(Error::OutOfBounds { argument, segment: None, lo: queries, hi: queries, value });
         }
+        mask_covers(self.chunk.mask, [rows, length])?;
         match &self.chunk.ids {
             Some((ids, pitch)) => {
                 let reached = row_elements(rows.max(1) as u64, *pitch as u64, length as u64, 1);
@@ -165,12 +170,25 @@ impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
         keys: impl Output<'o, Elem = K, Memory = M>,
         columns: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
-        let request =
-            select(goal.direction, self.keys, k).keys_and_indices(keys, columns).nan_order(goal.nans);
-        match self.mask {
+        let request = select(goal.direction, self.keys, k).keys_and_indices(keys, columns);
+        goal.ranking(match self.mask {
             Some(mask) => request.mask(mask).fill_with(K::zeroed(), -1).call,
             None => request.call,
-        }
+        })
+    }
+
+    /// Whether one row of a mask can say for all queries which places hold items.
+    pub(super) const fn shares_items(&self) -> bool {
+        matches!(self.ids, Some((_, 0))) && self.mask.is_none()
+    }
+
+    /// The mask with such a row, or one for each query, for rows of `length` keys.
+    pub(super) fn items<'m>(
+        &self,
+        words: impl Input<'m, Elem = u32, Memory = M>,
+        length: usize,
+    ) -> Mask<'m, M> {
+        if self.shares_items() { Mask::shared(words) } else { Mask::rows(words, length.div_ceil(32)) }
     }
 }
 

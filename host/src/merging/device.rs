@@ -1,4 +1,6 @@
 //! Merging in device memory: the kernel `join_lists` copies the items into the workspace, and a selection writes the outputs.
+//!
+//! The items of a chunk are selected first. If it has ids, a kernel before that masks its empty places.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
 use super::accumulator::{Chunk, lists_of_chunk};
@@ -16,7 +18,7 @@ use crate::requirement::Contract;
 use crate::segments::Segments;
 use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{JoinParams, ScalarSource, ScalarType};
+use cluster_topk_abi::params::{JoinParams, MarkParams, ScalarSource, ScalarType};
 use cluster_topk_abi::plan::KernelName;
 
 /// What is joined with the held items.
@@ -40,6 +42,8 @@ struct Join<'g, 'i, K: Key> {
 
 /// Its steps, on parts of the workspace.
 struct Steps<'i, K: Key> {
+    /// The address and the number of rows of the mask that is made of a chunk's ids.
+    marks: Option<(u64, usize)>,
     /// The selection that makes the lists of a chunk.
     first: Option<Call<'i, 'static, K, DeviceMemory>>,
     lists: Lists<'i, K, DeviceMemory>,
@@ -50,13 +54,21 @@ struct Steps<'i, K: Key> {
 
 impl<'i, K: Key> Join<'_, 'i, K> {
     const KERNEL: KernelName = kernel_for!(K::TYPE.width(), "join_lists");
+    const MARK: KernelName = kernel_for!(K::TYPE.width(), "join_lists", "_mark");
 
     fn steps(self, scratch: &mut Scratch, out: (Part<K>, Part<i64>)) -> Result<Steps<'i, K>, Error> {
         let Self { gpu, spec, goal, held, new } = self;
+        let mut marks = None;
         let (first, lists) = match new {
             New::Lists(lists) => (None, lists),
-            New::Chunk(chunk, length) => {
+            New::Chunk(mut chunk, length) => {
                 let k = goal.k.min(length);
+                if chunk.ids.is_some() && k > 0 {
+                    let rows = if chunk.shares_items() { 1 } else { goal.queries };
+                    let words = scratch.take::<u32>(rows * length.div_ceil(32));
+                    chunk.mask = Some(chunk.items(words.view(), length));
+                    marks = Some((words.address, rows));
+                }
                 let (keys, columns) = (scratch.take(goal.queries * k), scratch.take(goal.queries * k));
                 let first = chunk.selection(goal, k, keys.view_mut(), columns.view_mut());
                 let lists =
@@ -73,14 +85,15 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             DeferredSequence::new(lengths.view()).bounds(0..=places),
         );
         let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
-        let last = last.nan_order(goal.nans).fill_with(goal.worst(), NO_ID).call;
+        let last = goal.ranking(last.fill_with(goal.worst(), NO_ID).call);
         let last = scratch.serve(gpu, last, &spec)?;
-        Ok(Steps { first, lists, rows: [keys.address, ids.address, lengths.address], last })
+        Ok(Steps { marks, first, lists, rows: [keys.address, ids.address, lengths.address], last })
     }
 
     fn outline(self) -> Result<Outline<'i, K>, Error> {
         let (all, mut outputs, mut scratch) = (self.goal.queries * self.goal.k, Scratch::NONE, Scratch::NONE);
-        let Steps { first, last, .. } = self.steps(&mut scratch, (outputs.take(all), outputs.take(all)))?;
+        let Steps { marks, first, last, .. } =
+            self.steps(&mut scratch, (outputs.take(all), outputs.take(all)))?;
         let (first, later) = match first {
             Some(first) => (first, vec![last]),
             None => (last, Vec::new()),
@@ -89,7 +102,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             spec: self.spec,
             first,
             later,
-            kernels: [Some(Self::KERNEL), None],
+            kernels: [marks.map(|_| Self::MARK), Some(Self::KERNEL), None],
             workspace_bytes: scratch.used,
         })
     }
@@ -113,7 +126,8 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         let mut scratch = launch.scratch(&mut workspace)?;
         let keys_out = launch.write(BufferName::KeysOut, &mut best.keys, goal.queries * goal.k)?;
         let ids_out = launch.write(BufferName::IdsOut, &mut best.ids, goal.queries * goal.k)?;
-        let Steps { first, lists: planned, rows, last } = self.steps(&mut scratch, (keys_out, ids_out))?;
+        let Steps { marks, first, lists: planned, rows, last } =
+            self.steps(&mut scratch, (keys_out, ids_out))?;
         lists = planned;
         let [parts, queries, length] = lists.shape;
         // The lists of a chunk lie in the workspace, so nothing of them counts as an input that it must not overlap.
@@ -150,7 +164,27 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             id_type: if id_type == ScalarType::U64 { ScalarType::I64 } else { id_type },
             reserved: [0; 7],
         };
+        let marking = match (&new, marks) {
+            (New::Chunk(chunk, _), Some((words, rows))) => Some(MarkParams {
+                ids: table,
+                id_pitch: table_pitch,
+                given: launch.mask(&chunk.mask, [queries, columns])?,
+                words,
+                rows: rows as u32,
+                length: columns as u32,
+                threads_log2: 0,
+                reserved: 0,
+            }),
+            _ => None,
+        };
         launch.begin(&scratch)?;
+        if let Some(marking) = marking {
+            launch.turn_to(Self::MARK)?;
+            let of_threads = |threads_log2| MarkParams { threads_log2, ..marking };
+            // SAFETY: `checked` has found the ids and the given mask long enough, and the words were taken for these rows.
+            unsafe { launch.launch_for_items([marking.rows as usize, columns.div_ceil(32)], of_threads) }?;
+            launch.turn_to(Self::KERNEL)?;
+        }
         if let Some(first) = first {
             // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.
             unsafe { gpu.select(first, &spec, lifetimes) }?;

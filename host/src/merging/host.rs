@@ -1,6 +1,6 @@
 //! Merging in host memory.
 
-use super::accumulator::lists_of_chunk;
+use super::accumulator::{Chunk, lists_of_chunk};
 use super::lists::IdMap;
 use super::{Adding, Best, Goal, Lists, Merging, NO_ID, checked_id, spec};
 use crate::call::{Call, Spec};
@@ -14,6 +14,7 @@ use crate::plan::Plan;
 use crate::request::select;
 use crate::segments::Segments;
 use crate::table::Mask;
+use crate::validate::HostShape;
 
 job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Merging<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 job!(['a, K: Key, E: Engine<HostMemory>, R, A, D, B] Adding<'a, '_, '_, K, HostMemory>: 'a, HostMemory, Env<E, R, A, D, B>);
@@ -53,9 +54,12 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
     /// Those of `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let goal = self.accumulator.goal;
-        let k = goal.k.min(self.checked()?);
+        let length = self.checked()?;
+        let k = goal.k.min(length);
         let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
-        env.engine.plan(&self.chunk.selection(goal, k, &mut keys, &mut columns), &spec(env.contract))
+        self.chunk.with_selection(goal, length, &mut keys, &mut columns, |call| {
+            env.engine.plan(&call, &spec(env.contract))
+        })
     }
 
     /// Selects from the chunk on the engine of `env`, and merges the result with those so far.
@@ -70,11 +74,50 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let (goal, held, spec) = (accumulator.goal, accumulator.held(), spec(env.contract));
         let k = goal.k.min(length);
         let (mut keys, mut columns) = (filled(K::zeroed(), goal.queries * k)?, filled(0, goal.queries * k)?);
-        env.engine.run(chunk.selection(goal, k, &mut keys, &mut columns), &spec)?;
+        chunk.with_selection(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
         let lists = lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], &keys, &columns);
         join(&env.engine, &spec, goal, &mut accumulator.best, held, lists)?;
         accumulator.advance(length);
         Ok(())
+    }
+}
+
+impl<K: Key> Chunk<'_, K, HostMemory> {
+    /// Calls `then` with the [selection](Self::selection) from the places that hold items. The chunk is checked, and has rows of `length` keys.
+    fn with_selection<T>(
+        self,
+        goal: Goal,
+        length: usize,
+        keys_out: &mut [K],
+        columns_out: &mut [i32],
+        then: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let k = goal.k.min(length);
+        let call = self.selection(goal, k, &mut *keys_out, &mut *columns_out);
+        let Some((ids, pitch)) = self.ids.filter(|_| k > 0 && goal.queries > 0) else { return then(call) };
+        let ids_of = |query: usize| &ids[query * pitch..][..length];
+        let distinct = if pitch == 0 { 1 } else { goal.queries };
+        if !(0..distinct).any(|query| ids_of(query).contains(&NO_ID)) {
+            return then(call);
+        }
+        // The rows of the given mask must be checked before they are read.
+        HostShape::resolve(&call)?;
+        let rows = if self.shares_items() { 1 } else { goal.queries };
+        let mut words = filled(0u32, rows * length.div_ceil(32))?;
+        for (query, words) in words.chunks_mut(length.div_ceil(32)).enumerate() {
+            let given = self.mask.and_then(|mask| mask.row(query, goal.queries));
+            for (nth, (word, ids)) in words.iter_mut().zip(ids_of(query).chunks(32)).enumerate() {
+                let with_ids = ids.iter().rev().fold(0, |bits, &id| bits << 1 | u32::from(id != NO_ID));
+                *word = with_ids & given.map_or(u32::MAX, |given| given[nth]);
+            }
+        }
+        let masked = Chunk {
+            keys: self.keys.shortened(),
+            mask: Some(self.items(&words, length)),
+            ids: None,
+            first_id: 0,
+        };
+        then(masked.selection(goal, k, keys_out, columns_out))
     }
 }
 
@@ -87,8 +130,8 @@ fn selection<'i, 'o, K: Key>(
     places_out: &'o mut [i64],
 ) -> Call<'i, 'o, K, HostMemory> {
     let request = select(goal.direction, Segments::rows(keys, goal.queries, places), goal.k);
-    let request = request.keys_and_indices(keys_out, places_out).nan_order(goal.nans);
-    let mut call = request.fill_with(goal.worst(), NO_ID).call;
+    let request = request.keys_and_indices(keys_out, places_out);
+    let mut call = goal.ranking(request.fill_with(goal.worst(), NO_ID).call);
     call.eligible.mask = items.map(|words| Mask::rows(words, places.div_ceil(32)));
     call
 }

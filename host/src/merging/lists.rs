@@ -74,7 +74,7 @@ pub fn merge<'i, 'o, K: Key, M: Memory>(
     keys_out: impl Output<'o, Elem = K, Memory = M>,
     ids_out: impl Output<'o, Elem = i64, Memory = M>,
 ) -> Merging<'i, 'o, K, M> {
-    let goal = Goal { direction, nans: NanOrder::default(), queries: lists.shape[1], k };
+    let goal = Goal::new(direction, [lists.shape[1], k]);
     let best = Best { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
     Merging { goal, lists, best, workspace: None }
 }
@@ -92,6 +92,22 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
     /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does. Give the one that the lists were selected with.
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.goal.nans = nans;
+        self
+    }
+
+    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does: for lists that were selected so.
+    ///
+    /// ```
+    /// use cluster_topk::merging::{Lists, merge};
+    /// use cluster_topk::{Direction::Largest, prelude::*};
+    ///
+    /// let (mut best, mut id) = ([0], [0]);
+    /// merge(Largest, Lists::new(&[-9, 3], &[10, 20], [2, 1, 1]), 1, &mut best, &mut id).by_magnitude().run(&Env::cpu())?;
+    /// assert_eq!((best, id), ([-9], [10]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn by_magnitude(mut self) -> Self {
+        self.goal.by_magnitude = true;
         self
     }
 

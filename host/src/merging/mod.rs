@@ -17,9 +17,9 @@
 //! requires [`PreferLargerIndex`](crate::requirement::PreferLargerIndex); ids decide nothing. Results are stable-sorted, or in the order of the keys under
 //! [`SortedByIndex`](crate::requirement::SortedByIndex). The target architectures and the backend of the environment are ignored.
 //!
-//! Ids are written as `i64`. The id −1 marks an empty place. If a query has fewer than `k` items, the rest of its row gets that id and the worst number of
-//! the key type, such as +∞ for the smallest floats. An item whose id would be −1 or exceed an `i64` is an error if the host can tell; otherwise the id
-//! keeps its low 64 bits, and an item with −1 is dropped.
+//! Ids are written as `i64`. The id −1 marks an empty place, in lists, in chunks and in results. If a query has fewer than `k` items, the rest of its
+//! row gets that id and the worst number of the key type, such as +∞ for the smallest floats, or 0 for the largest magnitudes. An item whose id an offset
+//! takes to −1 or beyond an `i64` is an error if the host can tell; otherwise the id keeps its low 64 bits, and an item with −1 is dropped.
 //!
 //! The GPU engine always needs a workspace.
 
@@ -33,7 +33,7 @@ pub use accumulator::{Accumulator, Adding};
 pub use lists::{Lists, Merging, merge};
 
 use crate::args::LIMIT;
-use crate::call::Spec;
+use crate::call::{Call, Spec};
 use crate::env::BackendOverride;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
@@ -63,6 +63,7 @@ fn spec(asked: Contract) -> Spec {
 struct Goal {
     direction: Direction,
     nans: NanOrder,
+    by_magnitude: bool,
     queries: usize,
     k: usize,
 }
@@ -74,6 +75,18 @@ struct Best<'o, K: Key, M: Memory> {
 }
 
 impl Goal {
+    /// That of keys in their usual order.
+    fn new(direction: Direction, [queries, k]: [usize; 2]) -> Self {
+        Self { direction, nans: NanOrder::default(), by_magnitude: false, queries, k }
+    }
+
+    /// Has a selection compare its keys as this goal does.
+    fn ranking<'i, 'o, K: Key, M: Memory>(self, mut call: Call<'i, 'o, K, M>) -> Call<'i, 'o, K, M> {
+        call.eligible.nans = self.nans;
+        call.eligible.by_magnitude = self.by_magnitude;
+        call
+    }
+
     /// Checks the outputs, and that a selection takes rows of `places` items.
     fn check<K: Key, M: Memory>(self, best: &Best<'_, K, M>, places: u128) -> Result<(), Error> {
         segment_count(self.queries as i128, 1)?;
@@ -91,6 +104,9 @@ impl Goal {
 
     /// The key of an empty place.
     fn worst<K: Key>(self) -> K {
+        if self.by_magnitude && self.direction == Direction::Largest {
+            return K::zeroed();
+        }
         let (all, sign) = (K::TYPE.width().mask(), K::TYPE.width().sign_bit());
         let [least, greatest] = match K::TYPE.kind() {
             KeyKind::Unsigned => [0, all],

@@ -25,12 +25,13 @@ pub struct Top {
     k: usize,
     axis: Option<usize>,
     nans: NanOrder,
+    by_magnitude: bool,
 }
 
 impl Top {
     /// The `k` best keys in `direction`.
     pub const fn new(direction: Direction, k: usize) -> Self {
-        Self { direction, k, axis: None, nans: NanOrder::BySignAndPayload }
+        Self { direction, k, axis: None, nans: NanOrder::BySignAndPayload, by_magnitude: false }
     }
 
     /// The `k` largest keys.
@@ -53,6 +54,16 @@ impl Top {
         Self { nans, ..self }
     }
 
+    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does. The keys keep their signs.
+    ///
+    /// ```
+    /// assert_eq!(cluster_topk::Top::largest(2).by_magnitude().of(&[3, -8, 5], &[3])?, (vec![-8, 5], vec![1, 2]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub const fn by_magnitude(self) -> Self {
+        Self { by_magnitude: true, ..self }
+    }
+
     /// Selects from keys of the shape `shape`, in row-major order.
     ///
     /// # Errors
@@ -71,10 +82,9 @@ impl Top {
         let k = self.k.min(shape[axis]);
         let (mut best, mut indices) = (vec![K::zeroed(); outer * k * inner], vec![0; outer * k * inner]);
         let lines = Segments::axis(keys, [outer, shape[axis], inner]);
-        select(self.direction, lines, k)
-            .keys_and_indices(&mut best, &mut indices)
-            .nan_order(self.nans)
-            .run(&Env::cpu())?;
+        let request = select(self.direction, lines, k).keys_and_indices(&mut best, &mut indices);
+        let request = if self.by_magnitude { request.by_magnitude() } else { request };
+        request.nan_order(self.nans).run(&Env::cpu())?;
         Ok((best, indices))
     }
 

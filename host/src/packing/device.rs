@@ -1,4 +1,6 @@
 //! Packed rows in device memory. For each class a kernel lists its segments, a selection writes their indices to the workspace, and a kernel packs.
+//!
+//! With a mask, a kernel before all these counts the items of each segment.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
 use super::{Packing, Shape, selection, spec};
@@ -13,7 +15,9 @@ use crate::memory::Memory;
 use crate::requirement::Contract;
 use crate::segments::Segments;
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{Flags, KernelParams, PackParams, ScalarSource, SegmentForm, ValueKind};
+use cluster_topk_abi::params::{
+    CountParams, Flags, KernelParams, PackParams, ScalarSource, ScalarType, SegmentForm, ValueKind,
+};
 use cluster_topk_abi::plan::KernelName;
 
 composite!(['i, K: Key] Packing<'i, '_, K, DeviceMemory>; ['o, K: Key] Packing<'_, 'o, K, DeviceMemory>: 'o);
@@ -22,12 +26,16 @@ composite!(['i, K: Key] Packing<'i, '_, K, DeviceMemory>; ['o, K: Key] Packing<'
 type Class<'i, K> = (Call<'i, 'static, K, DeviceMemory>, PackParams);
 
 impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
+    const COUNT: KernelName = kernel_for!(K::TYPE.width(), "place", "_count");
     const LIST: KernelName = kernel_for!(K::TYPE.width(), "place", "_list");
     const PACK: KernelName = kernel_for!(K::TYPE.width(), "place", "_pack");
 
     fn outline(&self, gpu: &Gpu, contract: Contract) -> Result<Outline<'i, K>, Error> {
-        let (mut scratch, kernels) = (Scratch::NONE, [Some(Self::LIST), Some(Self::PACK)]);
-        let classes = classes(gpu, contract, &self.whole, self.checked()?, &mut scratch)?;
+        let shape = self.checked()?;
+        let mut scratch = Scratch::NONE;
+        let counts = counts(&self.whole, shape, &mut scratch);
+        let kernels = [counts.map(|_| Self::COUNT), Some(Self::LIST), Some(Self::PACK)];
+        let classes = classes(gpu, contract, &self.whole, shape, &mut scratch)?;
         let mut later = Vec::from_iter(classes.into_iter().map(|(call, _)| call));
         let (first, spec) = (later.remove(0), spec(contract));
         Ok(Outline { spec, first, later, kernels, workspace_bytes: scratch.used })
@@ -60,15 +68,25 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
             segment_form: SegmentForm::Offsets,
             ..KernelParams::empty(K::TYPE, whole.direction, contract)
         };
+        call.options.eligible = launch.mask(&whole.eligible.mask, [shape.segments, shape.longest])?;
         if self.are_global {
             call.options.map.offset = call.offsets;
         }
         let offsets_out =
             launch.write(BufferName::OffsetsOut, &mut self.offsets_out, shape.segments + 1)?.address;
+        let counts = counts(whole, shape, &mut scratch);
         let classes = classes(gpu, contract, whole, shape, &mut scratch)?;
         // Whatever can fail comes before the first step.
         classes.iter().try_for_each(|(selection, _)| gpu.prepare(selection, &spec))?;
         launch.begin(&scratch)?;
+        if let Some(counts) = counts {
+            launch.turn_to(Self::COUNT)?;
+            let block = [CountParams::THREADS, CountParams::SHARED_BYTES];
+            // SAFETY: a block for each segment, as the kernel asks. `checked` has found the offsets and the mask long enough, and a count was taken for each.
+            unsafe { launch.launch(call.num_segments, block, &CountParams { call, counts }) }?;
+            call.k =
+                ScalarSource::deferred_sequence(counts, shape.segments as u64, ScalarType::U32, i64::MAX);
+        }
         for (selection, class) in classes {
             let params = PackParams { call, offsets_out, capacity: capacity as u64, ..class };
             launch.turn_to(Self::LIST)?;
@@ -89,6 +107,16 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
     }
 }
 
+/// The address of the segments' numbers of items, if a mask decides them.
+fn counts<K: Key>(
+    whole: &Call<'_, '_, K, DeviceMemory>,
+    shape: Shape,
+    workspace: &mut Scratch,
+) -> Option<u64> {
+    let is_counted = whole.eligible.mask.is_some() && shape.segments > 0;
+    is_counted.then(|| workspace.take::<u32>(shape.segments).address)
+}
+
 /// All classes, which use the workspace one after the other.
 fn classes<'i, K: Key>(
     gpu: &Gpu,
@@ -105,7 +133,13 @@ fn classes<'i, K: Key>(
         let [ks, numbers, selected] = [slots, slots, slots * pitch].map(|count| scratch.take::<u32>(count));
         let windows = Segments::windows(whole.keys, begins.view(), ends.view()).max_length(longest);
         let k = DeferredSequence::new(ks.view()).bounds(0..=pitch).lower();
-        let call = selection(whole, windows, k, selected.view_mut());
+        let mask_rows = whole.eligible.mask.map(|_| scratch.take::<i64>(slots));
+        let mask = whole
+            .eligible
+            .mask
+            .zip(mask_rows)
+            .map(|(mask, rows)| mask.with_rows(shape.segments, rows.view()));
+        let call = selection(whole, windows, k, mask, selected.view_mut());
         let params = PackParams {
             call: KernelParams::empty(K::TYPE, whole.direction, contract),
             offsets_out: 0,
@@ -114,6 +148,7 @@ fn classes<'i, K: Key>(
             ends: ends.address,
             ks: ks.address,
             numbers: numbers.address,
+            mask_rows: mask_rows.map_or(0, |rows| rows.address),
             selected: selected.address,
             pitch: pitch as u32,
             slots: slots as u32,

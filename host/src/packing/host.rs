@@ -10,7 +10,9 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::segments::Segments;
+use crate::table::row_of;
 use crate::validate::{HostSegment, HostShape, long_enough};
+use cluster_topk_abi::params::Eligibility;
 
 job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Packing<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 
@@ -34,15 +36,22 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
         // A later class may fail, so the outputs are written last.
         let mut indices = filled(0u32, offsets[shape.segments])?;
         for lengths in shape.classes() {
-            let class =
-                || segments.iter().zip(&offsets).filter(|(one, _)| one.k > 0 && lengths.contains(&one.len));
+            let is_listed = |one: &HostSegment| one.k > 0 && lengths.contains(&one.len);
+            let class = || segments.iter().zip(&offsets).filter(|(one, _)| is_listed(one));
             let listed = class().map(|(one, _)| (one.start / stride, one.start / stride + one.len, one.k));
             let (begins, ends, ks): (Vec<_>, Vec<_>, Vec<_>) = listed.collect();
             let Some(&pitch) = ks.iter().max() else { continue };
             let (windows, mut rows) =
                 (Segments::windows(self.whole.keys, &begins, &ends), filled(0, ks.len() * pitch)?);
             let ks = DeferredSequence::new(&ks).bounds(0..=pitch).lower();
-            env.engine.run(selection(&self.whole, windows, ks, &mut rows), &spec(env.contract))?;
+            let mut mask_rows = Vec::new();
+            if let Some(mask) = &self.whole.eligible.mask {
+                let numbers = (0..shape.segments).filter(|&number| is_listed(&segments[number]));
+                mask_rows.extend(numbers.map(|number| row_of(&mask.row_map, number) as i64));
+            }
+            let mask =
+                self.whole.eligible.mask.map(|mask| mask.shortened().with_rows(shape.segments, &mask_rows));
+            env.engine.run(selection(&self.whole, windows, ks, mask, &mut rows), &spec(env.contract))?;
             for ((segment, &first), row) in class().zip(rows.chunks(pitch)) {
                 indices[first..][..segment.k].copy_from_slice(&row[..segment.k]);
             }
@@ -66,10 +75,21 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
         resolved.look_up(0, &mut segments);
         for (number, segment) in segments.iter_mut().enumerate() {
             segment.k = segment.k.min(segment.len);
+            // The row of the mask has been checked only if there may be items.
+            let mask = self.whole.eligible.mask.filter(|_| segment.k > 0);
+            if let Some(words) = mask.and_then(|mask| mask.row(number, shape.segments)) {
+                segment.k = segment.k.min(allowed_keys(words, segment.len));
+            }
             offsets[number + 1] = offsets[number] + segment.k;
         }
         long_enough(BufferName::KeysOut, offsets[shape.segments] as u128, self.keys_out.len())?;
         long_enough(BufferName::IndicesOut, offsets[shape.segments] as u128, self.indices_out.len())?;
         Ok((Shape { longest: resolved.max_size as usize, ..shape }, segments, offsets))
     }
+}
+
+/// How many of the first `length` bits are set.
+fn allowed_keys(words: &[u32], length: usize) -> usize {
+    let words = (0..).zip(&words[..length.div_ceil(32)]);
+    words.map(|(nth, &word)| Eligibility::within(word, nth, 0, length as u32).count_ones() as usize).sum()
 }

@@ -30,8 +30,9 @@ use crate::key::{Key, NanOrder};
 use crate::memory::{Memory, Output};
 use crate::request::{Selecting, select};
 use crate::requirement::Contract;
-use crate::rows::most_items;
+use crate::rows::{mask_covers, most_items};
 use crate::segments::{Segments, WholeBuffer};
+use crate::table::Mask;
 use crate::validate::{declared_length, long_enough, segment_count};
 use core::ops::RangeInclusive;
 
@@ -77,7 +78,25 @@ struct Shape {
     max_k: usize,
 }
 
-impl<'o, K: Key, M: Memory> Packing<'_, 'o, K, M> {
+impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
+    /// As [`Request::mask`](crate::Request::mask): bits count from the start of each segment. A row has no more items than bits are set.
+    ///
+    /// ```
+    /// use cluster_topk::{Direction::Largest, Mask, prelude::*};
+    ///
+    /// let (mut best, mut indices, mut offsets) = ([0; 3], [0; 3], [0; 3]);
+    /// select(Largest, Segments::ragged(&[3, 1, 4, /**/ 5, 9], &[0, 3, 5]), 2)
+    ///     .packed(&mut best, &mut indices, &mut offsets)
+    ///     .mask(Mask::rows(&[0b010u32, 0b11], 1))
+    ///     .run(&Env::cpu())?;
+    /// assert_eq!((best, offsets), ([1, 9, 5], [0, 1, 3]));
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
+        self.whole.eligible.mask = Some(mask);
+        self
+    }
+
     /// As [`Request::by_magnitude`](crate::Request::by_magnitude).
     pub fn by_magnitude(mut self) -> Self {
         self.whole.eligible.by_magnitude = true;
@@ -110,6 +129,8 @@ impl<'o, K: Key, M: Memory> Packing<'_, 'o, K, M> {
         let segments = segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
         let keys = M::view_len::<K>(&self.whole.keys).div_ceil(self.whole.element_stride);
         long_enough(BufferName::OffsetsOut, segments as u128 + 1, M::view_mut_len::<i64>(&self.offsets_out))?;
+        // In host memory the selection checks the mask against the lengths.
+        mask_covers(self.whole.eligible.mask, [segments, 0])?;
         let longest = keys.min(declared_length(*max_length)? as usize);
         Ok(Shape { segments, keys, longest, max_k: most_items(self.whole.k, segments)? })
     }
@@ -131,12 +152,13 @@ fn selection<'i, 'o, K: Key, M: Memory>(
     whole: &Call<'_, '_, K, M>,
     class: Segments<'i, K, M, WholeBuffer>,
     ks: Lowered<'i, M>,
+    mask: Option<Mask<'i, M>>,
     indices: impl Output<'o, Elem = u32, Memory = M>,
 ) -> Call<'i, 'o, K, M> {
     let (Eligible { nans, by_magnitude, .. }, class) =
         (whole.eligible, class.element_stride(whole.element_stride));
     Call {
-        eligible: Eligible { nans, by_magnitude, ..Eligible::ALL },
+        eligible: Eligible { mask, nans, by_magnitude, ..Eligible::ALL },
         ..select(whole.direction, class, ks).indices(indices).call
     }
 }

@@ -92,6 +92,8 @@ pub enum CpuStrategy {
     /// One pass compares all keys with a bound that a sample estimates; up to 64 keys need no bound. This is faster than delegates if `k` is more
     /// than 1/32 of the segment, or more than about 1/256 of a segment of at least 64 KiB.
     Direct,
+    /// Histograms of 16 bits at a time find the k-th key of a long row that is made [sparse](crate::sparsity). No items are listed.
+    Histograms,
 }
 
 impl fmt::Display for CpuStrategy {
@@ -100,6 +102,7 @@ impl fmt::Display for CpuStrategy {
             Self::Nothing => f.write_str("nothing to write"),
             Self::SelectAll => f.write_str("select all: k covers the segment"),
             Self::Delegates { group } => write!(f, "delegates: one per {group} keys bounds the k-th key"),
+            Self::Histograms => f.write_str("histograms: they find the k-th key, and no items are listed"),
             Self::Direct => {
                 f.write_str("direct selection: k is large for the segment, or the segment is short")
             }

@@ -116,6 +116,7 @@ impl Serialize for CpuStrategy {
                 return out.end();
             }
             Self::Direct => (3, "direct"),
+            Self::Histograms => (4, "histograms"),
         };
         serializer.serialize_unit_variant("CpuStrategy", index, name)
     }

@@ -95,7 +95,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     ///
     /// With `Largest` and `Smallest`, negative NaNs (0.0 / 0.0 on x86) are above positive ones. `Last` acts like `Smallest` for `max_*` and like
     /// `Largest` for `min_*`. Among NaNs of one sign the payload decides: the larger payload is the larger key if they are positive, and the smaller key
-    /// if they are negative. The call has the same plan and workspace as without it.
+    /// if they are negative. So NaNs with different bits do not tie. The call has the same plan and workspace as without it.
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.call.eligible.nans = nans;
         self

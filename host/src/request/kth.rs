@@ -10,6 +10,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// If a segment has fewer than `k` keys, its worst key is written. Of −0.0 and +0.0, which tie, it may be either. For `k` = 0 or an empty segment
     /// nothing is written. If you call this twice, only the last output is written. It also replaces the output of `kth_largest` and `kth_smallest`.
     ///
+    /// [By magnitude](Self::by_magnitude) it has its sign, so compare with its absolute value.
+    ///
     /// Keys that are [always selected](Self::always_first) are left out: if they are `a` of the `k` items, the (`k` − `a`)-th best of the others is
     /// written. If no other item is selected, neither the key nor its counts are written.
     ///

@@ -3,7 +3,6 @@
 
 use super::parameter::Place;
 use super::{Candidates, Parameter, Rule, SPEC, Sampling, Shape, Survivors};
-use crate::args::IntView;
 use crate::call::{Call, Form};
 use crate::composite::{Outline, composite};
 use crate::env::Env;
@@ -13,10 +12,9 @@ use crate::key::KeyType;
 use crate::logit::Logit;
 use crate::memory::Memory;
 use crate::requirement::Contract;
-use crate::table::Mask;
 use crate::validate::row_elements;
 use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::params::{DrawParams, RowParameter, ScalarSource, TableRows, Vocabulary};
+use cluster_topk_abi::params::{DrawParams, Eligibility, RowParameter, ScalarSource, TableRows, Vocabulary};
 use cluster_topk_abi::plan::KernelName;
 
 impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
@@ -38,10 +36,9 @@ impl<'i, K: Logit> Candidates<'i, K, DeviceMemory> {
     }
 }
 
-/// Where a kernel finds rows that [`dimensions`](crate::rows::dimensions) has checked. The selection checks the mask.
+/// Where a kernel finds rows that [`dimensions`](crate::rows::dimensions) has checked, without a mask.
 pub(super) fn vocabulary<'s, K: Logit>(
     (logits, form, stride): &'s (DeviceView<'_, K>, Form<'_, DeviceMemory>, usize),
-    mask: &'s Option<Mask<'_, DeviceMemory>>,
     [rows, length]: [usize; 2],
     launch: &mut Beside<'s>,
 ) -> Result<Vocabulary, Error> {
@@ -51,31 +48,26 @@ pub(super) fn vocabulary<'s, K: Logit>(
         Some(_) => DeviceMemory::view_len(logits),
         None => row_elements(rows as u64, pitch, length, *stride) as usize,
     };
-    let each = |launch: &mut Beside<'s>, name, numbers: &'s Option<IntView<'_, DeviceMemory>>| match numbers {
-        Some(numbers) => launch.sequence(name, numbers, rows),
-        None => Ok(ScalarSource::immediate(0)),
+    let starts = match starts {
+        Some(starts) => launch.sequence(BufferName::Starts, starts, rows)?,
+        None => ScalarSource::immediate(0),
     };
-    let mut vocabulary = Vocabulary {
+    Ok(Vocabulary {
         logits: launch.read(BufferName::Keys, logits, elements)?,
         elements: elements as u64,
         pitch,
         stride: *stride as u64,
-        starts: each(launch, BufferName::Starts, starts)?,
+        starts,
         mask: 0,
         mask_rows: TableRows::SHARED,
         length,
-    };
-    if let Some(Mask { words, rows: of_mask, row_map }) = mask {
-        let (pitch, count) = (of_mask.pitch(words.len(), rows), of_mask.count(words.len(), rows));
-        let map = each(launch, BufferName::MaskRowMap, row_map)?;
-        vocabulary.mask_rows = TableRows { map, pitch: pitch as u64, count: count as u64 };
-        // If a map names a row where there is none, the selection finds no token.
-        if count > 0 {
-            let reached = (count - 1).saturating_mul(pitch).saturating_add(length.div_ceil(32) as usize);
-            vocabulary.mask = launch.integers(BufferName::Mask, words, reached.min(words.len()))?.0;
-        }
-    }
-    Ok(vocabulary)
+    })
+}
+
+/// The same rows under a mask. One without a row is not read: the selection or the filter leaves no token where a map names one.
+pub(super) const fn masked(vocabulary: Vocabulary, eligible: Eligibility) -> Vocabulary {
+    let mask = if eligible.rows.count > 0 { eligible.mask } else { 0 };
+    Vocabulary { mask, mask_rows: eligible.rows, ..vocabulary }
 }
 
 composite!([K: Logit] Sampling<'_, '_, K, DeviceMemory>; ['o, K: Logit] Sampling<'_, 'o, K, DeviceMemory>: 'o);
@@ -93,7 +85,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     fn outline(&self, gpu: &Gpu, _: Contract) -> Result<Outline<'i, K>, Error> {
         let (shape, mut scratch) = (self.checked()?, Scratch::NONE);
         let (first, _) = self.candidates.planned(gpu, shape, &mut scratch)?;
-        let kernels = [Some(Self::kernel(shape)), self.wants_log_softmax().then_some(Self::LOG_SOFTMAX)];
+        let kernels =
+            [Some(Self::kernel(shape)), self.wants_log_softmax().then_some(Self::LOG_SOFTMAX), None];
         Ok(Outline { spec: SPEC, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 
@@ -121,6 +114,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             None => [0; 2],
         };
         let (k, [temperature, min_p, top_p]) = self.rule.lower(&mut launch, rows)?;
+        let unmasked = vocabulary(&whole_rows, [rows, length], &mut launch)?;
         let params = DrawParams {
             logits,
             candidates,
@@ -131,7 +125,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
                 Some((_, out)) => launch.write(BufferName::LogProbabilities, out, rows)?.address,
                 None => 0,
             },
-            vocabulary: vocabulary(&whole_rows, &self.candidates.mask, [rows, length], &mut launch)?,
+            vocabulary: masked(unmasked, launch.mask(&self.candidates.mask, [rows, length])?),
             k,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,

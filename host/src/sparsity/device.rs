@@ -11,9 +11,10 @@ use crate::gpu::{DeviceMemory, Gpu, Lifetimes, Part, Scratch};
 use crate::key::Key;
 use crate::requirement::Contract;
 use crate::segments::Segments;
+use crate::table::Mask;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::params::ScatterParams;
+use cluster_topk_abi::params::{ScalarSource, ScalarType, ScatterParams};
 use cluster_topk_abi::plan::KernelName;
 
 composite!(['i, K: Key] Sparsifying<'i, '_, K, DeviceMemory>; ['o, K: Key] Sparsifying<'_, 'o, K, DeviceMemory>: 'o);
@@ -23,10 +24,15 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
         kernel_for!(if self.goal.has_keys { K::TYPE.width() } else { KeyWidth::W8 }, "place", "_scatter")
     }
 
+    const fn inputs(&self) -> Inputs<'i, K> {
+        Inputs { keys: self.keys, k: self.k, mask: self.mask }
+    }
+
     fn outline(&self, gpu: &Gpu, contract: Contract) -> Result<Outline<'i, K>, Error> {
         let (shape, mut scratch, mut outputs) = (self.checked()?, Scratch::NONE, Scratch::NONE);
-        let (out, spec, kernels) = (outputs.take(shape.written), spec(contract), [Some(self.kernel()), None]);
-        let (first, _) = selection((gpu, &spec), self.goal, (self.keys, self.k), shape, out, &mut scratch)?;
+        let (out, spec, kernels) =
+            (outputs.take(shape.written), spec(contract), [Some(self.kernel()), None, None]);
+        let (first, _) = selection((gpu, &spec), self.goal, self.inputs(), shape, out, &mut scratch)?;
         Ok(Outline { spec, first, later: Vec::new(), kernels, workspace_bytes: scratch.used })
     }
 
@@ -38,20 +44,26 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
         if written == 0 {
             return gpu.check_capture(lifetimes);
         }
+        let inputs = self.inputs();
         let mut launch = gpu.beside(self.kernel(), lifetimes)?;
         let mut scratch = launch.scratch(&mut self.workspace)?;
         let out = match &mut self.out {
             Out::Keys(out) => launch.write(BufferName::Sparse, out, written)?,
             Out::Flags(out) => launch.write(BufferName::Sparse, out, written)?.emptied(),
         };
-        let (call, [keys, indices]) =
-            selection((gpu, &spec), self.goal, (self.keys, self.k), shape, out, &mut scratch)?;
+        let (call, Items { keys, indices, counts }) =
+            selection((gpu, &spec), self.goal, inputs, shape, out, &mut scratch)?;
+        let k = launch.number(BufferName::Ks, &self.k, rows)?;
+        // Only the selection reads it, but it must not lie in the workspace or the output.
+        launch.mask(&self.mask, [rows, length])?;
         let params = ScatterParams {
             keys: if self.goal.has_keys { keys } else { 0 },
             indices,
             out: out.address,
             out_pitch: pitch as u64,
-            k: launch.number(BufferName::Ks, &self.k, rows)?,
+            k: counts.map_or(k, |counts| {
+                ScalarSource::deferred_sequence(counts, rows as u64, ScalarType::U32, i64::MAX)
+            }),
             pitch: items as u32,
             rows: rows as u32,
             length: length as u32,
@@ -69,21 +81,42 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
     }
 }
 
-/// The selection into the workspace, and the addresses of its keys and indices. `out` is the output.
+/// Where the selection leaves the items in the workspace.
+struct Items {
+    keys: u64,
+    indices: u64,
+    /// The number of each row's, if a mask may leave fewer than `k`.
+    counts: Option<u64>,
+}
+
+/// What is selected from.
+#[derive(Clone, Copy)]
+struct Inputs<'i, K: Key> {
+    keys: Rows<'i, K, DeviceMemory>,
+    k: Lowered<'i, DeviceMemory>,
+    mask: Option<Mask<'i, DeviceMemory>>,
+}
+
+/// The selection into the workspace. `out` is the output.
 fn selection<'i, K: Key>(
     (gpu, spec): (&Gpu, &Spec),
     goal: Goal,
-    (keys, k): (Rows<'i, K, DeviceMemory>, Lowered<'i, DeviceMemory>),
+    Inputs { keys, k, mask }: Inputs<'i, K>,
     Shape { rows, length, items, pitch, .. }: Shape,
     out: Part<K>,
     scratch: &mut Scratch,
-) -> Result<(Call<'i, 'static, K, DeviceMemory>, [u64; 2]), Error> {
+) -> Result<(Call<'i, 'static, K, DeviceMemory>, Items), Error> {
     let segments = match keys {
         Rows::Apart(segments) => segments,
         Rows::InPlace(_) => Segments::rows(out.view(), rows, length).pitch(pitch).unbounded(),
     };
-    let (keys, indices) =
-        (scratch.take(if goal.has_keys { rows * items } else { 0 }), scratch.take(rows * items));
-    let call = goal.selection((segments, k), items, keys.view_mut(), indices.view_mut());
-    Ok((scratch.serve(gpu, call, spec)?, [keys.address, indices.address]))
+    let keys = scratch.take(if goal.has_keys { rows * items } else { 0 });
+    let indices = scratch.take(rows * items);
+    let counts = mask.map(|_| scratch.take::<u32>(rows));
+    let mut call =
+        goal.listing(goal.selection(segments, k, mask), items, keys.view_mut(), indices.view_mut());
+    call.item_counts = counts.map(Part::view_mut);
+    let items =
+        Items { keys: keys.address, indices: indices.address, counts: counts.map(|counts| counts.address) };
+    Ok((scratch.serve(gpu, call, spec)?, items))
 }

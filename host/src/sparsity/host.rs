@@ -16,7 +16,7 @@ job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Sparsifying<'_, 'o, K, Host
 /// The keys and the indices of the items.
 type Items<K> = (Vec<K>, Vec<u32>);
 
-/// Stands behind the indices of a row whose `k` is below its bound.
+/// Stands behind the indices of a row that has fewer items than the bound of `k`.
 const NO_INDEX: u32 = u32::MAX;
 
 impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
@@ -26,7 +26,11 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
     ///
     /// Those of `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        Ok(self.with_selection(self.checked()?, |call| env.engine.plan(&call, &spec(env.contract)))?.0)
+        let shape = self.checked()?;
+        if shape.has_thresholds() {
+            return self.plan_thresholds(&env.engine, &spec(env.contract), shape);
+        }
+        Ok(self.with_items(shape, |call| env.engine.plan(&call, &spec(env.contract)))?.0)
     }
 
     /// Selects on the engine of `env`, and writes the rows on the CPU.
@@ -36,8 +40,11 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
     /// Those of [`Request::run`](crate::Request::run), and [`Error::NotRows`]. Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let shape = self.checked()?;
+        if shape.has_thresholds() {
+            return self.run_by_thresholds(&env.engine, &spec(env.contract), shape);
+        }
         let ((), (keys, indices)) =
-            self.with_selection(shape, |call| env.engine.run(call, &spec(env.contract)))?;
+            self.with_items(shape, |call| env.engine.run(call, &spec(env.contract)))?;
         match self.out {
             Out::Keys(out) => scatter(&env.engine.cpu(), shape, &indices, |at| keys[at], out),
             Out::Flags(out) => scatter(&env.engine.cpu(), shape, &indices, |_| 1, out),
@@ -45,24 +52,32 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         Ok(())
     }
 
-    fn with_selection<T>(
+    /// Calls `then` with the selection of the items, and returns them, too.
+    fn with_items<T>(
         &self,
-        Shape { rows, length, items, pitch, .. }: Shape,
+        shape: Shape,
         then: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
     ) -> Result<(T, Items<K>), Error> {
+        let Shape { rows, items, .. } = shape;
         let mut keys = filled(K::zeroed(), if self.goal.has_keys { rows * items } else { 0 })?;
         let mut indices = filled(NO_INDEX, rows * items)?;
-        let done = match (self.keys, &self.out) {
-            (Rows::Apart(rows), _) => {
-                then(self.goal.selection((rows, self.k), items, &mut keys, &mut indices))
-            }
-            (_, Out::Keys(out)) => {
-                let rows = (Segments::rows(&**out, rows, length).pitch(pitch), self.k.shortened());
-                then(self.goal.selection(rows, items, &mut keys, &mut indices))
+        let done = then(self.goal.listing(self.selection(shape), items, &mut keys, &mut indices))?;
+        Ok((done, (keys, indices)))
+    }
+
+    /// The selection, without outputs.
+    pub(super) fn selection<'o>(
+        &self,
+        Shape { rows, length, pitch, .. }: Shape,
+    ) -> Call<'_, 'o, K, HostMemory> {
+        let rows = match (self.keys, &self.out) {
+            (Rows::Apart(rows), _) => rows.shortened(),
+            (Rows::InPlace(_), Out::Keys(out)) => {
+                Segments::rows(&**out, rows, length).pitch(pitch).unbounded()
             }
             (Rows::InPlace(_), Out::Flags(_)) => unreachable!("flags are no keys"),
         };
-        Ok((done?, (keys, indices)))
+        self.goal.selection(rows, self.k.shortened(), self.mask.map(|mask| mask.shortened()))
     }
 }
 

@@ -13,23 +13,29 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! A row keeps exactly min(`k`, length) keys, bit for bit: those that a selection under the same determinism and tie-break gives. The order, the target
-//! architectures and the backend of the environment are ignored. The GPU engine needs a workspace, which holds the items.
+//! A row keeps exactly min(`k`, length) keys, or as many as a mask allows, bit for bit: those that a selection under the same determinism and tie-break
+//! gives. The order, the target architectures and the backend of the environment are ignored.
+//!
+//! The GPU engine needs a workspace, which holds the items. In host memory a large call that may keep a sixteenth or more of rows of at least 256 keys
+//! lists no items, and for long rows a sixty-fourth suffices: it compares each key with the k-th of its row.
 
 #[cfg(feature = "gpu")]
 mod device;
 mod host;
+mod thresholds;
 
 use crate::args::{KArg, Lowered};
-use crate::call::{Call, Eligible, Spec};
+use crate::call::{Call, Eligible, PayloadOut, Spec};
 use crate::env::BackendOverride;
 use crate::error::{BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{Memory, Output};
+use crate::payload::IndexOut;
 use crate::request::select;
 use crate::requirement::{Contract, OutputOrdering};
-use crate::rows::{Rows, most_items};
+use crate::rows::{Rows, mask_covers, most_items};
 use crate::segments::IntoSegments;
+use crate::table::Mask;
 use crate::validate::{long_enough, pitched_rows};
 
 /// Copies `rows` of one length to `sparse_out`, with zeros for all but the `k` best keys of each. A plain buffer is one row.
@@ -70,6 +76,7 @@ pub struct Sparsifying<'i, 'o, K: Key, M: Memory> {
     goal: Goal,
     keys: Rows<'i, K, M>,
     k: Lowered<'i, M>,
+    mask: Option<Mask<'i, M>>,
     out: Out<'o, K, M>,
     pitch: Option<usize>,
     workspace: Option<M::ViewMut<'o, u8>>,
@@ -104,7 +111,21 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
     fn new(direction: Direction, keys: Rows<'i, K, M>, k: Lowered<'i, M>, out: Out<'o, K, M>) -> Self {
         let has_keys = matches!(out, Out::Keys(_));
         let goal = Goal { direction, nans: NanOrder::default(), by_magnitude: false, has_keys };
-        Self { goal, keys, k, out, pitch: None, workspace: None }
+        Self { goal, keys, k, mask: None, out, pitch: None, workspace: None }
+    }
+
+    /// Keeps only keys whose bit is set, as [`Request::mask`](crate::Request::mask) selects them. The others become zeros.
+    ///
+    /// ```
+    /// use cluster_topk::{Direction::Largest, Mask, prelude::*, sparsity::sparsify_in_place};
+    ///
+    /// let mut weights = [1, 7, 3, 2];
+    /// sparsify_in_place(Largest, &mut weights, [1, 4], 2).mask(Mask::shared(&[0b1101u32])).run(&Env::cpu())?;
+    /// assert_eq!(weights, [0, 0, 3, 2]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn mask(self, mask: Mask<'i, M>) -> Self {
+        Self { mask: Some(mask), ..self }
     }
 
     /// As [`Request::by_magnitude`](crate::Request::by_magnitude).
@@ -131,6 +152,7 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
     fn checked(&self) -> Result<Shape, Error> {
         let [rows, length] = self.keys.dimensions()?;
         let (items, pitch) = (most_items(self.k, rows)?.min(length), self.pitch.unwrap_or(length));
+        mask_covers(self.mask, [rows, length])?;
         let written = pitched_rows(rows, length, pitch)?;
         let given = match &self.out {
             Out::Keys(out) => M::view_mut_len::<K>(out),
@@ -143,17 +165,32 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
 }
 
 impl Goal {
-    /// The selection of the items, into rows of `items`. `keys` are not written for flags.
+    /// The selection, without outputs.
     fn selection<'i, 'o, G: IntoSegments<'i>>(
         self,
-        (rows, k): (G, Lowered<'i, G::Memory>),
-        items: usize,
-        keys: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
-        indices: impl Output<'o, Elem = u32, Memory = G::Memory>,
+        rows: G,
+        k: Lowered<'i, G::Memory>,
+        mask: Option<Mask<'i, G::Memory>>,
     ) -> Call<'i, 'o, G::Key, G::Memory> {
-        let call = select(self.direction, rows, k).indices(indices).output_pitch(items).call;
-        let eligible = Eligible { nans: self.nans, by_magnitude: self.by_magnitude, ..Eligible::ALL };
-        Call { eligible, keys_out: self.has_keys.then(|| keys.into_view_mut()), ..call }
+        let call = select(self.direction, rows, k).request::<()>(None, PayloadOut::None).call;
+        let eligible = Eligible { mask, nans: self.nans, by_magnitude: self.by_magnitude, ..Eligible::ALL };
+        Call { eligible, ..call }
+    }
+
+    /// Has the selection write its items, into rows of `items`. `keys` are not written for flags.
+    fn listing<'i, 'o, K: Key, M: Memory>(
+        self,
+        selection: Call<'i, 'o, K, M>,
+        items: usize,
+        keys: impl Output<'o, Elem = K, Memory = M>,
+        indices: impl Output<'o, Elem = u32, Memory = M>,
+    ) -> Call<'i, 'o, K, M> {
+        Call {
+            keys_out: self.has_keys.then(|| keys.into_view_mut()),
+            payload: PayloadOut::Index(IndexOut::U32(indices.into_view_mut())),
+            pitch: Some(items),
+            ..selection
+        }
     }
 }
 

@@ -43,6 +43,18 @@ impl<'a> Mask<'a, HostMemory> {
         let (words, row) = (self.words(), usize::try_from(row_of(&self.row_map, segment)).ok()?);
         Some(&words[row * self.rows.pitch(words.len(), segments)..])
     }
+
+    /// The same mask, borrowed for less time. The compiler cannot tell that for every memory.
+    pub(crate) fn shortened<'s>(self) -> Mask<'s, HostMemory>
+    where
+        'a: 's,
+    {
+        Mask {
+            words: self.words.shortened(),
+            rows: self.rows,
+            row_map: self.row_map.map(|map| map.shortened()),
+        }
+    }
 }
 
 impl<'a, M: Memory> Mask<'a, M> {
@@ -76,6 +88,16 @@ impl<'a, M: Memory> Mask<'a, M> {
     #[must_use]
     pub fn row_map<T: Integer>(self, map: impl Input<'a, Elem = T, Memory = M>) -> Self {
         Self { rows: self.rows.mapped(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
+    }
+
+    /// The mask of a call of so many `segments`, for another call whose segments have the `rows` that it names.
+    pub(crate) fn with_rows(self, segments: usize, rows: impl Input<'a, Elem = i64, Memory = M>) -> Self {
+        let table = match self.rows {
+            TableRows::Shared if self.row_map.is_none() => return self,
+            TableRows::Shared => TableRows::Shared,
+            table => TableRows::Mapped(table.width(self.words.len(), segments)),
+        };
+        Self { rows: table, ..self }.row_map(rows)
     }
 
     /// A row for each segment, whose pitch is the number of words divided by the number of segments.

@@ -7,7 +7,7 @@ use cluster_topk::requirement::{Contract, OutputOrdering, TieBreak};
 use rand::RngExt;
 
 impl<K: TestKey> Case<K> {
-    /// Full rows or ragged segments, under a contract that pins the result. Of its options only the `k`s and the order of keys count.
+    /// Full rows or ragged segments, under a contract that pins the result. Of its options only the `k`s and the order of keys count, and it has no mask.
     #[must_use]
     pub fn of_jobs(seed: u64, form: Form, shape: Shape) -> Self {
         let (Shape { segments, row, .. }, rng) = (shape, &mut rng(seed));
@@ -37,14 +37,34 @@ impl<K: TestKey> Case<K> {
             form,
             contract: Contract { tie_break, ordering, ..Contract::DEFAULT },
             by_magnitude: rng.random(),
+            mask: None,
+            mask_rows: None,
+            skips_negative_infinity: false,
             ..case
         }
+    }
+
+    /// The same with a mask: shared or with a row for each segment, thin or dense, and now and then with a row map.
+    #[must_use]
+    pub fn masked(self) -> Self {
+        let rng = &mut rng(!self.seed);
+        let segments = self.begins.len();
+        let each = rng.random_bool(0.7);
+        let rows = if each { segments } else { 1 };
+        let mask_pitch = self.row.div_ceil(32).max(1) + rng.random_range(0..2);
+        let thinned = pick(rng, &[1, 1, 4]);
+        let mut word = || (0..thinned).fold(u32::MAX, |bits, _| bits & rng.random::<u32>());
+        let mask = Some((0..rows * mask_pitch).map(|_| word()).collect());
+        let mask_rows =
+            rng.random_bool(0.4).then(|| (0..segments).map(|_| rng.random_range(-1..rows as i32)).collect());
+        Self { mask, each, mask_pitch, mask_rows, ..self }
     }
 
     /// The indices of a segment's items, as they are written.
     fn items(&self, segment: usize) -> Vec<usize> {
         let key = |index: usize| self.keys[self.element(segment, index)];
         let mut items = Vec::from_iter(0..(self.ends[segment] - self.begins[segment]) as usize);
+        items.retain(|&index| self.allows(segment, index));
         if self.contract.tie_break == TieBreak::PreferLargerIndex {
             items.reverse();
         }
@@ -91,7 +111,7 @@ macro_rules! check_sparse_jobs {
     ($K:ty, $case:expr, $engine:expr, $run:expr, $upload:expr, $download:expr) => {{
         use cluster_topk::args::{Argument, Deferred, DeferredSequence};
         use cluster_topk::sparsity::{flag_best, sparsify, sparsify_in_place};
-        use cluster_topk::{Direction, Env, Segments, select};
+        use cluster_topk::{Direction, Env, Mask, Segments, select};
         let (case, nine) = ($case, <$K>::from_bits64(9));
         let env = &Env::new($engine).require_contract(case.contract).expect("it is legal");
         let (keys, ks) =
@@ -104,9 +124,17 @@ macro_rules! check_sparse_jobs {
         let is_largest = case.direction == $crate::request::Direction::Largest;
         let direction = if is_largest { Direction::Largest } else { Direction::Smallest };
         let bits = |keys: Vec<$K>| Vec::from_iter(keys.into_iter().map(<$K>::bits));
+        let words = case.mask.as_ref().map(|words| $upload(&words[..]));
+        let mask_rows = case.mask_rows.as_ref().map(|rows| $upload(&rows[..]));
+        let mask = || {
+            let words = words.as_ref()?;
+            let mask = if case.each { Mask::rows(words, case.mask_pitch) } else { Mask::shared(words) };
+            Some(mask_rows.as_ref().map_or(mask, |rows| mask.row_map(rows)))
+        };
         macro_rules! run {
             ($job:expr) => {{
                 let job = $job.nan_order(case.nans);
+                let job = if let Some(mask) = mask() { job.mask(mask) } else { job };
                 $run(if case.by_magnitude { job.by_magnitude() } else { job }, env)
             }};
         }

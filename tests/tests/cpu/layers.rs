@@ -27,7 +27,7 @@ const CPU: &[&[&str]] = &[
     &["io"],
     &["segment"],
     &["batch"],
-    &["rows", "route", "draw"],
+    &["rows", "route", "draw", "threshold"],
     &["plan"],
     &["mod"],
 ];

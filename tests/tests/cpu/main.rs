@@ -11,6 +11,7 @@ mod jobs;
 mod lattice;
 mod layers;
 mod no_panic;
+mod option_table;
 mod pitches;
 mod planner;
 mod random;

@@ -57,6 +57,7 @@ fn barriers(file: &str) {
     }
     (0..12).for_each(|seed| jobs(gpu, seed));
     sparse::of_two_tiles(gpu);
+    sparse::under_a_long_mask(gpu);
     let (rows, mut kernels) = (fs::read_to_string(file).unwrap(), BTreeMap::<_, BTreeMap<_, bool>>::new());
     for row in rows.lines() {
         let [kernel, line, _, noticed] = row.split(',').collect::<Vec<_>>()[..] else { panic!("{row}") };

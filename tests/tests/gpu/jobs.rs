@@ -8,7 +8,7 @@ use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
 use cluster_topk::routing::GroupedRouter;
 use cluster_topk::sampling::{Among, Draw, filter_logits, filter_logits_in_place, sample, sample_all};
-use cluster_topk::{BufferName, Direction, Error, Gpu, Job, Key, Logit, Mask, gpu::DeviceMemory};
+use cluster_topk::{BufferName, Direction, Error, Gpu, Job, Key, Logit, Mask, MaskBits, gpu::DeviceMemory};
 use cluster_topk_abi::params::DrawRule;
 use cluster_topk_tests::{logit_routing, merging, sampling};
 use half::{bf16, f16};
@@ -35,10 +35,15 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("few::draws_in_a_graph", |device| draws_in_a_graph(device.runner.gpu()));
     tests.add("few::draws_with_wrong_numbers", |device| draws_with_wrong_numbers(device.runner.gpu()));
     tests.add("few::filters", |device| filters(device.runner.gpu()));
+    tests.add("few::filters_with_a_row_map", |device| filters_with_a_row_map(device.runner.gpu()));
     tests.add("few::filters_in_a_graph", |device| filters_in_a_graph(device.runner.gpu()));
     tests.add("few::routes_with_flags_and_a_pitch", |device| {
         routes_with_flags_and_a_pitch(device.runner.gpu())
     });
+    tests.add("few::chunks_with_empty_places", |device| {
+        (0..12).for_each(|seed| with_empty_places(device.runner.gpu(), seed));
+    });
+    tests.add("few::merges_by_magnitude", |device| merges_by_magnitude(device.runner.gpu()));
     tests.add("few::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
     tests.add("few::every_job", |device| every_job(device.runner.gpu()));
     tests.add("few::unsigned_indices", |device| unsigned_indices(device.runner.gpu()));
@@ -320,11 +325,12 @@ fn check_filter<K: Logit + DeviceRepr + Default + PartialEq>(
     convert: fn(f32) -> K,
     keeps_ties: bool,
 ) {
-    let case = with_gaps(case.clone());
-    let expected = case.filtered_on_cpu(convert, keeps_ties);
-    case.check_filtered(&expected, keeps_ties);
-    for is_in_place in [false, true] {
-        assert!(filtered(gpu, &case, convert, keeps_ties, is_in_place) == expected, "other survivors");
+    for case in with_gaps(case.clone()).without_and_with_mask() {
+        let expected = case.filtered_on_cpu(convert, keeps_ties);
+        case.check_filtered(&expected, keeps_ties);
+        for is_in_place in [false, true] {
+            assert!(filtered(gpu, &case, convert, keeps_ties, is_in_place) == expected, "other survivors");
+        }
     }
 }
 
@@ -341,6 +347,7 @@ fn filtered<K: Logit + DeviceRepr + Default + PartialEq>(
         [&case.temperatures, &case.min_ps, &case.top_ps].map(|each| upload(gpu, each));
     let ks = upload(gpu, &case.ks);
     let ks = DeferredSequence::new(&ks).bounds(0..=case.max_k);
+    let mask = case.mask().map(|mask| (upload(gpu, mask.words()), mask));
     let filtering = if is_in_place {
         filter_logits_in_place(&mut logits, [case.rows, case.length], ks)
     } else {
@@ -351,8 +358,29 @@ fn filtered<K: Logit + DeviceRepr + Default + PartialEq>(
         .temperature(DeferredSequence::new(&temperatures))
         .min_p(DeferredSequence::new(&min_ps))
         .top_p(DeferredSequence::new(&top_ps));
+    let filtering =
+        if let Some((words, mask)) = &mask { filtering.mask(mask.mask_in(words)) } else { filtering };
     filtering.output_pitch(pitch).run(&env(gpu)).unwrap();
     sampling::bits_of(&download(gpu, if is_in_place { &logits } else { &copy }))
+}
+
+/// A row beyond the mask counts as its last. If it has none, no token is left.
+fn filters_with_a_row_map(gpu: &Gpu) {
+    let gone = f32::NEG_INFINITY;
+    let logits = upload(gpu, &[1.0f32, 2.0]);
+    let words = upload(gpu, &[0b10u32, 0b01]);
+    let map = upload(gpu, &[-1, 0, 9]);
+    let mut out = upload(gpu, &[7.0; 6]);
+    for (count, expected) in [(2, [1.0, 2.0, gone, 2.0, 1.0, gone]), (0, [1.0, 2.0, gone, gone, gone, gone])]
+    {
+        let words = words.slice(..count);
+        let rows = Segments::rows(&logits, 3, 2).pitch(0);
+        filter_logits(rows, 2, &mut out).mask(Mask::rows(&words, 1).row_map(&map)).run(&env(gpu)).unwrap();
+        assert_eq!(download(gpu, &out), expected);
+    }
+    let rows = Segments::rows(&logits, 3, 2).pitch(0);
+    let refused = filter_logits(rows, 2, &mut out).mask(Mask::rows(&words, 2)).run(&env(gpu));
+    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Mask, .. })));
 }
 
 /// With starts and a stride, too.
@@ -527,6 +555,55 @@ fn merged<K: Key + DeviceRepr + Default + PartialEq>(gpu: &Gpu, case: &merging::
     }
     let (keys, ids) = case.expected_by_id_rows();
     assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), (widened(&keys), ids), "{case:?}");
+}
+
+/// The columns that do not count have the id −1, or are masked.
+fn with_empty_places(gpu: &Gpu, seed: u64) {
+    let case = merging::Case::random(seed, 100, 9);
+    let env = env(gpu).require_contract(case.contract).unwrap();
+    let (all_ids, allowed) = case.with_empty_places(seed % 3 == 2);
+    let all_ids = upload(gpu, &all_ids.repeat(case.queries));
+    let items = case.queries * case.k;
+    let mut best = (upload(gpu, &vec![1u8; items]), upload(gpu, &vec![7i64; items]));
+    let mut accumulator = Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);
+    for part in &case.parts {
+        let keys = upload(gpu, &case.chunk(part).0);
+        let ids = all_ids.slice(part.start..);
+        let words = upload(gpu, MaskBits::from_bools(&allowed[part.clone()]).words());
+        let adding = accumulator.add(Segments::rows(&keys, case.queries, part.len()));
+        let adding = match seed % 3 {
+            0 => adding.ids(&ids),
+            1 => adding.id_rows(&ids, case.ids.len()),
+            _ => adding.ids(&ids).mask(Mask::shared(&words)),
+        };
+        let mut workspace = workspace(gpu, adding.workspace_bytes(&env));
+        adding.workspace(&mut workspace).run(&env).unwrap();
+    }
+    let found = (download(gpu, &best.0), download(gpu, &best.1));
+    assert_eq!(found, case.expected(|column| case.ids[column]), "{case:?}");
+}
+
+fn merges_by_magnitude(gpu: &Gpu) {
+    let env = env(gpu);
+    let keys = upload(gpu, &[1.0f32, -9.0, /**/ 3.0, -3.0]);
+    let ids = upload(gpu, &[10i64, 11, 12, 13]);
+    let expected = (vec![-9.0, 3.0, -3.0, 1.0, 0.0], vec![11, 12, 13, 10, -1]);
+    let mut best = (upload(gpu, &[7.0; 5]), upload(gpu, &[7; 5]));
+    let merging = merge(Direction::Largest, Lists::new(&keys, &ids, [2, 1, 2]), 5, &mut best.0, &mut best.1)
+        .by_magnitude();
+    let mut room = workspace(gpu, merging.workspace_bytes(&env));
+    merging.workspace(&mut room).run(&env).unwrap();
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), expected);
+
+    let mut best = (upload(gpu, &[7.0]), upload(gpu, &[7]));
+    let mut accumulator =
+        Accumulator::new(Direction::Largest, [1, 1], &mut best.0, &mut best.1).by_magnitude();
+    for chunk in [keys.slice(..2), keys.slice(2..4)] {
+        let adding = accumulator.add(&chunk);
+        let mut room = workspace(gpu, adding.workspace_bytes(&env));
+        adding.workspace(&mut room).run(&env).unwrap();
+    }
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), (vec![-9.0], vec![1]));
 }
 
 /// Each launch of the graph adds the chunk that its buffers hold then.

@@ -46,6 +46,20 @@ pub(crate) fn add(tests: &mut Tests) {
         }
         of_two_tiles(gpu);
     });
+    tests.add("few::sparse_and_packed_rows_under_a_mask", |device| {
+        let gpu = device.runner.gpu();
+        let shapes = [(3, 40, 7), (12, 300, 200), (2, 0, 3), (5, 9, 0), (6, 70, 70)];
+        for (seed, (segments, row, k)) in (0..).step_by(4).zip(shapes) {
+            for form in [Form::Rows, Form::Ragged] {
+                let shape = Shape { segments, row, k };
+                job::<f32>(gpu, &Case::of_jobs(seed, form, shape).masked());
+                job::<f16>(gpu, &Case::of_jobs(seed + 1, form, shape).masked());
+                job::<i8>(gpu, &Case::of_jobs(seed + 2, form, shape).masked());
+                job::<i64>(gpu, &Case::of_jobs(seed + 3, form, shape).masked());
+            }
+        }
+        under_a_long_mask(gpu);
+    });
     tests.add("few::packed_rows_with_wrong_numbers", |device| wrong_numbers(device.runner.gpu()));
     tests.add("few::sparse_rows_in_a_graph", |device| in_a_graph(device.runner.gpu()));
     tests.add("few::a_workspace_for_packed_rows", |device| packed_workspace(device.runner.gpu()));
@@ -73,6 +87,13 @@ pub(crate) fn jobs<K: TestKey + DeviceRepr>(gpu: &Gpu, seed: u64, shape: Shape) 
 /// More segments than the block that lists them has threads.
 pub(crate) fn of_two_tiles(gpu: &Gpu) {
     job::<f32>(gpu, &Case::of_jobs(4, Form::Ragged, Shape { segments: 1100, row: 3, k: 2 }));
+}
+
+/// More words than the block that counts their bits has threads, and a `k` above that count.
+pub(crate) fn under_a_long_mask(gpu: &Gpu) {
+    let case = Case::of_jobs(0, Form::Ragged, Shape { segments: 1, row: 8300, k: 1000 });
+    let mask = Some(vec![0x0100_0001; 260]);
+    job::<f32>(gpu, &Case { mask, each: false, mask_pitch: 260, ks: Vec::new(), ..case });
 }
 
 fn job<K: TestKey + DeviceRepr>(gpu: &Gpu, case: &Case<K>) {

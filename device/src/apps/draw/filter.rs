@@ -3,13 +3,17 @@
 //! 1. A pass finds the best logit of each thread. With a small `k` these bound the candidates, so that most threads skip step 2.
 //! 2. Top-k and top-p are [a selection each](FilterRule::last_place).
 //! 3. A pass writes the row. A token is read and written by one thread only, so the row may be its own output.
+//!
+//! These steps have no registers left for a mask. So [`mask`] writes the output first, and they then filter that in place.
 
 use super::search::Search;
 use super::vocabulary::{Logits, THREADS, Tiles, best_of_all};
 use super::{prefix_sums, rule_of};
 use crate::arch::global::Global;
 use crate::arch::{Scalar, thread};
+use crate::primitives::options::table_row;
 use crate::primitives::segment::read;
+use cluster_topk_abi::logits::is_possible;
 use cluster_topk_abi::params::{DrawRule, FilterParams, FilterRule};
 
 /// # Safety
@@ -25,6 +29,23 @@ pub unsafe fn run<K: Scalar>(params: &FilterParams) {
     let last = rule.evident(length).unwrap_or_else(|| last_place(&logits, rule, own_best, length));
     let out = Global::new(params.out + row * params.out_pitch * u64::from(K::BYTES), length.into());
     logits.copy(out, K::truncate(params.impossible.into()), |logit, token| rule.keeps(logit, token, last));
+}
+
+/// Writes each row with −∞ for the tokens that the mask excludes.
+///
+/// # Safety
+///
+/// As for [`run`]; it needs no shared memory.
+#[inline(always)]
+pub unsafe fn mask<K: Scalar>(params: &FilterParams) {
+    let row = u64::from(thread::block_index());
+    let vocabulary = &params.vocabulary;
+    // As in a selection, a row map that names a row of a mask without any leaves no token.
+    let (_, is_unmasked) = table_row(&vocabulary.mask_rows, row);
+    let may_keep = is_unmasked || vocabulary.mask_rows.count > 0;
+    let out = Global::new(params.out + row * params.out_pitch * u64::from(K::BYTES), vocabulary.length);
+    let logits = Logits::<K>::of(vocabulary, params.is_bf16);
+    logits.copy(out, K::truncate(params.impossible.into()), |logit, _| may_keep && is_possible(logit));
 }
 
 /// # Safety

@@ -41,7 +41,8 @@ impl Needs {
         let sorted = candidate::most_sorted(k.min(size)).min(size);
         let copy = if sort::uses_radix_sort::<K::Ordered>(sorted) { packed(sorted) } else { 0 };
         let (fixed, growing) = match strategy {
-            CpuStrategy::Nothing => (0, 0),
+            // No selection has the second.
+            CpuStrategy::Nothing | CpuStrategy::Histograms => (0, 0),
             _ if is_streamed => (streamed::scratch_bytes::<K::Ordered>(size, k) + copy, 0),
             CpuStrategy::SelectAll => (packed(size) + copy, 0),
             CpuStrategy::Direct => (ranks(sample::size(size)) + copy, packed(select::most_candidates(k))),

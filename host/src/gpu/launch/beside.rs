@@ -10,9 +10,10 @@ use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
 use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu};
 use crate::key::Key;
 use crate::plan::{Backend, GpuPlan};
+use crate::table::Mask;
 use crate::validate::{long_enough, no_overlap};
 use arrayvec::ArrayVec;
-use cluster_topk_abi::params::{ScalarSource, ScalarType};
+use cluster_topk_abi::params::{Eligibility, ScalarSource, ScalarType, TableRows};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 use cluster_topk_abi::policy::Workspace;
 use core::marker::PhantomData;
@@ -167,6 +168,32 @@ impl<'s> Beside<'s> {
         long_enough(name, count as u128, view.len())?;
         let (address, scalar) = self.integers(name, view, count)?;
         Ok(ScalarSource::deferred_sequence(address, count as u64, scalar, i64::MAX))
+    }
+
+    /// A mask whose sizes have been checked for so many `segments`, of up to `length` keys.
+    pub(crate) fn mask(
+        &mut self,
+        mask: &'s Option<Mask<'_, DeviceMemory>>,
+        [segments, length]: [usize; 2],
+    ) -> Result<Eligibility, Error> {
+        let Some(Mask { words, rows, row_map }) = mask else { return Ok(Eligibility::ALL) };
+        let map = match row_map {
+            Some(map) => self.sequence(BufferName::MaskRowMap, map, segments)?,
+            None => ScalarSource::immediate(0),
+        };
+        let pitch = rows.pitch(words.len(), segments);
+        let count = rows.count(words.len(), segments);
+        // A row map may name a row where there is none.
+        let width = if count == 0 { 0 } else { rows.width(words.len(), segments).min(length.div_ceil(32)) };
+        let reached = count.saturating_sub(1) * pitch + width;
+        let (address, _) = self.integers(BufferName::Mask, words, reached)?;
+        Ok(Eligibility {
+            // An empty mask may lie at 0, which stands for none. It is not read.
+            mask: address.max(4),
+            rows: TableRows { map, pitch: pitch as u64, count: count as u64 },
+            words: width as u32,
+            ..Eligibility::ALL
+        })
     }
 
     /// The workspace, to be divided. [`begin`](Self::begin) checks that it has room for the parts.

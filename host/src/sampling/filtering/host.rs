@@ -1,7 +1,7 @@
 //! Filtering logits in host memory.
 
 use super::{Filtering, Rows, Shape};
-use crate::cpu::{Vocabulary, filled, keep_survivors};
+use crate::cpu::{Vocabulary, filled, keep_survivors, replace_masked};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::job::job;
@@ -21,12 +21,12 @@ macro_rules! with_candidates {
     ($filtering:expr, $shape:expr, $candidates:ident => $body:expr) => {
         match $filtering.logits {
             Rows::Apart(logits) => {
-                let $candidates = Candidates { logits, mask: None };
+                let $candidates = Candidates { logits, mask: $filtering.mask };
                 $body
             }
             Rows::InPlace([rows, length]) => {
                 let logits = Segments::rows(&*$filtering.out, rows, length).pitch($shape.pitch).unbounded();
-                let $candidates = Candidates { logits, mask: None };
+                let $candidates = Candidates { logits, mask: $filtering.mask.map(|mask| mask.shortened()) };
                 $body
             }
         }
@@ -59,6 +59,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
             return Ok(());
         }
         let (cpu, logits) = (env.engine.cpu(), self.logits);
+        let mask = self.mask;
         let mut outs = Vec::from_iter(self.out[..written].chunks_mut(pitch).map(|out| &mut out[..length]));
         cpu.share(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
             for (row, out) in (first..).zip(outs) {
@@ -70,7 +71,12 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
                         }
                     }
                 }
-                keep_survivors(out, ends[row].0, ends[row].1);
+                let (rule, last) = ends[row];
+                // The row of the mask has been checked only if there are candidates.
+                if let Some(words) = mask.filter(|_| rule.k > 0).and_then(|mask| mask.row(row, rows)) {
+                    replace_masked(out, words, K::IMPOSSIBLE);
+                }
+                keep_survivors(out, rule, last);
             }
         });
         Ok(())
@@ -97,15 +103,19 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
             let mut whole = None;
             let mut search = |row: usize, rule: FilterRule| {
                 let k = rule.k as usize;
+                let mask = all.mask.and_then(|mask| mask.row(row, rows));
                 if k <= sorted {
                     let candidates = logits[row * sorted..][..k].iter().zip(&tokens[row * sorted..]);
-                    return Ok(among_sorted(rule, candidates, all.row(row, length), length));
+                    return Ok(among_sorted(rule, candidates, all.row(row, length), mask, length));
                 }
                 let whole = match &mut whole {
                     Some(whole) => whole,
                     none => none.insert(Vocabulary::new(length)?),
                 };
                 whole.load(all.row(row, length));
+                if let Some(words) = mask {
+                    whole.leave_out_masked(words);
+                }
                 Ok(whole.last_place(rule))
             };
             for (row, (rule, last)) in (first..).zip(ends) {
@@ -129,6 +139,7 @@ fn among_sorted<'c, K: Logit>(
     rule: FilterRule,
     candidates: impl Iterator<Item = (&'c K, &'c i32)>,
     (row, stride): (&[K], usize),
+    mask: Option<&[u32]>,
     length: usize,
 ) -> u64 {
     let candidates = candidates.map(|(&logit, &token)| (logit.into(), token as u32));
@@ -140,7 +151,10 @@ fn among_sorted<'c, K: Logit>(
     }
     if rule.keeps_ties {
         let behind = (0..length as u32).zip(row.iter().step_by(stride)).skip(kth as u32 as usize + 1);
-        let ties = behind.filter(|&(_, &logit)| u64::from(descending(logit.into())) == kth >> 32);
+        let is_allowed =
+            |token: u32| mask.is_none_or(|words| words[token as usize / 32] >> (token % 32) & 1 == 1);
+        let ties = behind
+            .filter(|&(token, &logit)| u64::from(descending(logit.into())) == kth >> 32 && is_allowed(token));
         places.extend(ties.map(|(token, &logit)| DrawRule::place(logit.into(), token)));
     }
     let units = |&place: &u64| Mass::of(rule.units_at(place));

@@ -9,14 +9,15 @@ use crate::args::KArg;
 use crate::error::{BufferName, Error};
 use crate::logit::Logit;
 use crate::memory::{Memory, Output};
-use crate::rows::Rows;
+use crate::rows::{Rows, mask_covers};
 use crate::segments::IntoSegments;
+use crate::table::Mask;
 use crate::validate::{long_enough, pitched_rows};
 
 /// Copies each row of `logits` to `filtered_out`, with −∞ for the tokens that would not [survive](super) in [`sample`](super::sample).
 ///
 /// `logits` and `k` are as there; for no top-k pass the length of a row. Survivors keep their bits: the temperature counts for min-p and top-p only.
-/// NaNs become −∞. No vocabulary is sorted. A GPU takes one launch, of a block for each row, and no workspace.
+/// NaNs become −∞. No vocabulary is sorted. A GPU takes one launch, of a block for each row, one more for a mask, and no workspace.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -35,7 +36,7 @@ pub fn filter_logits<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     filtered_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Filtering<'i, 'o, G::Key, G::Memory> {
     let (logits, out) = (Rows::Apart(logits.into_segments().unbounded()), filtered_out.into_view_mut());
-    Filtering { logits, rule: Rule::of(k.lower()), keeps_ties: false, out, pitch: None }
+    Filtering { logits, mask: None, rule: Rule::of(k.lower()), keeps_ties: false, out, pitch: None }
 }
 
 /// [`filter_logits`] for an array of the `shape` `[rows, length]` that is its own output.
@@ -55,7 +56,14 @@ pub fn filter_logits_in_place<'i, 'o, K: Logit, M: Memory>(
     k: impl KArg<'i, M>,
 ) -> Filtering<'i, 'o, K, M> {
     let out = logits.into_view_mut();
-    Filtering { logits: Rows::InPlace(shape), rule: Rule::of(k.lower()), keeps_ties: false, out, pitch: None }
+    Filtering {
+        logits: Rows::InPlace(shape),
+        mask: None,
+        rule: Rule::of(k.lower()),
+        keeps_ties: false,
+        out,
+        pitch: None,
+    }
 }
 
 /// Logits to be filtered, by `run`. Made by [`filter_logits`] or [`filter_logits_in_place`].
@@ -64,6 +72,7 @@ pub fn filter_logits_in_place<'i, 'o, K: Logit, M: Memory>(
 #[must_use = "nothing is filtered before `run`"]
 pub struct Filtering<'i, 'o, K: Logit, M: Memory> {
     logits: Rows<'i, K, M>,
+    mask: Option<Mask<'i, M>>,
     rule: Rule<'i, M>,
     keeps_ties: bool,
     out: M::ViewMut<'o, K>,
@@ -82,6 +91,20 @@ struct Shape {
 }
 
 impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
+    /// Lets only the tokens whose bit is set survive. It applies before all filters, on a GPU by a further launch.
+    ///
+    /// ```
+    /// use cluster_topk::{Mask, prelude::*, sampling::filter_logits};
+    ///
+    /// let (mut filtered, gone) = ([0.0f32; 3], f32::NEG_INFINITY);
+    /// filter_logits(&[1.0, 4.0, 3.0], 1, &mut filtered).mask(Mask::shared(&[0b101u32])).run(&Env::cpu())?;
+    /// assert_eq!(filtered, [gone, gone, 3.0]);
+    /// # Ok::<(), cluster_topk::Error>(())
+    /// ```
+    pub fn mask(self, mask: Mask<'i, M>) -> Self {
+        Self { mask: Some(mask), ..self }
+    }
+
     /// As [`Sampling::temperature`](super::Sampling::temperature). A greedy row keeps one token, whatever ties with it.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
@@ -116,6 +139,7 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
     fn checked(&self) -> Result<Shape, Error> {
         let [rows, length] = self.logits.dimensions()?;
         let max_k = self.rule.checked([rows, length])?;
+        mask_covers(self.mask, [rows, length])?;
         let pitch = self.pitch.unwrap_or(length);
         let written = pitched_rows(rows, length, pitch)?;
         long_enough(BufferName::Filtered, written, M::view_mut_len::<K>(&self.out))?;

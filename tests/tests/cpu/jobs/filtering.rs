@@ -1,7 +1,7 @@
 use super::{outside, too_short};
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{filter_logits, filter_logits_in_place};
-use cluster_topk::{ArgumentName, BufferName, Error};
+use cluster_topk::{ArgumentName, BufferName, Error, Mask};
 use cluster_topk_tests::sampling::Case;
 use half::{bf16, f16};
 
@@ -13,11 +13,12 @@ fn survivors_are_those_of_a_reference_in_f64() {
     let large =
         (0..40).map(|seed| (seed, 4097 + 53 * seed as usize, [50, 4096, 4097, 9000][seed as usize % 4]));
     for ((seed, length, k), keeps_ties) in small.chain(large).flat_map(|case| [(case, false), (case, true)]) {
-        let case = Case::random(seed, 5, length, k.min(length));
-        let filtered = case.filtered_on_cpu(|logit| logit, keeps_ties);
-        case.check_filtered(&filtered, keeps_ties);
-        assert!(case.filtered_on_cpu(f16::from_f32, keeps_ties) == filtered, "seed {seed}");
-        assert!(case.filtered_on_cpu(bf16::from_f32, keeps_ties) == filtered, "seed {seed}");
+        for case in Case::random(seed, 5, length, k.min(length)).without_and_with_mask() {
+            let filtered = case.filtered_on_cpu(|logit| logit, keeps_ties);
+            case.check_filtered(&filtered, keeps_ties);
+            assert!(case.filtered_on_cpu(f16::from_f32, keeps_ties) == filtered, "seed {seed}");
+            assert!(case.filtered_on_cpu(bf16::from_f32, keeps_ties) == filtered, "seed {seed}");
+        }
     }
 }
 
@@ -67,6 +68,10 @@ fn wrong_calls_write_nothing() {
     ));
     let refused = filter_logits(rows.starts(&[0, 1]), 0, &mut out).run(env);
     assert!(matches!(refused, Err(Error::WindowOutOfRange { segment: 1, .. })));
+    let refused = filter_logits(rows, 1, &mut out).mask(Mask::rows(&[1u32], 1)).run(env);
+    assert_eq!(refused, too_short(BufferName::Mask, 2, 1));
+    let refused = filter_logits(rows, 1, &mut out).mask(Mask::rows(&[1u32], 1).row_map(&[0, 1])).run(env);
+    assert!(matches!(refused, Err(Error::OutOfBounds { argument: ArgumentName::MaskRow, .. })));
     for shape in [[0, 3], [2, 0]] {
         filter_logits_in_place(&mut out, shape, 0).run(env).unwrap();
     }

@@ -2,7 +2,7 @@ use super::{outside, too_short};
 use cluster_topk::Direction::{Largest, Smallest};
 use cluster_topk::merging::{Accumulator, Lists, merge};
 use cluster_topk::prelude::*;
-use cluster_topk::{ArgumentName, BufferName, Error, Key, NanOrder};
+use cluster_topk::{ArgumentName, BufferName, Error, Key, Mask, MaskBits, NanOrder};
 use cluster_topk_tests::merging::Case;
 use half::bf16;
 
@@ -78,6 +78,45 @@ fn each_query_has_its_own_ids() {
     assert_eq!(refused, too_short(BufferName::Ids, 5, 4));
 }
 
+#[test]
+fn the_id_minus_one_is_an_empty_place_of_a_chunk() {
+    for (case, number) in cases().zip(0..) {
+        let env = Env::cpu().require_contract(case.contract).unwrap();
+        let (ids, allowed) = case.with_empty_places(number % 3 == 2);
+        let ids = ids.repeat(case.queries);
+        let mut best = (vec![1; case.queries * case.k], vec![7; case.queries * case.k]);
+        let mut accumulator =
+            Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);
+        for part in &case.parts {
+            let keys = case.chunk(part).0;
+            let mask = MaskBits::from_bools(&allowed[part.clone()]);
+            let adding = accumulator.add(Segments::rows(&keys, case.queries, part.len()));
+            let adding = match number % 3 {
+                0 => adding.ids(&ids[part.clone()]),
+                1 => adding.id_rows(&ids[part.start..], case.ids.len()),
+                _ => adding.ids(&ids[part.clone()]).mask(mask.mask()),
+            };
+            adding.run(&env).unwrap();
+        }
+        assert_eq!(best, case.expected(|column| case.ids[column]), "{case:?}");
+    }
+}
+
+#[test]
+fn magnitudes_keep_their_signs_and_the_worst_is_zero() {
+    let keys = [1i8, -128, /**/ 3, -3];
+    let (mut best, mut ids) = ([7; 5], [7; 5]);
+    let lists = Lists::new(&keys, &[10, 11, 12, 13], [2, 1, 2]);
+    merge(Largest, lists, 5, &mut best, &mut ids).by_magnitude().run(&Env::cpu()).unwrap();
+    assert_eq!((best, ids), ([-128, 3, -3, 1, 0], [11, 12, 13, 10, -1]));
+
+    for (direction, expected) in [(Largest, (-128, 1)), (Smallest, (1, 0))] {
+        let mut accumulator = Accumulator::new(direction, [1, 1], &mut best, &mut ids).by_magnitude();
+        keys.chunks(2).for_each(|chunk| accumulator.add(chunk).run(&Env::cpu()).unwrap());
+        assert_eq!((best[0], ids[0]), expected);
+    }
+}
+
 /// An unsorted result would lose the order of equal keys, by which the next chunk's ties are broken.
 #[test]
 fn weaker_orders_keep_the_ties() {
@@ -141,7 +180,9 @@ fn wrong_arguments_are_refused_and_nothing_is_written() {
         outside(ArgumentName::SegmentCount, [1, 1], 2)
     );
     assert_eq!(accumulator.add(&keys).ids(&[1, 2, 3]).run(&env), too_short(BufferName::Ids, 4, 3));
-    assert_eq!(accumulator.add(&keys).ids(&[-1; 4]).run(&env), outside(ArgumentName::Id, [0, most], -1));
+    let beyond = Mask::shared(&[1u32]).row_map(&[1]);
+    let refused = accumulator.add(&keys).ids(&[-1; 4]).mask(beyond).run(&env);
+    assert!(matches!(refused, Err(Error::OutOfBounds { argument: ArgumentName::MaskRow, .. })));
     assert_eq!(accumulator.add(Segments::ragged(&keys, &[0, 4])).run(&env), Err(Error::NotRows));
     assert_eq!(
         accumulator.resume(i64::MAX as u64).add(&keys).run(&env),

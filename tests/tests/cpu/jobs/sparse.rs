@@ -1,9 +1,10 @@
 use super::too_short;
 use cluster_topk::Direction::Largest;
 use cluster_topk::env::Cpu;
+use cluster_topk::plan::{CpuStrategy, EnginePlan};
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::{flag_best, sparsify, sparsify_in_place};
-use cluster_topk::{BufferName, Error};
+use cluster_topk::{BufferName, Error, Mask};
 use cluster_topk_tests::check_sparse_jobs;
 use cluster_topk_tests::eligible::{Case, Form, Shape};
 use cluster_topk_tests::generators::{log_uniform, rng};
@@ -20,7 +21,13 @@ fn agree<K: TestKey>() {
             row,
             k: log_uniform(rng, row + 2),
         };
-        let case = Case::<K>::of_jobs(seed, form, shape);
+        check::<K>(&cpu, Case::of_jobs(seed, form, shape));
+    }
+}
+
+/// Without a mask, and with one.
+fn check<K: TestKey>(cpu: &Cpu, case: Case<K>) {
+    for case in [case.clone(), case.masked()] {
         check_sparse_jobs!(
             K,
             &case,
@@ -30,6 +37,63 @@ fn agree<K: TestKey>() {
             Vec::clone
         );
     }
+}
+
+/// Rows whose k-th key a selection finds, and long ones, for which histograms do.
+fn keep_many<K: TestKey>(seeds: std::ops::Range<u64>) {
+    let cpu = Cpu::with_threads(3).unwrap();
+    for seed in seeds {
+        let (segments, row) = [(300, 301), (1, 270_001), (4, 20_000), (2, 1 << 18)][seed as usize % 4];
+        let k = [row * 9 / 10, row, row * 5 / 6][seed as usize % 3];
+        check::<K>(&cpu, Case::of_jobs(seed, Form::Rows, Shape { segments, row, k }));
+    }
+}
+
+#[test]
+fn rows_that_keep_many_keys_are_those_of_a_sort() {
+    keep_many::<f32>(0..16);
+    keep_many::<bf16>(16..24);
+    keep_many::<i8>(24..32);
+    keep_many::<i64>(32..40);
+}
+
+#[test]
+fn a_long_row_that_keeps_many_keys_lists_no_items() {
+    let mut keys = vec![0f32; 1 << 20];
+    let plan = sparsify_in_place(Largest, &mut keys, [1, 1 << 20], 1 << 19).plan(&Env::cpu()).unwrap();
+    let EnginePlan::Cpu(plan) = plan.engine else { panic!("{plan}") };
+    assert_eq!((plan.strategy, plan.scratch_bytes_per_worker), (CpuStrategy::Histograms, 256 << 10));
+}
+
+#[test]
+fn wrong_masks_are_refused_and_nothing_is_written() {
+    let env = Env::cpu();
+    for length in [64, 1 << 16, 1 << 18] {
+        let mut keys = vec![1u8; length];
+        let words = vec![0u32; length / 32];
+        let mut masked = |mask, k| {
+            sparsify_in_place(Largest, &mut keys, [1, length], DeferredSequence::new(k).bounds(0..=length))
+                .mask(mask)
+                .run(&env)
+        };
+        let short = too_short(BufferName::Mask, words.len() as u128, 1);
+        assert_eq!(masked(Mask::shared(&words[..1]), &[9]), short);
+        let beyond = Mask::shared(&words).row_map(&[1]);
+        assert!(matches!(masked(beyond, &[9]), Err(Error::OutOfBounds { value: 1, .. })));
+        assert!(keys.iter().all(|&key| key == 1));
+        // A row without items needs no row in the mask.
+        let no_items = DeferredSequence::new(&[0]).bounds(0..=length);
+        sparsify_in_place(Largest, &mut keys, [1, length], no_items).mask(beyond).run(&env).unwrap();
+        assert!(keys.iter().all(|&key| key == 0));
+    }
+    let (mut best, mut indices, mut offsets) = ([9], [9], [9; 2]);
+    let packing = select(Largest, Segments::ragged(&[1; 33], &[0, 33]), 1).packed(
+        &mut best,
+        &mut indices,
+        &mut offsets,
+    );
+    assert_eq!(packing.mask(Mask::shared(&[1u32])).run(&env), too_short(BufferName::Mask, 2, 1));
+    assert_eq!((best, indices, offsets), ([9], [9], [9; 2]));
 }
 
 #[test]

@@ -21,6 +21,15 @@ use core::ops::Range;
 /// The keys that one word of a mask stands for.
 const WORD: usize = 32;
 
+/// Replaces the keys whose bit is not set. The words cover them.
+pub(crate) fn replace_masked<K: Copy>(keys: &mut [K], words: &[u32], replacement: K) {
+    for (keys, &word) in keys.chunks_mut(WORD).zip(words).filter(|&(_, &word)| word != u32::MAX) {
+        for (bit, key) in keys.iter_mut().enumerate() {
+            *key = core::hint::select_unpredictable(word >> bit & 1 == 1, *key, replacement);
+        }
+    }
+}
+
 /// Which keys of a call may be selected.
 pub(crate) struct Eligibility<'a> {
     /// The number of keys at the start of a segment that are always selected.
