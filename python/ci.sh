@@ -3,23 +3,26 @@
 # Needs stable Rust, python3, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
 #   --torch          adds torch's tests, for which pip fetches gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch and NumPy
+#   --newest         also runs torch's tests with the newest torch that conda-forge has for the CPU
 #   --transformers   also tests that adapter, which downloads distilgpt2
 #   --integrations   tests the adapters for transformers, SGLang (with a whole server) and vLLM, in place of the first tests
-#   --all            the first tests, --oldest and the adapters, with one build
+#   --all            the first tests, --oldest, --newest and the adapters, with one build
 # EMULATED_DRIVER may name the library of the emulated driver, which is otherwise built.
 set -euo pipefail
-arrays=numpy,emulated frameworks=(numpy) with_oldest='' adapters=()
+arrays=numpy,emulated frameworks=(numpy) with_oldest='' with_newest='' adapters=()
 for option; do
     case $option in
     --torch) arrays+=,torch frameworks+=(torch) ;;
     --oldest) with_oldest=1 ;;
+    --newest) with_newest=1 ;;
     --transformers) adapters[0]=transformers ;;
     --integrations) arrays='' adapters=(transformers sglang vllm) ;;
-    --all) with_oldest=1 adapters=(transformers sglang vllm) ;;
-    *) echo "usage: $0 [--torch] [--oldest] [--transformers] [--integrations] [--all]" >&2; exit 2 ;;
+    --all) with_oldest=1 with_newest=1 adapters=(transformers sglang vllm) ;;
+    *) echo "usage: $0 [--torch] [--oldest] [--newest] [--transformers] [--integrations] [--all]" >&2; exit 2 ;;
     esac
 done
 cd "$(dirname "$0")"
+newest_torch='pytorch=2.13.*=cpu_generic*'
 package=$PWD work=$(mktemp -d)
 trap 'wait; rm -rf "$work"' EXIT
 # A cargo that runs this script sets the first two; rust-toolchain.toml is to decide.
@@ -62,6 +65,7 @@ environment() { # environment NAME PACKAGE...
 environments() {
     # The versions of `_versions.py` and `pyproject.toml`.
     [[ -z $with_oldest ]] || step environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
+    [[ -z $with_newest ]] || step environment newest python=3.12 "$newest_torch" numpy
     ((${#adapters[@]} == 0)) || step projects
 }
 
@@ -70,7 +74,7 @@ environments() {
 projects() {
     local vision=() install=("$work/projects/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile)
     ((${#adapters[@]} == 1)) || vision=('torchvision=*=cpu*')
-    environment projects python=3.12 'pytorch=2.13.*=cpu_generic*' "${vision[@]}" numpy pip
+    environment projects python=3.12 "$newest_torch" "${vision[@]}" numpy pip
     "${install[@]}" 'transformers==5.27.*'
     if ((${#adapters[@]} > 1)); then
         "${install[@]}" --requirement tests/servers.txt
@@ -85,10 +89,10 @@ adapter() {
         "$work/projects/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays torch --adapter "$1" tests
 }
 
-# The oldest torch compiles again for every float, so only a newer one can fail these.
-floats() {
-    PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/projects/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider \
-        --arrays torch tests/test_torch_operators.py::test_compile_once_for_all_floats
+# Only what depends on the version of torch. Some of these assertions do not hold for the oldest.
+newest() {
+    CONDA_PREFIX=$work/newest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor-newest OMP_NUM_THREADS=1 \
+        "$work/newest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays torch tests/test_torch*.py
 }
 
 oldest() {
@@ -115,13 +119,14 @@ wait "$environments"
 install --no-index "$work"/wheel/*.whl
 install --no-index --target "$work/site" "$work"/wheel/*.whl
 cp -r "$package/tests" "$work"
+cp "$package/../host/src/manual/options.md" "$work/tests"
 cd "$work"
 # Side by side, since each keeps one core busy.
 if [[ $with_oldest ]]; then step oldest >oldest.log 2>&1; fi &
 others=$! failed=0
 [[ -z $arrays ]] || LD_LIBRARY_PATH=$work/driver EMULATED_DEVICES=2 step pytest --quiet --tb=short --timeout 300 --arrays "$arrays" tests
 for project in "${adapters[@]}"; do step adapter "$project"; done
-((${#adapters[@]} == 0)) || step floats
+[[ -z $with_newest ]] || step newest
 wait "$lints"
 wait "$others" || failed=$?
 [[ ! -e oldest.log ]] || cat oldest.log

@@ -12,5 +12,5 @@ rm -f "$out"/cluster_topk-*.whl "$out"/tests/*.py
 python3 -m venv target/maturin
 target/maturin/bin/pip install --quiet --disable-pip-version-check maturin
 target/maturin/bin/maturin build --release --out "$out"
-cp tests/*.py "$out/tests"
+cp tests/*.py ../host/src/manual/options.md "$out/tests"
 cp tests/run.sh "$out"

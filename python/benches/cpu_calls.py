@@ -51,6 +51,24 @@ def pooling() -> Case:
     return name, lambda: topk_packed(x, offsets=offsets, ks=ks)[0], "two sorts", theirs
 
 
+def pruning(share: float) -> Case:
+    """Both copy the weights first, so that each turn finds them dense."""
+    weights = np.random.default_rng(0).standard_normal(38_000_000, "float32")
+    work, k = weights.copy(), int(share * weights.size)
+
+    def ours() -> Any:
+        np.copyto(work, weights)
+        return sparsify(work, k, dim=None, by_magnitude=True, out=work)[:1000].copy()
+
+    def theirs() -> Any:
+        np.copyto(work, weights)
+        magnitudes = np.abs(work)
+        np.multiply(work, magnitudes >= np.partition(magnitudes, -k)[-k], out=work)
+        return work[:1000].copy()
+
+    return f"`sparsify` in place by magnitude: {100 * share:.0f} % of 38 million keys", ours, "`np.partition`", theirs
+
+
 def cases() -> Iterator[Case]:
     yield from (merging(8, 100), merging(64, 10))
     keys, half = torch.randn(4_000_000).numpy(), 2_000_000
@@ -85,6 +103,7 @@ def cases() -> Iterator[Case]:
         "`abs`, `topk`, `scatter`",
         lambda: torch.zeros_like(weights).scatter_(0, at := weights.abs().topk(40_000, sorted=False)[1], weights[at]),
     )
+    yield from (pruning(0.5), pruning(0.9))
 
 
 os.environ["RAYON_NUM_THREADS"] = "1"

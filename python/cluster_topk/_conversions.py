@@ -1,4 +1,4 @@
-"""From what people have to what the engines read: lists, booleans, and the results of several calls."""
+"""From what people have to what the engines read: lists and booleans."""
 
 from __future__ import annotations
 
@@ -62,27 +62,3 @@ def bytes_of_flags(framework: Framework, like: Any, name: str, flags: Any) -> An
     if framework.dtype_name(flags.dtype) != "bool":
         raise TypeError(f"{name} has the dtype {flags.dtype}: it must be bool")
     return flags.view(framework.module.uint8)
-
-
-def stacked(framework: Framework, name: str, parts: Sequence[Any]) -> Any:
-    """The `values` or `ids` of several parts in one array. Shorter parts end in empty places."""
-    first = parts[0]
-    for part in parts:
-        if not isinstance(part, framework.array):
-            raise TypeError(f"{name} holds a {type(part)}: all its parts must be of {framework.array}")
-    for part in parts:
-        if part.dtype != first.dtype:
-            raise TypeError(f"{name} has parts of {first.dtype} and of {part.dtype}: they must have one dtype")
-        if not part.shape or part.shape[:-1] != first.shape[:-1]:
-            raise ValueError(f"{name} has a part of the shape {list(part.shape)}: all must be (*rows, length)")
-        if getattr(part, "device", None) != getattr(first, "device", None):
-            raise ValueError(f"{name} has parts on {first.device} and on {part.device}: they must be on one device")
-    length, dtype = max([part.shape[-1] for part in parts]), framework.dtype_name(first.dtype)
-    with framework.working(first):
-        if all(part.shape[-1] == length for part in parts) and framework.can_stack(parts):
-            return framework.module.stack(list(parts))
-        empty = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}.get(dtype, 0)
-        whole = framework.allocate(first, (len(parts), *first.shape[:-1], length), dtype, empty)
-        for place, part in enumerate(parts):
-            whole[place, ..., : part.shape[-1]] = part
-        return whole

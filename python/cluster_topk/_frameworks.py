@@ -24,7 +24,6 @@ class Framework(ABC):
     bytes_of_flags = _conversions.bytes_of_flags
     mask_words = _words.mask_words
     refuse_flags = _words.refuse_flags
-    without_masked = _words.without_masked
 
     @abstractmethod
     def stream(self, x: Any) -> int:
@@ -81,6 +80,10 @@ class Framework(ABC):
     def moved_last(self, x: Any, dim: int) -> Any:
         """A view in which `dim` is the last dimension."""
         return self.module.moveaxis(x, dim, -1)
+
+    def moved_first(self, x: Any, dim: int) -> Any:
+        """A view in which `dim` is the first dimension."""
+        return self.module.moveaxis(x, dim, 0)
 
     def can_stack(self, parts: Sequence[Any]) -> bool:
         """Whether the framework's `stack` may join these arrays."""

@@ -1,6 +1,7 @@
 """The operators `sample`, `filter_logits`, `route` and `merge`, and the calls that go through them."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, List  # noqa: UP035
 
 import torch
@@ -8,20 +9,21 @@ from torch import Tensor
 from torch.nn.functional import softplus
 
 from . import _native
+from ._batching import InDims, for_each_row, in_front, mask_for_each_row, one_by_one, register_rule, stacked
 from ._direction import remember
+from ._gradients import refusing_gradient, register_gradient
 from ._operands import (
     array,
     bits,
     computed,
     expect_k,
+    expect_no_gradient,
     flag,
     integer,
     is_array,
-    may_need_gradient,
     needs_transform,
     number,
     varies,
-    without_gradient,
     word,
     written,
 )
@@ -109,9 +111,10 @@ def _merge(
     *,
     largest: bool = True,
     nans: str = "largest",
+    by_magnitude: bool = False,
 ) -> tuple[Tensor, Tensor]:
     best, their_ids = _native.merge(TORCH, values, locals())
-    remember(best, largest)
+    remember(best, largest, by_magnitude)
     return best, their_ids
 
 
@@ -182,6 +185,59 @@ def _route_backward(ctx: Any, of_weights: Tensor, of_experts: Tensor | None) -> 
     return gradient, *[None] * ctx.others
 
 
+def _sample_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> list[Tensor]:
+    return [
+        refusing_gradient("logits", logits, result, "the probabilities") if result.is_floating_point() else result
+        for result in plain(logits.detach(), *arguments, **options)
+    ]
+
+
+def _merge_with_gradient(plain: Any, values: Tensor, *arguments: Any, **options: Any) -> tuple[Tensor, Tensor]:
+    best, ids = plain(values.detach(), *arguments, **options)
+    return refusing_gradient("values", values, best, "merged values"), ids
+
+
+def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> Tensor:
+    kept = plain(logits.detach(), *arguments, **options)
+    return logits.where(kept > -torch.inf, kept).contiguous()
+
+
+def _batched_logits(name: str, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+    """The rule for `vmap` of `sample` and `filter_logits`."""
+    operator = getattr(torch.ops.cluster_topk, name).default
+    batched = in_front(info.batch_size, in_dims, arguments)
+    logits = batched[0]
+    if logits.dim() < 2:
+        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+    for place, parameter in enumerate(operator._schema.arguments[: len(batched)]):
+        if parameter.name == "mask":
+            batched[place] = mask_for_each_row(batched[place], logits, logits.dim() - 1)
+        elif parameter.name.endswith("_array"):
+            batched[place] = for_each_row(batched[place], logits, logits.dim() - 1)
+    return operator(*batched, **options), 0
+
+
+def _batched_routes(name: str, info: Any, in_dims: InDims, *arguments: Any, **rule: Any) -> Any:
+    operator = getattr(torch.ops.cluster_topk, name).default
+    batched = in_front(info.batch_size, in_dims, arguments)
+    # All tokens of a call share the bias and the number of unpadded tokens.
+    is_bias_batched = any(at is not None for at in in_dims[2:3])
+    is_counted = any(count is not None for count in arguments[3:4])
+    if batched[0].dim() < 2 or is_bias_batched or is_counted:
+        return stacked(one_by_one(operator, info.batch_size, batched, rule)), 0
+    return operator(*batched[:2], *arguments[2:4], *batched[4:], **rule), 0
+
+
+def _batched_merge(info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+    operator = torch.ops.cluster_topk.merge.default
+    batched = in_front(info.batch_size, in_dims, arguments)
+    values, ids, k = batched[:3]
+    # All rows of a call share the offsets.
+    if min(values.dim(), ids.dim()) < 3 or any(at is not None for at in in_dims[3:]):
+        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+    return operator(values.movedim(0, 1), ids.movedim(0, 1), k, *arguments[3:], **options), 0
+
+
 torch.library.custom_op("cluster_topk::sample", _sample, mutates_args=()).register_fake(_fake_sample)
 torch.library.custom_op("cluster_topk::merge", _merge, mutates_args=()).register_fake(_fake_merge)
 torch.library.custom_op("cluster_topk::filter_logits", _filter_logits, mutates_args=()).register_fake(_fake_filter)
@@ -197,6 +253,14 @@ for _routing in (
 ):
     _routing.register_fake(lambda logits, k, *arrays, **rule: _items(logits, k)[::-1])
     _routing.register_autograd(_route_backward, setup_context=_remember_route)
+register_gradient("sample", _sample_with_gradient)
+register_gradient("merge", _merge_with_gradient)
+register_gradient("filter_logits", _filter_with_gradient)
+register_rule("sample", partial(_batched_logits, "sample"))
+register_rule("filter_logits", partial(_batched_logits, "filter_logits"))
+register_rule("route", partial(_batched_routes, "route"))
+register_rule("route_padded", partial(_batched_routes, "route_padded"))
+register_rule("merge", _batched_merge)
 
 
 def _with_sign(value: Any) -> Any:
@@ -229,7 +293,10 @@ def sample(
     arrays, numbers = _parameters(logits, parameters)
     among = None if log_probabilities is None else word(log_probabilities)
     wanted = {"survivors": flag("survivors", survivors), "log_probabilities": among}
-    logits = without_gradient("logits", logits, "the probabilities") if any(wanted.values()) else logits.detach()
+    if any(wanted.values()):
+        expect_no_gradient("logits", logits, "the probabilities")
+    else:
+        logits = logits.detach()
     k = None if k is None else integer("k", k)
     return torch.ops.cluster_topk.sample.default(logits, k, *tables, *arrays, **wanted, **numbers)
 
@@ -239,10 +306,8 @@ def filter_logits(
 ) -> Any:
     arrays, numbers = _parameters(logits, parameters)
     arrays.append(array("mask", mask, logits))
-    operands = logits.detach(), None if k is None else integer("k", k), array("ks", ks, logits), *arrays
+    operands = logits, None if k is None else integer("k", k), array("ks", ks, logits), *arrays
     kept = torch.ops.cluster_topk.filter_logits.default(*operands, keep_ties=flag("keep_ties", keep_ties), **numbers)
-    if may_need_gradient(logits):
-        kept = logits.where(kept > -torch.inf, kept)
     if out is not None and not isinstance(out, Tensor):
         raise TypeError(f"out is of {type(out)}: it must be of {Tensor}")
     return written([kept], {"out": out})[0]
@@ -293,12 +358,19 @@ def _routed(
     return experts, (weights * computed(name, scale, logits)).where(is_scaled, weights)
 
 
-def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, largest: bool, nans: str) -> Any:
+def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, largest: bool, nans: str, by_magnitude: bool) -> Any:
     if ids is None:
         raise TypeError(f"ids is of {type(ids)}: it must be of {Tensor}")
-    values = without_gradient("values", values, "merged values")
+    expect_no_gradient("values", values, "merged values")
     operands = values, array("ids", ids, values), integer("k", k), array("id_offsets", id_offsets, values)
-    return torch.ops.cluster_topk.merge.default(*operands, largest=flag("largest", largest), nans=word(nans))
+    order = {"largest": flag("largest", largest), "by_magnitude": flag("by_magnitude", by_magnitude)}
+    return torch.ops.cluster_topk.merge.default(*operands, nans=word(nans), **order)
 
 
+def _accumulator_cannot_be_traced(accumulator: Any, x: Any, ids: Any, mask: Any) -> Any:
+    """With `fullgraph=True` the compiler's error has the name of this function."""
+    return accumulator.add(x, ids=ids, mask=mask)
+
+
+add_outside_the_graph = torch.compiler.disable(_accumulator_cannot_be_traced)
 JOBS: dict[str, Callable[..., Any]] = {"sample": sample, "filter_logits": filter_logits, "route": route, "merge": merge}

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any, NamedTuple, overload
 
 from . import _native
-from ._conversions import stacked
-from ._direction import ADVICE, are_smallest, remember
-from ._frameworks import direct, framework_of, looked_up
+from ._direction import ADVICE, are_smallest, check_for_magnitudes, remember
+from ._frameworks import direct, framework_of, is_compiling, looked_up
 from ._options import REQUIRED, UNSAID
-from ._parameters import check_for_bools, check_for_zero, filters, groups_that_serve, least_survivors
+from ._parameters import check_for_bools, check_for_zero, filters, groups_that_serve, least_survivors, with_at_least
+from ._parts import joined
+from ._sparse import Packed
 from ._warn import warn
 
 
@@ -162,23 +163,31 @@ def filter_logits(
 
     Args:
         logits: As for `sample`, and so are the next five.
-        k: The number of candidates, at least 1. None turns top-k off.
-        ks: Those of each row.
+        k: The number of candidates. None turns top-k off; 0 leaves none, with a warning.
+        ks: Those of each row. One that is negative or above `k` means `k`.
         temperature: With 0 a row keeps one token.
         min_p: Removes candidates first.
         top_p: Of the probability that is left. Of equal logits it keeps the smaller tokens.
         keep_ties: Whether top-k also keeps every token whose logit equals the k-th.
-        mask: As for `topk`. It applies first, at the cost of a copy of the logits.
-        min_tokens_to_keep: So many of the best tokens survive every filter, unless they are masked, -inf or NaN. This
-            takes further passes over the logits.
+        mask: As for `topk`. It applies first.
+        min_tokens_to_keep: So many of the best tokens survive every filter, unless they are masked, -inf or NaN. A
+            smaller `k` counts as this number, also for `keep_ties`. It takes further passes over the logits.
         out: The array to write to. It may be `logits`.
     """
+    check_for_zero("k", k, "None")
     arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filters(ks, temperature, min_p, top_p)}
-    # Only a 0 in `ks` removes the best token.
-    if (least := least_survivors(min_tokens_to_keep)) <= (1 if ks is None else 0):
+    least = least_survivors(min_tokens_to_keep)
+    # Only a 0 in `k` or `ks` removes the best token.
+    if least == 0 or (least == 1 and ks is None and k != 0):
         return _run("filter_logits", "logits", logits, {"out": out, **arguments}, None if out is None else (out,))
+    framework = framework_of("logits", logits)
+    least = min([least, *logits.shape[-1:]])
+    if keep_ties:
+        arguments["k"], arguments["ks"] = with_at_least(framework, least, k, ks)
     kept = _run("filter_logits", "logits", logits, {"out": None, **arguments})
-    best, framework = filter_logits(logits, min(least, logits.shape[-1]), mask=mask), framework_of("logits", logits)
+    # Top-p may end among equal logits, so these come without their ties.
+    only_k = {"k": least, "mask": mask, "keep_ties": False, **filters(None, None, None, None)}
+    best = _run("filter_logits", "logits", logits, {"out": None, **only_k})
     with framework.working(logits):
         kept = framework.module.where(best < kept, kept, best)
     return kept if out is None else filter_logits(kept, out=out)
@@ -237,6 +246,7 @@ def merge(
     largest: bool = UNSAID,
     id_offsets: Any = None,
     nans: str = "largest",
+    by_magnitude: bool = UNSAID,
 ) -> Merged:
     """The `k` best items of each row among the results of several parts, as one `topk` over all parts would give.
 
@@ -250,39 +260,58 @@ def merge(
     Args:
         values: Of shape `(parts, *rows, length)`, or a list of parts, whose lengths may differ. Or a list of the
             results of a `topk` for each part; `ids` is then left out.
-        ids: int64, int32 or uint32 in the same form. -1, or 2**32 - 1 in uint32, marks an empty place.
+        ids: int64, int32 or uint32 in the same form, one for each value. -1, or 2**32 - 1 in uint32, marks an empty
+            place.
         k: The length of the results.
         largest: As for `topk`, and True by default. To leave it out for arrays that a call with `largest=False` has
             returned is a ValueError, or a warning if they may have been written since. Copies are not recognised.
         id_offsets: Integers of shape `(parts,)`, added to the ids of each part.
         nans: As for `topk`.
+        by_magnitude: As for `topk`, and False by default. To leave it out for arrays that a call with
+            `by_magnitude=True` has returned gives a warning. Rows of the largest magnitudes end in 0.
     """
     if isinstance(values, (list, tuple)):
         if not values:
             raise ValueError("values is an empty list: it must have at least one part")
+        if any(isinstance(part, Packed) for part in (values, *values)):
+            raise TypeError("values has packed results, whose rows merge cannot tell apart: use topk with offsets")
         if all(isinstance(part, tuple) and len(part) >= 2 for part in values):
             if ids is not None and k is not None:
                 raise TypeError("values is a list of results, which have their ids: leave ids out")
             k = ids if k is None else k
             values, ids = [part[0] for part in values], [part[1] for part in values]
+    parts = values if isinstance(values, (list, tuple)) else [values]
     if largest is UNSAID:
-        if are_smallest(values if isinstance(values, (list, tuple)) else [values]):
+        if are_smallest(parts):
             raise ValueError(f"values are results of largest=False, but merge takes the largest by default: {ADVICE}")
         largest = True
-    if isinstance(values, (list, tuple)):
-        values = stacked(framework_of("values[0]", values[0]), "values", values)
-    if isinstance(ids, (list, tuple)) and ids and hasattr(ids[0], "shape") and ids[0].shape:
-        ids = stacked(framework_of("values", values), "ids", ids)
-    arguments = {"ids": ids, "k": k, "largest": largest, "id_offsets": id_offsets, "nans": nans}
-    merged = Merged(*_run("merge", "values", values, arguments))
-    remember(merged.values, largest)
+    if by_magnitude is UNSAID:
+        check_for_magnitudes(parts)
+        by_magnitude = False
+    values, ids, id_offsets = joined(values, ids, id_offsets)
+    order = {"largest": largest, "nans": nans, "by_magnitude": by_magnitude}
+    merged = Merged(*_run("merge", "values", values, {"ids": ids, "k": k, "id_offsets": id_offsets, **order}))
+    remember(merged.values, largest, by_magnitude)
     return merged
+
+
+def _expect_like(best: Any, x: Any) -> None:
+    """Refuses a chunk that differs from the earlier ones, whose best values these are."""
+    if looked_up("x", x).array is not looked_up("best.values", best).array:
+        raise TypeError(f"x is of {type(x)}: it must be of {type(best)}, as the earlier chunks")
+    if x.dtype != best.dtype:
+        raise TypeError(f"x has the dtype {x.dtype}: it must be {best.dtype}, as in the earlier chunks")
+    if x.shape[:-1] != best.shape[:-1]:
+        rows = list(best.shape[:-1])
+        raise ValueError(f"x has the shape {list(x.shape)}: its rows must be {rows}, as in the earlier chunks")
+    if getattr(x, "device", None) != getattr(best, "device", None):
+        raise ValueError(f"x is on {x.device}: it must be on {best.device}, as the earlier chunks")
 
 
 class Accumulator:
     """Holds the `k` best items of each row while chunks are added, as one `topk` over all chunks would give.
 
-    `largest` and `nans` are as for `topk`, with the same defaults.
+    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults.
 
     >>> import numpy as np
     >>> nearest = Accumulator(2, largest=False)
@@ -294,10 +323,13 @@ class Accumulator:
         best: The results so far, as `merge` gives them; None before the first chunk. `add` overwrites these arrays.
     """
 
-    def __init__(self, k: int, *, largest: bool = UNSAID, nans: str = "largest") -> None:
+    def __init__(self, k: int, *, largest: bool = UNSAID, nans: str = "largest", by_magnitude: bool = UNSAID) -> None:
         self.best: Merged | None = None
         self._is_unsaid, self._largest = largest is UNSAID, True if largest is UNSAID else largest
-        self._goal, self._columns = {"k": k, "largest": self._largest, "nans": nans}, 0
+        self._is_magnitude_unsaid = by_magnitude is UNSAID
+        self._by_magnitude = False if by_magnitude is UNSAID else by_magnitude
+        self._goal = {"k": k, "largest": self._largest, "nans": nans, "by_magnitude": self._by_magnitude}
+        self._columns = 0
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
         """Adds a chunk of shape `(*rows, length)`, and returns `best`.
@@ -305,17 +337,25 @@ class Accumulator:
         Args:
             x: The chunk. All have the same rows, dtype and device.
             ids: Integers in the shape of `x`, or `(length,)` for all rows. By default the columns of all chunks side by
-                side. Mask the elements that have none.
+                side. -1 marks an empty place, whatever its value.
             mask: As for `topk`.
         """
+        if is_compiling():
+            from ._job_operators import add_outside_the_graph
+
+            return Merged(*add_outside_the_graph(self, x, ids, mask))
         framework = looked_up("x", x)
         if framework.needs_operator(x, None):
             raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
         if self._is_unsaid and are_smallest([x]):
             warn(f"x is a result of largest=False, but an Accumulator takes the largest by default: {ADVICE}")
+        if self._is_magnitude_unsaid:
+            check_for_magnitudes([x])
+        if self.best is not None:
+            _expect_like(self.best[0], x)
         arguments = {"ids": ids, "mask": mask, **self._goal}
         self.best = Merged(*_native.accumulate(framework, x, arguments, self.best, self._columns))
         framework.mark_written(self.best)
-        remember(self.best.values, self._largest)
+        remember(self.best.values, self._largest, self._by_magnitude)
         self._columns += x.shape[-1]
         return self.best

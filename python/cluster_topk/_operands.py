@@ -101,10 +101,9 @@ def may_need_gradient(x: Tensor) -> Any:
     return needs_backward(x) or needs_transform(x) or is_hidden
 
 
-def without_gradient(name: str, x: Tensor, results: str) -> Tensor:
+def expect_no_gradient(name: str, x: Tensor, results: str) -> None:
     if needs_backward(x) or needs_transform(x):
         raise TypeError(f"{results} have no gradient: pass {name}.detach()")
-    return x.detach()
 
 
 def from_front(x: Tensor, dim: int, batched: int = 0) -> int:

@@ -4,7 +4,7 @@ from numbers import Integral
 from typing import Any
 
 from ._conversions import is_bool, leaves_of
-from ._frameworks import is_compiling
+from ._frameworks import Framework, is_compiling
 from ._warn import warn
 
 # As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
@@ -65,3 +65,21 @@ def least_survivors(given: Any) -> Any:
     if given < 0:
         raise ValueError(f"min_tokens_to_keep is {given}: it must not be negative")
     return given
+
+
+def with_at_least(framework: Framework, least: int, k: Any, ks: Any) -> tuple[Any, Any]:
+    """`k` and `ks` with `least` in place of fewer candidates. What is no count stays, for the call to judge."""
+
+    def raised(count: Any) -> Any:
+        return least if _is_integer(count) and 0 <= count < least else count
+
+    def each_raised(counts: Any) -> Any:
+        return [each_raised(each) for each in counts] if isinstance(counts, (list, tuple)) else raised(counts)
+
+    if isinstance(ks, (list, tuple)):
+        ks = each_raised(ks)
+    elif issubclass(type(ks), framework.array) and "int" in framework.dtype_name(ks.dtype):
+        with framework.working(ks):
+            wide = framework.converted(ks, "int64")
+            ks = framework.module.where((wide < 0) | (wide >= least), wide, least)
+    return raised(k), ks

@@ -11,13 +11,16 @@ import torch
 from torch import Tensor
 
 from . import _native
+from ._batching import InDims, for_each_row, in_front, mask_for_each_row, one_by_one, register_rule, stacked
 from ._direction import remember
 from ._frameworks import is_compiling
+from ._gradients import refusing_gradient, register_gradient
 from ._operands import (
     array,
     bits,
     computed,
     expect_k,
+    expect_no_gradient,
     flag,
     from_front,
     integer,
@@ -27,7 +30,6 @@ from ._operands import (
     needs_transform,
     number,
     varies,
-    without_gradient,
     word,
     written,
 )
@@ -73,7 +75,7 @@ def _run_topk(*arguments: Any, **options: Any) -> Any:
 def _run_select(*arguments: Any, **options: Any) -> Any:
     (x, k, dim, largest, sorted), wanted, given = _named(*arguments, **options)
     results = _native.select(TORCH, (x, k, dim, largest, sorted, given), tuple(wanted))
-    remember(results[0], largest)
+    remember(results[0], largest, given.get("by_magnitude"))
     return tuple(x.new_empty(0) if result is None else result for result in results)
 
 
@@ -101,27 +103,18 @@ def _fake_topk(x: Tensor, k: int, dim: int = -1, *arguments: Any, **options: Any
     return _fake_select(x, k, dim, *arguments, **options)[:2]
 
 
-def _batched(name: str, info: Any, in_dims: tuple[int | None, ...], *arguments: Any, **options: Any) -> Any:
-    """The rule for `vmap`: the batch becomes one more dimension of rows."""
-    operator, size = getattr(torch.ops.cluster_topk, name).default, info.batch_size
-    in_front = [
-        (one.expand(size, *one.shape) if at is None else one.movedim(at, 0)) if isinstance(one, Tensor) else one
-        for one, at in zip(arguments, in_dims, strict=False)
-    ]
-    (x, k, dim, largest, sorted), wanted, given = _named(*in_front, **options)
+def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+    """The rule for `vmap`."""
+    operator = getattr(torch.ops.cluster_topk, name).default
+    batched = in_front(info.batch_size, in_dims, arguments)
+    (x, k, dim, largest, sorted), wanted, given = _named(*batched, **options)
     if not x.dim() > 1 or any(option in given for option in ("mask_rows", "page_rows", "offsets", "begins")):
-        # These have no room for a further dimension.
-        each = [[one[item] if isinstance(one, Tensor) else one for one in in_front] for item in range(size)]
-        results = [operator(*operands, **options) for operands in each]
-        return tuple(map(torch.stack, zip(*results, strict=True))), 0
+        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
     dim = from_front(x, dim, batched=1) + 1
-    rows, ones = (*x.shape[:dim], *x.shape[dim + 1 :]), [1] * (x.dim() - 2)
-    # What all rows of one call share may differ within the batch.
-    if "index_offsets" in given and given["index_offsets"].dim() == 1:
-        given["index_offsets"] = given["index_offsets"].reshape(size, *ones).expand(rows)
-    if "mask" in given and given["mask"].dim() == 2:
-        mask = given["mask"].reshape(size, *ones, given["mask"].shape[1])
-        given["mask"] = mask.movedim(-1, dim) if mask.dtype == torch.bool else mask.expand(*rows, -1)
+    if "index_offsets" in given:
+        given["index_offsets"] = for_each_row(given["index_offsets"], x, dim)
+    if "mask" in given:
+        given["mask"] = mask_for_each_row(given["mask"], x, dim)
     results = operator(x, k, dim, largest, sorted, **given | options)
     return results, tuple(0 if is_wanted else None for is_wanted in wanted[: len(results)])
 
@@ -171,7 +164,7 @@ class _Eager(torch.autograd.Function):  # type: ignore[misc]
 def _register(name: str, schema: str, run: Any, fake: Any) -> Any:
     operator = torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema)
     operator.register_fake(fake)
-    operator.register_vmap(partial(_batched, name))
+    register_rule(name, partial(_batched, name))
     return operator
 
 
@@ -237,6 +230,23 @@ def _gathered(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, 
     return (x.gather(dim, places) if begins is None else x[places]).where(is_item, values)
 
 
+def _select_with_gradient(plain: Any, *arguments: Any, **options: Any) -> Any:
+    (x, k, dim, largest, sorted), wanted, given = _named(*arguments, **options)
+    flags = dict(zip(_RESULTS, wanted, strict=True))
+    if flags["values"]:
+        flags |= {"indices": True, "raw_indices": True, "item_counts": True}
+    found = dict(zip(_RESULTS, plain(x.detach(), k, dim, largest, sorted, **given, **flags), strict=True))
+    if flags["values"]:
+        found["values"] = _gathered(x, from_front(x, dim), found, given)
+    if flags["kth_values"]:
+        found["kth_values"] = refusing_gradient("x", x, found["kth_values"], "kth_values")
+    results = zip(_RESULTS, wanted, strict=True)
+    return tuple(found[name] if is_wanted else x.new_empty(0) for name, is_wanted in results)
+
+
+register_gradient("select", _select_with_gradient)
+
+
 def select(
     x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: dict[str, Any], options: Mapping[str, Any]
 ) -> list[Any]:
@@ -245,23 +255,21 @@ def select(
     for name in ("indices", "raw_indices"):
         if isinstance(out[name], Tensor):
             given.setdefault("index_dtype", _index_dtype(name, out[name]))
-    has_gradient = wanted["values"] and may_need_gradient(x)
-    flags = {**wanted, "indices": True, "raw_indices": True, "item_counts": True} if has_gradient else wanted
+    flags = wanted
     fill = given.pop("fill_value") if varies(given.get("fill_value")) else None
     if fill is not None:
         flags = {**flags, "item_counts": True, "tie_counts": wanted["tie_counts"] or wanted["kth_values"]}
-    keys = without_gradient("x", x, "kth_values") if wanted["kth_values"] else x.detach()
-    found = dict(zip(_RESULTS, torch.ops.cluster_topk.select.default(keys, *numbers, **given, **flags), strict=True))
+    if wanted["kth_values"]:
+        expect_no_gradient("x", x, "kth_values")
+    found = dict(zip(_RESULTS, torch.ops.cluster_topk.select.default(x, *numbers, **given, **flags), strict=True))
     if fill is not None:
         fill = computed("fill_value", fill, x, torch.float64).to(x.dtype)
         if wanted["values"]:
             found["values"] = found["values"].where(_is_item(numbers[1], found, given), fill)
         if wanted["kth_values"]:
             found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
-    if has_gradient:
-        found["values"] = _gathered(x, numbers[1], found, given)
     results = written([found[name] if wanted[name] else None for name in _RESULTS], out)
-    remember(results[0], largest)
+    remember(results[0], largest, given.get("by_magnitude"))
     return results
 
 
@@ -269,14 +277,15 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
     is_eager = not is_compiling() and out is None and _Eager.OPTIONS.issuperset(options)
     if is_eager and not TORCH.needs_operator(keys := x.detach(), None):
         results = list(_Eager.apply(x, (keys, k, dim, largest, sorted, options)))
-        remember(results[0], largest)
+        remember(results[0], largest, options.get("by_magnitude"))
         return results
     numbers, given = _operands(x, k, dim, largest, sorted, options)
     if out is not None:
         if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):
             raise TypeError("out must be a tuple of two arrays: values and indices")
         given.setdefault("index_dtype", _index_dtype("out[1]", out[1]))
-    hides_places = needs_backward(x) and ("page_table" in given or "fill_index" in given)
+    # Even if `x` needs no gradient: in a later run of a trace it may.
+    hides_places = "page_table" in given or "fill_index" in given
     is_transformed = needs_transform(x) or (may_need_gradient(x) and not needs_backward(x))
     is_plain = all(name in _ARRAYS or name in _OTHERS for name in given) and not varies(given.get("fill_value"))
     if hides_places or is_transformed or not is_plain:
@@ -287,5 +296,5 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
     else:
         results = list(torch.ops.cluster_topk.topk.default(x, *numbers, **given))
     results = results if out is None else written(results, {"out[0]": out[0], "out[1]": out[1]})
-    remember(results[0], largest)
+    remember(results[0], largest, given.get("by_magnitude"))
     return results

@@ -3,7 +3,12 @@
 from typing import Any, NamedTuple
 
 from . import _native
-from ._frameworks import Framework, direct
+from ._conversions import is_bool
+from ._frameworks import Framework, direct, framework_of
+from ._options import UNSAID
+
+# With the largest index that each holds.
+_INDEX_DTYPES = {"int64": 2**63 - 1, "int32": 2**31 - 1, "uint32": 2**32 - 2}
 
 
 class Packed(NamedTuple):
@@ -26,6 +31,8 @@ def sparsify(
     nans: str = "largest",
     tie_break: str = "prefer_smaller_index",
     out: Any = None,
+    mask: Any = None,
+    axis: int | None = UNSAID,
 ) -> Any:
     """`x` with zeros for all but the `k` elements of each row that `topk` selects. With torch those get the gradient.
 
@@ -36,20 +43,37 @@ def sparsify(
     [[0, -7, 3], [0, 0, 0]]
 
     Args:
-        x: As for `topk`, and so are all arguments but these three.
+        x: As for `topk`, and so are all arguments but these four.
         dim: None for one row of all elements.
+        axis: Another name of `dim`.
         flags: Returns booleans instead, which are true for the elements that are kept.
         out: The array to write to. It may be `x`.
     """
+    if axis is not UNSAID:
+        if dim != -1:
+            raise TypeError("dim and axis are the same argument: give one of them")
+        dim = axis
     order = {"largest": largest, "by_magnitude": by_magnitude, "nans": nans, "tie_break": tie_break}
-    arguments, written = {"k": k, "ks": ks, "dim": dim, "flags": flags, "out": out, **order}, (out,) * (out is not None)
+    arguments = {"k": k, "ks": ks, "mask": mask, "dim": dim, "flags": flags, "out": out, **order}
+    written = () if out is None else (out,)
     if (framework := direct("x", x, written or None)) is None:
         from . import _sparse_operators
 
         return _sparse_operators.sparsify(x, **arguments)
-    result = _native.sparsify(framework, x, arguments)
+    result = sparse(framework, x, arguments)
     framework.mark_written(written)
     return result
+
+
+def sparse(framework: Framework, x: Any, arguments: dict[str, Any]) -> Any:
+    mask: Any = arguments["mask"]
+    is_one_row = arguments["dim"] is None or not x.shape
+    if is_one_row and isinstance(mask, (list, tuple)):
+        mask = framework.listed(x, "mask", mask, "int32")
+    if is_one_row and issubclass(type(mask), framework.array) and mask.shape == x.shape:
+        with framework.working(mask):
+            mask = mask.reshape((-1,))
+    return _native.sparsify(framework, x, {**arguments, "mask": mask})
 
 
 def topk_packed(
@@ -65,31 +89,65 @@ def topk_packed(
     max_length: int | None = None,
     nans: str = "largest",
     tie_break: str = "prefer_smaller_index",
-    order: str = "stable_sorted",
+    order: str | None = None,
+    sorted: bool = True,
+    mask: Any = None,
+    index_dtype: Any = None,
 ) -> Packed:
-    """`topk` of the rows `x[offsets[i]:offsets[i + 1]]`, without padding. Indices and offsets are int64.
+    """`topk` of the rows `x[offsets[i]:offsets[i + 1]]`, without padding. Offsets are int64.
 
     >>> import numpy as np
     >>> topk_packed(np.array([3, 1, 4, 1, 5, 9]), offsets=[0, 4, 4, 6], ks=[2, 7, 1], global_indices=True)
     Packed(values=array([4, 3, 9]), indices=array([2, 0, 5]), offsets=array([0, 2, 2, 3]))
 
     Args:
-        x: As for `topk`, and so are all arguments but these three. With torch the values have a gradient.
+        x: As for `topk`, and so are all arguments but these four. With torch the values have a gradient.
         k: It may be left out if there are `ks`.
         global_indices: Whether indices count from the start of `x`, and not of their row.
+        index_dtype: That of the indices. Any other than int64 costs a conversion.
         size: The length of values and indices, which end in 0 and -1 behind the last row. If it is too small, the CPU
             raises ValueError, and on a GPU the rows and offsets end there. Without it the call waits for the GPU.
     """
     if k is None and ks is None:
         raise TypeError("neither k nor ks is given: pass the number of items, or one for each row")
     rows = {"k": 2**31 - 1 if k is None else k, "offsets": offsets, "ks": ks, "size": size, "max_length": max_length}
+    order = _order(order, sorted)
     ranking = {"largest": largest, "by_magnitude": by_magnitude, "nans": nans, "tie_break": tie_break, "order": order}
-    given: dict[str, Any] = {**rows, **ranking, "global_indices": global_indices}
+    given: dict[str, Any] = {**rows, **ranking, "mask": mask, "global_indices": global_indices}
+    dtype = "int64" if index_dtype is None else _index_dtype(index_dtype, x, global_indices)
     if (framework := direct("x", x)) is None:
         from . import _sparse_operators
 
-        return Packed(*_sparse_operators.topk_packed(x, **given))
-    return packed(framework, x, given)
+        found = Packed(*_sparse_operators.topk_packed(x, **given))
+    else:
+        found = packed(framework, x, given)
+    if dtype == "int64":
+        return found
+    return Packed(found.values, framework_of("x", x).converted(found.indices, dtype), found.offsets)
+
+
+def _order(order: str | None, is_sorted: bool) -> str:
+    if not is_bool(is_sorted):
+        raise TypeError(f"sorted is of {type(is_sorted)}: it must be a bool")
+    if order is None:
+        return "stable_sorted" if is_sorted else "unsorted"
+    if not is_sorted and order != "unsorted":
+        raise ValueError(f"order is '{order}', but sorted is False")
+    return order
+
+
+def _index_dtype(given: Any, x: Any, are_global: bool) -> str:
+    framework = framework_of("x", x)
+    try:
+        name = framework.dtype_name(given)
+    except TypeError:
+        required = "a dtype of the framework of the arrays"
+        raise TypeError(f"index_dtype is of {type(given)}: it must be {required}") from None
+    if name not in _INDEX_DTYPES:
+        raise ValueError(f"index_dtype is '{name}': it must be one of {', '.join(_INDEX_DTYPES)}")
+    if are_global and x.shape and x.shape[0] - 1 > _INDEX_DTYPES[name]:
+        raise ValueError(f"index_dtype is {name}: it cannot hold the global indices of {x.shape[0]} elements")
+    return name
 
 
 def packed(framework: Framework, x: Any, arguments: dict[str, Any]) -> Packed:

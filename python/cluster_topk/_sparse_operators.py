@@ -1,4 +1,4 @@
-"""The operators `sparsify` and `topk_packed`, and the calls that go through them. Gradients come from torch's own."""
+"""The operators `sparsify` and `topk_packed`, and the calls that go through them."""
 
 from functools import partial
 from typing import Any
@@ -6,40 +6,86 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from . import _native
-from ._operands import array, expect_k, flag, from_front, integer, may_need_gradient, word, written
-from ._sparse import packed
+from ._batching import InDims, in_front, mask_for_each_row, one_by_one, register_rule, stacked
+from ._gradients import register_gradient
+from ._operands import array, expect_k, flag, from_front, integer, word, written
+from ._sparse import packed, sparse
 from ._torch import TORCH
 
 _ORDER = "bool largest, bool by_magnitude, str nans, str tie_break"
-_SPARSIFY = f"(Tensor x, SymInt k, Tensor? ks, *, SymInt? dim, bool flags, {_ORDER}) -> Tensor"
+_SPARSIFY = f"(Tensor x, SymInt k, Tensor? ks, Tensor? mask=None, *, SymInt? dim, bool flags, {_ORDER}) -> Tensor"
 _PACKED = (
-    "(Tensor x, SymInt k, Tensor offsets, Tensor? ks, *, SymInt? size, SymInt? max_length, bool global_indices, "
-    f"{_ORDER}, str order) -> (Tensor, Tensor, Tensor)"
+    "(Tensor x, SymInt k, Tensor offsets, Tensor? ks, Tensor? mask=None, *, SymInt? size, SymInt? max_length, "
+    f"bool global_indices, {_ORDER}, str order) -> (Tensor, Tensor, Tensor)"
 )
 
 
-def _sparsify(x: Tensor, k: int, ks: Any, **options: Any) -> Any:
-    return _native.sparsify(TORCH, x, {"k": k, "ks": ks, "out": None, **options})
+def _sparsify(x: Tensor, k: int, ks: Any, mask: Any = None, **options: Any) -> Any:
+    return sparse(TORCH, x, {"k": k, "ks": ks, "mask": mask, "out": None, **options})
 
 
-def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, **options: Any) -> Any:
-    return tuple(packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, **options}))
+def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, mask: Any = None, **options: Any) -> Any:
+    return tuple(packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, "mask": mask, **options}))
 
 
-def _fake_sparsify(x: Tensor, k: int, ks: Any, *, dim: Any, flags: bool, **options: Any) -> Tensor:
+def _fake_sparsify(x: Tensor, k: int, *arrays: Any, dim: Any, flags: bool, **options: Any) -> Tensor:
     expect_k(k, x.numel() if dim is None else (x.shape or [1])[from_front(x, dim)])
     return x.new_empty(x.shape, dtype=torch.bool if flags else x.dtype)
 
 
-def _fake_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, *, size: Any, **options: Any) -> Any:
+def _fake_packed(x: Tensor, k: int, offsets: Tensor, *arrays: Any, size: Any, **options: Any) -> Any:
     size, rows = torch.library.get_ctx().new_dynamic_size() if size is None else size, max(offsets.shape[0], 1)
     return x.new_empty(size), x.new_empty(size, dtype=torch.int64), x.new_empty(rows, dtype=torch.int64)
+
+
+def _sparsify_with_gradient(plain: Any, x: Tensor, *arguments: Any, flags: bool, **options: Any) -> Tensor:
+    # The result alone would not tell a zero that is kept.
+    is_kept = plain(x.detach(), *arguments, flags=True, **options)
+    return is_kept if flags else x.where(is_kept, 0).contiguous()
+
+
+def _packed_with_gradient(
+    plain: Any, x: Tensor, k: int, offsets: Tensor, *arrays: Any, global_indices: bool, **options: Any
+) -> Any:
+    values, indices, of_rows = plain(x.detach(), k, offsets, *arrays, global_indices=True, **options)
+    if not x.numel() or not offsets.numel():
+        return values + x[:0].sum(), indices, of_rows
+    is_item = indices >= 0
+    values = x[indices].where(is_item, values)
+    if not global_indices:
+        begins = offsets.long().contiguous()
+        indices = (indices - begins[torch.searchsorted(begins, indices, right=True) - 1]).where(is_item, indices)
+    return values, indices, of_rows
+
+
+def _batched_sparsify(info: Any, in_dims: InDims, *arguments: Any, dim: int | None, **options: Any) -> Any:
+    operator = torch.ops.cluster_topk.sparsify.default
+    x, k, ks, *masks = in_front(info.batch_size, in_dims, arguments)
+    mask = masks[0] if masks else None
+    along = None if dim is None else from_front(x, dim, batched=1) + 1
+    if along is not None and x.dim() > 1:
+        return operator(x, k, ks, mask_for_each_row(mask, x, along), dim=along, **options), 0
+    # Each item of the batch is one row.
+    if mask is not None and mask.shape == x.shape:
+        mask = mask.unsqueeze(1).flatten(1)
+    return operator(x.unsqueeze(1).flatten(1), k, ks, mask, dim=1, **options).view(x.shape), 0
+
+
+def _batched_packed(info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+    operator = torch.ops.cluster_topk.topk_packed.default
+    results = one_by_one(operator, info.batch_size, in_front(info.batch_size, in_dims, arguments), options)
+    if any(values.shape != results[0][0].shape for values, _, _ in results):
+        raise ValueError("within vmap the packed results differ in their numbers of items: pass a size")
+    return stacked(results), 0
 
 
 _operator = partial(torch.library.custom_op, mutates_args=())
 _operator("cluster_topk::sparsify", _sparsify, schema=_SPARSIFY).register_fake(_fake_sparsify)
 _operator("cluster_topk::topk_packed", _topk_packed, schema=_PACKED).register_fake(_fake_packed)
+register_gradient("sparsify", _sparsify_with_gradient)
+register_gradient("topk_packed", _packed_with_gradient)
+register_rule("sparsify", _batched_sparsify)
+register_rule("topk_packed", _batched_packed)
 
 
 def _checked(options: dict[str, Any]) -> dict[str, Any]:
@@ -53,27 +99,17 @@ def _checked(options: dict[str, Any]) -> dict[str, Any]:
     return {name: checked(name, value) for name, value in options.items()}
 
 
-def sparsify(x: Tensor, k: int, ks: Any, out: Any, **given: Any) -> Any:
+def sparsify(x: Tensor, k: int, ks: Any, mask: Any, out: Any, **given: Any) -> Any:
     if out is not None and not isinstance(out, Tensor):
         raise TypeError(f"out is of {type(out)}: it must be of {Tensor}")
     options = _checked(given)
-    has_gradient = not options["flags"] and may_need_gradient(x)
-    options["flags"] = options["flags"] or has_gradient
-    result = torch.ops.cluster_topk.sparsify.default(x.detach(), integer("k", k), array("ks", ks, x), **options)
-    return written([x.where(result, 0) if has_gradient else result], {"out": out})[0]
+    operands = x, integer("k", k), array("ks", ks, x), array("mask", mask, x)
+    return written([torch.ops.cluster_topk.sparsify.default(*operands, **options)], {"out": out})[0]
 
 
-def topk_packed(x: Tensor, k: int, offsets: Any, ks: Any, **given: Any) -> Any:
+def topk_packed(x: Tensor, k: int, offsets: Any, ks: Any, mask: Any, **given: Any) -> Any:
     if (offsets := array("offsets", offsets, x)) is None:
         raise TypeError(f"offsets is of {type(None)}: it must be of {Tensor}")
-    options, has_gradient = _checked(given), may_need_gradient(x)
-    operands, are_global = (x.detach(), integer("k", k), offsets, array("ks", ks, x)), options["global_indices"]
-    options["global_indices"] = are_global or has_gradient
-    values, indices, of_rows = torch.ops.cluster_topk.topk_packed.default(*operands, **options)
-    if not has_gradient or not x.numel() or not offsets.numel():
-        return values + x[:0].sum() if has_gradient else values, indices, of_rows
-    is_item, begins = indices >= 0, offsets.long().contiguous()
-    values = x[indices].where(is_item, values)
-    if not are_global:
-        indices = (indices - begins[torch.searchsorted(begins, indices, right=True) - 1]).where(is_item, indices)
-    return values, indices, of_rows
+    options = _checked(given)
+    operands = x, integer("k", k), offsets, array("ks", ks, x), array("mask", mask, x)
+    return torch.ops.cluster_topk.topk_packed.default(*operands, **options)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from . import _native
-from ._direction import SMALLEST, remember
+from ._direction import MAGNITUDES, SMALLEST, remember
 from ._frameworks import direct, looked_up
 from ._options import REQUIRED, UNSAID, Options
 from ._warn import warn
@@ -92,7 +92,8 @@ def topk(
         begins: With `ends`, cuts it into the rows `x[begins[i]:ends[i]]`, which may overlap.
         ends: See `begins`. With `starts`, integers of shape `rows`: where each row ends, counted from its front.
         max_length: No row of `lengths`, `offsets` or `ends` is longer. It helps a GPU to plan.
-        ks: Integers of shape `rows`: how many items each row gives, at most `k`.
+        ks: Integers of shape `rows`: how many items each row gives, at most `k`. A negative one is a ValueError on
+            the CPU, and counts as 0 on a GPU.
         mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
             word `i // 32` is set. Or booleans in the shape of `x`, or of one row; not integers of 0 and 1.
             Booleans belong to the elements of `x`, wherever a row begins. For ragged rows without `max_length` they
@@ -111,7 +112,8 @@ def topk(
             such as -inf, or 0 for the largest by magnitude.
         fill_index: The index there. By default -1, or 2**32 - 1 in uint32.
         index_dtype: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
-        nans: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload".
+        nans: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload". NaNs
+            with different bits do not tie: their signs and payloads order them.
         determinism: "gpu_to_gpu" (default), "run_to_run" or "not_guaranteed".
         tie_break: "prefer_smaller_index" (default with "gpu_to_gpu"), "prefer_larger_index" or "unspecified".
         order: "stable_sorted" (default), "sorted", "unsorted" or "sorted_by_index".
@@ -134,8 +136,8 @@ def topk(
     results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
     if out is not None:
         framework.mark_written(out)
-    if not largest or SMALLEST:
-        remember(results[0], largest)
+    if not largest or SMALLEST or MAGNITUDES or "by_magnitude" in options:
+        remember(results[0], largest, options.get("by_magnitude"))
     return _new_tuple(TopK, results)
 
 
@@ -171,7 +173,7 @@ def select(
         indices: As those of `topk`.
         raw_indices: The indices without `index_offsets` and `page_table`.
         item_counts: How many items each row has.
-        kth_values: The k-th best element of each row.
+        kth_values: The k-th best element of each row. With `by_magnitude` it keeps its sign, too.
         better_counts: How many elements are better than the k-th.
         tie_counts: How many are equal to it, itself among them.
     """
@@ -184,8 +186,8 @@ def select(
         return Selected(*_selection_operators.select(x, k, dim, largest, sorted, given, options))
     results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
     framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
-    if not largest or SMALLEST:
-        remember(results[0], largest)
+    if not largest or SMALLEST or MAGNITUDES or "by_magnitude" in options:
+        remember(results[0], largest, options.get("by_magnitude"))
     return _new_tuple(Selected, results)
 
 

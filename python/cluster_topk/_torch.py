@@ -1,5 +1,6 @@
 """torch as a framework."""
 
+from collections.abc import Sequence
 from typing import Any
 
 import torch
@@ -89,7 +90,17 @@ class Torch(Framework):
     def is_capturing(self, like: Tensor) -> bool:
         return like.is_cuda and not _is_compiling() and bool(torch.cuda.is_current_stream_capturing())
 
+    def moved_first(self, x: Tensor, dim: int) -> Tensor:
+        # `vmap` has no rule for its other name.
+        return x.movedim(dim, 0)
+
+    def can_stack(self, parts: Sequence[Any]) -> bool:
+        # Under autocast `stack` refuses floats of 16 bits unless they are of autocast's own dtype.
+        return parts[0].dtype not in (torch.float16, torch.bfloat16) or not torch._C._is_any_autocast_enabled()
+
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
+        if torch._C._functorch.is_functorch_wrapped_tensor(x):
+            return RuntimeError(f"{name} has no memory within vmap or torch.func: call without out, and use the result")
         if x.is_quantized:
             return TypeError(f"{name} is quantized: pass its dequantize(), or its int_repr()")
         if x.layout != torch.strided:

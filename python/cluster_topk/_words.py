@@ -91,19 +91,6 @@ def _from_begins(framework: Framework, packed: Any, begins: Any, length: int) ->
     return framework.converted(framework.module.take(pairs, places) >> (begins & 31), "int32")
 
 
-def without_masked(framework: Framework, logits: Any, mask: Any) -> Any:
-    """A copy with -inf for the logits that the words exclude."""
-    *rows, length = logits.shape
-    given, count = list(mask.shape), (length + 31) // 32
-    if not given or given[:-1] not in ([], rows) or given[-1] < count:
-        raise ValueError(f"mask has the shape {given}: it must be {[*rows, count]} or [{count}], or have more words")
-    with framework.working(logits):
-        shifts = framework.converted(framework.counting(logits, 32), "int32")
-        allowed = (framework.converted(mask, "int32")[..., :count, None] >> shifts & 1) != 0
-        gone = framework.allocate(logits, (), framework.dtype_name(logits.dtype), -math.inf)
-        return framework.module.where(allowed.reshape((*given[:-1], 32 * count))[..., :length], logits, gone)
-
-
 def refuse_flags(framework: Framework, mask: Any, has_shape_of_keys: bool) -> None:
     """Refuses integers that stand for booleans, in a mask that has one for each key of a row.
 

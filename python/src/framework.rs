@@ -187,12 +187,6 @@ impl<'py> Framework<'py> {
         Ok(Some(words).filter(|words| !words.is_none()))
     }
 
-    /// A copy with −∞ for the logits that the words of a mask exclude.
-    pub(crate) fn without_masked(&self, logits: &Array<'py>, words: &Array<'py>) -> PyResult<Array<'py>> {
-        let copy = self.call(intern!(self.py(), "without_masked"), (&logits.object, &words.object))?;
-        self.output(logits.name, copy, &logits.shape, &[logits.dtype])
-    }
-
     /// The array that is `given` for a result of booleans, or a new one.
     pub(crate) fn booleans(&self, given: Option<Argument<'py>>, shape: &[usize]) -> PyResult<Argument<'py>> {
         match given {

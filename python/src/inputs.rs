@@ -213,12 +213,7 @@ impl<'f, 'py> Inputs<'f, 'py> {
     }
 
     /// Those of a mask that is given as words or as booleans.
-    pub(crate) fn words(
-        &self,
-        mask: Argument<'py>,
-        has_row_map: bool,
-        keys: Masked<'_, 'py>,
-    ) -> PyResult<Array<'py>> {
+    fn words(&self, mask: Argument<'py>, has_row_map: bool, keys: Masked<'_, 'py>) -> PyResult<Array<'py>> {
         let Argument { name, value } = self.listed(mask, Elements::WORDS)?;
         let import = |object| self.framework.import(name, object, Elements::WORDS.given);
         match import(value.clone()) {

@@ -21,7 +21,7 @@ for kind in "${kinds[@]}"; do
     torch*) jobs+=("$kind test_torch.py "{compile,"opcheck or tracers","not compile and not opcheck and not tracers"} "$kind test_torch_operators.py "{compile,"not compile"}) ;;
     cupy) jobs+=("$kind test_cupy.py") ;;
     esac
-    jobs+=("$kind "{"test_topk.py key_types","test_topk.py not key_types",test_options.py,test_errors.py,test_jobs.py,test_filter.py,test_slices.py,test_select.py,test_servers.py,test_conversions.py,test_misreadings.py})
+    jobs+=("$kind "{"test_topk.py key_types","test_topk.py not key_types",test_options.py,test_errors.py,test_jobs.py,test_filter.py,test_slices.py,test_select.py,test_servers.py,test_conversions.py,test_misreadings.py,test_merging.py,test_option_table.py})
 done
 
 job() { # job "KIND FILE [KEYWORDS]"

@@ -17,6 +17,7 @@ from cluster_topk import (
     route,
     sample,
     set_dependent_launches,
+    sparsify,
     token_mask,
     topk,
 )
@@ -144,10 +145,14 @@ CAPTURED = {
     "starts": lambda x, allowed: topk(x, 2, starts=KS, lengths=KS, mask=allowed).indices,
     "merge": lambda x, allowed: merge([topk(x, 3), topk(x, 4)], 5).indices,
     "merge of many": lambda x, allowed: merge([topk(x[:, at:], 2) for at in range(9)], 5).indices,
+    "merge in pieces": lambda x, allowed: merge([topk(x, k) for k in (40, 1, 1)], 5, id_offsets=OFFSETS).indices,
+    "accumulator with ids": lambda x, allowed: Accumulator(5).add(x, ids=IDS, mask=allowed).indices,
+    "masked sparsify": lambda x, allowed: sparsify(x, 5, None, mask=allowed),
     "accumulator": lambda x, allowed: Accumulator(5).add(x).indices,
     "token_mask": lambda x, allowed: token_mask(topk(x, 5).indices, 100, allowed=True),
 }
 FLOATS, KS = emulated.asarray(keys((2, 100))), emulated.asarray(np.array([2, 5]))
+OFFSETS, IDS = emulated.asarray(np.array([0, 100, 200])), emulated.asarray(np.arange(100) - 1)
 OUT = emulated.empty((2, 5), "float64"), emulated.empty((2, 5), "int64")
 
 

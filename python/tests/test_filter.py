@@ -37,6 +37,10 @@ def kept(*rows):
         ({"top_p": 0.1, "min_tokens_to_keep": 3}, [[1, 4, 0], [0, 3, 1]]),
         ({"min_p": 0.1, "ks": [-1, 1], "min_tokens_to_keep": 2}, [range(5), [0, 3]]),
         ({"ks": np.int8([0, 2]), "min_tokens_to_keep": 1}, [[1], [0, 3]]),
+        ({"k": 1, "min_tokens_to_keep": 3, "keep_ties": True}, [[1, 4, 0, 2], [0, 3, 1, 4]]),
+        ({"ks": np.int8([0, 1]), "min_tokens_to_keep": 3, "keep_ties": True}, [[1, 4, 0, 2], [0, 3, 1, 4]]),
+        ({"k": 2, "ks": [-1, 1], "min_tokens_to_keep": 3, "keep_ties": True}, [[1, 4, 0, 2], [0, 3, 1, 4]]),
+        ({"top_p": 0.1, "min_tokens_to_keep": 3, "keep_ties": True}, [[1, 4, 0], [0, 3, 1]]),
         ({"min_p": 1.0, "min_tokens_to_keep": 9, "mask": np.int32([0b11100])}, [[2, 3, 4], [3, 4]]),
     ],
 )
@@ -69,6 +73,14 @@ def test_out(kind, logits, out, dtype, options):
     np.testing.assert_array_equal(kind.get(whole), expected)
 
 
+def test_a_k_of_0_leaves_no_token_but_those_to_keep(kind):
+    for least, expected in [(None, [[], []]), (1, [[1], [0]]), (2, [[1, 4], [0, 3]])]:
+        with pytest.warns(UserWarning, match="a 0 in k leaves no token: pass None"):
+            filtered = filter_logits(kind.put(LOGITS), 0, min_tokens_to_keep=least)
+        np.testing.assert_array_equal(kind.get(filtered), kept(*expected), strict=True)
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
 def test_shapes(kind):
     for shape in [(5,), (0, 5), (2, 0), (1, 2, 5)]:
         logits = kind.put(np.ones(shape, "float32"))
@@ -79,12 +91,10 @@ def test_shapes(kind):
 
 WRONG = [
     ({"k": 6}, ValueError, r"k is 6: it must lie within 0\.\.=5"),
-    ({"k": 0}, ValueError, "k is 0, which leaves no token: pass None"),
-    ({"k": 0, "min_tokens_to_keep": 2}, ValueError, "k is 0"),
     ({"min_tokens_to_keep": -1}, ValueError, "min_tokens_to_keep is -1"),
     ({"min_tokens_to_keep": True}, TypeError, "min_tokens_to_keep is of <class 'bool'>"),
     ({"mask": np.ones((3, 1), "int32")}, ValueError, r"mask has the shape \[3, 1\]"),
-    ({"mask": np.ones(0, "int32")}, ValueError, r"mask has the shape \[0\]"),
+    ({"mask": np.ones(0, "int32")}, ValueError, "mask .* too short"),
     ({"mask": np.ones((2, 5), "int32")}, TypeError, "pass booleans"),
     ({"top_p": 1.5}, ValueError, "top-p is 1.5"),
     ({"top_p": False}, TypeError, "top_p is of <class 'bool'>"),

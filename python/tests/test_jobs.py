@@ -227,7 +227,7 @@ def test_wrong_arguments(kind):
     before = kind.lists(accumulator.add(logits))
     for call, error, message in [
         *wrong_calls(kind, logits),
-        (lambda: accumulator.add(logits[:1]), ValueError, "best.values has the shape"),
+        (lambda: accumulator.add(logits[:1]), ValueError, r"x has the shape \[1, 4\]: its rows must be \[2\]"),
         (lambda: accumulator.add(accumulator.best.values), ValueError, "shares memory"),
     ]:
         with pytest.raises(error, match=message):

@@ -1,8 +1,11 @@
 """Magnitudes, sparse arrays, packed rows, and ids for each query."""
 
+import sys
+
 import numpy as np
 import pytest
 from oracle import assert_same, expected, keys, words
+from process import run
 
 from cluster_topk import Accumulator, pack_mask, select, sparsify, token_mask, topk, topk_packed
 
@@ -73,6 +76,43 @@ def test_sparsify_with_a_k_for_each_row_and_without_elements(kind):
         assert tuple(sparsify(kind.put(np.zeros(shape)), 0, dim).shape) == shape
 
 
+@pytest.mark.parametrize("axis", [-1, 0, None])
+def test_sparsify_under_a_mask(kind, axis):
+    x, allowed = keys((5, 40)), np.random.default_rng(0).random((5, 40)) < 0.4
+    lowest = np.where(allowed, np.nan_to_num(x, nan=1e30, posinf=1e20, neginf=-1e20), -np.inf)
+    x = np.where(allowed, lowest, x)
+    flags = kept(lowest, 3, axis) & allowed
+    for mask in (kind.put(allowed), allowed.tolist()):
+        given = kind.put(x)
+        results = (
+            sparsify(given, 3, axis=axis, mask=mask, flags=True),
+            sparsify(given, 3, axis=axis, mask=mask, out=given),
+        )
+        assert_same(kind, results, [flags, sparse(x, flags)])
+
+
+@pytest.mark.only("numpy")
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+@pytest.mark.parametrize("shape", [(1 << 22,), (1 << 10, 1 << 12)], ids=str)
+def test_sparsify_in_place_needs_little_memory(shape):
+    program = f"""
+import re, numpy as np
+from cluster_topk import sparsify
+def peak():
+    return 1024 * int(re.search(r"VmHWM:\\s*(\\d+)", open("/proc/self/status").read())[1])
+w = np.random.default_rng(0).random({shape}, "float32")
+k = w.shape[-1] // 2
+# It starts the threads and loads the code.
+sparsify(w.reshape(-1)[:4096].copy(), 2048)
+before = peak()
+sparsify(w, k, out=w)
+print((peak() - before) / w.nbytes, np.count_nonzero(w) / w.size)
+"""
+    growth, share = map(float, run(program, RAYON_NUM_THREADS="2").split())
+    assert growth <= 0.25
+    assert share == 0.5
+
+
 def test_sparsify_refuses(kind):
     x = kind.put([[1.0, 2.0], [3.0, 4.0]])
     for error, text, arguments in [
@@ -80,6 +120,8 @@ def test_sparsify_refuses(kind):
         (ValueError, "k is 5", {"k": 5, "dim": None}),
         (TypeError, "k is of", {"k": 0.5}),
         (IndexError, "dim is 2", {"dim": 2}),
+        (TypeError, "dim and axis", {"dim": 0, "axis": 0}),
+        (ValueError, "mask has the shape", {"mask": [True] * 3}),
         (ValueError, "ks has the shape", {"ks": [1]}),
         (ValueError, "tie_break is", {"tie_break": "first"}),
         (TypeError, "by_magnitude is of", {"by_magnitude": "yes"}),
@@ -113,9 +155,26 @@ def test_packed_rows_of_one_k(kind):
     assert kind.lists(topk_packed(x, 2, offsets=[0])) == [[], [], [0]]
 
 
+def test_packed_rows_under_a_mask(kind):
+    x, offsets = kind.put([3, 1, 4, 1, 5, 9, 2]), [0, 3, 4, 7]
+    wanted = [[1, 5, 2], [1, 0, 2], [0, 1, 1, 3]]
+    for mask in (kind.put([0, 1, 0, 0, 1, 0, 1], bool), kind.put([[0b010], [0b110], [0b101]], "int32")):
+        assert kind.lists(topk_packed(x, 2, offsets=offsets, mask=mask)) == wanted
+
+
+@pytest.mark.parametrize(("dtype", "padding"), [("int32", -1), ("uint32", 2**32 - 1)])
+def test_packed_rows_unsorted_and_with_narrow_indices(kind, dtype, padding):
+    found = topk_packed(kind.put([3, 1, 4]), 2, offsets=[0, 3], size=3, sorted=False, index_dtype=kind.dtype(dtype))
+    assert (found.indices.dtype, found.offsets.dtype) == (kind.dtype(dtype), kind.dtype("int64"))
+    assert sorted(kind.get(found.indices).tolist()) == sorted([0, 2, padding])
+
+
 def test_packed_rows_refuse(kind):
     x = kind.put([3, 1, 4])
-    on_cpu = [(ValueError, "too short", {"size": 1}), (ValueError, "not monotone", {"offsets": [0, 2, 1]})]
+    on_cpu = [
+        (ValueError, "size is 1: it must be at least 2", {"size": 1}),
+        (ValueError, "not monotone", {"offsets": [0, 2, 1]}),
+    ]
     for error, text, arguments in [
         (TypeError, "neither k nor ks", {"k": None}),
         (ValueError, "k is -1", {"k": -1}),
@@ -123,6 +182,10 @@ def test_packed_rows_refuse(kind):
         (ValueError, "ks has the shape", {"ks": [1, 1]}),
         (ValueError, "one dimension", {"x": x.reshape((1, 3))}),
         (ValueError, "order is", {"order": "any"}),
+        (TypeError, "sorted is of", {"sorted": 0}),
+        (ValueError, "index_dtype is 'int16'", {"index_dtype": kind.dtype("int16")}),
+        (TypeError, "index_dtype is of", {"index_dtype": 5}),
+        (ValueError, "mask has the shape", {"mask": [True, False]}),
         *(on_cpu if kind.device == "cpu" else ()),
     ]:
         with pytest.raises(error, match=text):

@@ -40,16 +40,13 @@ def test_compiled(kind, name):
     torch.testing.assert_close(*[(each, torch.autograd.grad(each.square().sum(), x)) for each in results])
 
 
-@pytest.mark.filterwarnings("ignore:There is a performance drop")
 @pytest.mark.parametrize("name", [*(name for name in CALLS if name != "in place"), "filtered"])
 def test_gradients_around_vmap(kind, name):
     call = CALLS.get(name, lambda x: filter_logits(x, 2).clamp(min=-9))
     x = torch.stack([keys(kind), -keys(kind)]).float().requires_grad_()
     (expected,) = torch.autograd.grad(sum(call(each).square().sum() for each in x), x)
     assert torch.autograd.grad(torch.vmap(call)(x).square().sum(), x)[0].equal(expected)
-    # An assertion of older versions fails for every operator with a rule for `vmap`.
-    if torch.__version__ >= "2.6":
-        assert torch.func.grad(lambda x: torch.vmap(call)(x).square().sum())(x).equal(expected)
+    assert torch.func.grad(lambda x: torch.vmap(call)(x).square().sum())(x).equal(expected)
 
 
 def test_a_gradient_along_any_integer(kind):

@@ -7,12 +7,11 @@ use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::without_panic;
 use crate::framework::Framework;
-use crate::inputs::{Inputs, Masked};
+use crate::inputs::{Inputs, Masked, Table};
 use crate::outcome::{Layout, Outcome, Target, common_pitch};
 use cluster_topk::Logit;
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::sampling::{self, Filtering};
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -30,19 +29,12 @@ pub(crate) fn filter_logits<'py>(
         let keeps_ties = arguments.get("keep_ties")?.flag()?;
         let inputs = &mut Inputs::new(&framework);
         let filters = Filters::of(inputs, &arguments, &of_rows, length)?;
-        if filters.k == 0 && length > 0 {
-            return Err(PyValueError::new_err("k is 0, which leaves no token: pass None to turn top-k off"));
-        }
         let out = arguments
             .optional("out", |Argument { name, value }| framework.output(name, value, &shape, &[dtype]))?;
-        // The library's filter takes no mask.
         let keys = Masked { shape: &shape, dim: of_rows.len(), options: None };
-        let logits = match arguments.optional("mask", |mask| inputs.words(mask, false, keys))? {
-            Some(words) => framework.without_masked(&logits, &words)?,
-            None => logits,
-        };
+        let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &of_rows, keys))?;
         let run = |source, out, pitch| {
-            let call = Call { source, filters: &filters, keeps_ties, out, pitch };
+            let call = Call { source, mask, filters: &filters, keeps_ties, out, pitch };
             with_type!(dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
                 // SAFETY: the arrays live until this function returns, in the memory of the engine. The output overlaps no input but logits that are it.
                 run!(&framework, M => unsafe { call.filtering::<K, M>() })
@@ -68,6 +60,7 @@ pub(crate) fn filter_logits<'py>(
 
 struct Call<'f> {
     source: Source,
+    mask: Option<Table>,
     filters: &'f Filters,
     keeps_ties: bool,
     out: Buffer,
@@ -89,6 +82,8 @@ impl Call<'_> {
             Source::InPlace(shape) => sampling::filter_logits_in_place(out, shape, k),
         };
         let call = call.temperature(temperature).min_p(min_p).top_p(top_p).output_pitch(self.pitch);
+        // SAFETY: as above.
+        let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.mask() }) } else { call };
         if self.keeps_ties { call.keep_ties() } else { call }
     }
 }

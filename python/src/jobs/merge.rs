@@ -20,6 +20,7 @@ use pyo3::types::PyDict;
 struct Goal {
     direction: Direction,
     nans: NanOrder,
+    by_magnitude: bool,
     k: usize,
     values: Buffer,
     ids: Buffer,
@@ -30,7 +31,8 @@ impl Goal {
         let direction =
             if arguments.get("largest")?.flag()? { Direction::Largest } else { Direction::Smallest };
         let nans = nan_order(arguments.get("nans")?)?;
-        Ok(Self { direction, nans, k, values: values.buffer, ids: ids.buffer })
+        let by_magnitude = arguments.get("by_magnitude")?.flag()?;
+        Ok(Self { direction, nans, by_magnitude, k, values: values.buffer, ids: ids.buffer })
     }
 }
 
@@ -81,7 +83,7 @@ impl Merge {
     ///
     /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The values are `K`s.
     unsafe fn merging<'a, K: Key, M: Addressed>(&self) -> Merging<'a, 'a, K, M> {
-        let Goal { direction, nans, k, values, ids } = self.goal;
+        let Goal { direction, nans, by_magnitude, k, values, ids } = self.goal;
         // SAFETY: the caller's promise, here and below. The import has checked the other types.
         let keys = unsafe { M::read::<K>(self.values) };
         let mut lists = with_type!(self.ids.dtype, I in [I64 i64, I32 i32, U32 u32] => {
@@ -93,8 +95,9 @@ impl Merge {
             lists = lists.id_offsets(DeferredSequence::new(unsafe { M::read::<i64>(offsets) }));
         }
         // SAFETY: as above.
-        merging::merge(direction, lists, k, unsafe { M::written(values) }, unsafe { M::written(ids) })
-            .nan_order(nans)
+        let call =
+            merging::merge(direction, lists, k, unsafe { M::written(values) }, unsafe { M::written(ids) });
+        if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans)
     }
 }
 
@@ -168,10 +171,11 @@ impl Add {
     ///
     /// The results lie in `M`, and are as [`Addressed::written`] requires. The values are `K`s.
     unsafe fn accumulator<'a, K: Key, M: Addressed>(&self) -> Accumulator<'a, K, M> {
-        let Goal { direction, nans, k, values, ids } = self.goal;
+        let Goal { direction, nans, by_magnitude, k, values, ids } = self.goal;
         // SAFETY: the caller's promise.
         let (values, ids) = (unsafe { M::written(values) }, unsafe { M::written(ids) });
         let new = Accumulator::new(direction, [self.chunk.count, k], values, ids).nan_order(nans);
+        let new = if by_magnitude { new.by_magnitude() } else { new };
         if let Some(next_id) = self.next_id { new.resume(next_id) } else { new }
     }
 

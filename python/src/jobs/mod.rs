@@ -2,12 +2,12 @@
 
 /// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call `with_workspace` gets one on a GPU, and may run `under` a contract.
 ///
-/// `$call` is evaluated more than once, but only one of its values exists at a time. It may borrow `$state`.
-macro_rules! run {
+/// `$call` is evaluated more than once, but only one of its values exists at a time. It may borrow `$state`. The result has the library's error.
+macro_rules! attempt {
     ($framework:expr, $([$state:ident = $begun:expr])? $M:ident => $call:expr $(, $with_workspace:ident $(under $contract:expr)?)?) => {{
         use crate::engine::{Engine, is_capturing, keeping_context};
         use cluster_topk::{Env, gpu::DeviceMemory, memory::HostMemory};
-        let done = match Engine::of($framework)? {
+        match Engine::of($framework)? {
             Engine::Cpu(cpu) => {
                 type $M = HostMemory;
                 let env = Env::new(cpu.clone())$($(.require_contract($contract).map_err(crate::error::raised)?)?)?;
@@ -19,18 +19,17 @@ macro_rules! run {
             Engine::Gpu(gpu) => {
                 type $M = DeviceMemory;
                 let env = Env::gpu(cluster_topk::Gpu::clone(&gpu))$($(.require_contract($contract).map_err(crate::error::raised)?)?)?;
-                run!(@workspace $framework, { $(let mut $state = $begun;)? $call.workspace_bytes(&env) }, held, buffer $(, $with_workspace)?);
+                attempt!(@workspace $framework, { $(let mut $state = $begun;)? $call.workspace_bytes(&env) }, held, buffer $(, $with_workspace)?);
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
-                    keeping_context(|| match run!(@given $call, buffer $(, $with_workspace)?) {
+                    keeping_context(|| match attempt!(@given $call, buffer $(, $with_workspace)?) {
                         // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
                         call if is_capturing(&gpu) => unsafe { call.capture(&env) },
                         call => call.run(&env),
                     })
                 })
             }
-        };
-        done.map_err(crate::error::raised)
+        }
     }};
     (@workspace $framework:expr, $bytes:expr, $held:ident, $buffer:ident) => {};
     (@workspace $framework:expr, $bytes:expr, $held:ident, $buffer:ident, with_workspace) => {
@@ -43,6 +42,11 @@ macro_rules! run {
         // SAFETY: a new array. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
         $call.workspace(unsafe { <DeviceMemory as crate::buffer::Addressed>::written($buffer) })
     };
+}
+
+/// `attempt!` with the error as an exception.
+macro_rules! run {
+    ($($call:tt)*) => { attempt!($($call)*).map_err(crate::error::raised) };
 }
 
 pub(crate) mod filter;

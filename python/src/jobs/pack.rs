@@ -4,15 +4,16 @@ use super::{MaskedRows, Order};
 use crate::argument::{Arguments, Object};
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
-use crate::error::without_panic;
+use crate::error::{raised, without_panic};
 use crate::framework::Framework;
-use crate::inputs::{Elements, Inputs, bounded};
+use crate::inputs::{Elements, Inputs, Masked, Table, bounded};
 use crate::topk::keys::checked;
 use crate::topk::ragged::Ragged;
 use cluster_topk::packing::Packing;
 use cluster_topk::requirement::{Contract, OutputOrdering};
-use cluster_topk::{Key, KeyType};
+use cluster_topk::{BufferName, Error, Key, KeyType};
 use pyo3::IntoPyObjectExt;
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -33,6 +34,8 @@ pub(crate) fn topk_packed<'py>(
             Ragged::new(inputs, &x, arguments.get("offsets")?, None, arguments.optional("max_length", Ok)?)?;
         let (_, k) = checked(&x.shape, 0, arguments.get("k")?.integer()?, true)?;
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &[ragged.count()], Elements::INTEGERS))?;
+        let masked = Masked { shape: &x.shape, dim: 0, options: Some(&arguments.0) };
+        let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &[ragged.count()], masked))?;
         let (keys, size) =
             (MaskedRows::of(inputs, x, None)?, arguments.optional("size", |size| size.count())?);
         let room = size.unwrap_or(keys.length.min(k.saturating_mul(ragged.count())));
@@ -43,13 +46,23 @@ pub(crate) fn topk_packed<'py>(
         let offsets = framework.allocate(&[ragged.count() + 1], KeyType::I64, None)?;
         let results = [items(keys.keys.dtype, 0)?, items(KeyType::I64, -1)?, offsets];
         let outputs = results.each_ref().map(|held| held.buffer);
-        let call = Call { keys, ragged, order, k, ks, are_global, outputs };
+        let call = Call { keys, ragged, order, k, ks, mask, are_global, outputs };
         with_type!(keys.keys.dtype, K => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
-            run!(&framework, M => unsafe { call.packing::<K, M>() }, with_workspace under Contract { ordering, ..order.contract })
-        })?;
+            attempt!(&framework, M => unsafe { call.packing::<K, M>() }, with_workspace under Contract { ordering, ..order.contract })
+        }).map_err(explained)?;
         Ok(results.map(|held| held.array.object))
     })
+}
+
+/// Only a `size` can make the results too short.
+fn explained(error: Error) -> PyErr {
+    match error {
+        Error::BufferTooShort { buffer: BufferName::KeysOut, required, given } => PyValueError::new_err(
+            format!("size is {given}: it must be at least {required}, the number of items"),
+        ),
+        other => raised(other),
+    }
 }
 
 struct Call {
@@ -58,6 +71,7 @@ struct Call {
     order: Order,
     k: usize,
     ks: Option<Buffer>,
+    mask: Option<Table>,
     are_global: bool,
     outputs: [Buffer; 3],
 }
@@ -78,6 +92,8 @@ impl Call {
         // SAFETY: as above.
         let call = selection.packed(unsafe { M::written(self.outputs[0]) }, indices, offsets);
         let call = if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans);
+        // SAFETY: as above.
+        let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.mask() }) } else { call };
         if self.are_global { call.global_indices() } else { call }
     }
 }

@@ -7,7 +7,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::without_panic;
 use crate::framework::Framework;
-use crate::inputs::{Elements, Inputs, bounded, with_last};
+use crate::inputs::{Elements, Inputs, Masked, Table, bounded, with_last};
 use crate::outcome::{Layout, Outcome, Target, common_pitch};
 use crate::topk::keys::checked;
 use cluster_topk::sparsity::{self, Sparsifying};
@@ -34,7 +34,10 @@ pub(crate) fn sparsify<'py>(
         let all = shape.iter().fold(1usize, |all, &length| all.saturating_mul(length));
         let mut rows = if is_whole { Dims::from_slice(&[all]) } else { shape.clone() };
         let (dim, k) = checked(&rows, dim.unwrap_or(0), arguments.get("k")?.integer()?, false)?;
+        let of_keys = rows.clone();
         let (length, inputs) = (rows.remove(dim), &mut Inputs::new(&framework));
+        let masked = Masked { shape: &of_keys, dim, options: None };
+        let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &rows, masked))?;
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &rows, Elements::INTEGERS))?;
         let (mut out, mut flags, written) =
             (arguments.optional("out", Ok)?, None, if are_flags { KeyType::U8 } else { dtype });
@@ -46,7 +49,7 @@ pub(crate) fn sparsify<'py>(
             .map(|Argument { name, value }| framework.output(name, value, &shape, &[written]))
             .transpose()?;
         let run = |source, out, pitch| {
-            let call = Call { source, order, k, ks, are_flags, out, pitch };
+            let call = Call { source, order, k, ks, mask, are_flags, out, pitch };
             with_type!(dtype, K => {
                 // SAFETY: the arrays live until this function returns, in the memory of the engine. The output overlaps no input but keys that are it.
                 run!(&framework, M => unsafe { call.sparsifying::<K, M>() }, with_workspace under order.contract)
@@ -81,6 +84,7 @@ struct Call {
     order: Order,
     k: usize,
     ks: Option<Buffer>,
+    mask: Option<Table>,
     are_flags: bool,
     out: Buffer,
     pitch: usize,
@@ -105,6 +109,8 @@ impl Call {
             Source::Apart(rows) => sparsity::sparsify(direction, keys(rows), k, out()),
             Source::InPlace(shape) => sparsity::sparsify_in_place(direction, out(), shape, k),
         };
+        // SAFETY: as above.
+        let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.mask() }) } else { call };
         if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans).output_pitch(self.pitch)
     }
 }

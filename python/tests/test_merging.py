@@ -1,0 +1,93 @@
+"""What `merge` and `Accumulator` make of empty places, magnitudes, and parts of any length."""
+
+import tracemalloc
+
+import numpy as np
+import pytest
+from oracle import assert_same, expected, keys
+
+from cluster_topk import Accumulator, merge, select, topk, topk_packed
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+
+def test_the_id_minus_one_is_an_empty_place_of_a_chunk(kind):
+    found = Accumulator(1, largest=False).add(kind.put([0.0, 5.0]), ids=kind.put([-1, 7]))
+    assert kind.lists(found) == [[5], [7]]
+    x, ids = kind.put([[1.0, 2.0, 3.0]] * 2), kind.put([[4, 5, -1], [-1, 8, 9]])
+    found = Accumulator(2).add(x, ids=ids, mask=[True, False, True])
+    assert kind.lists(found) == [[[1, -np.inf], [3, -np.inf]], [[4, -1], [9, -1]]]
+
+
+def test_a_part_has_an_id_for_each_value(kind):
+    uneven, even = [kind.put([-5.0, -4.0]), kind.put([-3.0])], [kind.put([-5.0, -4.0])] * 2
+    ids = [kind.put([0, 1]), kind.put([2, 3])]
+    for values, given, message in [
+        (uneven, ids, "part 1 has 2 ids and 1 values"),
+        (even, [ids[0], kind.put([2])], "part 1 has 1 ids and 2 values"),
+        (even, ids[:1], "ids has 1 parts"),
+        (uneven, kind.put([[0, 1], [2, 3]]), "ids must be a list of such parts"),
+        (uneven, [[0, 1], [2, 3]], "ids must be a list of such parts"),
+    ]:
+        with pytest.raises(ValueError, match=message):
+            merge(values, given, 1)
+
+
+def test_magnitudes(kind):
+    chunks = kind.put([1.0, -9.0]), kind.put([2.0, 3.0])
+    parts = [topk(chunk, 1, by_magnitude=True) for chunk in chunks]
+    merged = merge(parts, 3, by_magnitude=True, id_offsets=[0, 2])
+    assert kind.lists(merged) == [[-9, 3, 0], [1, 3, -1]]
+    accumulator = Accumulator(1, by_magnitude=True)
+    assert [kind.lists(accumulator.add(chunk)) for chunk in chunks] == [[[-9], [1]]] * 2
+    assert kind.get(merge(parts, 1, by_magnitude=False).values).tolist() == [3]
+    for part in (parts[0], select(chunks[0], 1, by_magnitude=True), merged, accumulator.best):
+        with pytest.warns(UserWarning, match="results of by_magnitude=True"):
+            merge([part], 1)
+        with pytest.warns(UserWarning, match="results of by_magnitude=True"):
+            Accumulator(1).add(part.values)
+    # Written again, the same arrays hold the largest.
+    merge([topk(chunks[0], 1, out=parts[0])], 1)
+
+
+def test_packed_results_are_refused(kind):
+    packed = topk_packed(kind.put([3.0, 1.0, 4.0]), 1, offsets=[0, 1, 3])
+    for values in ([packed, packed], packed):
+        with pytest.raises(TypeError, match="packed results"):
+            merge(values, 1)
+
+
+@pytest.mark.parametrize("index", ["int64", "int32"])
+@pytest.mark.parametrize("as_array", [False, True])
+def test_parts_of_very_different_lengths(kind, index, as_array):
+    lengths = np.array([2, 0, 61, 1, 3, 10, 1, 2])
+    x, firsts = keys((2, 3, lengths.sum())), np.cumsum(lengths) - lengths
+    values = [kind.put(x[..., first : first + length]) for first, length in zip(firsts, lengths, strict=True)]
+    ids = [kind.put(np.broadcast_to(np.arange(length), (2, 3, length)), index) for length in lengths]
+    offsets = kind.put(firsts) if as_array else firsts.tolist()
+    assert_same(kind, merge(values, ids, 70, id_offsets=offsets), expected(x, 70))
+    with pytest.raises(ValueError, match=r"id_offsets has the shape \[7\]: it must be \[8\]"):
+        merge(values, ids, 1, id_offsets=offsets[:7])
+
+
+@pytest.mark.only("numpy")
+def test_memory_is_in_proportion_to_the_keys():
+    values = [np.zeros((10, length), "float32") for length in [2000] + [10] * 199]
+    ids = [np.zeros(part.shape, "int64") for part in values]
+    tracemalloc.start()
+    try:
+        merge(values, ids, 10)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < 2 * sum(part.nbytes for part in values + ids)
+
+
+def test_a_chunk_that_differs_is_named(kind):
+    accumulator = Accumulator(1)
+    accumulator.add(kind.put([[1, 2]], "float32"))
+    with pytest.raises(TypeError, match=r"^x has the dtype .*float16: it must be .*float32, as in the earlier chunks"):
+        accumulator.add(kind.put([[1, 2]], "float16"))
+    if kind.name != "numpy":
+        with pytest.raises(TypeError, match=r"^x is of <class 'numpy\.ndarray'>"):
+            accumulator.add(np.float32([[1, 2]]))

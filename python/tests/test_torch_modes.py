@@ -1,0 +1,259 @@
+"""Every function in every way in which torch runs it: values and gradients are torch's own, or the error says why."""
+
+from contextlib import contextmanager
+
+import pytest
+import torch
+from test_torch import distinct
+from torch.fx.experimental.proxy_tensor import make_fx
+from torch.testing import assert_close
+
+import cluster_topk.ops  # noqa: F401
+from cluster_topk import Accumulator, filter_logits, merge, route, sample, select, sparsify, topk, topk_packed
+
+pytestmark = pytest.mark.only("torch", "torch-cuda")
+DRAW = {"seed": 1, "position": 2}
+GONE = -99.0
+
+
+def only(x, places, otherwise=0.0):
+    return torch.full_like(x, otherwise).scatter(-1, places, x.gather(-1, places))
+
+
+def odd(x):
+    return torch.arange(x.shape[-1], device=x.device) % 2 == 1
+
+
+def best_odd(x, k):
+    return x.masked_fill(~odd(x), -torch.inf).topk(k).indices
+
+
+def by_magnitude(x, k):
+    return x.gather(-1, x.abs().topk(k).indices)
+
+
+def cuts(x):
+    """The offsets of the rows of `x`, flattened."""
+    return torch.arange(4, device=x.device) * 8
+
+
+def packed(x, **options):
+    return topk_packed(x.reshape(-1), 2, offsets=cuts(x), size=6, **options).values.view(3, 2)
+
+
+def merged(x):
+    """Of parts that are cut into pieces."""
+    parts = x[:, :6], x[:, 6:7], x[:, 7:]
+    ids = [torch.ones_like(part, dtype=torch.int64) for part in parts]
+    return merge(parts, ids, 3, largest=True, by_magnitude=False).values
+
+
+# For `x` of the shape (3, 8): a call, and the same by torch's own functions.
+WITH_GRADIENT = {
+    "topk": (lambda x: topk(x, 2).values, lambda x: x.topk(2).values),
+    "topk by magnitude": (lambda x: topk(x, 2, by_magnitude=True).values, lambda x: by_magnitude(x, 2)),
+    "topk with fill_index": (
+        lambda x: topk(x, 2, mask=odd(x), fill_index=0).values,
+        lambda x: x.gather(-1, best_odd(x, 2)),
+    ),
+    "select": (
+        lambda x: select(x, 2, 0, largest=False, indices=False).values,
+        lambda x: x.topk(2, 0, largest=False).values,
+    ),
+    "sparsify": (lambda x: sparsify(x, 2), lambda x: only(x, x.topk(2).indices)),
+    "sparsify with a mask": (lambda x: sparsify(x, 2, mask=odd(x)), lambda x: only(x, best_odd(x, 2))),
+    "sparsify of all": (
+        lambda x: sparsify(x, 5, None, by_magnitude=True),
+        lambda x: only(x.reshape(-1), x.abs().reshape(-1).topk(5).indices).view(3, 8),
+    ),
+    "topk_packed": (packed, lambda x: x.topk(2).values),
+    "topk_packed with a mask": (
+        lambda x: packed(x, mask=odd(x.reshape(-1)), by_magnitude=True),
+        lambda x: by_magnitude(x[:, 1::2], 2),
+    ),
+    "filter_logits": (lambda x: filter_logits(x, 2).clamp(min=GONE), lambda x: only(x, x.topk(2).indices, GONE)),
+    "filter_logits with a mask": (
+        lambda x: filter_logits(x, 1, mask=odd(x), min_tokens_to_keep=2, keep_ties=True).clamp(min=GONE),
+        lambda x: only(x, best_odd(x, 2), GONE),
+    ),
+    "route": (lambda x: route(x, 2, activation="identity").weights, lambda x: x.topk(2).values.float()),
+    "tokens": (lambda x: x * sample(x, 1, **DRAW).tokens[:, None], lambda x: x * x.argmax(-1, keepdim=True)),
+}
+WITHOUT_GRADIENT = {
+    "kth_values": (lambda x: select(x, 2, kth_values=True).kth_values, lambda x: x.topk(2).values[:, 1]),
+    "probabilities": (
+        lambda x: sample(x, 2, survivors=True, **DRAW).probabilities,
+        lambda x: x.topk(2).values.float().softmax(-1),
+    ),
+    "merge": (merged, lambda x: x.topk(3).values),
+    "merge of results": (
+        lambda x: merge([topk(x[:, :4], 2), topk(x[:, 4:], 2)], 2, largest=True, by_magnitude=False).values,
+        lambda x: x.topk(2).values,
+    ),
+    "Accumulator": (lambda x: Accumulator(2).add(x).values, lambda x: x.topk(2).values),
+}
+
+
+class Calling(torch.nn.Module):
+    def __init__(self, call):
+        super().__init__()
+        self.call = call
+
+    def forward(self, x):
+        return self.call(x)
+
+
+def exported(call, example):
+    return torch.export.export(Calling(call), (example,)).module()
+
+
+def compiled(call, example):
+    torch._dynamo.reset()
+    return torch.compile(call, fullgraph=True, backend="aot_eager")
+
+
+def mapped(call, example):
+    """The other item of the batch has other results."""
+    return lambda x: torch.vmap(call, 1)(torch.stack([-x, x], 1))[1]
+
+
+def autocast(call, example):
+    def cast(x):
+        with torch.autocast(x.device.type, dtype=torch.bfloat16):
+            return call(x)
+
+    return cast
+
+
+# From a call and an example that needs no gradient, the function that is run.
+MODES = {
+    "eager": lambda call, example: call,
+    "compiled": compiled,
+    "exported": exported,
+    "exported with a gradient": lambda call, example: exported(call, example.requires_grad_()),
+    "make_fx": lambda call, example: make_fx(lambda x: call(x))(example),
+    # torch 2.16 has no `jit.trace`.
+    **(
+        {"jit.trace": lambda call, example: torch.jit.trace(Calling(call), example)}
+        if hasattr(torch.jit, "trace")
+        else {}
+    ),
+    "vmap": mapped,
+    "func.grad": lambda call, example: call,
+    "autocast": autocast,
+}
+
+
+@contextmanager
+def without_loops_of_vmap():
+    torch._C._functorch._set_vmap_fallback_enabled(False)
+    try:
+        yield
+    finally:
+        torch._C._functorch._set_vmap_fallback_enabled(True)
+
+
+@contextmanager
+def refused(cause="no gradient"):
+    """The compiler wraps an exception in one of its own. That of torch 2.5 keeps nothing of the text."""
+    with pytest.raises(
+        Exception, match=cause if torch.__version__ >= "2.6" else f"{cause}|^Observed exception"
+    ) as caught:
+        yield
+    assert caught.type is TypeError or caught.type.__module__.startswith("torch._dynamo")
+
+
+def gradient(mode, call, x):
+    def loss(x):
+        # With a path around the call, a lost gradient is a wrong one, and no error.
+        return x.sum() + call(x).square().sum()
+
+    if mode == "func.grad":
+        return torch.func.grad(loss)(x)
+    x = x.clone().requires_grad_()
+    return torch.autograd.grad(loss(x), x)[0]
+
+
+@pytest.mark.filterwarnings("ignore::torch.jit.TracerWarning" if hasattr(torch.jit, "TracerWarning") else "default")
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("name", WITH_GRADIENT | WITHOUT_GRADIENT)
+def test_every_function_in_every_mode(kind, name, mode):
+    ours, theirs = (WITH_GRADIENT | WITHOUT_GRADIENT)[name]
+    # No two have the same magnitude. float16 is not the dtype of the autocast.
+    x = ((distinct(kind, 3, 8) - 11.25) / 4).to(torch.float16 if mode == "autocast" else torch.float32)
+    example = x.flip(0, 1).contiguous()
+    has_gradient = name in WITH_GRADIENT and (name, mode) != ("route", "func.grad")
+    is_traced = mode not in ("eager", "func.grad", "autocast")
+    if (name == "Accumulator" and is_traced) or (not has_gradient and mode == "exported with a gradient"):
+        with refused("cannot.be.traced" if name == "Accumulator" else "no gradient"):
+            gradient(mode, MODES[mode](ours, example), x)
+        return
+    call = MODES[mode](ours, example)
+    with without_loops_of_vmap():
+        assert_close(call(x), theirs(x))
+        if has_gradient:
+            assert_close(gradient(mode, call, x), gradient("eager", theirs, x))
+        else:
+            with refused():
+                gradient(mode, call, x)
+
+
+def test_a_traced_program_without_a_gradient_runs_forward_for_any_input(kind):
+    x = distinct(kind, 3, 8)
+    for name in ("kth_values", "probabilities", "merge"):
+        ours, theirs = WITHOUT_GRADIENT[name]
+        assert_close(exported(ours, x)(x.clone().requires_grad_()), theirs(x))
+
+
+def test_an_accumulator_runs_between_compiled_graphs(kind):
+    ours, theirs = WITHOUT_GRADIENT["Accumulator"]
+    x = distinct(kind, 3, 8)
+    torch._dynamo.reset()
+    assert_close(torch.compile(lambda x: ours(x * 2) + 1, backend="aot_eager")(x), theirs(x * 2) + 1)
+
+
+def test_arrays_that_differ_within_a_batch(kind):
+    x = distinct(kind, 4, 3, 8) / 16
+    n = kind.put([[2, 0, 1], [1, 1, 2], [0, 2, 2], [2, 1, 0]])
+    for call in (
+        lambda x, n: [sparsify(x, 2, ks=n, mask=x[0] > 2)],
+        lambda x, n: [sparsify(x, 2, 0, mask=n > 0, flags=True)],
+        lambda x, n: [sparsify(x, 2, None, ks=n[0], mask=x < 3), sparsify(x[0, 0], 1, ks=n[0] // 2, mask=n[1] > 0)],
+        lambda x, n: [filter_logits(x, 2, ks=n, top_p=n[0] / 2, mask=n[:1].int() + 100)],
+        lambda x, n: sample(x, seed=n, position=n[0], temperature=n + 1.0, mask=x[0] > 1, survivors=True),
+        lambda x, n: route(x, 2, activation="sigmoid", padding=n > 1),
+        lambda x, n: route(x, 2, activation="sigmoid", bias=x[0], unpadded_tokens=n[0]),
+        lambda x, n: merge(x, (x * 16).long(), 3, id_offsets=n),
+        lambda x, n: merge(x, (x * 16).long(), 3, id_offsets=[0, 100, 200]),
+        lambda x, n: topk_packed(x.reshape(-1), 2, offsets=cuts(x), ks=n, size=5),
+    ):
+        wanted = [torch.stack(results) for results in zip(*map(call, x, n), strict=True)]
+        with without_loops_of_vmap():
+            assert_close(list(torch.vmap(call)(x, n)), wanted, rtol=0, atol=0)
+    with pytest.raises(ValueError, match="pass a size"):
+        torch.vmap(lambda x, n: topk_packed(x.reshape(-1), 2, offsets=cuts(x), ks=n))(x, n)
+
+
+def test_vmap_makes_one_call_of_a_batch(kind):
+    x = distinct(kind, 4, 3, 8)
+    for name in ("sparsify", "sparsify of all", "filter_logits", "route", "tokens", "merge"):
+        graph = make_fx(torch.vmap((WITH_GRADIENT | WITHOUT_GRADIENT)[name][0]))(x).graph
+        assert sum(str(node.target).startswith("cluster_topk") for node in graph.nodes) == 1, name
+
+
+def test_out_within_vmap_is_named(kind):
+    for call in (
+        lambda x: sparsify(x, 1, out=x),
+        lambda x: filter_logits(x, 1, out=x),
+        lambda x: topk(x, 8, out=(x, x.long())),
+    ):
+        with pytest.raises(RuntimeError, match=r"within vmap.*without out"):
+            torch.vmap(call)(distinct(kind, 3, 8))
+
+
+def test_compiled_code_does_not_merge_magnitudes_silently(kind):
+    def call(x):
+        return merge([topk(x, 2, by_magnitude=True)], 1, largest=True)
+
+    with pytest.warns(UserWarning, match="cannot tell whether it merges results of by_magnitude=True"):
+        compiled(call, None)(distinct(kind, 3, 8))
