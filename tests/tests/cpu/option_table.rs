@@ -39,16 +39,15 @@ impl<T> Fallbacks for T {}
 /// The methods that any of the jobs has.
 macro_rules! methods {
     ($($job:expr),*) => {{
-        let mut all = Vec::new();
-        $(
-            all.push(("mask", type_name_of_val(&$job.mask(Mask::shared(&[0u32])))));
-            all.push(("by_magnitude", type_name_of_val(&$job.by_magnitude())));
-            all.push(("nan_order", type_name_of_val(&$job.nan_order(NanOrder::Last))));
-            all.push(("axis", type_name_of_val(&$job.axis(0))));
-            all.push(("output_pitch", type_name_of_val(&$job.output_pitch(1))));
-        )*
-        all.retain(|&(_, result)| result != type_name::<Lacking>());
-        BTreeSet::from_iter(all.into_iter().map(|(method, _)| method))
+        let results = [$(
+            ("mask", type_name_of_val(&$job.mask(Mask::shared(&[0u32])))),
+            ("by_magnitude", type_name_of_val(&$job.by_magnitude())),
+            ("nan_order", type_name_of_val(&$job.nan_order(NanOrder::Last))),
+            ("axis", type_name_of_val(&$job.axis(0))),
+            ("output_pitch", type_name_of_val(&$job.output_pitch(1))),
+        )*];
+        let had = results.into_iter().filter(|&(_, result)| result != type_name::<Lacking>());
+        BTreeSet::from_iter(had.map(|(method, _)| method))
     }};
 }
 
