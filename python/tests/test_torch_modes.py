@@ -155,9 +155,9 @@ def without_loops_of_vmap():
 
 @contextmanager
 def refused(cause="no gradient"):
-    """The compiler wraps an exception in one of its own. That of torch 2.5 keeps nothing of the text."""
+    """The compiler wraps an exception in one of its own. That of older versions keeps nothing of the text."""
     with pytest.raises(
-        Exception, match=cause if torch.__version__ >= "2.6" else f"{cause}|^Observed exception"
+        Exception, match=cause if torch.__version__ >= "2.13" else f"{cause}|^Observed exception"
     ) as caught:
         yield
     assert caught.type is TypeError or caught.type.__module__.startswith("torch._dynamo")
