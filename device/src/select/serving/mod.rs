@@ -23,7 +23,7 @@
 //! An instruction that all 32 warps of a block execute takes eight cycles. So one warp computes what is the same for all, and leaves it in shared
 //! memory.
 //!
-//! If keys or lengths change while the kernel runs, the result is arbitrary, but every loop ends and no access is out of bounds.
+//! If keys change while the kernel runs, or the lengths of a divided launch, the result is arbitrary, but every loop ends and no access is out of bounds.
 
 mod assign;
 mod bound;

@@ -26,11 +26,8 @@ impl DeviceCall {
 
     /// Whether every row, up to its bound, consists of whole vectors of 16 bytes that lie within the buffer.
     fn has_rows_of_vectors(&self, shape: &DeviceShape) -> bool {
-        let are_rows = match self.segments {
-            SegmentsForm::Rows { .. } => self.is_known() || is_padded(self, shape),
-            SegmentsForm::Axis { .. } => self.is_known() && shape.axis.inner <= 1,
-            SegmentsForm::Ragged { .. } | SegmentsForm::Windows { .. } => false,
-        };
+        let are_rows =
+            matches!(self.segments, SegmentsForm::Rows { .. }) && (self.is_known() || is_padded(self, shape));
         let per_vector = 16 / u64::from(self.key_type.width().bytes());
         let last_row = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
         are_rows
