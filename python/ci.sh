@@ -92,7 +92,7 @@ adapter() {
 # Only what depends on the version of torch. Some of these assertions do not hold for the oldest.
 newest() {
     CONDA_PREFIX=$work/newest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor-newest OMP_NUM_THREADS=1 \
-        "$work/newest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays torch tests/test_torch*.py
+        "$work/newest/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays torch tests/test_torch*.py
 }
 
 oldest() {

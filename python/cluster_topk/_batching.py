@@ -7,6 +7,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from ._torch import TORCH
 from ._versions import is_before
 
 InDims = Sequence[int | None]
@@ -50,15 +51,26 @@ def in_front(size: int, in_dims: InDims, arguments: Sequence[Any]) -> list[Any]:
 
 def one_by_one(operator: Any, size: int, batched: Sequence[Any], options: dict[str, Any]) -> list[Any]:
     """The results of a call for each item of the batch, for arguments without room for a further dimension."""
+    if size == 0:
+        raise ValueError("the batch of vmap is empty: these arguments take a call for each item, so it must have one")
     each = [[one[item] if isinstance(one, Tensor) else one for one in batched] for item in range(size)]
     return [operator(*operands, **options) for operands in each]
+
+
+def _stack(items: Sequence[Tensor]) -> Tensor:
+    if TORCH.can_stack(items):
+        return torch.stack(tuple(items))
+    whole = items[0].new_empty((len(items), *items[0].shape))
+    for place, item in enumerate(items):
+        whole[place] = item
+    return whole
 
 
 def stacked(results: list[Any]) -> Any:
     """Such results as those of the batch."""
     if isinstance(results[0], Tensor):
-        return torch.stack(results)
-    return type(results[0])(map(torch.stack, zip(*results, strict=True)))
+        return _stack(results)
+    return type(results[0])(map(_stack, zip(*results, strict=True)))
 
 
 def _rows(x: Tensor, dim: int) -> tuple[int, ...]:

@@ -8,8 +8,8 @@ from . import _native
 from ._direction import ADVICE, are_smallest, check_for_magnitudes, remember
 from ._frameworks import direct, framework_of, is_compiling, looked_up
 from ._options import REQUIRED, UNSAID
-from ._parameters import check_for_bools, check_for_zero, filters, groups_that_serve, least_survivors, with_at_least
-from ._parts import joined
+from ._parameters import check_for_bools, check_for_zeros, filters, groups_that_serve, least_survivors, with_at_least
+from ._parts import joined, with_signed_padding
 from ._sparse import Packed
 from ._warn import warn
 
@@ -132,7 +132,7 @@ def sample(
         log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
             among the "survivors", or over the "vocabulary" without mask, temperature and filters.
     """
-    check_for_zero("k", k, "None")
+    check_for_zeros(k, ks)
     rule = filters(ks, temperature, min_p, top_p)
     arguments = {"k": k, "mask": mask, "survivors": survivors, "seed": seed, "position": position, **rule}
     results = _run("sample", "logits", logits, {"log_probabilities": log_probabilities, **arguments})
@@ -163,7 +163,7 @@ def filter_logits(
 
     Args:
         logits: As for `sample`, and so are the next five.
-        k: The number of candidates. None turns top-k off; 0 leaves none, with a warning.
+        k: The number of candidates. None turns top-k off; 0 leaves only `min_tokens_to_keep`, and warns if none.
         ks: Those of each row. One that is negative or above `k` means `k`.
         temperature: With 0 a row keeps one token.
         min_p: Removes candidates first.
@@ -174,9 +174,10 @@ def filter_logits(
             smaller `k` counts as this number, also for `keep_ties`. It takes further passes over the logits.
         out: The array to write to. It may be `logits`.
     """
-    check_for_zero("k", k, "None")
     arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filters(ks, temperature, min_p, top_p)}
     least = least_survivors(min_tokens_to_keep)
+    if least == 0:
+        check_for_zeros(k, ks)
     # Only a 0 in `k` or `ks` removes the best token.
     if least == 0 or (least == 1 and ks is None and k != 0):
         return _run("filter_logits", "logits", logits, {"out": out, **arguments}, None if out is None else (out,))
@@ -260,8 +261,8 @@ def merge(
     Args:
         values: Of shape `(parts, *rows, length)`, or a list of parts, whose lengths may differ. Or a list of the
             results of a `topk` for each part; `ids` is then left out.
-        ids: int64, int32 or uint32 in the same form, one for each value. -1, or 2**32 - 1 in uint32, marks an empty
-            place.
+        ids: int64, int32 or uint32 in the same form. -1, or 2**32 - 1 in uint32, marks an empty place. So does a
+            value without an id, in a part shorter than the longest of `ids`. Ids without a value must be empty places.
         k: The length of the results.
         largest: As for `topk`, and True by default. To leave it out for arrays that a call with `largest=False` has
             returned is a ValueError, or a warning if they may have been written since. Copies are not recognised.
@@ -337,7 +338,7 @@ class Accumulator:
         Args:
             x: The chunk. All have the same rows, dtype and device.
             ids: Integers in the shape of `x`, or `(length,)` for all rows. By default the columns of all chunks side by
-                side. -1 marks an empty place, whatever its value.
+                side. -1, or 2**32 - 1 in uint32, marks an empty place, whatever its value.
             mask: As for `topk`.
         """
         if is_compiling():
@@ -353,7 +354,7 @@ class Accumulator:
             check_for_magnitudes([x])
         if self.best is not None:
             _expect_like(self.best[0], x)
-        arguments = {"ids": ids, "mask": mask, **self._goal}
+        arguments = {"ids": with_signed_padding(framework, ids), "mask": mask, **self._goal}
         self.best = Merged(*_native.accumulate(framework, x, arguments, self.best, self._columns))
         framework.mark_written(self.best)
         remember(self.best.values, self._largest, self._by_magnitude)

@@ -32,10 +32,16 @@ def _is_integer(value: Any) -> bool:
     return not isinstance(value, bool) if isinstance(value, int) else value is not None and isinstance(value, Integral)
 
 
-def check_for_zero(name: str, given: Any, remedy: str) -> None:
+def _check_for_zero(name: str, given: Any, remedy: str) -> None:
     """To servers a top-k of 0 means none. An array is not looked into, which would wait for a GPU."""
     if any(_is_integer(value) and value == 0 for value in leaves_of(given)):
         warn(f"a 0 in {name} leaves no token: pass {remedy} to turn top-k off")
+
+
+def check_for_zeros(k: Any, ks: Any) -> None:
+    _check_for_zero("k", k, "None")
+    if isinstance(ks, (list, tuple)):
+        _check_for_zero("ks", ks, "-1")
 
 
 def filters(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]:
@@ -46,8 +52,6 @@ def filters(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]
         "top_p": 1.0 if top_p is None else top_p,
     }
     check_for_bools(floats)
-    if isinstance(ks, (list, tuple)):
-        check_for_zero("ks", ks, "-1")
     return {"ks": ks, **floats}
 
 

@@ -1,9 +1,10 @@
 """The results of several calls as the arrays that `merge` reads, of the shape `(parts, *rows, length)`."""
 
+import math
 from collections.abc import Sequence
 from typing import Any
 
-from ._frameworks import Framework, framework_of
+from ._frameworks import Framework, framework_of, is_compiling, looked_up
 
 _EMPTY_IDS = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}
 
@@ -21,10 +22,15 @@ def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
     longest = max(lengths)
     if not are_ids_listed:
         if min(lengths) < longest and ids is not None:
-            raise ValueError(f"values has parts of {min(lengths)} to {longest} items: ids must be a list of such parts")
+            ids = framework.listed(values[0], "ids", ids, "int64") if isinstance(ids, (list, tuple)) else ids
+            # The native module says what is wrong with any other.
+            if issubclass(type(ids), framework.array) and ids.shape == (len(values), *values[0].shape[:-1], longest):
+                for part, length in enumerate(lengths):
+                    _expect_no_surplus(framework, part, ids[part], length)
         return _stacked(framework, values, longest), ids, id_offsets
-    _expect_lengths(_lengths(framework, "ids", ids), lengths)
-    total = sum(lengths)
+    lengths = _common_lengths(framework, ids, lengths)
+    values, ids = _cut(values, lengths), _cut(ids, lengths)
+    longest, total = max(lengths), sum(lengths)
     if len(lengths) * longest <= 2 * total:
         return _stacked(framework, values, longest), _stacked(framework, ids, longest), id_offsets
     # Padded to the longest, the parts would be mostly empty. Pieces of the mean length are at most half empty.
@@ -32,6 +38,15 @@ def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
     counts = [(each + length - 1) // length for each in lengths]
     id_offsets = _repeated(framework, id_offsets, counts)
     return _in_pieces(framework, values, length, counts), _in_pieces(framework, ids, length, counts), id_offsets
+
+
+def with_signed_padding(framework: Framework, ids: Any) -> Any:
+    """Ids of uint32 as int64, with -1 for their empty places. Any others as they are."""
+    if not issubclass(type(ids), framework.array) or looked_up("ids", ids).dtype_name(ids.dtype) != "uint32":
+        return ids
+    with framework.working(ids):
+        wide = framework.converted(ids, "int64")
+        return framework.module.where(wide != _EMPTY_IDS["uint32"], wide, -1)
 
 
 def _lengths(framework: Framework, name: str, parts: Sequence[Any]) -> list[int]:
@@ -50,12 +65,35 @@ def _lengths(framework: Framework, name: str, parts: Sequence[Any]) -> list[int]
     return [part.shape[-1] for part in parts]
 
 
-def _expect_lengths(of_ids: list[int], of_values: list[int]) -> None:
+def _common_lengths(framework: Framework, ids: Sequence[Any], of_values: list[int]) -> list[int]:
+    """How many places of each part have both a value and an id. The others are empty."""
+    of_ids = _lengths(framework, "ids", ids)
     if len(of_ids) != len(of_values):
         raise ValueError(f"ids has {len(of_ids)} parts: it must have {len(of_values)}, as values has")
-    for part, (ids, values) in enumerate(zip(of_ids, of_values, strict=True)):
-        if ids != values:
-            raise ValueError(f"part {part} has {ids} ids and {values} values: it must have an id for each value")
+    if max(of_ids) < max(of_values):
+        raise ValueError(f"ids has parts of at most {max(of_ids)} items: one must have {max(of_values)}, as in values")
+    for part, length in enumerate(of_values):
+        _expect_no_surplus(framework, part, ids[part], length)
+    return [min(one, other) for one, other in zip(of_ids, of_values, strict=True)]
+
+
+def _expect_no_surplus(framework: Framework, part: int, ids: Any, length: int) -> None:
+    """Refuses ids behind the `length` values of a part, unless they are empty places. For those a GPU is waited for."""
+    if ids.shape[-1] <= length or not math.prod(ids.shape):
+        return
+    counts = f"part {part} has {ids.shape[-1]} ids and {length} values"
+    if is_compiling() or framework.needs_operator(ids, None) or framework.is_capturing(ids):
+        raise ValueError(f"{counts}: surplus ids cannot be read in a trace, in vmap or in a CUDA graph. Cut them off")
+    empty = _EMPTY_IDS.get(framework.dtype_name(ids.dtype), -1)
+    with framework.working(ids):
+        if (framework.converted(ids[..., length:], "int64") != empty).max():
+            raise ValueError(f"{counts}: an id without a value must be {empty}, an empty place")
+
+
+def _cut(parts: Sequence[Any], lengths: list[int]) -> list[Any]:
+    return [
+        part[..., :length] if part.shape[-1] > length else part for part, length in zip(parts, lengths, strict=True)
+    ]
 
 
 def _empty_places(framework: Framework, like: Any, count: int, length: int) -> Any:

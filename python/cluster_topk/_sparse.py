@@ -1,9 +1,11 @@
 """Results that are no rows of `k` items: sparse arrays, and packed rows."""
 
+import math
 from typing import Any, NamedTuple
 
 from . import _native
 from ._conversions import is_bool
+from ._direction import remember
 from ._frameworks import Framework, direct, framework_of
 from ._options import UNSAID
 
@@ -70,9 +72,14 @@ def sparse(framework: Framework, x: Any, arguments: dict[str, Any]) -> Any:
     is_one_row = arguments["dim"] is None or not x.shape
     if is_one_row and isinstance(mask, (list, tuple)):
         mask = framework.listed(x, "mask", mask, "int32")
-    if is_one_row and issubclass(type(mask), framework.array) and mask.shape == x.shape:
-        with framework.working(mask):
-            mask = mask.reshape((-1,))
+    if is_one_row and issubclass(type(mask), framework.array):
+        flat = [math.prod(x.shape)]
+        if mask.shape == x.shape:
+            with framework.working(mask):
+                mask = mask.reshape((-1,))
+        elif len(x.shape) > 1 and list(mask.shape) != flat and framework.dtype_name(mask.dtype) == "bool":
+            required = f"{list(x.shape)} or {flat}"
+            raise ValueError(f"mask has the shape {list(mask.shape)}: as booleans it must be {required}")
     return _native.sparsify(framework, x, {**arguments, "mask": mask})
 
 
@@ -119,6 +126,7 @@ def topk_packed(
         from . import _sparse_operators
 
         found = Packed(*_sparse_operators.topk_packed(x, **given))
+        remember(found.values, largest, by_magnitude)
     else:
         found = packed(framework, x, given)
     if dtype == "int64":
@@ -157,4 +165,5 @@ def packed(framework: Framework, x: Any, arguments: dict[str, Any]) -> Packed:
     if arguments["size"] is None and (size := offsets[-1:].tolist()[0]) < items[0].shape[0]:
         # A slice would keep the spare places alive.
         items = [framework.converted(each[:size], framework.dtype_name(each.dtype)) for each in items]
+    remember(items[0], arguments["largest"], arguments["by_magnitude"])
     return Packed(items[0], items[1], offsets)

@@ -43,7 +43,8 @@ def mask_words(
     if len(given) == 1 + has_row_map and given[-1] == length:
         packed = words(framework, mask)
     elif has_row_map or not fits or given[dim] != length:
-        required = f"[masks, {length}]" if has_row_map else f"{shape} or [{length}]"
+        plain = f"{shape} or [{length}]" if len(shape) > 1 else f"{shape}"
+        required = f"[masks, {length}]" if has_row_map else plain
         raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
     else:
         packed = words(framework, framework.moved_last(mask, dim))

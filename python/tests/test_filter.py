@@ -1,5 +1,7 @@
 """`filter_logits`. The library's own tests cover its arithmetic; these cover each argument."""
 
+from contextlib import nullcontext
+
 import numpy as np
 import pytest
 
@@ -73,10 +75,12 @@ def test_out(kind, logits, out, dtype, options):
     np.testing.assert_array_equal(kind.get(whole), expected)
 
 
-def test_a_k_of_0_leaves_no_token_but_those_to_keep(kind):
-    for least, expected in [(None, [[], []]), (1, [[1], [0]]), (2, [[1, 4], [0, 3]])]:
-        with pytest.warns(UserWarning, match="a 0 in k leaves no token: pass None"):
-            filtered = filter_logits(kind.put(LOGITS), 0, min_tokens_to_keep=least)
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize(("name", "zero"), [("k", 0), ("ks", [0, 0])])
+def test_a_k_of_0_leaves_no_token_but_those_to_keep(kind, name, zero):
+    for least, expected in [(None, [[], []]), (0, [[], []]), (1, [[1], [0]]), (2, [[1, 4], [0, 3]])]:
+        with nullcontext() if least else pytest.warns(UserWarning, match=f"a 0 in {name} leaves no token"):
+            filtered = filter_logits(kind.put(LOGITS), min_tokens_to_keep=least, **{name: zero})
         np.testing.assert_array_equal(kind.get(filtered), kept(*expected), strict=True)
 
 

@@ -19,18 +19,50 @@ def test_the_id_minus_one_is_an_empty_place_of_a_chunk(kind):
     assert kind.lists(found) == [[[1, -np.inf], [3, -np.inf]], [[4, -1], [9, -1]]]
 
 
-def test_a_part_has_an_id_for_each_value(kind):
+def test_the_padding_of_uint32_is_an_empty_place_of_a_chunk(kind):
+    x, ids = kind.put([0.0, 5.0, 6.0]), kind.put([2**32 - 1, 7, 2**32 - 2], "uint32")
+    found = Accumulator(2, largest=False).add(x, ids=ids)
+    assert kind.lists(found) == kind.lists(merge([x], [ids], 2, largest=False)) == [[5, 6], [7, 2**32 - 2]]
+    assert kind.lists(Accumulator(1).add(x[:1], ids=kind.put([2**32 - 1]))) == [[0], [2**32 - 1]]
+
+
+@pytest.mark.parametrize(("index", "empty"), [("int64", -1), ("int32", -1), ("uint32", 2**32 - 1)])
+def test_surplus_ids_may_be_empty_places(kind, index, empty):
+    values, ids = [kind.put([-5.0, -4.0]), kind.put([-3.0])], [[0, 1], [2, empty]]
+    for given in (kind.put(ids, index), [kind.put(part, index) for part in ids], [[0, 1], [2, -1]]):
+        assert kind.lists(merge(values, given, 2)) == [[-3, -4], [2, 1]]
+    without_rows = [kind.put(np.zeros((0, length))) for length in (2, 1)]
+    assert merge(without_rows, kind.put(np.zeros((2, 0, 2)), index), 2).values.shape == (0, 2)
+
+
+@pytest.mark.parametrize("others", [0, 8])
+def test_values_without_ids_are_empty_places(kind, others):
+    values = [kind.put([-5.0, -4.0, -6.0]), kind.put([-3.0, 9.0]), *[kind.put([9.0])] * others]
+    ids = [kind.put([0, 1, 3]), kind.put([2]), *[kind.put([], "int64")] * others]
+    assert kind.lists(merge(values, ids, 2)) == [[-3, -4], [2, 1]]
+
+
+def test_surplus_ids_name_no_items(kind):
     uneven, even = [kind.put([-5.0, -4.0]), kind.put([-3.0])], [kind.put([-5.0, -4.0])] * 2
     ids = [kind.put([0, 1]), kind.put([2, 3])]
     for values, given, message in [
         (uneven, ids, "part 1 has 2 ids and 1 values"),
-        (even, [ids[0], kind.put([2])], "part 1 has 1 ids and 2 values"),
+        (uneven, kind.put([[0, 1], [2, 3]]), "part 1 has 2 ids and 1 values"),
+        (uneven, [[0, 1], [2, 3]], "part 1 has 2 ids and 1 values"),
+        (uneven, [ids[0], kind.put([2, -1, 0])], "part 1 has 3 ids and 1 values"),
+        (uneven, kind.put([0, 1]), "ids has the shape"),
+        (even, [kind.put([2])] * 2, "ids has parts of at most 1"),
         (even, ids[:1], "ids has 1 parts"),
-        (uneven, kind.put([[0, 1], [2, 3]]), "ids must be a list of such parts"),
-        (uneven, [[0, 1], [2, 3]], "ids must be a list of such parts"),
     ]:
         with pytest.raises(ValueError, match=message):
             merge(values, given, 1)
+
+
+@pytest.mark.only("emulated")
+def test_a_graph_cannot_read_surplus_ids(kind):
+    values, ids = [kind.put([-5.0, -4.0]), kind.put([-3.0])], kind.put([[0, 1], [2, -1]])
+    with kind.xp.graph(), pytest.raises(ValueError, match="cannot be read"):
+        merge(values, ids, 2)
 
 
 def test_magnitudes(kind):
@@ -48,6 +80,16 @@ def test_magnitudes(kind):
             Accumulator(1).add(part.values)
     # Written again, the same arrays hold the largest.
     merge([topk(chunks[0], 1, out=parts[0])], 1)
+
+
+def test_packed_values_are_recognised(kind):
+    x, ids = kind.put([1.0, -9.0]), [kind.put([0])]
+    for given in [x, x.clone().requires_grad_()] if kind.is_torch else [x]:
+        values = topk_packed(given, 1, offsets=[0, 2], by_magnitude=True).values
+        with pytest.warns(UserWarning, match="results of by_magnitude=True"):
+            merge([values.detach_() if kind.is_torch else values], ids, 1)
+    with pytest.raises((ValueError, UserWarning), match="results of largest=False"):
+        merge([topk_packed(x, 1, offsets=[0, 2], largest=False).values], ids, 1)
 
 
 def test_packed_results_are_refused(kind):

@@ -113,6 +113,12 @@ print((peak() - before) / w.nbytes, np.count_nonzero(w) / w.size)
     assert share == 0.5
 
 
+def test_sparsify_names_the_shapes_of_a_mask(kind):
+    for shape, required in [((2, 3), r"\[2, 3\] or \[6\]"), ((6,), r"\[6\]")]:
+        with pytest.raises(ValueError, match=rf"mask has the shape \[3\]: as booleans it must be {required}$"):
+            sparsify(kind.put(np.ones(shape)), 1, None, mask=[True, False, True])
+
+
 def test_sparsify_refuses(kind):
     x = kind.put([[1.0, 2.0], [3.0, 4.0]])
     for error, text, arguments in [

@@ -241,6 +241,37 @@ def test_vmap_makes_one_call_of_a_batch(kind):
         assert sum(str(node.target).startswith("cluster_topk") for node in graph.nodes) == 1, name
 
 
+def test_vmap_item_by_item_under_autocast(kind):
+    x, n = distinct(kind, 2, 3).half(), kind.put([[0], [10]])
+    for call in (
+        lambda x, n: topk_packed(x, 1, offsets=[0, 3]).values,
+        lambda x, n: merge(x[None], x[None].long(), 1, id_offsets=n).values,
+    ):
+        with torch.autocast(kind.device, dtype=torch.bfloat16):
+            found = torch.vmap(call)(x, n), torch.vmap(torch.vmap(call))(x[None], n[None])[0]
+        assert_close(found, [x.amax(1, keepdim=True)] * 2)
+    call = autocast(torch.vmap(lambda x: topk_packed(x, 1, offsets=[0, 3]).values), None)
+    for mode in ("eager", "func.grad"):
+        assert_close(gradient(mode, call, x), gradient("eager", lambda x: x.amax(1), x))
+
+
+def test_an_empty_batch_is_named(kind):
+    x = distinct(kind, 2, 3)[:0]
+    for call in (lambda x: topk_packed(x, 1, offsets=[0, 3]), lambda x: topk(x, 1, offsets=[0, 3])):
+        with pytest.raises(ValueError, match="the batch of vmap is empty"):
+            torch.vmap(call)(x)
+
+
+def test_traced_parts_with_fewer_or_more_ids(kind):
+    def call(x, ids):
+        return merge([x[0], x[1, :2]], [ids[0], ids[1, :1]], 4, largest=True, by_magnitude=False)
+
+    x, ids = distinct(kind, 2, 3), kind.put([[0, 1, 2], [3, -1, -1]])
+    assert_close(compiled(call, None)(x, ids), call(x, ids))
+    with pytest.raises(ValueError, match="cannot be read"):
+        make_fx(lambda x, ids: merge([x[0], x[1, :1]], ids, 1))(x, ids)
+
+
 def test_out_within_vmap_is_named(kind):
     for call in (
         lambda x: sparsify(x, 1, out=x),

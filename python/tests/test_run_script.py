@@ -1,0 +1,16 @@
+"""`run.sh` names its files one by one, so a new one may be forgotten."""
+
+import re
+from pathlib import Path
+
+import pytest
+from conftest import ADAPTERS
+
+NOT_FOR_A_GPU = ("emulated", "emulated_tuning", "main", "numpy", "released", "run_script", *ADAPTERS)
+
+
+@pytest.mark.only("numpy")
+def test_every_file_for_a_gpu_is_run():
+    here = Path(__file__).parent
+    listed = re.findall(r"test_(\w+)\.py", (here / "run.sh").read_text())
+    assert {path.stem.removeprefix("test_") for path in here.glob("test_*.py")} == {*listed, *NOT_FOR_A_GPU}
