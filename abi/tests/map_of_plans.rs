@@ -64,7 +64,7 @@ fn map_of_plans() {
                 shapes.filter(|&(s, n, k)| k < n && s * n <= 1 << 32)
             {
                 let rows = Demand::rows(key_width, num_segments, max_segment_size, max_k);
-                let with = |sorts, is_known: bool, has_options| {
+                let with = |sorts: bool, is_known: bool, has_options: bool| {
                     let has_usual_rows = !sorts && (has_options || !is_known);
                     let demand = Demand {
                         sorts,

@@ -62,8 +62,16 @@ fn short_rows_pay_for_no_cooperative_launch_and_only_divided_ones_for_a_fill() {
             let ragged =
                 Demand { max_segment_size: 1 << 30, mean_length: Some(demand.max_segment_size), ..demand };
             for demand in [demand, ragged] {
-                let Choice { launch, warps, .. } =
-                    choice(&planner, &Demand { has_options, lengths_vary: true, is_known: false, ..demand });
+                let Choice { launch, warps, .. } = choice(
+                    &planner,
+                    &Demand {
+                        has_options,
+                        has_usual_rows: !demand.sorts,
+                        lengths_vary: true,
+                        is_known: false,
+                        ..demand
+                    },
+                );
                 for launch in warps.into_iter().chain([launch]) {
                     // A zeroed workspace spares the serving kernel its fill.
                     assert!(

@@ -50,7 +50,12 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
                     (100_000, false, false),
                     (size, true, false),
                 ] {
-                    let demand = Demand { sorts, has_options, ..Demand::rows(width, segments, size, k) };
+                    let demand = Demand {
+                        sorts,
+                        has_options,
+                        has_usual_rows: has_options && !sorts,
+                        ..Demand::rows(width, segments, size, k)
+                    };
                     let forced =
                         Family::ALL.iter().map(|&family| Planner { forced: Some(family), ..planner });
                     for Choice { launch, sort, demand, .. } in
