@@ -94,7 +94,8 @@ fn equal_keys_do_not_delay_the_first_thread() {
             .map(|words| words[2].parse::<f64>().unwrap())
             .sum()
     };
-    for shape in ["f32,256,4096,64", "f32,4,32768,2048"] {
+    // Few rows of floats would get the serving kernel, whose plateaus the GPU tests count.
+    for shape in ["f32,256,4096,64", "i32,4,32768,2048"] {
         let ratio = cycles(shape, "all-equal") / cycles(shape, "normal");
         assert!(ratio < 1.15, "{shape}: {ratio:.2}");
     }

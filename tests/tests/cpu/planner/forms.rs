@@ -144,7 +144,8 @@ fn long_rows_get_the_launches_of_the_prototype() {
         (256, 1 << 18, (264, 512, 1)),
     ] {
         let plain = Demand::rows(KeyWidth::W32, rows, len, 2048);
-        let demand = Demand { has_options: true, lengths_vary: true, is_known: false, ..plain };
+        let demand =
+            Demand { has_options: true, has_usual_rows: true, lengths_vary: true, is_known: false, ..plain };
         let found = choice(&Planner::H200, &demand).launch.shape;
         assert_eq!((found.blocks, found.threads, found.cluster_width), shape, "{rows} x {len}");
     }
