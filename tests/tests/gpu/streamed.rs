@@ -32,7 +32,7 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// The instructions of the busiest block, in the planner's launch. No long row is a multiple of four keys.
 fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: NanOrder) {
-    // As in the first input of `gpu-bench --lengths mixed`, 21 of 256 rows are long.
+    // 21 of 256 rows are long, and get six blocks each. The 26 of `gpu-bench --lengths mixed` get five, whose streams take one more dependent load.
     let mixed = |row: usize, long: usize| if row % 12 == 5 { long } else { K / 2 + row * 2731 % (7 * K / 2) };
     for (rows, pitch, is_mixed, most) in [
         (128, 32_768, false, 50_000.0),

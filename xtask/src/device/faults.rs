@@ -34,11 +34,11 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// spills in the loops of the scatter, and of passes whose candidates overflow the buffer. The kernels for large k have one load at most in the loop
 /// of the scatter (four on sm_120), and up to nine in those of passes (29 on sm_120, 16 for keys of 64 bits); they were slower with what would have
 /// removed them. The wide kernel for keys of 64 bits, the pipelined kernels, and on some architectures kernels for short segments, spill a few values
-/// once or twice a segment: their loops over keys are unrolled. The grid and batch kernels, which have 64 registers a thread, spill outside of the
+/// once or twice a segment: their loops over keys are unrolled. The grid kernels, which have 64 registers a thread, spill outside of the
 /// loops over keys, but for those that go over all keys again when a sample was misleading. So does `sampled_cluster`, whose loops that sample and
 /// filter have no spill. The kernels that sort by groups spill about 60 times a
 /// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they rewrite keys, too.
-/// On sm_80 and sm_90 the serving kernels do not spill. On sm_100 their clusters spill two words for keys of 16 bits.
+/// The serving kernels spill only on sm_120, and without clusters. For keys of 16 bits some of that is in the loop that filters a stream.
 /// Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
@@ -70,8 +70,8 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("warp_options_", "sm_", 220),
     ("warp_options_16_by_length", "sm_", 400),
     ("warp_options_32_by_length", "sm_", 450),
-    ("serving_", "sm_120", 104),
-    ("serving_cluster_16", "sm_100", 28),
+    ("serving_16", "sm_120", 208),
+    ("serving_32", "sm_120", 64),
     ("delegates_workspace_options_", "sm_", 1100),
     ("sampled_cooperative_options_", "sm_", 1300),
     ("sampled_cooperative_options_16", "sm_", 1700),
