@@ -1,5 +1,6 @@
-//! Tells the library's build script which sources this crate is made of (as `DEP_CLUSTER_TOPK_ABI_SOURCE_HASH`): prebuilt
-//! device modules are embedded beside the very sources that they were built from, and no others.
+//! Tells the library's build script which sources this crate is made of (as
+//! `DEP_CLUSTER_TOPK_ABI_SOURCE_HASH`): prebuilt device modules are embedded beside the very sources that
+//! they were built from, and no others.
 
 use std::env;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! Embeds the device modules under `prebuilt`, which are in git and in the published package.
 //!
-//! They are taken only if they are whole and were built from the sources that are there: those of `device` and `abi` in the workspace; in a
-//! package, which has no sources of device code, those of the `abi` crate of this build. Else the library builds without them, and a GPU
-//! call says so.
+//! They are taken only if they are whole and were built from the sources that are there: those of `device`
+//! and `abi` in the workspace; in a package, which has no sources of device code, those of the `abi` crate of
+//! this build. Else the library builds without them, and a GPU call says so.
 
 use std::env;
 use std::fmt::Write;
@@ -40,7 +40,8 @@ fn main() -> std::io::Result<()> {
     fs::write(out, text)
 }
 
-/// The workspace around a checkout. What surrounds a package, such as the folder of vendored crates, is not taken for one.
+/// The workspace around a checkout. What surrounds a package, such as the folder of vendored crates, is not
+/// taken for one.
 fn workspace(root: &Path) -> Option<&Path> {
     let workspace = root.parent()?;
     let ours = ["abi/src", "device/src/kernels.rs", "xtask/Cargo.toml"];

@@ -1,5 +1,5 @@
-//! A hash over sources, by which what was built from them is told from what was not. It stands alone, so that build scripts
-//! can include it.
+//! A hash over sources, by which what was built from them is told from what was not. It stands alone, so that
+//! build scripts can include it.
 
 use std::fs;
 use std::io;
@@ -13,8 +13,9 @@ pub(crate) fn source_hash(root: &Path) -> io::Result<String> {
     hash_of(root, DEVICE)
 }
 
-/// The hash of files and folders under `root`, as 16 hexadecimal digits: 64-bit FNV-1a over every file in the order of the
-/// paths; of each the path (with `/`), a zero byte, the length as 8 little-endian bytes, and the contents.
+/// The hash of files and folders under `root`, as 16 hexadecimal digits: 64-bit FNV-1a over every file in the
+/// order of the paths; of each the path (with `/`), a zero byte, the length as 8 little-endian bytes, and the
+/// contents.
 pub(crate) fn hash_of(root: &Path, sources: &[&str]) -> io::Result<String> {
     let mut files = Vec::new();
     for source in sources {

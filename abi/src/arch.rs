@@ -59,8 +59,8 @@ pub const PORTABLE_SMEM_BYTES: u32 = 48 << 10;
 
 /// Per-device limits that launch planning needs, in the units of the vendor's table.
 ///
-/// The number of multiprocessors differs between products of one compute capability, so it is not here: it is a
-/// run-time figure.
+/// The number of multiprocessors differs between products of one compute capability, so it is not here: it is
+/// a run-time figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DeviceLimits {
     /// Most shared memory of one thread block after an opt-in, in bytes.
@@ -76,18 +76,19 @@ pub struct DeviceLimits {
     pub max_blocks_per_sm: u32,
     /// Widest cluster without an opt-in: 8, or 1 where there are no clusters.
     pub max_portable_cluster_width: u32,
-    /// Widest cluster with an opt-in to non-portable sizes, as an upper bound: the driver's occupancy query has the last
-    /// word, since a product with disabled multiprocessors may hold less.
+    /// Widest cluster with an opt-in to non-portable sizes, as an upper bound: the driver's occupancy query
+    /// has the last word, since a product with disabled multiprocessors may hold less.
     pub max_cluster_width: u32,
 }
 
 impl DeviceLimits {
-    /// The limits of a compute capability, or `None` for one that the table does not hold (too old, or newer than this
-    /// library): ask the driver instead.
+    /// The limits of a compute capability, or `None` for one that the table does not hold (too old, or newer
+    /// than this library): ask the driver instead.
     ///
-    /// Source: CUDA C++ Programming Guide, "Compute Capabilities", technical specifications per compute capability, and
-    /// "Thread Block Clusters" for the widths. 99, 163 and 227 KiB are the opt-in limits of one block; 100, 164 and
-    /// 228 KiB are per multiprocessor, 1 KiB of which the system keeps per block.
+    /// Source: CUDA C++ Programming Guide, "Compute Capabilities", technical specifications per compute
+    /// capability, and "Thread Block Clusters" for the widths. 99, 163 and 227 KiB are the opt-in limits
+    /// of one block; 100, 164 and 228 KiB are per multiprocessor, 1 KiB of which the system keeps per
+    /// block.
     #[must_use]
     pub const fn of(cc: ComputeCapability) -> Option<Self> {
         const KIB: u32 = 1 << 10;

@@ -83,7 +83,8 @@ impl TileGeometry {
     }
 }
 
-/// A text that is no compute capability. It should read `9.0`, `90` or `sm_90` (a trailing `a` or `f` is ignored).
+/// A text that is no compute capability. It should read `9.0`, `90` or `sm_90` (a trailing `a` or `f` is
+/// ignored).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParseComputeCapabilityError(());
 

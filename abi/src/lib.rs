@@ -1,7 +1,8 @@
 //! What the host library and the device kernels must agree on, and nothing else.
 //!
-//! Everything here is plain data and pure functions over it, `const` wherever the language allows. The same source is
-//! compiled for the host and for NVPTX, so that a launch planned on one side is read the same way on the other.
+//! Everything here is plain data and pure functions over it, `const` wherever the language allows. The same
+//! source is compiled for the host and for NVPTX, so that a launch planned on one side is read the same way
+//! on the other.
 //!
 //! | question | module |
 //! | --- | --- |
@@ -19,17 +20,18 @@
 //!
 //! # What stays as it is
 //!
-//! [`layout`], [`key_order`] and [`requirement`] are public: later versions add to them and deprecate, but remove nothing. So are the types that
-//! the crate `cluster-topk` shows in its API. **All other modules are internal**, and may change in any version.
+//! [`layout`], [`key_order`] and [`requirement`] are public: later versions add to them and deprecate, but
+//! remove nothing. So are the types that the crate `cluster-topk` shows in its API. **All other modules are
+//! internal**, and may change in any version.
 //!
 //! # Two kinds of function
 //!
-//! Functions that a kernel calls with run-time values are *total*: they index nothing, divide by nothing that could be
-//! zero and saturate where a product could leave 64 bits, so that no panic path reaches the device code. The few
-//! constructors that do assert are meant for `const` items; each says so under `# Panics`.
+//! Functions that a kernel calls with run-time values are *total*: they index nothing, divide by nothing that
+//! could be zero and saturate where a product could leave 64 bits, so that no panic path reaches the device
+//! code. The few constructors that do assert are meant for `const` items; each says so under `# Panics`.
 //!
-//! Sizes are in keys or in bytes, as each name says; byte counts are 64-bit throughout, because 2^31 − 1 keys of eight
-//! bytes need 34 bits.
+//! Sizes are in keys or in bytes, as each name says; byte counts are 64-bit throughout, because 2^31 − 1 keys
+//! of eight bytes need 34 bits.
 #![no_std]
 #![forbid(unsafe_code)]
 

@@ -1,6 +1,7 @@
 //! Arithmetic on logits that gives the same bits on every engine.
 //!
-//! The `exp` of a CPU's library and that of a GPU round differently. These functions only add, multiply and divide, which IEEE 754 pins.
+//! The `exp` of a CPU's library and that of a GPU round differently. These functions only add, multiply and
+//! divide, which IEEE 754 pins.
 
 /// A logit of `bytes` bytes, given as its bits: an `f32`, an `f16` or a `bf16`.
 #[must_use]
@@ -28,7 +29,8 @@ pub const fn is_possible(logit: f32) -> bool {
     logit > f32::NEG_INFINITY
 }
 
-/// An integer that falls as `number`, which is no NaN, rises. Both zeros have the same, and no number has `u32::MAX`.
+/// An integer that falls as `number`, which is no NaN, rises. Both zeros have the same, and no number has
+/// `u32::MAX`.
 #[must_use]
 #[inline(always)]
 pub const fn descending(number: f32) -> u32 {
@@ -47,7 +49,8 @@ pub const fn number_of(descending: u32) -> f32 {
 /// Below this logit a sigmoid and a softplus are e^logit, as far as an `f32` can tell.
 pub const TAIL: f32 = -20.0;
 
-/// e^`x` for `x` ≤ 0. It is 0 for a NaN, and from −87 down: subnormal numbers are slow on some CPUs, and no draw could tell them from 0.
+/// e^`x` for `x` ≤ 0. It is 0 for a NaN, and from −87 down: subnormal numbers are slow on some CPUs, and no
+/// draw could tell them from 0.
 #[must_use]
 #[inline(always)]
 pub const fn exp(x: f32) -> f32 {
@@ -86,7 +89,8 @@ const fn scaled_decay(x: f32, doublings: u32, end: f32) -> f32 {
     f32::from_bits(if x < end { power } else { 0 })
 }
 
-/// The term of `logit` in a softmax whose largest logit is `best`: from 0 to 1. Logits of +∞ share all probability.
+/// The term of `logit` in a softmax whose largest logit is `best`: from 0 to 1. Logits of +∞ share all
+/// probability.
 #[must_use]
 #[inline(always)]
 pub const fn softmax_term(logit: f32, best: f32) -> f32 {

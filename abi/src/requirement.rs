@@ -1,7 +1,7 @@
 //! The request as plain data: which items are selected, and in what order they are written.
 //!
-//! The typed form that users write lives in the host library; this is what it boils down to, and what the CPU engine,
-//! the planner and the kernel parameter block share.
+//! The typed form that users write lives in the host library; this is what it boils down to, and what the CPU
+//! engine, the planner and the kernel parameter block share.
 
 use core::fmt;
 
@@ -118,8 +118,8 @@ impl Contract {
         !matches!((self.determinism, self.tie_break), (Determinism::NotGuaranteed, TieBreak::Unspecified))
     }
 
-    /// The tie-break that a deterministic engine applies: the requested one, or the smaller index where the choice is
-    /// the engine's.
+    /// The tie-break that a deterministic engine applies: the requested one, or the smaller index where the
+    /// choice is the engine's.
     #[must_use]
     pub const fn effective_tie_break(self) -> TieBreak {
         match self.tie_break {

@@ -1,7 +1,8 @@
 //! Sanitizing sizes, offsets and k that lie in device memory, where the host cannot check them.
 //!
-//! They may be computed on the device just before the call. A kernel passes each through one of these functions: whatever the
-//! value, the result addresses nothing outside the buffers. A wrong value gives a wrong answer for its segment and no other.
+//! They may be computed on the device just before the call. A kernel passes each through one of these
+//! functions: whatever the value, the result addresses nothing outside the buffers. A wrong value gives a
+//! wrong answer for its segment and no other.
 //!
 //! | value | becomes |
 //! | --- | --- |
@@ -12,13 +13,15 @@
 //! | an end before its begin | an empty segment |
 //! | a k above the size or the output pitch | the smaller of the two |
 //!
-//! The CPU engine returns an error for a size above its bound, a `k` outside its bounds and offsets outside the keys instead.
+//! The CPU engine returns an error for a size above its bound, a `k` outside its bounds and offsets outside
+//! the keys instead.
 
 use crate::arith;
 use crate::params::KernelParams;
 use crate::{MAX_SEGMENT_SIZE, params::ScalarSource, params::SegmentForm};
 
-/// Where the keys of one segment lie: `len` keys from element `first`, [`stride`](Self::stride) elements apart.
+/// Where the keys of one segment lie: `len` keys from element `first`, [`stride`](Self::stride) elements
+/// apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SegmentRange {
     /// Element of the first key in the key buffer. 0 where the segment is empty.
@@ -41,7 +44,8 @@ impl SegmentRange {
     }
 }
 
-/// `value` cut to the declared upper bound of `source`; 0 for a negative value. At most 2^31 − 1 even where the bound is not.
+/// `value` cut to the declared upper bound of `source`; 0 for a negative value. At most 2^31 − 1 even where
+/// the bound is not.
 #[must_use]
 pub const fn cut_to_bound(source: &ScalarSource, value: i64) -> u32 {
     let value = if value > source.max { source.max } else { value };
@@ -77,7 +81,8 @@ pub const fn strided_segment(params: &KernelParams, segment: u64, size: i64, sta
     range(first, stride, arith::min(size, keys_from(params.keys_len, first, stride)))
 }
 
-/// The keys of a segment of a [`SegmentForm::Offsets`] or [`SegmentForm::Windows`] batch, given its begin and its end as read.
+/// The keys of a segment of a [`SegmentForm::Offsets`] or [`SegmentForm::Windows`] batch, given its begin and
+/// its end as read.
 #[must_use]
 pub const fn offset_segment(params: &KernelParams, begin: i64, end: i64) -> SegmentRange {
     let stride = arith::max(params.key_element_stride, 1);
@@ -89,7 +94,8 @@ pub const fn offset_segment(params: &KernelParams, begin: i64, end: i64) -> Segm
     range(begin.wrapping_mul(stride), stride, len)
 }
 
-/// The keys of segment `segment`, given what was read for it: `size` and `begin` for [`SegmentForm::Strided`], `begin` and `end` for the other forms.
+/// The keys of segment `segment`, given what was read for it: `size` and `begin` for
+/// [`SegmentForm::Strided`], `begin` and `end` for the other forms.
 #[must_use]
 pub const fn segment_range(
     params: &KernelParams,

@@ -1,7 +1,7 @@
 //! Which backend serves a request on a given GPU: a pure function of three facts.
 //!
-//! It is `const`: a library that declares the architectures it serves checks a request against the whole list in a `const` item, and
-//! what cannot be served does not compile.
+//! It is `const`: a library that declares the architectures it serves checks a request against the whole list
+//! in a `const` item, and what cannot be served does not compile.
 
 use core::fmt;
 
@@ -102,10 +102,12 @@ impl core::error::Error for Unsupported {}
 /// | the baseline covers them | baseline | baseline |
 /// | it does not | grid | cluster |
 ///
-/// Where this says cluster, the engine takes the grid backend if that is [faster](crate::plan::Planner::choose) and has the workspace that
-/// it needs. Where this says baseline, a call with a workspace goes to the backend of longer segments if it sorts more items than the baseline's
-/// [bucket sort holds](crate::policy::BlockMemory::sorted_capacity). All backends serve every contract, so it does not matter here. A forced backend is
-/// taken where it can serve the request, and never replaced by another one.
+/// Where this says cluster, the engine takes the grid backend if that is
+/// [faster](crate::plan::Planner::choose) and has the workspace that it needs. Where this says baseline, a
+/// call with a workspace goes to the backend of longer segments if it sorts more items than the baseline's
+/// [bucket sort holds](crate::policy::BlockMemory::sorted_capacity). All backends serve every contract, so it
+/// does not matter here. A forced backend is taken where it can serve the request, and never replaced by
+/// another one.
 ///
 /// # Errors
 ///

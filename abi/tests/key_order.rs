@@ -6,7 +6,8 @@ use cluster_topk_abi::key_order::{Direction, KeyBits, KeyMasks, KeyType, KeyWidt
 use half::{bf16, f16};
 use proptest::prelude::*;
 
-/// Compares two keys as values of their type: the oracle. Floats by `total_cmp`, with zeros merged beforehand.
+/// Compares two keys as values of their type: the oracle. Floats by `total_cmp`, with zeros merged
+/// beforehand.
 fn compare(key_type: KeyType, a: u64, b: u64) -> Ordering {
     match key_type {
         KeyType::U8 => (a as u8).cmp(&(b as u8)),
@@ -109,7 +110,8 @@ fn eight_and_sixteen_bits_exhaustively() {
     }
 }
 
-/// Bit patterns in which something changes: zeros, extremes, infinities, NaNs of both signs, subnormals, neighbours.
+/// Bit patterns in which something changes: zeros, extremes, infinities, NaNs of both signs, subnormals,
+/// neighbours.
 fn special_patterns(key_type: KeyType) -> Vec<u64> {
     let (mask, sign) = (key_type.width().mask(), key_type.width().sign_bit());
     let infinity: u64 = match key_type {

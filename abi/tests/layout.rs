@@ -144,7 +144,8 @@ fn the_full_capacity_fits_and_one_key_more_overflows() {
 
 #[test]
 fn known_capacities_of_the_default_policy() {
-    // 4-byte keys in chunks of 4,096: the fixed region takes less than 24 KiB, so the budget less that, in 16 KiB steps.
+    // 4-byte keys in chunks of 4,096: the fixed region takes less than 24 KiB, so the budget less that, in 16
+    // KiB steps.
     let geometry = TileGeometry::of(&ClusterPolicy::DEFAULT, KeyWidth::W32, 0);
     for (kib, stages) in [(48, 1), (96, 4), (99, 4), (160, 8), (163, 8), (227, 12)] {
         let layout = smem_block_tile_layout(kib << 10, geometry);

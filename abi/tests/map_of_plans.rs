@@ -1,4 +1,5 @@
-//! `plans.txt` shows what the planner chooses, so that any change of it shows as a diff. `BLESS=1 cargo test --test map_of_plans` writes the file.
+//! `plans.txt` shows what the planner chooses, so that any change of it shows as a diff. `BLESS=1 cargo test
+//! --test map_of_plans` writes the file.
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
@@ -17,7 +18,8 @@ const MANY: Shapes = [
 const FEW: Shapes =
     [&[1, 32, 512, 65_536], &[256, 4096, 16_384, 131_072, 1 << 20, 1 << 24], &[8, 2048, 8192]];
 
-/// The kernels, and of the one that selects its blocks, threads, blocks of a cluster and shared memory; then the workspace.
+/// The kernels, and of the one that selects its blocks, threads, blocks of a cluster and shared memory; then
+/// the workspace.
 fn launch(planner: &Planner, demand: &Demand) -> String {
     let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
     let Launch { kernel, shape, .. } = choice.launch;

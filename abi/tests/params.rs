@@ -26,7 +26,8 @@ fn call() -> KernelParams {
     call
 }
 
-/// The first writes the indices of the selected items, in any order, to the workspace; nothing else of the call changes.
+/// The first writes the indices of the selected items, in any order, to the workspace; nothing else of the
+/// call changes.
 #[test]
 fn the_first_launch_selects_into_the_workspace() {
     let call = call();

@@ -36,7 +36,8 @@ enum Part {
     Tail,
 }
 
-/// Where each key belongs, from the address of its line: a key is in a chunk exactly if its whole line is in the segment.
+/// Where each key belongs, from the address of its line: a key is in a chunk exactly if its whole line is in
+/// the segment.
 fn parts_by_address(geometry: &TileGeometry, start: u64, len: u64) -> Vec<Part> {
     let (align, key) = (geometry.load_align_bytes, geometry.key_bytes);
     let end = start + len * key;
@@ -56,7 +57,8 @@ fn parts_by_address(geometry: &TileGeometry, start: u64, len: u64) -> Vec<Part> 
         .collect()
 }
 
-/// Where each key belongs, from the ranges that the split hands out; checks that they cover the keys in order.
+/// Where each key belongs, from the ranges that the split hands out; checks that they cover the keys in
+/// order.
 fn parts_by_split(split: &SegmentSplit, len: u64) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut add = |first: u32, len: u32, part| {

@@ -1,4 +1,5 @@
-//! The launch that every device with clusters takes: 8 blocks of at most 48 KiB, planned without a question to anyone.
+//! The launch that every device with clusters takes: 8 blocks of at most 48 KiB, planned without a question
+//! to anyone.
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::{TileGeometry, smem_block_tile_layout};
@@ -21,7 +22,8 @@ fn plan(policy: &ClusterPolicy, demand: &Demand) -> Result<ClusterPlan, NoPlan> 
     plan_cluster(policy, demand, &limits, |shape| unreachable!("asked about {shape:?}"))
 }
 
-/// What a block may have without asking holds a chunk, to keep or to pass others through, beside the fixed region.
+/// What a block may have without asking holds a chunk, to keep or to pass others through, beside the fixed
+/// region.
 #[test]
 fn a_chunk_fits_at_every_key_width() {
     let stages = KeyWidth::ALL.map(|width| {
@@ -61,7 +63,8 @@ fn the_longest_segments() {
             };
             let plan = plan(&POLICY, &demand).unwrap();
             assert_eq!((plan.shape.cluster_width, plan.reason, plan.waves), (8, WidthReason::Portable, None));
-            // 2^31 keys but one, in chunks of 16 KiB, an eighth of them: all full, or short of a key or a line.
+            // 2^31 keys but one, in chunks of 16 KiB, an eighth of them: all full, or short of a key or a
+            // line.
             let chunks = (u64::from(key_width.bytes()) << 31) / (16 << 10) / 8;
             assert_eq!(u64::from(plan.chunks_per_rank), chunks);
             assert!(!plan.is_resident() && plan.stages >= 1 && !plan.streams);

@@ -22,8 +22,8 @@ fn params(keys_len: u64, segment_stride: u64, stride: u64, form: SegmentForm, ma
     }
 }
 
-/// The elements of a segment by the definition, in 128 bits: those of its nominal keys that exist, up to the first that
-/// does not.
+/// The elements of a segment by the definition, in 128 bits: those of its nominal keys that exist, up to the
+/// first that does not.
 fn nominal(first: u128, stride: u128, len: u128, keys_len: u64) -> Vec<u64> {
     (0..len)
         .map(|index| first + index * stride)

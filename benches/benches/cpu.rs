@@ -6,9 +6,9 @@
 //! cargo bench --package cluster-topk-benches --bench cpu -- f32/normal      some cases, by criterion's filter
 //! ```
 //!
-//! Both sides do the same work under the default contract, and their answers are compared to the bit before they are timed.
-//! Criterion measures and keeps its reports; the table at the end is made of the fastest samples, since a ratio of those
-//! holds still while other things run on the machine.
+//! Both sides do the same work under the default contract, and their answers are compared to the bit before
+//! they are timed. Criterion measures and keeps its reports; the table at the end is made of the fastest
+//! samples, since a ratio of those holds still while other things run on the machine.
 
 use cluster_topk::env::Cpu;
 use cluster_topk::half::f16;

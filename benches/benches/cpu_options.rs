@@ -1,6 +1,8 @@
-//! What the options of a request cost on the CPU engine: the time of each over that of the plain call on the same keys.
+//! What the options of a request cost on the CPU engine: the time of each over that of the plain call on the
+//! same keys.
 //!
-//! The calls take turns, and the fastest of each counts, so that other work on the machine changes the ratios little.
+//! The calls take turns, and the fastest of each counts, so that other work on the machine changes the ratios
+//! little.
 //!
 //! ```text
 //! cargo bench --package cluster-topk-benches --bench cpu_options

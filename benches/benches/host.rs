@@ -1,11 +1,13 @@
-//! What a call costs the host: layout arithmetic, the search for a cluster, planning, and a prepared call from its entry to the launch.
+//! What a call costs the host: layout arithmetic, the search for a cluster, planning, and a prepared call
+//! from its entry to the launch.
 //!
 //! ```text
 //! cargo bench --package cluster-topk-benches --bench host
 //! ```
 //!
-//! It runs on the emulated CUDA driver, which takes a launch and runs no kernel until somebody waits. Nobody does here. The driver's part is
-//! not that of a real one, so compare the times with each other only; `gpu-bench --first-calls` measures on a GPU.
+//! It runs on the emulated CUDA driver, which takes a launch and runs no kernel until somebody waits. Nobody
+//! does here. The driver's part is not that of a real one, so compare the times with each other only;
+//! `gpu-bench --first-calls` measures on a GPU.
 
 use cluster_topk::Gpu;
 use cluster_topk::env::BackendOverride;

@@ -12,8 +12,8 @@ pub trait BenchKey: Key {
     /// Room for [`Bits`](Self::Bits) above a 32-bit index.
     type Packed: Copy + Ord + Send + Sync;
 
-    /// The key as bits that sort best first. Floats by IEEE total order, which is what the library does but for the signs
-    /// of zeros.
+    /// The key as bits that sort best first. Floats by IEEE total order, which is what the library does but
+    /// for the signs of zeros.
     fn best_first(self) -> Self::Bits;
     /// The inverse of [`best_first`](Self::best_first).
     fn from_best_first(bits: Self::Bits) -> Self;
@@ -26,7 +26,8 @@ pub trait BenchKey: Key {
     fn at_deviation(z: f64) -> Self;
     /// The key with these low bits.
     fn from_low_bits(bits: u64) -> Self;
-    /// A key near 1 (for integers: the middle) that shares its top 11 bits (of a byte: its top 4) with every other one.
+    /// A key near 1 (for integers: the middle) that shares its top 11 bits (of a byte: its top 4) with every
+    /// other one.
     fn clustered(random: u64) -> Self;
 }
 

@@ -1,4 +1,5 @@
-//! What a call promises and writes, by the names that it has on the command line and in the rows of a measurement.
+//! What a call promises and writes, by the names that it has on the command line and in the rows of a
+//! measurement.
 
 use clap::ValueEnum;
 use cluster_topk::requirement::{self, Determinism, OutputOrdering, TieBreak};
@@ -54,7 +55,8 @@ pub enum Order {
     Stable,
 }
 
-/// A requirement: `nondet`, `run-to-run`, `det`, `smaller` or `larger`, alone or with `-sorted` or `-stable` behind it.
+/// A requirement: `nondet`, `run-to-run`, `det`, `smaller` or `larger`, alone or with `-sorted` or `-stable`
+/// behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contract {
     /// Which items.

@@ -21,9 +21,11 @@ pub enum Distribution {
     Clustered,
     /// Four keys, over and over, in random order.
     FewDistinct,
-    /// One key in 1,024 is [`Normal`](Self::Normal), and the others are the lowest number, −∞ for floats: scores under a mask.
+    /// One key in 1,024 is [`Normal`](Self::Normal), and the others are the lowest number, −∞ for floats:
+    /// scores under a mask.
     Masked,
-    /// The running sum of [`Normal`](Self::Normal) keys, divided by the root of the length: the best keys lie side by side.
+    /// The running sum of [`Normal`](Self::Normal) keys, divided by the root of the length: the best keys lie
+    /// side by side.
     RunningSum,
     /// [`Normal`](Self::Normal), and 10 deviations more where the index modulo 64 is 37.
     Period64,
@@ -37,7 +39,8 @@ pub enum Distribution {
     Ramp,
     /// [`Normal`](Self::Normal), and 6 deviations more in the ninth sixteenth of the segment.
     Window,
-    /// By how much a [`Normal`](Self::Normal) key exceeds 3 deviations: zero for all but one in 741, as behind a ReLU.
+    /// By how much a [`Normal`](Self::Normal) key exceeds 3 deviations: zero for all but one in 741, as
+    /// behind a ReLU.
     PlateauZero,
     /// The first 128th of the segment is [`Normal`](Self::Normal), and the rest the lowest number: padding.
     PlateauInf,

@@ -1,4 +1,5 @@
-//! How well the planner chooses, judged by measurements, and the search for a cost model by which it chooses better.
+//! How well the planner chooses, judged by measurements, and the search for a cost model by which it chooses
+//! better.
 
 use crate::results::{self, Row};
 use crate::shape::Shape;
@@ -35,7 +36,8 @@ pub fn shapes() -> Vec<Shape> {
 /// The policy that leaves only the grid and the clusters that stage chunks.
 const STAGING: ClusterPolicy = ClusterPolicy { read_once_max_k: 0, ..ClusterPolicy::DEFAULT };
 
-/// The candidate in a row's name, such as `ours-pairs-nondet-warp` or `ours-index-nondet-cluster-radix-w4-half+fill`.
+/// The candidate in a row's name, such as `ours-pairs-nondet-warp` or
+/// `ours-index-nondet-cluster-radix-w4-half+fill`.
 #[must_use]
 pub fn candidate_of(name: &str) -> Option<Candidate> {
     let rest = name
@@ -69,7 +71,8 @@ pub struct Case {
 }
 
 impl Case {
-    /// The shapes in a file. Rows without a choice, or with other options or lengths than the indexer's, are left out.
+    /// The shapes in a file. Rows without a choice, or with other options or lengths than the indexer's, are
+    /// left out.
     #[must_use]
     pub fn all(rows: &[Row]) -> Vec<Self> {
         let mut cases: Vec<Self> = Vec::new();
@@ -116,7 +119,8 @@ impl Case {
         chosen.expect("an H200 has a launch for every demand").candidate
     }
 
-    /// How much longer the planner's choice takes than the fastest: 0.03 is 3 %. Nothing if that choice was not measured.
+    /// How much longer the planner's choice takes than the fastest: 0.03 is 3 %. Nothing if that choice was
+    /// not measured.
     #[must_use]
     pub fn regret(&self, costs: CostModel) -> Option<f64> {
         self.regret_of(self.choice(costs), |_| true)
@@ -128,7 +132,8 @@ impl Case {
         self.regret_of(self.choice_under(STAGING, costs), is_staging)
     }
 
-    /// Those of [`regret`](Self::regret) and [`regret_of_staging`](Self::regret_of_staging) that were measured.
+    /// Those of [`regret`](Self::regret) and [`regret_of_staging`](Self::regret_of_staging) that were
+    /// measured.
     pub fn regrets(&self, costs: CostModel) -> impl Iterator<Item = f64> {
         [self.regret(costs), self.regret_of_staging(costs)].into_iter().flatten()
     }
@@ -139,7 +144,8 @@ impl Case {
         Some(time / others.min_by(|one, other| one.total_cmp(other))? - 1.0)
     }
 
-    /// The estimated time over the measured one: for each launch of the serving kernel, and for the launch that each other family would be chosen with.
+    /// The estimated time over the measured one: for each launch of the serving kernel, and for the launch
+    /// that each other family would be chosen with.
     #[must_use]
     pub fn ratios(&self, costs: CostModel) -> Vec<f64> {
         self.ratios_by_choice(costs).map(|(_, ratio)| ratio).collect()
@@ -170,8 +176,9 @@ impl Case {
         offers.min_by_key(|offer| (!offer.launch.is_trusted, offer.time))
     }
 
-    /// The planner does not see lengths on the device, so it is not judged by the fastest launch for one kind of them, but by its estimates. Those of
-    /// slow launches count less, and that of a published launch, which stands alone or twice in its case, must not be wrong by a fifth.
+    /// The planner does not see lengths on the device, so it is not judged by the fastest launch for one kind
+    /// of them, but by its estimates. Those of slow launches count less, and that of a published launch,
+    /// which stands alone or twice in its case, must not be wrong by a fifth.
     fn loss_of_estimates(&self, costs: CostModel) -> f64 {
         let times =
             |candidate| self.measured.iter().filter(move |(one, _)| *one == candidate).map(|(_, time)| *time);
@@ -194,7 +201,8 @@ impl Case {
         let (chosen, staging) = (self.choice(costs), self.choice_under(STAGING, costs));
         let cluster =
             self.best(&h200(STAGING, costs), Family::ClusterRadix).map_or(staging, |offer| offer.candidate);
-        // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of backends, only measured ones count.
+        // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of
+        // backends, only measured ones count.
         let unmeasured = |is_of_kind: fn(Candidate) -> bool| {
             if self.measured.iter().any(|&(choice, _)| is_of_kind(choice)) { 0.1 } else { 0.0 }
         };
@@ -208,7 +216,8 @@ impl Case {
         let unbiased = [self.regret_of(chosen, |_| true), self.regret_of(staging, is_staging)];
         let excess = unbiased.into_iter().flatten().filter(|&regret| regret > NOISE);
         let errors = biased.ratios_by_choice(costs).map(|(choice, ratio)| {
-            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer. That of the chosen launch must not be wrong by more.
+            // An estimate that is wrong by a third counts as much as a choice that takes 1 % longer. That of
+            // the chosen launch must not be wrong by more.
             let gross = if choice == chosen { ((ratio - 1.0).abs() - 0.3).clamp(0.0, 0.1) } else { 0.0 };
             (ratio.ln() / 30.0).powi(2) + gross.powi(2) * 10.0
         });

@@ -109,7 +109,8 @@ fn no_peer_is_faster(runs: &[Run], lines: &[Line<'_>]) -> Goal {
     Goal { wanted: "no peer is faster".into(), measured, is_complete }
 }
 
-/// The geometric mean of the fastest rival's time over ours, in the rows that count. There should be `cases` of them.
+/// The geometric mean of the fastest rival's time over ours, in the rows that count. There should be `cases`
+/// of them.
 fn mean(
     lines: &[Line<'_>],
     (set, cases): (&str, usize),
@@ -141,7 +142,8 @@ fn worst<'a>(slowdowns: impl Iterator<Item = Slowdown<'a>>, most: f64) -> Option
     Some((format!("{greatest:.2} for {} (mean {mean:.2})", worst.label()), greatest <= most))
 }
 
-/// How much the planned call with a page table leaves to gain: its time over the least of the rows of the same run that begin with `start`.
+/// How much the planned call with a page table leaves to gain: its time over the least of the rows of the
+/// same run that begin with `start`.
 fn over_fastest(runs: &[Run], start: &str, what: &str) -> Goal {
     let (mut ratios, mut is_complete) = (Vec::new(), true);
     for run in runs.iter().filter(|run| run.rows.iter().any(|row| row.name.starts_with(start))) {

@@ -31,7 +31,8 @@ impl Lengths {
         }
     }
 
-    /// The length of segment `i`, counted through all inputs in rotation. `length_of` in `peers/keys.cuh` computes the same.
+    /// The length of segment `i`, counted through all inputs in rotation. `length_of` in `peers/keys.cuh`
+    /// computes the same.
     #[must_use]
     pub fn of(self, shape: Shape, i: usize) -> usize {
         let Shape { length, k, .. } = shape;

@@ -9,7 +9,8 @@ use std::io;
 /// The name of the rows that need no further words: keys and indices, unsorted, any set of tied keys.
 pub const USUAL: &str = "ours-pairs-nondet";
 
-/// What the line of a file begins with that says that a program did not come to its end, or that a call of ours was left out.
+/// What the line of a file begins with that says that a program did not come to its end, or that a call of
+/// ours was left out.
 pub const CUT_SHORT: &str = "# cut short:";
 
 /// The time of a call.
@@ -40,7 +41,8 @@ impl Row {
         self.name.trim_end_matches("-rt")
     }
 
-    /// Reads `name,dtype,segments,length,k,distribution,microseconds`, which a program prints for each measurement.
+    /// Reads `name,dtype,segments,length,k,distribution,microseconds`, which a program prints for each
+    /// measurement.
     #[must_use]
     pub fn parse(line: &str, lengths: &str) -> Option<Self> {
         let fields: Vec<&str> = line.split(',').collect();
@@ -233,8 +235,8 @@ impl<'a> Name<'a> {
         })
     }
 
-    /// Whether a call of this name does all that one of the name `other` does, and is launched in the same way. It need not fill short rows: so
-    /// more peers count.
+    /// Whether a call of this name does all that one of the name `other` does, and is launched in the same
+    /// way. It need not fill short rows: so more peers count.
     #[must_use]
     pub fn includes(self, other: Name<'_>) -> bool {
         (self.outputs == Outputs::Pairs || self.outputs == other.outputs)

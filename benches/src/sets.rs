@@ -22,9 +22,11 @@ pub enum Set {
     Streaming,
     /// For segments with lengths of their own.
     Ragged,
-    /// The indexer of sparse attention: 1 to 4,096 rows of 1,024 to 1,048,576 keys, `k` of 512, 1,024 and 2,048.
+    /// The indexer of sparse attention: 1 to 4,096 rows of 1,024 to 1,048,576 keys, `k` of 512, 1,024 and
+    /// 2,048.
     Indexer,
-    /// A shape of each class of the indexer's calls, for the table of the tuner: powers of two, of at most 64 Mi keys in all.
+    /// A shape of each class of the indexer's calls, for the table of the tuner: powers of two, of at most 64
+    /// Mi keys in all.
     IndexerClasses,
     /// One shape with `k` from 16 to 8,192.
     K,
@@ -314,7 +316,8 @@ const DISTRIBUTIONS: &[Shape] = shapes! { F32 { 64 x 131_072, 2048; } };
 mod tests {
     use super::*;
 
-    /// What is printed of a shape is what the command line takes. Two inputs in rotation fit the smallest GPU with clusters.
+    /// What is printed of a shape is what the command line takes. Two inputs in rotation fit the smallest GPU
+    /// with clusters.
     #[test]
     fn shapes_read_as_they_print() {
         for shape in Set::value_variants().iter().flat_map(|set| set.shapes()) {

@@ -1,4 +1,5 @@
-//! Turns the marks of stages in PTX into instructions that count clock cycles, and reads their counters: the core of `gpu-bench --stage-clock`.
+//! Turns the marks of stages in PTX into instructions that count clock cycles, and reads their counters: the
+//! core of `gpu-bench --stage-clock`.
 
 use std::fmt::Write;
 
@@ -11,13 +12,15 @@ const START: &str = "start";
 /// The most stages of all kernels together.
 const MAX_STAGES: usize = 2048;
 
-/// A stage has this many pairs of counters, one for cycles and one for visits. Blocks share them by their index, so that few add to the same pair.
+/// A stage has this many pairs of counters, one for cycles and one for visits. Blocks share them by their
+/// index, so that few add to the same pair.
 const SLOTS: usize = 128;
 
 /// The number of 32-bit counters.
 pub const COUNTERS: usize = MAX_STAGES * SLOTS * 2;
 
-/// The stages of the kernels that have been instrumented, in the order of their counters: the entry point, and the name.
+/// The stages of the kernels that have been instrumented, in the order of their counters: the entry point,
+/// and the name.
 #[derive(Debug, Default)]
 pub struct Stages(Vec<(String, String)>);
 
@@ -83,7 +86,8 @@ impl Stages {
     }
 }
 
-/// Instructions that add the current stage to its counters. `%timer0` holds the cycle at which it began, and `%timer1` its first slot.
+/// Instructions that add the current stage to its counters. `%timer0` holds the cycle at which it began, and
+/// `%timer1` its first slot.
 fn end_of_stage(address: u64) -> String {
     format!(
         "\tmov.u32 %timer2, %tid.x;

@@ -1,9 +1,9 @@
 //! Top-k with the standard library, as well as it can be written.
 //!
-//! Keys are copied to a scratch buffer that is reused from call to call, mapped to integers that sort best first on the way
-//! (faster than a float comparison per step, and NaNs cost nothing). Where indices are wanted, key and index are packed into
-//! one integer, which makes ties go to the smaller index without a second comparison: the library's default contract, to the
-//! bit.
+//! Keys are copied to a scratch buffer that is reused from call to call, mapped to integers that sort best
+//! first on the way (faster than a float comparison per step, and NaNs cost nothing). Where indices are
+//! wanted, key and index are packed into one integer, which makes ties go to the smaller index without a
+//! second comparison: the library's default contract, to the bit.
 
 use crate::bench_key::BenchKey;
 

@@ -83,7 +83,8 @@ fn the_stage_clock_counts_the_stages_of_each_block() {
     assert_eq!(stage(&long, "start").0, stage(&short, "start").0, "{short}\n{long}");
 }
 
-/// If a call may select any of the ties, all threads of a block list a few. So the first thread takes no longer than it does for normal keys.
+/// If a call may select any of the ties, all threads of a block list a few. So the first thread takes no
+/// longer than it does for normal keys.
 #[test]
 fn equal_keys_do_not_delay_the_first_thread() {
     let cycles = |shape, distribution| -> f64 {

@@ -17,8 +17,8 @@ fn plain_cases() -> Vec<Case> {
 /// The most that the planner's choice may take longer than the fastest, where both were measured.
 const TOLERATED: f64 = 0.03;
 
-/// The cases where the model misses that: segments, length and k, and how much longer the choice takes. Then those where it does only if the caller
-/// rules out the kernels that read once.
+/// The cases where the model misses that: segments, length and k, and how much longer the choice takes. Then
+/// those where it does only if the caller rules out the kernels that read once.
 const MISSED: [([u64; 3], f64); 4] = [
     ([100, 1 << 17, 2048], 0.07),
     ([32, 1 << 19, 65_536], 0.06),
@@ -56,8 +56,8 @@ fn the_planner_chooses_well() {
     assert!(judged >= 120, "{judged} choices were measured");
 }
 
-/// Where such kernels were measured, the planner chooses a launch that was measured: the one that reads once, if only one was. It estimates the time of
-/// such a launch within a third.
+/// Where such kernels were measured, the planner chooses a launch that was measured: the one that reads once,
+/// if only one was. It estimates the time of such a launch within a third.
 #[test]
 fn kernels_that_read_once_are_chosen_where_they_were_measured() {
     for case in plain_cases() {
@@ -78,7 +78,8 @@ fn kernels_that_read_once_are_chosen_where_they_were_measured() {
     }
 }
 
-/// The rows without a page table name the launches of the published run of the set `indexer`, as far as today's kernels have their paths.
+/// The rows without a page table name the launches of the published run of the set `indexer`, as far as
+/// today's kernels have their paths.
 #[test]
 fn the_launches_of_the_indexer_are_estimated_within_a_fifth() {
     let rows = measurements();

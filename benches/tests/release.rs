@@ -1,4 +1,5 @@
-//! `run-gpu.sh --release` on the emulated driver, with the real benchmark, and scripts in place of the tests and the peers.
+//! `run-gpu.sh --release` on the emulated driver, with the real benchmark, and scripts in place of the tests
+//! and the peers.
 #![cfg(target_os = "linux")]
 
 use cluster_topk_benches::fit::Case;

@@ -1,8 +1,9 @@
 //! CUDA tensors.
 //!
-//! candle allocates and frees a tensor in the order of its device's stream. The engine is on that stream, so that nothing has to wait. Only
-//! devices of `Device::new_cuda` have a stream that an engine refuses: the default stream of the calling thread, which is another one on each.
-//! For these the engine has a stream of its own, and the two wait for each other before and after the call.
+//! candle allocates and frees a tensor in the order of its device's stream. The engine is on that stream, so
+//! that nothing has to wait. Only devices of `Device::new_cuda` have a stream that an engine refuses: the
+//! default stream of the calling thread, which is another one on each. For these the engine has a stream of
+//! its own, and the two wait for each other before and after the call.
 #![allow(unsafe_code, reason = "addresses of candle's buffers go to an engine on another stream")]
 
 use crate::rows::Call;
@@ -31,7 +32,8 @@ impl Engines {
         let stream = device.cuda_stream();
         let gpu = match Gpu::on(stream.clone()) {
             Err(cluster_topk::Error::PerThreadStream { .. }) => {
-                // From an object of its own: with a second stream in candle's, cudarc would record events for every operation of candle's.
+                // From an object of its own: with a second stream in candle's, cudarc would record events for
+                // every operation of candle's.
                 let context = CudaContext::new(stream.context().ordinal()).w()?;
                 Gpu::on(context.new_stream().w()?)
             }
@@ -71,14 +73,15 @@ fn run<K: Key + CudaDType + DeviceRepr>(
     let (mut values, mut indices) = results::<K>(call, device)?;
     let (values_len, indices_len) = (values.len(), indices.len());
     {
-        // cudarc's notes of who uses a buffer are made on candle's stream when these are dropped: after the call.
+        // cudarc's notes of who uses a buffer are made on candle's stream when these are dropped: after the
+        // call.
         let (keys_at, _read) = keys.device_ptr(theirs);
         let (values_at, _written) = values.device_ptr_mut(theirs);
         let (indices_at, _written_too) = indices.device_ptr_mut(theirs);
         let request = || {
             let keys_at = keys_at + (call.start * size_of::<K>()) as u64;
-            // SAFETY: the rest of the buffer from `start` on, which candle has initialised. It is freed in the order of candle's stream, which
-            // is the engine's or waits for it.
+            // SAFETY: the rest of the buffer from `start` on, which candle has initialised. It is freed in
+            // the order of candle's stream, which is the engine's or waits for it.
             let keys = unsafe { DeviceView::<K>::from_raw(keys_at, keys.len() - call.start) };
             // SAFETY: a whole buffer, which is freed in the same order, and which nobody else knows yet.
             let values = unsafe { DeviceViewMut::<K>::from_raw(values_at, values_len) };
@@ -163,7 +166,8 @@ fn results<K: Key + DeviceRepr>(
     Ok((values, indices))
 }
 
-/// The engine's stream has waited for candle's, and candle's waits for the engine's when this is dropped, also if the call has failed.
+/// The engine's stream has waited for candle's, and candle's waits for the engine's when this is dropped,
+/// also if the call has failed.
 struct Joined<'s> {
     ours: &'s CudaStream,
     theirs: &'s CudaStream,

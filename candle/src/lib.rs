@@ -1,4 +1,5 @@
-//! Top-k along the last dimension of [candle](candle_core) tensors: values and indices, by `cluster-topk`. [`TopK::sample`] draws tokens.
+//! Top-k along the last dimension of [candle](candle_core) tensors: values and indices, by `cluster-topk`.
+//! [`TopK::sample`] draws tokens.
 //!
 //! ```
 //! use candle_core::{Device, Tensor};
@@ -12,16 +13,18 @@
 //! # Ok::<(), candle_core::Error>(())
 //! ```
 //!
-//! Keys are `u8 u32 i16 i32 i64 f16 bf16 f32 f64`, ordered as [`Key`](cluster_topk::Key) says: floats by the IEEE total order, so that a
-//! positive NaN is above +inf and a negative one below −inf.
+//! Keys are `u8 u32 i16 i32 i64 f16 bf16 f32 f64`, ordered as [`Key`](cluster_topk::Key) says: floats by the
+//! IEEE total order, so that a positive NaN is above +inf and a negative one below −inf.
 //!
 //! # CUDA tensors
 //!
-//! With the feature `cuda` tensors on a GPU are searched there, in order with candle's own work; a call returns when its work is enqueued.
+//! With the feature `cuda` tensors on a GPU are searched there, in order with candle's own work; a call
+//! returns when its work is enqueued.
 //!
-//! A device of `Device::new_cuda` has another stream on each thread. The engine has a stream of its own for it, and the two wait for each other on
-//! the GPU. candle leaves the order among the threads' streams to you, and so does this crate: before a tensor passes to another thread, call
-//! `Device::synchronize`. `Device::new_cuda_with_stream` has one stream for all.
+//! A device of `Device::new_cuda` has another stream on each thread. The engine has a stream of its own for
+//! it, and the two wait for each other on the GPU. candle leaves the order among the threads' streams to you,
+//! and so does this crate: before a tensor passes to another thread, call `Device::synchronize`.
+//! `Device::new_cuda_with_stream` has one stream for all.
 #![deny(unsafe_code)]
 
 mod cpu;
@@ -42,9 +45,9 @@ use rows::Call;
 
 /// Selects the largest or smallest elements along the last dimension, under one contract.
 ///
-/// Make one and keep it: it holds the engine of each GPU that it has met, with the kernels loaded. Clones share them. The first call of each kind
-/// waits until the driver has compiled its kernels, so make one when the program starts. Calls cannot be captured into CUDA graphs: use
-/// `cluster_topk` directly for that.
+/// Make one and keep it: it holds the engine of each GPU that it has met, with the kernels loaded. Clones
+/// share them. The first call of each kind waits until the driver has compiled its kernels, so make one when
+/// the program starts. Calls cannot be captured into CUDA graphs: use `cluster_topk` directly for that.
 #[derive(Clone, Debug)]
 pub struct TopK {
     contract: Contract,
@@ -59,8 +62,8 @@ impl Default for TopK {
 }
 
 impl TopK {
-    /// The default contract: of equal elements those with smaller indices are selected, the results are sorted, and equal ones are in
-    /// the order of their indices. They are the same on every device.
+    /// The default contract: of equal elements those with smaller indices are selected, the results are
+    /// sorted, and equal ones are in the order of their indices. They are the same on every device.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -70,7 +73,8 @@ impl TopK {
         }
     }
 
-    /// Replaces the contract by tokens of [`requirement`](cluster_topk::requirement). Weaker contracts are faster.
+    /// Replaces the contract by tokens of [`requirement`](cluster_topk::requirement). Weaker contracts are
+    /// faster.
     ///
     /// ```
     /// use cluster_topk_candle::{TopK, cluster_topk::prelude::*};
@@ -87,7 +91,8 @@ impl TopK {
     ///
     /// # Errors
     ///
-    /// [`IllegalContract`](cluster_topk::Error::IllegalContract) for a tie-break toward an index without determinism from GPU to GPU.
+    /// [`IllegalContract`](cluster_topk::Error::IllegalContract) for a tie-break toward an index without
+    /// determinism from GPU to GPU.
     pub fn require_contract(self, contract: Contract) -> Result<Self, Error> {
         if contract.is_legal() {
             Ok(Self { contract, ..self })
@@ -98,11 +103,12 @@ impl TopK {
 
     /// The `k` largest elements of each row, and their indices in it, as `u32`.
     ///
-    /// A row is the last dimension: for `keys` of shape (…, n) both results have the shape (…, `k`), 0 ≤ `k` ≤ n, and lie on the device of
-    /// `keys`. They carry no gradient; `keys.gather(&indices, D::Minus1)` does.
+    /// A row is the last dimension: for `keys` of shape (…, n) both results have the shape (…, `k`), 0 ≤ `k`
+    /// ≤ n, and lie on the device of `keys`. They carry no gradient; `keys.gather(&indices, D::Minus1)`
+    /// does.
     ///
-    /// The elements are read where they are. Rows may lie at any one distance, as after `narrow`, and may be columns of a matrix, as after
-    /// `t`.
+    /// The elements are read where they are. Rows may lie at any one distance, as after `narrow`, and may be
+    /// columns of a matrix, as after `t`.
     ///
     /// # Errors
     ///
@@ -131,7 +137,8 @@ impl TopK {
         }
     }
 
-    /// What a call would do, and why, as a [`Plan`] that can be printed. The results of such a call are allocated, but not written.
+    /// What a call would do, and why, as a [`Plan`] that can be printed. The results of such a call are
+    /// allocated, but not written.
     ///
     /// ```
     /// use candle_core::{DType, Device, Tensor};

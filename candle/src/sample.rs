@@ -34,10 +34,12 @@ impl Sampler {
 }
 
 impl TopK {
-    /// Draws a token for each row of `logits`, by the sampler of that row, among the tokens that `mask` allows.
+    /// Draws a token for each row of `logits`, by the sampler of that row, among the tokens that `mask`
+    /// allows.
     ///
-    /// For `f32`, `f16` or `bf16` logits of shape (…, n) the tokens are `u32` of shape (…), on the same device. A row without an allowed token gives
-    /// `u32::MAX`. The tokens are the same on every device and under every contract.
+    /// For `f32`, `f16` or `bf16` logits of shape (…, n) the tokens are `u32` of shape (…), on the same
+    /// device. A row without an allowed token gives `u32::MAX`. The tokens are the same on every device
+    /// and under every contract.
     ///
     /// ```
     /// use candle_core::{Device, Tensor};

@@ -7,7 +7,8 @@ use cluster_topk::{Direction, prelude::*};
 use cluster_topk_candle::{Error, TopK, cluster_topk};
 use std::cmp::Ordering;
 
-/// Numbers from −50 to 49 with many ties among them, the same in every run. Types without a sign make 0 of the negative ones.
+/// Numbers from −50 to 49 with many ties among them, the same in every run. Types without a sign make 0 of
+/// the negative ones.
 fn numbers(count: usize) -> Vec<f64> {
     let mut state = 1u64;
     let mut next = || {

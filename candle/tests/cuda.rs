@@ -30,7 +30,8 @@ fn check(top: &TopK, keys: &Tensor, k: usize) -> Result<()> {
 fn results_are_those_of_the_cpu() -> Result<()> {
     let top = TopK::new();
     for device in devices() {
-        // The work before and after the call is candle's, on its own stream: nothing waits for the device in between.
+        // The work before and after the call is candle's, on its own stream: nothing waits for the device in
+        // between.
         let keys = Tensor::randn(0f32, 40.0, (6, 50_000), &device)?.abs()?;
         for dtype in [DType::U8, DType::U32, DType::I64, DType::BF16, DType::F16, DType::F32, DType::F64] {
             let keys = keys.to_dtype(dtype)?;

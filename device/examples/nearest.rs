@@ -1,5 +1,5 @@
-//! An example of a kernel with [`BlockTopK`]: the vectors with the largest inner product with each query. Scores are computed and selected in one
-//! pass, and never written to memory.
+//! An example of a kernel with [`BlockTopK`]: the vectors with the largest inner product with each query.
+//! Scores are computed and selected in one pass, and never written to memory.
 #![cfg_attr(target_arch = "nvptx64", no_std, feature(abi_ptx))]
 
 use cluster_topk_abi::key_order::{Direction, KeyType};
@@ -26,19 +26,21 @@ pub struct NearestParams {
     pub dimensions: u32,
     /// Queries; one block each.
     pub queries: u32,
-    /// How many vectors each query asks for, at most [`BlockTopK::MAX_K`](cluster_topk_device::top_k::BlockTopK::MAX_K).
+    /// How many vectors each query asks for, at most
+    /// [`BlockTopK::MAX_K`](cluster_topk_device::top_k::BlockTopK::MAX_K).
     pub k: u32,
 }
 
 /// The best vectors of a query, for blocks of `THREADS` threads.
 pub type Best<const THREADS: u32> = BlockTopK<u32, THREADS, 1024, 8>;
 
-/// Writes the indices of the `k` vectors with the largest inner product with query `block index`, best first. If there are fewer vectors, the rest of
-/// the row is not written.
+/// Writes the indices of the `k` vectors with the largest inner product with query `block index`, best first.
+/// If there are fewer vectors, the rest of the row is not written.
 ///
 /// # Safety
 ///
-/// Launched with a block of `THREADS` threads for each query and [`Best::SHARED_BYTES`]; `params` describes live device memory.
+/// Launched with a block of `THREADS` threads for each query and [`Best::SHARED_BYTES`]; `params` describes
+/// live device memory.
 #[inline(always)]
 pub unsafe fn run<const THREADS: u32>(params: &NearestParams) {
     let (query, dimensions) = (thread::block_index(), params.dimensions);

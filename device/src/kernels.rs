@@ -1,4 +1,5 @@
-//! The kernels: the entry point of each, the function that it runs with its compile-time parameters, and its launch bounds.
+//! The kernels: the entry point of each, the function that it runs with its compile-time parameters, and its
+//! launch bounds.
 
 #![allow(unused_imports, reason = "a build compiles a part of the entry points, or none")]
 
@@ -38,7 +39,8 @@ pub struct Kernel {
 /// target "family" "suffix", threads: function[parameter type], bits of a key => blocks of a multiprocessor, … | options: bits => blocks, …;
 /// ```
 ///
-/// The target is `any` GPU, or one with a `cluster`. In the function, `K` is the key. The last part adds the kernels of the family `family_options`.
+/// The target is `any` GPU, or one with a `cluster`. In the function, `K` is the key. The last part adds the
+/// kernels of the family `family_options`.
 macro_rules! kernels {
     ($($target:ident $family:literal $suffix:literal, $threads:tt: $run:path[$params:ident], $($bits:tt => $blocks:tt),+
         $(| options: $($option_bits:tt => $option_blocks:tt),+)?;)*) => {

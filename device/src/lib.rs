@@ -1,23 +1,26 @@
 //! The device code of cluster-topk.
 //!
-//! Start at [`select`], the six algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes the layers.
+//! Start at [`select`], the six algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes the
+//! layers.
 //!
 //! # How it is compiled
 //!
-//! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` five times. Kernels that need clusters are compiled for sm_90, with
-//! the feature `cluster`, and all others for sm_80, which every newer GPU runs. The serving kernels of each kind and the options forms have builds of their own.
-//! For any other target the crate is an ordinary library without entry points: the
-//! build tool reads [`KERNELS`] from it, and tests run the kernels' functions in a launch of the `cluster-topk-emulate` crate.
+//! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` five times. Kernels that need
+//! clusters are compiled for sm_90, with the feature `cluster`, and all others for sm_80, which every newer
+//! GPU runs. The serving kernels of each kind and the options forms have builds of their own. For any other
+//! target the crate is an ordinary library without entry points: the build tool reads [`KERNELS`] from it,
+//! and tests run the kernels' functions in a launch of the `cluster-topk-emulate` crate.
 //!
 //! # Rules for code above `arch`
 //!
-//! * An `unsafe fn` whose operations rest on its own `# Safety` has no `unsafe` blocks. A block marks an operation that needs an argument of its own.
-//! * Shared memory, global memory, barriers and warp operations only through `arch`; no reference into shared memory,
-//!   ever: handles are `Copy` and give values.
-//! * No path to a panic: no slice indexing by a run-time index, no `unwrap`, no division by a run-time value that the
-//!   compiler cannot see to be non-zero. `cargo xtask device check` fails on one.
-//! * A kernel's by-value parameter block is read field by field; indexing an array in it at run time would copy it to
-//!   local memory. The check fails on that too.
+//! * An `unsafe fn` whose operations rest on its own `# Safety` has no `unsafe` blocks. A block marks an
+//!   operation that needs an argument of its own.
+//! * Shared memory, global memory, barriers and warp operations only through `arch`; no reference into shared
+//!   memory, ever: handles are `Copy` and give values.
+//! * No path to a panic: no slice indexing by a run-time index, no `unwrap`, no division by a run-time value
+//!   that the compiler cannot see to be non-zero. `cargo xtask device check` fails on one.
+//! * A kernel's by-value parameter block is read field by field; indexing an array in it at run time would
+//!   copy it to local memory. The check fails on that too.
 #![no_std]
 #![cfg_attr(
     target_arch = "nvptx64",

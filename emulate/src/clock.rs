@@ -1,8 +1,8 @@
 //! Happens-before, by vector clocks that are shared for as long as they are the same.
 //!
-//! A thread counts its own releases: its *clock*. What it knows of the others is a [`View`]: for each the clock up to which
-//! their accesses happen before what it does next. Barriers nest, so nearly always all threads of a block share one view, and a
-//! barrier makes one new view for all of them.
+//! A thread counts its own releases: its *clock*. What it knows of the others is a [`View`]: for each the
+//! clock up to which their accesses happen before what it does next. Barriers nest, so nearly always all
+//! threads of a block share one view, and a barrier makes one new view for all of them.
 
 use std::rc::Rc;
 
@@ -10,7 +10,8 @@ use std::rc::Rc;
 pub(crate) type Tid = u32;
 /// No thread.
 pub(crate) const NOBODY: Tid = u32::MAX;
-/// The first index that stands for the bulk copies which complete on one barrier. Their clock is the phase's number plus 1.
+/// The first index that stands for the bulk copies which complete on one barrier. Their clock is the phase's
+/// number plus 1.
 pub(crate) const ENGINE: Tid = 1 << 31;
 
 /// The clocks of the threads of a block (or of one engine).
@@ -125,8 +126,8 @@ impl Gather {
         }
     }
 
-    /// Gives all who release the latest clock of them, which is returned: for threads that go on together. Clocks that are alike are compared
-    /// at once.
+    /// Gives all who release the latest clock of them, which is returned: for threads that go on together.
+    /// Clocks that are alike are compared at once.
     pub(crate) fn align(&mut self) -> u32 {
         let latest = self.clocks.iter().map(|(_, clock)| *clock).max().unwrap_or(0);
         for (_, clock) in &mut self.clocks {

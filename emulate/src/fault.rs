@@ -43,7 +43,8 @@ pub enum Rule {
     MbarrierPhase,
     /// A phase expects other bytes than its copies bring, or too many.
     ExpectTx,
-    /// Ordinary accesses to the destination of a bulk copy, or the making of its barrier, are not fenced from it.
+    /// Ordinary accesses to the destination of a bulk copy, or the making of its barrier, are not fenced from
+    /// it.
     ProxyFence,
     /// The destination of a bulk copy is accessed before its phase is seen to complete.
     BulkNotComplete,
@@ -51,7 +52,8 @@ pub enum Rule {
     BulkInFlight,
     /// The destination of a `cp.async` is accessed before its thread has waited for it.
     CopyNotComplete,
-    /// A thread exits without having waited for a `cp.async`. No other can, so the copy may outlast the block.
+    /// A thread exits without having waited for a `cp.async`. No other can, so the copy may outlast the
+    /// block.
     CopyInFlight,
     /// A block waits for another one of the grid, and the launch does not promise that both run at once.
     NotCooperative,

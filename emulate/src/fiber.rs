@@ -42,8 +42,8 @@ pub(crate) fn new(who: Who, body: Rc<dyn Fn()>) -> Fiber {
 pub(crate) fn suspend() {
     let (yielder, who) = (YIELDER.get(), WHO.get());
     assert!(!yielder.is_null(), "only a fiber can be suspended");
-    // SAFETY: a fiber sets the pointer when it begins and after each suspension, so it is that of the fiber that runs here,
-    // whose yielder lives as long as it does.
+    // SAFETY: a fiber sets the pointer when it begins and after each suspension, so it is that of the fiber
+    // that runs here, whose yielder lives as long as it does.
     unsafe { &*yielder }.suspend(());
     YIELDER.set(yielder);
     WHO.set(who);
@@ -57,15 +57,16 @@ pub(crate) fn resume(fiber: &mut Fiber) -> bool {
     ended
 }
 
-/// Keeps a fiber's stack for the next one. What a fiber that has not ended holds is leaked, not dropped: destructors are
-/// device code, and thousands of unwindings would take longer than the launch.
+/// Keeps a fiber's stack for the next one. What a fiber that has not ended holds is leaked, not dropped:
+/// destructors are device code, and thousands of unwindings would take longer than the launch.
 pub(crate) fn recycle(mut fiber: Fiber) {
     if !fiber.started() {
         // This drops the body.
         fiber.force_unwind();
     } else if !fiber.done() {
-        // SAFETY: nothing outside the fiber points into its stack: a kernel borrows nothing from outside and, as `launch` asks,
-        // lends nothing to other threads; and the operations that suspend it hold no borrow then.
+        // SAFETY: nothing outside the fiber points into its stack: a kernel borrows nothing from outside and,
+        // as `launch` asks, lends nothing to other threads; and the operations that suspend it hold
+        // no borrow then.
         unsafe { fiber.force_reset() }
     }
     stack::give_back(fiber.into_stack());

@@ -46,7 +46,8 @@ pub struct Options {
     pub patience: u64,
     /// Operations that the launch may take.
     pub max_operations: u64,
-    /// Whether all blocks run at once, as a cooperative launch promises. Otherwise no block may wait for one of another cluster.
+    /// Whether all blocks run at once, as a cooperative launch promises. Otherwise no block may wait for one
+    /// of another cluster.
     pub cooperative: bool,
 }
 
@@ -101,8 +102,9 @@ impl Drop for Current {
 
 /// Runs `kernel` once for every thread of the launch, interleaved as `options` say, until all have returned.
 ///
-/// Threads that a fault leaves in the middle are never resumed: their destructors do not run. So a kernel keeps to what device
-/// code does. What it must not do is lend something on its stack to another thread of the CPU, as `std::thread::scope` does.
+/// Threads that a fault leaves in the middle are never resumed: their destructors do not run. So a kernel
+/// keeps to what device code does. What it must not do is lend something on its stack to another thread of
+/// the CPU, as `std::thread::scope` does.
 ///
 /// # Errors
 ///

@@ -1,6 +1,7 @@
 //! Global memory: buffers that the host makes and a launch reaches by address.
 //!
-//! Addresses are the emulator's own. Unmapped addresses separate the buffers, so an access past the end of one is reported.
+//! Addresses are the emulator's own. Unmapped addresses separate the buffers, so an access past the end of
+//! one is reported.
 
 use crate::shadow::Shadow;
 
@@ -13,7 +14,8 @@ pub enum Use {
     Output,
     /// Read and write it.
     Scratch,
-    /// For what a driver allocates, of which nobody says what a launch does with it: an input until the launch first writes it, and then scratch.
+    /// For what a driver allocates, of which nobody says what a launch does with it: an input until the
+    /// launch first writes it, and then scratch.
     Device,
     /// Read it while something outside the launch writes it: see [`Memory::add_changing`].
     Changing,
@@ -112,12 +114,14 @@ impl Memory {
         Buffer(self.allocations.len() - 1)
     }
 
-    /// Adds an input that something outside the launch overwrites while the launch runs: the caller's data race.
+    /// Adds an input that something outside the launch overwrites while the launch runs: the caller's data
+    /// race.
     ///
-    /// Between two accesses the buffer may change from one of `versions` to another; the seed says when. No answer is right then,
-    /// and what a launch does to its data proves nothing: such a launch reports no races, no output that is written twice, and no
-    /// read of uninitialised shared memory, which gives random bits instead. It does report hangs, accesses out of bounds, and
-    /// every misuse of barriers and bulk copies.
+    /// Between two accesses the buffer may change from one of `versions` to another; the seed says when. No
+    /// answer is right then, and what a launch does to its data proves nothing: such a launch reports no
+    /// races, no output that is written twice, and no read of uninitialised shared memory, which gives
+    /// random bits instead. It does report hangs, accesses out of bounds, and every misuse of barriers
+    /// and bulk copies.
     ///
     /// # Panics
     ///
@@ -161,7 +165,8 @@ impl Memory {
         &mut self.allocations[buffer.0].bytes
     }
 
-    /// Which bytes of an output or of scratch the last launch wrote: what it must write and did not is `false` here.
+    /// Which bytes of an output or of scratch the last launch wrote: what it must write and did not is
+    /// `false` here.
     #[must_use]
     pub fn written(&self, buffer: Buffer) -> &[bool] {
         &self.allocations[buffer.0].written

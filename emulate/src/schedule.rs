@@ -13,9 +13,11 @@ pub enum Mode {
     StarveOneWarp,
     /// The first lane of every warp runs only when nothing else can.
     LeaderLast,
-    /// One block of every cluster (of every few blocks, where clusters have one) runs whenever it can, and starts first.
+    /// One block of every cluster (of every few blocks, where clusters have one) runs whenever it can, and
+    /// starts first.
     OneBlockAhead,
-    /// A thread runs until it waits, and then the one that was woken last. That keeps a warp in the processor's cache, and is several times as fast.
+    /// A thread runs until it waits, and then the one that was woken last. That keeps a warp in the
+    /// processor's cache, and is several times as fast.
     WarpByWarp,
 }
 
@@ -37,8 +39,8 @@ pub struct Schedule {
 impl Schedule {
     /// Seed `seed` under the mode that its low digits choose, so that counting seeds covers all modes.
     ///
-    /// The order of the modes rotates after each round. Otherwise a test that chooses among five requests by the same seed would run each under
-    /// one mode only.
+    /// The order of the modes rotates after each round. Otherwise a test that chooses among five requests by
+    /// the same seed would run each under one mode only.
     #[must_use]
     pub const fn nth(seed: u64) -> Self {
         let modes = Mode::ALL.len() as u64;

@@ -1,8 +1,9 @@
 //! Who touched which word last: the race detector's memory, beside the memory it watches.
 //!
-//! After FastTrack: of writes the last one suffices, of reads those since, since a write must be ordered after all of them.
-//! Atomic accesses are a third kind: they conflict with the other two, and with each other where their scopes do not
-//! cover both threads. Watched in words of four bytes; a word that is accessed in part is watched by bytes from then on.
+//! After FastTrack: of writes the last one suffices, of reads those since, since a write must be ordered
+//! after all of them. Atomic accesses are a third kind: they conflict with the other two, and with each other
+//! where their scopes do not cover both threads. Watched in words of four bytes; a word that is accessed in
+//! part is watched by bytes from then on.
 
 mod cell;
 
@@ -75,7 +76,8 @@ pub(crate) struct Access {
     pub(crate) tid: Tid,
     pub(crate) clock: u32,
     pub(crate) how: How,
-    // A `Site` in two parts and without its line, which takes 8 bytes less: a word's cell fills a cache line.
+    // A `Site` in two parts and without its line, which takes 8 bytes less: a word's cell fills a cache
+    // line.
     op: Op,
     at: &'static Location<'static>,
 }

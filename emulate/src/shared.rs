@@ -33,7 +33,8 @@ pub(crate) struct Shared {
     pub(crate) initialised: Vec<bool>,
     pub(crate) shadow: Shadow,
     pub(crate) awaited: Vec<Awaited>,
-    /// For every [`COPY_BYTES`], the `cp.async` in flight there. Empty until the block starts one, so that other kernels pay nothing.
+    /// For every [`COPY_BYTES`], the `cp.async` in flight there. Empty until the block starts one, so that
+    /// other kernels pay nothing.
     copiers: Vec<Option<Copier>>,
 }
 

@@ -8,7 +8,8 @@ thread_local! {
     static LINE: Cell<u32> = const { Cell::new(0) };
 }
 
-/// For an interpreter of device code: the next operation stands in line `line` of its program, and not only where the interpreter calls it.
+/// For an interpreter of device code: the next operation stands in line `line` of its program, and not only
+/// where the interpreter calls it.
 pub fn set_line(line: u32) {
     LINE.set(line);
 }

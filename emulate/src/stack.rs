@@ -42,8 +42,8 @@ pub(crate) fn trim_pool() {
 
 /// Replaces the stack's guard page by a guard region, so that neighbouring stacks share one mapping.
 ///
-/// A stack and its guard page are two mappings, and by default a process may have 65,530. A cooperative launch on an H200 has up to 270,336 threads.
-/// If Linux has no guard regions, the guard page stays.
+/// A stack and its guard page are two mappings, and by default a process may have 65,530. A cooperative
+/// launch on an H200 has up to 270,336 threads. If Linux has no guard regions, the guard page stays.
 #[cfg(target_os = "linux")]
 fn merge_mappings(stack: &DefaultStack) {
     /// Since Linux 6.13. The `libc` crate does not have it.
@@ -66,7 +66,8 @@ mod tests {
     use super::*;
     use std::os::fd::AsRawFd;
 
-    /// Whether Linux can read the byte at `address`. It reports an error where the process would get a signal.
+    /// Whether Linux can read the byte at `address`. It reports an error where the process would get a
+    /// signal.
     fn is_readable(address: usize) -> bool {
         let (_reader, writer) = std::io::pipe().expect("a pipe");
         // SAFETY: Linux checks the address, and only reads.

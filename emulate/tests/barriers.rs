@@ -1,4 +1,5 @@
-//! The rules on barriers and operations of a warp, and what those operations compute, by the words of the PTX ISA.
+//! The rules on barriers and operations of a warp, and what those operations compute, by the words of the PTX
+//! ISA.
 
 mod common;
 

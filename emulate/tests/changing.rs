@@ -43,7 +43,8 @@ fn two_reads_of_a_key_differ_now_and_then() {
     assert!(equal > 100 && different > 100, "{equal} and {different}");
 }
 
-/// What follows from wrong keys is no fault: threads that write one word, words that nobody has written, an output written twice.
+/// What follows from wrong keys is no fault: threads that write one word, words that nobody has written, an
+/// output written twice.
 #[test]
 fn wrong_values_are_no_faults() {
     let kernel = || {

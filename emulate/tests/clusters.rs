@@ -112,7 +112,8 @@ fn arrive_and_wait_apart() {
     stops(cluster(2, 32), Rule::Race, kernel(true));
 }
 
-/// A thread's fence before its relaxed arrival speaks for itself, and for what a block barrier has ordered before.
+/// A thread's fence before its relaxed arrival speaks for itself, and for what a block barrier has ordered
+/// before.
 #[test]
 fn a_fence_before_a_relaxed_arrival() {
     let pass = |scope: Option<Scope>, late: bool, one: bool| {

@@ -50,7 +50,8 @@ fn misaligned() {
     runs_with(blocks(1, 32), || device::load(global(), FIRST + 8, 8), buffer);
 }
 
-/// One thread reads a word once, and two others so often that the list of reads is thinned out. Only those two meet before the write.
+/// One thread reads a word once, and two others so often that the list of reads is thinned out. Only those
+/// two meet before the write.
 #[test]
 fn a_read_is_remembered_among_thousands() {
     stops(blocks(1, 3), Rule::Race, || {

@@ -53,7 +53,8 @@ fn a_fault_replays_word_for_word() {
 
 #[test]
 fn modes_do_what_they_say() {
-    // The tickets of the first lanes come last, as far as they can: no lane waits for them before its ticket is drawn.
+    // The tickets of the first lanes come last, as far as they can: no lane waits for them before its ticket
+    // is drawn.
     for seed in 0..10 {
         let mut memory = Memory::new();
         let tickets = memory.add("tickets", Use::Scratch, &[0; 4 + 4 * 64]);

@@ -4,12 +4,13 @@
 //! cargo run --release --package cluster-topk --example 01_nearest_digits
 //! ```
 //!
-//! Every sixth image of the set is taken out and asked about. Its squared distances to all the others are one row of keys;
-//! the 7 smallest of each row are the nearest neighbours, and the majority of their labels is the answer.
+//! Every sixth image of the set is taken out and asked about. Its squared distances to all the others are one
+//! row of keys; the 7 smallest of each row are the nearest neighbours, and the majority of their labels is
+//! the answer.
 //!
-//! Distances of small images are small integers, so two neighbours are often equally far away, also at the seventh place.
-//! Under the default contract the one with the smaller index is kept and written first, on every engine, every time: the
-//! accuracy printed at the end does not vary by a single image.
+//! Distances of small images are small integers, so two neighbours are often equally far away, also at the
+//! seventh place. Under the default contract the one with the smaller index is kept and written first, on
+//! every engine, every time: the accuracy printed at the end does not vary by a single image.
 
 mod data;
 
@@ -31,7 +32,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .map(|(query, other)| squared_distance(images[query], images[other]))
         .collect();
 
-    // The GPU where this build and this machine have one, the CPU engine otherwise; the plan says which, and why.
+    // The GPU where this build and this machine have one, the CPU engine otherwise; the plan says which, and
+    // why.
     let env = Env::best_available();
     let mut nearest = vec![0u16; queries.len() * NEIGHBOURS];
     let mut indices = vec![0u32; queries.len() * NEIGHBOURS];

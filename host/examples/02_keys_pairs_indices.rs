@@ -51,7 +51,8 @@ fn main() -> Result<(), cluster_topk::Error> {
     println!("the 3 largest of all            {best:?}");
     assert_eq!(best, [9.0, 6.0, 5.0]);
 
-    // Columns: every fifth key is in the first one, and so on. Row i starts at element i, its keys lie 5 apart.
+    // Columns: every fifth key is in the first one, and so on. Row i starts at element i, its keys lie 5
+    // apart.
     let mut tallest = [0.0; 5];
     let columns = Segments::rows(&keys, 5, 2).pitch(1).element_stride(5);
     select(Largest, columns, 1).keys(&mut tallest).run(&env)?;

@@ -4,9 +4,9 @@
 //! cargo run --package cluster-topk --example 04_requirements
 //! ```
 //!
-//! The three largest of 10 8 8 8 6 5 are the ten and two eights. *Which* two is the first question (determinism and
-//! tie-break, named together or not at all); *in what order they are written* is the second (output ordering). The
-//! `manual::requirements` page of the documentation has the whole story.
+//! The three largest of 10 8 8 8 6 5 are the ten and two eights. *Which* two is the first question
+//! (determinism and tie-break, named together or not at all); *in what order they are written* is the second
+//! (output ordering). The `manual::requirements` page of the documentation has the whole story.
 
 use cluster_topk::env::Cpu;
 use cluster_topk::requirement::Requirements;
@@ -17,10 +17,12 @@ const KEYS: [i32; 6] = [10, 8, 8, 8, 6, 5];
 fn main() -> Result<(), cluster_topk::Error> {
     let cpu = Env::cpu();
 
-    // No requirement: the default contract, which is the strongest. Every engine writes the same items in the same order.
+    // No requirement: the default contract, which is the strongest. Every engine writes the same items in the
+    // same order.
     assert_eq!(show("nothing", &cpu)?, [0, 1, 2]);
 
-    // Ties go to the larger index. Equal keys are still written by ascending index: stable order is the order of the input.
+    // Ties go to the larger index. Equal keys are still written by ascending index: stable order is the order
+    // of the input.
     assert_eq!(
         show("(GpuToGpu, PreferLargerIndex)", &cpu.clone().require((GpuToGpu, PreferLargerIndex)))?,
         [0, 2, 3]
@@ -33,7 +35,8 @@ fn main() -> Result<(), cluster_topk::Error> {
     let env = cpu.clone().require((Unsorted, PreferSmallerIndex, GpuToGpu));
     assert_eq!(as_set(show("(Unsorted, PreferSmallerIndex, GpuToGpu)", &env)?), [0, 1, 2]);
 
-    // The same set in every run, the library's choice of ties: index 0 is sure, the other two are some of 1, 2, 3.
+    // The same set in every run, the library's choice of ties: index 0 is sure, the other two are some of 1,
+    // 2, 3.
     let env = cpu.clone().require((RunToRun, Unspecified, Unsorted));
     let first = as_set(show("(RunToRun, Unspecified, Unsorted)", &env)?);
     assert_eq!(first, as_set(largest_three(&env)?));
@@ -45,8 +48,8 @@ fn main() -> Result<(), cluster_topk::Error> {
 
     // An invalid combination does not compile, and the message says what to write instead:
     //
-    //     cpu.require((RunToRun, PreferSmallerIndex))   a tie-break by index holds on every device: write `GpuToGpu`
-    //     cpu.require(GpuToGpu)                         name a tie-break too, or neither
+    //     cpu.require((RunToRun, PreferSmallerIndex))   a tie-break by index holds on every device: write
+    // `GpuToGpu`     cpu.require(GpuToGpu)                         name a tie-break too, or neither
 
     // A plan answers the question without running anything.
     let mut indices = [0u32; 3];

@@ -1,10 +1,12 @@
-//! Sampling the next token of a language model: temperature, top-k and top-p over a vocabulary of 151,936 tokens.
+//! Sampling the next token of a language model: temperature, top-k and top-p over a vocabulary of 151,936
+//! tokens.
 //!
 //! ```text
 //! cargo run --release --package cluster-topk --example 06_token_sampler
 //! ```
 //!
-//! The logits are random, and in host memory. If a GPU selects, they are copied there; `08_sparse_attention` keeps its data on the GPU.
+//! The logits are random, and in host memory. If a GPU selects, they are copied there; `08_sparse_attention`
+//! keeps its data on the GPU.
 
 use cluster_topk::sampling::{Draw, sample};
 use cluster_topk::{MaskBits, prelude::*};

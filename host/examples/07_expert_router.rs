@@ -4,8 +4,8 @@
 //! cargo run --release --package cluster-topk --example 07_expert_router
 //! ```
 //!
-//! The scores are random. The default contract makes a training run repeatable: equal scores go to the expert with the smaller number, on
-//! every machine.
+//! The scores are random. The default contract makes a training run repeatable: equal scores go to the expert
+//! with the smaller number, on every machine.
 
 use cluster_topk::{Direction::Largest, prelude::*};
 use rand::rngs::SmallRng;

@@ -1,12 +1,14 @@
-//! The indexer of sparse attention: each of 64 query tokens attends to the 256 positions before it that score best, of up to 8,192.
+//! The indexer of sparse attention: each of 64 query tokens attends to the 256 positions before it that score
+//! best, of up to 8,192.
 //!
 //! ```text
 //! cargo run --release --package cluster-topk --example 08_sparse_attention
 //! ```
 //!
-//! A token may only look back, so its row of scores has a length of its own. Rows keep one pitch. On a GPU scores, lengths and results are in
-//! device memory: the kernel reads the lengths there, and the host never waits for them. Without a GPU the same request runs on the CPU, on
-//! buffers in host memory. The data is random; each query resembles some of the keys.
+//! A token may only look back, so its row of scores has a length of its own. Rows keep one pitch. On a GPU
+//! scores, lengths and results are in device memory: the kernel reads the lengths there, and the host never
+//! waits for them. Without a GPU the same request runs on the CPU, on buffers in host memory. The data is
+//! random; each query resembles some of the keys.
 
 use cluster_topk::env::Engine;
 use cluster_topk::memory::{Input, Memory, Output};

@@ -1,4 +1,5 @@
-//! The same as `cargo run --release --package vector-search`. The program is in `examples/vector_search` of the repository.
+//! The same as `cargo run --release --package vector-search`. The program is in `examples/vector_search` of
+//! the repository.
 
 mod elsewhere;
 

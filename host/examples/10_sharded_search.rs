@@ -1,11 +1,13 @@
-//! Vector search over an index in shards: each thread has a part of the images, and all get the nearest neighbours among all of them.
+//! Vector search over an index in shards: each thread has a part of the images, and all get the nearest
+//! neighbours among all of them.
 //!
 //! ```text
 //! cargo run --release --package cluster-topk --example 10_sharded_search -- --ranks 3
 //! ```
 //!
-//! The threads stand for the machines or GPUs of a large index. No thread sees the images of another one; they exchange the distances and numbers
-//! of their best candidates. The answer does not depend on how many shards there are, not even where images are equally far away.
+//! The threads stand for the machines or GPUs of a large index. No thread sees the images of another one;
+//! they exchange the distances and numbers of their best candidates. The answer does not depend on how many
+//! shards there are, not even where images are equally far away.
 
 mod data;
 

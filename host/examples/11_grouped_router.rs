@@ -1,11 +1,13 @@
-//! Group-limited expert routing, as in DeepSeek-V3: 256 experts lie in 8 groups, and only the 4 best groups serve a token.
+//! Group-limited expert routing, as in DeepSeek-V3: 256 experts lie in 8 groups, and only the 4 best groups
+//! serve a token.
 //!
 //! ```text
 //! cargo run --release --package cluster-topk --example 11_grouped_router
 //! ```
 //!
-//! A bias that balances the load is added to the scores for the selection, but not to the weights. `GroupedRouter` does all of it in one call. Routers
-//! with other rules can be built from top-k calls: `by_three_calls` selects the same experts that way, and takes longer. The scores are random.
+//! A bias that balances the load is added to the scores for the selection, but not to the weights.
+//! `GroupedRouter` does all of it in one call. Routers with other rules can be built from top-k calls:
+//! `by_three_calls` selects the same experts that way, and takes longer. The scores are random.
 
 use cluster_topk::routing::GroupedRouter;
 use cluster_topk::{Direction::Largest, Error, Mask, prelude::*};

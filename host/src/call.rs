@@ -1,4 +1,5 @@
-//! A call as plain data: what [`request`](crate::request) and [`env`](crate::env) lower their types to, and what an engine gets.
+//! A call as plain data: what [`request`](crate::request) and [`env`](crate::env) lower their types to, and
+//! what an engine gets.
 
 use crate::args::{IntView, LIMIT, Lowered};
 use crate::error::BufferName;
@@ -20,7 +21,8 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) k: Lowered<'i, M>,
     pub(crate) keys_out: Option<M::ViewMut<'o, K>>,
     pub(crate) payload: PayloadOut<'i, 'o, M>,
-    /// The indices before `index_map` applies. The payload is then an index of the same type, and has the same pitch and fill.
+    /// The indices before `index_map` applies. The payload is then an index of the same type, and has the
+    /// same pitch and fill.
     pub(crate) raw_indices: Option<IndexOut<'o, M>>,
     /// How many items each segment has. It is written for every segment.
     pub(crate) item_counts: Option<M::ViewMut<'o, u32>>,
@@ -32,14 +34,15 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     /// The same for the keys, if it is not that of the other output.
     pub(crate) keys_pitch: Option<usize>,
     pub(crate) fill: Option<Fill<K>>,
-    /// Whether the rows of each output are filled up to its pitch, and not up to the segment's `k`. Without `fill` this is an error.
+    /// Whether the rows of each output are filled up to its pitch, and not up to the segment's `k`. Without
+    /// `fill` this is an error.
     pub(crate) fills_to_pitch: bool,
     pub(crate) workspace: Option<M::ViewMut<'o, u8>>,
 }
 
 impl<K: Key, M: Memory> Call<'_, '_, K, M> {
-    /// What is needed of the `contract` for the outputs that the call has. The k-th keys alone need no order; but which of equal keys are selected
-    /// may decide about the sign of a zero.
+    /// What is needed of the `contract` for the outputs that the call has. The k-th keys alone need no order;
+    /// but which of equal keys are selected may decide about the sign of a zero.
     pub(crate) fn needed(&self, contract: Contract) -> Contract {
         let writes_items = self.keys_out.is_some() || !matches!(self.payload, PayloadOut::None);
         let ordering = if writes_items { contract.ordering } else { OutputOrdering::Unsorted };
@@ -202,7 +205,8 @@ impl<M: Memory> IndexMap<'_, M> {
     }
 }
 
-/// Page `p` of a segment holds the keys from `row[p] * page_size` on, where `row` is the segment's row of the table.
+/// Page `p` of a segment holds the keys from `row[p] * page_size` on, where `row` is the segment's row of the
+/// table.
 #[derive(Clone, Copy)]
 pub(crate) struct Pages<'i, M: Memory> {
     pub(crate) table: PageTable<'i, M>,
@@ -220,8 +224,8 @@ pub(crate) struct Fill<K> {
 /// How the key buffer is cut into segments.
 #[derive(Clone, Copy)]
 pub(crate) enum Form<'a, M: Memory> {
-    /// Rows at a common pitch (that of the size's upper bound where none is given). With `starts`, key `j` of row `i` is element
-    /// `i * pitch + (starts[i] + j) * element_stride`.
+    /// Rows at a common pitch (that of the size's upper bound where none is given). With `starts`, key `j` of
+    /// row `i` is element `i * pitch + (starts[i] + j) * element_stride`.
     Rows {
         count: i128,
         size: Lowered<'a, M>,
@@ -229,8 +233,8 @@ pub(crate) enum Form<'a, M: Memory> {
         starts: Option<IntView<'a, M>>,
         rule: SizeRule,
     },
-    /// The lines of an array of shape [outer, length, inner] along its middle axis, with `element_stride` elements from one to the next. The
-    /// length is declared to be at most `max_length`.
+    /// The lines of an array of shape [outer, length, inner] along its middle axis, with `element_stride`
+    /// elements from one to the next. The length is declared to be at most `max_length`.
     Axis { outer: i128, length: i128, inner: i128, element_stride: usize, max_length: i128 },
     /// Segment i lies between offsets i and i + 1.
     Ragged { offsets: IntView<'a, M>, max_length: Option<i128> },
@@ -265,7 +269,8 @@ impl<'a> Form<'a, HostMemory> {
 pub(crate) struct SizeRule {
     /// Whether the start of a row is subtracted.
     pub(crate) are_ends: bool,
-    /// So many adjacent rows share a size. It is that of the last, and each has a key more than the one before.
+    /// So many adjacent rows share a size. It is that of the last, and each has a key more than the one
+    /// before.
     pub(crate) next_n: usize,
 }
 

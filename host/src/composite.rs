@@ -33,8 +33,8 @@ impl<K: Key> Outline<'_, K> {
     }
 }
 
-/// Gives a type the methods of a [`Job`](crate::Job), from its `outline` and its `enqueue`. The type stands twice: the trait names the
-/// lifetime of the workspace.
+/// Gives a type the methods of a [`Job`](crate::Job), from its `outline` and its `enqueue`. The type stands
+/// twice: the trait names the lifetime of the workspace.
 macro_rules! composite {
     ([$($generics:tt)*] $job:ty; [$($with_workspace:tt)*] $named:ty: $w:lifetime) => {
         #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]

@@ -32,8 +32,8 @@ pub fn max_keys<'i, 'o, G: IntoSegments<'i>>(
 ///
 /// [`select`] describes the output rows.
 ///
-/// The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do. To get indices use
-/// [`max_keys_and_indices`], which reads no payloads.
+/// The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do. To
+/// get indices use [`max_keys_and_indices`], which reads no payloads.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -115,8 +115,8 @@ pub fn min_keys<'i, 'o, G: IntoSegments<'i>>(
 ///
 /// [`select`] describes the output rows.
 ///
-/// The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do. To get indices use
-/// [`min_keys_and_indices`], which reads no payloads.
+/// The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do. To
+/// get indices use [`min_keys_and_indices`], which reads no payloads.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -177,7 +177,8 @@ pub fn min_keys_and_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
 
 /// Writes the `k`-th largest key of each segment, one element per segment, and no items.
 ///
-/// If a segment has fewer than `k` keys, its smallest is written; for an empty segment, nothing. See [`kth_keys`](Request::kth_keys).
+/// If a segment has fewer than `k` keys, its smallest is written; for an empty segment, nothing. See
+/// [`kth_keys`](Request::kth_keys).
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -196,7 +197,8 @@ pub fn kth_largest<'i, 'o, G: IntoSegments<'i>>(
 
 /// Writes the `k`-th smallest key of each segment, one element per segment, and no items.
 ///
-/// If a segment has fewer than `k` keys, its largest is written; for an empty segment, nothing. See [`kth_keys`](Request::kth_keys).
+/// If a segment has fewer than `k` keys, its largest is written; for an empty segment, nothing. See
+/// [`kth_keys`](Request::kth_keys).
 ///
 /// ```
 /// use cluster_topk::prelude::*;

@@ -27,8 +27,9 @@ pub use shard::{ShardError, ShardTerm};
 pub enum Error {
     /// A buffer holds fewer elements than the request may read or write.
     ///
-    /// An output needs (segments − 1) × pitch + min(`k`, longest segment) elements, with `fill_with` `k` instead of the minimum, and with
-    /// `fill_to_pitch` segments × pitch. The longest segment is the declared one: without `max_length`, a ragged segment counts as long as the key buffer.
+    /// An output needs (segments − 1) × pitch + min(`k`, longest segment) elements, with `fill_with` `k`
+    /// instead of the minimum, and with `fill_to_pitch` segments × pitch. The longest segment is the
+    /// declared one: without `max_length`, a ragged segment counts as long as the key buffer.
     #[error("{buffer} is too short: {required} elements are needed, {given} are there")]
     BufferTooShort {
         /// Which buffer.
@@ -58,8 +59,8 @@ pub enum Error {
         /// The number of keys.
         limit: u64,
     },
-    /// A segment of [`Segments::windows`](crate::Segments::windows) begins before the first key or ends beyond the last, or a row with
-    /// [`starts`](crate::Segments::starts) does not lie within its pitch.
+    /// A segment of [`Segments::windows`](crate::Segments::windows) begins before the first key or ends
+    /// beyond the last, or a row with [`starts`](crate::Segments::starts) does not lie within its pitch.
     #[error("segment {segment} holds keys {begin} to {end}: it must lie within 0..{limit}")]
     WindowOutOfRange {
         /// Which segment.
@@ -92,7 +93,8 @@ pub enum Error {
         /// The contract.
         contract: Contract,
     },
-    /// The bounds stated at run time are invalid: the upper one is outside 0..=2^31 − 1 or below the lower one.
+    /// The bounds stated at run time are invalid: the upper one is outside 0..=2^31 − 1 or below the lower
+    /// one.
     #[error(
         "the bounds {lo}..={hi} of {argument} are not usable: 0 <= upper <= 2147483647 and lower <= upper are required"
     )]
@@ -104,7 +106,8 @@ pub enum Error {
         /// The upper bound given.
         hi: i128,
     },
-    /// The rows of an output would overlap, or those of a mask or page table do not cover the longest segment.
+    /// The rows of an output would overlap, or those of a mask or page table do not cover the longest
+    /// segment.
     #[error("{argument} is {given}: it must be at least {required}, the elements that a row may need")]
     PitchTooSmall {
         /// Which pitch.
@@ -137,7 +140,8 @@ pub enum Error {
         /// The number of groups.
         groups: u32,
     },
-    /// A parameter of [`sampling`](crate::sampling), or [`next_n`](crate::Segments::next_n), lies outside its range.
+    /// A parameter of [`sampling`](crate::sampling), or [`next_n`](crate::Segments::next_n), lies outside its
+    /// range.
     #[error("{argument}{} is {value}: it must {required}", of_segment(*.segment))]
     BadParameter {
         /// Which parameter.
@@ -149,7 +153,8 @@ pub enum Error {
         /// The value given, as it prints.
         value: String,
     },
-    /// Logits, keys to be sparsified, or the chunk of an accumulator are segments of another form than rows of one length that the host knows.
+    /// Logits, keys to be sparsified, or the chunk of an accumulator are segments of another form than rows
+    /// of one length that the host knows.
     #[error(
         "this call takes rows of one length: write `Segments::rows(&keys, rows, length)` with a plain length"
     )]
@@ -257,13 +262,15 @@ pub enum Error {
         /// Which buffer.
         buffer: BufferName,
     },
-    /// A stream that another library made lies on another device, or in a context of its own, which the engine cannot share.
+    /// A stream that another library made lies on another device, or in a context of its own, which the
+    /// engine cannot share.
     #[error(
         "the stream belongs to another device, or to another context than the device's primary one, which the CUDA runtime, cudarc and `cust::context::Context` use"
     )]
     NotPrimaryContext,
-    /// The engine's stream, or the stream that a buffer was allocated on, is the per-thread default stream. Its handle stands
-    /// for another stream on each thread, so the order in which the buffer is used and freed is unknown.
+    /// The engine's stream, or the stream that a buffer was allocated on, is the per-thread default stream.
+    /// Its handle stands for another stream on each thread, so the order in which the buffer is used and
+    /// freed is unknown.
     #[error(
         "{} is the per-thread default stream, which is another stream on each thread: use `CudaContext::new_stream` or `default_stream`",
         .buffer.map_or("the engine's stream".to_owned(), |buffer| format!("the stream that {buffer} was allocated on"))
@@ -272,13 +279,14 @@ pub enum Error {
         /// The buffer; none where it is the engine's own stream.
         buffer: Option<BufferName>,
     },
-    /// The engine's stream, or the stream that a buffer was allocated on, is being captured into a CUDA graph, which would keep neither
-    /// the buffers nor the kernels alive.
+    /// The engine's stream, or the stream that a buffer was allocated on, is being captured into a CUDA
+    /// graph, which would keep neither the buffers nor the kernels alive.
     #[error(
         "the stream is being captured into a CUDA graph, which keeps no buffer alive: the unsafe `Request::capture` leaves that to you"
     )]
     Capturing,
-    /// [`Request::capture`](crate::Request::capture) was called while the engine's stream was not being captured.
+    /// [`Request::capture`](crate::Request::capture) was called while the engine's stream was not being
+    /// captured.
     #[error(
         "the engine's stream is not being captured into a CUDA graph: begin a capture, or call `Request::run`"
     )]
@@ -323,7 +331,8 @@ pub enum Error {
         /// The reason the system gave.
         source: ThreadPoolError,
     },
-    /// The CUDA driver is older than the device code needs on this GPU. Versions are the driver's numbers: 11080 for CUDA 11.8.
+    /// The CUDA driver is older than the device code needs on this GPU. Versions are the driver's numbers:
+    /// 11080 for CUDA 11.8.
     #[error("the driver supports CUDA {}, and this GPU needs one for CUDA {} or newer", cuda(*.found), cuda(*.required))]
     DriverTooOld {
         /// The newest CUDA that the driver supports.

@@ -10,8 +10,8 @@ use crate::request::Request;
 use crate::requirement::Requirements;
 
 impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemory, S, O> {
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into. Each launch of the graph selects from what the
-    /// buffers hold then.
+    /// Adds the call to the CUDA graph that the engine's stream is being captured into. Each launch of the
+    /// graph selects from what the buffers hold then.
     ///
     /// [`prepare`](Self::prepare) loads the kernels, which a capture does not allow.
     ///
@@ -42,8 +42,9 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     ///
     /// # Errors
     ///
-    /// Those of [`run`](Self::run); [`Error::NotCapturing`]; [`Error::NotPrepared`]; [`Error::TrackedUnderCapture`] where cudarc tracks
-    /// events, as it does in a context with several streams unless told not to.
+    /// Those of [`run`](Self::run); [`Error::NotCapturing`]; [`Error::NotPrepared`];
+    /// [`Error::TrackedUnderCapture`] where cudarc tracks events, as it does in a context with several
+    /// streams unless told not to.
     ///
     /// # Safety
     ///

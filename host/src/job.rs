@@ -10,8 +10,9 @@ use crate::plan::Plan;
 use crate::request::Request;
 use crate::requirement::Requirements;
 
-/// A call that an environment of type `V` can run, with a workspace that lives for `'w`: a [`Request`], or a job of [`sampling`](crate::sampling),
-/// [`routing`](crate::routing), [`merging`](crate::merging), [`sparsity`](crate::sparsity) or [`packing`](crate::packing). Sealed.
+/// A call that an environment of type `V` can run, with a workspace that lives for `'w`: a [`Request`], or a
+/// job of [`sampling`](crate::sampling), [`routing`](crate::routing), [`merging`](crate::merging),
+/// [`sparsity`](crate::sparsity) or [`packing`](crate::packing). Sealed.
 ///
 /// The methods mean what those of [`Request`] do, and have their errors. Code for any job is written once:
 ///
@@ -38,7 +39,8 @@ pub trait Job<'w, V>: Sized + Sealed<V> {
     /// Where its buffers are.
     type Memory: Memory;
 
-    /// What [`run`](Self::run) would do, and why. For a job with several selections it is the plan of the first.
+    /// What [`run`](Self::run) would do, and why. For a job with several selections it is the plan of the
+    /// first.
     fn plan(&self, env: &V) -> Result<Plan, Error>;
 
     /// The size of the [workspace](Self::workspace) in bytes. Buffers in host memory need none.
@@ -58,12 +60,13 @@ pub trait Job<'w, V>: Sized + Sealed<V> {
     /// Does the work, or on the GPU engine enqueues it.
     fn run(self, env: &V) -> Result<(), Error>;
 
-    /// Adds the job to the CUDA graph that the stream of the GPU engine is being captured into. Other engines give [`Error::NotCapturing`].
+    /// Adds the job to the CUDA graph that the stream of the GPU engine is being captured into. Other engines
+    /// give [`Error::NotCapturing`].
     ///
     /// # Safety
     ///
-    /// Until the last launch of the graph has completed, the engine and all buffers exist, and nothing else writes the inputs or uses the outputs and
-    /// the workspace during a launch.
+    /// Until the last launch of the graph has completed, the engine and all buffers exist, and nothing else
+    /// writes the inputs or uses the outputs and the workspace during a launch.
     unsafe fn capture(self, _env: &V) -> Result<(), Error> {
         Err(Error::NotCapturing)
     }
@@ -74,7 +77,8 @@ mod sealed {
     pub trait Sealed<V> {}
 }
 
-/// Implements [`Job`] by the type's own `plan`, `workspace` and `run`, and by the further methods that are named.
+/// Implements [`Job`] by the type's own `plan`, `workspace` and `run`, and by the further methods that are
+/// named.
 macro_rules! job {
     ([$($generics:tt)*] $job:ty: $w:lifetime, $memory:ty, $env:ty $(, $method:ident)* $({ $($own:tt)* })?) => {
         impl<$($generics)*> $crate::job::Sealed<$env> for $job {}

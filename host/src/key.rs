@@ -10,9 +10,10 @@ mod sealed {
 
 /// A type that items are selected by: `u8 i8 u16 i16 u32 i32 u64 i64 f16 bf16 f32 f64`.
 ///
-/// Integers compare numerically. Floats compare by the IEEE 754 total order, with one exception: −0.0 and +0.0 are equal,
-/// a tie. So −NaN < −inf < … < −0.0 = +0.0 < … < +inf < +NaN, and NaNs of one sign are ordered by their payloads. (torch
-/// and NumPy put every NaN on top; here the sign decides.) Selected keys are returned bit for bit.
+/// Integers compare numerically. Floats compare by the IEEE 754 total order, with one exception: −0.0 and
+/// +0.0 are equal, a tie. So −NaN < −inf < … < −0.0 = +0.0 < … < +inf < +NaN, and NaNs of one sign are
+/// ordered by their payloads. (torch and NumPy put every NaN on top; here the sign decides.) Selected keys
+/// are returned bit for bit.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a key type",
     label = "items cannot be selected by this type",

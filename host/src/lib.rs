@@ -1,5 +1,5 @@
-//! Segmented top-k: the `k` largest or smallest keys of many independent segments, with values or indices, under a
-//! determinism, tie-break and ordering contract that the type system checks.
+//! Segmented top-k: the `k` largest or smallest keys of many independent segments, with values or indices,
+//! under a determinism, tie-break and ordering contract that the type system checks.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -47,7 +47,8 @@
 //! | `nccl` | no | [`sharded`] calls through NCCL: `sharded::Nccl` | [`sharded`] connects threads, and GPUs through host memory |
 //! | `cust` | no | streams and buffers of the crate cust, which needs a CUDA toolkit to build | |
 //!
-//! Requirements, target architectures and plans are the same in every build. So are errors, except that `Error::Driver` needs the feature `gpu`.
+//! Requirements, target architectures and plans are the same in every build. So are errors, except that
+//! `Error::Driver` needs the feature `gpu`.
 #![deny(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "gpu"), allow(dead_code, unused_imports, reason = "the GPU engine uses them"))]
@@ -113,7 +114,8 @@ pub use request::{Request, select};
 pub use segments::Segments;
 pub use table::{Mask, MaskWord, PageTable};
 
-/// What most calls need, for `use cluster_topk::prelude::*`. `Gpu`, `Mask`, `PageTable` and `NanOrder` are in the crate's root.
+/// What most calls need, for `use cluster_topk::prelude::*`. `Gpu`, `Mask`, `PageTable` and `NanOrder` are in
+/// the crate's root.
 pub mod prelude {
     pub use crate::args::{Constant, Deferred, DeferredSequence, Immediate, constant};
     pub use crate::entry::{

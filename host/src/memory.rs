@@ -1,8 +1,8 @@
 //! Where buffers live, and what the library accepts as one.
 //!
-//! An engine reads and writes one kind of memory. The argument types are generic over it, so that moving a call from the
-//! CPU to a GPU changes the engine and the buffers and nothing else, and so that a buffer of the wrong kind does not
-//! compile.
+//! An engine reads and writes one kind of memory. The argument types are generic over it, so that moving a
+//! call from the CPU to a GPU changes the engine and the buffers and nothing else, and so that a buffer of
+//! the wrong kind does not compile.
 
 pub(crate) use sealed::Sealed;
 mod sealed {
@@ -100,7 +100,8 @@ pub trait Input<'a> {
     fn into_view(self) -> <Self::Memory as Memory>::View<'a, Self::Elem>;
 }
 
-/// A buffer the library can write: `&mut [T]`, `&mut Vec<T>`, `&mut [T; N]`, or of a type of your own, as for [`Input`].
+/// A buffer the library can write: `&mut [T]`, `&mut Vec<T>`, `&mut [T; N]`, or of a type of your own, as for
+/// [`Input`].
 ///
 /// A vector is written in place: its length is the capacity, it never grows.
 #[diagnostic::on_unimplemented(

@@ -14,11 +14,13 @@ use crate::{Env, max_keys_and_indices};
 
 /// The `k` largest keys of each row, best first, and where in the row they are; equal keys by smaller index.
 ///
-/// `keys` holds `rows` rows of `length` keys, one behind the other. The results have min(`k`, `length`) items for each row. Runs on the CPU.
+/// `keys` holds `rows` rows of `length` keys, one behind the other. The results have min(`k`, `length`) items
+/// for each row. Runs on the CPU.
 ///
 /// # Errors
 ///
-/// [`Error::BufferTooShort`] if `keys` holds fewer than `rows` × `length` keys, or an error of the sizes: no row is longer than 2^31 − 1.
+/// [`Error::BufferTooShort`] if `keys` holds fewer than `rows` × `length` keys, or an error of the sizes: no
+/// row is longer than 2^31 − 1.
 #[deprecated(note = "write `Top::largest(k).of(keys, &[rows, length])`, whose indices are `usize`")]
 pub fn topk<K: Key>(keys: &[K], rows: usize, length: usize, k: usize) -> Result<(Vec<K>, Vec<u32>), Error> {
     let required = rows as u128 * length as u128;

@@ -4,8 +4,8 @@ use crate::memory::{HostMemory, Memory};
 
 /// A payload of a key: plain old data of 1 to 16 bytes.
 ///
-/// Every [`bytemuck::Pod`] type is one (`#[repr(C)]` and `#[derive(bytemuck::Pod, bytemuck::Zeroable)]`); the size is
-/// checked when the call is compiled.
+/// Every [`bytemuck::Pod`] type is one (`#[repr(C)]` and `#[derive(bytemuck::Pod, bytemuck::Zeroable)]`); the
+/// size is checked when the call is compiled.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a valid payload type",
     label = "not plain old data",
@@ -36,8 +36,8 @@ mod sealed {
 /// An integer type that indices are written as: `u32`, `i32`, `u64`, `i64`, `usize`.
 ///
 /// Indices count from the start of their segment, so every one of them fits, unless
-/// [`index_offsets`](crate::Request::index_offsets) or a [`page_table`](crate::Request::page_table) changes them. Then no type holds
-/// more than 2^63 − 1.
+/// [`index_offsets`](crate::Request::index_offsets) or a [`page_table`](crate::Request::page_table) changes
+/// them. Then no type holds more than 2^63 − 1.
 #[diagnostic::on_unimplemented(
     message = "indices cannot be written as `{Self}`",
     label = "not an index type",

@@ -21,7 +21,8 @@ pub use indices::WithIndices;
 pub use pitch::WithTwoOutputs;
 pub use selection::{Selecting, select};
 
-/// One call: what to select, from which buffers, into which. Made by [`select`], or by a shorthand such as [`max_keys`](crate::max_keys).
+/// One call: what to select, from which buffers, into which. Made by [`select`], or by a shorthand such as
+/// [`max_keys`](crate::max_keys).
 ///
 /// Inputs are borrowed for `'i`, outputs for `'o`. The two lifetimes are independent.
 ///
@@ -49,12 +50,11 @@ pub struct Indices<I>(PhantomData<I>);
 pub struct KeysAndIndices<I>(PhantomData<I>);
 
 impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, O> {
-    /// Provides the workspace: [`workspace_bytes`](Self::workspace_bytes) bytes in the memory of the engine, aligned to 16 bytes. A call
-    /// that needs none ignores it.
+    /// Provides the workspace: [`workspace_bytes`](Self::workspace_bytes) bytes in the memory of the engine,
+    /// aligned to 16 bytes. A call that needs none ignores it.
     ///
-    /// The call uses it until its work on the stream completes. What it holds before and after is unspecified. Calls on one stream may
-    /// share one.
-    ///
+    /// The call uses it until its work on the stream completes. What it holds before and after is
+    /// unspecified. Calls on one stream may share one.
     #[cfg_attr(feature = "gpu", doc = "```no_run")]
     #[cfg_attr(not(feature = "gpu"), doc = "```ignore")]
     /// use cluster_topk::{Gpu, cudarc::driver::CudaContext, prelude::*};
@@ -66,8 +66,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// let request = max_indices(Segments::rows(&scores, 8, 100_000), 5000, &mut best);
     /// let bytes = request.workspace_bytes(&env)?.max(1); // a buffer of 0 bytes cannot be allocated
-    /// let mut workspace = stream.alloc_zeros::<u8>(bytes)?; // once, for many calls; ignored if it is not needed
-    /// request.workspace(&mut workspace).run(&env)?;
+    /// let mut workspace = stream.alloc_zeros::<u8>(bytes)?; // once, for many calls; ignored if it is not
+    /// needed request.workspace(&mut workspace).run(&env)?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
@@ -79,33 +79,40 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// It is 0 except on the GPU engine, for these kinds of request:
     ///
-    /// * Few long segments, for which the grid backend uses the whole GPU: for each segment that is worked on at once, 25 KiB and candidate
-    ///   buffers of at most 800 KiB. On sm_90 and newer the call also works without, on clusters; the [plan](Self::plan) says so. Older GPUs need
-    ///   it for few segments of more than 16,384 keys.
-    /// * Long rows with lengths on the device, and before sm_90 with options, if the blocks divide them: up to 227 KiB for every two blocks. The call
-    ///   also works without.
-    /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item in a
-    ///   [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same for more than about 5,000 items of a
-    ///   shorter segment, if the host knows `k` and the lengths; such a call also works without, but is expected to be slower.
-    /// * Requests with a [`mask`](Self::mask), [`always_first`](Self::always_first), [`always_last`](Self::always_last),
-    ///   `skip_negative_infinity`, `by_magnitude`, [`kth_keys`](Self::kth_keys) or its counts, and [`Segments::axis`](crate::Segments::axis): for
-    ///   each key up to 4 bytes and the width of a key, and for each item 4 bytes. Segments of unequal length, except ragged ones, each count as
-    ///   long as the longest.
-    /// * `SortedByIndex`: 8 bytes for each item, and at least 16 more for each if a segment gives more than 16,384. Keys with a
-    ///   [pitch of their own](Self::keys_pitch), `raw_indices`, `item_counts` and `fill_to_pitch`: 4 bytes for each item.
+    /// * Few long segments, for which the grid backend uses the whole GPU: for each segment that is worked on
+    ///   at once, 25 KiB and candidate buffers of at most 800 KiB. On sm_90 and newer the call also works
+    ///   without, on clusters; the [plan](Self::plan) says so. Older GPUs need it for few segments of more
+    ///   than 16,384 keys.
+    /// * Long rows with lengths on the device, and before sm_90 with options, if the blocks divide them: up
+    ///   to 227 KiB for every two blocks. The call also works without.
+    /// * Sorted output of more than 2,048 items of a segment of more than 16,384 keys (of more than one item
+    ///   in a [portable](crate::gpu::ClusterCaps::PORTABLE) launch): 4 to 24 bytes for each item. The same
+    ///   for more than about 5,000 items of a shorter segment, if the host knows `k` and the lengths; such a
+    ///   call also works without, but is expected to be slower.
+    /// * Requests with a [`mask`](Self::mask), [`always_first`](Self::always_first),
+    ///   [`always_last`](Self::always_last), `skip_negative_infinity`, `by_magnitude`,
+    ///   [`kth_keys`](Self::kth_keys) or its counts, and [`Segments::axis`](crate::Segments::axis): for each
+    ///   key up to 4 bytes and the width of a key, and for each item 4 bytes. Segments of unequal length,
+    ///   except ragged ones, each count as long as the longest.
+    /// * `SortedByIndex`: 8 bytes for each item, and at least 16 more for each if a segment gives more than
+    ///   16,384. Keys with a [pitch of their own](Self::keys_pitch), `raw_indices`, `item_counts` and
+    ///   `fill_to_pitch`: 4 bytes for each item.
     ///
-    /// For keys of 16 or 32 bits and `k` up to 4,096 the selecting kernel serves these options itself, and they need no workspace.
-    /// The exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and an axis other than the last.
+    /// For keys of 16 or 32 bits and `k` up to 4,096 the selecting kernel serves these options itself, and
+    /// they need no workspace. The exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and an
+    /// axis other than the last.
     ///
-    /// It depends only on what the host knows: the number of segments, the upper bounds of `k` and of the lengths, the key type, the
-    /// requirement, and the engine's tuning table. No kernel is loaded for the answer. With [`Env::best_available`] it is 0: that engine allocates its own.
+    /// It depends only on what the host knows: the number of segments, the upper bounds of `k` and of the
+    /// lengths, the key type, the requirement, and the engine's tuning table. No kernel is loaded for the
+    /// answer. With [`Env::best_available`] it is 0: that engine allocates its own.
     ///
-    /// Fewer segments can need a larger workspace, since several thread blocks then work on each. If the number of segments varies, ask for every
-    /// number that you use, and allocate the largest size.
+    /// Fewer segments can need a larger workspace, since several thread blocks then work on each. If the
+    /// number of segments varies, ask for every number that you use, and allocate the largest size.
     ///
     /// # Errors
     ///
-    /// The same as [`run`](Self::run), except those about the workspace, the buffers' addresses or the driver.
+    /// The same as [`run`](Self::run), except those about the workspace, the buffers' addresses or the
+    /// driver.
     pub fn workspace_bytes<E, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<usize, Error>
     where
         E: Engine<M>,
@@ -119,14 +126,17 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    /// Selects, as `env` says, and writes min(k, length) items per segment, or fewer if a [`mask`](Self::mask) or
-    /// [`skip_negative_infinity`](Self::skip_negative_infinity) leaves fewer keys.
+    /// Selects, as `env` says, and writes min(k, length) items per segment, or fewer if a
+    /// [`mask`](Self::mask) or [`skip_negative_infinity`](Self::skip_negative_infinity) leaves fewer
+    /// keys.
     ///
-    /// The CPU engine returns when the results are written, the GPU engine when the work is enqueued on its stream.
+    /// The CPU engine returns when the results are written, the GPU engine when the work is enqueued on its
+    /// stream.
     ///
     /// # Errors
     ///
-    /// [`Error`] names the argument, what was required and what was given. Nothing is written when validation fails.
+    /// [`Error`] names the argument, what was required and what was given. Nothing is written when validation
+    /// fails.
     pub fn run<E, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error>
     where
         E: Engine<M>,
@@ -140,8 +150,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
 
     /// What [`run`](Self::run) would do, and why, without doing it.
     ///
-    /// This may load kernels, as [`prepare`](Self::prepare) does: the cluster backend asks the driver how many clusters run at once, and
-    /// [`Env::best_available`] whether it can compile them.
+    /// This may load kernels, as [`prepare`](Self::prepare) does: the cluster backend asks the driver how
+    /// many clusters run at once, and [`Env::best_available`] whether it can compile them.
     ///
     /// # Errors
     ///
@@ -159,10 +169,12 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
 
     /// Loads what [`run`](Self::run) would need, so that the call can be captured into a CUDA graph.
     ///
-    /// Otherwise the first call that needs a kernel waits until the driver has compiled it. Which kernels a call needs depends on the key type, the
-    /// number and length of the segments, `k`, the order of the output and the workspace: prepare one request of each kind that you will run.
+    /// Otherwise the first call that needs a kernel waits until the driver has compiled it. Which kernels a
+    /// call needs depends on the key type, the number and length of the segments, `k`, the order of the
+    /// output and the workspace: prepare one request of each kind that you will run.
     ///
-    /// Set the same [`workspace`](Self::workspace) as for the call: the choice of kernels depends on it. Has no effect on the CPU engine.
+    /// Set the same [`workspace`](Self::workspace) as for the call: the choice of kernels depends on it. Has
+    /// no effect on the CPU engine.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! Group-limited expert routing, as in DeepSeek-V3 and GLM-4.5: the experts of a mixture lie in groups, and only the best groups serve a token.
+//! Group-limited expert routing, as in DeepSeek-V3 and GLM-4.5: the experts of a mixture lie in groups, and
+//! only the best groups serve a token.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -16,22 +17,28 @@
 //!
 //! For each token:
 //!
-//! 1. [`route_logits`](GroupedRouter::route_logits) turns logits into scores, by an [`Activation`]. [`route`](GroupedRouter::route) takes scores.
-//! 2. The [`bias`](Routing::bias) is added to the scores. It balances the load between experts, and counts for the selection only.
-//! 3. The [score of a group](Routing::group_score) is the sum of its two best experts' scores, or that of its best or only expert.
+//! 1. [`route_logits`](GroupedRouter::route_logits) turns logits into scores, by an [`Activation`].
+//!    [`route`](GroupedRouter::route) takes scores.
+//! 2. The [`bias`](Routing::bias) is added to the scores. It balances the load between experts, and counts
+//!    for the selection only.
+//! 3. The [score of a group](Routing::group_score) is the sum of its two best experts' scores, or that of its
+//!    best or only expert.
 //! 4. The best groups are selected, and the `k` best experts of these groups.
 //! 5. The weight of a selected expert is its score without the bias. [`weight_sum`](Routing::weight_sum) or
 //!    [`weight_factor`](Routing::weight_factor) scales the weights of a token.
 //!
-//! With [`select_by_logits`](Routing::select_by_logits) steps 2 to 4 use the logits, and only the selected experts get scores.
+//! With [`select_by_logits`](Routing::select_by_logits) steps 2 to 4 use the logits, and only the selected
+//! experts get scores.
 //!
-//! Experts are written best first. Ties between groups and between experts go to the smaller number. So the CPU and the GPU engine select the same
-//! experts, with the same weights bit for bit, except for NaNs.
+//! Experts are written best first. Ties between groups and between experts go to the smaller number. So the
+//! CPU and the GPU engine select the same experts, with the same weights bit for bit, except for NaNs.
 //!
-//! If a biased score or the score of a group is a NaN, it counts as −∞. `k` experts are always selected, so a bias of −∞ only ranks an expert last.
-//! It also ranks its group last if that has only one other usable expert. With scores between 0 and 1, use a bias of −1 to avoid this.
+//! If a biased score or the score of a group is a NaN, it counts as −∞. `k` experts are always selected, so a
+//! bias of −∞ only ranks an expert last. It also ranks its group last if that has only one other usable
+//! expert. With scores between 0 and 1, use a bias of −1 to avoid this.
 //!
-//! A router without groups has one group. Beyond its limits, [`max_keys_and_indices`](crate::max_keys_and_indices) selects from any number of experts.
+//! A router without groups has one group. Beyond its limits,
+//! [`max_keys_and_indices`](crate::max_keys_and_indices) selects from any number of experts.
 
 use crate::args::Integer;
 use crate::call::RouteCall;
@@ -48,8 +55,9 @@ use cluster_topk_abi::params::{RouterRule, RouterShape, ScalarType, Scaling, Sco
 
 /// How logits become scores, in `f32`. Except by `Identity`, a NaN gets the score 0, as −∞ does.
 ///
-/// Without a bias, the experts of a token keep their order however low all its logits are. Only those whose logits lie more than 67 below the best
-/// can tie by underflow; [`select_by_logits`](Routing::select_by_logits) keeps them apart.
+/// Without a bias, the experts of a token keep their order however low all its logits are. Only those whose
+/// logits lie more than 67 below the best can tie by underflow;
+/// [`select_by_logits`](Routing::select_by_logits) keeps them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Activation {
@@ -90,8 +98,8 @@ pub struct GroupedRouter {
 impl GroupedRouter {
     /// Selects the experts of each of `tokens` tokens.
     ///
-    /// `scores` has a row of `experts` scores for each token, usually the sigmoid of the router's logits. Both outputs have a row of `k` elements for
-    /// each: the numbers of the experts, and their weights.
+    /// `scores` has a row of `experts` scores for each token, usually the sigmoid of the router's logits.
+    /// Both outputs have a row of `k` elements for each: the numbers of the experts, and their weights.
     pub fn route<'i, 'o, M: Memory>(
         self,
         scores: impl Input<'i, Elem = f32, Memory = M>,
@@ -102,7 +110,8 @@ impl GroupedRouter {
         self.routing(scores, tokens, Scoring::Given, experts_out.into_view_mut(), weights_out.into_view_mut())
     }
 
-    /// [`route`](Self::route) for the logits of a router, in the same single launch. Experts are written as `i32`.
+    /// [`route`](Self::route) for the logits of a router, in the same single launch. Experts are written as
+    /// `i32`.
     ///
     /// ```
     /// use cluster_topk::routing::{Activation, GroupedRouter};
@@ -214,13 +223,14 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
 
     /// Scales the weights of each token to the sum `sum`, up to rounding.
     ///
-    /// Weights whose sum is exactly 0 stay as they are, such as those of logits of −∞. Any other finite sum is scaled, even if the scores of the
-    /// logits are too small for an `f32`.
+    /// Weights whose sum is exactly 0 stay as they are, such as those of logits of −∞. Any other finite sum
+    /// is scaled, even if the scores of the logits are too small for an `f32`.
     pub fn weight_sum(self, sum: f32) -> Self {
         Self { rule: RouterRule { scale: sum, scaling: Scaling::Sum, ..self.rule }, ..self }
     }
 
-    /// Multiplies the weights by `factor`, whatever their sum. Of this and [`weight_sum`](Self::weight_sum) the last call counts.
+    /// Multiplies the weights by `factor`, whatever their sum. Of this and [`weight_sum`](Self::weight_sum)
+    /// the last call counts.
     pub fn weight_factor(self, factor: f32) -> Self {
         Self { rule: RouterRule { scale: factor, scaling: Scaling::Factor, ..self.rule }, ..self }
     }
@@ -230,9 +240,11 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         Self { rule: RouterRule { is_by_best: score == GroupScore::Best, ..self.rule }, ..self }
     }
 
-    /// Selects groups and experts by the logits, and activates only the selected ones. The bias is then added to the logits.
+    /// Selects groups and experts by the logits, and activates only the selected ones. The bias is then added
+    /// to the logits.
     ///
-    /// Large logits stay apart whose sigmoids are equal. A softmax is that over the `k` selected experts, as in Mixtral and gpt-oss.
+    /// Large logits stay apart whose sigmoids are equal. A softmax is that over the `k` selected experts, as
+    /// in Mixtral and gpt-oss.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -249,9 +261,11 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         Self { rule: RouterRule { is_by_logits: true, ..self.rule }, ..self }
     }
 
-    /// Routes only as many tokens as the first number of `count` says when the work runs, such as in a CUDA graph for a larger batch.
+    /// Routes only as many tokens as the first number of `count` says when the work runs, such as in a CUDA
+    /// graph for a larger batch.
     ///
-    /// The others are padding: their scores are not read, their experts are −1 (`u32::MAX` in a `u32`), and their weights 0.
+    /// The others are padding: their scores are not read, their experts are −1 (`u32::MAX` in a `u32`), and
+    /// their weights 0.
     pub fn unpadded_tokens<T: Integer + bytemuck::Pod>(
         self,
         count: impl Input<'i, Elem = T, Memory = M>,
@@ -278,19 +292,22 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         Self { padding: Some(flags.into_view()), ..self }
     }
 
-    /// The distance between the rows of both outputs, in elements: at least `k`, the default. What lies between them stays as it is.
+    /// The distance between the rows of both outputs, in elements: at least `k`, the default. What lies
+    /// between them stays as it is.
     pub fn output_pitch(self, elements: usize) -> Self {
         Self { pitch: Some(elements), ..self }
     }
 
-    /// Routes the tokens on the engine of `env`. Its requirement, target architectures and backend are ignored.
+    /// Routes the tokens on the engine of `env`. Its requirement, target architectures and backend are
+    /// ignored.
     ///
-    /// The GPU engine launches one kernel, and returns when it is enqueued on its stream. Buffers in host memory are always routed on the CPU, since
-    /// copies to a GPU would take longer.
+    /// The GPU engine launches one kernel, and returns when it is enqueued on its stream. Buffers in host
+    /// memory are always routed on the CPU, since copies to a GPU would take longer.
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfBounds`] and [`Error::UnequalGroups`] for the router's numbers, [`Error::BufferTooShort`], [`Error::PitchTooSmall`], and those of the GPU engine that
+    /// [`Error::OutOfBounds`] and [`Error::UnequalGroups`] for the router's numbers,
+    /// [`Error::BufferTooShort`], [`Error::PitchTooSmall`], and those of the GPU engine that
     /// [`Request::run`](crate::Request::run) has, too.
     pub fn run<E, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error>
     where
@@ -406,8 +423,8 @@ job!(
 impl Routing<'_, '_, crate::gpu::DeviceMemory> {
     /// Loads the kernel, as [`Request::prepare`](crate::Request::prepare) does.
     ///
-    /// `routing.prepare(&env)` finds this before [`Job::prepare`](crate::Job::prepare), since it takes `self`. Another receiver would break
-    /// `Routing::prepare(routing, &env)`.
+    /// `routing.prepare(&env)` finds this before [`Job::prepare`](crate::Job::prepare), since it takes
+    /// `self`. Another receiver would break `Routing::prepare(routing, &env)`.
     ///
     /// # Errors
     ///
@@ -417,7 +434,8 @@ impl Routing<'_, '_, crate::gpu::DeviceMemory> {
         env.engine.prepare_routing(self.check()?)
     }
 
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into, as [`Request::capture`](crate::Request::capture) does.
+    /// Adds the call to the CUDA graph that the engine's stream is being captured into, as
+    /// [`Request::capture`](crate::Request::capture) does.
     ///
     /// # Errors
     ///

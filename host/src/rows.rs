@@ -1,4 +1,5 @@
-//! Rows of one length and their `k`, for the calls that size buffers of their own before a selection has checked anything.
+//! Rows of one length and their `k`, for the calls that size buffers of their own before a selection has
+//! checked anything.
 
 use crate::args::{LIMIT, Lowered, Source};
 use crate::call::{Form, SizeRule};
@@ -62,7 +63,8 @@ pub(crate) fn most_items<M: Memory>(
     long_enough(BufferName::Ks, needed as u128, given).map(|()| most)
 }
 
-/// Checks the sizes of a mask for so many `segments`, the longest of which has `length` keys as far as the host knows.
+/// Checks the sizes of a mask for so many `segments`, the longest of which has `length` keys as far as the
+/// host knows.
 pub(crate) fn mask_covers<M: Memory>(
     mask: Option<Mask<'_, M>>,
     [segments, length]: [usize; 2],

@@ -1,4 +1,5 @@
-//! Where the segments are: fixed-length rows, padded rows, ragged segments, segments by begin and end, or the whole buffer as one.
+//! Where the segments are: fixed-length rows, padded rows, ragged segments, segments by begin and end, or the
+//! whole buffer as one.
 
 use crate::args::{Argument, Constant, Integer, LIMIT, Lowered, SegmentCount, SizeArg, Source};
 use crate::call::{Form, SizeRule};
@@ -25,8 +26,8 @@ mod array;
 /// | an array of ndarray | `Segments::array(&array)?` or `Segments::array_slice(&array, s![.., -1, ..])?`, with the feature `ndarray` |
 /// | a column, or every n-th element | any of these with [`element_stride`](Segments::element_stride) |
 ///
-/// To start a segment elsewhere than at the first element, slice the buffer: `&keys[3..]`, or `&keys.slice(3..)` on a GPU. Segments are a view; a copy of one can be used
-/// for each of several requests.
+/// To start a segment elsewhere than at the first element, slice the buffer: `&keys[3..]`, or
+/// `&keys.slice(3..)` on a GPU. Segments are a view; a copy of one can be used for each of several requests.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -94,11 +95,13 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
-    /// Segments of any length: segment `i` holds the keys from `offsets[i]` up to, not including, `offsets[i + 1]`.
+    /// Segments of any length: segment `i` holds the keys from `offsets[i]` up to, not including, `offsets[i
+    /// + 1]`.
     ///
-    /// `offsets` holds one number more than there are segments, in any integer type; none at all means no segment. They
-    /// may start above 0 and end below the number of keys. Where they are in device memory, a launch is planned for segments as long as the key
-    /// buffer: [`max_length`](Self::max_length) or [`static_max_length`](Self::static_max_length) gives a tighter bound, and a faster plan.
+    /// `offsets` holds one number more than there are segments, in any integer type; none at all means no
+    /// segment. They may start above 0 and end below the number of keys. Where they are in device memory,
+    /// a launch is planned for segments as long as the key buffer: [`max_length`](Self::max_length) or
+    /// [`static_max_length`](Self::static_max_length) gives a tighter bound, and a faster plan.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -123,16 +126,19 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
-    /// Segments by begin and end: segment `i` holds the keys from `begins[i]` up to, not including, `ends[i]`.
+    /// Segments by begin and end: segment `i` holds the keys from `begins[i]` up to, not including,
+    /// `ends[i]`.
     ///
-    /// Segments may overlap, leave gaps and come in any order. There are as many as `begins`, and at least as many `ends`; each buffer may be
-    /// of any integer type. Indices count from the segment's begin.
+    /// Segments may overlap, leave gaps and come in any order. There are as many as `begins`, and at least as
+    /// many `ends`; each buffer may be of any integer type. Indices count from the segment's begin.
     ///
-    /// A segment with end ≤ begin or end ≤ 0 is empty. Any other must lie within the keys. If one does not, the call returns
-    /// [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange); if begins or ends are in device memory, the segment is cut to the keys
-    /// instead, and its indices count from the first key that is left. [`max_length`](Self::max_length) and
-    /// [`static_max_length`](Self::static_max_length) work as for [`ragged`](Self::ragged) segments. On a GPU state one of them if you use a
-    /// [mask](crate::Request::mask): the workspace has room for that many keys in each segment.
+    /// A segment with end ≤ begin or end ≤ 0 is empty. Any other must lie within the keys. If one does not,
+    /// the call returns [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange); if begins or ends
+    /// are in device memory, the segment is cut to the keys instead, and its indices count from the first
+    /// key that is left. [`max_length`](Self::max_length) and
+    /// [`static_max_length`](Self::static_max_length) work as for [`ragged`](Self::ragged) segments. On a GPU
+    /// state one of them if you use a [mask](crate::Request::mask): the workspace has room for that many
+    /// keys in each segment.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -155,12 +161,14 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
     }
 
-    /// The lines of an array along one of its axes. `shape` is `[outer, length, inner]`: the product of the dimensions before the axis, the length of the
-    /// axis, and the product of the dimensions after it. For an array of shape [2, 5, 3, 4] and its second axis it is `[2, 5, 12]`.
+    /// The lines of an array along one of its axes. `shape` is `[outer, length, inner]`: the product of the
+    /// dimensions before the axis, the length of the axis, and the product of the dimensions after it.
+    /// For an array of shape [2, 5, 3, 4] and its second axis it is `[2, 5, 12]`.
     ///
     /// Segment `o × inner + j` holds the keys `(o × length + i) × inner + j` for all `i` below `length`.
     ///
-    /// The outputs have the shape `[outer, k, inner]`, or `[outer, pitch, inner]` with an [`output_pitch`](crate::Request::output_pitch).
+    /// The outputs have the shape `[outer, k, inner]`, or `[outer, pitch, inner]` with an
+    /// [`output_pitch`](crate::Request::output_pitch).
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -179,8 +187,8 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
 
     /// States that no segment is longer than `keys` keys, 0 ≤ `keys` ≤ 2^31 − 1.
     ///
-    /// A longer one is [`Error::OutOfBounds`](crate::Error::OutOfBounds) where the host knows its length. Where its offsets, or its
-    /// begin and end, lie in device memory it is cut to `keys` keys.
+    /// A longer one is [`Error::OutOfBounds`](crate::Error::OutOfBounds) where the host knows its length.
+    /// Where its offsets, or its begin and end, lie in device memory it is cut to `keys` keys.
     #[must_use]
     pub fn max_length(mut self, keys: impl Integer) -> Self {
         match &mut self.layout {
@@ -194,7 +202,8 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         self
     }
 
-    /// [`max_length`](Self::max_length) as a constant, for the compile-time check of the target architectures.
+    /// [`max_length`](Self::max_length) as a constant, for the compile-time check of the target
+    /// architectures.
     ///
     /// ```
     /// use cluster_topk::env::{ForceBaseline, targets::{Sm80, Sm90}};
@@ -216,8 +225,8 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
 impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// `count` rows of `size` keys each, row `i` starting at element `i × pitch` of `keys`.
     ///
-    /// `size` may be one number for all rows or one per row; see [`args`](crate::args) for its forms. The pitch is the
-    /// upper bound of `size` unless [`pitch`](Self::pitch) says otherwise.
+    /// `size` may be one number for all rows or one per row; see [`args`](crate::args) for its forms. The
+    /// pitch is the upper bound of `size` unless [`pitch`](Self::pitch) says otherwise.
     #[must_use]
     pub fn rows(keys: impl Input<'a, Elem = K, Memory = M>, count: impl SegmentCount, size: S) -> Self {
         let layout = Layout::Form(Form::Rows {
@@ -241,14 +250,17 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         self
     }
 
-    /// Lets row `i` begin with key `starts[i]` of its pitch, and hold its `size` keys from there on. `starts` may be of any integer type.
+    /// Lets row `i` begin with key `starts[i]` of its pitch, and hold its `size` keys from there on. `starts`
+    /// may be of any integer type.
     ///
-    /// Indices, masks and [`always_first`](crate::Request::always_first) count from the start, and payloads are read at the same places as the keys.
-    /// Like lengths, starts count keys: with an [`element_stride`](Self::element_stride) the first key is element `i × pitch + starts[i] × stride`.
+    /// Indices, masks and [`always_first`](crate::Request::always_first) count from the start, and payloads
+    /// are read at the same places as the keys. Like lengths, starts count keys: with an
+    /// [`element_stride`](Self::element_stride) the first key is element `i × pitch + starts[i] × stride`.
     /// Has no effect on segments of other forms.
     ///
-    /// A negative start, or a start and a size that end beyond the pitch, is [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange). Numbers in
-    /// device memory are not checked.
+    /// A negative start, or a start and a size that end beyond the pitch, is
+    /// [`Error::WindowOutOfRange`](crate::Error::WindowOutOfRange). Numbers in device memory are not
+    /// checked.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -267,10 +279,12 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         self
     }
 
-    /// Lets row `i` end before key `ends[i]` of its pitch, wherever it [starts](Self::starts). Of the rows' `size` only the upper bound counts then.
+    /// Lets row `i` end before key `ends[i]` of its pitch, wherever it [starts](Self::starts). Of the rows'
+    /// `size` only the upper bound counts then.
     ///
-    /// A row that ends at its start, or before, is empty. Has no effect on segments of other forms. On a GPU this is an option like a
-    /// [mask](crate::Request::mask): it takes further launches and a workspace where that does.
+    /// A row that ends at its start, or before, is empty. Has no effect on segments of other forms. On a GPU
+    /// this is an option like a [mask](crate::Request::mask): it takes further launches and a workspace
+    /// where that does.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -290,10 +304,12 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         self
     }
 
-    /// Lets each `rows` adjacent rows share one of the sizes, or of the [`ends`](Self::ends), as the queries of a sequence do in speculative decoding.
-    /// The last of these rows has that size. Each row before it is one key shorter than the row that follows.
+    /// Lets each `rows` adjacent rows share one of the sizes, or of the [`ends`](Self::ends), as the queries
+    /// of a sequence do in speculative decoding. The last of these rows has that size. Each row before it
+    /// is one key shorter than the row that follows.
     ///
-    /// `rows` is 1 to 2^31 − 1. More than 1 needs sizes in a [`DeferredSequence`](crate::args::DeferredSequence), or else is
+    /// `rows` is 1 to 2^31 − 1. More than 1 needs sizes in a
+    /// [`DeferredSequence`](crate::args::DeferredSequence), or else is
     /// [`Error::BadParameter`](crate::Error::BadParameter). The rest is as for `ends`.
     ///
     /// ```
@@ -317,10 +333,11 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
 impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
     /// The distance between neighbouring keys of a segment, in elements, at least 1.
     ///
-    /// Key `j` of row `i` is element `i × pitch + j × stride`. The pitch of rows stays as it is, by default the length of a row: for rows that lie
-    /// one behind the other, [set it](Segments::pitch) to `length × stride`. Along an axis, element `e` of the array is element `e × stride`.
-    /// Offsets, begins and ends count keys, so the key at offset `o` is element `o × stride`. A single segment is every `stride`-th element of the
-    /// buffer. Payloads are read at the same elements of their own buffer.
+    /// Key `j` of row `i` is element `i × pitch + j × stride`. The pitch of rows stays as it is, by default
+    /// the length of a row: for rows that lie one behind the other, [set it](Segments::pitch) to `length
+    /// × stride`. Along an axis, element `e` of the array is element `e × stride`. Offsets, begins and
+    /// ends count keys, so the key at offset `o` is element `o × stride`. A single segment is every
+    /// `stride`-th element of the buffer. Payloads are read at the same elements of their own buffer.
     #[must_use]
     pub fn element_stride(mut self, elements: usize) -> Self {
         self.element_stride = elements;

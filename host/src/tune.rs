@@ -27,14 +27,17 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         self.tune_within(env, Duration::from_secs(30))
     }
 
-    /// Times the launches that can serve this request, on its own keys and lengths, as a CUDA graph replays them. Then it runs the winner, so the
-    /// outputs hold the result. It waits for the GPU, which should have no other work, and the keys must not change meanwhile.
+    /// Times the launches that can serve this request, on its own keys and lengths, as a CUDA graph replays
+    /// them. Then it runs the winner, so the outputs hold the result. It waits for the GPU, which should
+    /// have no other work, and the keys must not change meanwhile.
     ///
-    /// The planner's choice comes first, and the others in the order of their estimates. None is begun after `limit`; most of the time goes into
-    /// compiling kernels. A launch whose result differs from that of the planner's choice is reported and dropped.
+    /// The planner's choice comes first, and the others in the order of their estimates. None is begun after
+    /// `limit`; most of the time goes into compiling kernels. A launch whose result differs from that of
+    /// the planner's choice is reported and dropped.
     ///
-    /// The tuner allocates a workspace and a copy of the outputs. If the request has a [workspace](Self::workspace), only launches that need no
-    /// more compete. The engine stays as it is: give the report to a [`Table`](crate::tuning::Table), and that to [`Gpu::with_tuning`].
+    /// The tuner allocates a workspace and a copy of the outputs. If the request has a
+    /// [workspace](Self::workspace), only launches that need no more compete. The engine stays as it is:
+    /// give the report to a [`Table`](crate::tuning::Table), and that to [`Gpu::with_tuning`].
     ///
     /// # Errors
     ///
@@ -49,7 +52,8 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         env.engine().tune(self.call, &Self::spec(env), limit)
     }
 
-    /// Whether the engine's [table](crate::tuning) has an entry for the class of this request, from this GPU and device code.
+    /// Whether the engine's [table](crate::tuning) has an entry for the class of this request, from this GPU
+    /// and device code.
     ///
     /// # Errors
     ///

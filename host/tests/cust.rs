@@ -40,7 +40,8 @@ fn a_scope_waits_for_its_calls() {
     assert_eq!(out.as_host_vec().expect("the GPU failed"), best());
 }
 
-/// An engine on a stream that does not take turns with the default stream, on which cust copies. cust makes no such stream.
+/// An engine on a stream that does not take turns with the default stream, on which cust copies. cust makes
+/// no such stream.
 fn non_blocking_engine() -> Gpu {
     engine();
     let context = CudaContext::new(0).expect("the device is there");
@@ -84,7 +85,8 @@ fn a_call_waits_for_copies_of_its_scope() {
             unsafe { sys::cuLaunchHostFunc(core::ptr::null_mut(), Some(delay), core::ptr::null_mut()) };
         assert_eq!(delayed, sys::CUresult::CUDA_SUCCESS);
         // cust's copies from buffer to buffer do not make the host wait, either.
-        // SAFETY: both buffers have that length and outlive the scope, which waits for the call and so for the copy before it.
+        // SAFETY: both buffers have that length and outlive the scope, which waits for the call and so for
+        // the copy before it.
         let copied =
             unsafe { sys::cuMemcpyDtoDAsync_v2(to, from, 4 * LENGTH as usize, core::ptr::null_mut()) };
         assert_eq!(copied, sys::CUresult::CUDA_SUCCESS);

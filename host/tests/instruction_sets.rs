@@ -41,7 +41,8 @@ fn least(numbers: impl Iterator<Item = u8>, k: usize, tie_break: TieBreak) -> Ve
     indices
 }
 
-/// Selects in both directions, with both tie-breaks and each kind of output. `key` must be strictly increasing.
+/// Selects in both directions, with both tie-breaks and each kind of output. `key` must be strictly
+/// increasing.
 fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u8) -> K) {
     let keys: Vec<K> = rows.concat().into_iter().map(key).collect();
     let values: Vec<u32> = (0..keys.len() as u32).collect();
@@ -109,7 +110,8 @@ fn check<K: Key>(rows: &[Vec<u8>], k: usize, levels: &[Level], key: impl FnMut(u
     }
 }
 
-/// Maps numbers to increasing floats, from the least NaN to the greatest. Zero is among the best keys, and its sign alternates.
+/// Maps numbers to increasing floats, from the least NaN to the greatest. Zero is among the best keys, and
+/// its sign alternates.
 fn floats<K>(from_f32: fn(f32) -> K, from_high_bits: fn(u64) -> K) -> impl FnMut(u8) -> K {
     let mut zero = 0.0;
     move |number| match number {

@@ -17,7 +17,8 @@ impl<'py> Argument<'py> {
         Self { name, value }
     }
 
-    /// An integer of up to 64 bits, with or without a sign. As in torch, a bool is none: it is a flag in the wrong place.
+    /// An integer of up to 64 bits, with or without a sign. As in torch, a bool is none: it is a flag in the
+    /// wrong place.
     pub(crate) fn integer(&self) -> PyResult<i128> {
         if self.value.is_instance_of::<PyBool>() {
             return Err(self.wrong_class("an integer"));

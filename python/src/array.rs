@@ -110,7 +110,8 @@ impl<'py> Described<'py> {
         Err(PyValueError::new_err(format!("{name} has the shape {shape:?}: it must be {required:?}")))
     }
 
-    /// The distance between the rows along the last dimension, if these are evenly spaced, have no gaps within, and do not overlap.
+    /// The distance between the rows along the last dimension, if these are evenly spaced, have no gaps
+    /// within, and do not overlap.
     pub(crate) fn pitch(&self) -> Option<usize> {
         let last = self.shape.len().checked_sub(1)?;
         if self.contiguous.is_some() {
@@ -119,7 +120,8 @@ impl<'py> Described<'py> {
         self.step(0..last).filter(|&pitch| pitch >= self.shape[last] && self.step(last..=last) == Some(1))
     }
 
-    /// The distance between the elements of the dimensions `dims`, taken as one, if it is the same everywhere.
+    /// The distance between the elements of the dimensions `dims`, taken as one, if it is the same
+    /// everywhere.
     pub(crate) fn step(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
         if self.shape.contains(&0) {
             return Some(1);
@@ -137,7 +139,8 @@ impl<'py> Described<'py> {
     }
 }
 
-/// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is contiguous.
+/// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is
+/// contiguous.
 fn memory(address: usize, dtype: KeyType, shape: &[usize], strides: &[i64]) -> Option<(Buffer, bool)> {
     let (mut len, mut is_contiguous, size) = (1usize, true, dtype::size(dtype));
     if shape.contains(&0) {

@@ -5,7 +5,8 @@ use cluster_topk::gpu::{DeviceMemory, DeviceView, DeviceViewMut};
 use cluster_topk::memory::{HostMemory, Input, Memory, Output};
 use std::{ptr, slice};
 
-/// The elements from the first of an array to its last. The address is a multiple of their size, and not null unless there are none.
+/// The elements from the first of an array to its last. The address is a multiple of their size, and not null
+/// unless there are none.
 #[derive(Clone, Copy)]
 pub(crate) struct Buffer {
     pub(crate) address: usize,
@@ -14,7 +15,8 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// One of the same type that is long enough for any call. Only for calls that load kernels, and access nothing.
+    /// One of the same type that is long enough for any call. Only for calls that load kernels, and access
+    /// nothing.
     pub(crate) const fn endless(self) -> Self {
         Self { len: usize::MAX >> 16, ..self }
     }
@@ -29,7 +31,8 @@ impl Buffer {
 pub(crate) trait Addressed: Memory {
     /// # Safety
     ///
-    /// The buffer lies in this memory and holds `T`s. It is there, and not written, until the work that it is given to is done.
+    /// The buffer lies in this memory and holds `T`s. It is there, and not written, until the work that it is
+    /// given to is done.
     unsafe fn read<'a, T: Copy + 'a>(buffer: Buffer) -> Read<'a, T, Self>;
 
     /// # Safety

@@ -1,7 +1,8 @@
 //! The counters that spare a launch which divides rows its fill.
 //!
-//! A stream has its own for eager calls, and each capture gets others, since graphs may run side by side. They are not the framework's memory: torch
-//! refuses a tensor that outlives a recorded function. None is ever freed, since a graph may hold it.
+//! A stream has its own for eager calls, and each capture gets others, since graphs may run side by side.
+//! They are not the framework's memory: torch refuses a tensor that outlives a recorded function. None is
+//! ever freed, since a graph may hold it.
 
 use crate::array::Device;
 use crate::engine::keeping_context;
@@ -34,26 +35,30 @@ pub(crate) fn counting(gpu: &Gpu, framework: &Framework<'_>) -> Result<Gpu, Erro
             (all.entry(framework.device).or_default(), (framework.stream, capture));
         let is_new = !used.contains_key(&place);
         while capture.is_none() && spare.len() < SPARE + usize::from(is_new) {
-            // The framework's cache may hold all memory. Any other failure of the driver recurs in the call, which reports it.
+            // The framework's cache may hold all memory. Any other failure of the driver recurs in the call,
+            // which reports it.
             let Ok(counters) = Counters::new(gpu) else { break };
             spare.push(counters);
         }
         if is_new {
             used.extend(spare.pop().map(|counters| (place, counters)));
         }
-        // SAFETY: only the calls of one stream have them, or those of one graph, whose launches follow one another.
+        // SAFETY: only the calls of one stream have them, or those of one graph, whose launches follow one
+        // another.
         used.get(&place)
             .map_or_else(|| Ok(gpu.clone()), |counters| unsafe { gpu.clone().with_counters(counters) })
     })
 }
 
-/// The number of the capture that the engine's stream is in, if it is in one. An error if the driver does not say.
+/// The number of the capture that the engine's stream is in, if it is in one. An error if the driver does not
+/// say.
 fn capture_of(gpu: &Gpu) -> Result<Option<u64>, ()> {
     type Ask = unsafe extern "C" fn(CUstream, *mut Status, *mut u64) -> CUresult;
     static ASK: LazyLock<Option<Ask>> = LazyLock::new(|| {
         // SAFETY: an engine has loaded the driver.
         let driver = unsafe { sys::culib() };
-        // SAFETY: `Ask` is the first form of the function, which every driver has and cudarc's newer bindings lack.
+        // SAFETY: `Ask` is the first form of the function, which every driver has and cudarc's newer bindings
+        // lack.
         unsafe { driver.get(b"cuStreamGetCaptureInfo") }.ok().map(|ask| *ask)
     });
     gpu.stream().context().bind_to_thread().map_err(drop)?;

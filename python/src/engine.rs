@@ -16,7 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::{mem, ptr};
 
-/// By device and stream, and by whether its launches are dependent. An engine's stream and kernels are never dropped: a CUDA graph may hold them.
+/// By device and stream, and by whether its launches are dependent. An engine's stream and kernels are never
+/// dropped: a CUDA graph may hold them.
 static ENGINES: Mutex<Engines> = Mutex::new(BTreeMap::new());
 type Engines = BTreeMap<(Device, usize, bool), Engine>;
 
@@ -53,10 +54,12 @@ impl Engine {
             // Not rayon's global pool, which could not be replaced after a fork.
             Device::Cpu => Self::Cpu(Box::leak(py.detach(|| Cpu::with_threads(0)).map_err(raised)?.into())),
             Device::Gpu(ordinal) => {
-                // Before anything is leaked. Another thread may replace the table while this one lacks the GIL.
+                // Before anything is leaked. Another thread may replace the table while this one lacks the
+                // GIL.
                 tuning::table(py)?;
-                // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and is used only while a
-                // framework names this handle as a live stream of this device.
+                // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never
+                // dropped, and is used only while a framework names this handle as a live
+                // stream of this device.
                 let new = || unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) };
                 let gpu = py.detach(|| keeping_context(new)).map_err(raised)?;
                 mem::forget(gpu.clone());
@@ -68,7 +71,8 @@ impl Engine {
     }
 }
 
-/// Gives the engines that exist another table. A call that has begun keeps its own, and so the workspace that it has asked for.
+/// Gives the engines that exist another table. A call that has begun keeps its own, and so the workspace that
+/// it has asked for.
 pub(crate) fn retune(py: Python<'_>, table: &Table) {
     for engine in engines(py).values_mut() {
         if let Engine::Gpu(gpu) = engine {
@@ -80,9 +84,11 @@ pub(crate) fn retune(py: Python<'_>, table: &Table) {
 /// The driver's other handle of the default stream, `CU_STREAM_LEGACY`.
 const LEGACY: usize = 1;
 
-/// Whether the handle of the engine's stream means another stream to the caller. If the driver fails, it does so again in the call, which reports it.
+/// Whether the handle of the engine's stream means another stream to the caller. If the driver fails, it does
+/// so again in the call, which reports it.
 ///
-/// The default stream is that of the current context, if that is on the same device. And another handle may have been given to a new stream.
+/// The default stream is that of the current context, if that is on the same device. And another handle may
+/// have been given to a new stream.
 fn is_of_other_context(gpu: &Gpu) -> bool {
     let (stream, primary) = (gpu.stream().cu_stream(), gpu.stream().context());
     let (mut context, mut device) = (ptr::null_mut(), 0);
@@ -105,7 +111,8 @@ pub(crate) fn default_gpu(py: Python<'_>, ordinal: usize) -> PyResult<Gpu> {
     }
 }
 
-/// Loads every kernel that a call with keys of this type may need on a GPU. For the CPU it starts the threads.
+/// Loads every kernel that a call with keys of this type may need on a GPU. For the CPU it starts the
+/// threads.
 #[pyfunction]
 pub(crate) fn prepare(dtype: Object<'_>, ordinal: Option<Object<'_>>) -> PyResult<()> {
     without_panic(|| {
@@ -131,7 +138,8 @@ pub(crate) fn forget_threads(py: Python<'_>) {
     engines(py).remove(&(Device::Cpu, 0, false));
 }
 
-/// Calls a GPU engine, which makes its context current, and restores the caller's: that is the framework's current device.
+/// Calls a GPU engine, which makes its context current, and restores the caller's: that is the framework's
+/// current device.
 pub(crate) fn keeping_context<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     // SAFETY: opens the driver's library, which runs no more than its initialisers.
     static HAS_DRIVER: LazyLock<bool> = LazyLock::new(|| unsafe { sys::is_culib_present() });
@@ -143,13 +151,15 @@ pub(crate) fn keeping_context<T>(call: impl FnOnce() -> Result<T, Error>) -> Res
     if let Ok(context) = before
         && result::ctx::get_current() != before
     {
-        // SAFETY: null, or the context that this thread had a moment ago. The call's result matters more than a failure here.
+        // SAFETY: null, or the context that this thread had a moment ago. The call's result matters more than
+        // a failure here.
         let _ = unsafe { result::ctx::set_current(context.unwrap_or(ptr::null_mut())) };
     }
     done
 }
 
-/// Whether the engine's stream is being captured into a CUDA graph. If the driver fails, it does so again in the call, which reports it.
+/// Whether the engine's stream is being captured into a CUDA graph. If the driver fails, it does so again in
+/// the call, which reports it.
 pub(crate) fn is_capturing(gpu: &Gpu) -> bool {
     gpu.stream()
         .capture_status()

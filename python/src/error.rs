@@ -5,7 +5,8 @@ use pyo3::exceptions::{PyMemoryError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// `ValueError` if the arguments are at fault, `MemoryError` without memory, else `RuntimeError`. Advice that names Rust functions is replaced.
+/// `ValueError` if the arguments are at fault, `MemoryError` without memory, else `RuntimeError`. Advice that
+/// names Rust functions is replaced.
 pub(crate) fn raised(error: Error) -> PyErr {
     match error {
         Error::BufferTooShort { .. }
@@ -36,7 +37,8 @@ pub(crate) fn raised(error: Error) -> PyErr {
     }
 }
 
-/// Runs the body of a function. PyO3 would turn a panic into a `BaseException`, which `except Exception` does not catch.
+/// Runs the body of a function. PyO3 would turn a panic into a `BaseException`, which `except Exception` does
+/// not catch.
 pub(crate) fn without_panic<T>(body: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
     catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());

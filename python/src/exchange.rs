@@ -1,4 +1,5 @@
-//! DLPack's C exchange API. dlpark's wrapper asks for the stream with every array, which shows in the benchmark.
+//! DLPack's C exchange API. dlpark's wrapper asks for the stream with every array, which shows in the
+//! benchmark.
 
 use dlpark::ffi::{DLDevice, DLPACK_MAJOR_VERSION, DLPackExchangeAPI, DLPackExchangeAPIHeader, DLTensor};
 use pyo3::exceptions::PyBufferError;
@@ -15,7 +16,8 @@ impl Exchange {
         let capsule = class.getattr(intern!(class.py(), "__dlpack_c_exchange_api__"))?;
         let mut next =
             capsule.cast::<PyCapsule>()?.pointer_checked(Some(c"dlpack_exchange_api"))?.as_ptr().cast();
-        // SAFETY: by DLPack, a capsule of this name begins a list of tables, which live as long as the process and begin with a header.
+        // SAFETY: by DLPack, a capsule of this name begins a list of tables, which live as long as the
+        // process and begin with a header.
         while let Some(header) = unsafe { <*const DLPackExchangeAPIHeader>::as_ref(next) } {
             if header.version.major == DLPACK_MAJOR_VERSION {
                 // SAFETY: the table of this version has this layout.

@@ -1,4 +1,5 @@
-//! The arrays of one call. They are of one framework and on one device; `_frameworks.py` has the methods that are called here.
+//! The arrays of one call. They are of one framework and on one device; `_frameworks.py` has the methods that
+//! are called here.
 
 use crate::argument::{Argument, Object};
 use crate::array::{Array, Described, Device};
@@ -255,7 +256,8 @@ impl<'py> Framework<'py> {
         self.call(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
     }
 
-    /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it does.
+    /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it
+    /// does.
     fn made(&self, object: Bound<'py, PyAny>, shape: &[usize], dtype: KeyType) -> PyResult<Held<'py>> {
         let array = self.output("a new array", object, shape, &[dtype])?;
         let buffer =

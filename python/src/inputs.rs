@@ -1,4 +1,5 @@
-//! The arrays that a call reads beside its keys: converted and copied where need be, and kept until the call has been made.
+//! The arrays that a call reads beside its keys: converted and copied where need be, and kept until the call
+//! has been made.
 
 use crate::argument::{Argument, Object};
 use crate::array::{Array, Dims};
@@ -123,7 +124,8 @@ fn is_list(object: &Object<'_>) -> bool {
     object.is_instance_of::<PyList>() || object.is_instance_of::<PyTuple>()
 }
 
-/// Whether an argument that may be a number is none. An array of one element is a number to Python, too, by a copy from its device.
+/// Whether an argument that may be a number is none. An array of one element is a number to Python, too, by a
+/// copy from its device.
 pub(crate) fn is_array(argument: &Argument<'_>) -> PyResult<bool> {
     Ok(is_list(&argument.value)
         || argument.value.hasattr(pyo3::intern!(argument.value.py(), "__dlpack__"))?)
@@ -218,7 +220,8 @@ impl<'f, 'py> Inputs<'f, 'py> {
         let import = |object| self.framework.import(name, object, Elements::WORDS.given);
         match import(value.clone()) {
             Ok(words) => {
-                // For a single key both readings agree. With a row map, the first dimension of a mask is not that of the keys.
+                // For a single key both readings agree. With a row map, the first dimension of a mask is not
+                // that of the keys.
                 let length = keys.shape.get(keys.dim).copied().unwrap_or(1);
                 let is_as_wide = words.shape.last() == Some(&length);
                 let has_shape = *words.shape == *keys.shape && (is_as_wide || !has_row_map);

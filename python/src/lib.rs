@@ -35,7 +35,8 @@ mod topk;
 mod trial;
 mod tuning;
 
-// Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held during a fork.
+// Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held
+// during a fork.
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]

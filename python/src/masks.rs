@@ -1,4 +1,5 @@
-//! Masks from booleans and from ids on the CPU, where a framework's own functions take many times as long. `_masks.py` has checked the arguments.
+//! Masks from booleans and from ids on the CPU, where a framework's own functions take many times as long.
+//! `_masks.py` has checked the arguments.
 
 use crate::argument::Object;
 use crate::array::Device;
@@ -60,8 +61,9 @@ pub(crate) fn token_mask<'py>(
     })
 }
 
-/// A mask with a row for each of an array's, and a bit for each of its elements or for `keys` keys. Unless it is empty, `write` gets the array as live
-/// and contiguous host memory, the length of its rows, and the words.
+/// A mask with a row for each of an array's, and a bit for each of its elements or for `keys` keys. Unless it
+/// is empty, `write` gets the array as live and contiguous host memory, the length of its rows, and the
+/// words.
 fn mask<'py>(
     adapter: &Object<'py>,
     (name, array): (&'static str, &Object<'py>),

@@ -20,9 +20,11 @@ pub(crate) const fn given<'t, 'py>(target: &'t Option<Target<'py>>) -> Option<&'
     if let Some(Target::Given(array)) = target { Some(array) } else { None }
 }
 
-/// The distance between the rows of all these targets, if each is a slice of a wider array with that same pitch.
+/// The distance between the rows of all these targets, if each is a slice of a wider array with that same
+/// pitch.
 ///
-/// The engine borrows the gaps, too. So nothing else of the call may lie there: no other target, no input, and no key.
+/// The engine borrows the gaps, too. So nothing else of the call may lie there: no other target, no input,
+/// and no key.
 #[inline]
 pub(crate) fn common_pitch<'py>(
     targets: &[&Option<Target<'py>>],
@@ -58,13 +60,14 @@ pub(crate) struct Outcome<'py> {
     array: Array<'py>,
     /// What the engine writes.
     pub(crate) buffer: Buffer,
-    /// The array of that buffer if it is another one, and the dimension of the result that is its last if that is another one.
+    /// The array of that buffer if it is another one, and the dimension of the result that is its last if
+    /// that is another one.
     temporary: Option<(Array<'py>, Option<usize>)>,
 }
 
 impl<'py> Outcome<'py> {
-    /// Allocates what is missing for elements of `dtype`. `ahead` is for those that the engine leaves as they are. It reads `inputs` and `keys`
-    /// meanwhile.
+    /// Allocates what is missing for elements of `dtype`. `ahead` is for those that the engine leaves as they
+    /// are. It reads `inputs` and `keys` meanwhile.
     #[inline]
     pub(crate) fn prepare(
         inputs: &Inputs<'_, 'py>,

@@ -1,4 +1,5 @@
-//! What `python -m cluster_topk` asks. It needs no framework: buffers are bytes, which the library copies to the GPU and back.
+//! What `python -m cluster_topk` asks. It needs no framework: buffers are bytes, which the library copies to
+//! the GPU and back.
 
 use crate::argument::{Argument, Object};
 use crate::dtype::{self, with_type};
@@ -55,7 +56,8 @@ pub(crate) struct Case {
 /// The kernel or the method, the bytes of the values, and the indices.
 type Answer = (String, Vec<u8>, Vec<i32>);
 
-/// Selects on a GPU, or on the CPU engine. Returns `None` if the `family` that is forced does not serve the case.
+/// Selects on a GPU, or on the CPU engine. Returns `None` if the `family` that is forced does not serve the
+/// case.
 #[pyfunction]
 pub(crate) fn trial(
     case: &Object<'_>,

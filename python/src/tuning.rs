@@ -41,7 +41,8 @@ fn raised(origin: &str, error: &TableError) -> PyErr {
     }
 }
 
-/// Adds the winner of a report to a file, which is made if it is missing. All engines then follow that file, with what other processes have added.
+/// Adds the winner of a report to a file, which is made if it is missing. All engines then follow that file,
+/// with what other processes have added.
 #[pyfunction]
 pub(crate) fn follow_table(py: Python<'_>, path: PathBuf, report: Option<&Report>) -> PyResult<()> {
     without_panic(|| {

@@ -15,8 +15,8 @@ use fault::At;
 
 /// Checks the outputs of `request` over `keys`; they held [`canary`] values before.
 ///
-/// Answers the selected items of each segment in the order they were written. Where neither an index nor a value tells which of
-/// several identical items was written, one of them that fits is named.
+/// Answers the selected items of each segment in the order they were written. Where neither an index nor a
+/// value tells which of several identical items was written, one of them that fits is named.
 ///
 /// # Errors
 ///
@@ -29,7 +29,8 @@ pub fn check<K: TestKey>(
     check_layout(request, &Layout::of(request, keys.len()), keys, out)
 }
 
-/// [`check`] for segments that lie elsewhere than the request says: where its numbers are wrong and an engine clamps them.
+/// [`check`] for segments that lie elsewhere than the request says: where its numbers are wrong and an engine
+/// clamps them.
 ///
 /// # Errors
 ///

@@ -1,6 +1,7 @@
 //! One small call of each kind, for code that is written against the trait `Job`.
 
-/// Has `$serve` run each call and return the segments, length and `k` of its plan, and checks the outputs. `$upload` and `$download` copy buffers.
+/// Has `$serve` run each call and return the segments, length and `k` of its plan, and checks the outputs.
+/// `$upload` and `$download` copy buffers.
 #[macro_export]
 macro_rules! every_job {
     ($env:expr, $serve:expr, $upload:expr, $download:expr) => {{
@@ -8,7 +9,7 @@ macro_rules! every_job {
         use cluster_topk::merging::{Accumulator, Lists, merge};
         use cluster_topk::routing::GroupedRouter;
         use cluster_topk::sampling::{Draw, filter_logits, sample};
-        let keys = $upload(&[0.1f32, 0.9, 0.4, /**/ 0.7, 0.2, 0.8][..]);
+        let keys = $upload(&[0.1f32, 0.9, 0.4, /*  */ 0.7, 0.2, 0.8][..]);
         let rows = cluster_topk::Segments::rows(&keys, 2, 3);
         let (mut best, mut indices) = ($upload(&[0f32; 2][..]), $upload(&[0u32; 2][..]));
         let (mut tokens, mut ids) = ($upload(&[0i32; 2][..]), $upload(&[0i64; 2][..]));

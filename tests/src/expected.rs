@@ -1,6 +1,8 @@
-//! The answer over one segment of millions of keys: the k-th by `select_nth_unstable`, then one look at each key.
+//! The answer over one segment of millions of keys: the k-th by `select_nth_unstable`, then one look at each
+//! key.
 //!
-//! The [`oracle`](crate::oracle) sorts, which takes seconds here; this is compared with it over short segments.
+//! The [`oracle`](crate::oracle) sorts, which takes seconds here; this is compared with it over short
+//! segments.
 
 use crate::key::TestKey;
 use crate::oracle::best_first;
@@ -47,7 +49,8 @@ impl<K: TestKey> Expected<K> {
         set
     }
 
-    /// Checks unsorted items, each an index and the key written beside it, under `pair`: the set, and the keys bit for bit.
+    /// Checks unsorted items, each an index and the key written beside it, under `pair`: the set, and the
+    /// keys bit for bit.
     ///
     /// # Errors
     ///
@@ -94,7 +97,8 @@ mod tests {
     const PAIRS: [Pair; 5] =
         [Pair::NotGuaranteed, Pair::RunToRun, Pair::GpuToGpu, Pair::Smaller, Pair::Larger];
 
-    /// The oracle's selected items pass; with one of them replaced, repeated, left out or of other bits they do not.
+    /// The oracle's selected items pass; with one of them replaced, repeated, left out or of other bits they
+    /// do not.
     #[test]
     fn agrees_with_the_oracle_and_finds_faults() {
         let mut pinned = 0;

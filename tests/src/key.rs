@@ -29,8 +29,8 @@ pub trait TestKey: cluster_topk::Key + Default {
     /// The order that the contract promises.
     fn order(self, other: Self) -> Ordering;
 
-    // What follows belongs to other modules. It is here so that it is compiled once for each key type, with this crate, and not again
-    // with every test program.
+    // What follows belongs to other modules. It is here so that it is compiled once for each key type, with
+    // this crate, and not again with every test program.
 
     /// [`generators::keys`].
     fn keys(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<Self>;
@@ -171,7 +171,8 @@ test_keys! {
     f64, u64, true, Data, |x| x.to_bits(), |b| f64::from_bits(b), |l, r| f64_merged(l).total_cmp(&f64_merged(r));
 }
 
-/// Runs a macro once per key type: `each_key_type!(m)` expands to `m!(u8 u8); m!(i8 i8); …`, a name and a type each.
+/// Runs a macro once per key type: `each_key_type!(m)` expands to `m!(u8 u8); m!(i8 i8); …`, a name and a
+/// type each.
 #[macro_export]
 macro_rules! each_key_type {
     ($m:ident) => {

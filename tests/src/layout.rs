@@ -73,7 +73,8 @@ pub const fn mix(x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// The value that travels with element `element`: its low four bytes name the element, the rest is a hash of it.
+/// The value that travels with element `element`: its low four bytes name the element, the rest is a hash of
+/// it.
 #[must_use]
 pub fn value_of(element: usize, width: usize) -> u128 {
     let low = u128::from((element as u32).wrapping_mul(0x9E37_79B1));

@@ -1,9 +1,10 @@
-//! Test support: an independent oracle, the checks, generators, and the matrix of requests that every engine must serve.
+//! Test support: an independent oracle, the checks, generators, and the matrix of requests that every engine
+//! must serve.
 //!
 //! A test describes a [`Request`](request::Request) as plain data and hands it, with host buffers, to a
-//! [`Runner`](runner::Runner). The CPU runner turns it into the typed call a user would write; another engine plugs into
-//! the same matrix by implementing the same trait. What comes back is judged by [`check`], which knows the request, the
-//! inputs and the [`oracle`], and nothing of the library.
+//! [`Runner`](runner::Runner). The CPU runner turns it into the typed call a user would write; another engine
+//! plugs into the same matrix by implementing the same trait. What comes back is judged by [`check`], which
+//! knows the request, the inputs and the [`oracle`], and nothing of the library.
 
 pub mod check;
 pub mod cover;
@@ -23,7 +24,8 @@ pub mod runner;
 pub mod sampling;
 pub mod worked_example;
 
-// The Rust code of the pages in `docs/` runs from here, since the package `cluster-topk` does not contain them.
+// The Rust code of the pages in `docs/` runs from here, since the package `cluster-topk` does not contain
+// them.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guide.md")]
 struct Guide;

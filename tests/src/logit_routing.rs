@@ -53,7 +53,8 @@ impl Case {
             pick(random, &[-f32::NAN, f32::INFINITY]),
             pick(random, &[f32::NAN, 1.0 / 65536.0]),
         ];
-        // Scores that are not finite give weights that are no numbers. The cases of `routing` have such scores.
+        // Scores that are not finite give weights that are no numbers. The cases of `routing` have such
+        // scores.
         let special = special.map(|logit| match activation {
             Activation::Identity if !logit.is_finite() => -0.0,
             Activation::SqrtSoftplus if logit == f32::INFINITY => 8.0,
@@ -76,7 +77,8 @@ impl Case {
         }
     }
 
-    /// Logits whose scores are tiny or below all of `f32`, each with its two experts. For [`check`](Self::check) such scores are all close.
+    /// Logits whose scores are tiny or below all of `f32`, each with its two experts. For
+    /// [`check`](Self::check) such scores are all close.
     #[must_use]
     pub fn of_faint_scores() -> Vec<(Self, [i32; 2])> {
         let mut cases = Vec::new();
@@ -153,7 +155,8 @@ impl Case {
         logits.iter().map(|logit| if sum == 0.0 { 0.0 } else { term(logit) / sum }).collect()
     }
 
-    /// Checks experts and weights against full sorts in `f64`, and returns for how many tokens rounding leaves no doubt about the groups.
+    /// Checks experts and weights against full sorts in `f64`, and returns for how many tokens rounding
+    /// leaves no doubt about the groups.
     ///
     /// # Panics
     ///

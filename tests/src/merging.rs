@@ -92,7 +92,8 @@ impl Case {
         self.best(0..self.ids.len(), id)
     }
 
-    /// Ids with −1 for the columns that do not count, and flags for a mask. If that `has_a_share`, it excludes every other one of them instead.
+    /// Ids with −1 for the columns that do not count, and flags for a mask. If that `has_a_share`, it
+    /// excludes every other one of them instead.
     #[must_use]
     pub fn with_empty_places(&self, has_a_share: bool) -> (Vec<i64>, Vec<bool>) {
         let place = |column: usize| match self.allowed[column] {

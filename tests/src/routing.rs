@@ -43,7 +43,8 @@ impl Case {
         Self { router, tokens, scores, bias, weight_sum }
     }
 
-    /// A bias selects the first two of four experts. Their scores are 0, cancel each other, or are as small as can be; with the weights that they get.
+    /// A bias selects the first two of four experts. Their scores are 0, cancel each other, or are as small
+    /// as can be; with the weights that they get.
     #[must_use]
     pub fn of_vanishing_sums() -> (Self, [f32; 6]) {
         let router = GroupedRouter { experts: 4, groups: 1, best_groups: 1, k: 2 };

@@ -36,7 +36,8 @@ pub fn bits_of<K: Logit>(logits: &[K]) -> Vec<u32> {
 }
 
 impl Case {
-    /// Rows of `length` logits, of which many are equal; now and then some that are not finite. The first row has the largest `k`.
+    /// Rows of `length` logits, of which many are equal; now and then some that are not finite. The first row
+    /// has the largest `k`.
     #[must_use]
     pub fn random(seed: u64, rows: usize, length: usize, max_k: usize) -> Self {
         let random = &mut rng(seed);
@@ -117,7 +118,8 @@ impl Case {
         self
     }
 
-    /// The same without the survivors, and what it should give if this gives `drawn`. A large bound of `k` then sorts nothing.
+    /// The same without the survivors, and what it should give if this gives `drawn`. A large bound of `k`
+    /// then sorts nothing.
     #[must_use]
     pub fn without_survivors(&self, drawn: Drawn) -> (Self, Drawn) {
         let unwritten = self.unwritten();
@@ -218,7 +220,8 @@ impl Case {
         })
     }
 
-    /// What the CPU engine makes of logits of type `K`, with their gaps. In place and into a copy it must make the same.
+    /// What the CPU engine makes of logits of type `K`, with their gaps. In place and into a copy it must
+    /// make the same.
     #[must_use]
     pub fn filtered_on_cpu<K: Logit>(&self, convert: fn(f32) -> K, keeps_ties: bool) -> Vec<u32> {
         let (logits, pitch) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.length + 1);

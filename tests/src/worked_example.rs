@@ -7,7 +7,8 @@ pub const KEYS: [i32; 6] = [10, 8, 8, 8, 6, 5];
 /// The number of items that are selected from it.
 pub const K: usize = 3;
 
-/// Checks the `selected`, in the order in which they were written, against the row and the column of `requirement`.
+/// Checks the `selected`, in the order in which they were written, against the row and the column of
+/// `requirement`.
 ///
 /// # Panics
 ///

@@ -1,16 +1,18 @@
 //! What must not compile, and what the compiler says instead.
 //!
-//! Every file under `tests/fail/<topic>/` holds one mistake, and the `.stderr` beside it the message it gets. The files
-//! are found by walking the directory, so a new one needs no registration; a new topic needs a line in [`TOPICS`], and a
-//! test compares that list with the directory. The files under `tests/pass/` must compile and run.
+//! Every file under `tests/fail/<topic>/` holds one mistake, and the `.stderr` beside it the message it gets.
+//! The files are found by walking the directory, so a new one needs no registration; a new topic needs a line
+//! in [`TOPICS`], and a test compares that list with the directory. The files under `tests/pass/` must
+//! compile and run.
 //!
 //! # Which mistakes `cargo check` finds
 //!
-//! A trait bound is checked wherever types are. A `const` assertion inside a generic function is evaluated when code is
-//! generated for it, so `cargo check` passes over it, and in code that nothing calls even a build does. trybuild runs
-//! `cargo check` unless its set holds a passing case: the set of the assertions holds one. [`TOPICS`] says which topic is of which
-//! kind, and a test compares that with the messages. A `const` item of the caller's own, such as
-//! `const ROW: StaticBounds<0, 4096> = StaticBounds::new();`, is evaluated by `cargo check` too.
+//! A trait bound is checked wherever types are. A `const` assertion inside a generic function is evaluated
+//! when code is generated for it, so `cargo check` passes over it, and in code that nothing calls even a
+//! build does. trybuild runs `cargo check` unless its set holds a passing case: the set of the assertions
+//! holds one. [`TOPICS`] says which topic is of which kind, and a test compares that with the messages. A
+//! `const` item of the caller's own, such as `const ROW: StaticBounds<0, 4096> = StaticBounds::new();`, is
+//! evaluated by `cargo check` too.
 //!
 //! # Running, and accepting new messages
 //!
@@ -20,12 +22,13 @@
 //! TRYBUILD=overwrite cargo test -p cluster-topk-ui-tests                   # accept what the compiler says now
 //! ```
 //!
-//! Keep `trybuild=pass/` in a filter: without a passing case trybuild only checks, and the assertions stay silent. Read
-//! the differences before committing them: a message is right when a reader learns from it what to write.
+//! Keep `trybuild=pass/` in a filter: without a passing case trybuild only checks, and the assertions stay
+//! silent. Read the differences before committing them: a message is right when a reader learns from it what
+//! to write.
 //!
-//! Messages differ between compilers, so the pinned ones belong to the compiler that `tests/COMPILER` names; accepting
-//! new ones renames it. On any other compiler the exact comparison is skipped, which is printed, and what remains is
-//! checked: every mistake is rejected, and the advice of its topic is in the message.
+//! Messages differ between compilers, so the pinned ones belong to the compiler that `tests/COMPILER` names;
+//! accepting new ones renames it. On any other compiler the exact comparison is skipped, which is printed,
+//! and what remains is checked: every mistake is rejected, and the advice of its topic is in the message.
 
 /// How the compiler finds a mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -27,8 +27,9 @@ fn files(root: &Path, topic: &Topic, extension: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Says what is wrong with a message: nothing is an error, one is found in another way than the topic's, or the advice is
-/// missing. (One fault may be two errors: the call and the request that it returns want the same bound.)
+/// Says what is wrong with a message: nothing is an error, one is found in another way than the topic's, or
+/// the advice is missing. (One fault may be two errors: the call and the request that it returns want the
+/// same bound.)
 fn objection(topic: &Topic, message: &str) -> Option<String> {
     let mut errors = message.lines().filter(|line| line.starts_with("error")).peekable();
     if errors.peek().is_none() {
@@ -101,7 +102,8 @@ fn mistakes_do_not_compile_and_their_messages_are_as_pinned() {
     }
 }
 
-/// Two sets. Mistakes that `cargo check` finds are checked in one call; beside the others, a passing case makes trybuild generate code.
+/// Two sets. Mistakes that `cargo check` finds are checked in one call; beside the others, a passing case
+/// makes trybuild generate code.
 fn run_trybuild(root: &Path) {
     for generates_code in [false, true] {
         let cases = trybuild::TestCases::new();
@@ -114,7 +116,8 @@ fn run_trybuild(root: &Path) {
     }
 }
 
-/// Runs copies of the mistakes without pinned messages, lets trybuild write what it gets, and looks for the advice.
+/// Runs copies of the mistakes without pinned messages, lets trybuild write what it gets, and looks for the
+/// advice.
 fn on_another_compiler() {
     let root = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("fail");
     let _absent_at_first = fs::remove_dir_all(&root);

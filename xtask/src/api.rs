@@ -1,6 +1,7 @@
 //! `api`: what a program could use in a release is still there.
 //!
-//! The crate public-api lists every item with its signature. `ci/released-api.txt` holds these lists of all releases, and each line must still be listed.
+//! The crate public-api lists every item with its signature. `ci/released-api.txt` holds these lists of all
+//! releases, and each line must still be listed.
 
 use crate::{process, workspace};
 use anyhow::{Context, Result, bail};
@@ -44,7 +45,8 @@ pub(crate) fn run(arguments: &Api) -> Result<()> {
     Ok(())
 }
 
-/// A line and the bounds behind its `where`, whose order means nothing: for auto traits it is that of private fields.
+/// A line and the bounds behind its `where`, whose order means nothing: for auto traits it is that of private
+/// fields.
 fn with_sorted_bounds(line: &str) -> (&str, Vec<&str>) {
     let (head, bounds) = line.split_once(" where ").unwrap_or((line, ""));
     let mut bounds: Vec<_> = bounds.split(", ").collect();
@@ -55,7 +57,8 @@ fn with_sorted_bounds(line: &str) -> (&str, Vec<&str>) {
 fn compare(released: &str, today: &BTreeSet<String>) -> Result<()> {
     let sorted: BTreeSet<_> = today.iter().map(|line| with_sorted_bounds(line)).collect();
     let is_there = |line: &str| sorted.contains(&with_sorted_bounds(line));
-    // The deferred forms take any `Number`, which every `Integer` is, and their methods for integers say so themselves.
+    // The deferred forms take any `Number`, which every `Integer` is, and their methods for integers say so
+    // themselves.
     let is_widened = |line: &str| {
         line.contains("Deferred")
             && (is_there(&line.replace("Integer,", "Number,"))
@@ -87,7 +90,8 @@ fn compare(released: &str, today: &BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-/// The lines of all crates that the promise covers. A type of an internal module counts if the library's API names it.
+/// The lines of all crates that the promise covers. A type of an internal module counts if the library's API
+/// names it.
 fn covered(checkout: &Path) -> Result<BTreeSet<String>> {
     let paths = Regex::new(r"\b(?:[a-z_][a-z0-9_]*::)+([A-Z]\w*)")?;
     let mut lines = BTreeSet::new();

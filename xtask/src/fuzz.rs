@@ -13,7 +13,8 @@ pub(crate) struct Fuzz {
     /// The first seed. `--from SEED --cases 1` replays a failure.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Only the calls of an indexer: rows of up to 1 Mi keys, mixed lengths, page tables, and keys that mislead.
+    /// Only the calls of an indexer: rows of up to 1 Mi keys, mixed lengths, page tables, and keys that
+    /// mislead.
     #[arg(long)]
     indexer: bool,
 }

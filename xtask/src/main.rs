@@ -35,9 +35,11 @@ enum Command {
     /// The device code: build it to PTX, check it with ptxas.
     #[command(subcommand)]
     Device(device::Command),
-    /// Check random calls against the oracle, on the emulated driver. A failure is shrunk, and names its seed.
+    /// Check random calls against the oracle, on the emulated driver. A failure is shrunk, and names its
+    /// seed.
     Fuzz(fuzz::Fuzz),
-    /// Build the GPU tests, the GPU benchmark and an example, and gather them in a folder that runs on a machine without Rust.
+    /// Build the GPU tests, the GPU benchmark and an example, and gather them in a folder that runs on a
+    /// machine without Rust.
     Gather(gather::Gather),
     /// Run mutation tests on validation and planning. Takes an hour.
     Mutants(mutants::Mutants),
@@ -48,9 +50,11 @@ enum Command {
     Plan(plan::Command),
     /// Plot the measurements in a CSV file.
     Plot(plot::Plot),
-    /// Turn what `run-gpu.sh --release` has measured into the goals' figures, the tables, the pictures and the cost model.
+    /// Turn what `run-gpu.sh --release` has measured into the goals' figures, the tables, the pictures and
+    /// the cost model.
     Results(results::Results),
-    /// Build the GPU benchmark with other block sizes, occupancies or chunk sizes, to compare them in one run.
+    /// Build the GPU benchmark with other block sizes, occupancies or chunk sizes, to compare them in one
+    /// run.
     Sweep(sweep::Sweep),
     /// Write the documentation's tables of GPU times from the files in `benches/results`.
     Tables(tables::Tables),

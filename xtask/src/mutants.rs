@@ -1,7 +1,8 @@
-//! `mutants`: whether the tests notice faults in what decides: validation, planning, the contract of host and device.
+//! `mutants`: whether the tests notice faults in what decides: validation, planning, the contract of host and
+//! device.
 //!
-//! cargo-mutants changes one expression after the other, and each time a test has to fail. What survives with a good reason is
-//! listed in `.cargo/mutants.toml`.
+//! cargo-mutants changes one expression after the other, and each time a test has to fail. What survives with
+//! a good reason is listed in `.cargo/mutants.toml`.
 
 use crate::{process, workspace};
 use anyhow::{Context, Result, bail};
@@ -13,8 +14,8 @@ pub(crate) struct Mutants {
     suite: Option<String>,
 }
 
-/// Files, and the tests that are there for them. No others run: a run takes an hour instead of a day, and a file's own tests have to
-/// notice.
+/// Files, and the tests that are there for them. No others run: a run takes an hour instead of a day, and a
+/// file's own tests have to notice.
 struct Suite {
     name: &'static str,
     files: &'static [&'static str],

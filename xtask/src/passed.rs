@@ -1,21 +1,25 @@
-//! Which kernel modules have passed the tests on a GPU: those that a test has loaded, unless a test that reaches them has failed or has not ended.
+//! Which kernel modules have passed the tests on a GPU: those that a test has loaded, unless a test that
+//! reaches them has failed or has not ended.
 //!
-//! A run leaves a line `VERDICT GROUP MODULE…` for each group of tests, and one for each test that has failed. What a group reaches that has not
-//! ended is known from the last run in which it did. Without such a run it may reach anything.
+//! A run leaves a line `VERDICT GROUP MODULE…` for each group of tests, and one for each test that has
+//! failed. What a group reaches that has not ended is known from the last run in which it did. Without such a
+//! run it may reach anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The files of `benches/results` that say so.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// For each run, the newest first: a comment that names it, and the lines of `sha256sum` for the modules that it has passed.
+    /// For each run, the newest first: a comment that names it, and the lines of `sha256sum` for the modules
+    /// that it has passed.
     pub(crate) passed: String,
     /// A line `GROUP MODULE…` for each group.
     pub(crate) reached: String,
 }
 
 impl Record {
-    /// The record after a run. `tested` has a comment that names it and the lines of `sha256sum` for all its modules, and `verdicts` its lines.
+    /// The record after a run. `tested` has a comment that names it and the lines of `sha256sum` for all its
+    /// modules, and `verdicts` its lines.
     pub(crate) fn after(&self, tested: &str, verdicts: &str) -> Self {
         let lines = self.reached.lines().map(|line| line.split_once(' ').unwrap_or((line, "")));
         let mut reached: BTreeMap<&str, BTreeSet<&str>> =

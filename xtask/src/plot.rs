@@ -1,4 +1,5 @@
-//! Pictures of measurements. A program of the benchmarks draws them, so that this one compiles without the crate that it takes.
+//! Pictures of measurements. A program of the benchmarks draws them, so that this one compiles without the
+//! crate that it takes.
 
 use crate::process;
 use anyhow::Result;

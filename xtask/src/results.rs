@@ -1,4 +1,5 @@
-//! From what `run-gpu.sh --release` has packed to the goals' figures, the documentation's tables and pictures, and the cost model.
+//! From what `run-gpu.sh --release` has packed to the goals' figures, the documentation's tables and
+//! pictures, and the cost model.
 
 use crate::passed::Record;
 use crate::{plan, plot, process, tables, workspace};
@@ -74,8 +75,9 @@ pub(crate) fn run(arguments: &Results) -> Result<()> {
     documented
 }
 
-/// The measurements of the cost model after a run that may have been cut. It replaces all launches of each call that it has, since times of two runs
-/// must not compete. The other calls stay, so the model is never fitted to fewer; they come first, where the next run begins.
+/// The measurements of the cost model after a run that may have been cut. It replaces all launches of each
+/// call that it has, since times of two runs must not compete. The other calls stay, so the model is never
+/// fitted to fewer; they come first, where the next run begins.
 fn merged(old: &str, new: &str) -> String {
     /// The outputs, the options, and all between the name and the time.
     fn call(row: &str) -> Option<[&str; 3]> {

@@ -1,6 +1,7 @@
 //! A build of the GPU benchmark for each of several policy points.
 //!
-//! Block sizes are compiled into the kernels and into the planner. So each point is built in a copy of the sources with other constants.
+//! Block sizes are compiled into the kernels and into the planner. So each point is built in a copy of the
+//! sources with other constants.
 
 use crate::{gather, process, workspace};
 use anyhow::{Context, Result, ensure};
@@ -11,8 +12,8 @@ use std::process::Command;
 
 #[derive(Args)]
 pub(crate) struct Sweep {
-    /// The points, such as `sampled_cluster_threads=256,sampled_cluster_blocks=4`: constants of `abi/src/policy/tunables.rs` with other values. Each takes about
-    /// three minutes on two cores.
+    /// The points, such as `sampled_cluster_threads=256,sampled_cluster_blocks=4`: constants of
+    /// `abi/src/policy/tunables.rs` with other values. Each takes about three minutes on two cores.
     #[arg(required = true)]
     points: Vec<String>,
     /// The folder that gets a program for each point. Those of an earlier sweep are removed.
@@ -66,7 +67,8 @@ fn with_point(original: &str, point: &str) -> Result<String> {
     })
 }
 
-/// Replaces what `copy` holds by the files that git does not ignore. What was built there stays, to be used again.
+/// Replaces what `copy` holds by the files that git does not ignore. What was built there stays, to be used
+/// again.
 fn copy_sources(copy: &Path) -> Result<()> {
     fs::create_dir_all(copy)?;
     for entry in fs::read_dir(copy)? {

@@ -1,4 +1,5 @@
-//! The documentation's tables of GPU times. A program of the benchmarks writes them, since these know the files of measurements.
+//! The documentation's tables of GPU times. A program of the benchmarks writes them, since these know the
+//! files of measurements.
 
 use crate::process;
 use anyhow::Result;

@@ -16,8 +16,8 @@ impl Direction {
 
     /// All ones for [`Largest`](Self::Largest), 0 for [`Smallest`](Self::Smallest).
     ///
-    /// The exclusive or of two ordered keys with this mask compares "best first": the smaller result is selected
-    /// first. Its low bits are the bucket reversal of a radix pass.
+    /// The exclusive or of two ordered keys with this mask compares "best first": the smaller result is
+    /// selected first. Its low bits are the bucket reversal of a radix pass.
     #[must_use]
     pub const fn mask(self) -> u64 {
         match self {

@@ -63,7 +63,8 @@ pub enum KeyKind {
     Unsigned = 0,
     /// A two's complement integer.
     Signed = 1,
-    /// A sign-magnitude float: any format whose topmost bit is the sign and whose magnitude grows with the rest.
+    /// A sign-magnitude float: any format whose topmost bit is the sign and whose magnitude grows with the
+    /// rest.
     Float = 2,
 }
 

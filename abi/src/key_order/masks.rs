@@ -1,7 +1,7 @@
 /// The run-time masks of the order-preserving map, for keys whose bits are held in a `U`.
 ///
-/// [`KeyType::masks`](super::KeyType::masks) gives them in 64 bits, as the kernel parameter block carries them; a kernel
-/// [narrows](KeyMasks::narrowed) them to its own width once.
+/// [`KeyType::masks`](super::KeyType::masks) gives them in 64 bits, as the kernel parameter block carries
+/// them; a kernel [narrows](KeyMasks::narrowed) them to its own width once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct KeyMasks<U> {

@@ -1,9 +1,10 @@
 //! The order of keys, as unsigned bits.
 //!
-//! Integers are ordered numerically. Floats follow the IEEE 754 total order, except that −0.0 and +0.0 are equal:
-//! −NaN < −∞ < … < −0.0 = +0.0 < … < +∞ < +NaN, where NaNs are told apart by their bits alone.
+//! Integers are ordered numerically. Floats follow the IEEE 754 total order, except that −0.0 and +0.0 are
+//! equal: −NaN < −∞ < … < −0.0 = +0.0 < … < +∞ < +NaN, where NaNs are told apart by their bits alone.
 //!
-//! One map turns the bits `x` of any key of `w` bits into an unsigned integer of the same width and the same order:
+//! One map turns the bits `x` of any key of `w` bits into an unsigned integer of the same width and the same
+//! order:
 //!
 //! ```text
 //! y = (x == negative_zero) ? 0 : x
@@ -16,9 +17,9 @@
 //! | signed | 0 | sign bit | 0 (no change) |
 //! | float | all ones | sign bit | sign bit |
 //!
-//! The [masks](KeyMasks) are run-time values, so one kernel per key *width* serves every key type of that width. A
-//! direction never changes the map: it inverts the *ordered* bits, in which −0.0 and +0.0 are one value already. Were the key's own
-//! bits inverted, the two zeros would not be merged.
+//! The [masks](KeyMasks) are run-time values, so one kernel per key *width* serves every key type of that
+//! width. A direction never changes the map: it inverts the *ordered* bits, in which −0.0 and +0.0 are one
+//! value already. Were the key's own bits inverted, the two zeros would not be merged.
 
 mod direction;
 mod key_bits;

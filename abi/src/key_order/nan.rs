@@ -11,7 +11,8 @@ pub enum NanOrder {
     Largest = 1,
     /// All below −∞.
     Smallest = 2,
-    /// All worse than any other key, whichever end is selected: a NaN is selected only where no other key is left.
+    /// All worse than any other key, whichever end is selected: a NaN is selected only where no other key is
+    /// left.
     Last = 3,
 }
 
@@ -21,8 +22,8 @@ impl NanOrder {
 
     /// What is added to an ordered key, modulo the width of the key, so that NaNs stand where they should.
     ///
-    /// Positive NaNs are the greatest ordered keys, and negative ones, of which there are as many, the least. So the sum moves the NaNs of one sign
-    /// to the other end, and leaves the order of all others.
+    /// Positive NaNs are the greatest ordered keys, and negative ones, of which there are as many, the least.
+    /// So the sum moves the NaNs of one sign to the other end, and leaves the order of all others.
     #[must_use]
     pub const fn shift(self, key_type: KeyType, direction: Direction) -> u64 {
         let nans = key_type.nans_of_a_sign();
@@ -34,14 +35,16 @@ impl NanOrder {
     }
 }
 
-/// The order of a call, as unsigned *ranks* of the key's width: the best key has the least. Every engine and kernel takes the place of NaNs from here.
+/// The order of a call, as unsigned *ranks* of the key's width: the best key has the least. Every engine and
+/// kernel takes the place of NaNs from here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ranking {
     /// The type of the keys.
     pub key_type: KeyType,
     /// Which end is the best.
     pub direction: Direction,
-    /// What is added to an ordered key after the direction has inverted it, modulo the width, to give its rank.
+    /// What is added to an ordered key after the direction has inverted it, modulo the width, to give its
+    /// rank.
     pub shift: u64,
 }
 
@@ -54,9 +57,11 @@ impl Ranking {
         Self { key_type, direction, shift: shift & key_type.width().mask() }
     }
 
-    /// The rank of zero in *offset binary*, where a key lies as far from zero as its magnitude says, and both zeros of a float are one.
+    /// The rank of zero in *offset binary*, where a key lies as far from zero as its magnitude says, and both
+    /// zeros of a float are one.
     ///
-    /// That leaves floats one rank unused. It must lie at the end that the moved NaNs do not wrap around, or one of them would stay behind.
+    /// That leaves floats one rank unused. It must lie at the end that the moved NaNs do not wrap around, or
+    /// one of them would stay behind.
     #[must_use]
     pub const fn zero(self) -> u64 {
         let mask = self.key_type.width().mask();

@@ -4,8 +4,8 @@ use crate::policy::ClusterPolicy;
 
 /// Where each part of the fixed region lies, in bytes from the first byte of dynamic shared memory.
 ///
-/// Every block of a cluster has the same one, so that a peer's part is found at the same offset. Parts are ordered by
-/// falling alignment need, so that none is padded.
+/// Every block of a cluster has the same one, so that a peer's part is found at the same offset. Parts are
+/// ordered by falling alignment need, so that none is padded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FixedRegion {
     /// Barriers of the bulk-copy pipeline: two of 8 bytes per stage.
@@ -20,7 +20,8 @@ pub struct FixedRegion {
     pub tail_edge: u32,
     /// One pair of `u32` per warp, for scans over the block, aligned to 16.
     pub scan: u32,
-    /// Indices of candidates: one `u32` for each of [`list_capacity`](ClusterPolicy::list_capacity), aligned to 16.
+    /// Indices of candidates: one `u32` for each of [`list_capacity`](ClusterPolicy::list_capacity), aligned
+    /// to 16.
     pub candidate_indices: u32,
     /// Keys of candidates, beside their indices, aligned to 16.
     pub candidate_keys: u32,
@@ -31,11 +32,12 @@ pub struct FixedRegion {
 }
 
 impl FixedRegion {
-    /// Size of the shared state: 64 bytes of pass result and counters, 8 bytes for each block of the widest cluster, and 32
-    /// bytes that describe the segment and the call.
+    /// Size of the shared state: 64 bytes of pass result and counters, 8 bytes for each block of the widest
+    /// cluster, and 32 bytes that describe the segment and the call.
     pub const STATE_BYTES: u32 = 64 + 8 * MAX_CLUSTER_WIDTH + 32;
 
-    /// Bins of a histogram for keys without a bucket: one, which nobody reads. Counting such a key is faster than branching.
+    /// Bins of a histogram for keys without a bucket: one, which nobody reads. Counting such a key is faster
+    /// than branching.
     pub const DISCARD_BINS: u32 = 1;
 
     /// The region for a valid policy and keys of one width, followed by `scratch_bytes`.

@@ -1,8 +1,8 @@
 //! How many keys fit in the shared memory of a thread block.
 //!
-//! A block of the cluster backend has one budget of dynamic shared memory. Rust has no static shared memory, so what
-//! does not grow with the budget ([`FixedRegion`]: barriers, histogram, edges, state) comes first; the rest is cut into
-//! *stages* of one chunk each:
+//! A block of the cluster backend has one budget of dynamic shared memory. Rust has no static shared memory,
+//! so what does not grow with the budget ([`FixedRegion`]: barriers, histogram, edges, state) comes first;
+//! the rest is cut into *stages* of one chunk each:
 //!
 //! ```text
 //! | fixed region | pad | stage 0 | stage 1 | … | stage m−1 | unused |
@@ -11,9 +11,9 @@
 //! of SMEM_BASE_ALIGN_BYTES
 //! ```
 //!
-//! A stage must be aligned like the global memory that a bulk copy fills it from. The base of the budget promises less,
-//! so the layout allows for the largest pad that any base can make necessary; [`TileGeometry::stages_base`] finds the
-//! actual one.
+//! A stage must be aligned like the global memory that a bulk copy fills it from. The base of the budget
+//! promises less, so the layout allows for the largest pad that any base can make necessary;
+//! [`TileGeometry::stages_base`] finds the actual one.
 //!
 //! All sizes are in bytes and 64-bit, unless a name says keys, chunks or stages.
 
@@ -33,7 +33,8 @@ pub const SMEM_BASE_ALIGN_BYTES: u64 = 16;
 pub struct TileGeometry {
     /// Size of the fixed region.
     pub fixed_bytes: u64,
-    /// Size of a chunk, which is one stage: a positive multiple of [`load_align_bytes`](Self::load_align_bytes).
+    /// Size of a chunk, which is one stage: a positive multiple of
+    /// [`load_align_bytes`](Self::load_align_bytes).
     pub chunk_bytes: u64,
     /// Alignment of a chunk in global memory: a power of two, at least the key width.
     pub load_align_bytes: u64,
@@ -44,8 +45,8 @@ pub struct TileGeometry {
 }
 
 impl TileGeometry {
-    /// The geometry of a valid policy for keys of one width, with `scratch_bytes` more in the fixed region than
-    /// [`FixedRegion`] knows of.
+    /// The geometry of a valid policy for keys of one width, with `scratch_bytes` more in the fixed region
+    /// than [`FixedRegion`] knows of.
     #[must_use]
     pub const fn of(policy: &ClusterPolicy, width: KeyWidth, scratch_bytes: u32) -> Self {
         Self {
@@ -81,12 +82,13 @@ impl TileGeometry {
         arith::round_up(smem_base.saturating_add(self.fixed_bytes), self.stage_align_bytes())
     }
 
-    /// The largest distance from the first byte of dynamic shared memory to stage 0, over every base that is a multiple
-    /// of [`SMEM_BASE_ALIGN_BYTES`].
+    /// The largest distance from the first byte of dynamic shared memory to stage 0, over every base that is
+    /// a multiple of [`SMEM_BASE_ALIGN_BYTES`].
     #[must_use]
     pub const fn worst_case_stages_offset(self) -> u64 {
         let stage_align = self.stage_align_bytes();
-        // Base and offset are multiples of `step`, so a pad to the next stage boundary is at most one step short of it.
+        // Base and offset are multiples of `step`, so a pad to the next stage boundary is at most one step
+        // short of it.
         let step = arith::min(SMEM_BASE_ALIGN_BYTES, stage_align);
         arith::round_up(self.fixed_bytes, step).saturating_add(stage_align.saturating_sub(step))
     }
@@ -102,8 +104,8 @@ impl TileGeometry {
 
     /// The most chunks that a segment of `len` keys has, wherever it starts.
     ///
-    /// That is when it starts on a multiple of the load alignment: any other start moves keys from the chunks to the
-    /// head edge. The tail edge keeps keys off the chunks in any case.
+    /// That is when it starts on a multiple of the load alignment: any other start moves keys from the chunks
+    /// to the head edge. The tail edge keeps keys off the chunks in any case.
     #[must_use]
     pub const fn worst_case_chunks(self, len: u64) -> u64 {
         let bulk = arith::round_down(len.saturating_mul(self.key_bytes), self.load_align_bytes);
@@ -147,8 +149,8 @@ impl SmemBlockTileLayout {
 
     /// The longest segment, in keys, that stays resident in a cluster of `width` blocks wherever it starts.
     ///
-    /// The stages of the cluster, and one key less than a line, which the tail edge takes; a segment that starts inside a
-    /// line could be longer.
+    /// The stages of the cluster, and one key less than a line, which the tail edge takes; a segment that
+    /// starts inside a line could be longer.
     #[must_use]
     pub const fn resident_capacity(self, width: u64) -> u64 {
         let in_stages = self.block_tile_capacity().saturating_mul(arith::max(width, 1));

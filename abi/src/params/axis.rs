@@ -24,8 +24,8 @@ impl Axis {
         outer.wrapping_mul(self.outer_stride).wrapping_add(inner.wrapping_mul(self.inner_stride))
     }
 
-    /// The element of an output that holds item 0 of segment `line`, in an output whose axis has the length `pitch`. The next item lies
-    /// [`inner`](Self::inner) elements further.
+    /// The element of an output that holds item 0 of segment `line`, in an output whose axis has the length
+    /// `pitch`. The next item lies [`inner`](Self::inner) elements further.
     #[must_use]
     #[inline(always)]
     pub const fn first_item(self, line: u64, pitch: u64) -> u64 {

@@ -3,7 +3,8 @@ use crate::logits::{descending, exp, is_possible, ln, number_of};
 
 /// What decides which of a row's candidates survive, and how likely each is.
 ///
-/// Weights are added as integers, [`units`](Self::units). So their sums do not depend on the order of the additions, and all engines draw the same token.
+/// Weights are added as integers, [`units`](Self::units). So their sums do not depend on the order of the
+/// additions, and all engines draw the same token.
 #[derive(Clone, Copy, Debug)]
 pub struct DrawRule {
     /// The logit of the first candidate, which is the largest.
@@ -71,7 +72,8 @@ impl DrawRule {
         is_possible(logit) && (rank == 0 || !is_too_light)
     }
 
-    /// The weight of a candidate in units of 2^−63, rounded down. The longest row loses less than 2^−32 of its probability by that.
+    /// The weight of a candidate in units of 2^−63, rounded down. The longest row loses less than 2^−32 of
+    /// its probability by that.
     #[must_use]
     #[inline(always)]
     pub const fn units(self, logit: f32) -> u64 {
@@ -86,13 +88,15 @@ impl DrawRule {
         if weight < self.min_p { 0 } else { fixed(weight) }
     }
 
-    /// A bucket that does not fall as the logit does. Weights down to e^−22 are spread over the buckets evenly.
+    /// A bucket that does not fall as the logit does. Weights down to e^−22 are spread over the buckets
+    /// evenly.
     #[must_use]
     #[inline(always)]
     pub const fn bucket(self, logit: f32) -> u32 {
         /// A sum with it has an integer in its low bits.
         const ROUNDS: f32 = (1 << 23) as f32;
-        // Lighter ones, which are seldom searched, and NaNs give the last bucket; if the best logit does, so do all others.
+        // Lighter ones, which are seldom searched, and NaNs give the last bucket; if the best logit does, so
+        // do all others.
         let scaled = (self.best - logit) * (Self::BUCKETS as f32 / 22.0 / self.temperature);
         let bucket = (scaled + ROUNDS).to_bits().wrapping_sub(ROUNDS.to_bits());
         if bucket < Self::BUCKETS { bucket } else { Self::BUCKETS - 1 }
@@ -105,10 +109,12 @@ impl DrawRule {
         (descending(logit) as u64) << 32 | token as u64
     }
 
-    /// Draws a token and its log-probability from tokens that are not sorted. Those with [units](Self::admitted_units) have `all`.
+    /// Draws a token and its log-probability from tokens that are not sorted. Those with
+    /// [units](Self::admitted_units) have `all`.
     ///
-    /// Each step is a selection. Imagine the tokens in their order, each as often as the measure says. `find` gives the [place](Self::place) of the one
-    /// that has so many before it, and the units of the tokens before that one.
+    /// Each step is a selection. Imagine the tokens in their order, each as often as the measure says. `find`
+    /// gives the [place](Self::place) of the one that has so many before it, and the units of the tokens
+    /// before that one.
     #[inline(always)]
     pub fn draw_unsorted(
         self,
@@ -129,12 +135,14 @@ impl DrawRule {
         (place as u32, self.log_probability(logit(place), total))
     }
 
-    /// Of admitted candidates with `total` units, one survives unless those before it exceed this. So the first always does.
+    /// Of admitted candidates with `total` units, one survives unless those before it exceed this. So the
+    /// first always does.
     #[must_use]
     #[inline(always)]
     pub const fn nucleus(self, total: Mass) -> Mass {
         if self.top_p < 1.0 {
-            // Both top-p and the weights are rounded. A sum that misses it by no more than that has reached it.
+            // Both top-p and the weights are rounded. A sum that misses it by no more than that has reached
+            // it.
             let fraction = if self.top_p > 0.0 { fixed(self.top_p) << 1 } else { 0 };
             total.share(fraction - (fraction >> 21))
         } else {
@@ -165,14 +173,16 @@ impl DrawRule {
     }
 }
 
-/// `number` × 2^63, rounded down, for a number from +0 to 1. Vector units and most GPUs are slow to convert to 64 bits.
+/// `number` × 2^63, rounded down, for a number from +0 to 1. Vector units and most GPUs are slow to convert
+/// to 64 bits.
 #[inline(always)]
 const fn fixed(number: f32) -> u64 {
     let bits = number.to_bits();
     (((bits << 8 | 1 << 31) as u64) << 32).unbounded_shr(127u32.wrapping_sub(bits >> 23))
 }
 
-/// A sum of up to 2^31 numbers of 64 bits, as the sums of their high and of their low halves. So no addition has a carry.
+/// A sum of up to 2^31 numbers of 64 bits, as the sums of their high and of their low halves. So no addition
+/// has a carry.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mass(pub [u64; 2]);
 
@@ -255,7 +265,8 @@ impl Sums {
     }
 }
 
-/// The counter-based generator Philox4x32-10 of Salmon, Moraes, Dror and Shaw (Parallel random numbers: as easy as 1, 2, 3, 2011).
+/// The counter-based generator Philox4x32-10 of Salmon, Moraes, Dror and Shaw (Parallel random numbers: as
+/// easy as 1, 2, 3, 2011).
 #[inline(always)]
 const fn philox(mut counter: [u32; 4], key: u64) -> [u32; 4] {
     let (mut low, mut high, mut round) = (key as u32, (key >> 32) as u32, 0);
@@ -316,7 +327,8 @@ pub struct DrawParams {
     pub survivors: u64,
     /// Device address of their probabilities, as many `f32`.
     pub probabilities: u64,
-    /// Device address of the drawn tokens' log-probabilities, an `f32` for each row; 0 if they are not wanted.
+    /// Device address of the drawn tokens' log-probabilities, an `f32` for each row; 0 if they are not
+    /// wanted.
     pub log_probabilities: u64,
     /// Whole rows.
     pub vocabulary: Vocabulary,
@@ -347,7 +359,8 @@ impl DrawParams {
     pub const THREADS: u32 = DrawRule::BUCKETS;
     /// Dynamic shared memory at the front: for each of four reductions three `u64` of each warp.
     pub const REDUCTION_BYTES: u32 = 4 * 24 * 32;
-    /// All of it for a draw from unsorted tokens: also four words for each bucket of two histograms, and six `u64` for a target and its bucket.
+    /// All of it for a draw from unsorted tokens: also four words for each bucket of two histograms, and six
+    /// `u64` for a target and its bucket.
     pub const SHARED_BYTES: u32 = Self::REDUCTION_BYTES + 2 * 16 * DrawRule::BUCKETS + 6 * 8;
 }
 

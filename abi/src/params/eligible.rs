@@ -1,17 +1,18 @@
-//! Calls in which not every key may be selected: the eligible keys are collected first, another call selects from
-//! the collected keys, and a last kernel writes the items.
+//! Calls in which not every key may be selected: the eligible keys are collected first, another call selects
+//! from the collected keys, and a last kernel writes the items.
 
 use super::{Axis, KernelParams, TableRows};
 use crate::key_order::Magnitude;
 
 /// Which keys of a segment may be selected.
 ///
-/// The first and the last keys of a segment may be *always selected*, whatever their value and the mask: they are written first, unless items are
-/// written by index.
+/// The first and the last keys of a segment may be *always selected*, whatever their value and the mask: they
+/// are written first, unless items are written by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Eligibility {
-    /// Device address of the mask: bit `i % 32` of word `i / 32` of a segment's row says whether key `i` may be selected. 0 if all may be.
+    /// Device address of the mask: bit `i % 32` of word `i / 32` of a segment's row says whether key `i` may
+    /// be selected. 0 if all may be.
     pub mask: u64,
     /// Its rows. A segment whose row is negative has no mask.
     pub rows: TableRows,
@@ -29,7 +30,8 @@ impl Eligibility {
     /// Every key may be selected.
     pub const ALL: Self = Self { mask: 0, rows: TableRows::SHARED, words: 0, first: 0, last: 0, reserved: 0 };
 
-    /// How many keys at the front and at the end of a segment of `len` keys are always selected. Together at most `len`.
+    /// How many keys at the front and at the end of a segment of `len` keys are always selected. Together at
+    /// most `len`.
     #[must_use]
     #[inline(always)]
     pub const fn ends(self, len: u32) -> (u32, u32) {
@@ -38,7 +40,8 @@ impl Eligibility {
         (first, if self.last < left { self.last } else { left })
     }
 
-    /// The bits of the mask's word `word`, as `bits` has them, that stand for keys from `first` on and below `end`.
+    /// The bits of the mask's word `word`, as `bits` has them, that stand for keys from `first` on and below
+    /// `end`.
     #[must_use]
     #[inline(always)]
     pub const fn within(bits: u32, word: u32, first: u32, end: u32) -> u32 {
@@ -60,12 +63,14 @@ pub struct Collected {
     pub keys: u64,
     /// Device address of their indices, a `u32` beside each key; 0 if each key lies at its index.
     pub indices: u64,
-    /// Device address of a `u64` for each segment, the place of its first key; behind these one for each segment, the place behind its last.
+    /// Device address of a `u64` for each segment, the place of its first key; behind these one for each
+    /// segment, the place behind its last.
     pub spans: u64,
     /// Device address of a `u32` for each segment: how many of the collected keys are to be selected.
     pub ks: u64,
-    /// Keys from the first place of a segment to that of the next. 0 if each segment begins at the place where it does in the key buffer, which is
-    /// for segments that lie one behind the other. If their offsets are wrong and they overlap, they overwrite each other's keys.
+    /// Keys from the first place of a segment to that of the next. 0 if each segment begins at the place
+    /// where it does in the key buffer, which is for segments that lie one behind the other. If their
+    /// offsets are wrong and they overlap, they overwrite each other's keys.
     pub pitch: u64,
 }
 
@@ -86,8 +91,8 @@ pub struct CollectParams {
     pub to: Collected,
     /// What becomes of each key before it is rewritten.
     pub magnitude: Magnitude,
-    /// Device address of a `u32` for each block: the number of eligible keys in its part of the segment. 0 if each block counts the keys before its part
-    /// itself.
+    /// Device address of a `u32` for each block: the number of eligible keys in its part of the segment. 0
+    /// if each block counts the keys before its part itself.
     pub counts: u64,
     /// Blocks for each segment, at least 1. Each takes a part of the segment.
     pub blocks_per_segment: u32,

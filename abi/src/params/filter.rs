@@ -46,9 +46,11 @@ impl FilterRule {
         place | u32::MAX as u64
     }
 
-    /// The last place among tokens that are not sorted. `all` are the sums of the possible ones, or of more than `k` of the best.
+    /// The last place among tokens that are not sorted. `all` are the sums of the possible ones, or of more
+    /// than `k` of the best.
     ///
-    /// `find` is that of [`DrawRule::draw_unsorted`]. `ties_behind` counts the tokens behind a place that have its logit.
+    /// `find` is that of [`DrawRule::draw_unsorted`]. `ties_behind` counts the tokens behind a place that
+    /// have its logit.
     #[inline(always)]
     pub fn last_place(
         self,
@@ -86,7 +88,8 @@ impl FilterRule {
     }
 }
 
-/// Parameters of the kernel that filters logits. A block of [`THREADS`](super::DrawParams::THREADS) threads and [`SHARED_BYTES`](super::DrawParams::SHARED_BYTES) serves a row.
+/// Parameters of the kernel that filters logits. A block of [`THREADS`](super::DrawParams::THREADS) threads
+/// and [`SHARED_BYTES`](super::DrawParams::SHARED_BYTES) serves a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FilterParams {

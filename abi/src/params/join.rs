@@ -1,6 +1,7 @@
 use super::{Eligibility, ScalarSource, ScalarType};
 
-/// Parameters of the kernel `join_lists`, which copies the items that several lists have for a query into one row.
+/// Parameters of the kernel `join_lists`, which copies the items that several lists have for a query into one
+/// row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct JoinParams {
@@ -14,7 +15,8 @@ pub struct JoinParams {
     pub ids: u64,
     /// The id of an empty place in these lists.
     pub no_id: i64,
-    /// Device address of `table_len` `i64` for each query, in which the lists' ids are looked up; 0 if they are not.
+    /// Device address of `table_len` `i64` for each query, in which the lists' ids are looked up; 0 if they
+    /// are not.
     pub table: u64,
     /// See `table`.
     pub table_len: u64,
@@ -22,7 +24,8 @@ pub struct JoinParams {
     pub table_pitch: u64,
     /// Without a table: what is added to the ids of each part.
     pub offsets: ScalarSource,
-    /// Device address of the rows' keys: `held` + `parts` × `length` for each query, which is at most 2^31 − 1.
+    /// Device address of the rows' keys: `held` + `parts` × `length` for each query, which is at most 2^31 −
+    /// 1.
     pub row_keys: u64,
     /// Device address of their ids, as many `i64`.
     pub row_ids: u64,
@@ -51,7 +54,8 @@ impl JoinParams {
     pub const SHARED_BYTES: u32 = 4 * (Self::THREADS / 32);
 }
 
-/// Parameters of the kernel that makes the mask of a chunk with ids, so that no empty place is selected from it.
+/// Parameters of the kernel that makes the mask of a chunk with ids, so that no empty place is selected from
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct MarkParams {

@@ -1,6 +1,7 @@
 use super::{Axis, Collected, KernelParams};
 
-/// Parameters of the kernels `find_kth` and `count_kth`, which write the k-th key of each segment and the numbers of better and of equal keys.
+/// Parameters of the kernels `find_kth` and `count_kth`, which write the k-th key of each segment and the
+/// numbers of better and of equal keys.
 ///
 /// Keys that are selected whatever their value do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,14 +13,16 @@ pub struct KthParams {
     pub axis: Axis,
     /// Where they were collected.
     pub from: Collected,
-    /// Device address of the selected items' places among the collected keys of their segment, a `u32` each, in any order.
+    /// Device address of the selected items' places among the collected keys of their segment, a `u32` each,
+    /// in any order.
     pub selected: u64,
     /// Items from a segment's row there to the next.
     pub selected_pitch: u64,
-    /// Device address of a `u64` for each segment, where the first kernel leaves the ordered key of the k-th for the second.
+    /// Device address of a `u64` for each segment, where the first kernel leaves the ordered key of the k-th
+    /// for the second.
     pub ordered: u64,
-    /// Device address of a `u32` for each block of a first launch of `find_kth`, where it leaves the place of its worst item. A second launch finds the
-    /// k-th among these. 0 in the last launch.
+    /// Device address of a `u32` for each block of a first launch of `find_kth`, where it leaves the place
+    /// of its worst item. A second launch finds the k-th among these. 0 in the last launch.
     pub worst_of_blocks: u64,
     /// Blocks of `count_kth` for each segment, at least 1.
     pub blocks_per_segment: u32,

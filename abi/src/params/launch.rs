@@ -10,16 +10,19 @@ pub struct LaunchParams {
     pub members: u32,
     /// Candidates that the list of a block has room for.
     pub candidates: u32,
-    /// Selected items of a segment that a block has room for, to sort them or to write them from a list; 0 if it does neither.
+    /// Selected items of a segment that a block has room for, to sort them or to write them from a list; 0
+    /// if it does neither.
     pub listed: u32,
     /// Which launch this is, if candidates go through the workspace.
     pub step: Step,
-    /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie a pipelined block's
-    /// [next keys](crate::policy::StageMemory), or the [lists](crate::policy::ClusterLists) of a cluster.
+    /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie a pipelined
+    /// block's [next keys](crate::policy::StageMemory), or the [lists](crate::policy::ClusterLists) of a
+    /// cluster.
     pub selecting_bytes: u32,
     /// Bytes of shared memory of a warp that has a segment to itself, a multiple of 16.
     pub warp_bytes: u32,
-    /// With options: where a block lists the indices of its items in shared memory, behind all else. A warp has them [elsewhere](crate::policy::WarpMemory::list).
+    /// With options: where a block lists the indices of its items in shared memory, behind all else. A warp
+    /// has them [elsewhere](crate::policy::WarpMemory::list).
     pub list: u32,
     /// Cluster radix: the chunks that the shared memory of a block [holds](crate::layout).
     pub stages: u32,

@@ -2,8 +2,8 @@ use super::{KernelParams, ScalarForm, ScalarSource, ScalarType, TableRows};
 
 /// A page table: where each page of a segment lies.
 ///
-/// The table has a row of entries for each segment. Key `i` of a segment is key `i % page_size` of page `i / page_size`, and page `p`
-/// holds the keys from `row[p] * page_size` on.
+/// The table has a row of entries for each segment. Key `i` of a segment is key `i % page_size` of page `i /
+/// page_size`, and page `p` holds the keys from `row[p] * page_size` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PageTable {
@@ -24,7 +24,8 @@ impl PageTable {
     pub const NONE: Self =
         Self { address: 0, rows: TableRows::SHARED, page_size: 0, scalar: ScalarType::U8, reserved: [0; 3] };
 
-    /// The page of the key with index `index`, in a row of `pages` entries, and its place in the page. No entry outside the row is named.
+    /// The page of the key with index `index`, in a row of `pages` entries, and its place in the page. No
+    /// entry outside the row is named.
     #[must_use]
     #[inline(always)]
     pub fn place(pages: u64, page_size: u32, index: i64) -> (u64, u32) {
@@ -36,8 +37,8 @@ impl PageTable {
 
     /// Where the key with index `index` lies, if `entry` gives the entries of its segment's row.
     ///
-    /// An index below 0 counts as 0, and one beyond the last page as a key of that page: no entry outside the row is read. The result wraps
-    /// around where 64 bits do not hold it.
+    /// An index below 0 counts as 0, and one beyond the last page as a key of that page: no entry outside the
+    /// row is read. The result wraps around where 64 bits do not hold it.
     #[must_use]
     #[inline(always)]
     pub fn translate(pages: u64, page_size: u32, index: i64, entry: impl FnOnce(u64) -> i64) -> i64 {

@@ -1,8 +1,9 @@
 //! The kernel parameter block: one call, as a kernel receives it.
 //!
-//! Most kernels take one [`KernelParams`] by value, alone or as the first field of a larger block such as [`OrderParams`]. It holds no array
-//! that a kernel indexes at run time, since such an array is copied to local memory. Device addresses are plain integers, since
-//! neither side may dereference the other's pointers.
+//! Most kernels take one [`KernelParams`] by value, alone or as the first field of a larger block such as
+//! [`OrderParams`]. It holds no array that a kernel indexes at run time, since such an array is copied to
+//! local memory. Device addresses are plain integers, since neither side may dereference the other's
+//! pointers.
 //!
 //! # Where a key lies
 //!
@@ -13,11 +14,12 @@
 //! (offsets[s] + i) * stride                         SegmentForm::Offsets, SegmentForm::Windows
 //! ```
 //!
-//! of the key buffer, and a payload lies at the same element of the value buffer. A batch of fixed-length rows is
-//! `Strided` with an immediate size, a padded batch is `Strided` with a sequence of sizes, a ragged batch is `Offsets`, segments by
-//! begin and end are `Windows`.
+//! of the key buffer, and a payload lies at the same element of the value buffer. A batch of fixed-length
+//! rows is `Strided` with an immediate size, a padded batch is `Strided` with a sequence of sizes, a ragged
+//! batch is `Offsets`, segments by begin and end are `Windows`.
 //!
-//! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output. [`Axis`] describes segments along an axis.
+//! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output. [`Axis`] describes
+//! segments along an axis.
 
 mod axis;
 mod draw;
@@ -69,11 +71,11 @@ use crate::requirement::Contract;
 pub enum SegmentForm {
     /// Rows at a fixed stride; each holds as many keys as [`KernelParams::size`] says.
     Strided = 0,
-    /// Rows one after another; segment `s` holds keys `offsets[s]` to `offsets[s + 1]`, cut to the upper bound of
-    /// [`KernelParams::size`].
+    /// Rows one after another; segment `s` holds keys `offsets[s]` to `offsets[s + 1]`, cut to the upper
+    /// bound of [`KernelParams::size`].
     Offsets = 1,
-    /// Segment `s` holds keys `offsets[s]` to `size[s]`, cut to the upper bound of [`KernelParams::size`]. Segments may overlap, leave gaps
-    /// and come in any order.
+    /// Segment `s` holds keys `offsets[s]` to `size[s]`, cut to the upper bound of [`KernelParams::size`].
+    /// Segments may overlap, leave gaps and come in any order.
     Windows = 2,
 }
 
@@ -83,21 +85,26 @@ pub enum SegmentForm {
 pub struct KernelParams {
     /// Device address of the keys, aligned to the key width.
     pub keys_in: u64,
-    /// Device address of the payloads, of any alignment; 0 unless [`value_kind`](Self::value_kind) is `Payload`.
+    /// Device address of the payloads, of any alignment; 0 unless [`value_kind`](Self::value_kind) is
+    /// `Payload`.
     pub values_in: u64,
     /// Device address of the selected keys, aligned to the key width; 0 without [`Flags::WRITE_KEYS`].
     pub keys_out: u64,
-    /// Device address of the selected keys' payloads, of any alignment, or indices, aligned to their type; 0 for [`ValueKind::None`].
+    /// Device address of the selected keys' payloads, of any alignment, or indices, aligned to their type; 0
+    /// for [`ValueKind::None`].
     pub values_out: u64,
 
-    /// Distance between the output rows of two segments, in elements of each output: at least the most items that a row can get. Nothing
-    /// is written beyond it.
+    /// Distance between the output rows of two segments, in elements of each output: at least the most items
+    /// that a row can get. Nothing is written beyond it.
     pub output_pitch: u64,
-    /// Elements of the key buffer that may be read; where payloads are read, at most the length of their buffer too.
+    /// Elements of the key buffer that may be read; where payloads are read, at most the length of their
+    /// buffer too.
     pub keys_len: u64,
-    /// Distance between the first keys of two segments, in elements of the key buffer; used for [`SegmentForm::Strided`] only.
+    /// Distance between the first keys of two segments, in elements of the key buffer; used for
+    /// [`SegmentForm::Strided`] only.
     pub segment_stride: u64,
-    /// Distance between two keys of a segment, in elements of the key buffer: at least 1. Bulk copies need exactly 1.
+    /// Distance between two keys of a segment, in elements of the key buffer: at least 1. Bulk copies need
+    /// exactly 1.
     pub key_element_stride: u64,
 
     /// Bits of the key that fills the rest of a row, in the low bits; with [`Flags::FILL`].
@@ -111,16 +118,19 @@ pub struct KernelParams {
 
     /// The order-preserving map of the key type, or of its magnitudes, in the low bits.
     pub key_masks: KeyMasks<u64>,
-    /// What is added after that map and the direction, modulo the width of a key: it moves the NaNs of one sign to the other end.
+    /// What is added after that map and the direction, modulo the width of a key: it moves the NaNs of one
+    /// sign to the other end.
     pub key_shift: u64,
 
-    /// Number of keys per segment. For [`SegmentForm::Offsets`] only its bound is used. For [`SegmentForm::Windows`] a sequence of the
-    /// segments' ends, in keys; its bound is still that of the number of keys.
+    /// Number of keys per segment. For [`SegmentForm::Offsets`] only its bound is used. For
+    /// [`SegmentForm::Windows`] a sequence of the segments' ends, in keys; its bound is still that of
+    /// the number of keys.
     pub size: ScalarSource,
     /// Number of items to select per segment.
     pub k: ScalarSource,
-    /// Offsets, in keys: for [`SegmentForm::Offsets`] a non-decreasing sequence of `num_segments + 1` elements, for
-    /// [`SegmentForm::Windows`] the begins of the segments; for [`SegmentForm::Strided`] where each starts in its row, or an immediate 0.
+    /// Offsets, in keys: for [`SegmentForm::Offsets`] a non-decreasing sequence of `num_segments + 1`
+    /// elements, for [`SegmentForm::Windows`] the begins of the segments; for [`SegmentForm::Strided`]
+    /// where each starts in its row, or an immediate 0.
     pub offsets: ScalarSource,
 
     /// Number of segments: at most 2^31 − 1 over the cluster width.
@@ -135,8 +145,8 @@ pub struct KernelParams {
     pub segment_form: SegmentForm,
     /// The type of the keys. Kernels go by [`key_masks`](Self::key_masks); this is for the host.
     pub key_type: KeyType,
-    /// So many adjacent strided rows share an element of the sizes: it is the last one's, and each has a key more than the one before. At least 1. Plain
-    /// selecting kernels ignore it.
+    /// So many adjacent strided rows share an element of the sizes: it is the last one's, and each has a key
+    /// more than the one before. At least 1. Plain selecting kernels ignore it.
     pub next_n: u32,
     /// What the planner has decided.
     pub launch: LaunchParams,
@@ -145,7 +155,8 @@ pub struct KernelParams {
 }
 
 impl KernelParams {
-    /// A call over no segments: everything unset but what follows from the arguments. Start from it and fill in the rest.
+    /// A call over no segments: everything unset but what follows from the arguments. Start from it and fill
+    /// in the rest.
     #[must_use]
     pub const fn empty(key_type: KeyType, direction: Direction, contract: Contract) -> Self {
         Self {
@@ -191,7 +202,8 @@ impl KernelParams {
         self.key_masks = self.key_type.of_magnitudes().masks();
     }
 
-    /// These parameters for a kernel that serves the options itself. If it rewrites the keys, it selects the least of unsigned integers.
+    /// These parameters for a kernel that serves the options itself. If it rewrites the keys, it selects the
+    /// least of unsigned integers.
     #[must_use]
     pub const fn with_options(mut self) -> Self {
         self.flags = self.flags.union(Flags::OPTIONS);

@@ -13,7 +13,8 @@ pub struct Options {
     pub rewrite: Rewrite,
     /// What becomes of the indices.
     pub map: IndexMap,
-    /// Device address of the indices before that, laid out as the others; 0 if they are not asked for, here and below.
+    /// Device address of the indices before that, laid out as the others; 0 if they are not asked for, here
+    /// and below.
     pub raw_indices: u64,
     /// Device address of a `u32` for each segment: the number of its items.
     pub item_counts: u64,
@@ -59,8 +60,9 @@ impl TableRows {
     pub const SHARED: Self = Self { map: ScalarSource::immediate(0), pitch: 0, count: 1 };
 }
 
-/// For calls that skip a key: a map from floats to unsigned integers of their width, of which the least is the best. It moves NaNs to where the call wants them. Since the two zeros
-/// share a value, the greatest is left over for keys that are absent.
+/// For calls that skip a key: a map from floats to unsigned integers of their width, of which the least is
+/// the best. It moves NaNs to where the call wants them. Since the two zeros share a value, the greatest is
+/// left over for keys that are absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Rewrite {

@@ -1,7 +1,8 @@
 use super::{Flags, KernelParams, ValueKind};
 use crate::policy::Workspace;
 
-/// A sorted call as the order kernel receives it: the call itself, and where the cluster kernel has left the items' indices.
+/// A sorted call as the order kernel receives it: the call itself, and where the cluster kernel has left the
+/// items' indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct OrderParams {
@@ -48,11 +49,12 @@ impl OrderParams {
 pub struct GroupOrderParams {
     /// The call, and where the selecting kernel has left the items' indices.
     pub order: OrderParams,
-    /// Device address of the exchange of each group, one after the other: that part of a [workspace](crate::policy::GridWorkspace). Zero when
-    /// the kernel starts.
+    /// Device address of the exchange of each group, one after the other: that part of a
+    /// [workspace](crate::policy::GridWorkspace). Zero when the kernel starts.
     pub exchange: u64,
     /// The number of groups.
     pub groups: u32,
-    /// Blocks of a group: at least 2, and four buckets of a histogram for each. All blocks of the launch must run at once.
+    /// Blocks of a group: at least 2, and four buckets of a histogram for each. All blocks of the launch
+    /// must run at once.
     pub members: u32,
 }

@@ -2,7 +2,8 @@
 
 use super::{KernelParams, ScalarSource};
 
-/// Parameters of the kernel that writes sparse rows: a first launch clears them, and a second puts each item back where it was.
+/// Parameters of the kernel that writes sparse rows: a first launch clears them, and a second puts each item
+/// back where it was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ScatterParams {
@@ -26,8 +27,8 @@ pub struct ScatterParams {
     pub threads_log2: u32,
 }
 
-/// Parameters of the kernels that pack the items of ragged segments, a *class* of lengths at a time. One lists the segments of the class, an ordinary
-/// call selects from those, and the other writes the items.
+/// Parameters of the kernels that pack the items of ragged segments, a *class* of lengths at a time. One
+/// lists the segments of the class, an ordinary call selects from those, and the other writes the items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PackParams {
@@ -37,7 +38,8 @@ pub struct PackParams {
     pub offsets_out: u64,
     /// The items that the outputs have room for. Rows are cut where they end.
     pub capacity: u64,
-    /// Device address of a `u64` for each slot of the list: where its segment begins. An unused slot has 0 here and in the next two.
+    /// Device address of a `u64` for each slot of the list: where its segment begins. An unused slot has 0
+    /// here and in the next two.
     pub begins: u64,
     /// Likewise, where it ends.
     pub ends: u64,
@@ -45,7 +47,8 @@ pub struct PackParams {
     pub ks: u64,
     /// Likewise, the number of its segment.
     pub numbers: u64,
-    /// Device address of an `i64` for each slot: the row that its segment has in the mask of the call. 0 without a mask.
+    /// Device address of an `i64` for each slot: the row that its segment has in the mask of the call. 0
+    /// without a mask.
     pub mask_rows: u64,
     /// Device address of the selected indices, a `u32` each.
     pub selected: u64,
@@ -68,7 +71,8 @@ impl PackParams {
     pub const SHARED_BYTES: u32 = 8 * (Self::THREADS / 32);
 }
 
-/// Parameters of the kernel that counts the items of ragged segments under a mask. The offsets of packed rows need them before any is selected.
+/// Parameters of the kernel that counts the items of ragged segments under a mask. The offsets of packed rows
+/// need them before any is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CountParams {

@@ -93,14 +93,16 @@ impl RouterRule {
     /// A little more than the largest [lifted](Self::lifted) score, e^([`TAIL`] / 2).
     pub const FAINT: f32 = 5e-5;
 
-    /// Whether the logits of a sigmoid or a softplus, whose largest is `best`, all lie in the [tail](TAIL), and so can be [lifted](Self::lifted).
+    /// Whether the logits of a sigmoid or a softplus, whose largest is `best`, all lie in the [tail](TAIL),
+    /// and so can be [lifted](Self::lifted).
     #[must_use]
     #[inline(always)]
     pub const fn can_lift(best: f32) -> bool {
         best < TAIL && is_possible(best)
     }
 
-    /// One of such logits, with the best moved to where the tail begins. All scores grow by one factor, out of the reach of underflow.
+    /// One of such logits, with the best moved to where the tail begins. All scores grow by one factor, out
+    /// of the reach of underflow.
     ///
     /// That changes neither a selection without a bias, nor weights that are scaled to a sum.
     #[must_use]
@@ -109,7 +111,8 @@ impl RouterRule {
         logit - best + TAIL
     }
 
-    /// Whether selected scores that are all below [`FAINT`](Self::FAINT) are made again from their logits: they may have been lifted, or have underflowed.
+    /// Whether selected scores that are all below [`FAINT`](Self::FAINT) are made again from their logits:
+    /// they may have been lifted, or have underflowed.
     ///
     /// If a logit of +∞ `takes_all` of a softmax, the zeros of the others are exact.
     #[must_use]
@@ -122,7 +125,8 @@ impl RouterRule {
         }
     }
 
-    /// The weight for one of the selected scores, whose sum is `sum`. No factor scales a sum of 0 to another, so the score then stays.
+    /// The weight for one of the selected scores, whose sum is `sum`. No factor scales a sum of 0 to another,
+    /// so the score then stays.
     #[must_use]
     #[inline(always)]
     pub const fn weight(self, score: f32, sum: f32) -> f32 {
@@ -140,7 +144,8 @@ impl RouterRule {
 pub struct RouteParams {
     /// Device address of the scores or logits, one for each expert of each token.
     pub scores: u64,
-    /// Device address of what is added to the scores for the selection, an `f32` for each expert; 0 for nothing.
+    /// Device address of what is added to the scores for the selection, an `f32` for each expert; 0 for
+    /// nothing.
     pub bias: u64,
     /// Device address of the numbers of the selected experts, `k` `u32` for each token.
     pub experts: u64,
@@ -176,8 +181,8 @@ impl RouteParams {
     /// Threads of a block, a warp for each token.
     pub const THREADS: u32 = 128;
 
-    /// Dynamic shared memory of a warp whose lanes hold `items` experts each, in bytes: two words for each of these, 32 candidates with their
-    /// number, and their order.
+    /// Dynamic shared memory of a warp whose lanes hold `items` experts each, in bytes: two words for each of
+    /// these, 32 candidates with their number, and their order.
     #[must_use]
     pub const fn warp_bytes(items: u32) -> u32 {
         32 * (8 * items + 8 + 4) + 16

@@ -1,9 +1,11 @@
 use super::KernelParams;
 
-/// Regular samples of sorted lists: every [`step`](Self::step)-th item of each. They tell which items can be among the k best of all lists.
+/// Regular samples of sorted lists: every [`step`](Self::step)-th item of each. They tell which items can be
+/// among the k best of all lists.
 ///
-/// If [`wanted`](Self::wanted) samples are as good as one of them or better, then so are `wanted × step` ≥ k items. What comes behind that sample in the order
-/// of all items is not among the k best. So a list with `n` of the `wanted` best samples has at most `(n + 1) × step − 1` of the k best, its first ones.
+/// If [`wanted`](Self::wanted) samples are as good as one of them or better, then so are `wanted × step` ≥ k
+/// items. What comes behind that sample in the order of all items is not among the k best. So a list with `n`
+/// of the `wanted` best samples has at most `(n + 1) × step − 1` of the k best, its first ones.
 ///
 /// Sorting by regular samples (Shi and Schaeffer, 1992) bounds its parts in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,10 +22,12 @@ pub struct Samples {
 }
 
 impl Samples {
-    /// The samples of a list of k items, or up to twice as many. More would take longer to search, fewer would let more items through.
+    /// The samples of a list of k items, or up to twice as many. More would take longer to search, fewer
+    /// would let more items through.
     const OF_A_LIST: u32 = 32;
 
-    /// The samples of `lists` lists of up to `k` items, of which the `k` best are wanted; both are at least 1.
+    /// The samples of `lists` lists of up to `k` items, of which the `k` best are wanted; both are at least
+    /// 1.
     #[must_use]
     pub const fn new(lists: u32, k: u32) -> Self {
         let step = if k < Self::OF_A_LIST { 1 } else { k / Self::OF_A_LIST };
@@ -38,7 +42,8 @@ impl Samples {
         items / if self.step == 0 { 1 } else { self.step }
     }
 
-    /// How many items of a list can be among the k best: the list has `items` items, and `best` of its samples are among the best.
+    /// How many items of a list can be among the k best: the list has `items` items, and `best` of its
+    /// samples are among the best.
     #[must_use]
     #[inline(always)]
     pub const fn candidates(self, items: u32, best: u32) -> u32 {
@@ -54,20 +59,23 @@ impl Samples {
     }
 }
 
-/// Parameters of the kernels `place_candidates`, which copy items of this rank's sorted lists to where the ranks add up theirs.
+/// Parameters of the kernels `place_candidates`, which copy items of this rank's sorted lists to where the
+/// ranks add up theirs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CandidateParams {
-    /// A call whose segments are the lists. Its outputs have a row for each segment, in which the items of all ranks find room.
+    /// A call whose segments are the lists. Its outputs have a row for each segment, in which the items of
+    /// all ranks find room.
     pub call: KernelParams,
     /// The samples of all ranks' lists.
     pub samples: Samples,
-    /// Device address of their keys: for each segment [`Samples::max_per_list`] keys of each rank. If it is 0, all items of the lists are copied to the
-    /// start of their row, and the rest is not used.
+    /// Device address of their keys: for each segment [`Samples::max_per_list`] keys of each rank. If it is
+    /// 0, all items of the lists are copied to the start of their row, and the rest is not used.
     pub keys: u64,
     /// Device address of the number of items in each rank's lists, a `u32` each.
     pub items: u64,
-    /// Device address of the number of all ranks' candidates for each segment, a `u32` each, which the kernel writes.
+    /// Device address of the number of all ranks' candidates for each segment, a `u32` each, which the
+    /// kernel writes.
     pub counts: u64,
     /// Which of the ranks this is.
     pub rank: u32,

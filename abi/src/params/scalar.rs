@@ -46,8 +46,8 @@ impl ScalarType {
         u64::MAX >> (64 - bits)
     }
 
-    /// The value of an element whose bits are the low [`bytes`](Self::bytes) of `bits`; what lies above is ignored. A
-    /// `u64` above `i64::MAX` saturates: nothing that is measured here is as large.
+    /// The value of an element whose bits are the low [`bytes`](Self::bytes) of `bits`; what lies above is
+    /// ignored. A `u64` above `i64::MAX` saturates: nothing that is measured here is as large.
     #[must_use]
     pub const fn value(self, bits: u64) -> i64 {
         match self {
@@ -164,8 +164,8 @@ impl ScalarSource {
         }
     }
 
-    /// The device address to read for segment `segment`, or `None` where nothing is to be read: the value is an
-    /// immediate, or the element lies outside the buffer (and then counts as 0, see
+    /// The device address to read for segment `segment`, or `None` where nothing is to be read: the value is
+    /// an immediate, or the element lies outside the buffer (and then counts as 0, see
     /// [`unread_value`](Self::unread_value)).
     #[must_use]
     pub const fn address_of(&self, segment: u64) -> Option<u64> {

@@ -23,7 +23,8 @@ pub struct ServingParams {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Handover {
-    /// The address of the [counters](ServingPlan::counter_bytes). They are zero, or as a divided launch has left them.
+    /// The address of the [counters](ServingPlan::counter_bytes). They are zero, or as a divided launch has
+    /// left them.
     pub counters: u64,
     /// The slabs whose counters a later launch may use without a fill.
     pub lasting_slabs: u64,
@@ -82,11 +83,13 @@ pub struct ServingPlan {
     pub alone_len: u32,
     /// A block holds up to this many adjacent keys, and streams more.
     pub held: u32,
-    /// The words of each half of the slots, a multiple of 4: one for keys, one for their preferences. Held keys take both.
+    /// The words of each half of the slots, a multiple of 4: one for keys, one for their preferences. Held
+    /// keys take both.
     pub capacity: u32,
     /// The warps that stream. Each takes a turn from the end of both halves.
     pub readers: u32,
-    /// The candidates of a split row that the workspace has room for: a multiple of 4, and at most the capacity.
+    /// The candidates of a split row that the workspace has room for: a multiple of 4, and at most the
+    /// capacity.
     pub slab: u32,
     /// The buckets of the histogram: a power of two from 1,024 to 4,096.
     pub buckets: u32,
@@ -109,7 +112,8 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// By how many sampled keys the bound may lie behind that of `rank`. With less, some row of most batches takes a second pass to find it.
+    /// By how many sampled keys the bound may lie behind that of `rank`. With less, some row of most batches
+    /// takes a second pass to find it.
     #[must_use]
     #[inline(always)]
     pub const fn slack(rank: u32) -> u32 {
@@ -129,7 +133,8 @@ impl ServingPlan {
     /// The fewest keys for each of their threads.
     pub const LEAST_KEYS_OF_THREAD: u32 = 8;
 
-    /// The bytes of the counters of so many slabs: 16 in which the blocks take their tickets, and two tallies for each slab.
+    /// The bytes of the counters of so many slabs: 16 in which the blocks take their tickets, and two tallies
+    /// for each slab.
     #[must_use]
     #[inline(always)]
     pub const fn counter_bytes(slabs: u64) -> u64 {

@@ -5,10 +5,11 @@ use super::{
 };
 use crate::key_order::{KeyKind, KeyType};
 
-/// Rows of adjacent floats that begin at multiples of 16 bytes, all of which may be selected, with one `k` and unsorted indices of 32 bits. The
-/// indices may get an offset or pass a page table.
+/// Rows of adjacent floats that begin at multiples of 16 bytes, all of which may be selected, with one `k`
+/// and unsorted indices of 32 bits. The indices may get an offset or pass a page table.
 ///
-/// It repeats some of the call's parameters, so that the path reads two lines of the constant cache instead of eight.
+/// It repeats some of the call's parameters, so that the path reads two lines of the constant cache instead
+/// of eight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct UsualRows {

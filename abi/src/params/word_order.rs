@@ -3,7 +3,8 @@
 use super::{Flags, KernelParams};
 use crate::key_order::{Direction, KeyKind, KeyType, Magnitude, Ranking};
 
-/// The order of keys of 16 or 32 bits that lie in the highest bits of a word, with the direction and the place of NaNs. The best key is the least.
+/// The order of keys of 16 or 32 bits that lie in the highest bits of a word, with the direction and the
+/// place of NaNs. The best key is the least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct WordOrder {
@@ -17,11 +18,13 @@ pub struct WordOrder {
     pub zero: u32,
     /// Added to an ordered key, it makes the worst infinity and all that is worse wrap around.
     pub bias: u32,
-    /// How many ordered keys make the eight highest powers of two of a float's magnitude; all for an integer.
+    /// How many ordered keys make the eight highest powers of two of a float's magnitude; all for an
+    /// integer.
     pub kept_around_zero: u32,
     /// The bits of the key that is absent, −∞; 0 if none is.
     pub skipped: u32,
-    /// Not 0 if the best keys are no interval of bit patterns: the NaNs of one sign have moved to the other end, or magnitudes count.
+    /// Not 0 if the best keys are no interval of bit patterns: the NaNs of one sign have moved to the other
+    /// end, or magnitudes count.
     shift: u32,
     /// Not 0 if keys are ordered as `f32` are, the largest first, with all NaNs before the numbers.
     are_nans_first: u32,
@@ -75,7 +78,8 @@ impl WordOrder {
         Self { are_nans_first: are_nans_first.into(), ..order }
     }
 
-    /// The ordered key. Both zeros of a float have the same. Two of its four instructions are multiplications, which leave the integer unit free.
+    /// The ordered key. Both zeros of a float have the same. Two of its four instructions are
+    /// multiplications, which leave the integer unit free.
     #[must_use]
     #[inline(always)]
     pub const fn ordered(&self, key: u32) -> u32 {
@@ -84,8 +88,9 @@ impl WordOrder {
         flipped.wrapping_mul(self.factor).wrapping_add(sign.wrapping_mul(self.carry).wrapping_add(self.zero))
     }
 
-    /// A test for the keys up to the ordered key `greatest`: `key × [0] + [1]` is at most `[2]`, whatever its `unused` bits are. None if
-    /// there is no such key, if they are no interval, or if an absent key would pass.
+    /// A test for the keys up to the ordered key `greatest`: `key × [0] + [1]` is at most `[2]`, whatever its
+    /// `unused` bits are. None if there is no such key, if they are no interval, or if an absent key
+    /// would pass.
     #[must_use]
     #[inline(always)]
     pub fn within(&self, greatest: u32, unused: u32) -> Option<[u32; 3]> {
@@ -107,8 +112,9 @@ impl WordOrder {
         })
     }
 
-    /// A test for the same keys in the order that Python has: they are those that, as an `f32`, are not less than this one. Their unused bits must
-    /// be zero. None in any other order, if not all NaNs are to pass, or if an absent key would pass.
+    /// A test for the same keys in the order that Python has: they are those that, as an `f32`, are not less
+    /// than this one. Their unused bits must be zero. None in any other order, if not all NaNs are to
+    /// pass, or if an absent key would pass.
     #[must_use]
     #[inline(always)]
     pub fn least_float(&self, greatest: u32) -> Option<f32> {

@@ -4,8 +4,8 @@ use crate::key_order::KeyWidth;
 /// With fewer delegates per selected item than this, they bound the k-th key badly.
 const DELEGATES_PER_ITEM: u32 = 4;
 
-/// Keys of a group, whose best key is its delegate: those that a thread of the cluster backend holds at a time, which is two
-/// vectors of 16 bytes, or one vector of keys below 32 bits.
+/// Keys of a group, whose best key is its delegate: those that a thread of the cluster backend holds at a
+/// time, which is two vectors of 16 bytes, or one vector of keys below 32 bits.
 #[must_use]
 pub const fn group_keys(width: KeyWidth) -> u32 {
     let vectors = if width.bytes() < 4 { 1 } else { 2 };
@@ -19,12 +19,13 @@ pub enum Bound {
     None,
     /// The delegates of all groups.
     All,
-    /// The delegates of the groups in shared memory, since there are enough of them; the others are read once.
+    /// The delegates of the groups in shared memory, since there are enough of them; the others are read
+    /// once.
     InSharedMemory,
 }
 
-/// The groups of a segment, and how many candidates its blocks can buffer. The same in every block of a cluster, and on the
-/// host.
+/// The groups of a segment, and how many candidates its blocks can buffer. The same in every block of a
+/// cluster, and on the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct KeyGroups {
     /// Groups of all keys, rounded down.
@@ -52,8 +53,8 @@ impl KeyGroups {
         let in_stages = if partition.most_chunks() <= stages {
             all
         } else {
-            // No block has fewer chunks than stages, since none has fewer than the others by more than one. The last chunk may be short,
-            // so it does not count.
+            // No block has fewer chunks than stages, since none has fewer than the others by more than one.
+            // The last chunk may be short, so it does not count.
             ranks.saturating_mul(stages).saturating_sub(1).saturating_mul(split.chunk_keys) >> shift
         };
         Self { all, in_stages, buffered: ranks.saturating_mul(list_capacity) }

@@ -5,8 +5,8 @@ use crate::requirement::{Contract, TieBreak};
 
 /// The order in which ranks take part in scans over the cluster: the order of their items in the output.
 ///
-/// The last rank in scan order leads. Its histogram is merged with everyone else's, so it cannot recover its own counts
-/// from it; as the last one it receives the sum over all others and subtracts.
+/// The last rank in scan order leads. Its histogram is merged with everyone else's, so it cannot recover its
+/// own counts from it; as the last one it receives the sum over all others and subtracts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ScanOrder {
@@ -17,8 +17,8 @@ pub enum ScanOrder {
 }
 
 impl ScanOrder {
-    /// Ascending if ties go to the smaller index. Otherwise descending, so that the leader is rank 0 whatever the
-    /// effective width.
+    /// Ascending if ties go to the smaller index. Otherwise descending, so that the leader is rank 0 whatever
+    /// the effective width.
     #[must_use]
     pub const fn of(contract: Contract) -> Self {
         match contract.effective_tie_break() {
@@ -61,8 +61,8 @@ pub const fn effective_width(chunks: u32, cluster_width: u32, min_chunks_per_blo
 
 /// The most chunks that any rank owns of any segment of at most `chunks` chunks.
 ///
-/// If a block needs several chunks to join, a rank may own more of a shorter segment than of a longer one: with
-/// `min_chunks_per_block = 2`, one rank owns all of three chunks, but two ranks share four.
+/// If a block needs several chunks to join, a rank may own more of a shorter segment than of a longer one:
+/// with `min_chunks_per_block = 2`, one rank owns all of three chunks, but two ranks share four.
 #[must_use]
 pub const fn max_chunks_per_rank(chunks: u32, cluster_width: u32, min_chunks_per_block: u32) -> u32 {
     let chunks = chunks as u64;
@@ -76,8 +76,8 @@ pub const fn max_chunks_per_rank(chunks: u32, cluster_width: u32, min_chunks_per
 /// Whether a segment of `len` keys takes the path of a single block, without cluster barriers: it is at most
 /// `single_block_max_seg_size` keys long and resident in `stages` stages wherever it starts.
 ///
-/// The actual start does not count, so that the host, which knows the largest length only, and every rank, which sees
-/// one segment, decide alike.
+/// The actual start does not count, so that the host, which knows the largest length only, and every rank,
+/// which sees one segment, decide alike.
 #[must_use]
 pub const fn fits_single_block(
     geometry: &TileGeometry,
@@ -158,8 +158,8 @@ impl ClusterPartition {
         self.order.leader(self.effective_width)
     }
 
-    /// What `rank` owns: a contiguous run of chunks. The first ranks take one chunk more where the chunks do not divide
-    /// evenly.
+    /// What `rank` owns: a contiguous run of chunks. The first ranks take one chunk more where the chunks do
+    /// not divide evenly.
     #[must_use]
     pub const fn chunks_of(&self, rank: u32) -> RankChunks {
         if self.is_idle(rank) {

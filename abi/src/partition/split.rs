@@ -37,8 +37,8 @@ pub struct SegmentSplit {
 }
 
 impl SegmentSplit {
-    /// The split for bulk copies. `start` is the address of the first key, or any number congruent to it modulo the load
-    /// alignment, and a multiple of the key size; `len` is at most 2^31 − 1.
+    /// The split for bulk copies. `start` is the address of the first key, or any number congruent to it
+    /// modulo the load alignment, and a multiple of the key size; `len` is at most 2^31 − 1.
     #[must_use]
     pub const fn aligned(geometry: &TileGeometry, start: u64, len: u32) -> Self {
         let align = geometry.load_align_bytes;
@@ -58,7 +58,8 @@ impl SegmentSplit {
         }
     }
 
-    /// The split for plain loads, key by key: no edges, whatever the alignment. For keys that are not adjacent.
+    /// The split for plain loads, key by key: no edges, whatever the alignment. For keys that are not
+    /// adjacent.
     #[must_use]
     pub const fn generic(geometry: &TileGeometry, len: u32) -> Self {
         let chunk_keys = geometry.chunk_keys();

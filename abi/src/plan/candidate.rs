@@ -4,7 +4,8 @@ use super::Family;
 use crate::selector::Backend;
 use core::fmt;
 
-/// A way to launch a family. It is printed as its name, such as `serving-cluster-t512-w4`. Saved tables hold these names, so they must not change.
+/// A way to launch a family. It is printed as its name, such as `serving-cluster-t512-w4`. Saved tables hold
+/// these names, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Candidate {
     /// The family.

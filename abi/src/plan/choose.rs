@@ -32,7 +32,8 @@ impl Planner {
         variant: ServingVariant::Usual,
     };
 
-    /// Every candidate that can serve a call within the caps and the backend. Of two with the same launch only the usual one is listed.
+    /// Every candidate that can serve a call within the caps and the backend. Of two with the same launch
+    /// only the usual one is listed.
     pub fn candidates(&self, demand: &Demand, backend: Override) -> impl Iterator<Item = Choice> {
         self.listed(demand, backend, |_, _| true)
     }
@@ -101,7 +102,8 @@ impl Planner {
         }
     }
 
-    /// Chooses the kernels of a call that has `workspace` bytes of workspace. If it needs more in any case, it is planned as if it had them.
+    /// Chooses the kernels of a call that has `workspace` bytes of workspace. If it needs more in any case,
+    /// it is planned as if it had them.
     ///
     /// # Errors
     ///
@@ -142,8 +144,9 @@ impl Planner {
         Ok(Choice { wanted_workspace: (chosen != fastest).then(|| fastest.whole_workspace()), ..chosen })
     }
 
-    /// A block for each segment, in place of a launch of the grid backend that needs more workspace than the call has. Programs rely on needing
-    /// none for many segments. For few, such blocks leave most of the GPU idle, and the call asks for its workspace instead.
+    /// A block for each segment, in place of a launch of the grid backend that needs more workspace than the
+    /// call has. Programs rely on needing none for many segments. For few, such blocks leave most of the
+    /// GPU idle, and the call asks for its workspace instead.
     fn lone_block(&self, fastest: &Choice, demand: &Demand, workspace: u64) -> Option<Choice> {
         const MOST_SLOWDOWN: u64 = 2;
         let family = fastest.candidate.family;
@@ -170,13 +173,15 @@ impl Planner {
     }
 }
 
-/// Whether the table of families says that a candidate's estimate holds for a call of a `kind`, whose length has `selected` a backend.
+/// Whether the table of families says that a candidate's estimate holds for a call of a `kind`, whose length
+/// has `selected` a backend.
 fn trusts(demand: &Demand, selected: Option<Backend>, kind: Trusted) -> impl Fn(Candidate) -> bool {
     let is_long = selected != Some(Backend::Baseline) || demand.is_known && sorts_by_network(demand);
     let needs_block = demand.by_magnitude && demand.len() <= ServingPlan::WARP_LEN;
     move |candidate| {
         let (.., trusted) = candidate.family.row();
-        // Options that the serving kernel has are not worth further launches, unless these let a warp replace a block.
+        // Options that the serving kernel has are not worth further launches, unless these let a warp replace
+        // a block.
         let lacks_options = candidate.is_around && demand.can_be_listed() && !needs_block;
         (is_long || !trusted.contains(Trusted::IF_LONG)) && trusted.intersects(kind) && !lacks_options
     }

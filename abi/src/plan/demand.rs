@@ -55,7 +55,8 @@ pub struct Demand {
     pub lengths_vary: bool,
     /// Their mean, if the host knows it all the same.
     pub mean_length: Option<u64>,
-    /// Whether there are options that a selecting kernel could serve. For one family: whether its kernel does.
+    /// Whether there are options that a selecting kernel could serve. For one family: whether its kernel
+    /// does.
     pub has_options: bool,
     /// Whether one of these is `SortedByIndex`.
     pub by_index: bool,
@@ -63,7 +64,8 @@ pub struct Demand {
     pub has_absent_keys: bool,
     /// Whether one of these is the order of magnitudes.
     pub by_magnitude: bool,
-    /// Whether the call has [`UsualRows`](crate::params::UsualRows), given aligned keys: among other things, float keys and unsorted indices of 32 bits.
+    /// Whether the call has [`UsualRows`](crate::params::UsualRows), given aligned keys: among other things,
+    /// float keys and unsorted indices of 32 bits.
     pub has_usual_rows: bool,
     /// What serves the options if the selecting kernel does not.
     pub around: Around,
@@ -117,13 +119,15 @@ impl Demand {
         if !self.sorts {
             return 0;
         }
-        // Rounded up, so that calls that differ in k alone have few shapes between them: the driver is asked about each.
+        // Rounded up, so that calls that differ in k alone have few shapes between them: the driver is asked
+        // about each.
         let items = self.items().next_power_of_two();
         let items = arith::min(items as u64, policy.order().capacity() as u64) as u32;
         OrderMemory::of(policy.order(), word_bytes(self.key_width), items).bytes.next_multiple_of(16)
     }
 
-    /// Whether the serving kernel and the forms with options take it: they list their items. Keys of 8 and 64 bits are rare, and have no such kernels.
+    /// Whether the serving kernel and the forms with options take it: they list their items. Keys of 8 and 64
+    /// bits are rare, and have no such kernels.
     pub(super) const fn can_be_listed(&self) -> bool {
         matches!(self.key_width, KeyWidth::W16 | KeyWidth::W32) && self.items() <= GridPolicy::MAX_LISTED
     }

@@ -15,7 +15,8 @@ pub struct DeviceLimits {
     pub smem_per_block_optin_bytes: u32,
     /// The widest cluster that the driver runs even if each block fills a multiprocessor.
     pub max_cluster_width: u32,
-    /// How many clusters of 1, 2, 4, 8 and 16 blocks the driver runs at once: if a block fills a multiprocessor, and if two share one.
+    /// How many clusters of 1, 2, 4, 8 and 16 blocks the driver runs at once: if a block fills a
+    /// multiprocessor, and if two share one.
     pub clusters: [[u32; 2]; 5],
     /// Multiprocessors: at least 1.
     pub multiprocessors: u32,
@@ -29,7 +30,8 @@ impl DeviceLimits {
     /// The threads of 64 registers that a multiprocessor runs.
     pub(super) const THREADS_AT_ONCE: u32 = 1024;
 
-    /// The multiprocessors that clusters of a width can use. A cluster lies within one part of the device, so wide ones leave some over.
+    /// The multiprocessors that clusters of a width can use. A cluster lies within one part of the device, so
+    /// wide ones leave some over.
     pub(super) fn usable_by(&self, width: u32) -> u32 {
         self.multiprocessors - self.multiprocessors / [u32::MAX, u32::MAX, 11, 11, 6][width.ilog2() as usize]
     }
@@ -44,7 +46,8 @@ impl DeviceLimits {
         costs: CostModel::H200,
     };
 
-    /// The most blocks that can wait for each other on each of `segments` segments, with a multiprocessor for each block: at least 1.
+    /// The most blocks that can wait for each other on each of `segments` segments, with a multiprocessor for
+    /// each block: at least 1.
     #[must_use]
     pub const fn cooperating_blocks(&self, segments: u64) -> u32 {
         let share = self.multiprocessors as u64 / arith::max(segments, 1);
@@ -58,14 +61,16 @@ impl DeviceLimits {
         (self.multiprocessors * blocks / width).min(if width == 1 { u32::MAX } else { of_driver }).max(1)
     }
 
-    /// How many clusters of the radix kernels run at once. Their registers allow two blocks on a multiprocessor.
+    /// How many clusters of the radix kernels run at once. Their registers allow two blocks on a
+    /// multiprocessor.
     pub fn clusters_at_once(&self, shape: ClusterShape) -> u32 {
         let blocks = 1 + u32::from(self.have_room(2, shape.dynamic_smem_bytes));
         self.clusters[shape.cluster_width.ilog2() as usize][blocks as usize - 1]
             .min(self.clusters_of(shape.cluster_width, blocks))
     }
 
-    /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic shared memory each.
+    /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic
+    /// shared memory each.
     #[must_use]
     pub const fn have_room(&self, blocks: u32, bytes: u32) -> bool {
         let all = self.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;

@@ -12,7 +12,8 @@ pub struct KernelName {
     pub entry: &'static str,
 }
 
-/// The [`KernelName`] for keys of a width: `kernel_for!(width, "warp", "x8")` is `warp_32x8` of the module `warp_32` for 32 bits.
+/// The [`KernelName`] for keys of a width: `kernel_for!(width, "warp", "x8")` is `warp_32x8` of the module
+/// `warp_32` for 32 bits.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! kernel_for {
@@ -48,7 +49,8 @@ pub struct LaunchShape {
     pub threads: u32,
     /// Dynamic shared memory of a block, in bytes.
     pub shared_bytes: u32,
-    /// Blocks of a cluster that the launch asks for. 1 asks for none: there are no clusters, or those that the kernel was compiled for.
+    /// Blocks of a cluster that the launch asks for. 1 asks for none: there are no clusters, or those that
+    /// the kernel was compiled for.
     pub cluster_width: u32,
 }
 
@@ -70,7 +72,8 @@ pub struct Launch {
     pub shape: LaunchShape,
     /// What the kernel is told, but for the address of its workspace.
     pub params: LaunchParams,
-    /// The keys, or candidates, that a block has room for; a warp or a subwarp, if it has a segment to itself.
+    /// The keys, or candidates, that a block has room for; a warp or a subwarp, if it has a segment to
+    /// itself.
     pub block_keys: u32,
     /// Whether the blocks wait for each other, so that all must run at once.
     pub is_cooperative: bool,
@@ -84,7 +87,8 @@ pub struct Launch {
     pub time: u64,
     /// The same if most rows are much shorter than they may be.
     pub mixed_time: u64,
-    /// Whether that holds as well as the family's other estimates. If not, only the tuner chooses this launch before them.
+    /// Whether that holds as well as the family's other estimates. If not, only the tuner chooses this
+    /// launch before them.
     pub is_trusted: bool,
     /// What the search of [`Family::ClusterRadix`] has found.
     pub radix: Option<ClusterPlan>,

@@ -1,7 +1,8 @@
 //! The planner: which kernel serves a call, and how it is launched. Pure functions; no kernel uses them.
 //!
-//! A [`Family`] is one way to select, and a [`Candidate`] one of its launches. [`Planner::candidates`] lists all that *can* serve a [`Demand`], each
-//! with its estimated time. [`Planner::choose`] says which one *does*. `abi/plans.txt` shows its answers.
+//! A [`Family`] is one way to select, and a [`Candidate`] one of its launches. [`Planner::candidates`] lists
+//! all that *can* serve a [`Demand`], each with its estimated time. [`Planner::choose`] says which one
+//! *does*. `abi/plans.txt` shows its answers.
 
 #[macro_use]
 mod launch;

@@ -10,7 +10,8 @@ use crate::selector::Backend;
 pub struct Choice {
     /// Its name.
     pub candidate: Candidate,
-    /// What the selecting kernel serves. It does not sort if another one does, and has either options or launches [around](Demand::around) it.
+    /// What the selecting kernel serves. It does not sort if another one does, and has either options or
+    /// launches [around](Demand::around) it.
     pub demand: Demand,
     /// Its launch.
     pub launch: Launch,
@@ -18,7 +19,8 @@ pub struct Choice {
     pub warps: Option<Launch>,
     /// The launch that sorts its items.
     pub sort: Option<SortLaunch>,
-    /// The estimated time of the selection in nanoseconds. If lengths vary, it is the mean of full rows and mixed lengths.
+    /// The estimated time of the selection in nanoseconds. If lengths vary, it is the mean of full rows and
+    /// mixed lengths.
     pub time: u64,
     /// Whether that estimate holds for such a call.
     pub is_trusted: bool,
@@ -75,7 +77,8 @@ impl Planner {
         let sort = (sorted_by == SortedBy::OrderKernel).then(|| sort::launch(&demand, &self.limits));
         demand.sorts &= sort.is_none();
 
-        // With options a block of the grid lists its items behind all else in its shared memory, and the sort cannot follow it.
+        // With options a block of the grid lists its items behind all else in its shared memory, and the sort
+        // cannot follow it.
         let has_list = serves_options && backend == Backend::Grid;
         let list = if has_list { sort.is_none().then_some((4 * items).next_multiple_of(16))? } else { 0 };
         let limits = DeviceLimits {

@@ -6,11 +6,13 @@ use core::fmt;
 /// How the blocks of the grid backend find the candidates of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum GridMethod {
-    /// They bound the k-th key by a sample, and keep the keys within the bound. Several blocks of a segment wait for each other, so all run at once.
+    /// They bound the k-th key by a sample, and keep the keys within the bound. Several blocks of a segment
+    /// wait for each other, so all run at once.
     Sample,
     /// They hold all keys in registers. A second launch selects from the best keys of each block.
     Registers,
-    /// Each block keeps the best keys of small groups while it reads, and finds its own best keys by these delegates. A second launch selects from the keys of all blocks.
+    /// Each block keeps the best keys of small groups while it reads, and finds its own best keys by these
+    /// delegates. A second launch selects from the keys of all blocks.
     Prefilter,
 }
 
@@ -35,7 +37,8 @@ pub enum WidthReason {
     ReadsOnce,
     /// The least time, as far as the search can estimate it.
     LeastTime,
-    /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable): the one width that every GPU with clusters launches, and no device was asked.
+    /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable): the one width that every GPU with
+    /// clusters launches, and no device was asked.
     Portable,
 }
 

@@ -13,15 +13,16 @@ pub const fn word_bytes(width: KeyWidth) -> u32 {
     arith::max(width.bytes() as u64, 4) as u32
 }
 
-/// Shared memory of one warp that has a segment to itself: the keys within the bound, called candidates, or, if those are too many, the
-/// selected items in the same place. Offsets and sizes in bytes.
+/// Shared memory of one warp that has a segment to itself: the keys within the bound, called candidates, or,
+/// if those are too many, the selected items in the same place. Offsets and sizes in bytes.
 ///
-/// A candidate takes eight bytes: an ordered key of four bytes above its index, or one of eight, whose 16-bit index then lies apart. So do
-/// selected items that are to be sorted; otherwise these are a list of 32-bit indices.
+/// A candidate takes eight bytes: an ordered key of four bytes above its index, or one of eight, whose 16-bit
+/// index then lies apart. So do selected items that are to be sorted; otherwise these are a list of 32-bit
+/// indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct WarpMemory {
-    /// Where the lanes copy their keys within the bound before they add them to the candidates, and where the selected items are stored instead; a
-    /// multiple of 16. The number of candidates lies in front.
+    /// Where the lanes copy their keys within the bound before they add them to the candidates, and where
+    /// the selected items are stored instead; a multiple of 16. The number of candidates lies in front.
     pub staged: u32,
     /// Where the candidates' indices start, if words take eight bytes.
     pub indices: u32,
@@ -38,11 +39,14 @@ pub struct WarpMemory {
 impl WarpMemory {
     /// Warps of a block.
     pub const WARPS_PER_BLOCK: u32 = 4;
-    /// The largest k for which there is room for [`FEW`](Self::FEW) candidates only. With less memory more warps share a multiprocessor.
+    /// The largest k for which there is room for [`FEW`](Self::FEW) candidates only. With less memory more
+    /// warps share a multiprocessor.
     pub const K_OF_FEW: u32 = 64;
-    /// The most candidates up to that k, a multiple of a warp. If there are more, the selected items are stored instead.
+    /// The most candidates up to that k, a multiple of a warp. If there are more, the selected items are
+    /// stored instead.
     pub const FEW: u32 = 3 * LANES;
-    /// The most candidates beyond that k, a multiple of a warp. If a warp has up to 256 keys, it is faster to select from all of them.
+    /// The most candidates beyond that k, a multiple of a warp. If a warp has up to 256 keys, it is faster to
+    /// select from all of them.
     pub const MANY: u32 = 8 * LANES;
 
     /// The memory of a warp whose lanes hold `keys_per_lane` keys in words of `word_bytes`, 4 or 8.
@@ -81,11 +85,12 @@ impl WarpMemory {
     }
 }
 
-/// Shared memory of a block that has a segment to itself: the segment's description, scratch for scans, the least and the greatest key of
-/// each warp, the histogram, and the 16-bit indices of the selected items. Offsets in bytes.
+/// Shared memory of a block that has a segment to itself: the segment's description, scratch for scans, the
+/// least and the greatest key of each warp, the histogram, and the 16-bit indices of the selected items.
+/// Offsets in bytes.
 ///
-/// If the output is sorted and there is room, the selected items and the list of the [sort](SelectMemory) follow. An item takes eight bytes: a word of four
-/// bytes above its index, or a word of eight.
+/// If the output is sorted and there is room, the selected items and the list of the [sort](SelectMemory)
+/// follow. An item takes eight bytes: a word of four bytes above its index, or a word of eight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BlockMemory {
     /// Where the scratch starts: behind eight words of eight bytes.
@@ -94,8 +99,8 @@ pub struct BlockMemory {
     pub extremes: u32,
     /// Where the histogram starts.
     pub histogram: u32,
-    /// Where the indices of the selected items start. Before these are known, the threads copy their keys within a bound to this place. A
-    /// multiple of 16.
+    /// Where the indices of the selected items start. Before these are known, the threads copy their keys
+    /// within a bound to this place. A multiple of 16.
     pub selected: u32,
     /// Keys that each thread can copy there.
     pub rows: u32,
@@ -109,15 +114,15 @@ impl BlockMemory {
     /// Buckets of the histogram, a power of two.
     pub const BUCKETS: u32 = 1024;
 
-    /// The most bytes of the copies, or as many more as [`MIN_ROWS`](Self::MIN_ROWS) need. With 164 KiB of shared memory per multiprocessor as many
-    /// blocks fit as registers allow; with 100 KiB, four.
+    /// The most bytes of the copies, or as many more as [`MIN_ROWS`](Self::MIN_ROWS) need. With 164 KiB of
+    /// shared memory per multiprocessor as many blocks fit as registers allow; with 100 KiB, four.
     const STAGED_BYTES: u32 = 16 * 1024;
 
     /// The fewest rows that are worth it.
     const MIN_ROWS: u32 = 8;
 
-    /// The memory of a block of `threads` threads, a multiple of 32, that hold up to `keys_per_thread` keys each in words of
-    /// `word_bytes`, 4 or 8.
+    /// The memory of a block of `threads` threads, a multiple of 32, that hold up to `keys_per_thread` keys
+    /// each in words of `word_bytes`, 4 or 8.
     #[must_use]
     pub const fn of(word_bytes: u32, threads: u32, keys_per_thread: u32) -> Self {
         let fit = Self::STAGED_BYTES / (threads * word_bytes);
@@ -132,7 +137,8 @@ impl BlockMemory {
         Self::with_rows(word_bytes, threads, keys_per_thread, rows)
     }
 
-    /// [`of`](Self::of) a block that has the memory of a multiprocessor to itself: there is room for copies of all keys.
+    /// [`of`](Self::of) a block that has the memory of a multiprocessor to itself: there is room for copies
+    /// of all keys.
     #[must_use]
     pub const fn alone(word_bytes: u32, threads: u32, keys_per_thread: u32) -> Self {
         Self::with_rows(word_bytes, threads, keys_per_thread, keys_per_thread)
@@ -149,8 +155,8 @@ impl BlockMemory {
         Self { scratch, extremes, histogram, selected, rows, staged_bytes, threads, word_bytes }
     }
 
-    /// The most delegates within the bound for which the threads copy their keys within it: there are some more of these than delegates, and
-    /// threads do not have the same number of them.
+    /// The most delegates within the bound for which the threads copy their keys within it: there are some
+    /// more of these than delegates, and threads do not have the same number of them.
     #[must_use]
     pub const fn delegates_for_rows(self) -> u32 {
         self.rows * self.threads / 5
@@ -180,7 +186,8 @@ impl BlockMemory {
         SelectMemory::list_bytes(self.word_bytes, 2, listed)
     }
 
-    /// The memory of such a pass over the candidates. These lie in place of the first histogram, so the pass takes the place of the copies.
+    /// The memory of such a pass over the candidates. These lie in place of the first histogram, so the pass
+    /// takes the place of the copies.
     #[must_use]
     pub const fn among_candidates(self) -> SelectMemory {
         SelectMemory {
@@ -203,14 +210,15 @@ impl BlockMemory {
     /// The most shared memory that a block takes to sort: what every supported GPU gives with an opt-in.
     pub const SORTING_BYTES: u32 = 96 << 10;
 
-    /// The most selected items whose ordered keys have room beside them in [`SORTING_BYTES`](Self::SORTING_BYTES).
+    /// The most selected items whose ordered keys have room beside them in
+    /// [`SORTING_BYTES`](Self::SORTING_BYTES).
     #[must_use]
     pub const fn sorted_capacity(self) -> u32 {
         (Self::SORTING_BYTES - self.selected - 16 - self.list_bytes(0)) / self.sorted_item()
     }
 
-    /// Bytes that a sorted item takes: an index, and an ordered key in each of two buffers, the second with an index where the key does not share a word
-    /// with it.
+    /// Bytes that a sorted item takes: an index, and an ordered key in each of two buffers, the second with
+    /// an index where the key does not share a word with it.
     const fn sorted_item(self) -> u32 {
         if self.word_bytes == 4 { 2 + 8 + 8 } else { 2 + 8 + 8 + 2 }
     }
@@ -236,7 +244,8 @@ mod tests {
     use super::*;
     use crate::arch::PORTABLE_SMEM_BYTES;
 
-    /// Kernels and host take them from here, but a byte more in a block may be a block less on a multiprocessor.
+    /// Kernels and host take them from here, but a byte more in a block may be a block less on a
+    /// multiprocessor.
     #[test]
     fn layouts_are_as_small_as_they_were() {
         assert_eq!(KeyWidth::ALL.map(word_bytes), [4, 4, 4, 8]);
@@ -323,7 +332,8 @@ mod tests {
                     assert!(block.sorted_bytes(k) >= list + (8 + index) * (k + SelectMemory::COUNTED));
                     assert!(block.sorted_bytes(16_384) >= block.sorted_bytes(k));
                 }
-                // A whole tile of selected items needs no opt-in beyond the portable 48 KiB, unless it is sorted.
+                // A whole tile of selected items needs no opt-in beyond the portable 48 KiB, unless it is
+                // sorted.
                 assert!(block.bytes(16_384) <= PORTABLE_SMEM_BYTES);
                 assert!(block.sorted_bytes(16_384) >= block.bytes(16_384));
                 assert!(block.sorted_bytes(16_384) <= BlockMemory::SORTING_BYTES);

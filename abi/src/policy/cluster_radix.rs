@@ -14,25 +14,27 @@ const MAX_EXPECTED_BYTES: u32 = (1 << 20) - 1;
 
 /// The per-block parameters of the cluster backend.
 ///
-/// The first group is compiled into a kernel; the second is read when a launch is planned, so that it can be changed
-/// without another kernel.
+/// The first group is compiled into a kernel; the second is read when a launch is planned, so that it can be
+/// changed without another kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterPolicy {
     /// Threads per block: a multiple of 32, up to 1,024.
     pub threads_per_block: u32,
-    /// Pairs of barriers that bulk copies complete on, and the most stages of a launch that streams: 1 to 32.
+    /// Pairs of barriers that bulk copies complete on, and the most stages of a launch that streams: 1 to
+    /// 32.
     pub pipeline_stages: u32,
     /// Bytes of one chunk, which is one stage of shared memory and one bulk copy: a multiple of
     /// [`load_align_bytes`](Self::load_align_bytes), below 2^20.
     pub chunk_bytes: u32,
-    /// Alignment of every chunk in global and in shared memory, in bytes: a power of two from 16 (what a bulk copy
-    /// needs) to 1,024.
+    /// Alignment of every chunk in global and in shared memory, in bytes: a power of two from 16 (what a
+    /// bulk copy needs) to 1,024.
     pub load_align_bytes: u32,
     /// Radix digit width in bits: 1 to 12.
     pub bits_per_pass: u32,
     /// Candidates that a block's buffer holds once the k-th key is bounded: 1 to 16,384.
     pub list_capacity: u32,
-    /// Blocks that must fit one multiprocessor at once, as a register budget: 1 to 32, and at most 2,048 threads in all.
+    /// Blocks that must fit one multiprocessor at once, as a register budget: 1 to 32, and at most 2,048
+    /// threads in all.
     pub min_blocks_per_sm: u32,
 
     /// How width and shared memory of a launch are chosen.
@@ -41,19 +43,22 @@ pub struct ClusterPolicy {
     pub streaming: Streaming,
     /// Segments up to this many keys take the single-block path where they fit it: up to 2^31 − 1.
     pub single_block_max_seg_size: u32,
-    /// The largest k for which the blocks of a cluster may read all keys once, holding or filtering them: up to 4,096, or 0 for never. With 0 those
-    /// of the grid backend always take a sample.
+    /// The largest k for which the blocks of a cluster may read all keys once, holding or filtering them: up
+    /// to 4,096, or 0 for never. With 0 those of the grid backend always take a sample.
     pub read_once_max_k: u32,
-    /// Chunks that a block must own to join the effective cluster: at least 1, which drops blocks without any.
+    /// Chunks that a block must own to join the effective cluster: at least 1, which drops blocks without
+    /// any.
     pub min_chunks_per_block: u32,
-    /// Cap on the cluster width: 1 to 16, or none. [`ClusterSizing::Portable`] leaves no choice of width, so with it a cap
-    /// below 8 is a fault.
+    /// Cap on the cluster width: 1 to 16, or none. [`ClusterSizing::Portable`] leaves no choice of width, so
+    /// with it a cap below 8 is a fault.
     pub max_cluster_width: Option<u32>,
-    /// Cap on the chunk stages of one block: at least 1, or none. It leaves shared memory to a concurrent kernel.
+    /// Cap on the chunk stages of one block: at least 1, or none. It leaves shared memory to a concurrent
+    /// kernel.
     pub max_resident_chunks: Option<u32>,
-    /// For measurements of what the planner would not choose: the only width that its search tries. Clusters then filter the keys if they can, and
-    /// otherwise stage them in as much shared memory as the caps allow. If the caps or the device do not allow this width, no launch is found.
-    /// Portable launches and those of single blocks for short segments are not searched for.
+    /// For measurements of what the planner would not choose: the only width that its search tries. Clusters
+    /// then filter the keys if they can, and otherwise stage them in as much shared memory as the caps
+    /// allow. If the caps or the device do not allow this width, no launch is found. Portable launches
+    /// and those of single blocks for short segments are not searched for.
     pub forced_width: Option<u32>,
 }
 
@@ -77,8 +82,8 @@ impl ClusterPolicy {
         forced_width: None,
     };
 
-    /// The widest cluster of the kernels that read all keys once, for `k` selected items; `None` if the policy leaves them to other kernels. Whether a
-    /// device runs wider ones, only its driver knows.
+    /// The widest cluster of the kernels that read all keys once, for `k` selected items; `None` if the
+    /// policy leaves them to other kernels. Whether a device runs wider ones, only its driver knows.
     #[must_use]
     pub fn read_once_width(&self, k: u64) -> Option<u32> {
         let has_chunk_caps = self.max_resident_chunks.is_some()
@@ -274,19 +279,21 @@ pub enum ClusterSizing {
     /// For the longest segment, by the device's limits and the driver's occupancy query.
     #[default]
     Searched,
-    /// [`ClusterShape::PORTABLE`], whatever the device: nothing is asked, and no limit of a kernel is raised. The width is
-    /// compiled into the kernel, so that an ordinary launch runs it. What does not fit the shared memory is read again.
+    /// [`ClusterShape::PORTABLE`], whatever the device: nothing is asked, and no limit of a kernel is raised.
+    /// The width is compiled into the kernel, so that an ordinary launch runs it. What does not fit the
+    /// shared memory is read again.
     Portable,
 }
 
 /// How a block reads chunks that its shared memory has no room for.
 ///
-/// *Streaming* means that bulk copies bring all chunks to shared memory, again in every pass. Otherwise the threads load the chunks
-/// without room from global memory. Only adjacent keys are streamed, and not in a portable launch.
+/// *Streaming* means that bulk copies bring all chunks to shared memory, again in every pass. Otherwise the
+/// threads load the chunks without room from global memory. Only adjacent keys are streamed, and not in a
+/// portable launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Streaming {
-    /// Streams where that was found faster: for large k, and if chunks are read more than once while more blocks run at once than
-    /// there are multiprocessors.
+    /// Streams where that was found faster: for large k, and if chunks are read more than once while more
+    /// blocks run at once than there are multiprocessors.
     #[default]
     Estimated,
     /// Streams wherever it can.
@@ -305,8 +312,8 @@ pub struct ClusterShape {
 }
 
 impl ClusterShape {
-    /// What every GPU with clusters launches without an opt-in or a query: 8 blocks of 48 KiB. Also what a launch from
-    /// device code, or from a context that may not query, would use.
+    /// What every GPU with clusters launches without an opt-in or a query: 8 blocks of 48 KiB. Also what a
+    /// launch from device code, or from a context that may not query, would use.
     pub const PORTABLE: Self =
         Self { cluster_width: MAX_PORTABLE_CLUSTER_WIDTH, dynamic_smem_bytes: PORTABLE_SMEM_BYTES };
 }

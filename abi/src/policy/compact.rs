@@ -12,8 +12,8 @@ pub struct CollectMemory {
 }
 
 impl CollectMemory {
-    /// Threads of a block of the kernels that collect keys, and of those that find the k-th, for segments of up to `longest` keys: a warp for short
-    /// ones.
+    /// Threads of a block of the kernels that collect keys, and of those that find the k-th, for segments of
+    /// up to `longest` keys: a warp for short ones.
     #[must_use]
     pub const fn threads(longest: u64) -> u32 {
         if longest <= Self::keys(32) as u64 { 32 } else { 256 }
@@ -29,14 +29,15 @@ impl CollectMemory {
         Self { places, sums, bytes: sums + 4 * threads.div_ceil(32) }
     }
 
-    /// Shared memory of a block of `threads` threads that finds the k-th key or counts the others, in bytes: two ordered keys of up to 8 bytes and two
-    /// numbers for each warp.
+    /// Shared memory of a block of `threads` threads that finds the k-th key or counts the others, in bytes:
+    /// two ordered keys of up to 8 bytes and two numbers for each warp.
     #[must_use]
     pub const fn of_kth(threads: u32) -> u32 {
         24 * threads.div_ceil(32)
     }
 
-    /// Keys that a block of `threads` threads collects at a time: those of one word of the mask for each thread.
+    /// Keys that a block of `threads` threads collects at a time: those of one word of the mask for each
+    /// thread.
     #[must_use]
     pub const fn keys(threads: u32) -> u32 {
         32 * threads

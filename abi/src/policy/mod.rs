@@ -1,7 +1,8 @@
 //! What is tunable: thread-block shapes, chunk sizes and thresholds, as plain data.
 //!
-//! A policy holds what a kernel is compiled with and what a launch may choose within; the cluster width and the amount
-//! of shared memory are chosen per launch. Which kernel serves a call is up to the [planner](crate::plan).
+//! A policy holds what a kernel is compiled with and what a launch may choose within; the cluster width and
+//! the amount of shared memory are chosen per launch. Which kernel serves a call is up to the
+//! [planner](crate::plan).
 
 mod block_memory;
 mod cluster_radix;

@@ -1,12 +1,14 @@
 //! The shared memory that receives the keys of a thread block's next segment.
 
-/// Shared memory that a bulk copy fills with the keys of a thread block's next segment, while the block selects from the one before. It starts with
-/// the transaction barrier (`mbarrier`) of the copy, at a multiple of 16.
+/// Shared memory that a bulk copy fills with the keys of a thread block's next segment, while the block
+/// selects from the one before. It starts with the transaction barrier (`mbarrier`) of the copy, at a
+/// multiple of 16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StageMemory {
     /// Where the keys start, in bytes from its start: a multiple of 16.
     pub keys: u32,
-    /// How many keys have room. The first is not always at the front, since a bulk copy needs addresses that are multiples of 16.
+    /// How many keys have room. The first is not always at the front, since a bulk copy needs addresses that
+    /// are multiples of 16.
     pub len: u32,
     /// All of it, in bytes.
     pub bytes: u32,

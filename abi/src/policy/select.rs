@@ -12,10 +12,12 @@ pub struct SelectMemory {
 }
 
 impl SelectMemory {
-    /// The most candidates of one bucket that are ranked by counting. The list has room for so many more than are selected.
+    /// The most candidates of one bucket that are ranked by counting. The list has room for so many more than
+    /// are selected.
     pub const COUNTED: u32 = 128;
 
-    /// Bytes of a list of `listed` items. An ordered key of four bytes shares eight with its index; one of eight has `index_bytes` more.
+    /// Bytes of a list of `listed` items. An ordered key of four bytes shares eight with its index; one of
+    /// eight has `index_bytes` more.
     #[must_use]
     #[inline(always)]
     pub const fn list_bytes(word_bytes: u32, index_bytes: u32, listed: u32) -> u32 {

@@ -44,7 +44,8 @@ impl ServingMemory {
     pub const FOUND: u32 = Self::BUCKETS + 32;
     /// 16 words for the keys before and behind the vectors of a streamed row.
     pub const EDGES: u32 = Self::FOUND + 48;
-    /// Four arrays of `FINE` sums over the blocks of a cluster. Before that, the sums of the lengths, and the histogram of a sample.
+    /// Four arrays of `FINE` sums over the blocks of a cluster. Before that, the sums of the lengths, and the
+    /// histogram of a sample.
     pub const SUMS: u32 = Self::EDGES + 64;
     /// The rows that are assigned by length. The usual path has the translated indices of its splitter here.
     pub const ROWS: u32 = Self::SUMS + 16 * Self::FINE;
@@ -66,13 +67,15 @@ impl ServingMemory {
     /// The counter of the values that have no bucket.
     pub const IGNORED: u32 = 3;
 
-    /// The most items of a splitter that a block of `threads` threads ranks. More take longer than another pass.
+    /// The most items of a splitter that a block of `threads` threads ranks. More take longer than another
+    /// pass.
     #[must_use]
     pub const fn ranked(threads: u32) -> u32 {
         if threads < 1024 { 128 } else { 256 }
     }
 
-    /// The memory for so many `buckets`, selected `items` and kept keys. `sorting` is the number of threads if the items are sorted.
+    /// The memory for so many `buckets`, selected `items` and kept keys. `sorting` is the number of threads
+    /// if the items are sorted.
     #[must_use]
     pub fn of(buckets: u32, items: u32, capacity: u32, sorting: Option<u32>) -> Self {
         let list = Self::HISTOGRAM + 4 * buckets;

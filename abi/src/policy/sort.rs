@@ -4,11 +4,13 @@ use crate::arith;
 use crate::key_order::KeyWidth;
 use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy, HeldTile};
 
-/// The selecting kernel itself sorts up to as many items of a segment, without a workspace; the order kernel sorts more. In the portable launch of
-/// the cluster backend, which has no shared memory left for it, the threshold is 1.
+/// The selecting kernel itself sorts up to as many items of a segment, without a workspace; the order kernel
+/// sorts more. In the portable launch of the cluster backend, which has no shared memory left for it, the
+/// threshold is 1.
 pub const CLUSTER_SORTS_UP_TO: u64 = 2048;
 
-// These kernels are launched for any number of items up to that. The planner takes the others only for as many as their blocks sort.
+// These kernels are launched for any number of items up to that. The planner takes the others only for as
+// many as their blocks sort.
 const _: () = {
     assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
     assert!(GridPolicy::DEFAULT.order().capacity() as u64 >= CLUSTER_SORTS_UP_TO);
@@ -72,9 +74,9 @@ impl OrderPolicy {
 
 /// Shared memory of a block that sorts items; offsets in bytes.
 ///
-/// At the front lies what scans and reductions need; behind it either the counters of a radix pass, one per warp and digit, or
-/// where buckets start and the items: eight bytes each, an ordered key of four bytes above its index or an ordered key of eight, whose index
-/// of 32 bits then lies apart.
+/// At the front lies what scans and reductions need; behind it either the counters of a radix pass, one per
+/// warp and digit, or where buckets start and the items: eight bytes each, an ordered key of four bytes above
+/// its index or an ordered key of eight, whose index of 32 bits then lies apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OrderMemory {
     /// Where the sums of the warps start.
@@ -95,8 +97,8 @@ impl OrderMemory {
     /// Where the least and the greatest ordered key of each warp start.
     pub const EXTREMES: u32 = 0;
 
-    /// The memory for segments that give up to `count` items, whose ordered keys take `word_bytes`, 4 or 8. More items never take
-    /// less.
+    /// The memory for segments that give up to `count` items, whose ordered keys take `word_bytes`, 4 or 8.
+    /// More items never take less.
     #[must_use]
     #[inline(always)]
     pub const fn of(policy: OrderPolicy, word_bytes: u32, count: u32) -> Self {
@@ -115,14 +117,16 @@ impl OrderMemory {
     }
 }
 
-/// The workspace of a sorted call on the cluster backend: a row of device memory for each segment, whatever its length.
+/// The workspace of a sorted call on the cluster backend: a row of device memory for each segment, whatever
+/// its length.
 ///
-/// The front of a row receives the indices of the segment's items, four bytes each. Where they are more than shared memory
-/// holds, a row has two halves that radix passes move records between: eight bytes for an ordered key and an index, and four more where
-/// the ordered key alone takes eight.
+/// The front of a row receives the indices of the segment's items, four bytes each. Where they are more than
+/// shared memory holds, a row has two halves that radix passes move records between: eight bytes for an
+/// ordered key and an index, and four more where the ordered key alone takes eight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Workspace {
-    /// Items that a row has room for: the smaller of the largest k and the longest segment, at most 2^31 − 1.
+    /// Items that a row has room for: the smaller of the largest k and the longest segment, at most 2^31 −
+    /// 1.
     pub items: u32,
     /// Distance between two rows, in bytes: a multiple of 4, and of 16 where there are halves.
     pub row_bytes: u64,
@@ -132,7 +136,8 @@ impl Workspace {
     /// What the address of a workspace must be a multiple of.
     pub const ALIGN: u64 = 16;
 
-    /// The workspace for segments that give up to `items` items, whose ordered keys take `word_bytes`, 4 or 8.
+    /// The workspace for segments that give up to `items` items, whose ordered keys take `word_bytes`, 4 or
+    /// 8.
     #[must_use]
     pub const fn of(policy: OrderPolicy, word_bytes: u32, items: u64) -> Self {
         let halves = Self::with_halves(word_bytes, items);

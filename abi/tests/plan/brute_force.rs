@@ -8,8 +8,9 @@ use cluster_topk_abi::plan::{CostModel, Time};
 use cluster_topk_abi::plan::{Demand, Loads, WidthReason};
 use cluster_topk_abi::policy::{ClusterPolicy, OrderMemory, Streaming};
 
-/// The most chunks that a rank owns of any segment of up to `chunks` chunks, looked at one by one; where they are very many,
-/// those in the middle, which are neither the most nor few enough to leave ranks without any, are not.
+/// The most chunks that a rank owns of any segment of up to `chunks` chunks, looked at one by one; where they
+/// are very many, those in the middle, which are neither the most nor few enough to leave ranks without any,
+/// are not.
 fn worst_share(chunks: u128, width: u128, min_chunks: u128) -> u128 {
     let ends = (0..=chunks.min(1000)).chain(chunks.saturating_sub(1000)..=chunks);
     ends.map(|chunks| chunks.div_ceil((chunks / min_chunks).clamp(1, width))).max().unwrap_or(0)
@@ -54,7 +55,8 @@ pub(crate) fn brute_force(device: &Device, policy: &ClusterPolicy, demand: &Dema
         }
     }
     let caps = [limits.max_cluster_width, policy.max_cluster_width.unwrap_or(16)];
-    // Two blocks and what each takes besides, on a multiprocessor that has what one block has and takes besides.
+    // Two blocks and what each takes besides, on a multiprocessor that has what one block has and takes
+    // besides.
     let half =
         (1..=most).take_while(|&stages| 2 * (bytes(stages) + 1024) <= available + 1024).last().unwrap_or(1);
     let mut all = Vec::new();
@@ -149,8 +151,8 @@ fn large_k(policy: &ClusterPolicy, demand: &Demand, width: u32, stages: u64) -> 
     bulk && passes(policy, demand, width, stages) == LARGE
 }
 
-/// How often keys without a stage are looked at: once if a sample bounds what is wanted, otherwise more often, and [`MANY`] times if
-/// what is wanted fits no list.
+/// How often keys without a stage are looked at: once if a sample bounds what is wanted, otherwise more
+/// often, and [`MANY`] times if what is wanted fits no list.
 pub(crate) fn passes(policy: &ClusterPolicy, demand: &Demand, width: u32, stages: u64) -> u128 {
     // Groups of two vectors, or of one of keys that are narrower than four bytes.
     let bytes = u128::from(demand.key_width.bytes());
@@ -190,8 +192,8 @@ fn may_stream(policy: &ClusterPolicy, demand: &Demand, width: u32, stages: u64, 
     wanted && demand.loads == Loads::Bulk && share > stages.into()
 }
 
-/// What the leader sorts in: eight bytes for each item, twelve where keys have 64 bits, and as many buckets as items or more; for
-/// the next power of two of items that it can sort.
+/// What the leader sorts in: eight bytes for each item, twelve where keys have 64 bits, and as many buckets
+/// as items or more; for the next power of two of items that it can sort.
 pub(crate) fn order_bytes(policy: &ClusterPolicy, demand: &Demand) -> u32 {
     let items = demand.max_k.min(demand.max_segment_size) as u32;
     if !demand.sorts {

@@ -3,7 +3,8 @@
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::plan::DeviceLimits;
 
-/// A device: the multiprocessors of each group that a cluster must lie within, and what one multiprocessor has.
+/// A device: the multiprocessors of each group that a cluster must lie within, and what one multiprocessor
+/// has.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Device {
     pub(crate) name: &'static str,

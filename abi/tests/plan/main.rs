@@ -161,7 +161,8 @@ proptest! {
     }
 }
 
-/// A block owns five chunks of the longest segment and has the memory for six, but it owns all seven chunks of a shorter segment.
+/// A block owns five chunks of the longest segment and has the memory for six, but it owns all seven chunks
+/// of a shorter segment.
 #[test]
 fn the_longest_segment_fits_but_a_shorter_one_does_not() {
     let policy = ClusterPolicy { threads_per_block: 32, pipeline_stages: 1, ..ClusterPolicy::DEFAULT };
@@ -214,12 +215,14 @@ fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u
 #[test]
 fn known_answers() {
     let default = ClusterPolicy::DEFAULT;
-    // 24,224 bytes before the first stage; 12 stages of 16 KiB behind them in 227 KiB, 4 in 99 KiB, 5 in 113 KiB.
+    // 24,224 bytes before the first stage; 12 stages of 16 KiB behind them in 227 KiB, 4 in 99 KiB, 5 in 113
+    // KiB.
     assert_eq!(of_f32(0, &default, 1, 1 << 20), (16, 12, 1, 8));
     // Two chunks are a short segment's; one key more is a cluster's.
     assert_eq!(of_f32(0, &default, 1000, 8192), (1, 2, 2, 528));
     assert_eq!(of_f32(0, &default, 1, 8193), (2, 1, 1, 264));
-    // 32 chunks for each of 8 segments: one wave at every width, and the widest has the fewest chunks to a block.
+    // 32 chunks for each of 8 segments: one wave at every width, and the widest has the fewest chunks to a
+    // block.
     assert_eq!(of_f32(0, &default, 8, 131_072), (16, 2, 1, 32));
     // 64 segments run at once with four blocks each, if two share a multiprocessor.
     assert_eq!(of_f32(0, &default, 64, 131_072), (4, 5, 1, 66));
@@ -298,8 +301,8 @@ fn what_was_measured() {
     // Seven clusters of 16 blocks have multiprocessors to themselves, not eight.
     assert_eq!(f32(8, 1 << 18, 32_768), (8, 8, true));
     assert_eq!(f32(7, 1 << 18, 32_768), (16, 4, true));
-    // The last wave counts as what is left for it: two full ones and four clusters are faster than two of which one has two, and
-    // than one in which four share.
+    // The last wave counts as what is left for it: two full ones and four clusters are faster than two of
+    // which one has two, and than one in which four share.
     assert_eq!(f32(32, 1 << 19, 262_144), (16, 5, true));
     assert_eq!(f32(24, 1 << 19, 65_536), (8, 5, true));
     assert_eq!(f32(48, 1 << 19, 65_536), (4, 5, true));

@@ -1,8 +1,9 @@
-//! Times the CPU engine on rows of f32 keys, for `cpu_peer.py`: `cpu_rows normal 4096x128x6`, where the shape is rows × keys × `k`.
-//! With the third argument `columns`, the segments are the columns of the transposed matrix.
+//! Times the CPU engine on rows of f32 keys, for `cpu_peer.py`: `cpu_rows normal 4096x128x6`, where the shape
+//! is rows × keys × `k`. With the third argument `columns`, the segments are the columns of the transposed
+//! matrix.
 //!
-//! It writes a line with the milliseconds of one call and of a plain read of the keys. The keys and the selected keys follow as raw bytes, so that
-//! the peer gets the same input and its result can be compared.
+//! It writes a line with the milliseconds of one call and of a plain read of the keys. The keys and the
+//! selected keys follow as raw bytes, so that the peer gets the same input and its result can be compared.
 
 use cluster_topk::prelude::*;
 use cluster_topk_benches::distribution::Distribution;

@@ -1,4 +1,5 @@
-//! Fits the planner's cost model to measurements: `fit FILE.csv …` prints how good its choices are, and the model as the source text of a constant.
+//! Fits the planner's cost model to measurements: `fit FILE.csv …` prints how good its choices are, and the
+//! model as the source text of a constant.
 
 use cluster_topk_abi::plan::CostModel;
 use cluster_topk_benches::fit::{Case, fit};

@@ -1,11 +1,14 @@
 //! Pictures of a CSV file of measurements: `plot FILE.csv --out FOLDER`.
 //!
-//! One SVG file for each way in which a shape can grow while the rest of it stays: by length, by the number of segments, by `k`; and one for each shape
-//! that was measured with several distributions of keys. Each shows the time per call, and how fast keys are read, as a part of the read ceiling
-//! where the file holds one (`read-ceiling`, from the torch program). The machine and the commit that the file names stand below the title.
+//! One SVG file for each way in which a shape can grow while the rest of it stays: by length, by the number
+//! of segments, by `k`; and one for each shape that was measured with several distributions of keys. Each
+//! shows the time per call, and how fast keys are read, as a part of the read ceiling where the file holds
+//! one (`read-ceiling`, from the torch program). The machine and the commit that the file names stand below
+//! the title.
 //!
-//! If the file has the indexer's call, `indexer-….svg` shows its time against the length, with a chart for each kind of lengths and one line for each
-//! library. As in the tables, a peer's time is that of its fastest call that does all that ours does.
+//! If the file has the indexer's call, `indexer-….svg` shows its time against the length, with a chart for
+//! each kind of lengths and one line for each library. As in the tables, a peer's time is that of its fastest
+//! call that does all that ours does.
 
 use clap::Parser;
 use cluster_topk_benches::comparison::Line;
@@ -59,7 +62,8 @@ impl Axis {
         if matches!(self, Self::Length) { "keys in a full row" } else { self.name() }
     }
 
-    /// Where a row lies on the axis. Distributions are powers of two, which are evenly spaced on a logarithmic axis.
+    /// Where a row lies on the axis. Distributions are powers of two, which are evenly spaced on a
+    /// logarithmic axis.
     fn of(self, row: &Row) -> usize {
         match self {
             Self::Length => row.length,

@@ -1,8 +1,9 @@
 //! Our benchmark and other libraries' programs, one after the other, and what they took.
 //!
-//! Every program prints lines of `name,dtype,segments,length,k,distribution,microseconds`, and `# skipped …` for what it leaves out.
-//! `# lengths NAME` holds for the rows that follow; `# version: …` and `# note: …` are kept. A program
-//! that fails or hangs costs its own rows and no others. Another build of our benchmark can be such a program: its rows get its name instead of `ours`.
+//! Every program prints lines of `name,dtype,segments,length,k,distribution,microseconds`, and `# skipped …`
+//! for what it leaves out. `# lengths NAME` holds for the rows that follow; `# version: …` and `# note: …`
+//! are kept. A program that fails or hangs costs its own rows and no others. Another build of our benchmark
+//! can be such a program: its rows get its name instead of `ours`.
 
 mod line;
 mod table;
@@ -28,7 +29,8 @@ pub struct Program {
     pub command: Result<Command, String>,
 }
 
-/// The programs in a folder: all that can be executed, in alphabetical order. `NAME.failed` says why there is no program `NAME`.
+/// The programs in a folder: all that can be executed, in alphabetical order. `NAME.failed` says why there is
+/// no program `NAME`.
 ///
 /// # Errors
 ///
@@ -72,8 +74,9 @@ pub struct Measured {
     pub log: String,
 }
 
-/// Runs the programs, one after the other, until `limit` has passed, and tells on standard error how far it is. The first one is ours. `save` gets
-/// what there is after each of them, and every second in which one prints.
+/// Runs the programs, one after the other, until `limit` has passed, and tells on standard error how far it
+/// is. The first one is ours. `save` gets what there is after each of them, and every second in which one
+/// prints.
 pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Measured)) -> Measured {
     let (started, count) = (Instant::now(), programs.len() as u32);
     let mut measured = Measured::default();

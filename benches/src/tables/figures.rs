@@ -39,10 +39,12 @@ const TIMES: &[(usize, usize, usize)] = &[
 const INDEXER_TIMES: &[(usize, usize, usize)] =
     &[(1, 4096, 512), (1, 131_072, 2048), (64, 131_072, 2048), (64, 1_048_576, 2048)];
 
-/// The servers' kernels are not made for shorter rows, on which they would lose by so much that it hides all else in a mean.
+/// The servers' kernels are not made for shorter rows, on which they would lose by so much that it hides all
+/// else in a mean.
 const SHORTEST: usize = 1024;
 
-/// From this length on a row counts as long. A call of shorter ones counts as few if it has at most [`FEW`] keys.
+/// From this length on a row counts as long. A call of shorter ones counts as few if it has at most [`FEW`]
+/// keys.
 const LONG: usize = 1 << 19;
 const FEW: usize = 1 << 20;
 
@@ -127,7 +129,8 @@ impl<'a> Figures<'a> {
         Ok(Self { runs, lines })
     }
 
-    /// The table `standing`, `losses`, `times`, `indexer`, `jobs`, `slowdowns`, `first-calls` or `runs`. A table without rows is an empty text.
+    /// The table `standing`, `losses`, `times`, `indexer`, `jobs`, `slowdowns`, `first-calls` or `runs`. A
+    /// table without rows is an empty text.
     ///
     /// # Errors
     ///
@@ -157,7 +160,8 @@ impl<'a> Figures<'a> {
         self.lines.iter().map(|(line, _)| line)
     }
 
-    /// Our time and that of each library that serves one of the lines. Then a like call that only the servers have: its name, and its words.
+    /// Our time and that of each library that serves one of the lines. Then a like call that only the servers
+    /// have: its name, and its words.
     fn times(&self, shows: impl Fn(&Row) -> bool, variant: Option<(&str, &str)>) -> String {
         let lines = Vec::from_iter(self.all().filter(|line| shows(line.ours)));
         let peers: BTreeSet<&str> =
@@ -182,7 +186,8 @@ impl<'a> Figures<'a> {
         markdown(&head, lines.iter().map(row))
     }
 
-    /// The lines of a kind of call that one of its rivals serves, each with the time of the fastest over ours.
+    /// The lines of a kind of call that one of its rivals serves, each with the time of the fastest over
+    /// ours.
     fn ratios(&self, (_, rivals, counts): Kind) -> Vec<(&Line<'a>, f64)> {
         let lines = self.all().filter(|line| counts(line.ours));
         lines.filter_map(|line| Some((line, least(line, rivals)? / line.ours.microseconds))).collect()

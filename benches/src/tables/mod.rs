@@ -1,7 +1,8 @@
 //! The tables of GPU times in the documentation, written from the CSV files in `benches/results`.
 //!
-//! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`. [`Figures::table`] lists the names, but for `tested`.
-//! With `<!-- table: NAME; HEADING -->` the table gets that heading, and both are left out as long as nothing was measured.
+//! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`.
+//! [`Figures::table`] lists the names, but for `tested`. With `<!-- table: NAME; HEADING -->` the table gets
+//! that heading, and both are left out as long as nothing was measured.
 
 mod figures;
 mod tested;
@@ -18,7 +19,8 @@ const PAGES: [&str; 2] = ["README.md", "docs/gpu-performance.md"];
 const RESULTS: &str = "benches/results";
 const END: &str = "<!-- end -->";
 
-/// The pages whose tables differ from the measurements, each with the text that it should have. `root` is the root of the workspace.
+/// The pages whose tables differ from the measurements, each with the text that it should have. `root` is the
+/// root of the workspace.
 ///
 /// # Errors
 ///

@@ -4,7 +4,8 @@ use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::{fs, io};
 
-/// For each run a comment that names it, and the lines of `sha256sum` for the modules that it has passed. `cargo xtask results` writes it.
+/// For each run a comment that names it, and the lines of `sha256sum` for the modules that it has passed.
+/// `cargo xtask results` writes it.
 const PASSED: &str = "benches/results/passed.txt";
 
 /// The sentence that says so. `root` is the root of the workspace.

@@ -1,6 +1,7 @@
 //! Copies the items that several lists have for a query into one row, from which an ordinary call selects.
 //!
-//! The items keep their order, which decides ties. Empty places are left out: no key is worse than all others, so none could stand for them.
+//! The items keep their order, which decides ties. Empty places are left out: no key is worse than all
+//! others, so none could stand for them.
 
 use super::place::row_of_thread;
 use crate::arch::global::Global;
@@ -17,8 +18,8 @@ const THREADS: u32 = JoinParams::THREADS;
 ///
 /// # Safety
 ///
-/// Launched with a block of [`JoinParams::THREADS`] threads for each query, and [`JoinParams::SHARED_BYTES`] of dynamic shared memory; `params`
-/// describes live device memory.
+/// Launched with a block of [`JoinParams::THREADS`] threads for each query, and [`JoinParams::SHARED_BYTES`]
+/// of dynamic shared memory; `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &JoinParams) {
     let query = u64::from(thread::block_index());
@@ -34,7 +35,8 @@ pub unsafe fn run<K: Scalar>(params: &JoinParams) {
         let place = tile + thread::index();
         let (key, id) = if place < places { item::<K>(params, query, place) } else { (0, JoinParams::NO_ID) };
         let is_item = id != JoinParams::NO_ID;
-        // SAFETY: the whole block is here, since `tile` is the same in all threads. The barrier below frees the scratch.
+        // SAFETY: the whole block is here, since `tile` is the same in all threads. The barrier below frees
+        // the scratch.
         let (before, count) = unsafe { block_exclusive_sum::<THREADS>(scratch, is_item.into()) };
         if is_item {
             // SAFETY: the address of a key of the call.
@@ -74,11 +76,13 @@ fn item<K: Scalar>(params: &JoinParams, query: u64, place: u32) -> (u64, i64) {
     (params.keys + at * key_bytes, id)
 }
 
-/// Writes a mask that allows the keys of a chunk which have an id, and which the given mask allows. A thread writes a word at a time.
+/// Writes a mask that allows the keys of a chunk which have an id, and which the given mask allows. A thread
+/// writes a word at a time.
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`JoinParams::THREADS`] threads, at least as many threads as the rows take together; `params` describes live device memory.
+/// Launched with blocks of [`JoinParams::THREADS`] threads, at least as many threads as the rows take
+/// together; `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn mark(params: &MarkParams) {
     let (row, own, threads) = row_of_thread::<THREADS>(params.threads_log2);

@@ -1,5 +1,5 @@
-//! Rewrites the indices that another kernel has written: it adds an offset to them, and translates them through a page table.
-//! This serves the calls whose selecting kernel has no form with options.
+//! Rewrites the indices that another kernel has written: it adds an offset to them, and translates them
+//! through a page table. This serves the calls whose selecting kernel has no form with options.
 
 use crate::arch::global::Global;
 use crate::arch::thread;
@@ -12,8 +12,8 @@ use cluster_topk_abi::params::{MapParams, ValueKind};
 ///
 /// # Safety
 ///
-/// Launched with blocks of `THREADS` threads, at least as many threads as the segments take together; `params` describes live device memory. A
-/// selecting kernel has written the output; any index in it is safe.
+/// Launched with blocks of `THREADS` threads, at least as many threads as the segments take together;
+/// `params` describes live device memory. A selecting kernel has written the output; any index in it is safe.
 #[inline(always)]
 pub unsafe fn run<const THREADS: u32>(params: &MapParams) {
     let call = &params.call;

@@ -1,4 +1,5 @@
-//! Takes the items that a selection has left in the workspace back to their places in sparse rows, or into packed rows.
+//! Takes the items that a selection has left in the workspace back to their places in sparse rows, or into
+//! packed rows.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -24,7 +25,8 @@ pub(super) fn row_of_thread<const THREADS: u32>(threads_log2: u32) -> (u64, u32,
 ///
 /// # Safety
 ///
-/// Launched with blocks of `THREADS` threads, at least as many threads as the rows take together; `params` describes live device memory.
+/// Launched with blocks of `THREADS` threads, at least as many threads as the rows take together; `params`
+/// describes live device memory.
 #[inline(always)]
 pub unsafe fn scatter<K: Key, const THREADS: u32>(params: &ScatterParams) {
     let (row, own, threads) = row_of_thread::<THREADS>(params.threads_log2);
@@ -77,7 +79,8 @@ pub unsafe fn count(params: &CountParams) {
 #[inline(always)]
 pub unsafe fn list(params: &PackParams) {
     const THREADS: u32 = PackParams::THREADS;
-    /// A block's sum of counts may exceed a word, so these low bits are added up apart. The flags of the class lie above the sum of the others.
+    /// A block's sum of counts may exceed a word, so these low bits are added up apart. The flags of the
+    /// class lie above the sum of the others.
     const LOW: u32 = 20;
     const FLAG: u32 = 31 - LOW + THREADS.ilog2();
     let (call, slots, words) = (&params.call, u64::from(params.slots), block_scan_scratch(THREADS));

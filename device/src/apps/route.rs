@@ -1,9 +1,14 @@
-//! Group-limited expert routing for mixture-of-experts models, as in DeepSeek-V3. One warp selects the experts of one token.
+//! Group-limited expert routing for mixture-of-experts models, as in DeepSeek-V3. One warp selects the
+//! experts of one token.
 //!
-//! 1. *Load.* Each lane holds neighbouring experts of one group in registers, and turns their logits into scores. So lanes ascend as experts do.
-//! 2. *Groups.* The lanes of a group join their two best biased scores by shuffles. The lanes of all but the best groups drop out.
-//! 3. *Candidates.* The k-th best of the lanes' best scores is a bound, as in [`warp`](crate::select::warp). At most 32 experts within it are listed.
-//! 4. *Write.* Each candidate counts the better ones. The first k get their scores without the bias as weights, scaled if the call asks for it.
+//! 1. *Load.* Each lane holds neighbouring experts of one group in registers, and turns their logits into
+//!    scores. So lanes ascend as experts do.
+//! 2. *Groups.* The lanes of a group join their two best biased scores by shuffles. The lanes of all but the
+//!    best groups drop out.
+//! 3. *Candidates.* The k-th best of the lanes' best scores is a bound, as in [`warp`](crate::select::warp).
+//!    At most 32 experts within it are listed.
+//! 4. *Write.* Each candidate counts the better ones. The first k get their scores without the bias as
+//!    weights, scaled if the call asks for it.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -25,8 +30,9 @@ const NONE: u32 = u32::MAX;
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`RouteParams::THREADS`] threads, a warp and its [`RouteParams::warp_bytes`] of dynamic shared memory for each token; `params`
-/// describes live device memory. The lanes of a group hold it with `ITEMS` experts each, a multiple of 4.
+/// Launched with blocks of [`RouteParams::THREADS`] threads, a warp and its [`RouteParams::warp_bytes`] of
+/// dynamic shared memory for each token; `params` describes live device memory. The lanes of a group hold it
+/// with `ITEMS` experts each, a multiple of 4.
 #[inline(always)]
 pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     let (shape, rule, lane, items) = (params.shape, params.rule, thread::lane(), ITEMS as u32);
@@ -43,7 +49,8 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     };
     let is_flagged =
         params.padding != 0 && Global::<u8>::new(params.padding + u64::from(token), 1).load(0) != 0;
-    // By a vote the warp stays together even if the numbers change while its lanes read them. All later branches around collectives are uniform.
+    // By a vote the warp stays together even if the numbers change while its lanes read them. All later
+    // branches around collectives are uniform.
     if warp::all(ALL, is_flagged || i64::from(token) >= read(&params.unpadded, 0)) {
         return write(RouteParams::NO_EXPERT, 0.0);
     }
@@ -165,7 +172,8 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     write(expert, rule.weight(score, sum));
 }
 
-/// The bits of `count` elements, then some of these again; for none, those of the first. Aligned elements are read by fours.
+/// The bits of `count` elements, then some of these again; for none, those of the first. Aligned elements are
+/// read by fours.
 ///
 /// # Safety
 ///
@@ -190,13 +198,16 @@ unsafe fn load<T: Scalar, const ITEMS: usize>(address: u64, count: u32, is_align
     bits
 }
 
-/// The scores for a lane's `count` logits, which are those from `first` on of `all`. Its other logits repeat some of `all`.
+/// The scores for a lane's `count` logits, which are those from `first` on of `all`. Its other logits repeat
+/// some of `all`.
 ///
-/// If it `may_lift`, they may be a multiple of the scores. Also returns whether a logit of +∞ takes all of a softmax.
+/// If it `may_lift`, they may be a multiple of the scores. Also returns whether a logit of +∞ takes all of a
+/// softmax.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together. `may_lift` gives all the same answer. Nobody uses the first 33 × `ITEMS` words of `scratch`, which are free again afterwards.
+/// All 32 lanes call it together. `may_lift` gives all the same answer. Nobody uses the first 33 × `ITEMS`
+/// words of `scratch`, which are free again afterwards.
 #[inline(always)]
 unsafe fn activated<const ITEMS: usize>(
     scoring: Scoring,
@@ -228,7 +239,8 @@ unsafe fn activated<const ITEMS: usize>(
     }
     let best = largest();
     let terms = mapped(logits, scratch, |logit| softmax_term(logit, best));
-    // Whatever the groups are, each lane adds every 32nd term, as the CPU engine does. A gap after 32 terms spreads the stores over the banks.
+    // Whatever the groups are, each lane adds every 32nd term, as the CPU engine does. A gap after 32 terms
+    // spreads the stores over the banks.
     for (item, term) in (0..).zip(&terms) {
         if item < count {
             scratch.store(first + item + (first + item) / WARP, term.to_bits());
@@ -245,7 +257,8 @@ unsafe fn activated<const ITEMS: usize>(
     (mapped(terms, scratch, |term| term / if sum == 0.0 { 1.0 } else { sum }), best == f32::INFINITY)
 }
 
-/// A function of each number. The largest kernel, which few routers need, has a loop for this: unrolled, it takes twice as long to compile.
+/// A function of each number. The largest kernel, which few routers need, has a loop for this: unrolled, it
+/// takes twice as long to compile.
 ///
 /// # Safety
 ///

@@ -1,9 +1,10 @@
-//! Copies what one of several GPUs, the *ranks*, contributes to a top-k over all of them. Each rank has selected the k best items of its shard, in
-//! sorted order: its *list*. The kernel copies the first items of the list, those that can be among the k best of all ranks, to this rank's part of a
-//! row, which is zero elsewhere. An all-reduce by sum then gives all ranks the whole row.
+//! Copies what one of several GPUs, the *ranks*, contributes to a top-k over all of them. Each rank has
+//! selected the k best items of its shard, in sorted order: its *list*. The kernel copies the first items of
+//! the list, those that can be among the k best of all ranks, to this rank's part of a row, which is zero
+//! elsewhere. An all-reduce by sum then gives all ranks the whole row.
 //!
-//! How many items a rank copies, and where its part begins, follows from [`Samples`]: every n-th item of each list. The ranks exchange the samples
-//! first, and this kernel copies the samples, too.
+//! How many items a rank copies, and where its part begins, follows from [`Samples`]: every n-th item of each
+//! list. The ranks exchange the samples first, and this kernel copies the samples, too.
 
 use crate::arch::block;
 use crate::arch::global::Global;
@@ -18,8 +19,8 @@ use cluster_topk_abi::params::{CandidateParams, Samples};
 ///
 /// # Safety
 ///
-/// Launched with so many blocks of `THREADS` threads for each segment, and [`CandidateParams::SHARED_BYTES`] of dynamic shared memory; `params`
-/// describes live device memory.
+/// Launched with so many blocks of `THREADS` threads for each segment, and [`CandidateParams::SHARED_BYTES`]
+/// of dynamic shared memory; `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &CandidateParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
@@ -74,11 +75,11 @@ unsafe fn candidates<K: Key, const THREADS: u32>(params: &CandidateParams, numbe
         order: KeyOrder::of(&params.call),
     };
 
-    // Finds the last of the `wanted` best samples of all lists: the only sample with `wanted` − 1 others before it.
-    // SAFETY: the launch provides the memory.
+    // Finds the last of the `wanted` best samples of all lists: the only sample with `wanted` − 1 others
+    // before it. SAFETY: the launch provides the memory.
     let last = unsafe { Shared::<u32>::carve(0, 1) };
-    // If samples are not sorted, which another rank must have caused, there may be no such sample, and the first one is taken. The items are then any,
-    // but no access is out of bounds.
+    // If samples are not sorted, which another rank must have caused, there may be no such sample, and the
+    // first one is taken. The items are then any, but no access is out of bounds.
     if thread::index() == 0 {
         last.store(0, 0);
     }
@@ -119,7 +120,8 @@ unsafe fn candidates<K: Key, const THREADS: u32>(params: &CandidateParams, numbe
     Candidates { first, own: candidates(params.rank), all }
 }
 
-/// The samples of a segment: [`Samples::max_per_list`] places for each list, of which a shorter list uses the first.
+/// The samples of a segment: [`Samples::max_per_list`] places for each list, of which a shorter list uses the
+/// first.
 struct SampleRow<K: Key> {
     keys: Global<K>,
     /// The items of each list.
@@ -152,8 +154,8 @@ impl<K: Key> SampleRow<K> {
         self.samples.of_list(self.items.load(list.into()))
     }
 
-    /// How many samples of `list` come before `last` or are it. Of equal ones those of the lower rank come first, since their items have the lower
-    /// indices.
+    /// How many samples of `list` come before `last` or are it. Of equal ones those of the lower rank come
+    /// first, since their items have the lower indices.
     #[inline(always)]
     fn up_to(&self, last: &Sample<K::Ordered>, list: u32) -> u32 {
         if list == last.list {

@@ -2,7 +2,8 @@
 
 use super::machine::access::Access;
 
-/// An unsigned integer of 1, 2, 4 or 8 bytes: what a memory handle holds. Keys of every type are handled as their bits.
+/// An unsigned integer of 1, 2, 4 or 8 bytes: what a memory handle holds. Keys of every type are handled as
+/// their bits.
 pub trait Scalar: Copy + Access {
     /// The size in bytes, which is also the alignment.
     const BYTES: u32;

@@ -51,7 +51,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Block<THREADS, BUCKETS> {
         unsafe { Shared::carve(opaque(self.scratch_start), self.scratch.len()) }
     }
 
-    /// The scratch, for [`block_extremes`](crate::primitives::extremes::block_extremes) of the keys that the memory is for.
+    /// The scratch, for [`block_extremes`](crate::primitives::extremes::block_extremes) of the keys that the
+    /// memory is for.
     #[inline(always)]
     pub(crate) fn extremes<W: Scalar>(&self) -> Shared<W> {
         // SAFETY: the promise made with the memory.

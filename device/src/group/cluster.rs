@@ -1,4 +1,5 @@
-//! The blocks of a thread-block cluster as a [`Group`]: they exchange results through distributed shared memory (sm_90).
+//! The blocks of a thread-block cluster as a [`Group`]: they exchange results through distributed shared
+//! memory (sm_90).
 
 use super::{Block, Group};
 use crate::arch::{block, cluster, thread};
@@ -17,8 +18,9 @@ impl<const THREADS: u32, const BUCKETS: u32> Cluster<THREADS, BUCKETS> {
     ///
     /// # Safety
     ///
-    /// The launch provides the memory of [`GridMemory`]. A barrier of the cluster has gone before, so that all its blocks have started, and
-    /// no block exits before another such barrier has followed the last operation of the group.
+    /// The launch provides the memory of [`GridMemory`]. A barrier of the cluster has gone before, so that
+    /// all its blocks have started, and no block exits before another such barrier has followed the last
+    /// operation of the group.
     #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
         let block = Block::new(memory);
@@ -55,7 +57,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for Cluster<THREADS, BUCKETS>
     #[inline(always)]
     unsafe fn sum(&mut self) {
         cluster::sync();
-        // A bucket belongs to one thread of the cluster, which alone reads it everywhere, and then writes it everywhere.
+        // A bucket belongs to one thread of the cluster, which alone reads it everywhere, and then writes it
+        // everywhere.
         let (rank, size) = (self.rank(), self.size());
         for bucket in strided(rank * THREADS + thread::index(), BUCKETS, size * THREADS) {
             let mut sum = 0u32;

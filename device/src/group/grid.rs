@@ -1,10 +1,12 @@
-//! Any number of blocks of one launch as a [`Group`]: they exchange results through global memory, on any GPU. A [`Grid`] is not the whole CUDA
-//! grid: a launch can have many such groups, each with its own segments and barriers.
+//! Any number of blocks of one launch as a [`Group`]: they exchange results through global memory, on any
+//! GPU. A [`Grid`] is not the whole CUDA grid: a launch can have many such groups, each with its own segments
+//! and barriers.
 //!
-//! The blocks meet in a part of the workspace, the *exchange*, which is zero when the kernel starts. It has an arrival counter and three areas,
-//! each with a few counters and a histogram. Members add to the current area, wait at a barrier, and then read the sums. Every barrier
-//! moves the group on to the next area, so that an old one can be zeroed meanwhile. At a barrier each member increments the arrival counter
-//! and waits until all have. So all members must be resident at once, which a cooperative launch guarantees.
+//! The blocks meet in a part of the workspace, the *exchange*, which is zero when the kernel starts. It has
+//! an arrival counter and three areas, each with a few counters and a histogram. Members add to the current
+//! area, wait at a barrier, and then read the sums. Every barrier moves the group on to the next area, so
+//! that an old one can be zeroed meanwhile. At a barrier each member increments the arrival counter and waits
+//! until all have. So all members must be resident at once, which a cooperative launch guarantees.
 
 use super::{Block, Group};
 use crate::arch::global::Global;
@@ -47,8 +49,9 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
     ///
     /// # Safety
     ///
-    /// The launch provides the memory of [`GridMemory`], and the exchange lies in memory of this GPU that only this group uses. It was zero
-    /// when the kernel started. If there are other members, the launch is cooperative.
+    /// The launch provides the memory of [`GridMemory`], and the exchange lies in memory of this GPU that
+    /// only this group uses. It was zero when the kernel started. If there are other members, the launch
+    /// is cooperative.
     #[inline(always)]
     pub unsafe fn new(rank: u32, size: u32, address: u64, memory: &GridMemory) -> Self {
         let words = const { GridWorkspace::exchange_words(BUCKETS) };
@@ -78,22 +81,23 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
         self.area(barrier).slice(GridWorkspace::COUNTERS.into(), BUCKETS.into())
     }
 
-    /// Reserves `count` places of bucket `bucket` for this block and returns the first. The members' places follow one another from 0 on, in
-    /// any order. One thread for each bucket. Until the next barrier the group neither adds up histograms nor [publishes](Self::publish)
-    /// words, which use the same memory.
+    /// Reserves `count` places of bucket `bucket` for this block and returns the first. The members' places
+    /// follow one another from 0 on, in any order. One thread for each bucket. Until the next barrier the
+    /// group neither adds up histograms nor [publishes](Self::publish) words, which use the same memory.
     #[inline(always)]
     pub fn claim_in_bucket(&self, bucket: u32, count: u32) -> u32 {
         self.buckets_of(self.barriers).fetch_add_in_grid(bucket.into(), count)
     }
 
-    /// Stores a word for all members, who can read it by [`Self::published`] after the next barrier. `place` is below the number of buckets,
-    /// and only one thread of the group uses it between two barriers.
+    /// Stores a word for all members, who can read it by [`Self::published`] after the next barrier. `place`
+    /// is below the number of buckets, and only one thread of the group uses it between two barriers.
     #[inline(always)]
     pub fn publish(&self, place: u32, word: u32) {
         self.buckets_of(self.barriers).store(place.into(), word);
     }
 
-    /// The word that [`Self::publish`] stored at `place` before the last barrier. Any thread, before the next one.
+    /// The word that [`Self::publish`] stored at `place` before the last barrier. Any thread, before the next
+    /// one.
     #[inline(always)]
     pub fn published(&self, place: u32) -> u32 {
         self.buckets_of(self.barriers.wrapping_sub(1)).load(place.into())
@@ -111,7 +115,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
         self.area(self.barriers.wrapping_sub(1)).load(counter as u64)
     }
 
-    /// Stores the limits between which the k-th key is expected, for all members to read after the next barrier. One thread of the group.
+    /// Stores the limits between which the k-th key is expected, for all members to read after the next
+    /// barrier. One thread of the group.
     #[inline(always)]
     pub fn set_limits(&self, least: u64, greatest: u64) {
         let area = self.area(self.barriers);
@@ -152,7 +157,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
         self.barriers & 1
     }
 
-    /// Waits for all members, and makes what each has written visible to all. Whether this block was the last to arrive, in every thread.
+    /// Waits for all members, and makes what each has written visible to all. Whether this block was the last
+    /// to arrive, in every thread.
     ///
     /// # Safety
     ///
@@ -170,7 +176,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Grid<THREADS, BUCKETS> {
         self.barriers += 1;
         if thread::index() == 0 {
             let all = self.barriers.wrapping_mul(self.size);
-            // This thread knows of all writes of the block by the barrier above; the fence releases them with its arrival.
+            // This thread knows of all writes of the block by the barrier above; the fence releases them with
+            // its arrival.
             fence::device();
             let arrived = self.exchange.fetch_add_in_grid(0, 1).wrapping_add(1);
             self.block.words.store(IS_LAST, u32::from(arrived == all));

@@ -1,8 +1,9 @@
-//! Groups: the thread blocks that select from a segment together, each from its part of the keys. (These are not CUDA's cooperative
-//! groups.)
+//! Groups: the thread blocks that select from a segment together, each from its part of the keys. (These are
+//! not CUDA's cooperative groups.)
 //!
-//! Through the trait [`Group`] they add up their histograms and reserve output offsets. The [`stages`](crate::stages) use only this trait,
-//! so that the same code runs for one block, for a cluster and for any number of blocks.
+//! Through the trait [`Group`] they add up their histograms and reserve output offsets. The
+//! [`stages`](crate::stages) use only this trait, so that the same code runs for one block, for a cluster and
+//! for any number of blocks.
 
 mod block;
 #[cfg(feature = "cluster")]
@@ -44,7 +45,8 @@ pub trait Group {
     /// All threads of the group call it together; a barrier of the block has followed the last count.
     unsafe fn sum(&mut self);
 
-    /// Finds the bucket of the `k`-th item, counting from 1, in the sum of all members' histograms. The same in every thread of the group.
+    /// Finds the bucket of the `k`-th item, counting from 1, in the sum of all members' histograms. The same
+    /// in every thread of the group.
     ///
     /// # Safety
     ///
@@ -61,7 +63,8 @@ pub trait Group {
         false
     }
 
-    /// Reserves `count` consecutive numbers for this block and returns the first. The members' numbers follow one another from 0 on, in any order.
+    /// Reserves `count` consecutive numbers for this block and returns the first. The members' numbers follow
+    /// one another from 0 on, in any order.
     ///
     /// # Safety
     ///

@@ -48,7 +48,8 @@ impl<'p> SegmentMap<'p> {
         })
     }
 
-    /// The words of a [`NarrowMap`], for other threads. They are none unless offset and table are as servers have them, and it `is_wanted`.
+    /// The words of a [`NarrowMap`], for other threads. They are none unless offset and table are as servers
+    /// have them, and it `is_wanted`.
     #[inline(always)]
     pub fn narrow(&self, is_wanted: bool) -> [u32; 4] {
         let PageTable { page_size, scalar, rows, address, .. } = self.table;
@@ -61,7 +62,8 @@ impl<'p> SegmentMap<'p> {
         [row as u32, (row >> 32) as u32, self.offset as u32, page_shift]
     }
 
-    /// Asks for the first entries of the `len` keys from index `first` on to be brought to the cache. All lanes of a warp.
+    /// Asks for the first entries of the `len` keys from index `first` on to be brought to the cache. All
+    /// lanes of a warp.
     #[inline(always)]
     pub fn prefetch(&self, first: u32, len: u32, lane: u32) {
         if self.table.page_size != 0 && self.table.scalar.bytes() == 4 {
@@ -88,7 +90,8 @@ impl<'p> SegmentMap<'p> {
     }
 }
 
-/// The map of a segment whose indices, offset and entries have 32 bits, and whose pages have a power of two of keys.
+/// The map of a segment whose indices, offset and entries have 32 bits, and whose pages have a power of two
+/// of keys.
 #[derive(Clone, Copy, Debug)]
 pub struct NarrowMap<'p> {
     table: &'p PageTable,
@@ -116,7 +119,8 @@ impl<'p> NarrowMap<'p> {
         words[3] != NOT_NARROW
     }
 
-    /// The entries of the pages of several indices, whose loads are in flight together; zeros without a table. Any thread.
+    /// The entries of the pages of several indices, whose loads are in flight together; zeros without a
+    /// table. Any thread.
     #[inline(always)]
     pub fn entries<const N: usize>(&self, indices: [u32; N]) -> [u32; N] {
         let (size, pitch) = (self.table.page_size, self.table.rows.pitch);

@@ -1,5 +1,6 @@
-//! The last step of a selecting kernel with [options](crate::primitives::options). It has left the indices of its items in a list in shared memory, and
-//! needs its keys no more. So options can be branches here without taking a register from the loops over keys.
+//! The last step of a selecting kernel with [options](crate::primitives::options). It has left the indices of
+//! its items in a list in shared memory, and needs its keys no more. So options can be branches here without
+//! taking a register from the loops over keys.
 //!
 //! ```text
 //! if some of the items may be absent keys: drop the absent ones
@@ -30,11 +31,13 @@ impl<K: Key> Segment<'_, K> {
     }
 }
 
-/// Writes the row of segment `number` from the block's list, if the kernel has options and there is such a segment.
+/// Writes the row of segment `number` from the block's list, if the kernel has options and there is such a
+/// segment.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block that has selected call it together. `params` describes live device memory.
+/// All `THREADS` threads of the block that has selected call it together. `params` describes live device
+/// memory.
 #[inline(always)]
 pub unsafe fn write_of_block<K: Key, const THREADS: u32>(params: &KernelParams, number: u32) {
     write::<K, THREADS, false>(params, number, (0, params.launch.list));
@@ -150,8 +153,9 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
         self.team.sync();
     }
 
-    /// Unless keys are rewritten, one that the mask allows may be the worst there can be. It has then tied with the absent ones, so all such are found
-    /// again. Since no other keys are left, that loads few but these.
+    /// Unless keys are rewritten, one that the mask allows may be the worst there can be. It has then tied
+    /// with the absent ones, so all such are found again. Since no other keys are left, that loads few
+    /// but these.
     #[inline(always)]
     fn add_worst_keys(&mut self) {
         let (window, wanted) = (&self.window, self.window.selected() - self.count);

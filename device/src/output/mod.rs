@@ -1,5 +1,5 @@
-//! What is written for a segment. A plain kernel writes each item where it finds it, by the [`writer`]. One with options leaves them in a [`list`], and
-//! then writes the whole [`row`].
+//! What is written for a segment. A plain kernel writes each item where it finds it, by the [`writer`]. One
+//! with options leaves them in a [`list`], and then writes the whole [`row`].
 
 pub mod index_map;
 pub mod list;

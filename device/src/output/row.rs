@@ -16,8 +16,8 @@ pub struct Row {
     pub step: u64,
 }
 
-/// The items that a team writes, among `all` that were selected by their keys: `len` from number `first` on. The team of the first item also writes
-/// the keys that are always selected.
+/// The items that a team writes, among `all` that were selected by their keys: `len` from number `first` on.
+/// The team of the first item also writes the keys that are always selected.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "see above")]
 pub struct Part {
@@ -36,7 +36,8 @@ impl Part {
 
 impl<K: Key> Segment<'_, K> {
     /// Writes the row of a whole segment: a `part` by thread `own` of `threads`, `N` items at a time.
-    /// `index_of` gives the indices of the part's items. The keys that are always selected come first, unless items are written by index.
+    /// `index_of` gives the indices of the part's items. The keys that are always selected come first, unless
+    /// items are written by index.
     #[inline(always)]
     pub fn write_row<const N: usize>(
         &self,
@@ -64,7 +65,8 @@ impl<K: Key> Segment<'_, K> {
         if from + own < until {
             let map = SegmentMap::of(&options.map, self.number);
             for next in strided(from + own, until, threads.saturating_mul(N as u32)) {
-                // Beyond the end the last item is loaded again: without a branch all loads are in flight together.
+                // Beyond the end the last item is loaded again: without a branch all loads are in flight
+                // together.
                 let offsets: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads);
                 let indices = offsets.map(|at| index_at(at.min(until - 1)));
                 let each = |act: &dyn Fn(u64, usize)| {
@@ -96,7 +98,8 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Fills the row behind its items, of which `selected` were selected by their keys, and writes their number.
+    /// Fills the row behind its items, of which `selected` were selected by their keys, and writes their
+    /// number.
     #[inline(always)]
     pub fn finish_row(&self, row: Row, own: u32, threads: u32, selected: u32) {
         let (params, options) = (self.params, &self.params.options);

@@ -8,7 +8,8 @@ use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::{block_exclusive_sum, strided, warp_exclusive_sum};
 
-/// A block of `THREADS` threads, or with `IS_WARP` one of its warps. Every operation includes a barrier, and may follow any other.
+/// A block of `THREADS` threads, or with `IS_WARP` one of its warps. Every operation includes a barrier, and
+/// may follow any other.
 pub(crate) struct Team<const THREADS: u32, const IS_WARP: bool>(());
 
 impl<const THREADS: u32, const IS_WARP: bool> Team<THREADS, IS_WARP> {
@@ -71,7 +72,8 @@ impl<const THREADS: u32, const IS_WARP: bool> Team<THREADS, IS_WARP> {
         unsafe { block_extremes::<W, THREADS>(scratch, value, value) }.1
     }
 
-    /// Writes the k-th key of a window, which is the worst of its `count` items, and the number of better ones.
+    /// Writes the k-th key of a window, which is the worst of its `count` items, and the number of better
+    /// ones.
     #[inline(always)]
     pub(crate) fn write_kth<K: Key, W: OrderedKey>(
         &self,

@@ -13,8 +13,8 @@ use cluster_topk_abi::params::{Flags, ValueKind};
 /// Items that a thread loads before it writes them.
 const BATCH: usize = 4;
 
-/// Writes what rows are filled with to element `$to` of the outputs. A macro, since the compiler spends more registers of the large kernels on a
-/// function.
+/// Writes what rows are filled with to element `$to` of the outputs. A macro, since the compiler spends more
+/// registers of the large kernels on a function.
 macro_rules! fill_element {
     ($segment:ident, $to:ident) => {
         if $segment.params.flags.contains(Flags::WRITE_KEYS) {
@@ -40,7 +40,8 @@ impl<K: Key> Segment<'_, K> {
         self.write_known(offset, index, || None);
     }
 
-    /// Writes the item of key `index`. Its ordered key gives the key, unless that is a zero, whose sign it does not tell.
+    /// Writes the item of key `index`. Its ordered key gives the key, unless that is a zero, whose sign it
+    /// does not tell.
     #[inline(always)]
     pub fn write_ordered(&self, offset: u32, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) {
         self.write_known(offset, index, || key_order.key(ordered));
@@ -72,8 +73,8 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Writes the items at the offsets `first`, `first + step`, … below `count`, whose keys are loaded again: `index(offset)` is the index of an
-    /// item. Any thread, one for each offset.
+    /// Writes the items at the offsets `first`, `first + step`, … below `count`, whose keys are loaded again:
+    /// `index(offset)` is the index of an item. Any thread, one for each offset.
     #[inline(always)]
     pub fn write_listed(&self, first: u32, step: u32, count: u32, index: impl Fn(u32) -> u32) {
         let row = if count > step { self.pairs_row() } else { None };
@@ -82,7 +83,8 @@ impl<K: Key> Segment<'_, K> {
             return;
         };
         for first in strided(first, count, BATCH as u32 * step) {
-            // All indices are loaded before the first key, and all keys before the first is stored, so that the loads are in flight together.
+            // All indices are loaded before the first key, and all keys before the first is stored, so that
+            // the loads are in flight together.
             let (mut items, mut keys) = ([0u32; BATCH], [K::ZERO; BATCH]);
             for (nth, item) in items.iter_mut().enumerate() {
                 *item = index((first + nth as u32 * step).min(count - 1));
@@ -105,7 +107,8 @@ impl<K: Key> Segment<'_, K> {
         self.write_element(to, self.range.element(index), index, || None);
     }
 
-    /// Writes the item of key `index`, which is element `element` of the key buffer, to element `to` of the outputs.
+    /// Writes the item of key `index`, which is element `element` of the key buffer, to element `to` of the
+    /// outputs.
     #[inline(always)]
     fn write_element(&self, to: u64, element: u64, index: u32, known: impl FnOnce() -> Option<K>) {
         if self.params.flags.contains(Flags::WRITE_KEYS) {
@@ -123,7 +126,8 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Fills the row from min(k, length) up to k, if the call asks for it: the part of thread `first` of `step` threads.
+    /// Fills the row from min(k, length) up to k, if the call asks for it: the part of thread `first` of
+    /// `step` threads.
     #[inline(always)]
     pub fn fill(&self, first: u32, step: u32) {
         if !self.params.flags.contains(Flags::FILL) || has_options(self.params) {
@@ -144,18 +148,21 @@ impl<K: Key> Segment<'_, K> {
         fill_element!(self, to);
     }
 
-    /// The row in the outputs, if these are keys and indices of 32 bits: the common case, which takes no branch for each item.
+    /// The row in the outputs, if these are keys and indices of 32 bits: the common case, which takes no
+    /// branch for each item.
     #[inline(always)]
     pub fn pairs_row(&self) -> Option<PairsRow<K>> {
         let has_indices = matches!(self.params.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
-        // Computed even if it is not returned: the assembler reserves the registers of an undefined value from the start of the kernel.
+        // Computed even if it is not returned: the assembler reserves the registers of an undefined value
+        // from the start of the kernel.
         let (row, k) = (self.row(), self.selected().into());
         let row = PairsRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) };
         (has_indices && self.params.flags.contains(Flags::WRITE_KEYS) && !has_options(self.params))
             .then_some(row)
     }
 
-    /// Writes the item of key `index` to its output offset, given its ordered key, and the [`pairs_row`](Self::pairs_row) if there is one.
+    /// Writes the item of key `index` to its output offset, given its ordered key, and the
+    /// [`pairs_row`](Self::pairs_row) if there is one.
     #[inline(always)]
     pub fn write_item(
         &self,
@@ -171,36 +178,39 @@ impl<K: Key> Segment<'_, K> {
 
     #[inline(always)]
     pub(crate) fn keys_out(&self) -> Global<K> {
-        // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the kernel runs.
+        // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the
+        // kernel runs.
         unsafe { Global::new(self.params.keys_out, u64::MAX) }
     }
 
     #[inline(always)]
     pub(crate) fn values_out<T: Scalar>(&self) -> Global<T> {
-        // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the kernel runs,
-        // and that it is aligned to its elements.
+        // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the
+        // kernel runs, and that it is aligned to its elements.
         unsafe { Global::new(self.params.values_out, u64::MAX) }
     }
 
     /// The widest access, in bytes, that payloads and their addresses are multiples of: 1, 2, 4 or 8.
     #[inline(always)]
     fn payload_unit(&self) -> u32 {
-        // Opaque, so that the compiler does not compute this in advance and keep it in registers: few calls have payloads.
+        // Opaque, so that the compiler does not compute this in advance and keep it in registers: few calls
+        // have payloads.
         let (to, from) = (opaque(self.params.values_out as u32), opaque(self.params.values_in as u32));
         let bits = to | from | opaque(self.params.payload_bytes.into()) | 8;
         bits & bits.wrapping_neg()
     }
 
-    /// Copies the payload of an element. One loop for all widths keeps the code small, which is inlined wherever items are
-    /// written.
+    /// Copies the payload of an element. One loop for all widths keeps the code small, which is inlined
+    /// wherever items are written.
     #[inline(always)]
     pub(super) fn copy_payload(&self, to: u64, element: u64) {
         #[inline(always)]
         fn copy<T: Scalar>(to: u64, from: u64) {
-            // SAFETY: the host checked every row of the output against its buffer, which is aligned to the unit, and
-            // payloads are whole units.
+            // SAFETY: the host checked every row of the output against its buffer, which is aligned to the
+            // unit, and payloads are whole units.
             let to = unsafe { Global::<T>::new(to, 1) };
-            // SAFETY: the host checked the value buffer against the same elements as the key buffer; the rest is as above.
+            // SAFETY: the host checked the value buffer against the same elements as the key buffer; the rest
+            // is as above.
             let from = unsafe { Global::<T>::new(from, 1) };
             to.store(0, from.load(0));
         }
@@ -235,8 +245,8 @@ impl<K: Key> Segment<'_, K> {
     }
 }
 
-/// The selected part of an output row of keys and 32-bit indices. (It has no reference to the parameters: the compiler copies these to local memory
-/// if it may be there or not.)
+/// The selected part of an output row of keys and 32-bit indices. (It has no reference to the parameters: the
+/// compiler copies these to local memory if it may be there or not.)
 #[derive(Clone, Copy, Debug)]
 pub struct PairsRow<K> {
     keys: Global<K>,

@@ -23,25 +23,26 @@ pub const fn find_bucket_scratch(threads: u32) -> u32 {
     block_scan_scratch(threads) + RESULT_WORDS
 }
 
-/// Sets what [`find_bucket`] returns if the histogram holds fewer than `k` items: an empty first bucket. Blocks that work together call it, so that
-/// they take the same branches even if keys change while they count them. One thread; a barrier of the block must follow, and one must have followed the last
-/// search.
+/// Sets what [`find_bucket`] returns if the histogram holds fewer than `k` items: an empty first bucket.
+/// Blocks that work together call it, so that they take the same branches even if keys change while they
+/// count them. One thread; a barrier of the block must follow, and one must have followed the last search.
 #[inline(always)]
 pub fn clear_result<const THREADS: u32>(scratch: Shared<u32>) {
     let result = scratch.slice(block_scan_scratch(THREADS), RESULT_WORDS);
     (0..RESULT_WORDS).for_each(|word| result.store(word, 0));
 }
 
-/// The bucket that holds the `k`-th item, counting from 1, of a histogram with `BUCKETS` buckets; in every thread. Two
-/// block barriers.
+/// The bucket that holds the `k`-th item, counting from 1, of a histogram with `BUCKETS` buckets; in every
+/// thread. Two block barriers.
 ///
-/// If the histogram holds fewer than `k` items, the result is what the scratch happened to hold, or what [`clear_result`] has set.
+/// If the histogram holds fewer than `k` items, the result is what the scratch happened to hold, or what
+/// [`clear_result`] has set.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together with the same `k`; `THREADS` is a multiple of 32, at most 1,024,
-/// and `BUCKETS` is a multiple of it or less. `histogram` is complete: a barrier has followed its last addition.
-/// `scratch` holds [`find_bucket_scratch`] words that nobody else is using.
+/// All `THREADS` threads of the block call it together with the same `k`; `THREADS` is a multiple of 32, at
+/// most 1,024, and `BUCKETS` is a multiple of it or less. `histogram` is complete: a barrier has followed its
+/// last addition. `scratch` holds [`find_bucket_scratch`] words that nobody else is using.
 #[inline(always)]
 pub unsafe fn find_bucket<const THREADS: u32, const BUCKETS: u32>(
     histogram: Shared<u32>,
@@ -66,7 +67,8 @@ pub unsafe fn find_bucket<const THREADS: u32, const BUCKETS: u32>(
     }
     let before_warp = sum_of_warps_before(THREADS, scratch);
 
-    // The buckets of one warp hold the k-th item. Only this warp looks further, and of its lanes the one whose buckets hold it.
+    // The buckets of one warp hold the k-th item. Only this warp looks further, and of its lanes the one
+    // whose buckets hold it.
     let holds = |before: u32, count: u32| before < k && k.wrapping_sub(before) <= count;
     if holds(before_warp, of_warp) {
         // SAFETY: the branch is the same in all lanes.

@@ -1,14 +1,16 @@
-//! Sorting up to as many items as a block's registers hold: a bucket sort in shared memory that ranks the items of a bucket
-//! by counting.
+//! Sorting up to as many items as a block's registers hold: a bucket sort in shared memory that ranks the
+//! items of a bucket by counting.
 //!
-//! 1. *Distribute.* The interval of the ordered keys is divided into about as many buckets as there are items. If there are
-//!    fewer values than buckets, items with equal keys are distributed over the interval of the indices. A histogram and one
-//!    scan give the start of each bucket, and every item moves to its bucket.
-//! 2. *Rank.* An item counts the items of its bucket that precede it by key and index. With the start of the bucket that is
-//!    its place.
+//! 1. *Distribute.* The interval of the ordered keys is divided into about as many buckets as there are
+//!    items. If there are fewer values than buckets, items with equal keys are distributed over the interval
+//!    of the indices. A histogram and one scan give the start of each bucket, and every item moves to its
+//!    bucket.
+//! 2. *Rank.* An item counts the items of its bucket that precede it by key and index. With the start of the
+//!    bucket that is its place.
 //!
-//! This takes five to seven barriers, where a sorting network takes O(log² n). If a bucket has many items, because the keys
-//! are far from evenly distributed, counting would take quadratic time, and the [network](super::sort) sorts all items.
+//! This takes five to seven barriers, where a sorting network takes O(log² n). If a bucket has many items,
+//! because the keys are far from evenly distributed, counting would take quadratic time, and the
+//! [network](super::sort) sorts all items.
 
 use super::distribution::{BucketMap, Distribution};
 use super::extremes::{block_extremes, extremes_words};
@@ -84,17 +86,19 @@ struct Held<W> {
     within: u32,
 }
 
-/// Sorts `count` items, 1 to `THREADS × ITEMS`, into `items`. `index(at)` is the index of item `at`, and `ordered(at,
-/// index)` its ordered key; both may read `items`, which the sort writes only after it has called them for all items.
-/// Indices are distinct and have `index_bits` bits, at most 31. `ITEMS` and `THREADS` are powers of two.
+/// Sorts `count` items, 1 to `THREADS × ITEMS`, into `items`. `index(at)` is the index of item `at`, and
+/// `ordered(at, index)` its ordered key; both may read `items`, which the sort writes only after it has
+/// called them for all items. Indices are distinct and have `index_bits` bits, at most 31. `ITEMS` and
+/// `THREADS` are powers of two.
 ///
-/// Afterwards all threads may read the result, and nobody may write the items or the scratch before the next block barrier.
+/// Afterwards all threads may read the result, and nobody may write the items or the scratch before the next
+/// block barrier.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together with the same `count`; nobody else uses the items and the scratch,
-/// whose buckets are [`OrderPolicy::buckets`] of `count`, and a barrier has followed the last write to what the closures
-/// read.
+/// All `THREADS` threads of the block call it together with the same `count`; nobody else uses the items and
+/// the scratch, whose buckets are [`OrderPolicy::buckets`] of `count`, and a barrier has followed the last
+/// write to what the closures read.
 #[inline(always)]
 pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const ITEMS: usize>(
     items: Items<W, I>,
@@ -131,7 +135,8 @@ pub unsafe fn bucket_sort<W: OrderedKey, I: Scalar, const THREADS: u32, const IT
     let (least, greatest) = block_extremes::<W, THREADS>(extremes, least, greatest);
 
     let mut distribution = Distribution::of(least, greatest, index_bits, buckets);
-    // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the segment.
+    // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the
+    // segment.
     if distribution.uses_indices() && count > COUNTED {
         let (mut first, mut last) = (u32::MAX, 0);
         for (item, own) in held.iter().enumerate() {

@@ -4,7 +4,8 @@ use crate::arch::Vec16;
 use crate::arch::shared::Shared;
 use crate::arch::thread;
 
-/// Sets the `LEN` words of an array to 0, four at a time. All `THREADS` threads of the block, in any order; a barrier of the block is to follow.
+/// Sets the `LEN` words of an array to 0, four at a time. All `THREADS` threads of the block, in any order; a
+/// barrier of the block is to follow.
 ///
 /// The array starts at a multiple of 16 bytes, and `LEN` is a multiple of four.
 #[inline(always)]

@@ -24,7 +24,8 @@ pub struct Distribution<W> {
 }
 
 impl<W: OrderedKey> Distribution<W> {
-    /// For ordered keys from `least` to `greatest`, indices of `index_bits` bits, and `buckets` buckets, a power of two.
+    /// For ordered keys from `least` to `greatest`, indices of `index_bits` bits, and `buckets` buckets, a
+    /// power of two.
     #[inline(always)]
     pub fn of(least: W, greatest: W, index_bits: u32, buckets: u32) -> Self {
         let (bits, of_keys) = (buckets.trailing_zeros(), greatest.minus(least).bit_length());
@@ -54,8 +55,9 @@ impl<W: OrderedKey> Distribution<W> {
         self.index_bits > 0
     }
 
-    /// [`of`](Self::of) for floats of both signs, where `zero` is the ordered key of zeros. Most values of an interval with zero in it are close to zero,
-    /// and most keys are not. So the values less than 2^-8 of the greatest absolute value share a bucket, about.
+    /// [`of`](Self::of) for floats of both signs, where `zero` is the ordered key of zeros. Most values of an
+    /// interval with zero in it are close to zero, and most keys are not. So the values less than 2^-8 of
+    /// the greatest absolute value share a bucket, about.
     #[inline(always)]
     pub fn of_floats(least: W, greatest: W, zero: W, index_bits: u32, buckets: u32) -> Self {
         let (mut joined, mut range) = ((W::WORST, W::BEST), greatest);
@@ -73,7 +75,8 @@ impl<W: OrderedKey> Distribution<W> {
         Self { joined, ..Self::of(least, range, index_bits, buckets) }
     }
 
-    /// [`of`](Self::of) for ordered keys that agree in their low `equal_bits`. `None` unless fewer values are left than there are buckets.
+    /// [`of`](Self::of) for ordered keys that agree in their low `equal_bits`. `None` unless fewer values are
+    /// left than there are buckets.
     #[inline(always)]
     pub fn of_multiples(
         least: W,
@@ -117,8 +120,8 @@ impl<W: OrderedKey> BucketMap<W> for Distribution<W> {
     }
 }
 
-/// The map for items of which many have the worst key and a few are much better, such as scores under a mask. The better items get the first half of
-/// the buckets, and the ties the second half, by index.
+/// The map for items of which many have the worst key and a few are much better, such as scores under a mask.
+/// The better items get the first half of the buckets, and the ties the second half, by index.
 #[derive(Clone, Copy, Debug)]
 pub struct TiesApart<W, const BUCKETS: u32> {
     better: Distribution<W>,
@@ -131,7 +134,8 @@ pub struct TiesApart<W, const BUCKETS: u32> {
 }
 
 impl<W: OrderedKey, const BUCKETS: u32> TiesApart<W, BUCKETS> {
-    /// For better keys from `least` to `last_better` with indices of `index_bits` bits, and ties at `tied` with indices up to `last_tie`.
+    /// For better keys from `least` to `last_better` with indices of `index_bits` bits, and ties at `tied`
+    /// with indices up to `last_tie`.
     #[inline(always)]
     pub fn of<K: Key<Ordered = W>>(
         (least, last_better): (W, W),
@@ -183,7 +187,8 @@ mod tests {
         (buckets, most.unwrap_or(0))
     }
 
-    /// Three integers as floats: each has 256 buckets for its indices. Values that differ in more bits than there are buckets have no such map.
+    /// Three integers as floats: each has 256 buckets for its indices. Values that differ in more bits than
+    /// there are buckets have no such map.
     #[test]
     fn equal_low_bits_leave_buckets_for_the_indices() {
         let [one, two, three] = [1f32, 2.0, 3.0].map(f32::to_bits);
@@ -194,7 +199,8 @@ mod tests {
         assert_eq!([BUCKETS - 1, BUCKETS].map(fits), [true, false]);
     }
 
-    /// The better keys and the ties are each spread over their half, and a key between them stays in the first.
+    /// The better keys and the ties are each spread over their half, and a key between them stays in the
+    /// first.
     #[test]
     fn ties_get_buckets_of_their_own() {
         let order = KeyOrder::<u32>::by(KeyType::F32, Direction::Largest);
@@ -205,7 +211,8 @@ mod tests {
         assert_eq!(items.map(|(key, index)| map.bucket(key, index)), [0, 256, 256, 512, 513, 1023, 1023]);
     }
 
-    /// Buckets are in the order of keys, and keys of both signs are spread over them as evenly as those of one.
+    /// Buckets are in the order of keys, and keys of both signs are spread over them as evenly as those of
+    /// one.
     #[test]
     fn floats_are_spread_over_the_buckets() {
         let of = |from: f32, to: f32| -> Vec<f32> {

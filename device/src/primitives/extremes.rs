@@ -14,8 +14,8 @@ pub const fn extremes_words(threads: u32) -> u32 {
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; `THREADS` is a multiple of 32, at most 1,024. `of_warps` holds
-/// [`extremes_words`] elements that nobody else is using until the next block barrier.
+/// All `THREADS` threads of the block call it together; `THREADS` is a multiple of 32, at most 1,024.
+/// `of_warps` holds [`extremes_words`] elements that nobody else is using until the next block barrier.
 #[inline(always)]
 pub unsafe fn block_extremes<W: OrderedKey, const THREADS: u32>(
     of_warps: Shared<W>,

@@ -1,5 +1,5 @@
-//! Key intervals: a radix selection whose buckets are spread over the interval that still holds the k-th key, not over fixed
-//! digits.
+//! Key intervals: a radix selection whose buckets are spread over the interval that still holds the k-th key,
+//! not over fixed digits.
 
 use super::ordered_key::OrderedKey;
 
@@ -15,7 +15,8 @@ pub struct KeyInterval<W> {
 }
 
 impl<W: OrderedKey> KeyInterval<W> {
-    /// The least shift that maps every value to one of `buckets` buckets, a power of two: `(value - least) >> shift`.
+    /// The least shift that maps every value to one of `buckets` buckets, a power of two: `(value - least) >>
+    /// shift`.
     #[inline(always)]
     pub fn shift(self, buckets: u32) -> u32 {
         self.greatest.minus(self.least).bit_length().saturating_sub(buckets.ilog2())
@@ -23,9 +24,9 @@ impl<W: OrderedKey> KeyInterval<W> {
 
     /// The part of the interval that `bucket` covers, of whose items `k` are selected.
     ///
-    /// It is never empty and has at most `2^shift` values, whatever the bucket. So a search that takes its shift from
-    /// [`Self::shift`] is down to a single value after a bounded number of passes, even if the counts contradict each other
-    /// because keys change while the kernel runs.
+    /// It is never empty and has at most `2^shift` values, whatever the bucket. So a search that takes its
+    /// shift from [`Self::shift`] is down to a single value after a bounded number of passes, even if the
+    /// counts contradict each other because keys change while the kernel runs.
     #[inline(always)]
     pub fn narrowed(self, bucket: u32, shift: u32, k: u32) -> Self {
         let least = self.least.plus(W::shifted(bucket, shift)).min(self.greatest);

@@ -8,7 +8,8 @@ use crate::arch::shared::Shared;
 /// An array of items, each an ordered key of type `W` and an index.
 #[derive(Clone, Copy, Debug)]
 pub struct Items<W, I = u16> {
-    /// An ordered key of 32 bits above its index, so that one comparison orders by both; or an ordered key of 64 bits.
+    /// An ordered key of 32 bits above its index, so that one comparison orders by both; or an ordered key
+    /// of 64 bits.
     words: Shared<u64>,
     /// The indices of 64-bit ordered keys.
     indices: Shared<I>,
@@ -16,8 +17,9 @@ pub struct Items<W, I = u16> {
 }
 
 impl<W: OrderedKey, I: Scalar> Items<W, I> {
-    /// An array of `capacity` items, `front` bytes into the block's shared memory, a multiple of 8, or of 16 for
-    /// [`place_among_best`](Self::place_among_best). The indices of 64-bit ordered keys lie `indices` bytes into it, a multiple of their size.
+    /// An array of `capacity` items, `front` bytes into the block's shared memory, a multiple of 8, or of 16
+    /// for [`place_among_best`](Self::place_among_best). The indices of 64-bit ordered keys lie `indices`
+    /// bytes into it, a multiple of their size.
     ///
     /// # Safety
     ///
@@ -87,7 +89,8 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
         if W::BYTES == 4 { self.words.load(at) as u32 } else { self.indices.load(at).widen() as u32 }
     }
 
-    /// The number of items among `from..to` that precede item `own` in the order of ordered key and index. Any thread.
+    /// The number of items among `from..to` that precede item `own` in the order of ordered key and index.
+    /// Any thread.
     #[inline(always)]
     pub fn rank_within(self, own: u32, from: u32, to: u32) -> u32 {
         let mine = self.words.load(own);
@@ -104,7 +107,8 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
         before
     }
 
-    /// The number of the first `count` items that precede item `own` in the order of ordered key and index, which share a word. Any thread.
+    /// The number of the first `count` items that precede item `own` in the order of ordered key and index,
+    /// which share a word. Any thread.
     #[inline(always)]
     fn rank(self, own: u32, count: u32) -> u32 {
         let mine = self.words.load(own);
@@ -118,8 +122,8 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
     }
 
     /// The place of item `own` among the `k` best of the first `count` items, in the order of ordered key and
-    /// index; `k` or more if it is not one of them. Of the items that tie at the `k`-th ordered key those that `ties`
-    /// prefers are selected. Any thread.
+    /// index; `k` or more if it is not one of them. Of the items that tie at the `k`-th ordered key those
+    /// that `ties` prefers are selected. Any thread.
     #[inline(always)]
     pub fn place_among_best(self, own: u32, count: u32, k: u32, preference: Preference) -> u32 {
         if W::BYTES == 4 && !preference.is_reversed() {
@@ -141,7 +145,8 @@ impl<W: OrderedKey, I: Scalar> Items<W, I> {
         if smaller < left_out { u32::MAX } else { better.wrapping_add(smaller).wrapping_sub(left_out) }
     }
 
-    /// Swaps the items at `low` and `high` if they are not in the order of ordered key and index. One thread for both.
+    /// Swaps the items at `low` and `high` if they are not in the order of ordered key and index. One thread
+    /// for both.
     #[inline(always)]
     pub fn exchange(self, low: u32, high: u32) {
         let (at_low, at_high) = (self.words.load(low), self.words.load(high));

@@ -1,5 +1,5 @@
-//! What the kernels share: a segment, keys as ordered integers, and what a warp or a block computes together, in terms of
-//! [`crate::arch`].
+//! What the kernels share: a segment, keys as ordered integers, and what a warp or a block computes together,
+//! in terms of [`crate::arch`].
 //!
 //! | for | modules |
 //! | --- | --- |
@@ -8,8 +8,8 @@
 //! | sorting | [`items`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`radix_sort`] |
 //! | sums, searches and loops | the functions of this module, [`extremes`], [`set`], [`subwarp`] |
 //!
-//! Each function says who must call it. The functions of a block take scratch in shared memory. Other threads may still read it after
-//! the function returns, so nobody may write it before the next block barrier.
+//! Each function says who must call it. The functions of a block take scratch in shared memory. Other threads
+//! may still read it after the function returns, so nobody may write it before the next block barrier.
 
 mod bucket;
 pub mod bucket_sort;

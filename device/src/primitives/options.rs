@@ -1,7 +1,8 @@
 //! What the options of a call do to the keys of a segment, as a selecting kernel sees them.
 //!
-//! A kernel with options is the plain one, compiled again. It selects from the *window* between the keys that are always selected. It loads a key that is
-//! absent as the worst there can be, and leaves its items in a [list](crate::output::list), which drops the absent keys.
+//! A kernel with options is the plain one, compiled again. It selects from the *window* between the keys that
+//! are always selected. It loads a key that is absent as the worst there can be, and leaves its items in a
+//! [list](crate::output::list), which drops the absent keys.
 
 use super::ordered_key::{Key, KeyOrder};
 use super::segment::{Segment, read};
@@ -10,7 +11,8 @@ use crate::arch::thread::{self, WARP};
 use crate::arch::{Vec16, warp};
 use cluster_topk_abi::params::{Eligibility, Flags, KernelParams, ScalarForm, TableRows};
 
-/// Whether the selecting kernel serves the options. On a GPU that is a constant, so that plain kernels have none of this code.
+/// Whether the selecting kernel serves the options. On a GPU that is a constant, so that plain kernels have
+/// none of this code.
 #[inline(always)]
 pub fn has_options(params: &KernelParams) -> bool {
     if cfg!(target_arch = "nvptx64") {
@@ -20,7 +22,8 @@ pub fn has_options(params: &KernelParams) -> bool {
     }
 }
 
-/// The first element of the row that segment `number` has in a table, and whether the map names a negative row. Any thread.
+/// The first element of the row that segment `number` has in a table, and whether the map names a negative
+/// row. Any thread.
 #[inline(always)]
 pub fn table_row(rows: &TableRows, number: u64) -> (u64, bool) {
     let row = if rows.map.form == ScalarForm::Immediate { number as i64 } else { read(&rows.map, number) };
@@ -157,8 +160,8 @@ impl<K: Key> Segment<'_, K> {
         vectors
     }
 
-    /// Loads keys by `load`, and returns them as the kernel sees them. Item `i` of the lanes are adjacent keys, the first of
-    /// which is `first(i)`. Those beyond the end are the worst key, before and after.
+    /// Loads keys by `load`, and returns them as the kernel sees them. Item `i` of the lanes are adjacent
+    /// keys, the first of which is `first(i)`. Those beyond the end are the worst key, before and after.
     ///
     /// # Safety
     ///
@@ -169,7 +172,8 @@ impl<K: Key> Segment<'_, K> {
         first: impl Fn(u32) -> u32,
         load: impl FnOnce() -> [K; ITEMS],
     ) -> [K; ITEMS] {
-        // A lane loads the bits of an item of all lanes, which takes fewer loads and registers than a word for each key.
+        // A lane loads the bits of an item of all lanes, which takes fewer loads and registers than a word
+        // for each key.
         let mut line = 0;
         if self.changes_keys() && thread::lane() < ITEMS as u32 {
             let (index, count) = (first(thread::lane()), self.left(first(thread::lane())).min(WARP));

@@ -1,9 +1,9 @@
 //! Sorting more items than shared memory holds: an LSD radix sort in global memory, 8 bits a pass.
 //!
-//! Each warp has a contiguous run of the records. It counts the digits of its run; one scan over digits and warps turns the
-//! counts into places; then the warp moves its records there in their order, 32 at a time, where ballots tell each lane how
-//! many lanes below it have the same digit. Warps do not wait for each other while they count or move records, so a pass
-//! takes four barriers for any number of them. It is stable.
+//! Each warp has a contiguous run of the records. It counts the digits of its run; one scan over digits and
+//! warps turns the counts into places; then the warp moves its records there in their order, 32 at a time,
+//! where ballots tell each lane how many lanes below it have the same digit. Warps do not wait for each other
+//! while they count or move records, so a pass takes four barriers for any number of them. It is stable.
 
 use super::items::Items;
 use super::ordered_key::OrderedKey;
@@ -43,7 +43,8 @@ impl<W: OrderedKey> Records<W> {
     ///
     /// # Safety
     ///
-    /// The half lies in memory of this GPU that nobody else uses while the kernel runs, and `address` is a multiple of 16.
+    /// The half lies in memory of this GPU that nobody else uses while the kernel runs, and `address` is a
+    /// multiple of 16.
     #[inline(always)]
     pub unsafe fn half(address: u64, items: u32, half: u32) -> Self {
         let address =
@@ -78,13 +79,14 @@ impl<W: OrderedKey> Records<W> {
         (Self::ordered_of(record), record.index)
     }
 
-    /// Copies the first `count` records, each to the same position: the part of this thread of `threads`. Returns the limits between which their
-    /// ordered keys lie.
+    /// Copies the first `count` records, each to the same position: the part of this thread of `threads`.
+    /// Returns the limits between which their ordered keys lie.
     #[inline(always)]
     pub fn copy_to(self, to: Items<W, u32>, count: u32, threads: u32) -> (W, W) {
         let (mut next, mut least, mut greatest) = (thread::index(), W::WORST, W::BEST);
         while next < count {
-            // Beyond the end the last record is loaded again: without a branch all loads are in flight together.
+            // Beyond the end the last record is loaded again: without a branch all loads are in flight
+            // together.
             let mut held = [(W::WORST, 0); 8];
             for (nth, record) in held.iter_mut().enumerate() {
                 *record = self.get((next + nth as u32 * threads).min(count - 1));
@@ -133,7 +135,8 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Scratch for a block of `threads` threads, in the memory that `memory` describes, `start` bytes into shared memory.
+    /// Scratch for a block of `threads` threads, in the memory that `memory` describes, `start` bytes into
+    /// shared memory.
     ///
     /// # Safety
     ///
@@ -155,7 +158,8 @@ pub struct Range<W> {
     pub least: W,
     /// The greatest ordered key of all.
     pub greatest: W,
-    /// The greatest index there may be, if records with equal keys are sorted by index; 0 if these may be in any order.
+    /// The greatest index there may be, if records with equal keys are sorted by index; 0 if these may be in
+    /// any order.
     pub last_index: u32,
 }
 
@@ -179,13 +183,13 @@ impl<W: OrderedKey> Range<W> {
     }
 }
 
-/// Sorts `count` records, at most 2^31 − 1, that lie in the first of `halves`, and returns the half that holds them
-/// afterwards, which all threads may read. Passes move them between the two.
+/// Sorts `count` records, at most 2^31 − 1, that lie in the first of `halves`, and returns the half that
+/// holds them afterwards, which all threads may read. Passes move them between the two.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together with the same arguments; nobody else uses the halves and the scratch,
-/// and a barrier has followed the last write.
+/// All `THREADS` threads of the block call it together with the same arguments; nobody else uses the halves
+/// and the scratch, and a barrier has followed the last write.
 #[inline(always)]
 pub unsafe fn radix_sort<W: OrderedKey, const THREADS: u32>(
     halves: (Records<W>, Records<W>),
@@ -244,8 +248,9 @@ pub unsafe fn radix_sort<W: OrderedKey, const THREADS: u32>(
     from
 }
 
-/// Turns the counts of every warp and digit into the places of their first records: after all smaller digits, and after the
-/// same digit of the warps before. Returns whether the pass is to be skipped, since all records have the same digit.
+/// Turns the counts of every warp and digit into the places of their first records: after all smaller digits,
+/// and after the same digit of the warps before. Returns whether the pass is to be skipped, since all records
+/// have the same digit.
 ///
 /// # Safety
 ///
@@ -316,7 +321,8 @@ impl Run {
         Self { from, to: from.wrapping_add(per_warp).min(count) }
     }
 
-    /// Calls `each` with every record in order, one a lane, by all lanes together, and with whether the lane has one.
+    /// Calls `each` with every record in order, one a lane, by all lanes together, and with whether the lane
+    /// has one.
     #[inline(always)]
     fn each_batch<W: OrderedKey>(self, records: Records<W>, mut each: impl FnMut(Record, bool)) {
         let mut at = self.from.wrapping_add(thread::lane());

@@ -48,8 +48,8 @@ pub const fn block_reduce_scratch(threads: u32) -> u32 {
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; `THREADS` is a multiple of 32, at most 1,024. `scratch` holds
-/// [`block_reduce_scratch`] words that nobody else is using.
+/// All `THREADS` threads of the block call it together; `THREADS` is a multiple of 32, at most 1,024.
+/// `scratch` holds [`block_reduce_scratch`] words that nobody else is using.
 #[inline(always)]
 pub unsafe fn block_reduce_add<const THREADS: u32>(scratch: Shared<u32>, value: u32) -> u32 {
     // SAFETY: the whole block is here, so the whole warp is.

@@ -45,8 +45,8 @@ pub const fn block_scan_scratch(threads: u32) -> u32 {
 ///
 /// # Safety
 ///
-/// All `threads` threads of the block call it together; `threads` is a constant, a multiple of 32 and at most 1,024. `scratch` holds
-/// [`block_scan_scratch`] words that nobody else is using.
+/// All `threads` threads of the block call it together; `threads` is a constant, a multiple of 32 and at most
+/// 1,024. `scratch` holds [`block_scan_scratch`] words that nobody else is using.
 #[inline(always)]
 pub unsafe fn block_sum_before(threads: u32, scratch: Shared<u32>, value: u32) -> u32 {
     // SAFETY: the whole block is here, so the whole warp is.
@@ -71,7 +71,8 @@ pub unsafe fn block_exclusive_sum<const THREADS: u32>(scratch: Shared<u32>, valu
     (before, unsafe { warp::reduce_add(warp::ALL, of_warp) })
 }
 
-/// The sum of the words that the warps below this one have stored, each at its own index, since the last barrier. One block barrier.
+/// The sum of the words that the warps below this one have stored, each at its own index, since the last
+/// barrier. One block barrier.
 ///
 /// # Safety
 ///

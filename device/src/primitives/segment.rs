@@ -8,8 +8,8 @@ use crate::arch::shared::Shared;
 use cluster_topk_abi::params::{Axis, Flags, KernelParams, ScalarSource, ScalarType, SegmentForm};
 use cluster_topk_abi::sanitize::{self, SegmentRange};
 
-/// Reads a number that the call gives for segment `segment`: its size, its offset or its k. It can be any number, and callers cut it to
-/// its valid range. Any thread.
+/// Reads a number that the call gives for segment `segment`: its size, its offset or its k. It can be any
+/// number, and callers cut it to its valid range. Any thread.
 #[inline(always)]
 pub fn read(source: &ScalarSource, segment: u64) -> i64 {
     match source.address_of(segment) {
@@ -23,8 +23,8 @@ pub fn read(source: &ScalarSource, segment: u64) -> i64 {
 pub fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
     #[inline(always)]
     fn bits<T: Scalar>(address: u64) -> u64 {
-        // SAFETY: the host checked that the buffer is aligned and as long as `ScalarSource::len` says, and the address lies
-        // within it.
+        // SAFETY: the host checked that the buffer is aligned and as long as `ScalarSource::len` says, and
+        // the address lies within it.
         unsafe { Global::<T>::new(address, 1) }.load(0).widen()
     }
     let bits = match scalar.bytes() {
@@ -36,7 +36,8 @@ pub fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
     scalar.value(bits)
 }
 
-/// Reads the size of segment `segment`, which may be [shared](KernelParams::next_n), or an [end](Flags::ENDS). It can be any number. Any thread.
+/// Reads the size of segment `segment`, which may be [shared](KernelParams::next_n), or an
+/// [end](Flags::ENDS). It can be any number. Any thread.
 #[inline(always)]
 pub fn derived_size(params: &KernelParams, segment: u64) -> i64 {
     let (next_n, mut shared, mut fewer) = (params.next_n, segment, 0);
@@ -70,10 +71,11 @@ pub struct Segment<'p, K> {
 }
 
 impl<'p, K: Key> Segment<'p, K> {
-    /// Segment `segment`, below the number of segments; its [window](super::options) if the kernel has options. Any thread.
+    /// Segment `segment`, below the number of segments; its [window](super::options) if the kernel has
+    /// options. Any thread.
     ///
-    /// Every thread reads the segment's numbers for itself, and threads that disagree about them would wait at different
-    /// barriers: nobody may write the sizes, offsets and ks of a call while it runs.
+    /// Every thread reads the segment's numbers for itself, and threads that disagree about them would wait
+    /// at different barriers: nobody may write the sizes, offsets and ks of a call while it runs.
     ///
     /// # Safety
     ///
@@ -179,8 +181,8 @@ impl<'p, K: Key> Segment<'p, K> {
     /// The number of elements that [`store`](Self::store) takes.
     pub const WORDS: u32 = 4;
 
-    /// Stores the segment in shared memory, from where [`load`](Self::load) gets it: registers are scarce while keys are
-    /// held. One thread.
+    /// Stores the segment in shared memory, from where [`load`](Self::load) gets it: registers are scarce
+    /// while keys are held. One thread.
     #[inline(always)]
     pub fn store(&self, words: Shared<u64>) {
         words.store(0, self.range.first);
@@ -189,8 +191,8 @@ impl<'p, K: Key> Segment<'p, K> {
         words.store(3, self.params.flags.bits().into());
     }
 
-    /// Loads the same segment as [`store`](Self::store) has stored it, and the flags of the call. Any thread, after a
-    /// barrier.
+    /// Loads the same segment as [`store`](Self::store) has stored it, and the flags of the call. Any thread,
+    /// after a barrier.
     #[inline(always)]
     pub fn load(&self, words: Shared<u64>) -> (Self, Flags) {
         let sizes = words.load(2);

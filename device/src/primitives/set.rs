@@ -68,7 +68,8 @@ impl Set {
 
     /// The number of the warp's lanes whose sets contain item `first + lane`, where `first` is 0 or 32.
     ///
-    /// The warp transposes its 32 × 32 bits in five shuffles (Warren, *Hacker's Delight*, section 7-3). A ballot for each item would take 32.
+    /// The warp transposes its 32 × 32 bits in five shuffles (Warren, *Hacker's Delight*, section 7-3). A
+    /// ballot for each item would take 32.
     ///
     /// # Safety
     ///
@@ -80,7 +81,8 @@ impl Set {
         while distance > 0 {
             // SAFETY: the caller's promise, and the trip count is a constant.
             let other = unsafe { warp::shuffle_xor(warp::ALL, bits, distance) };
-            // Two lanes exchange blocks of `distance` bits: the upper ones of the lower lane for the lower ones of the upper lane.
+            // Two lanes exchange blocks of `distance` bits: the upper ones of the lower lane for the lower
+            // ones of the upper lane.
             let (kept, by) = if lane & distance == 0 { (lower, distance) } else { (!lower, WARP - distance) };
             bits = (bits & kept) | (other.rotate_left(by) & !kept);
             distance /= 2;

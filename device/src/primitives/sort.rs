@@ -1,16 +1,18 @@
-//! A bitonic sort in shared memory whose comparators all sort ascending, so that it takes any number of items.
+//! A bitonic sort in shared memory whose comparators all sort ascending, so that it takes any number of
+//! items.
 
 use super::strided;
 use crate::arch::thread::{self, WARP};
 use crate::arch::{block, warp};
 
-/// Sorts `count` items, at most 65,536, by a block of `THREADS` threads, or by a warp if that is 32. `exchange(low, high)`
-/// swaps the items at two places if they are not in order, `low < high`. All threads may read the items afterwards.
+/// Sorts `count` items, at most 65,536, by a block of `THREADS` threads, or by a warp if that is 32.
+/// `exchange(low, high)` swaps the items at two places if they are not in order, `low < high`. All threads
+/// may read the items afterwards.
 ///
 /// # Safety
 ///
-/// All threads call it together with the same `count`; nobody else uses the items, and a barrier has followed the last
-/// write.
+/// All threads call it together with the same `count`; nobody else uses the items, and a barrier has followed
+/// the last write.
 #[inline(always)]
 pub unsafe fn sort<const THREADS: u32>(count: u32, exchange: impl Fn(u32, u32)) {
     let thread = if const { THREADS == WARP } { thread::lane() } else { thread::index() };
@@ -19,8 +21,8 @@ pub unsafe fn sort<const THREADS: u32>(count: u32, exchange: impl Fn(u32, u32)) 
     while run < count {
         let mut half = run;
         while half > 0 {
-            // Exchange `e` lies in the pair of halves `e / half`. Up to halves of 32 items a warp's exchanges stay within
-            // the same 64 items, so that it need not wait for other warps.
+            // Exchange `e` lies in the pair of halves `e / half`. Up to halves of 32 items a warp's exchanges
+            // stay within the same 64 items, so that it need not wait for other warps.
             let exchanges = ((count + 2 * half - 1) & !(2 * half - 1)) / 2;
             for e in strided(thread, exchanges, THREADS) {
                 let within = e & (half - 1);

@@ -1,4 +1,5 @@
-//! Collectives of a *subwarp*: `LANES` adjacent lanes of a warp, a power of two. All subwarps of a warp execute them together.
+//! Collectives of a *subwarp*: `LANES` adjacent lanes of a warp, a power of two. All subwarps of a warp
+//! execute them together.
 
 use super::ordered_key::OrderedKey;
 use crate::arch::{thread, warp};
@@ -53,8 +54,8 @@ pub unsafe fn exclusive_sum<const LANES: u32>(value: u32) -> (u32, u32) {
 
 /// The k-th least of the values of all lanes, for `k` from 1 to 8. `ITEMS` is a multiple of 8.
 ///
-/// This is bitonic top-k (Shanbhag, Pirk and Madden, SIGMOD '18): it sorts runs of eight values and merges them, keeping the lesser half each time.
-/// The instructions that it executes do not depend on the values.
+/// This is bitonic top-k (Shanbhag, Pirk and Madden, SIGMOD '18): it sorts runs of eight values and merges
+/// them, keeping the lesser half each time. The instructions that it executes do not depend on the values.
 ///
 /// # Safety
 ///
@@ -108,7 +109,8 @@ fn apply<W: OrderedKey, const N: usize>(network: [(usize, usize); N], mut run: [
 mod tests {
     use super::*;
 
-    /// A comparator network that is right for all inputs of zeros and ones is right for all inputs (the 0-1 principle).
+    /// A comparator network that is right for all inputs of zeros and ones is right for all inputs (the 0-1
+    /// principle).
     #[test]
     fn networks_sort_and_merge_all_zeros_and_ones() {
         let sorted = |zeros: usize| core::array::from_fn(|at| u32::from(at >= zeros));

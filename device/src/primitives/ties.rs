@@ -1,13 +1,15 @@
 //! Ties: keys that equal the k-th best, of which only some are selected.
 //!
-//! Items are ordered by their ordered key, and items with equal keys by *preference*, a number of which lower values are selected first. It is the
-//! index, or, if the call prefers larger indices, the index counted from the other end. No two items are equal in this order. So a segment of equal
-//! keys is as easy to select from as any other, and the selected set is the same each time.
+//! Items are ordered by their ordered key, and items with equal keys by *preference*, a number of which lower
+//! values are selected first. It is the index, or, if the call prefers larger indices, the index counted from
+//! the other end. No two items are equal in this order. So a segment of equal keys is as easy to select from
+//! as any other, and the selected set is the same each time.
 
 use crate::arch::{thread, warp};
 use cluster_topk_abi::params::Flags;
 
-/// The map from indices to preferences: the item with the least preference is selected first among equal keys.
+/// The map from indices to preferences: the item with the least preference is selected first among equal
+/// keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Preference {
     /// The greatest index.
@@ -25,12 +27,14 @@ impl Preference {
         flags.intersects(Flags::SORTED.union(Flags::DETERMINISTIC))
     }
 
-    /// The mask that turns an index into its preference by exclusive or, in one instruction: as if a segment had 2^31 keys.
+    /// The mask that turns an index into its preference by exclusive or, in one instruction: as if a segment
+    /// had 2^31 keys.
     pub const fn mask(is_reversed: bool) -> u32 {
         if is_reversed { u32::MAX >> 1 } else { 0 }
     }
 
-    /// What the call asks for, for a segment of `len` keys, at least 1. A call that asks for nothing gets the smaller indices.
+    /// What the call asks for, for a segment of `len` keys, at least 1. A call that asks for nothing gets the
+    /// smaller indices.
     #[inline(always)]
     pub fn of(flags: Flags, len: u32) -> Self {
         Self { last: len.wrapping_sub(1), is_reversed: flags.contains(Flags::PREFER_LARGER_INDEX) }
@@ -68,14 +72,16 @@ impl Preference {
         self.of_index(preference)
     }
 
-    /// The vectors of `count` keys, the first of which begins with key `head`, that have a key of preference `greatest` or less: the number of the
-    /// first, and an upper bound on how many there are. Vector `number` is one of them if `number.wrapping_sub(first)` is less than the bound.
+    /// The vectors of `count` keys, the first of which begins with key `head`, that have a key of preference
+    /// `greatest` or less: the number of the first, and an upper bound on how many there are. Vector
+    /// `number` is one of them if `number.wrapping_sub(first)` is less than the bound.
     #[inline(always)]
     pub fn vectors_within(self, greatest: u32, head: u32, count: u32) -> (u32, u32) {
         if self.is_reversed {
             // The last key of a vector is preferred to its others.
             let least = self.last.saturating_sub(greatest);
-            // Segments have fewer than 2^31 keys, so the difference of every vector before the first wraps to more than this.
+            // Segments have fewer than 2^31 keys, so the difference of every vector before the first wraps to
+            // more than this.
             (least.saturating_sub(head) / count, 1 << 31)
         } else if greatest < head {
             (0, 0)
@@ -84,7 +90,8 @@ impl Preference {
         }
     }
 
-    /// The lanes whose key is preferred to this lane's, if each lane of the warp has one of 32 adjacent keys, and all are equal.
+    /// The lanes whose key is preferred to this lane's, if each lane of the warp has one of 32 adjacent keys,
+    /// and all are equal.
     pub fn preferred_lanes(self) -> u32 {
         let below = warp::lanes_below();
         if self.is_reversed { !below & !1u32.wrapping_shl(thread::lane()) } else { below }

@@ -1,4 +1,5 @@
-//! A bitonic sort of items in the registers of a warp. As in the [sort in shared memory](super::sort), all comparators sort ascending.
+//! A bitonic sort of items in the registers of a warp. As in the [sort in shared memory](super::sort), all
+//! comparators sort ascending.
 
 use super::ordered_key::OrderedKey;
 use crate::arch::opaque;
@@ -30,8 +31,8 @@ impl<W: OrderedKey> Item for (W, u32) {
     }
 }
 
-/// Sorts the items of a warp: item `n` of lane `l` is item `32 n + l` before and afterwards. Only the first `count` need to be sorted, and no later
-/// item is less than any of the first `count`. `N` is 1, 2, 4 or 8.
+/// Sorts the items of a warp: item `n` of lane `l` is item `32 n + l` before and afterwards. Only the first
+/// `count` need to be sorted, and no later item is less than any of the first `count`. `N` is 1, 2, 4 or 8.
 ///
 /// # Safety
 ///
@@ -39,8 +40,8 @@ impl<W: OrderedKey> Item for (W, u32) {
 #[inline(always)]
 pub unsafe fn sort<T: Item, const N: usize>(items: &mut [T; N], count: u32) {
     const { assert!(N.is_power_of_two() && N <= 8) };
-    // Runs of `run` items are sorted. Two by two they are merged. Opaque, or the compiler would unroll the loops, which makes the code many times
-    // as long.
+    // Runs of `run` items are sorted. Two by two they are merged. Opaque, or the compiler would unroll the
+    // loops, which makes the code many times as long.
     let mut run = opaque(1);
     while run < WARP && run < count {
         // SAFETY: the trip counts are the same in all lanes.
@@ -108,8 +109,8 @@ pub unsafe fn merge<T: Item, const N: usize>(items: &mut [T; N], mut half: u32) 
     }
 }
 
-/// Compares each item with that of the lane whose number differs in the bits `lanes`. The lane without the bit `high`, the highest of `lanes`, keeps
-/// the lesser.
+/// Compares each item with that of the lane whose number differs in the bits `lanes`. The lane without the
+/// bit `high`, the highest of `lanes`, keeps the lesser.
 ///
 /// # Safety
 ///

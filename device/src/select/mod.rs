@@ -9,9 +9,10 @@
 //! | `cluster_radix` | a thread-block cluster (sm_90) | longer segments, mostly with larger k |
 //! | `serving` | a thread block or a cluster | lengths on the device and options, with k up to 4,096 |
 //!
-//! A *segment* is one of the arrays of keys in a call. Its *best* keys, the smallest or the largest, go to its *output row*. An *item* is a key with
-//! its index. An *ordered key* is a key mapped to an unsigned integer, so that the best key is the least. *Ties* are keys that equal the k-th best.
-//! The *workspace* is device memory for what one launch leaves for the next.
+//! A *segment* is one of the arrays of keys in a call. Its *best* keys, the smallest or the largest, go to
+//! its *output row*. An *item* is a key with its index. An *ordered key* is a key mapped to an unsigned
+//! integer, so that the best key is the least. *Ties* are keys that equal the k-th best. The *workspace* is
+//! device memory for what one launch leaves for the next.
 
 pub mod block;
 #[cfg(feature = "cluster")]

@@ -1,13 +1,17 @@
-//! Selects up to 8 of up to 256 contiguous keys with a [subwarp], so that one warp serves four or eight segments. Expert routing has such shapes.
+//! Selects up to 8 of up to 256 contiguous keys with a [subwarp], so that one warp serves four or eight
+//! segments. Expert routing has such shapes.
 //!
 //! 1. *Load* the keys into registers, 16 bytes at a time if they are aligned.
-//! 2. *Find the k-th key* exactly, with a sorting network. Unlike [`warp`](super::warp), this needs no bound and no fallback.
+//! 2. *Find the k-th key* exactly, with a sorting network. Unlike [`warp`](super::warp), this needs no bound
+//!    and no fallback.
 //! 3. *List* the indices of the selected keys in shared memory. Ties are always selected by index.
 //! 4. *Write* the items, each at its rank if the output is sorted.
 //!
-//! A whole warp spends most instructions on steps that take as long for 64 keys as for 256. Here the segments of a warp share those steps.
+//! A whole warp spends most instructions on steps that take as long for 64 keys as for 256. Here the segments
+//! of a warp share those steps.
 //!
-//! If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the list depends on the first load alone.
+//! If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the list
+//! depends on the first load alone.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -27,14 +31,15 @@ const MAX_K: u32 = Subwarps::MAX_K;
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`Subwarps::THREADS`] threads and [`Subwarps::SEGMENT_BYTES`] of dynamic shared memory for each segment; `params` describes live
-/// device memory. There is at least one segment. The keys of each are contiguous, there are at most `ITEMS × LANES`, and at most
-/// [`Subwarps::MAX_K`] are selected.
+/// Launched with blocks of [`Subwarps::THREADS`] threads and [`Subwarps::SEGMENT_BYTES`] of dynamic shared
+/// memory for each segment; `params` describes live device memory. There is at least one segment. The keys of
+/// each are contiguous, there are at most `ITEMS × LANES`, and at most [`Subwarps::MAX_K`] are selected.
 #[inline(always)]
 pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(params: &KernelParams) {
     let in_block = thread::index() / LANES;
     let number = thread::block_index() * (Subwarps::THREADS / LANES) + in_block;
-    // Subwarps beyond the last segment must take part in the shuffles. They read the last segment, and select nothing.
+    // Subwarps beyond the last segment must take part in the shuffles. They read the last segment, and select
+    // nothing.
     let exists = number < params.num_segments;
     let segment = Segment::<K>::of(params, number.min(params.num_segments - 1).into());
     let k = if exists { segment.selected() } else { 0 };
@@ -122,7 +127,8 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> Tile<K, ITEMS, LANES> {
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together. Those of a subwarp have the same `k`: at most [`MAX_K`], and at most the number of their keys.
+    /// All 32 lanes call it together. Those of a subwarp have the same `k`: at most [`MAX_K`], and at most
+    /// the number of their keys.
     #[inline(always)]
     unsafe fn list_best(&self, k: u32, preference: Preference, list: Shared<u32>) {
         let kth = subwarp::kth_least::<_, ITEMS, LANES>(&self.held, k);

@@ -1,9 +1,10 @@
-//! Sorts the selected items of each segment with one thread block and writes them to the output. It runs after the cluster or the grid
-//! kernel, if the selecting kernel has more items than it can sort itself.
+//! Sorts the selected items of each segment with one thread block and writes them to the output. It runs
+//! after the cluster or the grid kernel, if the selecting kernel has more items than it can sort itself.
 //!
-//! The selecting kernel leaves the indices of the items in the segment's row of the workspace, in any order. They are sorted in shared
-//! memory if they fit ([`SortBuffer`]), else by radix passes between the two halves of the row ([`radix_sort()`]). Equal keys are
-//! written by ascending index. Radix passes keep that order only if the call asks for stable output.
+//! The selecting kernel leaves the indices of the items in the segment's row of the workspace, in any order.
+//! They are sorted in shared memory if they fit ([`SortBuffer`]), else by radix passes between the two halves
+//! of the row ([`radix_sort()`]). Equal keys are written by ascending index. Radix passes keep that order
+//! only if the call asks for stable output.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -21,9 +22,10 @@ use cluster_topk_abi::policy::{OrderMemory, OrderPolicy};
 ///
 /// # Safety
 ///
-/// `THREADS` and `ITEMS` are powers of two, at most 32,768 items together. Launched with one block of `THREADS` threads per segment and
-/// [`OrderMemory::bytes`] of dynamic shared memory for `params.items` items; `params` describes live device memory, and the selecting
-/// kernel has run with the parameters [`selection`](OrderParams::selection) on the same memory.
+/// `THREADS` and `ITEMS` are powers of two, at most 32,768 items together. Launched with one block of
+/// `THREADS` threads per segment and [`OrderMemory::bytes`] of dynamic shared memory for `params.items`
+/// items; `params` describes live device memory, and the selecting kernel has run with the parameters
+/// [`selection`](OrderParams::selection) on the same memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const ITEMS: usize>(params: &OrderParams) {
     let number = thread::block_index();
@@ -43,8 +45,8 @@ pub unsafe fn run<K: Key, const THREADS: u32, const ITEMS: usize>(params: &Order
     let row = params.workspace.wrapping_add(u64::from(number).wrapping_mul(params.row_bytes));
     // SAFETY: `k` items fit the row.
     let selected = unsafe { Global::<u32>::new(row, k.into()) };
-    // An index beyond the last key's, which somebody else must have written to the workspace, is cut to that: no access
-    // leaves the keys.
+    // An index beyond the last key's, which somebody else must have written to the workspace, is cut to that:
+    // no access leaves the keys.
     let last = segment.len() - 1;
     let index = |at: u32| selected.load(at.into()).min(last);
 
@@ -52,8 +54,8 @@ pub unsafe fn run<K: Key, const THREADS: u32, const ITEMS: usize>(params: &Order
         // SAFETY: the launch provides the memory for `params.items` items, and `k` take no more.
         let buffer = unsafe { SortBuffer::<K::Ordered, THREADS, ITEMS>::carve(0, k) };
         let ordered = |_, index| segment.ordered(index, key_order);
-        // SAFETY: the whole block is here: what was branched on is the same for all its threads. Nothing is written that the
-        // closures read.
+        // SAFETY: the whole block is here: what was branched on is the same for all its threads. Nothing is
+        // written that the closures read.
         unsafe { buffer.write_sorted_of(&segment, key_order, k, index, ordered) };
         return;
     }
@@ -72,7 +74,8 @@ pub unsafe fn run<K: Key, const THREADS: u32, const ITEMS: usize>(params: &Order
     }
     // SAFETY: at the front of what the launch provides.
     let extremes = unsafe { Shared::carve(OrderMemory::EXTREMES, const { extremes_words(THREADS) }) };
-    // SAFETY: the whole block is here. Its barrier ends the writes of the records and the reads of the indices.
+    // SAFETY: the whole block is here. Its barrier ends the writes of the records and the reads of the
+    // indices.
     let (least, greatest) = unsafe { block_extremes::<K::Ordered, THREADS>(extremes, least, greatest) };
     // SAFETY: behind the extremes.
     let scratch = unsafe { radix_sort::Scratch::of(THREADS, &memory, 0) };

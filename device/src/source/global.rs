@@ -1,8 +1,9 @@
 //! The keys of a segment in global memory, divided among the blocks of a group.
 //!
-//! The blocks take turns: each warp reads a vector of 16 bytes per thread, and then skips the vectors that the same warp of every other block reads. So each block has keys from
-//! everywhere in the segment: if the best keys lie side by side, as in sorted input, no block gets them all. Keys before the first 16-byte-aligned
-//! address and after the last whole vector are the *edges*, which the first block takes.
+//! The blocks take turns: each warp reads a vector of 16 bytes per thread, and then skips the vectors that
+//! the same warp of every other block reads. So each block has keys from everywhere in the segment: if the
+//! best keys lie side by side, as in sorted input, no block gets them all. Keys before the first
+//! 16-byte-aligned address and after the last whole vector are the *edges*, which the first block takes.
 
 use super::marks::{self, Marks};
 use super::{BATCH, Source};
@@ -56,8 +57,8 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         Self { segment: *segment, aligned, key_order, head, vectors, rank, members, is_shuffled: false }
     }
 
-    /// The part of the same member if the order of the turns changes, so that no period of the keys puts the best ones into one block. The number of
-    /// members is a power of two.
+    /// The part of the same member if the order of the turns changes, so that no period of the keys puts the
+    /// best ones into one block. The number of members is a power of two.
     #[inline(always)]
     pub fn shuffled(self) -> Self {
         Self { is_shuffled: true, ..self }
@@ -87,7 +88,8 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         self.head + vector * Self::PER_VECTOR
     }
 
-    /// Loads the vectors with these numbers, each below [`Self::vectors`]. All loads are in flight together. Any thread.
+    /// Loads the vectors with these numbers, each below [`Self::vectors`]. All loads are in flight together.
+    /// Any thread.
     #[inline(always)]
     pub fn load<const N: usize>(&self, numbers: [u32; N]) -> [Vec16; N] {
         if self.segment.is_contiguous() {
@@ -107,8 +109,8 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         (thread::index() & !(WARP - 1)) * self.members + self.rank * WARP + thread::lane()
     }
 
-    /// Calls `each` with the ordered keys of vector `number` and their indices. For narrow keys the loop stays rolled, which halves the time that
-    /// some kernels take to compile.
+    /// Calls `each` with the ordered keys of vector `number` and their indices. For narrow keys the loop
+    /// stays rolled, which halves the time that some kernels take to compile.
     #[inline(always)]
     pub fn each_key(&self, mut vector: Vec16, number: u32, mut each: impl FnMut(K::Ordered, u32)) {
         for lane in 0..if K::BYTES < 4 { opaque(Self::PER_VECTOR) } else { Self::PER_VECTOR } {
@@ -139,7 +141,8 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         };
         while turn(next) < self.vectors {
             let numbers: [u32; BATCH] = core::array::from_fn(|nth| turn(next) + nth as u32 * step);
-            // Beyond the end the last vector is loaded again: without a branch all loads are in flight together.
+            // Beyond the end the last vector is loaded again: without a branch all loads are in flight
+            // together.
             let vectors = self.load(numbers.map(|number| number.min(last)));
             let batch = core::array::from_fn(|nth| Loaded { vector: vectors[nth], number: numbers[nth] });
             next += const { BATCH as u32 } * step;
@@ -169,14 +172,15 @@ impl<'p, K: Key, const THREADS: u32> Keys<'p, K, THREADS> {
         });
     }
 
-    /// Loads the key at `index` once more, and returns its ordered key. (A vector in registers can only be indexed by constants.) Any thread.
+    /// Loads the key at `index` once more, and returns its ordered key. (A vector in registers can only be
+    /// indexed by constants.) Any thread.
     #[inline(always)]
     pub fn ordered(&self, index: u32) -> K::Ordered {
         self.key_order.ordered(self.segment.load_key(index))
     }
 
-    /// Asks for a part of the segment to be brought to the L2 cache: block `rank` of the group for the `rank`-th `bytes` bytes, a multiple of 16. One
-    /// thread.
+    /// Asks for a part of the segment to be brought to the L2 cache: block `rank` of the group for the
+    /// `rank`-th `bytes` bytes, a multiple of 16. One thread.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub fn prefetch(&self, bytes: u32) {

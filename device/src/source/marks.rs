@@ -1,8 +1,9 @@
 //! Marks: one flag bit for each key of a batch of vectors, set if the key passes a comparison.
 //!
-//! A word of marks is divided into lanes like a word of packed keys: into 4 lanes for 8-bit keys, 2 for 16-bit keys, else 1. (These are not the lanes
-//! of a warp.) The key in lane `l` of word `w` of vector `v` has its mark in lane `l`, `4 v + w` bits below the highest. A comparison of packed keys
-//! leaves its results in the highest bit of each lane, so one shift moves those of a word to their marks.
+//! A word of marks is divided into lanes like a word of packed keys: into 4 lanes for 8-bit keys, 2 for
+//! 16-bit keys, else 1. (These are not the lanes of a warp.) The key in lane `l` of word `w` of vector `v`
+//! has its mark in lane `l`, `4 v + w` bits below the highest. A comparison of packed keys leaves its results
+//! in the highest bit of each lane, so one shift moves those of a word to their marks.
 
 use super::BATCH;
 use crate::arch::Vec16;
@@ -27,7 +28,8 @@ const fn bit<K: Key>(number: u32) -> u32 {
     byte % 4 * 8 + lane_bits::<K>() - 1 - byte / 4
 }
 
-/// The marks of the keys of a vector, as if it were the first of its batch: a key is marked if `marks` says so for its number.
+/// The marks of the keys of a vector, as if it were the first of its batch: a key is marked if `marks` says
+/// so for its number.
 #[inline(always)]
 pub fn of_vector<K: Key>(marks: impl Fn(usize) -> bool) -> u32 {
     let mut out = 0u32;
@@ -72,7 +74,8 @@ pub fn of_batch<K: Key>(of: impl Fn(usize) -> u32) -> Marks {
     marks
 }
 
-/// Calls `each` with the number of the vector in its batch, and that of the key in the vector, for every mark.
+/// Calls `each` with the number of the vector in its batch, and that of the key in the vector, for every
+/// mark.
 #[inline(always)]
 #[allow(clippy::needless_range_loop, reason = "an iterator over the words puts them into local memory")]
 pub fn each<K: Key>(marks: Marks, mut each: impl FnMut(u32, u32)) {

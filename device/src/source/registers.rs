@@ -11,7 +11,8 @@ use crate::primitives::set::Set;
 use cluster_topk_abi::policy::SegmentLines;
 
 impl<K: Key> Segment<'_, K> {
-    /// The ordered keys of keys `first`, `first + STEP`, …, and beyond the last key that of the worst key there can be.
+    /// The ordered keys of keys `first`, `first + STEP`, …, and beyond the last key that of the worst key
+    /// there can be.
     ///
     /// # Safety
     ///
@@ -30,8 +31,9 @@ impl<K: Key> Segment<'_, K> {
         self.load_tile::<ITEMS, STEP, _>(first, key_order, |keys| key_order.ordered_each(keys))
     }
 
-    /// All keys are loaded before the first is used, without a branch for each, so that the loads are in flight together. Those of a whole tile stay in the
-    /// L1 cache, from where the selected ones are loaded again, but for warps and small blocks: 65,536 segments of 256 keys take 2 % less time without
+    /// All keys are loaded before the first is used, without a branch for each, so that the loads are in
+    /// flight together. Those of a whole tile stay in the L1 cache, from where the selected ones are
+    /// loaded again, but for warps and small blocks: 65,536 segments of 256 keys take 2 % less time without
     /// that.
     #[inline(always)]
     fn load_tile<const ITEMS: usize, const STEP: u32, T>(
@@ -66,8 +68,8 @@ impl<K: Key> Segment<'_, K> {
         then(&keys)
     }
 
-    /// The ordered keys of a block's lines: item `i` of thread `t` is key `THREADS × i + t` of the lines. Beyond the last key it is the worst key
-    /// there can be.
+    /// The ordered keys of a block's lines: item `i` of thread `t` is key `THREADS × i + t` of the lines.
+    /// Beyond the last key it is the worst key there can be.
     #[inline(always)]
     pub fn ordered_keys_of_lines<const ITEMS: usize, const THREADS: u32>(
         &self,
@@ -108,7 +110,8 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// [`load_lines`](Self::load_lines) of contiguous keys that are shuffled among `BLOCKS` blocks: one address for each turn, and constant offsets.
+    /// [`load_lines`](Self::load_lines) of contiguous keys that are shuffled among `BLOCKS` blocks: one
+    /// address for each turn, and constant offsets.
     #[inline(always)]
     fn load_shuffled<const ITEMS: usize, const THREADS: u32, const BLOCKS: u32>(
         &self,
@@ -129,7 +132,8 @@ impl<K: Key> Segment<'_, K> {
         let of_turns: [_; 8] = core::array::from_fn(of_turn);
         let from = |item: u32| of_turns[of_first_block.turn(item) as usize];
         let mut keys = [worst; ITEMS];
-        // Items that every thread has need no test. They are looked for eight at a time, and the last one is tested in any case.
+        // Items that every thread has need no test. They are looked for eight at a time, and the last one is
+        // tested in any case.
         macro_rules! load {
             ($([$first:literal $($item:literal)*])*) => {
                 if lines.keys >= (ITEMS as u32 - 1) * THREADS {
@@ -181,7 +185,8 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for Lines<'_, '_, K, THREADS
         const BATCH: usize = 8;
         let (segment, key_order) = (self.segment, KeyOrder::of(self.segment.params));
         for batch in 0..self.lines.keys.div_ceil(BATCH as u32 * THREADS) {
-            // In this form the compiler sees which bits of a key's number follow from the batch and from the thread.
+            // In this form the compiler sees which bits of a key's number follow from the batch and from the
+            // thread.
             let key = |nth: u32| (batch * BATCH as u32 + nth) * THREADS + thread::index() % THREADS;
             let (index, left) = (|nth| self.lines.index(key(nth)), self.lines.keys.saturating_sub(key(0)));
             // Without a branch all loads are in flight together.

@@ -1,4 +1,5 @@
-//! The cutoff: the worst item that is still selected, or kept as a candidate. The stages pass it on, and compare items with it.
+//! The cutoff: the worst item that is still selected, or kept as a candidate. The stages pass it on, and
+//! compare items with it.
 
 use crate::primitives::ordered_key::OrderedKey;
 
@@ -7,7 +8,8 @@ use crate::primitives::ordered_key::OrderedKey;
 pub struct Cutoff<W> {
     /// Its ordered key.
     pub ordered: W,
-    /// Its [preference](crate::primitives::ties) among equal keys. Greater than any if all of these are within the cutoff.
+    /// Its [preference](crate::primitives::ties) among equal keys. Greater than any if all of these are
+    /// within the cutoff.
     pub preference: u32,
 }
 

@@ -1,4 +1,5 @@
-//! The filter: each block reads its keys once, and copies those within a cutoff to its candidate buffer. Later passes read only the candidates.
+//! The filter: each block reads its keys once, and copies those within a cutoff to its candidate buffer.
+//! Later passes read only the candidates.
 
 use super::cutoff::Cutoff;
 use crate::arch::shared::Shared;
@@ -8,13 +9,13 @@ use crate::primitives::ordered_key::{Key, Limit, OrderedKey};
 use crate::primitives::ties::Preference;
 use crate::source::{Keys, Loaded, marks};
 
-/// Copies the items of this block within the cutoff to the first places of `candidates`, up to `capacity`. Returns their number in
-/// every thread; it also counts items beyond that.
+/// Copies the items of this block within the cutoff to the first places of `candidates`, up to `capacity`.
+/// Returns their number in every thread; it also counts items beyond that.
 ///
 /// Thread `t` has written candidates `t`, `t + THREADS`, …: a barrier must follow before others read them.
 ///
-/// Ties with the cutoff are kept or dropped a whole vector at a time, by the preference of the best item of each. So a few items more may be
-/// kept; none is left out that is better than one that is kept.
+/// Ties with the cutoff are kept or dropped a whole vector at a time, by the preference of the best item of
+/// each. So a few items more may be kept; none is left out that is better than one that is kept.
 ///
 /// # Safety
 ///

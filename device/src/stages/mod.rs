@@ -1,4 +1,5 @@
-//! The steps that [gather](crate::select::gather) is made of, for any [source](crate::source) of keys, and where it pays for any [group](crate::group).
+//! The steps that [gather](crate::select::gather) is made of, for any [source](crate::source) of keys, and
+//! where it pays for any [group](crate::group).
 //!
 //! | stage | does |
 //! | --- | --- |

@@ -1,8 +1,8 @@
 //! Finds the k-th item exactly, by radix passes: histograms over an interval that gets narrower.
 //!
-//! A pass divides the interval into buckets, counts the items in each, and goes on with the bucket that holds the k-th. When the interval
-//! is down to a single key and not all items with that key are selected, the passes go on over their [preferences](Preference), that is,
-//! their indices.
+//! A pass divides the interval into buckets, counts the items in each, and goes on with the bucket that holds
+//! the k-th. When the interval is down to a single key and not all items with that key are selected, the
+//! passes go on over their [preferences](Preference), that is, their indices.
 
 use super::cutoff::Cutoff;
 use crate::arch::begin_stage;
@@ -17,7 +17,8 @@ use crate::source::Source;
 pub struct Search<W> {
     /// Its rank, from 1 on.
     pub k: u32,
-    /// No item is better than this, unless the search [`has_better`](Self::has_better) ones. To find such a better item costs another pass.
+    /// No item is better than this, unless the search [`has_better`](Self::has_better) ones. To find such a
+    /// better item costs another pass.
     pub least: W,
     /// No ordered key of an item that counts is greater.
     pub greatest: W,
@@ -39,8 +40,8 @@ impl<W: OrderedKey> Search<W> {
 ///
 /// # Safety
 ///
-/// All threads of the group call it together with the same search; a barrier of the block has followed the last write to the source. The
-/// group has at least `k` items up to [`Search::greatest`].
+/// All threads of the group call it together with the same search; a barrier of the block has followed the
+/// last write to the source. The group has at least `k` items up to [`Search::greatest`].
 #[inline(always)]
 pub unsafe fn refine<G, S, W>(
     group: &mut G,
@@ -104,7 +105,8 @@ where
                 None => Cutoff { ordered: interval.greatest, preference: u32::MAX },
             };
         }
-        // The last bucket often holds a plateau, such as −∞, and nothing else. To see that saves the passes that would narrow it.
+        // The last bucket often holds a plateau, such as −∞, and nothing else. To see that saves the passes
+        // that would narrow it.
         let is_plateau = || {
             let mut is_plateau = true;
             source.each(|ordered, _| is_plateau &= !(interval.least..greatest).contains(&ordered));

@@ -1,5 +1,6 @@
-//! The scatter: gives each selected item an output offset, by a prefix sum over the block and one reservation for all items of the block
-//! ([`Group::claim`]). The caller writes the items: to the output row, or to a sort buffer.
+//! The scatter: gives each selected item an output offset, by a prefix sum over the block and one reservation
+//! for all items of the block ([`Group::claim`]). The caller writes the items: to the output row, or to a
+//! sort buffer.
 
 use super::cutoff::Cutoff;
 use crate::arch::begin_stage;
@@ -10,13 +11,15 @@ use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::ties::Preference;
 use crate::source::Source;
 
-/// Calls `store` with the offset, the ordered key and the index of each item within the cutoff. The offsets of all items of the group are
-/// consecutive from 0 on, and are assigned in no particular order. Returns the offset behind those of this block.
+/// Calls `store` with the offset, the ordered key and the index of each item within the cutoff. The offsets
+/// of all items of the group are consecutive from 0 on, and are assigned in no particular order. Returns the
+/// offset behind those of this block.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the group's blocks call it together, at most once between two barriers of the group. `scratch` holds
-/// [`block_scan_scratch`](crate::primitives::block_scan_scratch) words that nobody else uses until the next barrier of the block.
+/// All `THREADS` threads of the group's blocks call it together, at most once between two barriers of the
+/// group. `scratch` holds [`block_scan_scratch`](crate::primitives::block_scan_scratch) words that nobody
+/// else uses until the next barrier of the block.
 #[inline(always)]
 pub unsafe fn scatter<G, S, W, const THREADS: u32>(
     group: &mut G,

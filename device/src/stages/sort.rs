@@ -1,5 +1,5 @@
-//! The sort, for sorted output: one block sorts the selected items of a segment in shared memory, up to a few for each of its threads,
-//! and writes them to the output row.
+//! The sort, for sorted output: one block sorts the selected items of a segment in shared memory, up to a few
+//! for each of its threads, and writes them to the output row.
 
 use crate::arch::{begin_stage, thread};
 use crate::primitives::bucket_sort::{Scratch, bucket_sort};
@@ -39,8 +39,8 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         Self { start, items, capacity }
     }
 
-    /// Stores a selected item at its place. If the capacity is 0, since the output is not sorted, it writes the item to the output row instead. Any
-    /// thread, one for each place.
+    /// Stores a selected item at its place. If the capacity is 0, since the output is not sorted, it writes
+    /// the item to the output row instead. Any thread, one for each place.
     #[inline(always)]
     pub fn set_or_write<K: Key<Ordered = W>>(
         &self,
@@ -58,7 +58,8 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         }
     }
 
-    /// Sorts the first `count` items, at most as many as there is capacity for, and writes them to the segment's output row.
+    /// Sorts the first `count` items, at most as many as there is capacity for, and writes them to the
+    /// segment's output row.
     ///
     /// # Safety
     ///
@@ -79,12 +80,13 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         );
     }
 
-    /// [`write_sorted`](Self::write_sorted) of items that are not in the buffer: item `at` has the index `index(at)` and the ordered key
-    /// `ordered(at, index)`.
+    /// [`write_sorted`](Self::write_sorted) of items that are not in the buffer: item `at` has the index
+    /// `index(at)` and the ordered key `ordered(at, index)`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; a barrier has followed the last write to what the closures read.
+    /// All threads of the block call it together; a barrier has followed the last write to what the closures
+    /// read.
     #[inline(always)]
     pub unsafe fn write_sorted_of<K: Key<Ordered = W>>(
         &self,
@@ -98,9 +100,11 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         self.sort(count, segment.len().wrapping_sub(1), index, ordered, write);
     }
 
-    /// Sorts `count` items, which `index` and `ordered` give as above, and calls `each` with the place, the ordered key and the index of this thread's.
+    /// Sorts `count` items, which `index` and `ordered` give as above, and calls `each` with the place, the
+    /// ordered key and the index of this thread's.
     ///
-    /// If keys have changed while the kernel ran, an index is whatever the memory held. So it is cut to `last`, that of the segment's last key.
+    /// If keys have changed while the kernel ran, an index is whatever the memory held. So it is cut to
+    /// `last`, that of the segment's last key.
     ///
     /// # Safety
     ///

@@ -1,5 +1,6 @@
 //! [`BlockTopK`]: the k best of the items that the threads of a block insert, one per thread and call. They are collected in shared memory. When the
-//! buffer is full, all but the k best are dropped. The blocks of a cluster can combine their items at the end.
+//! buffer is full, all but the k best are dropped. The blocks of a cluster can combine their items at the
+//! end.
 
 use crate::arch::block;
 #[cfg(feature = "cluster")]
@@ -22,11 +23,12 @@ use crate::stages::refine::{Search, refine};
 use crate::stages::scatter::scatter;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy};
 
-/// The `k` best of the items that a block of `THREADS` threads inserts, in a buffer of `ITEMS` for each thread. Of equal keys those with the smaller
-/// index are better.
+/// The `k` best of the items that a block of `THREADS` threads inserts, in a buffer of `ITEMS` for each
+/// thread. Of equal keys those with the smaller index are better.
 ///
-/// An item worse than the k-th of those before is dropped at once. When the buffer is full, it is pruned to `k` items. `THREADS` and `BUCKETS` are
-/// powers of two, `THREADS` at least 32. `BUCKETS` is the size of the radix histogram. `ITEMS` is at most 32.
+/// An item worse than the k-th of those before is dropped at once. When the buffer is full, it is pruned to
+/// `k` items. `THREADS` and `BUCKETS` are powers of two, `THREADS` at least 32. `BUCKETS` is the size of the
+/// radix histogram. `ITEMS` is at most 32.
 #[derive(Clone, Copy, Debug)]
 pub struct BlockTopK<W, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize> {
     k: u32,
@@ -53,13 +55,15 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     /// Bytes of dynamic shared memory that it takes, from the front.
     pub const SHARED_BYTES: u32 = Self::MEMORY.bytes.next_multiple_of(16) + 8 * block_scan_scratch(THREADS);
 
-    /// An empty selection of the `k` best items. A `k` above [`MAX_K`](Self::MAX_K) is cut to that. Choose `ITEMS` so that `k` is at most half of
-    /// the buffer, `THREADS × ITEMS / 2`: for a greater `k` the buffer is pruned often.
+    /// An empty selection of the `k` best items. A `k` above [`MAX_K`](Self::MAX_K) is cut to that. Choose
+    /// `ITEMS` so that `k` is at most half of the buffer, `THREADS × ITEMS / 2`: for a greater `k` the
+    /// buffer is pruned often.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it, and each method, together and with the same `k`. The launch provides [`SHARED_BYTES`](Self::SHARED_BYTES),
-    /// which nobody else uses until [`finish`](Self::finish) has returned and a barrier of the block has followed.
+    /// All threads of the block call it, and each method, together and with the same `k`. The launch provides
+    /// [`SHARED_BYTES`](Self::SHARED_BYTES), which nobody else uses until [`finish`](Self::finish) has
+    /// returned and a barrier of the block has followed.
     #[inline(always)]
     pub unsafe fn new(k: u32) -> Self {
         const { assert!(ITEMS <= 32, "a word has a bit for each item of a thread") };
@@ -82,8 +86,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         }
     }
 
-    /// Inserts an item of each thread: its ordered key, and its index or any other number below 2^32 − 1 that tells equal keys apart. Indices may come in
-    /// any order. If items have the same key and the same number, it is unspecified which `k` items are selected.
+    /// Inserts an item of each thread: its ordered key, and its index or any other number below 2^32 − 1 that
+    /// tells equal keys apart. Indices may come in any order. If items have the same key and the same
+    /// number, it is unspecified which `k` items are selected.
     ///
     /// # Safety
     ///
@@ -107,11 +112,12 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         }
     }
 
-    /// Calls `write(rank, ordered key, index)` once for each selected item, from one thread each; the best has rank 0. Returns the number of items in
-    /// every thread.
+    /// Calls `write(rank, ordered key, index)` once for each selected item, from one thread each; the best
+    /// has rank 0. Returns the number of items in every thread.
     ///
-    /// The ranks take `k` × `k` comparisons by the block. [`KeyOrder::key`](crate::primitives::ordered_key::KeyOrder::key) leads back from an ordered
-    /// key to the key, except for zeros.
+    /// The ranks take `k` × `k` comparisons by the block.
+    /// [`KeyOrder::key`](crate::primitives::ordered_key::KeyOrder::key) leads back from an ordered key to
+    /// the key, except for zeros.
     ///
     /// # Safety
     ///
@@ -136,8 +142,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         self.len
     }
 
-    /// Calls `write(place, ordered key, index)` once for each of the `k` best items of all blocks of the cluster, from one thread each. The places follow
-    /// one another from 0 on, in no particular order. Returns the number of items in every thread.
+    /// Calls `write(place, ordered key, index)` once for each of the `k` best items of all blocks of the
+    /// cluster, from one thread each. The places follow one another from 0 on, in no particular order.
+    /// Returns the number of items in every thread.
     ///
     /// # Safety
     ///
@@ -154,8 +161,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         // SAFETY: all blocks have started, and another barrier follows at the end.
         let mut group = unsafe { Cluster::<THREADS, BUCKETS>::new(&const { Self::MEMORY }) };
         let source = Candidates::<W, THREADS> { items: self.items, count: self.len };
-        // The number of all items: each counts in bucket 0, whose size `find_bucket` returns. One more is counted, since an empty histogram
-        // has no first item to find.
+        // The number of all items: each counts in bucket 0, whose size `find_bucket` returns. One more is
+        // counted, since an empty histogram has no first item to find.
         group.clear();
         source.each(|_, _| group.count(0));
         if group.rank() == 0 && thread::index() == 0 {

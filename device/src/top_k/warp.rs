@@ -5,10 +5,12 @@ use crate::arch::warp::{self, ALL};
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::warp_sort::{Item as _, merge, sort};
 
-/// The `k` best of the items that a warp inserts, `k` up to 32. Of equal keys those with the smaller index are better.
+/// The `k` best of the items that a warp inserts, `k` up to 32. Of equal keys those with the smaller index
+/// are better.
 ///
-/// The items are in registers: lane `l` has the item of rank `l`. New ones that are better than the k-th are sorted and merged, as in the selection by
-/// warps of Johnson, Douze and Jégou (Billion-scale similarity search with GPUs, 2017).
+/// The items are in registers: lane `l` has the item of rank `l`. New ones that are better than the k-th are
+/// sorted and merged, as in the selection by warps of Johnson, Douze and Jégou (Billion-scale similarity
+/// search with GPUs, 2017).
 #[derive(Clone, Copy, Debug)]
 pub struct WarpTopK<W> {
     k: u32,
@@ -29,8 +31,8 @@ impl<W: OrderedKey> WarpTopK<W> {
         Self { k: k.min(WARP), own: Self::NONE }
     }
 
-    /// Inserts an item of each lane: its ordered key, and its index or any other number below 2^32 − 1 that tells equal keys apart. Indices may come in
-    /// any order.
+    /// Inserts an item of each lane: its ordered key, and its index or any other number below 2^32 − 1 that
+    /// tells equal keys apart. Indices may come in any order.
     ///
     /// # Safety
     ///
@@ -45,13 +47,15 @@ impl<W: OrderedKey> WarpTopK<W> {
         }
         let mut sorted = [item];
         sort(&mut sorted, WARP);
-        // The better item of each rank and the opposite rank of the new items: the 32 best of all, as a bitonic sequence.
+        // The better item of each rank and the opposite rank of the new items: the 32 best of all, as a
+        // bitonic sequence.
         let mut best = [self.own.min(sorted[0].of_lane(WARP - 1))];
         merge(&mut best, WARP / 2);
         [self.own] = best;
     }
 
-    /// The item of this lane: that whose rank is the lane's number. `None` if it is not below `k`, or there are fewer items.
+    /// The item of this lane: that whose rank is the lane's number. `None` if it is not below `k`, or there
+    /// are fewer items.
     #[inline(always)]
     pub fn item(&self) -> Option<(W, u32)> {
         (thread::lane() < self.k && self.own != Self::NONE).then_some(self.own)

@@ -90,7 +90,8 @@ impl Driver {
         Err(CUresult::CUDA_ERROR_STREAM_CAPTURE_UNSUPPORTED)
     }
 
-    /// Begins a call that may synchronise the whole device. It fails if a capture forbids that on this thread, and invalidates the capture.
+    /// Begins a call that may synchronise the whole device. It fails if a capture forbids that on this
+    /// thread, and invalidates the capture.
     pub(crate) fn may_wait(&mut self) -> Refused {
         let thread = thread::current().id();
         let heeds = |capture: &Capture| match (MODE.get(), capture.mode) {

@@ -18,8 +18,9 @@ const fn gpu(capability: u32, multiprocessors: u32, cluster_width: u32) -> Devic
     Device { capability, multiprocessors, cluster_width }
 }
 
-/// The GPUs that `EMULATED_GPU` can name, by NVIDIA's data sheets. These do not say which products run clusters of 16 blocks, or how wide those of a
-/// MIG slice are. So the table has each width that a driver may answer with.
+/// The GPUs that `EMULATED_GPU` can name, by NVIDIA's data sheets. These do not say which products run
+/// clusters of 16 blocks, or how wide those of a MIG slice are. So the table has each width that a driver may
+/// answer with.
 pub const GPUS: [(&str, Device); 11] = [
     ("A100", gpu(80, 108, 1)),
     ("RTX-3090", gpu(86, 82, 1)),
@@ -39,7 +40,8 @@ impl Device {
     pub(crate) fn get() -> Self {
         static DEVICE: OnceLock<Device> = OnceLock::new();
         *DEVICE.get_or_init(|| {
-            // Few multiprocessors by default, since a launch that takes the whole device is emulated thread by thread.
+            // Few multiprocessors by default, since a launch that takes the whole device is emulated thread
+            // by thread.
             let usual = std::env::var("EMULATED_GPU").map_or(gpu(90, 8, 16), |name| {
                 let found = GPUS.iter().find(|(known, _)| *known == name);
                 found.unwrap_or_else(|| panic!("EMULATED_GPU is none of {:?}", GPUS.map(|(name, _)| name))).1

@@ -172,7 +172,8 @@ impl Driver {
         self.launches += 1;
         let Shape { blocks, threads, shared, width, cooperative, .. } = of.shape;
         let shape = emulate::Launch { blocks, threads, cluster_width: width, shared_bytes: shared };
-        // Races are found under any schedule. The slow ones find what else depends on the order, on small launches.
+        // Races are found under any schedule. The slow ones find what else depends on the order, on small
+        // launches.
         let is_thorough = self.launches.is_multiple_of(3) && blocks * threads <= 4096;
         let fast = Schedule { mode: Mode::WarpByWarp, seed: self.launches };
         let usual = Options::new(if is_thorough { Schedule::nth(self.launches / 3) } else { fast });

@@ -1,10 +1,12 @@
-//! The CUDA driver's C interface over an emulated GPU: tests of the host code run with it where there is no GPU.
+//! The CUDA driver's C interface over an emulated GPU: tests of the host code run with it where there is no
+//! GPU.
 //!
 //! A program loads this library in place of `libcuda.so`, and of NCCL. It runs the PTX that a program
-//! loads, by `cluster-topk-emulated-ptx`, in launches of `cluster-topk-emulate`. That checks shared memory and barriers in full, and accesses to
-//! device memory for their bounds and, from a launch's first write to a buffer on, for races. If `EMULATED_PROFILE` names a directory, it prints how many
-//! instructions each launch has executed, and writes there how often each line of the kernel was: `cargo xtask device sass KERNEL --profile FILE`
-//! prints the machine code with these counts.
+//! loads, by `cluster-topk-emulated-ptx`, in launches of `cluster-topk-emulate`. That checks shared memory
+//! and barriers in full, and accesses to device memory for their bounds and, from a launch's first write to a
+//! buffer on, for races. If `EMULATED_PROFILE` names a directory, it prints how many instructions each launch
+//! has executed, and writes there how often each line of the kernel was: `cargo xtask device sass KERNEL
+//! --profile FILE` prints the machine code with these counts.
 //!
 //! | variable | default | what it sets |
 //! | --- | --- | --- |
@@ -28,9 +30,10 @@
 //!
 //! # What is checked
 //!
-//! Missing synchronisation between streams. **A kernel starts only when something waits for it**; copies, fills and frees run as soon as the
-//! work that they must follow is done. So if a program frees or overwrites a buffer on another stream without waiting for the kernel, that
-//! happens before the kernel reads the buffer, every time. Addresses are never reused: a kernel that accesses freed memory fails with a
+//! Missing synchronisation between streams. **A kernel starts only when something waits for it**; copies,
+//! fills and frees run as soon as the work that they must follow is done. So if a program frees or overwrites
+//! a buffer on another stream without waiting for the kernel, that happens before the kernel reads the
+//! buffer, every time. Addresses are never reused: a kernel that accesses freed memory fails with a
 //! message, and later calls return `CUDA_ERROR_ILLEGAL_ADDRESS`, as on a GPU.
 //!
 //! | file | contents |
@@ -45,8 +48,9 @@
 //!
 //! # What is missing
 //!
-//! The driver has only the functions that cudarc's safe API, the library and its tests call. There is no managed memory, no explicit memory
-//! pool, no texture, and no time but what a test dictates. A program that calls a missing function stops with an error that names it.
+//! The driver has only the functions that cudarc's safe API, the library and its tests call. There is no
+//! managed memory, no explicit memory pool, no texture, and no time but what a test dictates. A program that
+//! calls a missing function stops with an error that names it.
 
 #![allow(unsafe_code, reason = "a C interface")]
 

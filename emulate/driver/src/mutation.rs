@@ -1,7 +1,8 @@
-//! Runs each launch again without one of its barriers, fences or waits for copies, or with an atomic operation of a narrower scope, and records
-//! whether that is a fault.
+//! Runs each launch again without one of its barriers, fences or waits for copies, or with an atomic
+//! operation of a narrower scope, and records whether that is a fault.
 //!
-//! The file that `EMULATED_MUTATIONS` names gets a row `KERNEL,LINE,OPERATION,NOTICED` for each such run. A mutation that was noticed is not run again.
+//! The file that `EMULATED_MUTATIONS` names gets a row `KERNEL,LINE,OPERATION,NOTICED` for each such run. A
+//! mutation that was noticed is not run again.
 
 use crate::driver::Driver;
 use cluster_topk_emulate::{Mutation, Op, Report};
@@ -37,7 +38,8 @@ impl Driver {
         }
     }
 
-    /// Mutates what a launch of `kernel` has reported, which began with the contents `before`. Leaves the memory as that launch has.
+    /// Mutates what a launch of `kernel` has reported, which began with the contents `before`. Leaves the
+    /// memory as that launch has.
     pub(crate) fn mutate(
         &mut self,
         kernel: &str,

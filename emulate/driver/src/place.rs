@@ -3,17 +3,19 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// The shared library, which cargo builds beside the programs that depend on this crate. A program that was copied elsewhere has none.
+/// The shared library, which cargo builds beside the programs that depend on this crate. A program that was
+/// copied elsewhere has none.
 #[must_use]
 pub fn library() -> Option<PathBuf> {
     let library = env::current_exe().ok()?.with_file_name("libemulated_driver.so");
     library.exists().then_some(library)
 }
 
-/// Puts the shared library into `folder` under the names by which programs look for the driver and for NCCL: what starts with the folder in `LD_LIBRARY_PATH` uses it.
+/// Puts the shared library into `folder` under the names by which programs look for the driver and for NCCL:
+/// what starts with the folder in `LD_LIBRARY_PATH` uses it.
 ///
-/// The folder should have nothing else in it. Beside the programs, where cargo has them look for libraries, the name would hide the driver of a
-/// machine that has one.
+/// The folder should have nothing else in it. Beside the programs, where cargo has them look for libraries,
+/// the name would hide the driver of a machine that has one.
 ///
 /// # Errors
 ///

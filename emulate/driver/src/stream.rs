@@ -56,7 +56,8 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    /// Whether it runs as late as possible: only when something waits for it. Everything else runs as early as possible.
+    /// Whether it runs as late as possible: only when something waits for it. Everything else runs as early
+    /// as possible.
     const fn is_slow(&self) -> bool {
         matches!(self, Self::Launch(_) | Self::Call(_) | Self::Graph(_))
     }
@@ -158,7 +159,8 @@ impl Driver {
         self.advance()
     }
 
-    /// Enqueues the waits by which the default stream and the blocking streams of a context synchronise with each other.
+    /// Enqueues the waits by which the default stream and the blocking streams of a context synchronise with
+    /// each other.
     fn follow_default(&mut self, stream: usize) {
         let Some(found) = self.streams.get(&stream) else { return };
         let (context, blocking) = (found.context, found.blocking);

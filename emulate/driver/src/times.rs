@@ -1,7 +1,8 @@
 //! The times that a test dictates.
 //!
-//! `EMULATED_TIMES` holds words `KERNEL/WIDTH=A:B:…`. A launch of that kernel in clusters of that width takes `A` microseconds in the first launch of
-//! a graph, `B` in the second, and the last time from then on. The first word that fits counts; `*=…` fits all. Graphs then only move the clock.
+//! `EMULATED_TIMES` holds words `KERNEL/WIDTH=A:B:…`. A launch of that kernel in clusters of that width takes
+//! `A` microseconds in the first launch of a graph, `B` in the second, and the last time from then on. The
+//! first word that fits counts; `*=…` fits all. Graphs then only move the clock.
 
 use crate::stream::Op;
 

@@ -1,8 +1,10 @@
 //! The work of a program, in files of the directory that `EMULATED_PROFILE` names.
 //!
-//! `KERNEL.csv` says how often the last launch of a kernel executed each line. `work.csv` gets a row for each fill, `memset,BYTES`, and for each
-//! launch: `KERNEL,COOPERATIVE,INSTRUCTIONS,THOSE OF THE BUSIEST BLOCK,MOST BYTES READ BY A BLOCK`, then the `BLOCK BARRIERS,CLUSTER BARRIERS,DEPENDENT LOADS` of
-//! the longest path, the `MOST BYTES IN FLIGHT` at a block's barrier, and `ADDRESS:BYTES` for each buffer that it has read.
+//! `KERNEL.csv` says how often the last launch of a kernel executed each line. `work.csv` gets a row for each
+//! fill, `memset,BYTES`, and for each launch: `KERNEL,COOPERATIVE,INSTRUCTIONS,THOSE OF THE BUSIEST
+//! BLOCK,MOST BYTES READ BY A BLOCK`, then the `BLOCK BARRIERS,CLUSTER BARRIERS,DEPENDENT LOADS` of
+//! the longest path, the `MOST BYTES IN FLIGHT` at a block's barrier, and `ADDRESS:BYTES` for each buffer
+//! that it has read.
 
 use cluster_topk_emulated_ptx::Profile;
 use std::fs::OpenOptions;

@@ -1,4 +1,5 @@
-//! What the instructions compute, on bits. Operands can have more bits than the type; the caller cuts the result to its register.
+//! What the instructions compute, on bits. Operands can have more bits than the type; the caller cuts the
+//! result to its register.
 
 use crate::instruction::{Binary, Comparison, Kind, Type, Unary};
 
@@ -117,7 +118,8 @@ pub(crate) fn compare(comparison: Comparison, of: Type, a: u64, b: u64) -> bool 
     }
 }
 
-/// `prmt`: each hexadecimal digit names a byte of `low` or `high`, or with its highest bit the sign of that byte.
+/// `prmt`: each hexadecimal digit names a byte of `low` or `high`, or with its highest bit the sign of that
+/// byte.
 pub(crate) fn permute(low: u64, high: u64, digits: u64) -> u64 {
     let bytes = (high << 32 | low & 0xffff_ffff).to_le_bytes();
     let chosen = [0, 4, 8, 12].map(|shift| {

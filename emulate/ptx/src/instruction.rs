@@ -1,4 +1,5 @@
-//! The instructions that the kernels consist of. A register is a number among all registers of a kernel, and holds up to 64 bits.
+//! The instructions that the kernels consist of. A register is a number among all registers of a kernel, and
+//! holds up to 64 bits.
 
 use crate::arithmetic::compare;
 use cluster_topk_emulate::Scope;
@@ -55,7 +56,8 @@ pub(crate) struct Target {
     pub(crate) bits: u8,
 }
 
-/// What an instruction reads, or an address: the sum of a register and a number. It is packed, since every thread reads all instructions anew.
+/// What an instruction reads, or an address: the sum of a register and a number. It is packed, since every
+/// thread reads all instructions anew.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(2))]
 pub(crate) struct Source {
@@ -164,7 +166,8 @@ pub(crate) enum Operation {
     Compare(Comparison, Type, Target, [Source; 2]),
     Unary(Unary, Type, Target, Source),
     Binary(Binary, Type, Target, [Source; 2]),
-    /// The commonest of those, for integers. The thread then branches once to find what to do, and not three times.
+    /// The commonest of those, for integers. The thread then branches once to find what to do, and not three
+    /// times.
     Add(Target, [Source; 2]),
     Subtract(Target, [Source; 2]),
     And(Target, [Source; 2]),
@@ -256,6 +259,7 @@ pub(crate) struct Instruction {
     pub(crate) operation: Operation,
     /// Its line in the text, from 1 on.
     pub(crate) line: u32,
-    /// If a thread can come here from elsewhere than the instruction before, or that can branch: the number of this basic block, from 1 on. Else 0.
+    /// If a thread can come here from elsewhere than the instruction before, or that can branch: the number
+    /// of this basic block, from 1 on. Else 0.
     pub(crate) begins: u32,
 }

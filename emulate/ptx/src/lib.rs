@@ -1,7 +1,8 @@
 //! Runs PTX on the emulated GPU: the very text that the library ships, as the compiler has made it.
 //!
-//! A thread of the emulator executes a kernel instruction by instruction, so the compiler's work and the inline assembly are tested
-//! without a GPU. It knows the instructions that the kernels consist of, by the PTX ISA; for any other, [`Module::parse`] fails.
+//! A thread of the emulator executes a kernel instruction by instruction, so the compiler's work and the
+//! inline assembly are tested without a GPU. It knows the instructions that the kernels consist of, by the
+//! PTX ISA; for any other, [`Module::parse`] fails.
 //!
 //! ```
 //! use cluster_topk_emulate::{Launch, Memory, Options, Schedule, Use, launch};
@@ -88,7 +89,8 @@ impl Kernel {
         &self.name
     }
 
-    /// Whether each thread waits for the kernels before, by `griddepcontrol.wait`, before it does anything else.
+    /// Whether each thread waits for the kernels before, by `griddepcontrol.wait`, before it does anything
+    /// else.
     #[must_use]
     pub fn waits_first(&self) -> bool {
         matches!(
@@ -97,7 +99,8 @@ impl Kernel {
         )
     }
 
-    /// Executes it as the thread that calls this, within a launch of the emulator. `parameter` has the bytes of its one parameter.
+    /// Executes it as the thread that calls this, within a launch of the emulator. `parameter` has the bytes
+    /// of its one parameter.
     pub fn run(&self, parameter: &[u8]) {
         run::run(self, parameter);
     }

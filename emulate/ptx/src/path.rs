@@ -1,7 +1,8 @@
 //! What a thread waits for: barriers, and loads from global memory that depend on one another.
 //!
-//! A value's *depth* is the number of such loads that it takes, one after the other. A thread goes on while its loads are in flight, until it branches on a
-//! value or stores it. At a barrier all threads wait for the deepest.
+//! A value's *depth* is the number of such loads that it takes, one after the other. A thread goes on while
+//! its loads are in flight, until it branches on a value or stores it. At a barrier all threads wait for the
+//! deepest.
 
 use crate::instruction::{Memory, Operation};
 use crate::profile;

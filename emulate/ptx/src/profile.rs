@@ -1,7 +1,8 @@
 //! How many instructions the warps of a launch execute: a measure of the work that does not need a GPU.
 //!
-//! The lanes of a warp execute an instruction together if they come to it equally often. So a warp counts it as often as the lane that executes it most
-//! often. The assembler merges and moves instructions, so the number on a GPU differs. What threads wait for is counted apart: see [`Path`].
+//! The lanes of a warp execute an instruction together if they come to it equally often. So a warp counts it
+//! as often as the lane that executes it most often. The assembler merges and moves instructions, so the
+//! number on a GPU differs. What threads wait for is counted apart: see [`Path`].
 
 use crate::Kernel;
 use crate::path::Path;
@@ -44,7 +45,8 @@ pub struct Profile {
     pub most_read: u64,
     /// The most bytes that the threads of one block have had on their way to shared memory at a barrier.
     pub in_flight: u64,
-    /// The most barriers of a block, barriers of a cluster, and loads from global memory one after the other, that any thread has waited for.
+    /// The most barriers of a block, barriers of a cluster, and loads from global memory one after the
+    /// other, that any thread has waited for.
     pub longest_path: [u32; 3],
 }
 
@@ -56,7 +58,8 @@ impl Profile {
     }
 }
 
-/// Counts while `launch` runs, which launches `kernel` on this thread. `buffers` are the addresses at which those in global memory begin.
+/// Counts while `launch` runs, which launches `kernel` on this thread. `buffers` are the addresses at which
+/// those in global memory begin.
 pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) -> (R, Profile) {
     COUNTS
         .set(Some(Counts { read: buffers.iter().map(|&buffer| (buffer, 0)).collect(), ..Counts::default() }));

@@ -1,7 +1,8 @@
 //! Where a thread keeps its registers.
 //!
-//! PTX has a register for each value, thousands in all, and every thread of a launch has them. Those that are never needed in the same stretch of
-//! code share a place, which lets the threads of a block fit the processor's cache.
+//! PTX has a register for each value, thousands in all, and every thread of a launch has them. Those that are
+//! never needed in the same stretch of code share a place, which lets the threads of a block fit the
+//! processor's cache.
 
 use crate::text::{Statement, What};
 use foldhash::{HashMap, HashMapExt};
@@ -16,7 +17,8 @@ pub(crate) fn places<'t>(
     statements: &[Statement<'t>],
     is_register: impl Fn(&str) -> bool,
 ) -> Option<HashMap<&'t str, u16>> {
-    // The registers in the order of the text, each with the stretches that mention it, and whether they write it before they read it.
+    // The registers in the order of the text, each with the stretches that mention it, and whether they write
+    // it before they read it.
     let (mut mentions, mut numbers) = (Vec::<(&str, Vec<(usize, bool)>)>::new(), HashMap::new());
     // For each stretch, those that can come before it.
     let (mut before, mut len) = (vec![vec![]], 0);
@@ -64,7 +66,8 @@ pub(crate) fn places<'t>(
         before[to].push(from);
     }
 
-    // For each stretch a bit for each place that is taken, and the last register that was found to be needed there.
+    // For each stretch a bit for each place that is taken, and the last register that was found to be needed
+    // there.
     let (mut taken, mut visitor) = (vec![[0u128; 8]; before.len()], vec![usize::MAX; before.len()]);
     let (mut places, mut needed, mut open) = (HashMap::new(), Vec::new(), Vec::new());
     for (nth, (register, mentions)) in mentions.into_iter().enumerate() {

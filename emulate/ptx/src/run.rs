@@ -8,7 +8,8 @@ use cluster_topk_emulate::device::{self, Atomic, From, LoadOrder, Space, copy, m
 use cluster_topk_emulate::{Scope, set_line};
 use std::collections::VecDeque;
 
-/// Bits of an address within a block's shared memory. `mapa` puts the block's rank, plus one, in front of them.
+/// Bits of an address within a block's shared memory. `mapa` puts the block's rank, plus one, in front of
+/// them.
 const SHARED_BITS: u32 = 24;
 
 /// A thread's registers.

@@ -3,7 +3,8 @@
 use crate::operation::{order, step};
 use crate::site::Op;
 
-/// `cp.async.cg.shared.global`. Nobody may access the destination until this thread's [`wait`] covers the copy.
+/// `cp.async.cg.shared.global`. Nobody may access the destination until this thread's [`wait`] covers the
+/// copy.
 #[track_caller]
 pub fn start(to: u32, from: u64) {
     step(Op::CopyStart, |m| m.start_copy(to, from));
@@ -18,7 +19,8 @@ pub fn commit() {
     });
 }
 
-/// `cp.async.wait_group`: waits for all groups of the thread but the latest `pending_groups`. Returns how many copies that completes.
+/// `cp.async.wait_group`: waits for all groups of the thread but the latest `pending_groups`. Returns how
+/// many copies that completes.
 #[track_caller]
 pub fn wait(pending_groups: u32) -> usize {
     order(Op::CopyWait, |m| m.wait_for_copies(pending_groups))

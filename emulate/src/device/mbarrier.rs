@@ -1,4 +1,5 @@
-//! Barriers in the block's own shared memory, by bytes from its front; and the bulk copies that complete on them.
+//! Barriers in the block's own shared memory, by bytes from its front; and the bulk copies that complete on
+//! them.
 
 use crate::operation::{rendezvous, step};
 use crate::site::Op;
@@ -33,7 +34,8 @@ pub fn try_wait(offset: u32, parity: u32) -> bool {
     rendezvous(Op::MbarrierTryWait, |m| m.mbarrier_try_wait(offset, parity)) != 0
 }
 
-/// `cp.async.bulk` of `bytes` from global memory into the `room` bytes at `to`, completing on the barrier at `barrier`.
+/// `cp.async.bulk` of `bytes` from global memory into the `room` bytes at `to`, completing on the barrier at
+/// `barrier`.
 #[track_caller]
 pub fn bulk_copy(to: u32, room: u32, from: u64, bytes: u32, barrier: u32) {
     step(Op::BulkCopy, |m| m.bulk_copy(to, room, from, bytes, barrier));

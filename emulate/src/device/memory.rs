@@ -33,8 +33,8 @@ pub fn shared_of(rank: u32) -> Space {
     Space(machine::Space::Shared(block))
 }
 
-/// Stops the launch unless `offset` is a multiple of `align`. Whether the launch has the bytes is checked at each access: an
-/// array that nobody touches need not be there.
+/// Stops the launch unless `offset` is a multiple of `align`. Whether the launch has the bytes is checked at
+/// each access: an array that nobody touches need not be there.
 #[track_caller]
 pub fn check_aligned(offset: u32, align: u32) {
     if !offset.is_multiple_of(align) {
@@ -126,7 +126,8 @@ pub fn atomic_load(space: Space, address: u64, bytes: u32, scope: Scope, order: 
     step(op, |m| m.atomic(space.0, address, bytes, scope, acquires, false, |_| None, true))
 }
 
-/// Stops the launch unless it is cooperative: the thread is about to wait for another block of the grid, which might not have started.
+/// Stops the launch unless it is cooperative: the thread is about to wait for another block of the grid,
+/// which might not have started.
 #[track_caller]
 pub fn check_cooperative() {
     step(Op::WaitUntil, |m| {

@@ -1,7 +1,8 @@
 //! What device code calls: the operations of a GPU, by address and width.
 //!
-//! A typed layer stands in front of them, such as handles that carry a length. Every function takes the place in the source
-//! from its caller, so such a layer marks its functions `#[track_caller]`. All panic outside a launch.
+//! A typed layer stands in front of them, such as handles that carry a length. Every function takes the place
+//! in the source from its caller, so such a layer marks its functions `#[track_caller]`. All panic outside a
+//! launch.
 
 mod collective;
 pub mod copy;

@@ -42,7 +42,8 @@ impl Machine {
                 "the phase of a bulk copy into it has not been seen to complete",
             );
         }
-        // Two atomic accesses conflict by their scopes only: the shadow says so by giving an atomic one to an atomic one.
+        // Two atomic accesses conflict by their scopes only: the shadow says so by giving an atomic one to an
+        // atomic one.
         let (rule, detail) = if scoped(old.how) && self.atomic_now() {
             (
                 Rule::Scope,

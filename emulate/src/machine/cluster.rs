@@ -38,7 +38,8 @@ impl Machine {
         if releases {
             barrier.gather.add(tid, clock, &view);
         } else {
-            // What came before its last fence; and that it has started is known even so: an arrival is an event.
+            // What came before its last fence; and that it has started is known even so: an arrival is an
+            // event.
             barrier.gather.add(tid, 0, &fenced.unwrap_or_default());
         }
         barrier.arrived += 1;
@@ -109,7 +110,8 @@ impl Machine {
         Ok(self.cluster_of(self.current) * width + rank)
     }
 
-    /// Notes that the current thread is about to access the shared memory of `block`, another one of its cluster.
+    /// Notes that the current thread is about to access the shared memory of `block`, another one of its
+    /// cluster.
     pub(super) fn visit(&mut self, block: u32, offset: u32) -> Outcome<()> {
         let tid = self.current;
         let (clock, site) = (self.me().clock, self.me().site);

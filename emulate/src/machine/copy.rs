@@ -1,4 +1,5 @@
-//! `cp.async`: a copy of 16 bytes owns its destination from its start until its thread waits for it. It lands then, as a store of that thread.
+//! `cp.async`: a copy of 16 bytes owns its destination from its start until its thread waits for it. It lands
+//! then, as a store of that thread.
 
 use super::{Machine, Outcome, Space};
 use crate::fault::{Fault, Place, Rule};
@@ -53,7 +54,8 @@ impl Machine {
         Ok(landed)
     }
 
-    /// The current thread exits. No other can wait for its copies, which might then land in the memory of the next block.
+    /// The current thread exits. No other can wait for its copies, which might then land in the memory of the
+    /// next block.
     pub(super) fn check_copies_landed(&mut self) -> Outcome<()> {
         let Some(&Copy { to, .. }) = self.me().in_flight.copies.front() else { return Ok(()) };
         let place = Place::Shared { block: self.block_of(self.current), offset: to };

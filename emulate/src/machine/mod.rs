@@ -1,7 +1,8 @@
 //! The state of a launch: what the hardware would hold.
 //!
-//! Device operations are methods of [`Machine`], by kind in the files beside this one. A method acts for the thread
-//! [`Machine::current`]; one that must wait says so, and whoever ends the wait makes the thread ready again.
+//! Device operations are methods of [`Machine`], by kind in the files beside this one. A method acts for the
+//! thread [`Machine::current`]; one that must wait says so, and whoever ends the wait makes the thread ready
+//! again.
 
 mod access;
 mod atomic;

@@ -84,7 +84,8 @@ impl Machine {
         me.clock += 1;
     }
 
-    /// Whether an access of `tid` at `clock` is followed by a `fence.proxy.async` of that thread that the current thread knows of.
+    /// Whether an access of `tid` at `clock` is followed by a `fence.proxy.async` of that thread that the
+    /// current thread knows of.
     pub(super) fn proxy_fenced(&self, tid: Tid, clock: u32) -> bool {
         let fences = &self.threads[tid as usize].order.proxy_fences;
         let at = fences.partition_point(|fence| *fence < clock);
@@ -113,7 +114,8 @@ impl Machine {
         }
     }
 
-    /// The current thread put a value at `key` by an atomic operation, reading the old one in the same step or not.
+    /// The current thread put a value at `key` by an atomic operation, reading the old one in the same step
+    /// or not.
     pub(super) fn written(&mut self, key: (u32, u64), scope: Scope, releases: bool, reads: bool) {
         let published = if releases {
             let view = self.snapshot();

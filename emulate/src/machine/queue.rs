@@ -186,7 +186,8 @@ impl Machine {
         }
     }
 
-    /// Counts the operations by which the current thread polls memory without a change (`in_vain`). Any other one starts the count again.
+    /// Counts the operations by which the current thread polls memory without a change (`in_vain`). Any other
+    /// one starts the count again.
     pub(super) fn spin(&mut self, in_vain: bool) {
         let current = self.current as usize;
         let spins = if in_vain { self.threads[current].spins.saturating_add(1) } else { 0 };

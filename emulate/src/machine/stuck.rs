@@ -20,7 +20,8 @@ impl Machine {
             };
             in_block || self.cluster_waiting(self.cluster_of(tid)).contains(&tid)
         };
-        // A lane that waits for another of its warp is the more particular complaint; then a barrier in memory.
+        // A lane that waits for another of its warp is the more particular complaint; then a barrier in
+        // memory.
         let in_memory = |tid: Tid| op(tid) == Op::MbarrierTryWait;
         let lane = waiting.iter().copied().find(|tid| !is_barrier(*tid) && !in_memory(*tid));
         let memory = waiting.iter().copied().find(|tid| in_memory(*tid));

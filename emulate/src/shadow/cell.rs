@@ -2,8 +2,8 @@
 
 use super::{Access, Accessor, How};
 
-/// The accesses that later ones must be checked against: nearly always a write and a read. It is small, since the emulator spends most of its time
-/// waiting for cells to come from memory.
+/// The accesses that later ones must be checked against: nearly always a write and a read. It is small, since
+/// the emulator spends most of its time waiting for cells to come from memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cell {
     write: Option<Access>,
@@ -57,7 +57,8 @@ impl Set {
             self.block = self.block.filter(|block| *block == by.block());
             self.newest = self.newest.max(access.clock);
         }
-        // A thread's latest access stands for its earlier ones. To look for those each time would take longer than to drop them now and then.
+        // A thread's latest access stands for its earlier ones. To look for those each time would take longer
+        // than to drop them now and then.
         let len = self.accesses.len();
         if len >= 1024 && len == self.accesses.capacity() {
             self.accesses.sort_unstable_by_key(|old| (old.tid, old.how, !old.clock));

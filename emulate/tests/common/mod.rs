@@ -30,7 +30,8 @@ pub(crate) fn stops<R: 'static>(
     stops_with(shape, &[rule], kernel, |_| ())
 }
 
-/// [`stops`] with one of several rules: which one is seen first is the schedule's choice. `memory` makes the buffers.
+/// [`stops`] with one of several rules: which one is seen first is the schedule's choice. `memory` makes the
+/// buffers.
 #[track_caller]
 pub(crate) fn stops_with<R: 'static, B>(
     shape: Launch,

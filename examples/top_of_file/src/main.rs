@@ -15,13 +15,14 @@
 //! | `.npy` | an array of integers or floats, in any order of dimensions and bytes |
 //! | `.npz`, `.safetensors` | arrays of integers or floats, of which `--tensor` names one |
 //!
-//! The last dimension of an array is a row; all dimensions before it count rows. Standard output gets a line `row,rank,index,key` per item.
-//! With `--npy` two arrays are written instead, which keep the dimensions before the last.
-//! Every NaN ranks above +∞, as in NumPy. Of equal entries the first is preferred.
+//! The last dimension of an array is a row; all dimensions before it count rows. Standard output gets a line
+//! `row,rank,index,key` per item. With `--npy` two arrays are written instead, which keep the dimensions
+//! before the last. Every NaN ranks above +∞, as in NumPy. Of equal entries the first is preferred.
 //!
-//! In text, semicolons, tabs, commas or spaces separate the cells. Blank lines, comments (`# …`) and empty columns at the end are skipped. A line of
-//! names at the top is a header, and if its first cell is empty, the first column holds labels. Numbers are read as f64, or as i64 or u64 if an
-//! integer is beyond 2^53. Where a file can be read in two ways, the program stops and names the option that decides:
+//! In text, semicolons, tabs, commas or spaces separate the cells. Blank lines, comments (`# …`) and empty
+//! columns at the end are skipped. A line of names at the top is a header, and if its first cell is empty,
+//! the first column holds labels. Numbers are read as f64, or as i64 or u64 if an integer is beyond 2^53.
+//! Where a file can be read in two ways, the program stops and names the option that decides:
 //!
 //! | file | option |
 //! | --- | --- |
@@ -30,8 +31,8 @@
 //! | has empty cells | `--missing` |
 //! | has integers beyond 2^53 among fractions | `--floats` |
 //!
-//! Lines such as `1,5` are two integers, with a note on standard error. A column of numeric labels that has a name is recognised only by
-//! `--row-labels`. What comes through a pipe is first copied to a temporary file.
+//! Lines such as `1,5` are two integers, with a note on standard error. A column of numeric labels that has a
+//! name is recognised only by `--row-labels`. What comes through a pipe is first copied to a temporary file.
 
 mod error;
 mod options;

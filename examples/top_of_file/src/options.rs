@@ -16,7 +16,8 @@ pub(crate) struct Options {
     /// The smallest entries instead of the largest
     #[arg(long)]
     pub(crate) smallest: bool,
-    /// The tensor of a `.safetensors` file or the array of a `.npz` file; may be left out if the file has only one
+    /// The tensor of a `.safetensors` file or the array of a `.npz` file; may be left out if the file has
+    /// only one
     #[arg(long, value_name = "NAME")]
     pub(crate) tensor: Option<String>,
     /// Write `values.npy` and `indices.npy` into this folder instead of CSV to standard output
@@ -32,13 +33,15 @@ pub(crate) struct Options {
 #[derive(Args)]
 #[command(next_help_heading = "Tables as text")]
 pub(crate) struct TextOptions {
-    /// What separates cells: a character, `tab` or `space` [default: semicolon, tab, comma or space, as found]
+    /// What separates cells: a character, `tab` or `space` [default: semicolon, tab, comma or space, as
+    /// found]
     #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
     pub(crate) delimiter: Option<u8>,
     /// A comma is the decimal mark, as in 0,5
     #[arg(long)]
     pub(crate) decimal_comma: bool,
-    /// The first line names the columns; comments and blank lines do not count [default: if it holds only names]
+    /// The first line names the columns; comments and blank lines do not count [default: if it holds only
+    /// names]
     #[arg(long)]
     pub(crate) header: bool,
     /// The first line holds numbers

@@ -97,7 +97,8 @@ entries! {
     F64(f64) as f64, f64::NAN;
 }
 
-/// `with_entries!(&entries, name => expression)`: the expression, where `name` is the vector, whatever it holds.
+/// `with_entries!(&entries, name => expression)`: the expression, where `name` is the vector, whatever it
+/// holds.
 macro_rules! with_entries {
     ($entries:expr, $name:ident => $then:expr) => {{
         use $crate::table::Entries;

@@ -30,7 +30,8 @@ struct Candidates {
 }
 
 impl Index {
-    /// Groups `vectors` by k-means: each goes to the most similar centroid, and each centroid to the middle of its vectors, several times.
+    /// Groups `vectors` by k-means: each goes to the most similar centroid, and each centroid to the middle
+    /// of its vectors, several times.
     pub(crate) fn new(
         vectors: &Array2<f32>,
         lists: usize,
@@ -65,7 +66,8 @@ impl Index {
         Ok(Self { centroids, vectors: vectors.select(Axis(0), &order), rows, starts })
     }
 
-    /// The `k` most similar vectors of the `probes` lists whose centroids are most similar to the query, for each query.
+    /// The `k` most similar vectors of the `probes` lists whose centroids are most similar to the query, for
+    /// each query.
     pub(crate) fn search(
         &self,
         queries: ArrayView2<f32>,
@@ -140,7 +142,8 @@ pub(crate) fn similarities(
     Ok(scores)
 }
 
-/// The centroid that is most similar to each vector. Some vectors at a time, which bounds the memory for scores.
+/// The centroid that is most similar to each vector. Some vectors at a time, which bounds the memory for
+/// scores.
 fn most_similar(
     vectors: &Array2<f32>,
     centroids: &Array2<f32>,

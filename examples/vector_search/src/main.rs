@@ -1,15 +1,16 @@
-//! Vector search: the 10 most similar of 100,000 vectors for each of 1,000 queries, by an index that looks at a part of them.
+//! Vector search: the 10 most similar of 100,000 vectors for each of 1,000 queries, by an index that looks at
+//! a part of them.
 //!
 //! ```text
 //! cargo run --release --package vector-search
 //! ```
 //!
-//! To compare a query with every vector is exact and slow. An inverted-file index groups similar vectors into lists, and a search probes only
-//! the lists that resemble the query most. With more lists it finds more of the true neighbours, and takes longer. The program measures
-//! both, and draws one against the other.
+//! To compare a query with every vector is exact and slow. An inverted-file index groups similar vectors into
+//! lists, and a search probes only the lists that resemble the query most. With more lists it finds more of
+//! the true neighbours, and takes longer. The program measures both, and draws one against the other.
 //!
-//! The data is random: each vector resembles others of the same theme, as embeddings of texts do. One thread of the CPU compares vectors, also
-//! where a GPU selects; the times contain both.
+//! The data is random: each vector resembles others of the same theme, as embeddings of texts do. One thread
+//! of the CPU compares vectors, also where a GPU selects; the times contain both.
 
 mod index;
 mod picture;
@@ -82,7 +83,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// `count` vectors of length 1, each near one of `themes`. The product of two such vectors is their similarity, from −1 to 1.
+/// `count` vectors of length 1, each near one of `themes`. The product of two such vectors is their
+/// similarity, from −1 to 1.
 fn around(themes: &Array2<f32>, count: usize, random: &mut SmallRng) -> Array2<f32> {
     let mut vectors = Array2::zeros((count, DIMENSIONS));
     for mut vector in vectors.rows_mut() {
@@ -94,7 +96,8 @@ fn around(themes: &Array2<f32>, count: usize, random: &mut SmallRng) -> Array2<f
     vectors
 }
 
-/// Compares each query with every vector. Only the scores of one chunk of vectors exist at a time, beside the `K` best so far.
+/// Compares each query with every vector. Only the scores of one chunk of vectors exist at a time, beside the
+/// `K` best so far.
 fn search_all(
     vectors: ArrayView2<f32>,
     queries: ArrayView2<f32>,

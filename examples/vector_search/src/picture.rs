@@ -16,7 +16,8 @@ pub(crate) struct Point {
     pub(crate) time: Duration,
 }
 
-/// Draws `points`, and a search through all vectors that takes `exact`, into an SVG file, whose text needs no fonts here.
+/// Draws `points`, and a search through all vectors that takes `exact`, into an SVG file, whose text needs no
+/// fonts here.
 pub(crate) fn draw(
     path: &Path,
     title: &str,

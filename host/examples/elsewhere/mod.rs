@@ -1,10 +1,12 @@
-//! Starts a program that has a package of its own, so that the other examples need not build its dependencies.
+//! Starts a program that has a package of its own, so that the other examples need not build its
+//! dependencies.
 
 use serde_json::Value;
 use std::error::Error;
 use std::process::{Command, ExitCode, Stdio};
 
-/// Builds `program` of this workspace with these `options` of cargo, and runs it with the arguments and standard streams of this process.
+/// Builds `program` of this workspace with these `options` of cargo, and runs it with the arguments and
+/// standard streams of this process.
 pub(crate) fn run(program: &str, options: &[&str]) -> ExitCode {
     built_and_run(program, options).unwrap_or_else(|error| {
         eprintln!("`{program}` could not be started: {error}");
@@ -14,7 +16,8 @@ pub(crate) fn run(program: &str, options: &[&str]) -> ExitCode {
 
 fn built_and_run(program: &str, options: &[&str]) -> Result<ExitCode, Box<dyn Error>> {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml");
-    // Not the cargo that has built this: started without rustup, it would compile the dependencies with the default toolchain.
+    // Not the cargo that has built this: started without rustup, it would compile the dependencies with the
+    // default toolchain.
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--message-format=json-render-diagnostics", "--manifest-path", manifest]);
     let report = cargo.args(["--bin", program]).args(options).stderr(Stdio::inherit()).output()?.stdout;

@@ -22,7 +22,8 @@ pub trait Integer: sealed::Sealed + Copy + Send + Sync + core::fmt::Debug + 'sta
     fn int_view<'a, M: Memory>(view: M::View<'a, Self>) -> IntView<'a, M>;
 }
 
-/// What a deferred buffer may hold: an [`Integer`], or the `f32` of a parameter of [`sampling`](crate::sampling).
+/// What a deferred buffer may hold: an [`Integer`], or the `f32` of a parameter of
+/// [`sampling`](crate::sampling).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an integer",
     label = "sizes, counts, offsets and k are integers",
@@ -34,7 +35,8 @@ impl sealed::Sealed for f32 {}
 impl Number for f32 {}
 impl<T: Integer> Number for T {}
 
-/// An integer type whose whole range is within the limit, so that it needs no bound: `u8`, `i8`, `u16`, `i16`.
+/// An integer type whose whole range is within the limit, so that it needs no bound: `u8`, `i8`, `u16`,
+/// `i16`.
 #[diagnostic::on_unimplemented(
     message = "a deferred `{Self}` could exceed 2^31 - 1",
     label = "this deferred number needs a bound",

@@ -3,8 +3,8 @@
 use super::{Argument, KArg, LIMIT, OffsetArg, SizeArg, sealed};
 use crate::memory::{HostMemory, Memory};
 
-/// A numeric argument in one type, whatever its form. It implements [`Argument`] so that the tests compile a request once instead of once per
-/// form.
+/// A numeric argument in one type, whatever its form. It implements [`Argument`] so that the tests compile a
+/// request once instead of once per form.
 #[derive(Clone, Copy, Debug)]
 pub struct Lowered<'a, M: Memory> {
     /// Where the number is.
@@ -53,8 +53,8 @@ pub(crate) enum Source<'a, M: Memory> {
 }
 
 impl<M: Memory> Source<'_, M> {
-    /// The largest value that the number may have, where `bound` is the largest stated: a type may hold less. (What the type system
-    /// checks a request against counts on that.)
+    /// The largest value that the number may have, where `bound` is the largest stated: a type may hold less.
+    /// (What the type system checks a request against counts on that.)
     pub(crate) fn at_most(&self, bound: u64) -> u64 {
         match self {
             Self::Immediate(_) => bound,

@@ -7,25 +7,27 @@
 //! | deferred | one number in the engine's memory, read when the work runs | [`Deferred::new(&value)`](Deferred) |
 //! | deferred sequence | one number per segment in the engine's memory | [`DeferredSequence::new(&values)`](DeferredSequence) |
 //!
-//! Sizes and `k` take all four forms. The number of segments decides the launch shape, so it is a constant or an immediate. Usually write plain
-//! integers: a constant is not faster, it only lets the compiler check a forced backend.
+//! Sizes and `k` take all four forms. The number of segments decides the launch shape, so it is a constant or
+//! an immediate. Usually write plain integers: a constant is not faster, it only lets the compiler check a
+//! forced backend.
 //!
 //! # Bounds
 //!
-//! A segment holds at most 2^31 − 1 keys, and `k` is at most that. A constant and an immediate are checked against the
-//! limit, the first by the compiler, the second at the call. A deferred number is unknown to the host, so its type must
-//! guarantee the limit: `u8`, `i8`, `u16` and `i16` do by themselves, wider types need a bound, static
-//! ([`static_bounds`](Deferred::static_bounds)) or stated at run time ([`bounds`](Deferred::bounds)). Launches are planned for the
-//! upper bound: tight bounds are faster. Where a default pitch is an upper bound, that of a constant or an immediate is its value.
+//! A segment holds at most 2^31 − 1 keys, and `k` is at most that. A constant and an immediate are checked
+//! against the limit, the first by the compiler, the second at the call. A deferred number is unknown to the
+//! host, so its type must guarantee the limit: `u8`, `i8`, `u16` and `i16` do by themselves, wider types need
+//! a bound, static ([`static_bounds`](Deferred::static_bounds)) or stated at run time
+//! ([`bounds`](Deferred::bounds)). Launches are planned for the upper bound: tight bounds are faster. Where a
+//! default pitch is an upper bound, that of a constant or an immediate is its value.
 //!
-//! A value above its upper bound is an error where the host knows it (always with the CPU engine), and is clamped to that bound
-//! otherwise. A `k` below its lower bound is an error where the host knows it, and is used unchanged otherwise. A negative size counts
-//! as an empty segment and is never an error.
+//! A value above its upper bound is an error where the host knows it (always with the CPU engine), and is
+//! clamped to that bound otherwise. A `k` below its lower bound is an error where the host knows it, and is
+//! used unchanged otherwise. A negative size counts as an empty segment and is never an error.
 //!
 //! # Why a slice is not an argument
 //!
-//! `&[5, 3]` could mean one deferred number (its first element) or one per segment. So a slice of numbers is accepted only
-//! through [`Deferred`] and [`DeferredSequence`], which say which.
+//! `&[5, 3]` could mean one deferred number (its first element) or one per segment. So a slice of numbers is
+//! accepted only through [`Deferred`] and [`DeferredSequence`], which say which.
 
 mod bounds;
 mod deferred;
@@ -117,7 +119,8 @@ pub struct Constant<const V: i32>(());
 impl<const V: i32> Constant<V> {
     /// The constant `V`, 0 ≤ V ≤ 2^31 − 1; a negative one does not compile.
     ///
-    /// The assertion fires when code is generated. `const K: Constant<5> = Constant::new();` makes `cargo check` fire it.
+    /// The assertion fires when code is generated. `const K: Constant<5> = Constant::new();` makes `cargo
+    /// check` fire it.
     #[must_use]
     pub const fn new() -> Self {
         const {
@@ -174,8 +177,8 @@ impl<T: Integer> Immediate<T> {
         Self { value, bounds: Unbounded }
     }
 
-    /// States that `LO ≤ value ≤ HI`. Checked at the call: `k` against both bounds, a size against `HI`. `HI` is at least 0 and at least
-    /// `LO`, or it does not compile.
+    /// States that `LO ≤ value ≤ HI`. Checked at the call: `k` against both bounds, a size against `HI`. `HI`
+    /// is at least 0 and at least `LO`, or it does not compile.
     #[must_use]
     pub const fn static_bounds<const LO: i32, const HI: i32>(self) -> Immediate<T, StaticBounds<LO, HI>> {
         Immediate { value: self.value, bounds: StaticBounds::new() }

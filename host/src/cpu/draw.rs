@@ -1,4 +1,5 @@
-//! Draws a token from a whole row, or filters it, without sorting it. One histogram serves top-k, top-p and the draw; each then searches one bucket.
+//! Draws a token from a whole row, or filters it, without sorting it. One histogram serves top-k, top-p and
+//! the draw; each then searches one bucket.
 
 use crate::cpu::io::eligible::replace_masked;
 use crate::cpu::runtime::scratch::filled;
@@ -38,7 +39,8 @@ impl Vocabulary {
         replace_masked(&mut self.logits, words, f32::NEG_INFINITY);
     }
 
-    /// A token that the mask allows, and its log-probability. The best allowed token has the logit that `rule` says.
+    /// A token that the mask allows, and its log-probability. The best allowed token has the logit that
+    /// `rule` says.
     pub(crate) fn draw(&mut self, rule: DrawRule, mask: Option<&[u32]>, k: u32, random: u64) -> (u32, f32) {
         dispatch(Weigh { rule, mask, of: self });
         let (all, find) = self.search(|token| self.units[token] > 0);
@@ -55,7 +57,8 @@ impl Vocabulary {
         })
     }
 
-    /// The sums of the weighed tokens that count, and the selection among them that [`DrawRule::draw_unsorted`] describes.
+    /// The sums of the weighed tokens that count, and the selection among them that
+    /// [`DrawRule::draw_unsorted`] describes.
     fn search(&self, counts: impl Fn(usize) -> bool) -> (Sums, impl FnMut(Measure, Mass) -> (u64, Mass)) {
         let Self { logits, units, buckets } = self;
         let mut histogram = vec![Sums::default(); DrawRule::BUCKETS as usize];

@@ -8,15 +8,16 @@ use {crate::error::Error, crate::error::ThreadPoolError, std::sync::Arc};
 
 /// The CPU engine: the whole contract, deterministic at every level.
 ///
-/// Segments are shared between the threads of a rayon pool, and a long segment is shared within. Without the feature `rayon` the calling
-/// thread does all the work. Results do not depend on the number of threads.
+/// Segments are shared between the threads of a rayon pool, and a long segment is shared within. Without the
+/// feature `rayon` the calling thread does all the work. Results do not depend on the number of threads.
 #[derive(Clone, Debug, Default)]
 pub struct Cpu {
     pub(super) pool: Pool,
 }
 
 impl Cpu {
-    /// The CPU engine on rayon's global pool, or on the calling thread without the feature `rayon`, or if the pool's threads cannot be started.
+    /// The CPU engine on rayon's global pool, or on the calling thread without the feature `rayon`, or if the
+    /// pool's threads cannot be started.
     #[must_use]
     pub const fn new() -> Self {
         Self { pool: Pool::GLOBAL }
@@ -28,7 +29,8 @@ impl Cpu {
         self.pool.threads()
     }
 
-    /// Calls `work` with parts of `items`, and the index of the first item of each. Threads take `len` at a time if all items have enough `keys`.
+    /// Calls `work` with parts of `items`, and the index of the first item of each. Threads take `len` at a
+    /// time if all items have enough `keys`.
     pub(crate) fn share<T: Send>(
         &self,
         items: &mut [T],
@@ -64,7 +66,8 @@ impl Cpu {
     }
 }
 
-/// The threads that share a call. The calling thread runs short calls alone: handing one to the pool would take longer than the call.
+/// The threads that share a call. The calling thread runs short calls alone: handing one to the pool would
+/// take longer than the call.
 pub(super) fn threads(cpu: &Cpu, shape: &HostShape<'_>) -> usize {
     let work = shape.total_keys.max(shape.num_segments as u128);
     if work >= MIN_KEYS_PER_TASK.into() { cpu.threads() } else { 1 }

@@ -1,6 +1,7 @@
 //! The CPU engine: the whole contract, on worker threads.
 //!
-//! The engine is deterministic whatever the request says; weaker requirements save the final sort. Each module imports only from those below it.
+//! The engine is deterministic whatever the request says; weaker requirements save the final sort. Each
+//! module imports only from those below it.
 //!
 //! | module | subject |
 //! | --- | --- |

@@ -16,8 +16,8 @@ pub(super) const AHEAD_BYTES: usize = 4096;
 /// How ranks come from keys, and keys from ranks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Order<R> {
-    /// All ones where the smallest keys are wanted. Applied after −0.0 was folded into +0.0, so that the fold holds in
-    /// either direction.
+    /// All ones where the smallest keys are wanted. Applied after −0.0 was folded into +0.0, so that the
+    /// fold holds in either direction.
     flip: R,
     /// What is added to a float in offset binary, so that the NaNs of one sign wrap around to the other end.
     shift: R,
@@ -27,7 +27,8 @@ impl<R: Ranked> Order<R> {
     /// The order of unsigned keys that are ranks already.
     pub(super) const PLAIN: Self = Self { flip: R::ZERO, shift: R::ZERO };
 
-    /// The order of keys of type `key`, whose bits a `K` holds. Signed integers are held as unsigned ones, and then their sign bit is flipped here.
+    /// The order of keys of type `key`, whose bits a `K` holds. Signed integers are held as unsigned ones,
+    /// and then their sign bit is flipped here.
     pub(super) fn of<K: Key<Ordered = R>>(key: KeyType, direction: Direction, nans: NanOrder) -> Self {
         let sign = R::narrow_masks(key.masks()).m2 ^ R::narrow_masks(K::TYPE.masks()).m2;
         let reversed = match direction {
@@ -47,8 +48,9 @@ impl<R: Ranked> Order<R> {
 
     /// The rank of a key.
     ///
-    /// Numbers compare as by [`Key::key_cmp`]. A float becomes offset binary, which needs no test for −0.0: one of two sums by its sign, four vector
-    /// instructions with the order of NaNs and the direction. For a negative float that is one more than `Key::ordered`, so the two must not be compared.
+    /// Numbers compare as by [`Key::key_cmp`]. A float becomes offset binary, which needs no test for −0.0:
+    /// one of two sums by its sign, four vector instructions with the order of NaNs and the direction.
+    /// For a negative float that is one more than `Key::ordered`, so the two must not be compared.
     #[inline(always)]
     pub(super) fn rank<K: Key<Ordered = R>>(self, key: K) -> R {
         if !is_float::<K>() {
@@ -109,7 +111,8 @@ pub(super) struct Ranks<'a, K: Key> {
     /// The last index that is prefetched: that of the buffer's last key.
     last: usize,
     pub(super) order: Order<K::Ordered>,
-    /// The keys that this thread selects from next, for a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). May be empty.
+    /// The keys that this thread selects from next, for a
+    /// [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). May be empty.
     pub(super) upcoming: &'a [K],
 }
 
@@ -149,7 +152,8 @@ impl<'a, K: Key> Ranks<'a, K> {
 
     /// Has the processor load the cache line with key `i` ahead. That may lie beyond the segment.
     ///
-    /// Prefetching stops at the end of the buffer, since each prefetch from an unmapped page walks the page table.
+    /// Prefetching stops at the end of the buffer, since each prefetch from an unmapped page walks the page
+    /// table.
     #[inline(always)]
     pub(super) fn prefetch(self, i: usize) {
         prefetch(self.keys.as_ptr().wrapping_add(i.min(self.last)), Cache::L1);
@@ -166,7 +170,8 @@ impl<'a, K: Key> Ranks<'a, K> {
         }
     }
 
-    /// Bit `i` says whether `predicate` holds for key `start + i`. Bits beyond the segment are zero; `start` is within it.
+    /// Bit `i` says whether `predicate` holds for key `start + i`. Bits beyond the segment are zero; `start`
+    /// is within it.
     #[inline(always)]
     pub(super) fn bitmask(self, simd: impl Simd, start: usize, predicate: Predicate<K::Ordered>) -> u64
     where

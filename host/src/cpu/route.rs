@@ -98,7 +98,8 @@ fn gather(experts: &[u32], of_all: &[f32], to: &mut [f32]) {
     experts.iter().zip(to).for_each(|(&expert, to)| *to = of_all[expert as usize]);
 }
 
-/// Turns logits into scores, or if it `may_lift`, into a multiple of them. Returns whether a logit of +∞ takes all of a softmax.
+/// Turns logits into scores, or if it `may_lift`, into a multiple of them. Returns whether a logit of +∞
+/// takes all of a softmax.
 fn activate(scoring: Scoring, scores: &mut [f32], may_lift: bool) -> bool {
     if may_lift
         && matches!(scoring, Scoring::Sigmoid | Scoring::SqrtSoftplus)

@@ -24,8 +24,8 @@ impl Rules {
         }
     }
 
-    /// Whether items can be written in the order by which they are selected. They cannot if ties go to the larger index, but equal keys are
-    /// written by the smaller one.
+    /// Whether items can be written in the order by which they are selected. They cannot if ties go to the
+    /// larger index, but equal keys are written by the smaller one.
     pub(crate) const fn selects_in_output_order(self) -> bool {
         matches!(self.ties, Ties::First) || !self.ordered
     }

@@ -1,7 +1,8 @@
-//! Keeps the best keys of a row where they lie: those above the k-th, and the preferred ones of its ties. The memory does not depend on the row.
+//! Keeps the best keys of a row where they lie: those above the k-th, and the preferred ones of its ties. The
+//! memory does not depend on the row.
 //!
-//! The loops over keys have no branches, so that the compiler makes vector code of them. It does that badly for a loop that it has unrolled, so their
-//! lengths are no constants.
+//! The loops over keys have no branches, so that the compiler makes vector code of them. It does that badly
+//! for a loop that it has unrolled, so their lengths are no constants.
 
 use crate::cpu::engine::Cpu;
 use crate::cpu::ranks;
@@ -121,7 +122,8 @@ impl<K: Key> Row<'_, K> {
         self.mask.map_or(within, |words| within & words[block])
     }
 
-    /// Finds the k-th key by a histogram for each digit of its rank, from the highest on. If fewer keys are allowed, its rank is the least there is.
+    /// Finds the k-th key by a histogram for each digit of its rank, from the highest on. If fewer keys are
+    /// allowed, its rank is the least there is.
     pub(crate) fn kth(&self, cpu: &Cpu, k: usize) -> Result<Kth<K>, Error> {
         let tiles = self.len.div_ceil(TILE);
         // A thread must count more keys than it has to clear and add up counts.
@@ -256,7 +258,8 @@ fn bits_of<R: Copy>(ranks: &[R; BLOCK], test: impl Fn(R) -> bool) -> u32 {
     bits
 }
 
-/// The keys that a row keeps: the allowed ones above a rank, and those of that rank within a range of indices.
+/// The keys that a row keeps: the allowed ones above a rank, and those of that rank within a range of
+/// indices.
 #[derive(Clone, Copy)]
 pub(crate) struct Cut<K: Key> {
     rank: K::Ordered,
@@ -278,7 +281,8 @@ impl<K: Key> Cut<K> {
         dispatch(Keep { cut: self, order, first, keys });
     }
 
-    /// Writes 1 for each key of the row from index `first` on that is kept, and 0 for the others, whatever its mask says. A tile begins there.
+    /// Writes 1 for each key of the row from index `first` on that is kept, and 0 for the others, whatever
+    /// its mask says. A tile begins there.
     pub(crate) fn flag(self, row: Row<'_, K>, first: usize, flags: &mut [u8]) {
         dispatch(Flag { cut: self, row, first, flags });
     }

@@ -13,15 +13,16 @@ mod sealed {
     impl Sealed for super::ForceGrid {}
 }
 
-/// A choice of backend, for [`Env::backend`](super::Env::backend): a token where it is known when the program is compiled, a
-/// [`BackendOverride`] where it is not. Sealed.
+/// A choice of backend, for [`Env::backend`](super::Env::backend): a token where it is known when the program
+/// is compiled, a [`BackendOverride`] where it is not. Sealed.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a choice of backend",
     label = "not a choice of backend",
     note = "write `ForceBaseline`, `ForceCluster` or `ForceGrid` of `cluster_topk::env`, or a `BackendOverride` that is known at run time only"
 )]
 pub trait BackendChoice: sealed::Sealed + Copy {
-    /// The choice as the compiler knows it: [`Automatic`](BackendOverride::Automatic) for one made at run time.
+    /// The choice as the compiler knows it: [`Automatic`](BackendOverride::Automatic) for one made at run
+    /// time.
     const STATIC: BackendOverride;
 
     /// The choice.

@@ -1,4 +1,5 @@
-//! The GPU engine, and the engine that uses a GPU where there is one. `no_gpu.rs` has the latter for a build without the feature `gpu`.
+//! The GPU engine, and the engine that uses a GPU where there is one. `no_gpu.rs` has the latter for a build
+//! without the feature `gpu`.
 
 use super::Env;
 use super::engine::{Engine, Sealed};
@@ -64,9 +65,11 @@ impl Engine<DeviceMemory> for Gpu {
 
 /// Runs a request on the GPU if there is one that serves it, otherwise on the CPU engine.
 ///
-/// Buffers are in host memory. On the GPU a call copies them to the device, and waits for the results to be copied back. For many calls
-/// on the same data keep the buffers on the device and use [`Gpu`]. If the driver cannot compile the kernels, or the buffers do not fit the device, the CPU engine
-/// runs the call. A plan does not foresee the latter, since the memory may be taken at any time. Without the feature `gpu` this is the CPU engine.
+/// Buffers are in host memory. On the GPU a call copies them to the device, and waits for the results to be
+/// copied back. For many calls on the same data keep the buffers on the device and use [`Gpu`]. If the driver
+/// cannot compile the kernels, or the buffers do not fit the device, the CPU engine runs the call. A plan
+/// does not foresee the latter, since the memory may be taken at any time. Without the feature `gpu` this is
+/// the CPU engine.
 #[derive(Clone, Debug)]
 pub struct BestAvailable {
     cpu: Cpu,
@@ -86,7 +89,8 @@ impl BestAvailable {
         Self { cpu: Cpu::new(), gpu: gpu.map_err(|why_not| why_not.to_string().into()) }
     }
 
-    /// The GPU and what serves the request on it, with the kernels loaded, or why it is not the best available for this request.
+    /// The GPU and what serves the request on it, with the kernels loaded, or why it is not the best
+    /// available for this request.
     fn choose<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,

@@ -56,11 +56,11 @@ impl Strictness for Lenient {
 /// # let _ = (strongest, fastest, reproducible_set);
 /// ```
 ///
-/// The requirement and the engine are part of the type, so that a request which cannot be served does not compile. Where either is chosen
-/// at run time, use [`require_contract`](Self::require_contract) and [`BestAvailable::with`]. The type is then plain `Env`, as a field of a
-/// structure, too. With an engine that is always a GPU it is `Env<Gpu>`. Tokens are part of the type: `Env<Gpu, (NotGuaranteed, Unspecified,
+/// The requirement and the engine are part of the type, so that a request which cannot be served does not
+/// compile. Where either is chosen at run time, use [`require_contract`](Self::require_contract) and
+/// [`BestAvailable::with`]. The type is then plain `Env`, as a field of a structure, too. With an engine that
+/// is always a GPU it is `Env<Gpu>`. Tokens are part of the type: `Env<Gpu, (NotGuaranteed, Unspecified,
 /// Sorted)>`.
-///
 #[cfg_attr(feature = "gpu", doc = "```")]
 #[cfg_attr(not(feature = "gpu"), doc = "```ignore")]
 /// use cluster_topk::env::BestAvailable;
@@ -78,7 +78,7 @@ impl Strictness for Lenient {
 /// # let _ = ranker.env;
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
-///
+/// 
 /// Make an environment once and keep it. A GPU engine loads a kernel when it is first used, and unloads it when the last engine of the device is
 /// dropped. Clones are cheap, and threads may share an environment.
 #[derive(Debug)]
@@ -101,7 +101,8 @@ impl<E: Clone, R, A, S, B> Clone for Env<E, R, A, S, B> {
 }
 
 impl Env<Cpu> {
-    /// The CPU engine, under the default contract: on rayon's global thread pool, or on the calling thread without the feature `rayon`.
+    /// The CPU engine, under the default contract: on rayon's global thread pool, or on the calling thread
+    /// without the feature `rayon`.
     #[must_use]
     pub fn cpu() -> Self {
         Self::new(Cpu::new())
@@ -109,12 +110,13 @@ impl Env<Cpu> {
 }
 
 impl Env<BestAvailable> {
-    /// The GPU where there is one that this build can use, the CPU engine otherwise, under the default contract. Without the feature `gpu`
-    /// it is always the CPU engine.
+    /// The GPU where there is one that this build can use, the CPU engine otherwise, under the default
+    /// contract. Without the feature `gpu` it is always the CPU engine.
     ///
-    /// Takes buffers in host memory either way; a [plan](crate::Request::plan) says which one was chosen and why. On a GPU each call copies all
-    /// buffers there and back. That can take longer than the selection on the CPU, so compare it with [`Env::cpu`]. If the data is on the GPU
-    /// already, use the engine `Gpu`.
+    /// Takes buffers in host memory either way; a [plan](crate::Request::plan) says which one was chosen and
+    /// why. On a GPU each call copies all buffers there and back. That can take longer than the selection
+    /// on the CPU, so compare it with [`Env::cpu`]. If the data is on the GPU already, use the engine
+    /// `Gpu`.
     #[must_use]
     pub fn best_available() -> Self {
         Self::new(BestAvailable::detect())
@@ -133,7 +135,8 @@ impl<E> Env<E> {
 impl<E, R, A, S, B> Env<E, R, A, S, B> {
     /// Replaces the requirement: a tuple of tokens from [`requirement`](crate::requirement), in any order.
     ///
-    /// Determinism and tie-break are given together or not at all; an axis that is left out takes its default.
+    /// Determinism and tie-break are given together or not at all; an axis that is left out takes its
+    /// default.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -146,11 +149,13 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
         Env { contract: Q::CONTRACT, ..self.retyped() }
     }
 
-    /// Replaces the requirement by one that is known at run time. The type of the environment says nothing of it.
+    /// Replaces the requirement by one that is known at run time. The type of the environment says nothing of
+    /// it.
     ///
     /// # Errors
     ///
-    /// [`Error::IllegalContract`] for a tie-break toward an index without [`GpuToGpu`](crate::requirement::Determinism::GpuToGpu).
+    /// [`Error::IllegalContract`] for a tie-break toward an index without
+    /// [`GpuToGpu`](crate::requirement::Determinism::GpuToGpu).
     pub fn require_contract(self, contract: Contract) -> Result<Env<E, (), A, S, B>, Error> {
         if contract.is_legal() {
             Ok(Env { contract, ..self.retyped() })
@@ -159,10 +164,11 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
         }
     }
 
-    /// Declares the architectures that the program must serve, as tokens of [`targets`]; by default sm_90 and newer.
+    /// Declares the architectures that the program must serve, as tokens of [`targets`]; by default sm_90 and
+    /// newer.
     ///
-    /// In a strict environment a request that no backend serves on one of them does not compile. This matters only if you force a backend:
-    /// otherwise every request runs on every GPU from sm_80 on.
+    /// In a strict environment a request that no backend serves on one of them does not compile. This matters
+    /// only if you force a backend: otherwise every request runs on every GPU from sm_80 on.
     #[must_use]
     pub fn targets<T: TargetArchitectures>(self, architectures: T) -> Env<E, R, T, S, B> {
         let _list_is_in_the_type = architectures;
@@ -173,7 +179,8 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     ///
     /// On the engine [`Gpu`](crate::Gpu), a request that the device cannot serve is then
     /// [`UnsupportedArchitecture`](crate::Error::UnsupportedArchitecture) if another device could, else
-    /// [`Unsupported`](crate::Error::Unsupported). With [`best_available`](Env::best_available) the CPU engine runs it.
+    /// [`Unsupported`](crate::Error::Unsupported). With [`best_available`](Env::best_available) the CPU
+    /// engine runs it.
     #[must_use]
     pub fn lenient(self) -> Env<E, R, A, Lenient, B> {
         self.retyped()
@@ -181,9 +188,10 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
 
     /// Overrides the selector's choice of a GPU backend.
     ///
-    /// A forced backend is never replaced by another GPU backend. If it cannot serve the request, a strict environment does not compile with
-    /// the tokens [`ForceBaseline`], [`ForceCluster`] and [`ForceGrid`]. With a [`BackendOverride`], which is a choice at run time, the call
-    /// returns an error, except that with [`best_available`](Env::best_available) the CPU engine runs it.
+    /// A forced backend is never replaced by another GPU backend. If it cannot serve the request, a strict
+    /// environment does not compile with the tokens [`ForceBaseline`], [`ForceCluster`] and
+    /// [`ForceGrid`]. With a [`BackendOverride`], which is a choice at run time, the call returns an
+    /// error, except that with [`best_available`](Env::best_available) the CPU engine runs it.
     ///
     /// ```
     /// use cluster_topk::env::{BackendOverride, ForceBaseline};

@@ -8,7 +8,8 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 
-/// The CPU engine, since this build has no feature `gpu`. With it, the GPU where there is one that serves the request.
+/// The CPU engine, since this build has no feature `gpu`. With it, the GPU where there is one that serves the
+/// request.
 ///
 /// Buffers are in host memory either way.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +27,8 @@ impl BestAvailable {
 
 impl Sealed for BestAvailable {}
 impl Engine<HostMemory> for BestAvailable {
-    // Another crate in the build may enable the feature `gpu`. The compile-time checks must be the same with and without it.
+    // Another crate in the build may enable the feature `gpu`. The compile-time checks must be the same with
+    // and without it.
     const USES_GPU: bool = true;
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]

@@ -49,7 +49,8 @@ pub enum ShardError {
     /// Another rank has given up its communicator, so it will not take part.
     #[error("another rank has given up its communicator before it took part")]
     Left,
-    /// Two ranks have called [`Communicator::all_reduce_sum`](crate::sharded::Communicator::all_reduce_sum) with a different number of words.
+    /// Two ranks have called [`Communicator::all_reduce_sum`](crate::sharded::Communicator::all_reduce_sum)
+    /// with a different number of words.
     #[error("the ranks add up a different number of words: one has {theirs}, this one {ours}")]
     UnequalWords {
         /// The other rank's.
@@ -100,7 +101,8 @@ pub enum ShardError {
         "this rank is out of step with the others after an earlier failure or abort: make a new communicator on every rank"
     )]
     OutOfStep,
-    /// The other ranks have not done their part within the communicator's time limit. The communicator is aborted.
+    /// The other ranks have not done their part within the communicator's time limit. The communicator is
+    /// aborted.
     #[error("the other ranks have not answered within {limit:?}; the communicator is aborted")]
     TimedOut {
         /// The time limit.

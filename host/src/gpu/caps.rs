@@ -3,14 +3,17 @@
 use crate::error::Error;
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 
-/// Restrictions on launches of the cluster backend, for [`Gpu::with_cluster_caps`](super::Gpu::with_cluster_caps).
+/// Restrictions on launches of the cluster backend, for
+/// [`Gpu::with_cluster_caps`](super::Gpu::with_cluster_caps).
 ///
-/// By default the backend uses as many multiprocessors and as much shared memory as make it fast. Caps leave some for a kernel that runs
-/// concurrently, and control measurements and tests. They change the time that a call takes, never its result: keys that no longer fit
-/// shared memory are read from global memory in each pass.
+/// By default the backend uses as many multiprocessors and as much shared memory as make it fast. Caps leave
+/// some for a kernel that runs concurrently, and control measurements and tests. They change the time that a
+/// call takes, never its result: keys that no longer fit shared memory are read from global memory in each
+/// pass.
 ///
-/// Caps restrict only the kernels of this backend. Those of the grid backend, and those that sort many items, may use all multiprocessors. If a
-/// call has a workspace, the engine may choose the grid backend; [`ForceCluster`](crate::env::ForceCluster) prevents that.
+/// Caps restrict only the kernels of this backend. Those of the grid backend, and those that sort many items,
+/// may use all multiprocessors. If a call has a workspace, the engine may choose the grid backend;
+/// [`ForceCluster`](crate::env::ForceCluster) prevents that.
 ///
 /// ```
 /// use cluster_topk::gpu::ClusterCaps;
@@ -19,22 +22,25 @@ use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 /// # let _ = caps;
 /// ```
 ///
-/// [`PORTABLE`](Self::PORTABLE) goes further: one launch shape for every GPU with clusters, planned without calls to the driver.
+/// [`PORTABLE`](Self::PORTABLE) goes further: one launch shape for every GPU with clusters, planned without
+/// calls to the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterCaps {
     /// Searches for the best cluster width and shared memory, or takes the portable launch.
     pub sizing: ClusterSizing,
-    /// Thread blocks per segment: 1 to 16. Widths are powers of two, so that a cap of 12 counts as 8. A portable launch has 8,
-    /// and a cap below that is refused.
+    /// Thread blocks per segment: 1 to 16. Widths are powers of two, so that a cap of 12 counts as 8. A
+    /// portable launch has 8, and a cap below that is refused.
     pub max_cluster_width: Option<u32>,
     /// Chunks of 16 KiB in the shared memory of one thread block: at least 1.
     pub max_resident_chunks: Option<u32>,
     /// Whether chunks that do not fit shared memory are streamed through it.
     pub streaming: Streaming,
-    /// The longest segment, in keys, that a single thread block serves if it fits shared memory: up to 2^31 − 1.
+    /// The longest segment, in keys, that a single thread block serves if it fits shared memory: up to 2^31
+    /// − 1.
     pub single_block_max_seg_size: u32,
-    /// The largest k for which the thread blocks of a cluster may read all keys once, instead of chunk by chunk in every pass: up to 4,096, or 0 for
-    /// never. They hold them in registers, if segments are few, and otherwise keep those within a bound from a sample; unless other caps concern
+    /// The largest k for which the thread blocks of a cluster may read all keys once, instead of chunk by
+    /// chunk in every pass: up to 4,096, or 0 for never. They hold them in registers, if segments are
+    /// few, and otherwise keep those within a bound from a sample; unless other caps concern
     /// chunks. With 0 the thread blocks of the grid backend always take a sample.
     pub read_once_max_k: u32,
     /// The fewest chunks for which another thread block is used: at least 1.
@@ -55,9 +61,11 @@ impl ClusterCaps {
 
     /// Clusters of 8 blocks with at most 48 KiB of shared memory each, and no other restriction.
     ///
-    /// Every GPU with clusters can launch that, except a partition of very few multiprocessors, whose driver refuses the call. Planning does not call the driver, so the plan does not state how many clusters run at once;
-    /// no kernel attribute is changed; and the launch needs no attributes, since the cluster width is compiled into these kernels. Segments
-    /// that do not fit shared memory are read from global memory in each pass, which is slower.
+    /// Every GPU with clusters can launch that, except a partition of very few multiprocessors, whose driver
+    /// refuses the call. Planning does not call the driver, so the plan does not state how many clusters run
+    /// at once; no kernel attribute is changed; and the launch needs no attributes, since the cluster
+    /// width is compiled into these kernels. Segments that do not fit shared memory are read from global
+    /// memory in each pass, which is slower.
     ///
     /// ```no_run
     /// use cluster_topk::Gpu;
@@ -68,7 +76,8 @@ impl ClusterCaps {
     /// ```
     pub const PORTABLE: Self = Self { sizing: ClusterSizing::Portable, ..Self::NONE };
 
-    /// The policy that launches are planned under. What kernels are compiled with is not the caller's to change.
+    /// The policy that launches are planned under. What kernels are compiled with is not the caller's to
+    /// change.
     pub(super) fn policy(self) -> Result<ClusterPolicy, Error> {
         let Self {
             sizing,

@@ -48,8 +48,9 @@ pub(crate) const REMEDY: &str = "its sources were changed, and the modules not r
 
 /// A GPU, and the stream that calls are enqueued on.
 ///
-/// A call returns when its work is enqueued; results are there once the stream has done it ([`CudaStream::synchronize`]).
-/// [`manual::streams`](crate::manual::streams) says in which order buffers are used and freed, and how calls get into CUDA graphs.
+/// A call returns when its work is enqueued; results are there once the stream has done it
+/// ([`CudaStream::synchronize`]). [`manual::streams`](crate::manual::streams) says in which order buffers are
+/// used and freed, and how calls get into CUDA graphs.
 ///
 /// A call allocates no buffers and does not wait for the device. Its kernels are loaded on first use, or by
 /// [`Request::prepare`](crate::Request::prepare). Some requests need a workspace, which the caller provides:
@@ -72,13 +73,14 @@ pub struct Gpu {
 }
 
 impl Gpu {
-    /// Device `ordinal` on its default stream. Allocate buffers on [`stream`](Self::stream). CUDA cannot capture the default stream into a graph: for
-    /// that use [`Gpu::on`] with `CudaContext::new_stream`.
+    /// Device `ordinal` on its default stream. Allocate buffers on [`stream`](Self::stream). CUDA cannot
+    /// capture the default stream into a graph: for that use [`Gpu::on`] with `CudaContext::new_stream`.
     ///
     /// # Errors
     ///
-    /// [`Error::DeviceCodeMissing`], [`Error::NoDriver`], [`Error::NoDevice`], [`Error::UnsupportedArchitecture`],
-    /// [`Error::DriverTooOld`], [`Error::Jit`], or [`Error::Driver`] if the driver does not initialise or the context cannot be made.
+    /// [`Error::DeviceCodeMissing`], [`Error::NoDriver`], [`Error::NoDevice`],
+    /// [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`], [`Error::Jit`], or [`Error::Driver`]
+    /// if the driver does not initialise or the context cannot be made.
     pub fn new(ordinal: usize) -> Result<Self, Error> {
         let context = Self::primary_context(ordinal)?;
         default_stream::guard_new(&context)?;
@@ -101,12 +103,13 @@ impl Gpu {
         CudaContext::new(ordinal).map_err(driver::failed("cuDevicePrimaryCtxRetain"))
     }
 
-    /// The device and context of `stream`, on that stream. The first engine on the default stream of a `CudaContext` object
-    /// [may wait for it](crate::manual::streams#the-default-stream).
+    /// The device and context of `stream`, on that stream. The first engine on the default stream of a
+    /// `CudaContext` object [may wait for it](crate::manual::streams#the-default-stream).
     ///
     /// # Errors
     ///
-    /// [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`], [`Error::Jit`], [`Error::PerThreadStream`], or [`Error::Driver`].
+    /// [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`],
+    /// [`Error::Jit`], [`Error::PerThreadStream`], or [`Error::Driver`].
     pub fn on(stream: Arc<CudaStream>) -> Result<Self, Error> {
         if !embedded::any() {
             return Err(Error::DeviceCodeMissing { remedy: REMEDY });
@@ -132,10 +135,11 @@ impl Gpu {
         })
     }
 
-    /// The same engine, which takes the launches that a [table](tuning) names. It replaces an earlier table; later changes of `table` have no effect.
+    /// The same engine, which takes the launches that a [table](tuning) names. It replaces an earlier table;
+    /// later changes of `table` have no effect.
     ///
-    /// Call it before [`workspace_bytes`](crate::Request::workspace_bytes) and [`prepare`](crate::Request::prepare), since other launches need
-    /// other kernels and workspaces.
+    /// Call it before [`workspace_bytes`](crate::Request::workspace_bytes) and
+    /// [`prepare`](crate::Request::prepare), since other launches need other kernels and workspaces.
     #[must_use]
     pub fn with_tuning(self, table: &Table) -> Self {
         Self { tuned: Tuned::of(table, &self.model), ..self }
@@ -151,10 +155,12 @@ impl Gpu {
         Ok(self)
     }
 
-    /// The same engine, planned as if the device had at most `multiprocessors`, so that a kernel beside it can keep the others.
+    /// The same engine, planned as if the device had at most `multiprocessors`, so that a kernel beside it
+    /// can keep the others.
     ///
-    /// No launch then needs more multiprocessors at once. A launch whose blocks do not wait for each other may still have more blocks, which the GPU
-    /// runs wherever there is room. [`manual::streams`](crate::manual::streams#beside-other-kernels) says when this is needed.
+    /// No launch then needs more multiprocessors at once. A launch whose blocks do not wait for each other
+    /// may still have more blocks, which the GPU runs wherever there is room.
+    /// [`manual::streams`](crate::manual::streams#beside-other-kernels) says when this is needed.
     ///
     /// # Errors
     ///
@@ -169,18 +175,21 @@ impl Gpu {
         Ok(self)
     }
 
-    /// The same engine, which makes no cooperative launch: no block waits for one outside its cluster. Results are the same; few long segments take
-    /// longer, most of all before sm_90, where one block may have to read a whole segment.
+    /// The same engine, which makes no cooperative launch: no block waits for one outside its cluster.
+    /// Results are the same; few long segments take longer, most of all before sm_90, where one block may
+    /// have to read a whole segment.
     #[must_use]
     pub fn without_cooperative_launches(mut self) -> Self {
         self.planner.limits.cooperative = false;
         self
     }
 
-    /// The same engine with *programmatic dependent launch*: the GPU sets a kernel up while the one before it in the stream still runs. The kernel
-    /// accesses no memory until that one has completed, so the order of all work is the same. For short calls that follow one another.
+    /// The same engine with *programmatic dependent launch*: the GPU sets a kernel up while the one before it
+    /// in the stream still runs. The kernel accesses no memory until that one has completed, so the order
+    /// of all work is the same. For short calls that follow one another.
     ///
-    /// No effect before sm_90, and on kernels of the grid backend whose blocks wait for each other. The kernels are compiled once more on first use.
+    /// No effect before sm_90, and on kernels of the grid backend whose blocks wait for each other. The
+    /// kernels are compiled once more on first use.
     #[must_use]
     pub fn with_dependent_launches(self) -> Self {
         let dependent_launches = self.planner.capability.at_least(ComputeCapability::new(9, 0));
@@ -195,7 +204,8 @@ impl Gpu {
         self
     }
 
-    /// The same engine, whose clusters have this [width](ClusterPolicy::forced_width). For the measurements that the cost model is fitted to.
+    /// The same engine, whose clusters have this [width](ClusterPolicy::forced_width). For the measurements
+    /// that the cost model is fitted to.
     #[doc(hidden)]
     #[must_use]
     pub fn with_forced_width(mut self, width: u32) -> Self {
@@ -211,7 +221,8 @@ impl Gpu {
         self
     }
 
-    /// The same engine, on which a family of kernels serves every call that it can. For the same measurements, and for tests.
+    /// The same engine, on which a family of kernels serves every call that it can. For the same
+    /// measurements, and for tests.
     #[doc(hidden)]
     #[must_use]
     pub fn with_forced_family(mut self, family: Family) -> Self {
@@ -232,7 +243,8 @@ impl Gpu {
         self.with_forced_family(Family::DelegatesWorkspace)
     }
 
-    /// The same engine with modules of its own, whose PTX passes through `edit` before it is loaded. For the benchmark's stage clock.
+    /// The same engine with modules of its own, whose PTX passes through `edit` before it is loaded. For the
+    /// benchmark's stage clock.
     ///
     /// # Safety
     ///
@@ -274,7 +286,8 @@ impl Gpu {
     }
 }
 
-/// The number of devices, by the driver's answer. It fails to initialise if there are none; any other error is returned.
+/// The number of devices, by the driver's answer. It fails to initialise if there are none; any other error
+/// is returned.
 fn number_of_devices(answer: Result<i32, DriverError>) -> Result<usize, DriverError> {
     match answer {
         Err(DriverError(CUresult::CUDA_ERROR_NO_DEVICE)) => Ok(0),

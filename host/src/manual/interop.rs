@@ -9,8 +9,8 @@
 //!
 //! # cudarc
 //!
-//! Allocate the buffers on the engine's stream, and nothing has to wait for another stream. [`manual::streams`](super::streams) says what
-//! happens to buffers of other streams.
+//! Allocate the buffers on the engine's stream, and nothing has to wait for another stream.
+//! [`manual::streams`](super::streams) says what happens to buffers of other streams.
 //!
 //! ```no_run
 //! use cluster_topk::{Gpu, cudarc::driver::CudaContext, prelude::*};
@@ -26,8 +26,9 @@
 //!
 //! # Raw addresses
 //!
-//! An engine on the stream that the other library works on needs no synchronisation: the driver runs everything on one stream in the order
-//! of the calls. This is a type that a binding to C++ or Python could keep for each stream:
+//! An engine on the stream that the other library works on needs no synchronisation: the driver runs
+//! everything on one stream in the order of the calls. This is a type that a binding to C++ or Python could
+//! keep for each stream:
 //!
 //! ```no_run
 //! use cluster_topk::gpu::{DeviceView, DeviceViewMut};
@@ -70,7 +71,8 @@
 //! }
 //! ```
 //!
-//! The caller must ensure the following. The library checks only the stream's context and the alignment of addresses.
+//! The caller must ensure the following. The library checks only the stream's context and the alignment of
+//! addresses.
 //!
 //! | | |
 //! | --- | --- |

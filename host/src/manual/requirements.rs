@@ -4,11 +4,14 @@
 //!
 //! A selection answers two independent questions:
 //!
-//! 1. **Which items?** The keys decide, unless more items share the k-th key than can be selected. A *determinism* level says how
-//!    reproducible the choice among these is, and a *tie-break* says which of them are selected.
-//! 2. **In what order are they written?** An *output ordering* decides that. It never changes which items are selected.
+//! 1. **Which items?** The keys decide, unless more items share the k-th key than can be selected. A
+//!    *determinism* level says how reproducible the choice among these is, and a *tie-break* says which of
+//!    them are selected.
+//! 2. **In what order are they written?** An *output ordering* decides that. It never changes which items are
+//!    selected.
 //!
-//! The answers are *tokens*, values of marker types, which you pass as one tuple to [`Env::require`](crate::Env::require):
+//! The answers are *tokens*, values of marker types, which you pass as one tuple to
+//! [`Env::require`](crate::Env::require):
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -41,12 +44,13 @@
 //! | `RunToRun` | the library's choice, repeatable on this device | does not compile | does not compile |
 //! | `GpuToGpu` | the library's choice, the same on every device of an architecture | the first ones, **the default** | the last ones |
 //!
-//! A tie-break by index fixes the set on every device. So it requires `GpuToGpu`; other levels do not compile.
+//! A tie-break by index fixes the set on every device. So it requires `GpuToGpu`; other levels do not
+//! compile.
 //!
 //! # Defaults
 //!
-//! Each question has its own default: the pair (`GpuToGpu`, `PreferSmallerIndex`), and the ordering `StableSorted`. Together they are
-//! the strongest contract. Tokens may come in any order.
+//! Each question has its own default: the pair (`GpuToGpu`, `PreferSmallerIndex`), and the ordering
+//! `StableSorted`. Together they are the strongest contract. Tokens may come in any order.
 //!
 //! | written | means |
 //! | --- | --- |
@@ -68,15 +72,16 @@
 //!
 //! # What determinism promises
 //!
-//! Determinism is about the *set*, not about the order: an `Unsorted` result may hold the same items in other places
-//! the next time, and a `Sorted` one may exchange equal keys. With a tie-break by index, `StableSorted` and
-//! `SortedByIndex` fix the *sequence*, bit for bit, on every device and on every engine of this library. With `Unspecified` each engine
-//! makes its own choice; give a tie-break where the CPU and a GPU must agree.
+//! Determinism is about the *set*, not about the order: an `Unsorted` result may hold the same items in other
+//! places the next time, and a `Sorted` one may exchange equal keys. With a tie-break by index,
+//! `StableSorted` and `SortedByIndex` fix the *sequence*, bit for bit, on every device and on every engine of
+//! this library. With `Unspecified` each engine makes its own choice; give a tie-break where the CPU and a
+//! GPU must agree.
 //!
-//! At `RunToRun` and `GpuToGpu` the set of a segment depends only on its keys, `k`, the direction, and options such as a mask.
-//! It does not depend on the segment's neighbours, its place in the batch, or the batch's size. Run-to-run reproducibility
-//! often means less, namely the same answer to the same *whole* call; here a query keeps its answer when the batch around
-//! it changes.
+//! At `RunToRun` and `GpuToGpu` the set of a segment depends only on its keys, `k`, the direction, and
+//! options such as a mask. It does not depend on the segment's neighbours, its place in the batch, or the
+//! batch's size. Run-to-run reproducibility often means less, namely the same answer to the same *whole*
+//! call; here a query keeps its answer when the batch around it changes.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -90,9 +95,9 @@
 //!
 //! # The order of floats
 //!
-//! Keys compare by the total order of IEEE 754, with one exception: −0.0 and +0.0 are equal, so they tie like any two equal
-//! keys and the index decides between them. NaNs are ordered by sign and payload: −NaN < −∞ < … < −0.0 = +0.0 < … <
-//! +∞ < +NaN. Selected keys are returned bit for bit.
+//! Keys compare by the total order of IEEE 754, with one exception: −0.0 and +0.0 are equal, so they tie like
+//! any two equal keys and the index decides between them. NaNs are ordered by sign and payload: −NaN < −∞ < …
+//! < −0.0 = +0.0 < … < +∞ < +NaN. Selected keys are returned bit for bit.
 //!
 //! ```
 //! use cluster_topk::prelude::*;
@@ -104,9 +109,10 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! x86 processors make negative NaNs: 0.0 / 0.0 is the smallest key there, where [`f32::NAN`] is the largest. torch and NumPy put every NaN
-//! above +∞, whatever its sign: [`nan_order`](crate::Request::nan_order)`(NanOrder::Largest)` does so, too, and `NanOrder::Last` selects a NaN only
-//! where no other key is left.
+//! x86 processors make negative NaNs: 0.0 / 0.0 is the smallest key there, where [`f32::NAN`] is the largest.
+//! torch and NumPy put every NaN above +∞, whatever its sign:
+//! [`nan_order`](crate::Request::nan_order)`(NanOrder::Largest)` does so, too, and `NanOrder::Last` selects a
+//! NaN only where no other key is left.
 //!
 //! # Worked example
 //!
@@ -116,7 +122,8 @@
 //! | --- | --- | --- | --- | --- | --- | --- |
 //! | **key** | 10 | 8 | 8 | 8 | 6 | 5 |
 //!
-//! The 10 is selected. Three 8s, at the indices 1, 2 and 3, tie for the two places left. Two runs might write this, as key@index:
+//! The 10 is selected. Three 8s, at the indices 1, 2 and 3, tie for the two places left. Two runs might write
+//! this, as key@index:
 //!
 //! | | `Unsorted` | `Sorted` | `StableSorted` |
 //! | --- | --- | --- | --- |
@@ -125,10 +132,10 @@
 //! | `GpuToGpu, PreferSmallerIndex` | 8@1 8@2 10@0, then 8@2 10@0 8@1 | 10@0 8@2 8@1, then 10@0 8@1 8@2 | 10@0 8@1 8@2, both times |
 //! | `GpuToGpu, PreferLargerIndex` | 8@2 10@0 8@3, then 8@3 8@2 10@0 | 10@0 8@3 8@2, then 10@0 8@2 8@3 | 10@0 8@2 8@3, both times |
 //!
-//! Going down a column changes which items are selected. Going along a row keeps the items (except in the first row), and makes their
-//! order stricter. The last row shows that `PreferLargerIndex` affects the set alone: `StableSorted` still writes 8@2 before 8@3.
-//! The sections below assert exactly what each cell promises.
-//!
+//! Going down a column changes which items are selected. Going along a row keeps the items (except in the
+//! first row), and makes their order stricter. The last row shows that `PreferLargerIndex` affects the set
+//! alone: `StableSorted` still writes 8@2 before 8@3. The sections below assert exactly what each cell
+//! promises.
 #![doc = include_str!("worked_example.md")]
 //!
 //! # Which requirement for which use
@@ -150,11 +157,13 @@
 //!
 //! # Coming from elsewhere
 //!
-//! **CUB.** The tokens have the names of `cuda::execution::determinism`, `tie_break` and `output_ordering`, in camel case,
-//! and the table of legal pairs is the same. What differs: in the version compared (`cuda-cccl` 1.2.1), CUB's batched top-k writes unsorted
-//! output only, and serves deterministic sets on sm_90 and newer only. It rejects sorted output at compile time, although that is its own default.
-//! Here every engine serves every contract, tokens may come in any order, and the set of a segment does not depend on its batch. Passing
-//! no requirement gives the strongest contract, not the fastest; the fastest is `(NotGuaranteed, Unspecified, Unsorted)`.
+//! **CUB.** The tokens have the names of `cuda::execution::determinism`, `tie_break` and `output_ordering`,
+//! in camel case, and the table of legal pairs is the same. What differs: in the version compared
+//! (`cuda-cccl` 1.2.1), CUB's batched top-k writes unsorted output only, and serves deterministic sets on
+//! sm_90 and newer only. It rejects sorted output at compile time, although that is its own default.
+//! Here every engine serves every contract, tokens may come in any order, and the set of a segment does not
+//! depend on its batch. Passing no requirement gives the strongest contract, not the fastest; the fastest is
+//! `(NotGuaranteed, Unspecified, Unsorted)`.
 //!
 //! **torch.** `torch.topk` promises nothing about ties:
 //!
@@ -167,8 +176,9 @@
 //! | `sort(stable=True)`, then the first k | the default |
 //! | `k` larger than the row: an error | the whole row; the rest of the output stays as it was, or is [filled](crate::Request) |
 //!
-//! **NumPy.** `argpartition` is `(NotGuaranteed, Unspecified, Unsorted)`; `argsort(kind="stable")[:k]` is the default of
-//! [`min_indices`](crate::min_indices). Its reverse, `[::-1][:k]`, puts equal keys by *descending* index, which no ordering here does.
+//! **NumPy.** `argpartition` is `(NotGuaranteed, Unspecified, Unsorted)`; `argsort(kind="stable")[:k]` is the
+//! default of [`min_indices`](crate::min_indices). Its reverse, `[::-1][:k]`, puts equal keys by *descending*
+//! index, which no ordering here does.
 //!
 //! [`NotGuaranteed`]: crate::requirement::NotGuaranteed
 //! [`RunToRun`]: crate::requirement::RunToRun

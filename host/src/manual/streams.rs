@@ -1,59 +1,71 @@
 //! Streams, lifetimes and graphs: in which order the GPU engine uses buffers, and what keeps them alive.
 //!
-//! A call on device buffers returns once its work is enqueued on the engine's stream. The buffers are borrowed for the call only, so
-//! safe code may drop, overwrite or read them right after it. This page says why that is sound, what it costs, and which calls leave the
-//! order to you.
+//! A call on device buffers returns once its work is enqueued on the engine's stream. The buffers are
+//! borrowed for the call only, so safe code may drop, overwrite or read them right after it. This page says
+//! why that is sound, what it costs, and which calls leave the order to you.
 //!
 //! # Buffers of cudarc
 //!
-//! cudarc frees a buffer in the order of the stream that it was allocated on, its *owner*. Each call keeps to that order:
+//! cudarc frees a buffer in the order of the stream that it was allocated on, its *owner*. Each call keeps to
+//! that order:
 //!
 //! 1. the engine's stream waits for the work that was enqueued on the owner before the call;
 //! 2. the kernels run;
 //! 3. work that is enqueued on the owner after the call waits for the kernels.
 //!
-//! So whatever happens to the buffer on its owner happens after the call, freeing included, even if the engine and its stream have been
-//! dropped by then, and if two engines on two streams read the same buffer. It does not matter whether the two streams come from one
-//! `CudaContext` object or from two of the same device. Nothing waits on the host.
+//! So whatever happens to the buffer on its owner happens after the call, freeing included, even if the
+//! engine and its stream have been dropped by then, and if two engines on two streams read the same buffer.
+//! It does not matter whether the two streams come from one `CudaContext` object or from two of the same
+//! device. Nothing waits on the host.
 //!
-//! **Cost.** A buffer that the engine's stream owns costs least: at most, later work on that stream waits for the last other stream that used the
-//! buffer. Each other owner costs a call two waits, and all later work on that owner waits for the call, even if it does not use the buffers.
-//! To copy the next batch while this one is searched, allocate the buffers on the engine's stream and fill them from another one.
+//! **Cost.** A buffer that the engine's stream owns costs least: at most, later work on that stream waits for
+//! the last other stream that used the buffer. Each other owner costs a call two waits, and all later work on
+//! that owner waits for the call, even if it does not use the buffers. To copy the next batch while this one
+//! is searched, allocate the buffers on the engine's stream and fill them from another one.
 //!
-//! **Other streams** that use the buffer through cudarc wait for the call, too, by the event that cudarc keeps for the last reader and
-//! the last writer. That has two limits, with or without this library:
+//! **Other streams** that use the buffer through cudarc wait for the call, too, by the event that cudarc
+//! keeps for the last reader and the last writer. That has two limits, with or without this library:
 //!
-//! * cudarc keeps only one event of each kind. If two streams read a buffer at the same time and a third then writes it, cudarc waits for only one
-//!   of the readers. Make the writer's stream wait for both (`CudaStream::join`).
-//! * cudarc waits for nothing if the buffer's `CudaContext` object knows of only one stream. So create all streams of a device from one object.
+//! * cudarc keeps only one event of each kind. If two streams read a buffer at the same time and a third then
+//!   writes it, cudarc waits for only one of the readers. Make the writer's stream wait for both
+//!   (`CudaStream::join`).
+//! * cudarc waits for nothing if the buffer's `CudaContext` object knows of only one stream. So create all
+//!   streams of a device from one object.
 //!
-//! **Without event tracking** (`CudaContext::disable_event_tracking`, an unsafe function) cudarc leaves the order among streams to you,
-//! and so does this library: a call does not synchronise with owners. Buffers on the engine's own stream need no synchronisation.
+//! **Without event tracking** (`CudaContext::disable_event_tracking`, an unsafe function) cudarc leaves the
+//! order among streams to you, and so does this library: a call does not synchronise with owners. Buffers on
+//! the engine's own stream need no synchronisation.
 //!
 //! # The default stream
 //!
-//! The default stream's handle is null, and refers to whichever context is current. cudarc makes a buffer's context current before freeing it only if
-//! the `CudaContext` object has more than one stream. Otherwise it could free the buffer on the wrong device.
+//! The default stream's handle is null, and refers to whichever context is current. cudarc makes a buffer's
+//! context current before freeing it only if the `CudaContext` object has more than one stream. Otherwise it
+//! could free the buffer on the wrong device.
 //!
-//! So whenever an engine or a buffer uses a default stream, the library makes its `CudaContext` object count one more stream. You may then drop the
-//! buffer on any thread, also after work on another device. There are two side effects: cudarc records events from then on, and if you created the
-//! object, the host waits once for its default stream. Without event tracking this does not work: call `bind_to_thread` before you drop such a buffer.
+//! So whenever an engine or a buffer uses a default stream, the library makes its `CudaContext` object count
+//! one more stream. You may then drop the buffer on any thread, also after work on another device. There are
+//! two side effects: cudarc records events from then on, and if you created the object, the host waits once
+//! for its default stream. Without event tracking this does not work: call `bind_to_thread` before you drop
+//! such a buffer.
 //!
 //! # The per-thread default stream
 //!
-//! `CudaContext::per_thread_stream` is a single handle that means a different stream on each thread. A buffer used on one thread and dropped on a second
-//! would be freed out of order, so neither engines nor buffers may belong to it:
-//! [`Error::PerThreadStream`](crate::Error::PerThreadStream).
+//! `CudaContext::per_thread_stream` is a single handle that means a different stream on each thread. A buffer
+//! used on one thread and dropped on a second would be freed out of order, so neither engines nor buffers may
+//! belong to it: [`Error::PerThreadStream`](crate::Error::PerThreadStream).
 //!
 //! # Beside other kernels
 //!
-//! For few long segments, and to sort many items of few segments, the engine makes *cooperative* launches, whose blocks wait for each other and may
-//! need every multiprocessor. Such a launch stalls until enough are free. If a communication or persistent kernel holds some, and waits for work
-//! that is enqueued after the call, the two deadlock. Two methods prevent that, on every architecture:
+//! For few long segments, and to sort many items of few segments, the engine makes *cooperative* launches,
+//! whose blocks wait for each other and may need every multiprocessor. Such a launch stalls until enough are
+//! free. If a communication or persistent kernel holds some, and waits for work that is enqueued after the
+//! call, the two deadlock. Two methods prevent that, on every architecture:
 //!
-//! * [`Gpu::without_cooperative_launches`](crate::Gpu::without_cooperative_launches) rules these launches out.
-//! * [`Gpu::with_max_multiprocessors`](crate::Gpu::with_max_multiprocessors) keeps them, and the width of clusters, within a number of
-//!   multiprocessors. A [portable](crate::gpu::ClusterCaps::PORTABLE) launch has clusters of 8 in any case.
+//! * [`Gpu::without_cooperative_launches`](crate::Gpu::without_cooperative_launches) rules these launches
+//!   out.
+//! * [`Gpu::with_max_multiprocessors`](crate::Gpu::with_max_multiprocessors) keeps them, and the width of
+//!   clusters, within a number of multiprocessors. A [portable](crate::gpu::ClusterCaps::PORTABLE) launch has
+//!   clusters of 8 in any case.
 //!
 //! Both can change the size of the workspace, so ask for it with the engine that will run the call.
 //!
@@ -61,32 +73,37 @@
 //!
 //! To capture a call (the example is at [`Request::capture`](crate::Request::capture)):
 //!
-//! 1. Make a stream by `CudaContext::new_stream`, since CUDA cannot capture the default stream. Call `disable_event_tracking` before you allocate
-//!    buffers.
+//! 1. Make a stream by `CudaContext::new_stream`, since CUDA cannot capture the default stream. Call
+//!    `disable_event_tracking` before you allocate buffers.
 //! 2. Allocate the workspace, if the request needs one, and pass it to the request.
 //! 3. Call [`prepare`](crate::Request::prepare), which loads the kernels.
 //! 4. Begin the capture, call `capture`, and end the capture.
 //!
-//! A graph holds addresses. It keeps neither the buffers of its calls nor their kernels alive, and may be launched long after they are
-//! gone. So [`Request::run`](crate::Request::run) refuses a stream that is being captured
-//! ([`Error::Capturing`](crate::Error::Capturing)); [`Request::capture`](crate::Request::capture) adds the call to the graph and is unsafe:
-//! you keep engine and buffers until the last launch has completed. A capture that another thread begins while `run` is under way on the
-//! same stream cannot be detected in time, so do not share a stream between threads while you capture it.
+//! A graph holds addresses. It keeps neither the buffers of its calls nor their kernels alive, and may be
+//! launched long after they are gone. So [`Request::run`](crate::Request::run) refuses a stream that is being
+//! captured ([`Error::Capturing`](crate::Error::Capturing)); [`Request::capture`](crate::Request::capture)
+//! adds the call to the graph and is unsafe: you keep engine and buffers until the last launch has completed.
+//! A capture that another thread begins while `run` is under way on the same stream cannot be detected in
+//! time, so do not share a stream between threads while you capture it.
 //!
 //! # Programmatic dependent launch
 //!
 //! The GPU takes some time to start a kernel after the one before it in the stream has ended.
-//! [`Gpu::with_dependent_launches`](crate::Gpu::with_dependent_launches) lets it set up a kernel of this library while the one before it still runs,
-//! whichever library launched that one. The kernel waits for the other to end before it accesses memory, so the rules above still hold.
-//! On an H200 calls of up to 13 µs, one after another in a CUDA graph, take 0.2 to 0.3 µs less. Capturing them needs a driver for CUDA 12.3.
+//! [`Gpu::with_dependent_launches`](crate::Gpu::with_dependent_launches) lets it set up a kernel of this
+//! library while the one before it still runs, whichever library launched that one. The kernel waits for the
+//! other to end before it accesses memory, so the rules above still hold. On an H200 calls of up to 13 µs,
+//! one after another in a CUDA graph, take 0.2 to 0.3 µs less. Capturing them needs a driver for CUDA 12.3.
 //!
 //! # Raw addresses
 //!
-//! [`DeviceView::from_raw`](crate::gpu::DeviceView::from_raw) and [`DeviceViewMut::from_raw`](crate::gpu::DeviceViewMut::from_raw) take an
-//! address and a length, for buffers of any other library. You must synchronise: until the call has completed on the engine's stream, the
-//! memory stays allocated, and no other work conflicts with the call. [`manual::interop`](super::interop) has an example, with a stream that
-//! another library made. For cust's buffers, the scopes of `gpu::cust` do this for you (feature `cust`).
+//! [`DeviceView::from_raw`](crate::gpu::DeviceView::from_raw) and
+//! [`DeviceViewMut::from_raw`](crate::gpu::DeviceViewMut::from_raw) take an address and a length, for buffers
+//! of any other library. You must synchronise: until the call has completed on the engine's stream, the
+//! memory stays allocated, and no other work conflicts with the call. [`manual::interop`](super::interop) has
+//! an example, with a stream that another library made. For cust's buffers, the scopes of `gpu::cust` do this
+//! for you (feature `cust`).
 //!
 //! # Buffers in host memory
 //!
-//! [`Env::best_available`](crate::Env::best_available) copies to the GPU and back. The call returns once its GPU work is done, also if it fails.
+//! [`Env::best_available`](crate::Env::best_available) copies to the GPU and back. The call returns once its
+//! GPU work is done, also if it fails.

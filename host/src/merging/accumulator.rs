@@ -13,7 +13,8 @@ use crate::segments::{IntoSegments, Segments, WholeBuffer};
 use crate::table::Mask;
 use crate::validate::{long_enough, row_elements};
 
-/// Holds the `k` best keys of each query, and their ids, while one chunk of keys after another is added. The [module](super) has the rules.
+/// Holds the `k` best keys of each query, and their ids, while one chunk of keys after another is added. The
+/// [module](super) has the rules.
 ///
 /// ```
 /// use cluster_topk::merging::Accumulator;
@@ -38,7 +39,8 @@ pub struct Accumulator<'o, K: Key, M: Memory> {
 }
 
 impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
-    /// An accumulator that keeps its results in two outputs of the shape `[queries, k]`. The first chunk overwrites them, also an empty one.
+    /// An accumulator that keeps its results in two outputs of the shape `[queries, k]`. The first chunk
+    /// overwrites them, also an empty one.
     #[must_use]
     pub fn new(
         direction: Direction,
@@ -63,7 +65,8 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         self
     }
 
-    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does. The keys keep their signs.
+    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does. The keys
+    /// keep their signs.
     #[must_use]
     pub fn by_magnitude(mut self) -> Self {
         self.goal.by_magnitude = true;
@@ -95,10 +98,11 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
 
 /// A chunk to be added, by `run`. Made by [`Accumulator::add`].
 ///
-/// The size of its workspace and its prepared kernels serve any chunk of this length and with the same options, whether it is the first or not.
+/// The size of its workspace and its prepared kernels serve any chunk of this length and with the same
+/// options, whether it is the first or not.
 ///
-/// A CUDA graph keeps whether the chunk was the first, and its first id. For a graph that adds another chunk with each launch,
-/// [`resume`](Accumulator::resume) the accumulator, and give [`ids`](Self::ids).
+/// A CUDA graph keeps whether the chunk was the first, and its first id. For a graph that adds another chunk
+/// with each launch, [`resume`](Accumulator::resume) the accumulator, and give [`ids`](Self::ids).
 #[must_use = "nothing is added before `run`"]
 pub struct Adding<'a, 'i, 'o, K: Key, M: Memory> {
     pub(super) accumulator: &'a mut Accumulator<'o, K, M>,
@@ -116,14 +120,17 @@ pub(super) struct Chunk<'i, K: Key, M: Memory> {
 }
 
 impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
-    /// Gives the columns of the chunk their ids: one list for all queries. A column with the id −1 is an empty place, whatever its key.
+    /// Gives the columns of the chunk their ids: one list for all queries. A column with the id −1 is an
+    /// empty place, whatever its key.
     ///
-    /// The GPU engine makes a mask of the ids, in a further launch, and then selects as it does with a [`mask`](Self::mask).
+    /// The GPU engine makes a mask of the ids, in a further launch, and then selects as it does with a
+    /// [`mask`](Self::mask).
     pub fn ids(self, ids: impl Input<'i, Elem = i64, Memory = M>) -> Self {
         self.id_rows(ids, 0)
     }
 
-    /// Gives each query ids of its own: that of its key `j` is element `query × pitch + j`. Otherwise they are as [`ids`](Self::ids).
+    /// Gives each query ids of its own: that of its key `j` is element `query × pitch + j`. Otherwise they
+    /// are as [`ids`](Self::ids).
     pub fn id_rows(mut self, ids: impl Input<'i, Elem = i64, Memory = M>, pitch: usize) -> Self {
         self.chunk.ids = Some((ids.into_view(), pitch));
         self
@@ -135,7 +142,8 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
         self
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
+    /// memory need none.
     pub fn workspace(self, bytes: impl Output<'a, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
@@ -192,7 +200,8 @@ impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
     }
 }
 
-/// The outputs of a chunk's selection as the lists of one part. Without `ids`, its columns count from `first_id`.
+/// The outputs of a chunk's selection as the lists of one part. Without `ids`, its columns count from
+/// `first_id`.
 pub(super) fn lists_of_chunk<'l, K: Key, M: Memory>(
     ids: Option<(M::View<'l, i64>, usize)>,
     first_id: u64,

@@ -1,4 +1,5 @@
-//! Merging in device memory: the kernel `join_lists` copies the items into the workspace, and a selection writes the outputs.
+//! Merging in device memory: the kernel `join_lists` copies the items into the workspace, and a selection
+//! writes the outputs.
 //!
 //! The items of a chunk are selected first. If it has ids, a kernel before that masks its empty places.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
@@ -130,7 +131,8 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             self.steps(&mut scratch, (keys_out, ids_out))?;
         lists = planned;
         let [parts, queries, length] = lists.shape;
-        // The lists of a chunk lie in the workspace, so nothing of them counts as an input that it must not overlap.
+        // The lists of a chunk lie in the workspace, so nothing of them counts as an input that it must not
+        // overlap.
         let (listed, columns) = match new {
             New::Lists(_) => (parts * length * queries, 0),
             New::Chunk(_, columns) => (0, columns),
@@ -181,7 +183,8 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         if let Some(marking) = marking {
             launch.turn_to(Self::MARK)?;
             let of_threads = |threads_log2| MarkParams { threads_log2, ..marking };
-            // SAFETY: `checked` has found the ids and the given mask long enough, and the words were taken for these rows.
+            // SAFETY: `checked` has found the ids and the given mask long enough, and the words were taken
+            // for these rows.
             unsafe { launch.launch_for_items([marking.rows as usize, columns.div_ceil(32)], of_threads) }?;
             launch.turn_to(Self::KERNEL)?;
         }
@@ -189,7 +192,8 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.
             unsafe { gpu.select(first, &spec, lifetimes) }?;
         }
-        // SAFETY: a block for each query. The lists and outputs were found long enough, and the rows were taken for all their places.
+        // SAFETY: a block for each query. The lists and outputs were found long enough, and the rows were
+        // taken for all their places.
         unsafe { launch.launch(queries as u32, [JoinParams::THREADS, JoinParams::SHARED_BYTES], &params) }?;
         // SAFETY: as for the first selection. The held items have been copied before it overwrites them.
         unsafe { gpu.select(last, &spec, lifetimes) }

@@ -39,7 +39,8 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`](crate::Request::run), and [`Error::OutOfBounds`] for an id. Nothing is written then.
+    /// Those of [`Request::run`](crate::Request::run), and [`Error::OutOfBounds`] for an id. Nothing is
+    /// written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         self.check()?;
         join(&env.engine, &spec(env.contract), self.goal, &mut self.best, 0, self.lists)
@@ -66,8 +67,8 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`](crate::Request::run), [`Error::NotRows`], and [`Error::OutOfBounds`] for an id or the number of rows. Nothing is
-    /// written then.
+    /// Those of [`Request::run`](crate::Request::run), [`Error::NotRows`], and [`Error::OutOfBounds`] for an
+    /// id or the number of rows. Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let length = self.checked()?;
         let Self { accumulator, chunk, .. } = self;
@@ -83,7 +84,8 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
 }
 
 impl<K: Key> Chunk<'_, K, HostMemory> {
-    /// Calls `then` with the [selection](Self::selection) from the places that hold items. The chunk is checked, and has rows of `length` keys.
+    /// Calls `then` with the [selection](Self::selection) from the places that hold items. The chunk is
+    /// checked, and has rows of `length` keys.
     fn with_selection<T>(
         self,
         goal: Goal,
@@ -121,7 +123,8 @@ impl<K: Key> Chunk<'_, K, HostMemory> {
     }
 }
 
-/// The selection from joined rows of so many `places`, as far as the rows of `items` have their bits set. It writes places for ids.
+/// The selection from joined rows of so many `places`, as far as the rows of `items` have their bits set. It
+/// writes places for ids.
 fn selection<'i, 'o, K: Key>(
     goal: Goal,
     (keys, places): (&'i [K], usize),
@@ -136,7 +139,8 @@ fn selection<'i, 'o, K: Key>(
     call
 }
 
-/// Selects from the first `held` places of each row of `best` and from the lists, into `best`. Only the keys are joined: few ids are needed.
+/// Selects from the first `held` places of each row of `best` and from the lists, into `best`. Only the keys
+/// are joined: few ids are needed.
 fn join<K: Key>(
     engine: &impl Engine<HostMemory>,
     spec: &Spec,

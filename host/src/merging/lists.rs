@@ -28,12 +28,15 @@ pub(super) enum IdMap<'i, M: Memory> {
 }
 
 impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
-    /// Keys and their ids, both of the shape `[parts, queries, length]`: the outputs of one call for each part, one behind the other.
+    /// Keys and their ids, both of the shape `[parts, queries, length]`: the outputs of one call for each
+    /// part, one behind the other.
     ///
-    /// Ids may be of any integer type. One whose bits are all set, such as −1 or `u32::MAX`, marks an empty place, whatever its key.
+    /// Ids may be of any integer type. One whose bits are all set, such as −1 or `u32::MAX`, marks an empty
+    /// place, whatever its key.
     ///
-    /// Lists need not be sorted. For the same ties as one call over all keys, each must have been selected with the same tie-break, and hold equal keys
-    /// by ascending index, as the default contract writes them.
+    /// Lists need not be sorted. For the same ties as one call over all keys, each must have been selected
+    /// with the same tie-break, and hold equal keys by ascending index, as the default contract writes
+    /// them.
     #[must_use]
     pub fn new<T: Integer>(
         keys: impl Input<'i, Elem = K, Memory = M>,
@@ -45,7 +48,8 @@ impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
         Self { keys: keys.into_view(), ids, no_id, shape, map: IdMap::Offsets(0.lower_offset()) }
     }
 
-    /// Adds a number to the ids of each part, usually a [`DeferredSequence`](crate::args::DeferredSequence) of the parts' first ids.
+    /// Adds a number to the ids of each part, usually a [`DeferredSequence`](crate::args::DeferredSequence)
+    /// of the parts' first ids.
     #[must_use]
     pub fn id_offsets(self, offsets: impl OffsetArg<'i, M>) -> Self {
         Self { map: IdMap::Offsets(offsets.lower_offset()), ..self }
@@ -66,7 +70,8 @@ impl<K: Key, M: Memory> core::fmt::Debug for Lists<'_, K, M> {
     }
 }
 
-/// Selects the `k` best items of each query's lists, into outputs of the shape `[queries, k]`. The [module](super) has the rules and an example.
+/// Selects the `k` best items of each query's lists, into outputs of the shape `[queries, k]`. The
+/// [module](super) has the rules and an example.
 pub fn merge<'i, 'o, K: Key, M: Memory>(
     direction: Direction,
     lists: Lists<'i, K, M>,
@@ -89,13 +94,15 @@ pub struct Merging<'i, 'o, K: Key, M: Memory> {
 }
 
 impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
-    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does. Give the one that the lists were selected with.
+    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does. Give the one
+    /// that the lists were selected with.
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.goal.nans = nans;
         self
     }
 
-    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does: for lists that were selected so.
+    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does: for lists
+    /// that were selected so.
     ///
     /// ```
     /// use cluster_topk::merging::{Lists, merge};
@@ -111,7 +118,8 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
         self
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
+    /// memory need none.
     pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }

@@ -1,4 +1,5 @@
-//! A search over keys that come in parts: [`merge`] joins the results of shards, and an [`Accumulator`] takes one chunk of keys after another.
+//! A search over keys that come in parts: [`merge`] joins the results of shards, and an [`Accumulator`] takes
+//! one chunk of keys after another.
 //!
 //! ```
 //! use cluster_topk::merging::{Lists, merge};
@@ -13,13 +14,17 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! The result is that of one call over all keys, one part behind the other. Of equal keys the earlier is selected, or the later if the environment
-//! requires [`PreferLargerIndex`](crate::requirement::PreferLargerIndex); ids decide nothing. Results are stable-sorted, or in the order of the keys under
-//! [`SortedByIndex`](crate::requirement::SortedByIndex). The target architectures and the backend of the environment are ignored.
+//! The result is that of one call over all keys, one part behind the other. Of equal keys the earlier is
+//! selected, or the later if the environment
+//! requires [`PreferLargerIndex`](crate::requirement::PreferLargerIndex); ids decide nothing. Results are
+//! stable-sorted, or in the order of the keys under [`SortedByIndex`](crate::requirement::SortedByIndex). The
+//! target architectures and the backend of the environment are ignored.
 //!
-//! Ids are written as `i64`. The id −1 marks an empty place, in lists, in chunks and in results. If a query has fewer than `k` items, the rest of its
-//! row gets that id and the worst number of the key type, such as +∞ for the smallest floats, or 0 for the largest magnitudes. An item whose id an offset
-//! takes to −1 or beyond an `i64` is an error if the host can tell; otherwise the id keeps its low 64 bits, and an item with −1 is dropped.
+//! Ids are written as `i64`. The id −1 marks an empty place, in lists, in chunks and in results. If a query
+//! has fewer than `k` items, the rest of its row gets that id and the worst number of the key type, such as
+//! +∞ for the smallest floats, or 0 for the largest magnitudes. An item whose id an offset takes to −1 or
+//! beyond an `i64` is an error if the host can tell; otherwise the id keeps its low 64 bits, and an item with
+//! −1 is dropped.
 //!
 //! The GPU engine always needs a workspace.
 
@@ -45,7 +50,8 @@ use cluster_topk_abi::params::JoinParams;
 
 const NO_ID: i64 = JoinParams::NO_ID;
 
-/// A contract that serves the one asked for, and writes equal keys in the order in which they came. The next merge breaks its ties by that order.
+/// A contract that serves the one asked for, and writes equal keys in the order in which they came. The next
+/// merge breaks its ties by that order.
 #[inline]
 fn spec(asked: Contract) -> Spec {
     let mut contract = Contract::DEFAULT;

@@ -8,7 +8,8 @@ use crate::validate::known_size;
 
 /// The words of a [`Mask`], made from booleans or from indices such as token ids.
 ///
-/// Each constructor makes one row, which all segments share. Collect several for a row per segment; short rows exclude the keys behind their end.
+/// Each constructor makes one row, which all segments share. Collect several for a row per segment; short
+/// rows exclude the keys behind their end.
 ///
 /// ```
 /// use cluster_topk::{MaskBits, prelude::*};

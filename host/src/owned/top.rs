@@ -7,9 +7,11 @@ use crate::request::select;
 use crate::segments::Segments;
 use crate::validate::long_enough;
 
-/// The `k` largest or smallest keys along an axis, best first, and their indices along it; equal keys by smaller index.
+/// The `k` largest or smallest keys along an axis, best first, and their indices along it; equal keys by
+/// smaller index.
 ///
-/// The results have the shape of the keys, with min(`k`, length) along the axis. Runs on the CPU, and allocates.
+/// The results have the shape of the keys, with min(`k`, length) along the axis. Runs on the CPU, and
+/// allocates.
 ///
 /// ```
 /// use cluster_topk::Top;
@@ -49,12 +51,14 @@ impl Top {
         Self { axis: Some(axis), ..self }
     }
 
-    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does. torch and NumPy have [`NanOrder::Largest`].
+    /// Sets the position of NaNs, as [`Request::nan_order`](crate::Request::nan_order) does. torch and NumPy
+    /// have [`NanOrder::Largest`].
     pub const fn nan_order(self, nans: NanOrder) -> Self {
         Self { nans, ..self }
     }
 
-    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does. The keys keep their signs.
+    /// Compares absolute values, as [`Request::by_magnitude`](crate::Request::by_magnitude) does. The keys
+    /// keep their signs.
     ///
     /// ```
     /// assert_eq!(cluster_topk::Top::largest(2).by_magnitude().of(&[3, -8, 5], &[3])?, (vec![-8, 5], vec![1, 2]));
@@ -68,8 +72,8 @@ impl Top {
     ///
     /// # Errors
     ///
-    /// [`Error::NoSuchAxis`], [`Error::BufferTooShort`], or an error of the sizes: neither the length of the axis nor the product of the others
-    /// exceeds 2^31 − 1.
+    /// [`Error::NoSuchAxis`], [`Error::BufferTooShort`], or an error of the sizes: neither the length of the
+    /// axis nor the product of the others exceeds 2^31 − 1.
     pub fn of<K: Key>(self, keys: &[K], shape: &[usize]) -> Result<(Vec<K>, Vec<usize>), Error> {
         let axis = self.axis_of(shape)?;
         let product = |dims: &[usize]| dims.iter().fold(1, |all: u128, &dim| all.saturating_mul(dim as u128));
@@ -88,7 +92,8 @@ impl Top {
         Ok((best, indices))
     }
 
-    /// Selects from an array of ndarray, or from any view of one (feature `ndarray`). Unless it is contiguous in row-major order, it is copied first.
+    /// Selects from an array of ndarray, or from any view of one (feature `ndarray`). Unless it is contiguous
+    /// in row-major order, it is copied first.
     ///
     /// ```
     /// use ndarray::array;

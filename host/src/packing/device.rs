@@ -1,4 +1,5 @@
-//! Packed rows in device memory. For each class a kernel lists its segments, a selection writes their indices to the workspace, and a kernel packs.
+//! Packed rows in device memory. For each class a kernel lists its segments, a selection writes their indices
+//! to the workspace, and a kernel packs.
 //!
 //! With a mask, a kernel before all these counts the items of each segment.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
@@ -82,7 +83,8 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
         if let Some(counts) = counts {
             launch.turn_to(Self::COUNT)?;
             let block = [CountParams::THREADS, CountParams::SHARED_BYTES];
-            // SAFETY: a block for each segment, as the kernel asks. `checked` has found the offsets and the mask long enough, and a count was taken for each.
+            // SAFETY: a block for each segment, as the kernel asks. `checked` has found the offsets and the
+            // mask long enough, and a count was taken for each.
             unsafe { launch.launch(call.num_segments, block, &CountParams { call, counts }) }?;
             call.k =
                 ScalarSource::deferred_sequence(counts, shape.segments as u64, ScalarType::U32, i64::MAX);
@@ -90,7 +92,8 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
         for (selection, class) in classes {
             let params = PackParams { call, offsets_out, capacity: capacity as u64, ..class };
             launch.turn_to(Self::LIST)?;
-            // SAFETY: one block, as the kernel asks. The offsets were found long enough, and the list was taken for its slots.
+            // SAFETY: one block, as the kernel asks. The offsets were found long enough, and the list was
+            // taken for its slots.
             unsafe { launch.launch(1, [PackParams::THREADS, PackParams::SHARED_BYTES], &params) }?;
             if params.slots > 0 {
                 // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.

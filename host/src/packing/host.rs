@@ -67,7 +67,8 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
         Ok(())
     }
 
-    /// Checks the call. Returns its segments, each with the number of its items as `k`, and the offsets of their rows.
+    /// Checks the call. Returns its segments, each with the number of its items as `k`, and the offsets of
+    /// their rows.
     fn segments(&self) -> Result<(Shape, Vec<HostSegment>, Vec<usize>), Error> {
         let (shape, resolved) = (self.checked()?, HostShape::resolve(&self.whole)?);
         let mut segments = filled(HostSegment { start: 0, len: 0, k: 0 }, shape.segments)?;

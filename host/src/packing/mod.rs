@@ -1,4 +1,5 @@
-//! The items of ragged segments, one row right behind the other. Unlike rows of one pitch, they take no more places than there are items.
+//! The items of ragged segments, one row right behind the other. Unlike rows of one pitch, they take no more
+//! places than there are items.
 //!
 //! ```
 //! use cluster_topk::{Direction::Largest, prelude::*};
@@ -14,9 +15,10 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! Segments are selected from in *classes* of lengths, each up to eight times as long as the one before. So the rows between the steps have at most
-//! eight places for each key and segment. A GPU takes three or more launches for each class up to the segments' [`max_length`](crate::Segments::max_length), and a
-//! workspace. The target architectures and the backend of the environment are ignored.
+//! Segments are selected from in *classes* of lengths, each up to eight times as long as the one before. So
+//! the rows between the steps have at most eight places for each key and segment. A GPU takes three or more
+//! launches for each class up to the segments' [`max_length`](crate::Segments::max_length), and a workspace.
+//! The target architectures and the backend of the environment are ignored.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -37,10 +39,12 @@ use crate::validate::{declared_length, long_enough, segment_count};
 use core::ops::RangeInclusive;
 
 impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
-    /// Writes the keys and the indices of ragged segments [packed](self): the min(`k`, length) items of segment `i` lie from `offsets_out[i]` up to
-    /// `offsets_out[i + 1]`. What lies behind the last row stays as it is.
+    /// Writes the keys and the indices of ragged segments [packed](self): the min(`k`, length) items of
+    /// segment `i` lie from `offsets_out[i]` up to `offsets_out[i + 1]`. What lies behind the last row
+    /// stays as it is.
     ///
-    /// Outputs that are too short are an error in host memory. In device memory the rows and their offsets end with the shorter output.
+    /// Outputs that are too short are an error in host memory. In device memory the rows and their offsets
+    /// end with the shorter output.
     pub fn packed<'o>(
         self,
         keys_out: impl Output<'o, Elem = K, Memory = M>,
@@ -79,7 +83,8 @@ struct Shape {
 }
 
 impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
-    /// As [`Request::mask`](crate::Request::mask): bits count from the start of each segment. A row has no more items than bits are set.
+    /// As [`Request::mask`](crate::Request::mask): bits count from the start of each segment. A row has no
+    /// more items than bits are set.
     ///
     /// ```
     /// use cluster_topk::{Direction::Largest, Mask, prelude::*};
@@ -114,7 +119,8 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
         Self { are_global: true, ..self }
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
+    /// memory need none.
     pub fn workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         self.whole.workspace = Some(bytes.into_view_mut());
         self

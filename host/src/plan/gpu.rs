@@ -34,13 +34,14 @@ pub struct GpuPlan {
     pub grid: Option<GridPlan>,
     /// The second launch, if one sorts what the first selects.
     pub order: Option<OrderPlan>,
-    /// The entry points of further kernels. A request with a mask, for example, has one that collects the eligible keys and one that writes the
-    /// items. Others find and count k-th keys, sort by index, or rewrite indices.
+    /// The entry points of further kernels. A request with a mask, for example, has one that collects the
+    /// eligible keys and one that writes the items. Others find and count k-th keys, sort by index, or
+    /// rewrite indices.
     pub further_kernels: Vec<&'static str>,
     /// Bytes of the workspace that these kernels need.
     pub workspace_bytes: u64,
-    /// Bytes of a larger workspace with which other kernels would serve the request, if these are expected to be faster:
-    /// [`Request::workspace`](crate::Request::workspace).
+    /// Bytes of a larger workspace with which other kernels would serve the request, if these are expected
+    /// to be faster: [`Request::workspace`](crate::Request::workspace).
     pub wanted_workspace: Option<u64>,
 }
 
@@ -58,8 +59,8 @@ pub struct OrderPlan {
     pub threads_per_block: u32,
     /// Dynamic shared memory of a block, in bytes.
     pub shared_bytes_per_block: u32,
-    /// Whether the items of a segment fit one block's shared memory. If not, one block sorts them by radix passes over the workspace;
-    /// several blocks distribute them and sort in shared memory.
+    /// Whether the items of a segment fit one block's shared memory. If not, one block sorts them by radix
+    /// passes over the workspace; several blocks distribute them and sort in shared memory.
     pub in_shared_memory: bool,
     /// Bytes of the workspace that it uses.
     pub workspace_bytes: u64,
@@ -67,14 +68,16 @@ pub struct OrderPlan {
 
 /// The decisions of the cluster backend beyond those of every GPU launch.
 ///
-/// If `k` is small, the blocks of a cluster read all keys once: they hold them in registers, if segments are few, and otherwise keep those within a
-/// bound from a sample. `width_reason` says which, and the keys of a block are one chunk.
+/// If `k` is small, the blocks of a cluster read all keys once: they hold them in registers, if segments are
+/// few, and otherwise keep those within a bound from a sample. `width_reason` says which, and the keys of a
+/// block are one chunk.
 ///
-/// Otherwise a block owns at most `chunks_per_block` chunks of any segment. Chunks that stay in its shared memory are read once. The others are
-/// read once if the resident keys give a tight bound of the k-th key, and twice if the bound needs all keys. If `k` is too large for a bound,
-/// the kernel for large `k` reads all keys twice; if it cannot run, every radix pass reads them.
-/// [`Streaming`](crate::gpu::Streaming) says whether they are streamed through a ring in shared memory or loaded by the threads.
-/// Streaming passes alternate their direction, so that the last chunks of one pass are still in shared memory for the next.
+/// Otherwise a block owns at most `chunks_per_block` chunks of any segment. Chunks that stay in its shared
+/// memory are read once. The others are read once if the resident keys give a tight bound of the k-th key,
+/// and twice if the bound needs all keys. If `k` is too large for a bound, the kernel for large `k` reads all
+/// keys twice; if it cannot run, every radix pass reads them. [`Streaming`](crate::gpu::Streaming) says
+/// whether they are streamed through a ring in shared memory or loaded by the threads. Streaming passes
+/// alternate their direction, so that the last chunks of one pass are still in shared memory for the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterPlan {
@@ -84,7 +87,8 @@ pub struct ClusterPlan {
     /// Why this width.
     pub width_reason: WidthReason,
     /// The waves in which the segments are served; unknown if the driver was not asked: under
-    /// [`ClusterSizing::Portable`](crate::gpu::ClusterSizing::Portable), and if blocks read the keys once and filter them.
+    /// [`ClusterSizing::Portable`](crate::gpu::ClusterSizing::Portable), and if blocks read the keys once
+    /// and filter them.
     pub waves: Option<Waves>,
     /// Bytes of a chunk.
     pub chunk_bytes: u32,
@@ -96,8 +100,8 @@ pub struct ClusterPlan {
     pub reread_chunks: u32,
     /// Whether the chunks are streamed through shared memory. Otherwise the resident ones stay there.
     pub streams: bool,
-    /// The most items of a segment that the selecting kernel sorts itself, in the shared memory of one block of the cluster; 0 if the
-    /// output is unsorted, or a second launch sorts it.
+    /// The most items of a segment that the selecting kernel sorts itself, in the shared memory of one block
+    /// of the cluster; 0 if the output is unsorted, or a second launch sorts it.
     pub sorted_items: u32,
 }
 
@@ -113,7 +117,8 @@ pub struct GridPlan {
     pub segments_at_once: u32,
     /// How they find the candidates of a segment.
     pub method: GridMethod,
-    /// The most items of a segment that the selecting kernel sorts itself; 0 if the output is unsorted, or a second launch sorts it.
+    /// The most items of a segment that the selecting kernel sorts itself; 0 if the output is unsorted, or a
+    /// second launch sorts it.
     pub sorted_items: u32,
     /// Bytes of the workspace that it uses, with those of the second launch.
     pub workspace_bytes: u64,

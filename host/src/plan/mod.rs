@@ -36,8 +36,8 @@ pub struct Plan {
     pub num_segments: u64,
     /// The most keys that a segment may hold, as far as the host knows.
     pub max_segment_size: u64,
-    /// Whether that is the length of the key buffer, because the offsets, or the ends, are in device memory and no
-    /// [`max_length`](crate::Segments::max_length) was given.
+    /// Whether that is the length of the key buffer, because the offsets, or the ends, are in device memory
+    /// and no [`max_length`](crate::Segments::max_length) was given.
     pub max_length_assumed: bool,
     /// The upper bound of `k`. Shorter segments and masks can leave fewer items.
     pub max_k: u64,
@@ -70,13 +70,15 @@ pub struct CpuPlan {
     pub splits_segments: bool,
     /// How the longest segment is searched.
     pub strategy: CpuStrategy,
-    /// The most scratch memory that one worker fills for the segments that it handles at once, in bytes. Not included are the spare capacity of its
-    /// buffers, lists of the selected indices (4 bytes an item), a second copy of the candidates if threads share a segment, and for segments along
-    /// an axis a copy of their outputs.
+    /// The most scratch memory that one worker fills for the segments that it handles at once, in bytes. Not
+    /// included are the spare capacity of its buffers, lists of the selected indices (4 bytes an item),
+    /// a second copy of the candidates if threads share a segment, and for segments along an axis a copy
+    /// of their outputs.
     pub scratch_bytes_per_worker: u64,
 }
 
-/// How the CPU engine searches a segment, unless a shortcut applies: for many short segments, for few items of one, or for sorted keys.
+/// How the CPU engine searches a segment, unless a shortcut applies: for many short segments, for few items
+/// of one, or for sorted keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CpuStrategy {
@@ -89,10 +91,12 @@ pub enum CpuStrategy {
         /// Keys per group.
         group: usize,
     },
-    /// One pass compares all keys with a bound that a sample estimates; up to 64 keys need no bound. This is faster than delegates if `k` is more
-    /// than 1/32 of the segment, or more than about 1/256 of a segment of at least 64 KiB.
+    /// One pass compares all keys with a bound that a sample estimates; up to 64 keys need no bound. This is
+    /// faster than delegates if `k` is more than 1/32 of the segment, or more than about 1/256 of a
+    /// segment of at least 64 KiB.
     Direct,
-    /// Histograms of 16 bits at a time find the k-th key of a long row that is made [sparse](crate::sparsity). No items are listed.
+    /// Histograms of 16 bits at a time find the k-th key of a long row that is made
+    /// [sparse](crate::sparsity). No items are listed.
     Histograms,
 }
 

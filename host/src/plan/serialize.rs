@@ -1,4 +1,5 @@
-//! Plans for logs and tools (feature `serde`): structures by the names of their fields, and what the plan prints as a word as text.
+//! Plans for logs and tools (feature `serde`): structures by the names of their fields, and what the plan
+//! prints as a word as text.
 
 use super::{ClusterPlan, CpuPlan, CpuStrategy, EnginePlan, GpuPlan, GridPlan, OrderPlan, Plan, Waves};
 use core::fmt::Display;

@@ -8,19 +8,23 @@ use crate::table::Mask;
 impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// Selects only keys whose bit in `mask` is set.
     ///
-    /// If fewer than `k` bits of a segment are set, the rest of its output row is unchanged, unless [`fill_with`](Request::fill_with) fills it up to
-    /// the `k` of that segment. Indices count all keys of the segment.
+    /// If fewer than `k` bits of a segment are set, the rest of its output row is unchanged, unless
+    /// [`fill_with`](Request::fill_with) fills it up to the `k` of that segment. Indices count all keys
+    /// of the segment.
     ///
-    /// For large `k`, and keys of 8 or 64 bits, the GPU engine first copies the keys that may be selected to the [workspace](Self::workspace_bytes).
+    /// For large `k`, and keys of 8 or 64 bits, the GPU engine first copies the keys that may be selected to
+    /// the [workspace](Self::workspace_bytes).
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
         self.call.eligible.mask = Some(mask);
         self
     }
 
-    /// Skips keys that equal −∞, as if a [`mask`](Self::mask) excluded them: scores that a causal mask has overwritten, for example.
+    /// Skips keys that equal −∞, as if a [`mask`](Self::mask) excluded them: scores that a causal mask has
+    /// overwritten, for example.
     ///
-    /// They are not selected, by `max_*` or by `min_*`, and do not count for the [k-th key](Self::kth_keys) and its counts.
-    /// [`always_first`](Self::always_first) and [`always_last`](Self::always_last) still select them. Has no effect on integers.
+    /// They are not selected, by `max_*` or by `min_*`, and do not count for the [k-th key](Self::kth_keys)
+    /// and its counts. [`always_first`](Self::always_first) and [`always_last`](Self::always_last) still
+    /// select them. Has no effect on integers.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -35,10 +39,12 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
         self
     }
 
-    /// Always selects the first `keys` keys of each segment, whatever their value or a [`mask`](Self::mask) says: attention sinks, for example.
+    /// Always selects the first `keys` keys of each segment, whatever their value or a [`mask`](Self::mask)
+    /// says: attention sinks, for example.
     ///
-    /// They are written first, by ascending index, then those of [`always_last`](Self::always_last), then the other items in the requested order.
-    /// With `SortedByIndex` all items are written by index. If `k` is less than `keys`, the first `k` keys are selected.
+    /// They are written first, by ascending index, then those of [`always_last`](Self::always_last), then the
+    /// other items in the requested order. With `SortedByIndex` all items are written by index. If `k` is
+    /// less than `keys`, the first `k` keys are selected.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -53,15 +59,18 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
         self
     }
 
-    /// Always selects the last `keys` keys of each segment, like [`always_first`](Self::always_first): the latest tokens, for example.
+    /// Always selects the last `keys` keys of each segment, like [`always_first`](Self::always_first): the
+    /// latest tokens, for example.
     ///
-    /// The first keys have priority. If `k` leaves too few places for all of the last ones, those nearest the end are selected.
+    /// The first keys have priority. If `k` leaves too few places for all of the last ones, those nearest the
+    /// end are selected.
     pub fn always_last(mut self, keys: usize) -> Self {
         self.call.eligible.last = keys;
         self
     }
 
-    /// Compares keys by their absolute values, and writes them with their signs. `x` and `−x` tie, and every NaN counts as a positive one.
+    /// Compares keys by their absolute values, and writes them with their signs. `x` and `−x` tie, and every
+    /// NaN counts as a positive one.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -71,8 +80,9 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// The GPU engine must copy the keys to the [workspace](Self::workspace_bytes) where it must for a [`mask`](Self::mask): for `k` above 4,096, and
-    /// keys of 8 or 64 bits. It also does so for many rows of up to 1,024 keys, if it has a workspace and expects to be faster.
+    /// The GPU engine must copy the keys to the [workspace](Self::workspace_bytes) where it must for a
+    /// [`mask`](Self::mask): for `k` above 4,096, and keys of 8 or 64 bits. It also does so for many rows
+    /// of up to 1,024 keys, if it has a workspace and expects to be faster.
     pub fn by_magnitude(mut self) -> Self {
         self.call.eligible.by_magnitude = true;
         self
@@ -93,9 +103,11 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// With `Largest` and `Smallest`, negative NaNs (0.0 / 0.0 on x86) are above positive ones. `Last` acts like `Smallest` for `max_*` and like
-    /// `Largest` for `min_*`. Among NaNs of one sign the payload decides: the larger payload is the larger key if they are positive, and the smaller key
-    /// if they are negative. So NaNs with different bits do not tie. The call has the same plan and workspace as without it.
+    /// With `Largest` and `Smallest`, negative NaNs (0.0 / 0.0 on x86) are above positive ones. `Last` acts
+    /// like `Smallest` for `max_*` and like `Largest` for `min_*`. Among NaNs of one sign the payload
+    /// decides: the larger payload is the larger key if they are positive, and the smaller key
+    /// if they are negative. So NaNs with different bits do not tie. The call has the same plan and workspace
+    /// as without it.
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
         self.call.eligible.nans = nans;
         self

@@ -33,11 +33,13 @@ mod sealed {
 impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// Adds a number to the indices of each segment: one for all segments, or one per segment.
     ///
-    /// Indices can then count from the start of the key buffer, for example: for ragged segments pass their offsets. Selection, tie-break and output order do not change,
-    /// nor does the index that [`fill_with`](Request::fill_with) writes.
+    /// Indices can then count from the start of the key buffer, for example: for ragged segments pass their
+    /// offsets. Selection, tie-break and output order do not change, nor does the index that
+    /// [`fill_with`](Request::fill_with) writes.
     ///
     /// If a key that may be selected would get an index that the output's type cannot hold, the call returns
-    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds). Where that depends on numbers in device memory, the index keeps its low 32 or 64 bits instead.
+    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds). Where that depends on numbers in device memory, the
+    /// index keeps its low 32 or 64 bits instead.
     ///
     /// ```
     /// use cluster_topk::prelude::*;
@@ -59,14 +61,17 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
         self
     }
 
-    /// Translates the indices of each segment through a page table, as the caches of language models have them: the index `i` becomes
-    /// `row[i / page_size] * page_size + i % page_size`, where `row` is the segment's row of the table.
+    /// Translates the indices of each segment through a page table, as the caches of language models have
+    /// them: the index `i` becomes `row[i / page_size] * page_size + i % page_size`, where `row` is the
+    /// segment's row of the table.
     ///
-    /// With [`index_offsets`](Self::index_offsets) the sum of index and offset is translated. Neither the selection nor fill values change.
+    /// With [`index_offsets`](Self::index_offsets) the sum of index and offset is translated. Neither the
+    /// selection nor fill values change.
     ///
-    /// A row has at least one entry, and covers the keys of its segment that may be selected; the output's type holds their translated indices.
-    /// Otherwise the call returns an error. Numbers in device memory are not checked: an index beyond the last page is mapped to key
-    /// `i % page_size` of that page, a negative one counts as 0, and the result keeps its low 32 or 64 bits.
+    /// A row has at least one entry, and covers the keys of its segment that may be selected; the output's
+    /// type holds their translated indices. Otherwise the call returns an error. Numbers in device memory
+    /// are not checked: an index beyond the last page is mapped to key `i % page_size` of that page, a
+    /// negative one counts as 0, and the result keeps its low 32 or 64 bits.
     ///
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};
@@ -86,7 +91,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
         self
     }
 
-    /// [`paged`](Self::paged) with a table whose pitch is the number of entries divided by the number of segments.
+    /// [`paged`](Self::paged) with a table whose pitch is the number of entries divided by the number of
+    /// segments.
     #[deprecated(
         since = "0.2.0",
         note = "it guesses the pitch, and reads wrong rows from a buffer for more segments: write `paged(PageTable::rows(table, pitch), page_size)`"
@@ -100,7 +106,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
 }
 
 impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, Indices<I>> {
-    /// Also writes the indices as they are before [`index_offsets`](Self::index_offsets) and the [page table](Self::paged) change them.
+    /// Also writes the indices as they are before [`index_offsets`](Self::index_offsets) and the [page
+    /// table](Self::paged) change them.
     ///
     /// This output has the type, the order, the pitch and the fill of the other indices.
     ///
@@ -119,7 +126,8 @@ impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, Indices<I>> {
 }
 
 impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, KeysAndIndices<I>> {
-    /// Also writes the indices as they are before [`index_offsets`](Self::index_offsets) and the [page table](Self::paged) change them, as for indices alone.
+    /// Also writes the indices as they are before [`index_offsets`](Self::index_offsets) and the [page
+    /// table](Self::paged) change them, as for indices alone.
     pub fn raw_indices(mut self, indices: impl Output<'o, Elem = I, Memory = M>) -> Self {
         self.call.raw_indices = Some(I::output::<M>(indices.into_view_mut()));
         self

@@ -26,10 +26,10 @@ mod sealed {
 impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, O> {
     /// The distance between the starts of neighbouring output rows, in elements.
     ///
-    /// The default is the upper bound of `k`. With more than one segment it must be at least the upper bound of `k` if rows are
-    /// filled, else the smaller of that and the longest segment.
-    /// The longest segment is the declared one, whatever the data: for ragged segments `max_length`, or without it the whole key buffer.
-    /// k-th keys are one element per segment, whatever the pitch.
+    /// The default is the upper bound of `k`. With more than one segment it must be at least the upper bound
+    /// of `k` if rows are filled, else the smaller of that and the longest segment.
+    /// The longest segment is the declared one, whatever the data: for ragged segments `max_length`, or
+    /// without it the whole key buffer. k-th keys are one element per segment, whatever the pitch.
     pub fn output_pitch(mut self, elements: usize) -> Self {
         // Without items there are no rows.
         if self.call.keys_out.is_some() || !matches!(self.call.payload, PayloadOut::None) {
@@ -52,7 +52,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// The GPU engine then launches additional kernels, and needs a [`workspace`](Self::workspace) of 4 bytes for each item.
+    /// The GPU engine then launches additional kernels, and needs a [`workspace`](Self::workspace) of 4 bytes
+    /// for each item.
     pub fn keys_pitch(mut self, elements: usize) -> Self
     where
         O: WithTwoOutputs,
@@ -61,10 +62,12 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         self
     }
 
-    /// Lets [`fill_with`](Request::fill_with) fill each row up to the [pitch](Self::output_pitch) of its output, and not only up to the `k` of its segment.
+    /// Lets [`fill_with`](Request::fill_with) fill each row up to the [pitch](Self::output_pitch) of its
+    /// output, and not only up to the `k` of its segment.
     ///
-    /// Each output then holds segments × pitch elements, and each pitch is at least the upper bound of `k`, also for a single segment. Without
-    /// `fill_with` the call returns [`Error::FillMissing`](crate::Error::FillMissing).
+    /// Each output then holds segments × pitch elements, and each pitch is at least the upper bound of `k`,
+    /// also for a single segment. Without `fill_with` the call returns
+    /// [`Error::FillMissing`](crate::Error::FillMissing).
     ///
     /// ```
     /// use cluster_topk::prelude::*;

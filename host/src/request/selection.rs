@@ -9,11 +9,13 @@ use crate::payload::{Index, Payload, payload_width};
 use crate::segments::{IntoSegments, Segments};
 use core::marker::PhantomData;
 
-/// Selects the `k` best keys of each segment in a direction. A method of [`Selecting`] names the outputs, and gives the [`Request`].
+/// Selects the `k` best keys of each segment in a direction. A method of [`Selecting`] names the outputs, and
+/// gives the [`Request`].
 ///
 /// Row `i` of an output starts at element `i × pitch`; the pitch is the upper bound of `k` unless
-/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each segment, or fewer with a mask. The rest of a
-/// row keeps what it held: [`fill_with`](Request::fill_with) marks it.
+/// [`output_pitch`](Request::output_pitch) says otherwise. min(`k`, length) items are written for each
+/// segment, or fewer with a mask. The rest of a row keeps what it held: [`fill_with`](Request::fill_with)
+/// marks it.
 ///
 /// ```
 /// use cluster_topk::{Direction, prelude::*, select};
@@ -25,7 +27,8 @@ use core::marker::PhantomData;
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 ///
-/// [`max_keys`](crate::max_keys), [`min_indices`](crate::min_indices) and the like are short for it, where the direction is fixed.
+/// [`max_keys`](crate::max_keys), [`min_indices`](crate::min_indices) and the like are short for it, where
+/// the direction is fixed.
 pub fn select<'i, G: IntoSegments<'i>>(
     direction: Direction,
     segments: G,
@@ -48,7 +51,8 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         self.request(Some(keys_out.into_view_mut()), PayloadOut::None)
     }
 
-    /// Writes the keys and their payloads. The payload of key element `i` is element `i` of `values`, which must reach as far as the segments do.
+    /// Writes the keys and their payloads. The payload of key element `i` is element `i` of `values`, which
+    /// must reach as far as the segments do.
     pub fn pairs<'o, V: Payload>(
         self,
         values: impl Input<'i, Elem = V, Memory = M>,

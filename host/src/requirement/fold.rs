@@ -1,8 +1,9 @@
 //! The fold that turns a tuple of tokens into one contract.
 //!
-//! Each token is inserted into a state of three slots, one for each axis, so the order of the tokens does not matter and a second
-//! token of the same axis is an error. The legal pairs of determinism and tie-break are listed one by one: rustc reports the
-//! deepest bound that fails, and with a blanket implementation that would be another one.
+//! Each token is inserted into a state of three slots, one for each axis, so the order of the tokens does not
+//! matter and a second token of the same axis is an error. The legal pairs of determinism and tie-break are
+//! listed one by one: rustc reports the deepest bound that fails, and with a blanket implementation that
+//! would be another one.
 
 use super::axis::{Determinism, OutputOrdering, TieBreak};
 use super::sealed::Sealed;
@@ -42,9 +43,9 @@ type Nothing = Given<NoDeterminism, NoTieBreak, NoOrdering>;
 
 /// A tuple of requirement tokens with a meaning.
 ///
-/// Implemented for `()` (the default contract), for a single token, and for tuples of up to three tokens in any order.
-/// Each axis that is left out takes its default: the pair (`GpuToGpu`, `PreferSmallerIndex`), the ordering
-/// `StableSorted`.
+/// Implemented for `()` (the default contract), for a single token, and for tuples of up to three tokens in
+/// any order. Each axis that is left out takes its default: the pair (`GpuToGpu`, `PreferSmallerIndex`), the
+/// ordering `StableSorted`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a top-k requirement",
     label = "not a tuple of requirement tokens",

@@ -1,8 +1,9 @@
 //! The two questions a top-k request answers, as types.
 //!
-//! *Which items?* is answered by a determinism level and a tie-break, given together or not at all. *In what order?* is
-//! answered by an output ordering. [`Env::require`](crate::Env::require) takes a tuple of these tokens, in any order; an
-//! invalid combination does not compile. The [manual](crate::manual::requirements) explains the model with an example.
+//! *Which items?* is answered by a determinism level and a tie-break, given together or not at all. *In what
+//! order?* is answered by an output ordering. [`Env::require`](crate::Env::require) takes a tuple of these
+//! tokens, in any order; an invalid combination does not compile. The [manual](crate::manual::requirements)
+//! explains the model with an example.
 
 mod fold;
 #[cfg(feature = "serde")]

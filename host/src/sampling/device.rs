@@ -64,7 +64,8 @@ pub(super) fn vocabulary<'s, K: Logit>(
     })
 }
 
-/// The same rows under a mask. One without a row is not read: the selection or the filter leaves no token where a map names one.
+/// The same rows under a mask. One without a row is not read: the selection or the filter leaves no token
+/// where a map names one.
 pub(super) const fn masked(vocabulary: Vocabulary, eligible: Eligibility) -> Vocabulary {
     let mask = if eligible.rows.count > 0 { eligible.mask } else { 0 };
     Vocabulary { mask, mask_rows: eligible.rows, ..vocabulary }
@@ -141,7 +142,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
         unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
         let shared = if shape.is_sorted { DrawParams::REDUCTION_BYTES } else { DrawParams::SHARED_BYTES };
-        // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found all buffers long enough.
+        // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found all
+        // buffers long enough.
         unsafe { launch.launch(rows as u32, [params.threads, shared], &params) }?;
         if wants_log_softmax {
             launch.turn_to(Self::LOG_SOFTMAX)?;

@@ -28,7 +28,8 @@ impl Drawn {
 job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Sampling<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 
 impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
-    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are not sorted.
+    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are
+    /// not sorted.
     ///
     /// # Errors
     ///
@@ -40,11 +41,13 @@ impl<K: Logit> Sampling<'_, '_, K, HostMemory> {
         env.engine.plan(&self.candidates.selection(shape.selected(), &mut logits, &mut candidates), &SPEC)
     }
 
-    /// Selects on the engine of `env`, and draws on the CPU. The requirement, target architectures and backend of `env` are ignored.
+    /// Selects on the engine of `env`, and draws on the CPU. The requirement, target architectures and
+    /// backend of `env` are ignored.
     ///
     /// # Errors
     ///
-    /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run). Nothing is written then.
+    /// [`Error::NotRows`], [`Error::BadParameter`], and those of [`Request::run`](crate::Request::run).
+    /// Nothing is written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let shape @ Shape { rows, length, max_k, is_sorted } = self.checked()?;
         let ks = self.rule.ks(rows)?;

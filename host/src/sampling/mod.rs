@@ -17,19 +17,25 @@
 //!
 //! For each row:
 //!
-//! 1. Tokens that the [`mask`](Sampling::mask) excludes, and those whose logit is −∞ or a NaN, are left out. If none is left, the token is −1.
-//! 2. The `k` largest logits are the candidates, equal ones by smaller token. For [`sample_all`] all tokens are.
-//! 3. They get probabilities by a softmax of the logits divided by the [`temperature`](Sampling::temperature). Logits of +∞ share all probability.
-//! 4. [`min_p`](Sampling::min_p), then [`top_p`](Sampling::top_p) remove the least likely. The most likely always survives.
-//! 5. One survivor is drawn, by its probability. One that is less than 2^−63 times as likely as the first is never drawn.
+//! 1. Tokens that the [`mask`](Sampling::mask) excludes, and those whose logit is −∞ or a NaN, are left out.
+//!    If none is left, the token is −1.
+//! 2. The `k` largest logits are the candidates, equal ones by smaller token. For [`sample_all`] all tokens
+//!    are.
+//! 3. They get probabilities by a softmax of the logits divided by the
+//!    [`temperature`](Sampling::temperature). Logits of +∞ share all probability.
+//! 4. [`min_p`](Sampling::min_p), then [`top_p`](Sampling::top_p) remove the least likely. The most likely
+//!    always survives.
+//! 5. One survivor is drawn, by its probability. One that is less than 2^−63 times as likely as the first is
+//!    never drawn.
 //!
-//! The result depends only on the row's logits and parameters, and is the same on every engine, bit for bit. Penalties and a logit bias are the
-//! caller's: apply them to the logits first.
+//! The result depends only on the row's logits and parameters, and is the same on every engine, bit for bit.
+//! Penalties and a logit bias are the caller's: apply them to the logits first.
 //!
 //! [`filter_logits`] stops before the draw, for a program that has its own.
 //!
-//! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few passes over the row, without a sort, unless
-//! the [`survivors`](Sampling::survivors) are wanted. The GPU engine always needs a [`workspace`](Sampling::workspace).
+//! Up to 4,096 candidates are selected and sorted. With a larger bound of `k` the token is found in a few
+//! passes over the row, without a sort, unless the [`survivors`](Sampling::survivors) are wanted. The GPU
+//! engine always needs a [`workspace`](Sampling::workspace).
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -57,7 +63,8 @@ use crate::validate::long_enough;
 use cluster_topk_abi::params::DrawRule;
 use rule::Rule;
 
-/// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the batch.
+/// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the
+/// batch.
 const SPEC: Spec = Spec { contract: Contract::DEFAULT, backend: BackendOverride::Automatic };
 
 /// The most candidates that are sorted without need. One block sorts so many.
@@ -65,10 +72,11 @@ const MOST_SORTED: usize = 4096;
 // With more, the kernel has a thread for each bucket.
 const _: () = assert!(MOST_SORTED >= DrawRule::BUCKETS as usize);
 
-/// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64`, or [deferred](IntoParameter).
+/// What the random number of a row is computed from, by the generator Philox4x32-10. Each is a `u64`, or
+/// [deferred](IntoParameter).
 ///
-/// Rows with the same seed and position get the same number, so equal rows then draw the same token. For several answers to one prompt give each its
-/// own seed:
+/// Rows with the same seed and position get the same number, so equal rows then draw the same token. For
+/// several answers to one prompt give each its own seed:
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -86,7 +94,8 @@ const _: () = assert!(MOST_SORTED >= DrawRule::BUCKETS as usize);
 pub struct Draw<S, P> {
     /// The seed of the row's sequence. A plain number gives all rows at one position the same random number.
     pub seed: S,
-    /// The position of the token in its sequence, or any other number that differs from one draw to the next.
+    /// The position of the token in its sequence, or any other number that differs from one draw to the
+    /// next.
     pub position: P,
 }
 
@@ -96,17 +105,19 @@ pub struct Draw<S, P> {
 pub enum Among {
     /// That which the token is drawn from, after mask, temperature and filters. A greedy row gives 0.
     Survivors,
-    /// The softmax of the row's logits as they are, without mask, temperature and filters. It costs two more passes over the row.
+    /// The softmax of the row's logits as they are, without mask, temperature and filters. It costs two more
+    /// passes over the row.
     Vocabulary,
 }
 
-/// Draws a token for each row of `logits` from its `k` most likely ones. The [module](self) has the rules and an example.
+/// Draws a token for each row of `logits` from its `k` most likely ones. The [module](self) has the rules and
+/// an example.
 ///
-/// `logits` are [rows](Segments::rows) of one length, at any pitch, or a buffer that is one row. `k` has one of the forms of [`args`](crate::args),
-/// and its upper bound is at most that length.
+/// `logits` are [rows](Segments::rows) of one length, at any pitch, or a buffer that is one row. `k` has one
+/// of the forms of [`args`](crate::args), and its upper bound is at most that length.
 ///
-/// A `k` in a buffer that is negative or above its bound means the bound, on every engine. So with the length as the bound, −1 turns top-k off for a row.
-/// **A `k` of 0 does not**: it gives the token −1.
+/// A `k` in a buffer that is negative or above its bound means the bound, on every engine. So with the length
+/// as the bound, −1 turns top-k off for a row. **A `k` of 0 does not**: it gives the token −1.
 pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     logits: G,
     k: impl KArg<'i, G::Memory>,
@@ -151,11 +162,13 @@ pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
 
 /// Tokens to be drawn, by `run`. Made by [`sample`] or [`sample_all`].
 ///
-/// The requirement, target architectures and backend of the environment are ignored. The plan is that of the selection of the candidates, or of the
-/// best one where they are not sorted. To get other tokens from each launch of a CUDA graph, keep the positions in a buffer, and advance them.
+/// The requirement, target architectures and backend of the environment are ignored. The plan is that of the
+/// selection of the candidates, or of the best one where they are not sorted. To get other tokens from each
+/// launch of a CUDA graph, keep the positions in a buffer, and advance them.
 ///
-/// A parameter outside its range is [`Error::BadParameter`] if the host can read it. In device memory, a negative or NaN temperature counts as 0, a NaN
-/// for min-p or top-p removes nothing, a min-p above 1 leaves one survivor, and other values count as the nearest valid one.
+/// A parameter outside its range is [`Error::BadParameter`] if the host can read it. In device memory, a
+/// negative or NaN temperature counts as 0, a NaN for min-p or top-p removes nothing, a min-p above 1 leaves
+/// one survivor, and other values count as the nearest valid one.
 #[must_use = "nothing is drawn before `run`"]
 pub struct Sampling<'i, 'o, K: Logit, M: Memory> {
     candidates: Candidates<'i, K, M>,
@@ -204,27 +217,31 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         self
     }
 
-    /// Divides the logits by a finite number; by default 1. With 0 the row is greedy: its most likely token is the only survivor.
+    /// Divides the logits by a finite number; by default 1. With 0 the row is greedy: its most likely token
+    /// is the only survivor.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// Removes the candidates that are less than `min_p` times as likely as the first. From 0, the default, to 1.
+    /// Removes the candidates that are less than `min_p` times as likely as the first. From 0, the default,
+    /// to 1.
     pub fn min_p(self, min_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { min_p: min_p.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// Keeps the fewest candidates that have the share `top_p` of the probability which top-k and min-p have left. From 0 to 1, the default.
+    /// Keeps the fewest candidates that have the share `top_p` of the probability which top-k and min-p have
+    /// left. From 0 to 1, the default.
     ///
-    /// A share that misses `top_p` by less than 2^−21 of it has reached it: 0.8 keeps four of five equal logits.
+    /// A share that misses `top_p` by less than 2^−21 of it has reached it: 0.8 keeps four of five equal
+    /// logits.
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
     }
 
     /// Also writes the survivors, the most likely first, and the probabilities with which they are drawn.
     ///
-    /// A row of each output has as many elements as the upper bound of `k`. Those behind the survivors become −1 and 0. For this all candidates are sorted, which is
-    /// slow for a whole vocabulary.
+    /// A row of each output has as many elements as the upper bound of `k`. Those behind the survivors become
+    /// −1 and 0. For this all candidates are sorted, which is slow for a whole vocabulary.
     pub fn survivors(
         self,
         tokens_out: impl Output<'o, Elem = i32, Memory = M>,
@@ -239,7 +256,8 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         Self { log_probabilities: Some((among, out.into_view_mut())), ..self }
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
+    /// memory need none.
     pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }

@@ -66,7 +66,8 @@ impl<T: Copy + core::fmt::Debug, M: Memory> core::fmt::Debug for Parameter<'_, T
     }
 }
 
-/// What a parameter of type `T` may be written as: a `T` for all rows, a [`Deferred`] for all rows or a [`DeferredSequence`] for each, as `k` may.
+/// What a parameter of type `T` may be written as: a `T` for all rows, a [`Deferred`] for all rows or a
+/// [`DeferredSequence`] for each, as `k` may.
 ///
 /// The deferred forms are read when the work runs, so they can change between the launches of a CUDA graph.
 #[diagnostic::on_unimplemented(

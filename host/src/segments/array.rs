@@ -28,8 +28,9 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     ///
     /// # Errors
     ///
-    /// [`Error::ArrayLayout`] unless the elements are one run of memory in which the rows are evenly spaced. A slice of an array that leaves out whole
-    /// rows at its ends is one. For a slice with gaps use [`array_slice`](Self::array_slice): a view does not borrow its gaps, which may be written
+    /// [`Error::ArrayLayout`] unless the elements are one run of memory in which the rows are evenly spaced.
+    /// A slice of an array that leaves out whole rows at its ends is one. For a slice with gaps use
+    /// [`array_slice`](Self::array_slice): a view does not borrow its gaps, which may be written
     /// meanwhile, and an engine takes one run of memory.
     pub fn array<D: Dimension>(array: &'a ArrayRef<K, D>) -> Result<Self, Error> {
         Self::within(array.as_slice_memory_order(), array.view())
@@ -51,7 +52,8 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     ///
     /// # Errors
     ///
-    /// [`Error::BadSlice`]; [`Error::ArrayLayout`] if `array` has gaps itself, or the rows of the slice are reversed or not evenly spaced.
+    /// [`Error::BadSlice`]; [`Error::ArrayLayout`] if `array` has gaps itself, or the rows of the slice are
+    /// reversed or not evenly spaced.
     pub fn array_slice<D: Dimension>(
         array: &'a ArrayRef<K, D>,
         slice: impl SliceArg<D>,

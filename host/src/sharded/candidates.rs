@@ -1,11 +1,12 @@
 //! Where the candidates of all ranks lie, and the two calls that write and read them.
 //!
-//! The buffer holds a row for each segment, in which the ranks' candidates lie side by side in the order of the ranks. So a row has no gaps, and of two
-//! equal keys the one with the smaller index in the segment comes first if each rank's candidates have that order. The keys of all rows come first in
-//! the buffer, then their payloads (values or indices).
+//! The buffer holds a row for each segment, in which the ranks' candidates lie side by side in the order of
+//! the ranks. So a row has no gaps, and of two equal keys the one with the smaller index in the segment comes
+//! first if each rank's candidates have that order. The keys of all rows come first in the buffer, then their
+//! payloads (values or indices).
 //!
-//! The candidates of a rank are the items that it selects from its shard, min(`k`, length) of each segment. If the ranks exchange samples first, they
-//! are fewer, and how many depends on the keys.
+//! The candidates of a rank are the items that it selects from its shard, min(`k`, length) of each segment.
+//! If the ranks exchange samples first, they are fewer, and how many depends on the keys.
 
 use super::terms::{PayloadCode, Terms};
 use crate::args::{IntView, LIMIT, Lowered, Source};
@@ -53,7 +54,8 @@ fn running_sums(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
 }
 
 impl Candidates {
-    /// Of the ranks' terms, which agree; `rank` is one of them. The ranks exchange samples first if that saves more than `worth` bytes.
+    /// Of the ranks' terms, which agree; `rank` is one of them. The ranks exchange samples first if that
+    /// saves more than `worth` bytes.
     pub(super) fn of<K: Key>(rank: usize, ranks: &[Terms], worth: usize) -> Result<Self, Error> {
         let firsts = running_sums(ranks.iter().map(Terms::length));
         let columns = running_sums(ranks.iter().map(|terms| terms.length().min(terms.k())));
@@ -162,8 +164,9 @@ impl Candidates {
         self.payload_at() + (self.items() * self.payload.bytes()).next_multiple_of(ALIGN)
     }
 
-    /// The offsets of the other ranks' shards. Ranks write indices within their shards; the first rank contributes these words, so that the sum over
-    /// all ranks gives indices in the segment. `None` on the other ranks, without indices, and with samples: then each rank adds its own offset.
+    /// The offsets of the other ranks' shards. Ranks write indices within their shards; the first rank
+    /// contributes these words, so that the sum over all ranks gives indices in the segment. `None` on
+    /// the other ranks, without indices, and with samples: then each rank adds its own offset.
     pub(super) fn offsets(&self) -> Option<Vec<u32>> {
         if self.rank > 0 || !self.payload.is_index() || self.items() == 0 || self.samples.is_some() {
             return None;
@@ -199,8 +202,8 @@ impl Candidates {
         }
     }
 
-    /// The selection from this rank's shard. `keys` begins at this rank's first column of the first row, and so does the payload's output; with samples
-    /// they are rows of this rank alone.
+    /// The selection from this rank's shard. `keys` begins at this rank's first column of the first row, and
+    /// so does the payload's output; with samples they are rows of this rank alone.
     pub(super) fn own_call<'i, 's, K: Key, M: Memory>(
         &self,
         call: &Call<'i, '_, K, M>,
@@ -234,8 +237,8 @@ impl Candidates {
         }
     }
 
-    /// The selection from all candidates into the outputs of `call`. Payloads are copied as bytes. With samples `counts` has the
-    /// number of each segment's candidates.
+    /// The selection from all candidates into the outputs of `call`. Payloads are copied as bytes. With
+    /// samples `counts` has the number of each segment's candidates.
     pub(super) fn merging_call<'s, 'o, K: Key, M: Memory>(
         &self,
         call: Call<'_, 'o, K, M>,
@@ -311,8 +314,9 @@ pub(super) fn merging_contract(asked: Contract) -> Contract {
     Contract { determinism: Determinism::GpuToGpu, tie_break, ordering: OutputOrdering::StableSorted }
 }
 
-/// The contract of the selection from one shard. Its output is stable-sorted, so that equal candidates are in the order of their indices. It may be
-/// unsorted only without samples, and if neither the set nor the order of equal keys matters.
+/// The contract of the selection from one shard. Its output is stable-sorted, so that equal candidates are in
+/// the order of their indices. It may be unsorted only without samples, and if neither the set nor the order
+/// of equal keys matters.
 pub(super) fn own_contract(asked: Contract, has_samples: bool) -> Contract {
     let stable = asked.ordering == OutputOrdering::StableSorted;
     if asked.determinism == Determinism::NotGuaranteed && !stable && !has_samples {

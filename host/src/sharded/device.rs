@@ -18,11 +18,13 @@ use crate::key::Key;
     note = "for buffers in device memory use `Nccl`, or `ThroughHost` around this communicator"
 )]
 pub trait DeviceCommunicator: Communicator {
-    /// Enqueues the sum on the engine's stream, as [`Communicator::all_reduce_sum`] for words in device memory.
+    /// Enqueues the sum on the engine's stream, as [`Communicator::all_reduce_sum`] for words in device
+    /// memory.
     ///
     /// # Safety
     ///
-    /// There are as many words of the engine's device at the address, which nobody else uses until the stream has done it.
+    /// There are as many words of the engine's device at the address, which nobody else uses until the stream
+    /// has done it.
     #[doc(hidden)]
     unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error>;
 
@@ -43,9 +45,11 @@ impl<C: DeviceCommunicator + ?Sized> DeviceCommunicator for &C {
     }
 }
 
-/// Connects GPUs by a communicator for host memory: candidates are copied to the host, added up there, and copied back.
+/// Connects GPUs by a communicator for host memory: candidates are copied to the host, added up there, and
+/// copied back.
 ///
-/// For GPUs without NCCL, and for several ranks on one GPU, which NCCL refuses. Calls wait for the GPU, and cannot be captured into graphs.
+/// For GPUs without NCCL, and for several ranks on one GPU, which NCCL refuses. Calls wait for the GPU, and
+/// cannot be captured into graphs.
 ///
 /// ```no_run
 /// use cluster_topk::sharded::{Sharded, Threads, ThroughHost};

@@ -133,7 +133,8 @@ fn select_own<K: Key>(
     engine.run(candidates.own_call(call, keys, payload), spec)
 }
 
-/// The samples of all ranks' lists, of which `lists` are this rank's: for each segment [`Samples::max_per_list`] places for each rank.
+/// The samples of all ranks' lists, of which `lists` are this rank's: for each segment
+/// [`Samples::max_per_list`] places for each rank.
 fn exchange_samples<K: Key>(
     communicator: &impl Communicator,
     candidates: &Candidates,
@@ -154,7 +155,8 @@ fn exchange_samples<K: Key>(
     Ok(sampled)
 }
 
-/// How many of each list's samples are among the best of a segment. Of equal ones those of the lower rank come first, since their items have the lower indices.
+/// How many of each list's samples are among the best of a segment. Of equal ones those of the lower rank
+/// come first, since their items have the lower indices.
 fn best_samples<K: Key>(row: &[K], samples: Samples, lists: &[u32], direction: Direction) -> Vec<u32> {
     let mask = <K::Ordered as KeyBits>::from_u64(direction.mask());
     let places = row.chunks_exact(samples.max_per_list as usize).zip(lists).enumerate();
@@ -172,8 +174,8 @@ fn best_samples<K: Key>(row: &[K], samples: Samples, lists: &[u32], direction: D
     best
 }
 
-/// Copies the candidates among this rank's `lists` to its part of each row; returns the number of all ranks' candidates for each segment. `best` has
-/// the samples of each list that are among the best.
+/// Copies the candidates among this rank's `lists` to its part of each row; returns the number of all ranks'
+/// candidates for each segment. `best` has the samples of each list that are among the best.
 fn copy_candidates<K: Key>(
     candidates: &Candidates,
     samples: Samples,

@@ -81,8 +81,9 @@ impl Drop for Prepared {
     }
 }
 
-/// A kind of memory in which a communicator `C` connects engines `E`: host memory for every [`Communicator`], device memory for those that
-/// can use it. (The memory is what has the trait, and not the communicator, so that the request says which memory it is.)
+/// A kind of memory in which a communicator `C` connects engines `E`: host memory for every [`Communicator`],
+/// device memory for those that can use it. (The memory is what has the trait, and not the communicator, so
+/// that the request says which memory it is.)
 pub trait ShardMemory<C: Communicator, E: Engine<Self>>: Memory {
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed link between modules")]

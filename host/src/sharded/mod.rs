@@ -1,8 +1,9 @@
 //! One segment on several devices: each has a part of the keys, and all get the same answer.
 //!
-//! A vocabulary that tensor parallelism has split, or a vector index in shards, has the keys of one segment in several memories. A *rank* is a
-//! thread or a process with one of these *shards*. The segment is what the shards make in the order of the ranks; they may have any length,
-//! also 0. Each rank makes the request for its own shard, and gets the `k` best items of the whole segment, with their indices in it.
+//! A vocabulary that tensor parallelism has split, or a vector index in shards, has the keys of one segment
+//! in several memories. A *rank* is a thread or a process with one of these *shards*. The segment is what the
+//! shards make in the order of the ranks; they may have any length, also 0. Each rank makes the request for
+//! its own shard, and gets the `k` best items of the whole segment, with their indices in it.
 //!
 //! ```
 //! use cluster_topk::Error;
@@ -44,40 +45,47 @@
 //!
 //! # What is promised
 //!
-//! Every rank gets the same items in the same order, bit for bit, under every contract but `SortedByIndex`, which is refused. If the contract
-//! fixes the items and their order, the result is that of one device for the whole segment.
-//! Under other contracts it may differ from that of one device, but not between ranks.
+//! Every rank gets the same items in the same order, bit for bit, under every contract but `SortedByIndex`,
+//! which is refused. If the contract fixes the items and their order, the result is that of one device for
+//! the whole segment. Under other contracts it may differ from that of one device, but not between ranks.
 //!
 //! # What a request may be
 //!
-//! One segment or rows, with any key type, direction, pitch and stride. Outputs are keys, indices and values; fills and an output pitch work, too.
-//! Masks, `nan_order`, `always_first`, `always_last`, `skip_negative_infinity`, k-th keys, `item_counts`, index offsets, page tables,
-//! `raw_indices`, `starts`, `fill_to_pitch` and `SortedByIndex` are refused. So is `Segments::axis`, unless the axis is the last one.
+//! One segment or rows, with any key type, direction, pitch and stride. Outputs are keys, indices and values;
+//! fills and an output pitch work, too. Masks, `nan_order`, `always_first`, `always_last`,
+//! `skip_negative_infinity`, k-th keys, `item_counts`, index offsets, page tables, `raw_indices`, `starts`,
+//! `fill_to_pitch` and `SortedByIndex` are refused. So is `Segments::axis`, unless the axis is the last one.
 //!
-//! `k` and the length are one number each, which the host knows: the other ranks need them. `k` may be above the length of a shard, and of the
-//! segment. A whole segment has at most 2^31 − 1 keys.
+//! `k` and the length are one number each, which the host knows: the other ranks need them. `k` may be above
+//! the length of a shard, and of the segment. A whole segment has at most 2^31 − 1 keys.
 //!
-//! All ranks have the same key type, direction, contract, payload type, number of segments and `k`. [`Sharded::agree`] checks that before any
-//! key is exchanged.
+//! All ranks have the same key type, direction, contract, payload type, number of segments and `k`.
+//! [`Sharded::agree`] checks that before any key is exchanged.
 //!
 //! # How it works
 //!
-//! 1. Each rank selects min(`k`, length) items of its shard, into its own columns of a buffer that is 0 elsewhere.
-//! 2. An all-reduce adds up the buffers. Now each rank has the candidates of all ranks, a row for each segment.
+//! 1. Each rank selects min(`k`, length) items of its shard, into its own columns of a buffer that is 0
+//!    elsewhere.
+//! 2. An all-reduce adds up the buffers. Now each rank has the candidates of all ranks, a row for each
+//!    segment.
 //! 3. Each rank selects the `k` best candidates.
 //!
-//! Both selections are ordinary calls of the engine. Since all ranks but one contribute 0, the sum acts as an all-gather that puts each item
-//! where the next selection reads it. It also converts indices in shards to indices in the segment: the first rank adds the other shards' offsets.
-//! It moves up to twice the bytes of an all-gather.
+//! Both selections are ordinary calls of the engine. Since all ranks but one contribute 0, the sum acts as an
+//! all-gather that puts each item where the next selection reads it. It also converts indices in shards to
+//! indices in the segment: the first rank adds the other shards' offsets. It moves up to twice the bytes of
+//! an all-gather.
 //!
-//! Where `k` times the number of ranks is large, most candidates cannot win, and the ranks exchange samples first:
+//! Where `k` times the number of ranks is large, most candidates cannot win, and the ranks exchange samples
+//! first:
 //!
 //! 1. Each rank selects its items in sorted order, into a buffer of its own.
-//! 2. The ranks exchange every n-th selected key, 32 to 63 each. From these samples every rank finds out how many of each rank's first items can be among
-//!    the best: together `k`, and at most `k` / 32 more for each rank.
+//! 2. The ranks exchange every n-th selected key, 32 to 63 each. From these samples every rank finds out how
+//!    many of each rank's first items can be among the best: together `k`, and at most `k` / 32 more for each
+//!    rank.
 //! 3. The ranks exchange these items, and each selects the `k` best of them.
 //!
-//! That is done if it saves more bytes than [`Communicator::bandwidth_delay`] says, except under `PreferLargerIndex`.
+//! That is done if it saves more bytes than [`Communicator::bandwidth_delay`] says, except under
+//! `PreferLargerIndex`.
 
 mod candidates;
 #[cfg(feature = "gpu")]
@@ -123,13 +131,14 @@ pub struct Place {
 
 /// What connects the ranks.
 ///
-/// Implement it for whatever connects yours; with MPI, `all_reduce_sum` is an `MPI_Allreduce` with `MPI_SUM` over `MPI_UINT32_T`. Return
-/// [`ShardError::Communicator`] if that fails.
+/// Implement it for whatever connects yours; with MPI, `all_reduce_sum` is an `MPI_Allreduce` with `MPI_SUM`
+/// over `MPI_UINT32_T`. Return [`ShardError::Communicator`] if that fails.
 pub trait Communicator {
     /// Which rank this is.
     fn place(&self) -> Place;
 
-    /// Replaces each word by the sum of that word over all ranks, modulo 2^32. Returns when the sums are there.
+    /// Replaces each word by the sum of that word over all ranks, modulo 2^32. Returns when the sums are
+    /// there.
     ///
     /// All ranks call it with the same number of words, and in the same order.
     ///
@@ -138,16 +147,17 @@ pub trait Communicator {
     /// Any failure of the communication.
     fn all_reduce_sum(&self, words: &mut [u32]) -> Result<(), Error>;
 
-    /// The bandwidth-delay product in bytes: how much the ranks can add up in the time that one more call of [`all_reduce_sum`](Self::all_reduce_sum) costs. The value of
-    /// the first rank counts.
+    /// The bandwidth-delay product in bytes: how much the ranks can add up in the time that one more call of
+    /// [`all_reduce_sum`](Self::all_reduce_sum) costs. The value of the first rank counts.
     ///
-    /// Calls exchange [samples](self#how-it-works) first if that saves more bytes than this. The default is 1 MiB.
+    /// Calls exchange [samples](self#how-it-works) first if that saves more bytes than this. The default is 1
+    /// MiB.
     fn bandwidth_delay(&self) -> usize {
         1 << 20
     }
 
-    /// Called when a call has failed on this rank after it had begun to exchange data. The rank takes part in no further sum: refuse them, and
-    /// tell the other ranks if you can. By default nothing happens.
+    /// Called when a call has failed on this rank after it had begun to exchange data. The rank takes part in
+    /// no further sum: refuse them, and tell the other ranks if you can. By default nothing happens.
     fn leave(&self) {}
 }
 
@@ -177,10 +187,12 @@ pub struct Sharded<C> {
 }
 
 impl<C: Communicator> Sharded<C> {
-    /// Agrees with the other ranks on a request, and learns the lengths of their shards. Every rank calls this; it waits for the others.
+    /// Agrees with the other ranks on a request, and learns the lengths of their shards. Every rank calls
+    /// this; it waits for the others.
     ///
-    /// Nothing is selected, and no key is exchanged. The request is the one that [`run`](Self::run) will get, as far as types and numbers go. A
-    /// communicator that is needed for other requests, too, can be lent: `Sharded::agree(&communicator, …)`.
+    /// Nothing is selected, and no key is exchanged. The request is the one that [`run`](Self::run) will get,
+    /// as far as types and numbers go. A communicator that is needed for other requests, too, can be
+    /// lent: `Sharded::agree(&communicator, …)`.
     ///
     /// # Errors
     ///
@@ -188,7 +200,8 @@ impl<C: Communicator> Sharded<C> {
     ///
     /// * [`ShardError::Disagreement`] if another rank asks for something else;
     /// * [`ShardError::Refused`] if another rank has an error of its own;
-    /// * [`ShardError::NotOneNumber`] for a `k` or a length that the host does not know, or of which there are several;
+    /// * [`ShardError::NotOneNumber`] for a `k` or a length that the host does not know, or of which there
+    ///   are several;
     /// * [`ShardError::Unsupported`] for a part of the request that sharded calls do not support;
     /// * those of the communicator.
     ///
@@ -227,18 +240,21 @@ impl<C: Communicator> Sharded<C> {
 
     /// Selects the `k` best items of the whole segments, on every rank. Every rank calls this.
     ///
-    /// The request is the one that was agreed on; its buffers may be others. Indices count from the start of the whole segment, which this rank's
-    /// part begins at [`first_index`](Self::first_index).
+    /// The request is the one that was agreed on; its buffers may be others. Indices count from the start of
+    /// the whole segment, which this rank's part begins at [`first_index`](Self::first_index).
     ///
-    /// The CPU engine returns when the results are written, the GPU engine when the work is enqueued on its stream.
+    /// The CPU engine returns when the results are written, the GPU engine when the work is enqueued on its
+    /// stream.
     ///
     /// # Errors
     ///
-    /// Those of [`Request::run`], [`ShardError::NotAgreed`], and those of the communicator. **Other ranks may wait for one that has an error.**
-    /// With [`Threads`] they stop waiting when it drops its communicator, with `Nccl` at their time limit.
+    /// Those of [`Request::run`], [`ShardError::NotAgreed`], and those of the communicator. **Other ranks may
+    /// wait for one that has an error.** With [`Threads`] they stop waiting when it drops its
+    /// communicator, with `Nccl` at their time limit.
     ///
-    /// Arguments and buffers are checked before anything is exchanged. After such an error repeat the call with right ones, or drop the communicator
-    /// on every rank. If the communicator or the driver fails once the exchange has begun, all further calls return [`ShardError::OutOfStep`]: they
+    /// Arguments and buffers are checked before anything is exchanged. After such an error repeat the call
+    /// with right ones, or drop the communicator on every rank. If the communicator or the driver fails
+    /// once the exchange has begun, all further calls return [`ShardError::OutOfStep`]: they
     /// would be combined with other calls of the other ranks.
     pub fn run<'i, K, M, S, O, E, R, A, D, B>(
         &self,
@@ -264,13 +280,16 @@ impl<C: Communicator> Sharded<C> {
             .in_step(communicator, || M::run(communicator, &env.engine, call, candidates, prepared, &specs))
     }
 
-    /// The size of the workspace that [`run`](Self::run) needs, in bytes: 0 except on the GPU engine. Pass it by [`Request::workspace`].
+    /// The size of the workspace that [`run`](Self::run) needs, in bytes: 0 except on the GPU engine. Pass it
+    /// by [`Request::workspace`].
     ///
-    /// It holds the candidates of all ranks, at most the items that all ranks select together, and the workspace of the selections.
+    /// It holds the candidates of all ranks, at most the items that all ranks select together, and the
+    /// workspace of the selections.
     ///
     /// # Errors
     ///
-    /// The same as [`run`](Self::run), except those about the workspace, the buffers' addresses, the driver or the communicator.
+    /// The same as [`run`](Self::run), except those about the workspace, the buffers' addresses, the driver
+    /// or the communicator.
     pub fn workspace_bytes<'i, K, M, S, O, E, R, A, D, B>(
         &self,
         request: &Request<'i, '_, K, M, S, O>,

@@ -19,7 +19,8 @@ const fn nowhere<'a, T>(len: usize) -> DeviceViewMut<'a, T> {
     unsafe { DeviceViewMut::from_raw(0, len) }
 }
 
-/// Has `each` look at both selections, which are complete as far as planning goes: it does not depend on payloads.
+/// Has `each` look at both selections, which are complete as far as planning goes: it does not depend on
+/// payloads.
 fn plan<K: Key>(
     call: &Call<'_, '_, K, DeviceMemory>,
     candidates: &Candidates,
@@ -85,7 +86,8 @@ pub(super) fn load<K: Key>(
 ///
 /// # Safety
 ///
-/// That of [`Gpu::capture`], where the lifetimes say so; it holds for the communicator and for what is prepared, too.
+/// That of [`Gpu::capture`], where the lifetimes say so; it holds for the communicator and for what is
+/// prepared, too.
 pub(super) unsafe fn enqueue<K: Key>(
     communicator: &impl DeviceCommunicator,
     gpu: &Gpu,
@@ -101,7 +103,8 @@ pub(super) unsafe fn enqueue<K: Key>(
     }
     let parts = Workspace::of(candidates, scratch_bytes(gpu, &call, candidates, specs)?);
     let required = parts.bytes();
-    // Whatever can be refused is refused here: behind an all-reduce the other ranks have gone on, and the call cannot be repeated.
+    // Whatever can be refused is refused here: behind an all-reduce the other ranks have gone on, and the
+    // call cannot be repeated.
     communicator.check_engine(gpu)?;
     gpu.check_buffers(&mut call, required as u64, lifetimes)?;
     load(gpu, &call, candidates, specs, parts.scratch)?;
@@ -109,7 +112,8 @@ pub(super) unsafe fn enqueue<K: Key>(
     // Without one there are no candidates, and at most rows to fill.
     let mut workspace = call.workspace.take().filter(|_| required > 0).unwrap_or_else(|| nowhere(0));
     gpu.with_workspace(&mut workspace, prepared.table.as_ref(), lifetimes, |address, table| {
-        // SAFETY: the workspace belongs to this call, and is as long and aligned; `with_workspace` orders what follows with all else that is done to it.
+        // SAFETY: the workspace belongs to this call, and is as long and aligned; `with_workspace` orders
+        // what follows with all else that is done to it.
         let workspace = unsafe { Bytes::new(address, required) };
         let (all, rest) = workspace.split(parts.candidates);
         let (counts, rest) = rest.split(parts.counts);
@@ -252,7 +256,8 @@ impl Copying<'_> {
         unsafe { self.gpu.copy_lists(call, None, self.lifetimes) }
     }
 
-    /// Copies this rank's candidates to their place among all, which the `sampled` keys tell. `table` is the address of [`Candidates::lists`].
+    /// Copies this rank's candidates to their place among all, which the `sampled` keys tell. `table` is the
+    /// address of [`Candidates::lists`].
     ///
     /// # Safety
     ///

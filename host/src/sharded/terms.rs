@@ -33,7 +33,8 @@ fn shown(value: Option<&impl ToString>) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Terms([u32; TERMS]);
 
-/// What is exchanged beside each key: nothing (0), a value of 1 to 16 bytes, or an index of `INDEX` + 4 or 8 bytes.
+/// What is exchanged beside each key: nothing (0), a value of 1 to 16 bytes, or an index of `INDEX` + 4 or 8
+/// bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PayloadCode(u32);
 
@@ -183,8 +184,8 @@ impl Terms {
     }
 }
 
-/// The terms of all ranks, the same but for the lengths, and the bytes that an additional exchange is worth, which the first rank decides. Every rank finds out
-/// if one refuses its request, or asks for something else.
+/// The terms of all ranks, the same but for the lengths, and the bytes that an additional exchange is worth,
+/// which the first rank decides. Every rank finds out if one refuses its request, or asks for something else.
 pub(super) fn exchange(
     communicator: &impl Communicator,
     Place { rank, ranks }: Place,

@@ -8,8 +8,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 /// A rank among the threads of this process.
 ///
-/// Ranks wait for each other, so each needs a thread of its own: on a pool of fewer threads than ranks they would wait forever. A rank can move to
-/// another thread, but threads cannot share one. When one is dropped, the others get [`ShardError::Left`] instead of waiting for it.
+/// Ranks wait for each other, so each needs a thread of its own: on a pool of fewer threads than ranks they
+/// would wait forever. A rank can move to another thread, but threads cannot share one. When one is dropped,
+/// the others get [`ShardError::Left`] instead of waiting for it.
 ///
 /// ```
 /// use cluster_topk::sharded::{Communicator, Threads};
@@ -42,7 +43,8 @@ struct Meeting {
     changed: Condvar,
 }
 
-/// One sum after the other: ranks add their words, then read the result, and only then does the next sum begin.
+/// One sum after the other: ranks add their words, then read the result, and only then does the next sum
+/// begin.
 #[derive(Debug, Default)]
 struct State {
     sums: Vec<u32>,

@@ -51,8 +51,8 @@ pub(super) struct Bytes {
 impl Bytes {
     /// # Safety
     ///
-    /// It is memory of the engine's device, aligned to 16 bytes, and nobody else uses it until the engine's stream has done all that is enqueued
-    /// with its views.
+    /// It is memory of the engine's device, aligned to 16 bytes, and nobody else uses it until the engine's
+    /// stream has done all that is enqueued with its views.
     pub(super) const unsafe fn new(address: u64, bytes: usize) -> Self {
         Self { address, bytes }
     }
@@ -69,9 +69,11 @@ impl Bytes {
         self.split(bytes).1
     }
 
-    /// All of it as elements that a call reads. They are initialised: a step before has written them, or set them to zero.
+    /// All of it as elements that a call reads. They are initialised: a step before has written them, or set
+    /// them to zero.
     pub(super) const fn view<'a, T>(self) -> DeviceView<'a, T> {
-        // SAFETY: the promise of `new`; parts begin at multiples of their elements' size, which divides 16 where alignment matters.
+        // SAFETY: the promise of `new`; parts begin at multiples of their elements' size, which divides 16
+        // where alignment matters.
         unsafe { DeviceView::from_raw(self.address, self.bytes / size_of::<T>()) }
     }
 

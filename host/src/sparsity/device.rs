@@ -1,4 +1,5 @@
-//! Sparse rows in device memory: a selection leaves the items in the workspace, and two launches of one kernel clear the rows and put them back.
+//! Sparse rows in device memory: a selection leaves the items in the workspace, and two launches of one
+//! kernel clear the rows and put them back.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
 use super::{Goal, Out, Rows, Shape, Sparsifying, spec};
@@ -74,7 +75,8 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
         unsafe { gpu.select(call, &spec, lifetimes) }?;
         for (indices, each) in [(0, length.div_ceil(4)), (indices, items)] {
             let params = |threads_log2| ScatterParams { indices, threads_log2, ..params };
-            // SAFETY: `checked` has found the output long enough. The selection has written the items, and reads the keys no more.
+            // SAFETY: `checked` has found the output long enough. The selection has written the items, and
+            // reads the keys no more.
             unsafe { launch.launch_for_items([rows, each], params) }?;
         }
         Ok(())

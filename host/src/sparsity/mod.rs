@@ -1,4 +1,5 @@
-//! Rows in which all but the `k` best keys are zero: the activation of a top-k autoencoder, and the step of gradient compression and pruning.
+//! Rows in which all but the `k` best keys are zero: the activation of a top-k autoencoder, and the step of
+//! gradient compression and pruning.
 //!
 //! ```
 //! use cluster_topk::sparsity::{flag_best, sparsify, sparsify_in_place};
@@ -13,11 +14,13 @@
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
-//! A row keeps exactly min(`k`, length) keys, or as many as a mask allows, bit for bit: those that a selection under the same determinism and tie-break
-//! gives. The order, the target architectures and the backend of the environment are ignored.
+//! A row keeps exactly min(`k`, length) keys, or as many as a mask allows, bit for bit: those that a
+//! selection under the same determinism and tie-break gives. The order, the target architectures and the
+//! backend of the environment are ignored.
 //!
-//! The GPU engine needs a workspace, which holds the items. In host memory a large call that may keep a sixteenth or more of rows of at least 256 keys
-//! lists no items, and for long rows a sixty-fourth suffices: it compares each key with the k-th of its row.
+//! The GPU engine needs a workspace, which holds the items. In host memory a large call that may keep a
+//! sixteenth or more of rows of at least 256 keys lists no items, and for long rows a sixty-fourth suffices:
+//! it compares each key with the k-th of its row.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -38,7 +41,8 @@ use crate::segments::IntoSegments;
 use crate::table::Mask;
 use crate::validate::{long_enough, pitched_rows};
 
-/// Copies `rows` of one length to `sparse_out`, with zeros for all but the `k` best keys of each. A plain buffer is one row.
+/// Copies `rows` of one length to `sparse_out`, with zeros for all but the `k` best keys of each. A plain
+/// buffer is one row.
 pub fn sparsify<'i, 'o, G: IntoSegments<'i>>(
     direction: Direction,
     rows: G,
@@ -114,7 +118,8 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         Self { goal, keys, k, mask: None, out, pitch: None, workspace: None }
     }
 
-    /// Keeps only keys whose bit is set, as [`Request::mask`](crate::Request::mask) selects them. The others become zeros.
+    /// Keeps only keys whose bit is set, as [`Request::mask`](crate::Request::mask) selects them. The others
+    /// become zeros.
     ///
     /// ```
     /// use cluster_topk::{Direction::Largest, Mask, prelude::*, sparsity::sparsify_in_place};
@@ -138,12 +143,14 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         Self { goal: Goal { nans, ..self.goal }, ..self }
     }
 
-    /// The distance between the rows of the output, in elements: at least their length, the default. What lies between them stays as it is.
+    /// The distance between the rows of the output, in elements: at least their length, the default. What
+    /// lies between them stays as it is.
     pub fn output_pitch(self, elements: usize) -> Self {
         Self { pitch: Some(elements), ..self }
     }
 
-    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host memory need none.
+    /// Provides the workspace, as [`Request::workspace`](crate::Request::workspace) does. Buffers in host
+    /// memory need none.
     pub fn workspace(self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }

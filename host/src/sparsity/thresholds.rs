@@ -1,5 +1,5 @@
-//! Sparse rows in host memory that keep many of their keys. A list of the items would take more memory than the rows, so each key is compared with the
-//! k-th of its row instead.
+//! Sparse rows in host memory that keep many of their keys. A list of the items would take more memory than
+//! the rows, so each key is compared with the k-th of its row instead.
 
 use super::{Out, Rows, Shape, Sparsifying};
 use crate::call::{Call, KthOut, Spec};
@@ -19,7 +19,8 @@ const LONG: usize = 1 << 18;
 const PIECE: usize = 32 * TILE;
 
 impl Shape {
-    /// Whether a list of the items would be large, beside the rows and in itself. For shorter rows the thresholds would be, too.
+    /// Whether a list of the items would be large, beside the rows and in itself. For shorter rows the
+    /// thresholds would be, too.
     pub(super) const fn has_thresholds(self) -> bool {
         // The candidates of a long row take several times the memory of its items.
         let share = if self.length >= LONG { 64 } else { 16 };
@@ -168,7 +169,8 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
     }
 }
 
-/// Has threads call `write` for the pieces of all rows of `out`, with the number of the row and the index of the piece's first element.
+/// Has threads call `write` for the pieces of all rows of `out`, with the number of the row and the index of
+/// the piece's first element.
 fn in_pieces<T: Send>(
     cpu: &Cpu,
     shape: Shape,

@@ -4,10 +4,11 @@ use super::{TableRows, row_of};
 use crate::args::{IntView, Integer};
 use crate::memory::{HostMemory, Input, Memory};
 
-/// A bit for each key: bit `i % 32` of word `i / 32` says whether key `i` of a segment may be selected. `words[i / 32] |= 1 << (i % 32)` allows it.
+/// A bit for each key: bit `i % 32` of word `i / 32` says whether key `i` of a segment may be selected.
+/// `words[i / 32] |= 1 << (i % 32)` allows it.
 ///
-/// Words are `u32` or `i32`. A mask must cover the longest segment. This is not checked if lengths are in device memory; keys beyond the last word
-/// are not selected.
+/// Words are `u32` or `i32`. A mask must cover the longest segment. This is not checked if lengths are in
+/// device memory; keys beyond the last word are not selected.
 ///
 /// ```
 /// use cluster_topk::{Mask, prelude::*};
@@ -70,11 +71,14 @@ impl<'a, M: Memory> Mask<'a, M> {
         Self { words: W::int_view::<M>(words.into_view()), rows: TableRows::Pitched(pitch), row_map: None }
     }
 
-    /// Gives segment `i` row `map[i]` of the mask, or no mask if that is negative. `map` may be of any integer type.
+    /// Gives segment `i` row `map[i]` of the mask, or no mask if that is negative. `map` may be of any
+    /// integer type.
     ///
-    /// A mask of [`rows`](Self::rows) then has as many rows as fit its buffer. A [`shared`](Self::shared) one has the single row 0, and one of
-    /// `per_segment` as many as there are segments. A row beyond these is [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is
-    /// empty or its `k` is 0. In a map in device memory it counts as the last row. A row still covers the longest segment, also if that has no mask.
+    /// A mask of [`rows`](Self::rows) then has as many rows as fit its buffer. A [`shared`](Self::shared) one
+    /// has the single row 0, and one of `per_segment` as many as there are segments. A row beyond these
+    /// is [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is empty or its `k` is 0.
+    /// In a map in device memory it counts as the last row. A row still covers the longest segment, also if
+    /// that has no mask.
     ///
     /// ```
     /// use cluster_topk::{Mask, prelude::*};
@@ -90,7 +94,8 @@ impl<'a, M: Memory> Mask<'a, M> {
         Self { rows: self.rows.mapped(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
     }
 
-    /// The mask of a call of so many `segments`, for another call whose segments have the `rows` that it names.
+    /// The mask of a call of so many `segments`, for another call whose segments have the `rows` that it
+    /// names.
     pub(crate) fn with_rows(self, segments: usize, rows: impl Input<'a, Elem = i64, Memory = M>) -> Self {
         let table = match self.rows {
             TableRows::Shared if self.row_map.is_none() => return self,

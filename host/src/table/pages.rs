@@ -4,7 +4,8 @@ use super::TableRows;
 use crate::args::{IntView, Integer};
 use crate::memory::{Input, Memory};
 
-/// For each segment a row with the numbers of its pages, in any integer type. [`Request::paged`](crate::Request::paged) has an example.
+/// For each segment a row with the numbers of its pages, in any integer type.
+/// [`Request::paged`](crate::Request::paged) has an example.
 #[derive(Clone, Copy)]
 pub struct PageTable<'a, M: Memory> {
     pub(crate) entries: IntView<'a, M>,
@@ -24,10 +25,12 @@ impl<'a, M: Memory> PageTable<'a, M> {
         }
     }
 
-    /// Gives segment `i` row `map[i]` of the table: the tokens of one sequence share a row, for example. `map` may be of any integer type.
+    /// Gives segment `i` row `map[i]` of the table: the tokens of one sequence share a row, for example.
+    /// `map` may be of any integer type.
     ///
-    /// The table then has as many rows as fit its buffer. A row outside it is [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment
-    /// selects nothing. In a map in device memory it counts as the nearest row.
+    /// The table then has as many rows as fit its buffer. A row outside it is
+    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment selects nothing. In a map in
+    /// device memory it counts as the nearest row.
     ///
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};

@@ -1,6 +1,7 @@
 //! Checks of what the host knows, as pure functions over plain numbers.
 //!
-//! An engine calls them before it writes anything. Sums and products have 128 bits, so that no argument overflows them.
+//! An engine calls them before it writes anything. Sums and products have 128 bits, so that no argument
+//! overflows them.
 
 mod host;
 #[cfg(test)]
@@ -112,7 +113,8 @@ pub(crate) struct OutputRows {
     pub(crate) elements: u128,
 }
 
-/// The output rows by the declared bounds, so that they do not depend on numbers in device memory. `name` is that of the pitch.
+/// The output rows by the declared bounds, so that they do not depend on numbers in device memory. `name` is
+/// that of the pitch.
 pub(crate) fn output_rows(
     segments: u64,
     max_k: u64,
@@ -133,8 +135,8 @@ pub(crate) fn output_rows(
     Ok(OutputRows { len: row, pitch, elements })
 }
 
-/// The number of lines of an array of that shape along its middle axis, and how they lie, `element_stride` elements from one to the next. They are
-/// declared to have at most `max_length` keys.
+/// The number of lines of an array of that shape along its middle axis, and how they lie, `element_stride`
+/// elements from one to the next. They are declared to have at most `max_length` keys.
 pub(crate) fn along_axis(
     [outer, length, inner]: [i128; 3],
     element_stride: usize,
@@ -188,7 +190,8 @@ pub(crate) fn whole_rows(
     Ok(OutputRows { len: pitch, pitch, elements: u128::from(segments) * u128::from(pitch) })
 }
 
-/// Checks that no output shares bytes with an input or another output. Each entry is a name, an address and a length in bytes.
+/// Checks that no output shares bytes with an input or another output. Each entry is a name, an address and a
+/// length in bytes.
 pub(crate) fn no_overlap(
     written: &[(BufferName, u64, u64)],
     read: &[(BufferName, u64, u64)],

@@ -6,7 +6,8 @@ use crate::error::{ArgumentName, BufferName, Error};
 use crate::table::TableRows;
 use core::ops::RangeInclusive;
 
-/// The elements of a row of a table, which must be `needed` at least. `names` are those of its buffer and its pitch.
+/// The elements of a row of a table, which must be `needed` at least. `names` are those of its buffer and its
+/// pitch.
 fn row_width(
     buffer: BufferName,
     argument: ArgumentName,

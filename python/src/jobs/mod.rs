@@ -1,8 +1,11 @@
-//! What is built on the selection: sampling, filtering, routing, merging, and sparse and packed rows. `_jobs.py` and `_sparse.py` describe the arguments.
+//! What is built on the selection: sampling, filtering, routing, merging, and sparse and packed rows.
+//! `_jobs.py` and `_sparse.py` describe the arguments.
 
-/// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call `with_workspace` gets one on a GPU, and may run `under` a contract.
+/// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call
+/// `with_workspace` gets one on a GPU, and may run `under` a contract.
 ///
-/// `$call` is evaluated more than once, but only one of its values exists at a time. It may borrow `$state`. The result has the library's error.
+/// `$call` is evaluated more than once, but only one of its values exists at a time. It may borrow `$state`.
+/// The result has the library's error.
 macro_rules! attempt {
     ($framework:expr, $([$state:ident = $begun:expr])? $M:ident => $call:expr $(, $with_workspace:ident $(under $contract:expr)?)?) => {{
         use crate::engine::{Engine, is_capturing, keeping_context};

@@ -17,7 +17,8 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the values, the indices and the offsets. Without a `size` the first two have room for as many items as there can be.
+/// Returns the values, the indices and the offsets. Without a `size` the first two have room for as many
+/// items as there can be.
 #[pyfunction]
 pub(crate) fn topk_packed<'py>(
     adapter: &Object<'py>,
@@ -79,7 +80,8 @@ struct Call {
 impl Call {
     /// # Safety
     ///
-    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The keys and the values are `K`s.
+    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The keys and the
+    /// values are `K`s.
     unsafe fn packing<'a, K: Key, M: Addressed>(&self) -> Packing<'a, 'a, K, M> {
         let Order { direction, nans, by_magnitude, .. } = self.order;
         // SAFETY: the caller's promise, here and below.

@@ -67,7 +67,8 @@ pub(crate) fn route<'py>(
             results: results.each_ref().map(|outcome| outcome.buffer),
             pitch: pitch.unwrap_or(k),
         };
-        // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results overlap nothing.
+        // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results
+        // overlap nothing.
         run!(&framework, M => unsafe { call.routing::<M>() })?;
         Ok([results[0].finish(&framework)?, results[1].finish(&framework)?])
     })

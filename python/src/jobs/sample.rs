@@ -14,7 +14,8 @@ use cluster_topk::{KeyType, Logit};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the tokens; then, as far as they are wanted, their log-probabilities, and the survivors with their probabilities.
+/// Returns the tokens; then, as far as they are wanted, their log-probabilities, and the survivors with their
+/// probabilities.
 #[pyfunction]
 pub(crate) fn sample<'py>(
     adapter: &Object<'py>,

@@ -93,7 +93,8 @@ struct Call {
 impl Call {
     /// # Safety
     ///
-    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The keys are `K`s, and the output holds those or flags.
+    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The keys are `K`s,
+    /// and the output holds those or flags.
     unsafe fn sparsifying<'a, K: Key, M: Addressed>(&self) -> Sparsifying<'a, 'a, K, M> {
         let Order { direction, nans, by_magnitude, .. } = self.order;
         // SAFETY: the caller's promise, here and below.

@@ -33,7 +33,8 @@ pub(super) struct Keys<'py> {
 }
 
 impl<'py> Keys<'py> {
-    /// Takes the options that say where the rows are, and which of their keys count. `k` `may_exceed` their length.
+    /// Takes the options that say where the rows are, and which of their keys count. `k` `may_exceed` their
+    /// length.
     #[inline]
     pub(super) fn of(
         inputs: &mut Inputs<'_, 'py>,
@@ -81,7 +82,8 @@ impl<'py> Keys<'py> {
     }
 }
 
-/// The dimension, counted from the front, and `k`. That `may_exceed` the length of a dimension, if there is one.
+/// The dimension, counted from the front, and `k`. That `may_exceed` the length of a dimension, if there is
+/// one.
 pub(crate) fn checked(shape: &[usize], dim: i128, k: i128, may_exceed: bool) -> PyResult<(usize, usize)> {
     let dims = shape.len().max(1) as i128;
     if !(-dims..dims).contains(&dim) {

@@ -81,7 +81,8 @@ pub(crate) fn plan<'py>(
     })
 }
 
-/// Loads the kernels that this call of `select` would need if `x` had each of the `shapes`: so many rows of such a length.
+/// Loads the kernels that this call of `select` would need if `x` had each of the `shapes`: so many rows of
+/// such a length.
 #[pyfunction]
 pub(crate) fn prepare_select<'py>(
     adapter: &Object<'py>,
@@ -104,7 +105,8 @@ pub(crate) fn prepare_select<'py>(
     })
 }
 
-/// Returns the selecting kernel of each launch that the tuner would try for this call of `select`. The launches of the kernel `to_load` are loaded.
+/// Returns the selecting kernel of each launch that the tuner would try for this call of `select`. The
+/// launches of the kernel `to_load` are loaded.
 #[pyfunction]
 pub(crate) fn candidates<'py>(
     adapter: &Object<'py>,

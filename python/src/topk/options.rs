@@ -140,7 +140,8 @@ impl<'py> Options<'py> {
         Ok(Contract { determinism, tie_break, ordering })
     }
 
-    /// `lengths`, or `ends` beside `starts`, and what says more about them. Ragged rows have taken their options.
+    /// `lengths`, or `ends` beside `starts`, and what says more about them. Ragged rows have taken their
+    /// options.
     fn lengths(&mut self, inputs: &mut Inputs<'_, 'py>, rows: &[usize]) -> PyResult<Option<Lengths>> {
         needs(
             &self.ends,
@@ -170,7 +171,8 @@ impl<'py> Options<'py> {
         }))
     }
 
-    /// Imports the arrays. `rows` is the shape of the rows, which lie along `dim` of an array of this `shape`.
+    /// Imports the arrays. `rows` is the shape of the rows, which lie along `dim` of an array of this
+    /// `shape`.
     pub(super) fn tables(
         &mut self,
         inputs: &mut Inputs<'_, 'py>,

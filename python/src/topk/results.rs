@@ -86,7 +86,8 @@ impl<'py> Outputs<Wanted<'py>> {
         !(self.kth_values.is_no() && self.better_counts.is_no() && self.tie_counts.is_no())
     }
 
-    /// Imports the caller's arrays. Also returns the type of the indices, which these choose unless it is `named`.
+    /// Imports the caller's arrays. Also returns the type of the indices, which these choose unless it is
+    /// `named`.
     #[inline]
     pub(super) fn imported(
         self,

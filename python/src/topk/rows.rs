@@ -11,7 +11,8 @@ use pyo3::PyResult;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Rows {
-    /// Key `j` of row `i` is element `i × pitch + j × stride`. The results are rows, too, whichever dimension was asked for.
+    /// Key `j` of row `i` is element `i × pitch + j × stride`. The results are rows, too, whichever dimension
+    /// was asked for.
     Pitched { count: usize, length: usize, pitch: usize, stride: usize },
     /// Along the middle dimension of `shape`, as the results are.
     Axis { shape: [usize; 3], stride: usize },
@@ -65,7 +66,8 @@ impl Rows {
     }
 }
 
-/// Refuses a row that leaves the `length` of the array. The library knows only the pitch, which for a view may be more.
+/// Refuses a row that leaves the `length` of the array. The library knows only the pitch, which for a view
+/// may be more.
 ///
 /// # Safety
 ///
@@ -86,7 +88,8 @@ pub(super) unsafe fn check_starts(starts: Buffer, lengths: Lengths, length: usiz
     })
 }
 
-/// The number of elements before, along and behind a dimension. An array without dimensions is one row of one.
+/// The number of elements before, along and behind a dimension. An array without dimensions is one row of
+/// one.
 pub(super) fn around(shape: &[usize], dim: usize) -> [usize; 3] {
     let product = |dims: &[usize]| dims.iter().fold(1usize, |count, &length| count.saturating_mul(length));
     shape.get(dim).map_or([1; 3], |&length| [product(&shape[..dim]), length, product(&shape[dim + 1..])])

@@ -40,7 +40,8 @@ pub(super) enum Answer {
 ///
 /// # Safety
 ///
-/// The buffers are those of live arrays of `framework`, and the outputs overlap no other buffer. For the kernels alone they may be any.
+/// The buffers are those of live arrays of `framework`, and the outputs overlap no other buffer. For the
+/// kernels alone they may be any.
 pub(super) unsafe fn run(
     framework: &Framework<'_>,
     selection: &Selection<'_>,
@@ -52,7 +53,8 @@ pub(super) unsafe fn run(
         Engine::Cpu(_) if goal == Goal::Kernels => Ok(Answer::None),
         Engine::Cpu(cpu) => {
             let action = OnCpu(Env::new(cpu.clone()).require_contract(contract).map_err(raised)?, goal);
-            // SAFETY: the caller's promise. As with the frameworks' own functions, the user's other threads leave the arrays alone meanwhile.
+            // SAFETY: the caller's promise. As with the frameworks' own functions, the user's other threads
+            // leave the arrays alone meanwhile.
             py.detach(|| unsafe { selection.apply(action) })
         }
         Engine::Gpu(gpu) => {
@@ -66,9 +68,11 @@ pub(super) unsafe fn run(
             let env = Env::gpu(gpu).require_contract(contract).map_err(raised)?;
             let reach = |goal, buffer: Option<Buffer>| {
                 py.detach(|| {
-                    // SAFETY: a new array, or nothing is accessed. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
+                    // SAFETY: a new array, or nothing is accessed. The framework uses and frees its arrays in
+                    // the order of its current stream, which is the engine's.
                     let workspace = buffer.map(|buffer| unsafe { DeviceMemory::written(buffer) });
-                    // SAFETY: the caller's promise, and the same order. That with other streams is the user's, as for the framework's kernels.
+                    // SAFETY: the caller's promise, and the same order. That with other streams is the
+                    // user's, as for the framework's kernels.
                     keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, goal)) })
                 })
             };
@@ -144,7 +148,8 @@ impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
                 request.tune_within(env, limit).map(|report| Answer::Report(report.into()))
             }
             Goal::Results if is_capturing(env.engine()) => {
-                // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
+                // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph,
+                // as for the framework's kernels.
                 unsafe { request.capture(env) }.map(|()| Answer::None)
             }
             Goal::Results => request.run(env).map(|()| Answer::None),

@@ -36,7 +36,8 @@ pub(super) trait Action<'a, M: Addressed> {
     fn on<K: Key, S: Argument<'a, M>, O>(self, request: Request<'a, 'a, K, M, S, O>) -> Self::Output;
 }
 
-/// Borrows an input in memory `M`, in a function whose caller has promised that it may. The buffer has chosen the type, or the import has checked it.
+/// Borrows an input in memory `M`, in a function whose caller has promised that it may. The buffer has chosen
+/// the type, or the import has checked it.
 macro_rules! read {
     ($buffer:expr, $T:ty) => {
         // SAFETY: see the macro.
@@ -164,7 +165,8 @@ impl Selection<'_> {
         request
     }
 
-    /// Adds what every request takes. A request is hundreds of bytes, so it is moved only for the options that are given.
+    /// Adds what every request takes. A request is hundreds of bytes, so it is moved only for the options
+    /// that are given.
     #[inline(always)]
     unsafe fn with_options<'a, K: Key, M: Addressed, S: Argument<'a, M>, O>(
         &self,

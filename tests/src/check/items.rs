@@ -27,8 +27,8 @@ pub(super) fn named(request: &Request, segment: &Segment, slots: &[Slot]) -> Opt
     }
 }
 
-/// The indices of items that fit, where several look the same: from the expected set where it is pinned, from all that are
-/// good enough where it is not, ascending within a run of equal keys where the order is stable.
+/// The indices of items that fit, where several look the same: from the expected set where it is pinned, from
+/// all that are good enough where it is not, ascending within a run of equal keys where the order is stable.
 pub(super) fn found<'r, K: TestKey>(
     request: &'r Request,
     own: &[K],

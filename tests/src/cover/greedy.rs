@@ -34,8 +34,8 @@ impl Pairs {
     }
 }
 
-/// Covers all pairs greedily: each row starts from the first open pair, then every other factor takes the level that
-/// covers most. Deterministic.
+/// Covers all pairs greedily: each row starts from the first open pair, then every other factor takes the
+/// level that covers most. Deterministic.
 pub fn cover(factors: &impl Factors) -> Cover {
     let levels = factors.levels();
     let offsets: Vec<usize> =

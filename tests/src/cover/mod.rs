@@ -1,8 +1,10 @@
-//! The matrix of the GPU engine, covered pairwise: key type, direction, outputs, form of the segments, stride, form and size
-//! of `k`, fill, length, distribution, number of segments. The cluster backend's matrix has longer segments, and the caps on
-//! its launches and the pair of determinism and tie-break as further factors, so that every cap meets every level of the rest.
+//! The matrix of the GPU engine, covered pairwise: key type, direction, outputs, form of the segments,
+//! stride, form and size of `k`, fill, length, distribution, number of segments. The cluster backend's matrix
+//! has longer segments, and the caps on its launches and the pair of determinism and tie-break as further
+//! factors, so that every cap meets every level of the rest.
 //!
-//! The cover is fixed: it is computed by a greedy rule without chance, and each of its rows seeds its own case.
+//! The cover is fixed: it is computed by a greedy rule without chance, and each of its rows seeds its own
+//! case.
 
 mod build;
 mod greedy;
@@ -52,8 +54,8 @@ impl Shape {
         Self::Windows,
     ];
 
-    /// Whether the size is of one of the many forms that are compiled for few key types, keys with `u32` indices, and a plain
-    /// `k` only.
+    /// Whether the size is of one of the many forms that are compiled for few key types, keys with `u32`
+    /// indices, and a plain `k` only.
     const fn rare(self) -> bool {
         matches!(self, Self::ConstantSize | Self::ImmediateSize | Self::DeferredSize | Self::SequenceOfSizes)
     }
@@ -63,7 +65,8 @@ impl Shape {
     }
 }
 
-/// Forms of `k`. The last four are compiled for few key types, keys with `u32` indices only, and not for rows.
+/// Forms of `k`. The last four are compiled for few key types, keys with `u32` indices only, and not for
+/// rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum KForm {
@@ -126,7 +129,8 @@ pub fn lengths() -> Vec<usize> {
     (0..=33).chain(powers).chain([1500, 3000, 6000, 12_000, MAX_LENGTH - 1, MAX_LENGTH]).collect()
 }
 
-/// Lengths beyond the baseline's: full chunks of every key width and beside them, up to 16 chunks of the narrowest key.
+/// Lengths beyond the baseline's: full chunks of every key width and beside them, up to 16 chunks of the
+/// narrowest key.
 pub const LONG: [usize; 9] = [16_385, 20_000, 32_768, 40_001, 65_536, 100_003, 131_072, 200_000, 262_144];
 
 /// The pairs of determinism and tie-break.

@@ -5,8 +5,9 @@ use cluster_topk::env::Engine;
 use cluster_topk::memory::HostMemory;
 use cluster_topk::prelude::*;
 
-/// Makes the call of a case: `$keys`, `$begins`, `$ends`, `$ks` and `$mask` are buffers with what it holds, the others are outputs. `$then` is what is done with
-/// the request, which must run it. The other buffers are made [beside](super::Neighbour) the keys, and the outputs among them are checked here.
+/// Makes the call of a case: `$keys`, `$begins`, `$ends`, `$ks` and `$mask` are buffers with what it holds,
+/// the others are outputs. `$then` is what is done with the request, which must run it. The other buffers are
+/// made [beside](super::Neighbour) the keys, and the outputs among them are checked here.
 #[macro_export]
 macro_rules! eligible_request {
     ($case:expr, ($keys:expr, $begins:expr, $ends:expr, $ks:expr, $mask:expr), ($keys_out:expr, $indices_out:expr), ($kth:expr, $better:expr, $ties:expr), $request:ident => $then:expr) => {{
@@ -111,8 +112,8 @@ macro_rules! eligible_request {
     }};
 }
 
-/// Keys alone, indices alone and payloads under a mask, with a `k` for each segment: the same items as keys with indices, which [`Case::check`](super::Case::check)
-/// holds against a full sort.
+/// Keys alone, indices alone and payloads under a mask, with a `k` for each segment: the same items as keys
+/// with indices, which [`Case::check`](super::Case::check) holds against a full sort.
 ///
 /// # Panics
 ///

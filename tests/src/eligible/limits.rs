@@ -95,7 +95,8 @@ impl<K: TestKey> Case<K> {
         case
     }
 
-    /// Full rows of adjacent scores with their lengths on the device, unsorted output, and no option that changes which keys are selected.
+    /// Full rows of adjacent scores with their lengths on the device, unsorted output, and no option that
+    /// changes which keys are selected.
     #[must_use]
     pub fn of_full_rows(seed: u64, shape: Shape) -> Self {
         let (Shape { segments, row, k }, rng) = (shape, &mut rng(seed));
@@ -128,7 +129,8 @@ impl<K: TestKey> Case<K> {
         case
     }
 
-    /// The call of a server's indexer: [such rows](Self::of_full_rows) of any length, behind which lie keys that would spoil the answer.
+    /// The call of a server's indexer: [such rows](Self::of_full_rows) of any length, behind which lie keys
+    /// that would spoil the answer.
     #[must_use]
     pub fn of_indexer(seed: u64, shape: Shape) -> Self {
         let (mut case, rng, specials) = (Self::of_full_rows(seed, shape), &mut rng(!seed), specials::<K>());
@@ -147,8 +149,8 @@ impl<K: TestKey> Case<K> {
         Self { states_bound: rng.random_bool(0.8), ..case }
     }
 
-    /// [Such a call](Self::of_indexer) whose rows have about `most` keys together, each with [something](spoil) that misleads a kernel. Behind
-    /// some lie NaNs.
+    /// [Such a call](Self::of_indexer) whose rows have about `most` keys together, each with
+    /// [something](spoil) that misleads a kernel. Behind some lie NaNs.
     #[must_use]
     pub fn of_hard_indexer(seed: u64, shape: Shape, most: usize) -> Self {
         let (mut case, rng) = (Self::of_indexer(seed, shape), &mut rng(seed ^ 1 << 62));

@@ -1,4 +1,5 @@
-//! Requests in which not every key may be selected, or not in its usual order: cases, and the answer by a full sort.
+//! Requests in which not every key may be selected, or not in its usual order: cases, and the answer by a
+//! full sort.
 
 mod buffers;
 mod calls;
@@ -69,8 +70,8 @@ pub struct Case<K> {
     pub tells_ties: bool,
     /// The keys of a pitch, if the segments are rows.
     pub row: usize,
-    /// Whether the call states `row` as the greatest length even if the host could do without: lengths of rows are then deferred, and other
-    /// segments have a `max_length`.
+    /// Whether the call states `row` as the greatest length even if the host could do without: lengths of
+    /// rows are then deferred, and other segments have a `max_length`.
     pub states_bound: bool,
     pub starts: Option<Vec<i64>>,
     /// The row map of the mask.
@@ -118,7 +119,8 @@ impl<K: TestKey> Case<K> {
         Self::with_width(seed, lengths, 4)
     }
 
-    /// The same with up to `width` segments side by side along an axis, and up to `width` + 1 segments of the other forms.
+    /// The same with up to `width` segments side by side along an axis, and up to `width` + 1 segments of the
+    /// other forms.
     #[must_use]
     pub fn with_width(seed: u64, lengths: RangeInclusive<usize>, width: usize) -> Self {
         let rng = &mut rng(seed);
@@ -205,7 +207,8 @@ impl<K: TestKey> Case<K> {
             tells_item_counts: false,
         };
         let ks = (0..pick(rng, &[0, 0, 1, segments])).map(|_| rng.random_range(0..=case.k as u32)).collect();
-        // A pitch lies between rows, or between indices of the first axis. With one of these it may be less than `k`.
+        // A pitch lies between rows, or between indices of the first axis. With one of these it may be less
+        // than `k`.
         let least = if segments == inner { 0 } else { case.k };
         let pitches = [case.k, case.k, case.k + 3, least, least + 1];
         let pitch = pick(rng, &pitches);
@@ -258,7 +261,8 @@ impl<K: TestKey> Case<K> {
         out.iter().all(|&element| element == before)
     }
 
-    /// −1 for NaNs that stand below all other keys, 1 for those above, 0 for keys that stand where they usually do.
+    /// −1 for NaNs that stand below all other keys, 1 for those above, 0 for keys that stand where they
+    /// usually do.
     fn rank(&self, key: K) -> i32 {
         if !K::FLOAT || key.bits() & ((1 << (K::BITS - 1)) - 1) <= infinity::<K>() {
             return 0;
@@ -304,7 +308,8 @@ impl<K: TestKey> Case<K> {
             - self.offset.unwrap_or(0)
     }
 
-    /// Checks the raw indices against the `indices`, which [`check`](Self::check) judges, and the counts of items.
+    /// Checks the raw indices against the `indices`, which [`check`](Self::check) judges, and the counts of
+    /// items.
     ///
     /// # Panics
     ///

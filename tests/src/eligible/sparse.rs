@@ -7,7 +7,8 @@ use cluster_topk::requirement::{Contract, OutputOrdering, TieBreak};
 use rand::RngExt;
 
 impl<K: TestKey> Case<K> {
-    /// Full rows or ragged segments, under a contract that pins the result. Of its options only the `k`s and the order of keys count, and it has no mask.
+    /// Full rows or ragged segments, under a contract that pins the result. Of its options only the `k`s and
+    /// the order of keys count, and it has no mask.
     #[must_use]
     pub fn of_jobs(seed: u64, form: Form, shape: Shape) -> Self {
         let (Shape { segments, row, .. }, rng) = (shape, &mut rng(seed));
@@ -44,7 +45,8 @@ impl<K: TestKey> Case<K> {
         }
     }
 
-    /// The same with a mask: shared or with a row for each segment, thin or dense, and now and then with a row map.
+    /// The same with a mask: shared or with a row for each segment, thin or dense, and now and then with a
+    /// row map.
     #[must_use]
     pub fn masked(self) -> Self {
         let rng = &mut rng(!self.seed);
@@ -77,7 +79,8 @@ impl<K: TestKey> Case<K> {
         items
     }
 
-    /// The bits of rows with one element between them, which holds 9: what `kept` makes of each item, or else of each key what `dropped` does.
+    /// The bits of rows with one element between them, which holds 9: what `kept` makes of each item, or else
+    /// of each key what `dropped` does.
     #[must_use]
     pub fn sparse(&self, kept: fn(u64) -> u64, dropped: fn(u64) -> u64) -> Vec<u64> {
         let rows = (0..self.begins.len()).flat_map(|segment| {
@@ -104,8 +107,8 @@ impl<K: TestKey> Case<K> {
     }
 }
 
-/// Has `$run` run the jobs of such a case with keys of type `$K`: for rows the three of `sparsity`, else the packed one. `$upload` and `$download`
-/// copy buffers, none of which is empty.
+/// Has `$run` run the jobs of such a case with keys of type `$K`: for rows the three of `sparsity`, else the
+/// packed one. `$upload` and `$download` copy buffers, none of which is empty.
 #[macro_export]
 macro_rules! check_sparse_jobs {
     ($K:ty, $case:expr, $engine:expr, $run:expr, $upload:expr, $download:expr) => {{

@@ -8,8 +8,9 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha12Rng;
 
-/// The same request over `keys` keys with its indices mapped somehow, if it writes any: by an offset of any type and of any value that the output holds, by a page table, or
-/// both. Each map, and none, in a quarter of the cases.
+/// The same request over `keys` keys with its indices mapped somehow, if it writes any: by an offset of any
+/// type and of any value that the output holds, by a page table, or both. Each map, and none, in a quarter of
+/// the cases.
 #[must_use]
 pub fn with_mapped_indices(request: Request, keys: usize) -> Request {
     let rng = &mut rng(!request.seed);

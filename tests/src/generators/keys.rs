@@ -13,7 +13,8 @@ pub enum Distribution {
     Bits,
     /// The special values of the type.
     Special,
-    /// Around one boundary key: half of the keys equal it (±0 mixed where it is 0), the rest is above or below.
+    /// Around one boundary key: half of the keys equal it (±0 mixed where it is 0), the rest is above or
+    /// below.
     Boundary,
     /// Ascending.
     Sorted,
@@ -29,12 +30,14 @@ pub enum Distribution {
     FewDistinct,
     /// Mostly one key, a few outliers.
     Outliers,
-    /// Runs of equal keys, some short and some long. A sample of neighbouring keys misjudges how many each value has.
+    /// Runs of equal keys, some short and some long. A sample of neighbouring keys misjudges how many each
+    /// value has.
     Runs,
 }
 
 impl Distribution {
-    /// All of them. Tests choose a distribution and a tie-break by remainders of one seed, and a prime count makes every combination occur.
+    /// All of them. Tests choose a distribution and a tie-break by remainders of one seed, and a prime count
+    /// makes every combination occur.
     pub const ALL: [Self; 11] = [
         Self::Bits,
         Self::Special,
@@ -191,7 +194,8 @@ fn of_score<K: TestKey>(score: f32) -> K {
     })
 }
 
-/// Gives a row of scores something that misleads a sample or a histogram. `best` is the order in which `k` of them are selected.
+/// Gives a row of scores something that misleads a sample or a histogram. `best` is the order in which `k` of
+/// them are selected.
 pub fn spoil<K: TestKey>(rng: &mut ChaCha12Rng, row: &mut [K], k: usize, best: Ordering) {
     if row.is_empty() {
         return;
@@ -199,7 +203,8 @@ pub fn spoil<K: TestKey>(rng: &mut ChaCha12Rng, row: &mut [K], k: usize, best: O
     let (len, sign) = (row.len(), 1u64 << (K::BITS - 1));
     let huge = of_score(best as i8 as f32 * pick(rng, &[1e4, 1e9, 3e38, f32::INFINITY]));
     match rng.random_range(0..8) {
-        // A plateau, above which lie fewer than `k` keys, or a few more. Half of them are the zeros of a ReLU.
+        // A plateau, above which lie fewer than `k` keys, or a few more. Half of them are the zeros of a
+        // ReLU.
         0 | 1 => {
             let (mut sorted, above) = (row.to_vec(), rng.random_range(0..=k + k / 4).min(len - 1));
             let by_rank =

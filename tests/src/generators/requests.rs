@@ -23,11 +23,11 @@ pub struct Case<K> {
 /// What a request is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plane {
-    /// Every output and the common argument forms; every requirement for segments of other forms than rows, and for rows
-    /// [`ROWS_REQUIREMENTS`].
+    /// Every output and the common argument forms; every requirement for segments of other forms than rows,
+    /// and for rows [`ROWS_REQUIREMENTS`].
     Requirements,
-    /// Any form of a rows' size under a plain `k`, and any form of `k` for the other segments; keys and `u32` indices out, under
-    /// [`ARGUMENT_REQUIREMENTS`].
+    /// Any form of a rows' size under a plain `k`, and any form of `k` for the other segments; keys and `u32`
+    /// indices out, under [`ARGUMENT_REQUIREMENTS`].
     Arguments,
 }
 

@@ -5,7 +5,8 @@ use crate::key::TestKey;
 use crate::request::{Bound, Direction, Form, Int, Number, Request, Requirement, Written};
 use rand::RngExt;
 
-/// The case of a seed: up to `max_k` items from each of `count` segments of up to `longest` contiguous keys. `longest` is more than 16.
+/// The case of a seed: up to `max_k` items from each of `count` segments of up to `longest` contiguous keys.
+/// `longest` is more than 16.
 #[must_use]
 pub fn short_segments<K: TestKey>(seed: u64, count: usize, longest: usize, max_k: usize) -> Case<K> {
     let rng = &mut rng(seed);

@@ -1,7 +1,8 @@
 //! Segments whose best keys lie close together or at regular distances.
 //!
-//! Kernels estimate the k-th key from a sample, or from the best key of each thread. With keys in random order the estimate is almost always good.
-//! With these keys it is often wrong, so the paths run that notice this and recover.
+//! Kernels estimate the k-th key from a sample, or from the best key of each thread. With keys in random
+//! order the estimate is almost always good. With these keys it is often wrong, so the paths run that notice
+//! this and recover.
 
 use super::{Case, Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
@@ -50,7 +51,8 @@ fn reorder<K>(rng: &mut ChaCha12Rng, keys: &mut [K]) {
     }
 }
 
-/// Marks `count` of `len` places: one run, or runs with a power of two as their period, so that few threads or blocks get all of them.
+/// Marks `count` of `len` places: one run, or runs with a power of two as their period, so that few threads
+/// or blocks get all of them.
 fn places(rng: &mut ChaCha12Rng, len: usize, count: usize) -> Vec<bool> {
     let run: usize = if rng.random() { len } else { pick(rng, &[1, 2, 4, 16, 32, 128]) };
     let period = run << rng.random_range(1..8);

@@ -110,8 +110,8 @@ macro_rules! stored {
     };
 }
 
-/// The number in the form that is asked for, and then without the form's type: what a call makes of it does not depend on its keys.
-/// `ints` holds the numbers that lie in memory.
+/// The number in the form that is asked for, and then without the form's type: what a call makes of it does
+/// not depend on its keys. `ints` holds the numbers that lie in memory.
 pub(super) fn lower<'a, S: Stored<'a>>(number: &Number, ints: S) -> Lowered<'a, S::Memory> {
     match number {
         Number::Constant(1) => constant::<1>().lower(),
@@ -174,8 +174,8 @@ fn lower_offset<'a, S: Stored<'a>>(number: &Number, ints: S) -> Lowered<'a, S::M
     }
 }
 
-/// Segments by begin and end, both of type `int`. They are the same for every output and requirement, so that they are compiled once for each
-/// type of keys.
+/// Segments by begin and end, both of type `int`. They are the same for every output and requirement, so that
+/// they are compiled once for each type of keys.
 pub(super) fn windows<'a, K: TestKey, S: Stored<'a>>(
     keys: impl Input<'a, Elem = K, Memory = S::Memory>,
     (begins, ends): (S, S),

@@ -20,7 +20,8 @@ pub(crate) trait Spelling {
 /// As data, so that a request is compiled once for all requirements.
 pub(crate) struct Data;
 
-/// By tokens, as users do. What a tuple of them means does not depend on the keys, so this is for one key type.
+/// By tokens, as users do. What a tuple of them means does not depend on the keys, so this is for one key
+/// type.
 pub(crate) struct Tokens;
 
 impl Spelling for Data {

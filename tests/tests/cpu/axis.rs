@@ -1,4 +1,5 @@
-//! Segments along an axis, against a sort of each column. Whole outputs are compared, so elements that a call must not write are checked, too.
+//! Segments along an axis, against a sort of each column. Whole outputs are compared, so elements that a call
+//! must not write are checked, too.
 
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
@@ -59,7 +60,8 @@ fn check_with<V: Payload + PartialEq>(tie_break: TieBreak, case: Case, value: im
     }
 }
 
-/// The numbers of columns are below, at and above the size of a batch. Batches and tasks start in the middle of the last axis.
+/// The numbers of columns are below, at and above the size of a batch. Batches and tasks start in the middle
+/// of the last axis.
 #[test]
 fn columns_of_any_length_and_number() {
     for [outer, inner] in [[40, 2], [9, 8], [7, 15], [3, 16], [5, 17], [3, 40], [2, 300]] {

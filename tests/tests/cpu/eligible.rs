@@ -76,7 +76,8 @@ fn long_segments() {
     }
 }
 
-/// Without items a large `k` takes another method. It finds what the selection does, whose results are judged above, to the sign of a zero.
+/// Without items a large `k` takes another method. It finds what the selection does, whose results are judged
+/// above, to the sign of a zero.
 #[test]
 fn kth_keys_alone() {
     for seed in 0..400 {

@@ -9,8 +9,8 @@ use cluster_topk::{ArgumentName, BufferName, Error, Mask};
 const LIMIT: i128 = i32::MAX as i128;
 const KEYS: [i32; 12] = [3, 1, 4, 1, 5, 9, 2, 6, 5, 3, 5, 8];
 
-/// Asserts that the call is refused with this error and leaves 64 keys and 64 indices alone. A macro, because a closure
-/// would have to be good for any lifetime of its buffers, and a `Segments` made outside is not.
+/// Asserts that the call is refused with this error and leaves 64 keys and 64 indices alone. A macro, because
+/// a closure would have to be good for any lifetime of its buffers, and a `Segments` made outside is not.
 macro_rules! refused {
     (|$k:pat_param, $i:pat_param| $call:expr, $error:expr) => {{
         let (mut keys, mut indices) = ([-77; 64], [77; 64]);

@@ -1,4 +1,5 @@
-//! The errors and corner cases of the options that an indexer needs. `eligible.rs` holds their results against the oracle.
+//! The errors and corner cases of the options that an indexer needs. `eligible.rs` holds their results
+//! against the oracle.
 
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, BufferName, Error, Mask, PageTable, kth_largest};
@@ -54,7 +55,7 @@ fn each_form_of_mask_takes_a_row_map() {
 
 #[test]
 fn rows_with_starts_lie_within_their_pitch_and_buffers() {
-    let (keys, values) = ([8, 1, 2, 0, /**/ 9, 4, 3, 0], [10u8, 11, 12, 13, 14, 15, 16, 17]);
+    let (keys, values) = ([8, 1, 2, 0, /*  */ 9, 4, 3, 0], [10u8, 11, 12, 13, 14, 15, 16, 17]);
     let run = |starts: &[i64], stride: usize, [of_keys, of_values]: [usize; 2]| {
         let (mut best, mut carried) = ([0; 2], [0; 2]);
         let rows =

@@ -1,7 +1,8 @@
-//! Which tuples of tokens are requirements: all 1,111 of up to three tokens, against a rule written down here.
+//! Which tuples of tokens are requirements: all 1,111 of up to three tokens, against a rule written down
+//! here.
 //!
-//! Whether a type implements a trait is asked by method lookup: the method of the bound implementation is found first where
-//! the bound holds, and the one behind another reference where it does not.
+//! Whether a type implements a trait is asked by method lookup: the method of the bound implementation is
+//! found first where the bound holds, and the one behind another reference where it does not.
 
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, Requirements, TieBreak};
@@ -27,8 +28,8 @@ impl<T> Illegal for &Probe<T> {
     }
 }
 
-/// The rule: each axis at most once; determinism and tie-break together or not at all; a concrete tie-break only with
-/// `GpuToGpu`; what is left out takes its default.
+/// The rule: each axis at most once; determinism and tie-break together or not at all; a concrete tie-break
+/// only with `GpuToGpu`; what is left out takes its default.
 fn expected(tokens: &[&str]) -> Option<Contract> {
     let (mut determinism, mut tie_break, mut ordering) = (Vec::new(), Vec::new(), Vec::new());
     for token in tokens {

@@ -1,4 +1,5 @@
-//! The tests that need no GPU and no driver. They are one program, which shares their instances of generic code and is linked once.
+//! The tests that need no GPU and no driver. They are one program, which shares their instances of generic
+//! code and is linked once.
 
 mod axis;
 mod cases;

@@ -1,4 +1,5 @@
-//! The manual's table of options says which methods each job has. `python/tests/test_option_table.py` tries the keywords.
+//! The manual's table of options says which methods each job has. `python/tests/test_option_table.py` tries
+//! the keywords.
 
 use cluster_topk::Direction::Largest;
 use cluster_topk::merging::{Accumulator, Lists, merge};

@@ -63,7 +63,8 @@ fn keys_have_a_pitch_of_their_own() {
     }
 }
 
-/// With a pitch of 1 the output along an axis is the same as that of rows. The elements of a segment with `k` = 0 keep what they held.
+/// With a pitch of 1 the output along an axis is the same as that of rows. The elements of a segment with `k`
+/// = 0 keep what they held.
 #[test]
 fn at_most_one_item_along_an_axis() {
     const INNER: usize = 3;

@@ -7,7 +7,8 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::runner::cpu::CpuRunner;
 
 const CASES: u64 = 10_000;
-/// Every so many cases one has a length log-uniform to 2^20; the others stay short, or the oracle would sort for hours.
+/// Every so many cases one has a length log-uniform to 2^20; the others stay short, or the oracle would sort
+/// for hours.
 const LONG_EVERY: u64 = 20;
 
 fn agree<K: TestKey>() {
@@ -21,7 +22,8 @@ fn agree<K: TestKey>() {
     }
 }
 
-/// Batches of short segments, which are searched 16 at a time, with sizes on both sides of each limit of that method.
+/// Batches of short segments, which are searched 16 at a time, with sizes on both sides of each limit of that
+/// method.
 fn short_segments_agree<K: TestKey>() {
     let runner = CpuRunner::default();
     for seed in 0..1260 {

@@ -49,7 +49,7 @@ fn slots() {
 #[test]
 fn parameters_in_buffers() {
     use cluster_topk::sampling::{Draw, Parameter, sample};
-    let (logits, mut tokens) = ([0.0f32, 1.0, /**/ 1.0, 0.0], [0; 2]);
+    let (logits, mut tokens) = ([0.0f32, 1.0, /*  */ 1.0, 0.0], [0; 2]);
     let draw = Draw { seed: Parameter::rows(&[1, 2]), position: 0 };
     let sampling = sample(cluster_topk::Segments::rows(&logits, 2, 2), 2, draw, &mut tokens);
     sampling.temperature(Parameter::shared(&[0.0])).run(&cluster_topk::Env::cpu()).unwrap();

@@ -1,4 +1,5 @@
-//! Sharded calls on the CPU engine, a thread for each rank: the oracle judges the answer for the whole segments, which every rank must have.
+//! Sharded calls on the CPU engine, a thread for each rank: the oracle judges the answer for the whole
+//! segments, which every rank must have.
 
 use cluster_topk::env::Cpu;
 use cluster_topk::memory::HostMemory;
@@ -203,7 +204,8 @@ macro_rules! ranks_agree {
 }
 each_key_type!(ranks_agree);
 
-/// Rows of which each rank selects a large part, so that samples save much: under every contract, with few distinct keys and with many.
+/// Rows of which each rank selects a large part, so that samples save much: under every contract, with few
+/// distinct keys and with many.
 fn samples_agree<K: TestKey>() {
     let requirements: Vec<Requirement> = Requirement::spellings().collect();
     for seed in (0..120).map(|i| 2 * i) {

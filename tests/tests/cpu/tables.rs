@@ -1,4 +1,5 @@
-//! Masks and page tables in buffers for more segments than a call has, and indices that the output cannot hold.
+//! Masks and page tables in buffers for more segments than a call has, and indices that the output cannot
+//! hold.
 
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error, Mask, PageTable};

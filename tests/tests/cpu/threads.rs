@@ -56,7 +56,8 @@ fn long_segments_with_a_stride() {
     }
 }
 
-/// A call with 8 MiB of keys prefetches the next segments, which may be empty, lie before the current one, or start beyond the buffer.
+/// A call with 8 MiB of keys prefetches the next segments, which may be empty, lie before the current one, or
+/// start beyond the buffer.
 #[test]
 fn large_calls_of_every_form() {
     const KEYS: usize = 3 << 19;

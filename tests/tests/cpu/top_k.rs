@@ -89,7 +89,8 @@ impl Inserted {
         items
     }
 
-    /// Runs `kernel` on these items in `shape`; it gets the output, of two words for each item. Returns what it has written.
+    /// Runs `kernel` on these items in `shape`; it gets the output, of two words for each item. Returns what
+    /// it has written.
     fn run(
         &self,
         shape: Launch,

@@ -66,7 +66,8 @@ fn longest(device: &'static Device) -> Outcome {
     Ok(())
 }
 
-/// Rows of which one key each stands out, at a place that differs from that of the row 2^32 elements or bytes before it.
+/// Rows of which one key each stands out, at a place that differs from that of the row 2^32 elements or bytes
+/// before it.
 fn many<K: LongKey>(device: &'static Device, rows: usize, len: usize, [usual, planted]: [K; 2]) -> Outcome {
     has_room(device, rows * len * size_of::<K>())?;
     // A pattern of a prime number of rows: 2^32 elements or bytes are never a multiple of it.

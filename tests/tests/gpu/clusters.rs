@@ -1,5 +1,5 @@
-//! The cluster backend at every width: which kernel runs how wide, what a plan says, short segments at every start, long ones
-//! in few stages. That sets are the same every time is in `sets`.
+//! The cluster backend at every width: which kernel runs how wide, what a plan says, short segments at every
+//! start, long ones in few stages. That sets are the same every time is in `sets`.
 
 use super::device::Device;
 use super::harness::{Outcome, Tests};
@@ -86,7 +86,8 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
     Ok(())
 }
 
-/// Segments shorter than two lines, at every distance from a line: with and without chunks, edges and tails alone.
+/// Segments shorter than two lines, at every distance from a line: with and without chunks, edges and tails
+/// alone.
 fn short_segments(device: &'static Device) -> Outcome {
     device.has_clusters()?;
     fn of<K: TestKey>(device: &Device) {
@@ -120,7 +121,8 @@ fn short_segments(device: &'static Device) -> Outcome {
     Ok(())
 }
 
-/// One launch over segments of every kind: a width that is planned for the longest meets none, few and many chunks.
+/// One launch over segments of every kind: a width that is planned for the longest meets none, few and many
+/// chunks.
 fn mixed_lengths(device: &'static Device) -> Outcome {
     device.has_clusters()?;
     let chunk = CHUNK / size_of::<f32>();
@@ -169,7 +171,8 @@ fn many_segments(device: &'static Device) -> Outcome {
     Ok(())
 }
 
-/// `k` cuts through keys that tie, some in each block, so that each block in turn is the one that the cut falls in.
+/// `k` cuts through keys that tie, some in each block, so that each block in turn is the one that the cut
+/// falls in.
 fn ties_across_blocks<K: TestKey>(device: &Device) {
     let len = 16 * CHUNK / size_of::<K>() + 3;
     let rng = &mut rng(size_of::<K>() as u64);

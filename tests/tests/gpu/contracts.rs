@@ -1,4 +1,5 @@
-//! Every requirement where ties and orders matter, by a warp, a block and a wide block per segment; by clusters in `order`.
+//! Every requirement where ties and orders matter, by a warp, a block and a wide block per segment; by
+//! clusters in `order`.
 
 use super::device::Device;
 use super::harness::Tests;
@@ -49,8 +50,8 @@ fn worked_example(device: &'static Device) {
     }
 }
 
-/// Rows of one length under each of some requirements: a set that must be the same every time is the one by index, and what is pinned
-/// altogether is, bit by bit, what the CPU engine gives.
+/// Rows of one length under each of some requirements: a set that must be the same every time is the one by
+/// index, and what is pinned altogether is, bit by bit, what the CPU engine gives.
 pub(crate) fn rows<K: TestKey>(
     device: &Device,
     seed: u64,
@@ -65,7 +66,8 @@ pub(crate) fn rows<K: TestKey>(
     let expected =
         |tie| keys.chunks(len).map(|row| sorted(selected(row, k, direction, tie))).collect::<Vec<_>>();
     let (smaller, larger) = (expected(Tie::Smaller), expected(Tie::Larger));
-    // The library leaves the sorting of many items to other backends. Without a workspace the baseline does it.
+    // The library leaves the sorting of many items to other backends. Without a workspace the baseline does
+    // it.
     let baseline = (len <= MAX_LENGTH && k > 4096).then(|| device.runner.on_baseline());
     let runners = || std::iter::once(&device.runner).chain(&baseline);
     for (requirement, runner) in

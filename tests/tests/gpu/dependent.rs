@@ -1,4 +1,5 @@
-//! Programmatic dependent launch: a kernel may start before the one in front of it ends, and must not read what that one has yet to write.
+//! Programmatic dependent launch: a kernel may start before the one in front of it ends, and must not read
+//! what that one has yet to write.
 
 use super::device::Device;
 use super::graphs::{begin, end};

@@ -46,7 +46,8 @@ struct Form {
 }
 
 impl Form {
-    /// Compares the indices of `k` of each of the `rows` with those of a sort, and returns the name of the selecting kernel.
+    /// Compares the indices of `k` of each of the `rows` with those of a sort, and returns the name of the
+    /// selecting kernel.
     fn check<K: Key + DeviceRepr>(
         self,
         gpu: &Gpu,

@@ -20,7 +20,8 @@ pub(crate) const SERVED: Requirement = Requirement::of(Pair::NotGuaranteed, Orde
 pub(crate) struct Device {
     /// Runs requests on a stream of its own, in a context that tracks no events.
     pub(crate) runner: GpuRunner,
-    /// Runners that force the grid backend, that run what older GPUs do, and that force the cluster backend where there are clusters.
+    /// Runners that force the grid backend, that run what older GPUs do, and that force the cluster backend
+    /// where there are clusters.
     forced: Vec<GpuRunner>,
 }
 
@@ -64,7 +65,8 @@ impl Device {
             runner,
         };
         if device.has_clusters().is_ok() {
-            // As it comes; and with every chunk on a block of its own as far as there are blocks, one stage each, and dependent launches.
+            // As it comes; and with every chunk on a block of its own as far as there are blocks, one stage
+            // each, and dependent launches.
             let spread = ClusterCaps {
                 single_block_max_seg_size: 0,
                 max_resident_chunks: Some(1),
@@ -78,8 +80,9 @@ impl Device {
         Ok(device)
     }
 
-    /// Runs a request under [`SERVED`] and checks the answer, which it returns; before that on each of the runners that
-    /// force a backend, and, where a block holds a segment, on the baseline, under other requirements that follow from the request.
+    /// Runs a request under [`SERVED`] and checks the answer, which it returns; before that on each of the
+    /// runners that force a backend, and, where a block holds a segment, on the baseline, under other
+    /// requirements that follow from the request.
     #[track_caller]
     pub(crate) fn run<K: TestKey>(&self, request: &Request, keys: &[K]) -> Answer<K> {
         assert_eq!(request.requirement, SERVED);

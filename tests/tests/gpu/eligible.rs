@@ -126,7 +126,8 @@ fn keys_are_filled_without_indices(device: &'static Device) {
     assert_eq!([best, indices].map(|out| device.stream().clone_dtoh(&out).unwrap()), [[7, 7, 5], [5; 3]]);
 }
 
-/// The work depends on the number of items and not on `k`. On the emulated driver, a loop up to this `k` would take hours.
+/// The work depends on the number of items and not on `k`. On the emulated driver, a loop up to this `k`
+/// would take hours.
 fn the_largest_k(device: &'static Device) {
     let stream = device.stream();
     let env = Env::gpu(device.runner.gpu().clone()).require((GpuToGpu, PreferSmallerIndex, StableSorted));
@@ -143,10 +144,10 @@ fn as_many_buffers_as_there_can_be() {
     let stream = CudaContext::new(0).expect("there is a device").new_stream().expect("a stream can be made");
     let env = Env::gpu(Gpu::on(stream.clone()).expect("the device is supported"));
     let copied = |numbers: &[u32]| stream.clone_htod(numbers).expect("the GPU has room");
-    let keys = copied(&[3, 1, 4, 1, /**/ 5, 9, 2, 6]);
+    let keys = copied(&[3, 1, 4, 1, /*  */ 5, 9, 2, 6]);
     let (begins, ends, ks) = (copied(&[0, 4]), copied(&[4, 8]), copied(&[2, 1]));
     let (mask, offsets) = (copied(&[0b0111, 0b1101, 0, 0]), copied(&[1, 0]));
-    let pages = copied(&[5, 6, 7, /**/ 8, 9, 10, /**/ 0, 0, 0]);
+    let pages = copied(&[5, 6, 7, /*  */ 8, 9, 10, /*  */ 0, 0, 0]);
     let [mut best, mut slots] = [(); 2].map(|()| copied(&[0; 6]));
     let [mut kth, mut better, mut ties] = [(); 3].map(|()| copied(&[0; 2]));
     macro_rules! request {
@@ -171,7 +172,8 @@ fn as_many_buffers_as_there_can_be() {
     assert_eq!(found, expected);
 }
 
-/// So many keys that eligible ones are counted by a launch of its own, and so many items that several blocks look for the k-th.
+/// So many keys that eligible ones are counted by a launch of its own, and so many items that several blocks
+/// look for the k-th.
 fn a_long_masked_segment(device: &'static Device) {
     const KEYS: usize = 140_001;
     const K: usize = 5000;

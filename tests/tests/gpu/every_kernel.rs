@@ -1,4 +1,5 @@
-//! Every plain kernel that selects or sorts, once for each width of keys, on few enough keys that the emulated driver runs them in seconds.
+//! Every plain kernel that selects or sorts, once for each width of keys, on few enough keys that the
+//! emulated driver runs them in seconds.
 
 use super::device::{Device, SERVED};
 use super::harness::{Outcome, Tests};
@@ -116,7 +117,8 @@ fn of<K: TestKey>(device: &Device) {
     }
 }
 
-/// The kernels that find and count k-th keys have two forms, for short segments and for long ones. Other tests run the short ones.
+/// The kernels that find and count k-th keys have two forms, for short segments and for long ones. Other
+/// tests run the short ones.
 fn kth_of_a_long_segment(device: &Device) {
     let keys: Vec<u32> = (0..5000u32).map(|i| i.wrapping_mul(0x9E37_79B9) >> 22).collect();
     let (mut kth, mut better, mut ties) = ([0], [0], [0]);

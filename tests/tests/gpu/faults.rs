@@ -1,4 +1,5 @@
-//! Faulty kernels, one for each tool of compute-sanitizer: a tool that does not report its own proves nothing by silence.
+//! Faulty kernels, one for each tool of compute-sanitizer: a tool that does not report its own proves nothing
+//! by silence.
 
 use cluster_topk::cudarc::driver::{CudaContext, DriverError, result};
 use core::ffi::c_void;
@@ -113,7 +114,8 @@ fn faulty(name: &str) -> Result<(), DriverError> {
     // SAFETY: a context is current. That nothing is initialised is the point of `uninit`.
     let mut words = unsafe { result::malloc_sync(64 * 4) }?;
     let mut arguments = [(&raw mut words).cast::<c_void>()];
-    // SAFETY: the argument is what the kernels expect. `oob` writes into the same page, where no other buffer lies.
+    // SAFETY: the argument is what the kernels expect. `oob` writes into the same page, where no other buffer
+    // lies.
     unsafe { result::launch_kernel(kernel, (1, 1, 1), (64, 1, 1), 0, stream.cu_stream(), &mut arguments) }?;
     stream.synchronize()
 }

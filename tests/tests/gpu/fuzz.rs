@@ -1,4 +1,5 @@
-//! The fuzzer: random calls of every kind against their oracles, as several GPUs would plan them. A failure is shrunk, and names its seed.
+//! The fuzzer: random calls of every kind against their oracles, as several GPUs would plan them. A failure
+//! is shrunk, and names its seed.
 //!
 //! `cargo xtask fuzz` runs any seeds, through `CLUSTER_TOPK_SEEDS=FIRST..END`.
 
@@ -36,7 +37,8 @@ pub(crate) fn add(tests: &mut Tests) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of, first..first + 28);
         tests.add_on_emulated(&format!("fuzz::on_{name}"), &[("EMULATED_GPU", name)], test);
     }
-    // With and without clusters, each with much and with little shared memory. `cargo xtask fuzz` gives each the same seeds.
+    // With and without clusters, each with much and with little shared memory. `cargo xtask fuzz` gives each
+    // the same seeds.
     for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_indexer, first..first + 4);
         tests.add_on_emulated(&format!("fuzz::indexer_on_{name}"), &[("EMULATED_GPU", name)], test);
@@ -101,7 +103,8 @@ struct Recipe {
     by_magnitude: bool,
 }
 
-/// A power of two of at most `most`, or its neighbour: kernels and methods change there. Now and then any number.
+/// A power of two of at most `most`, or its neighbour: kernels and methods change there. Now and then any
+/// number.
 fn threshold(rng: &mut ChaCha12Rng, most: usize) -> usize {
     let power = 1 << rng.random_range(0..=most.ilog2());
     let any = log_uniform(rng, most);
@@ -264,7 +267,8 @@ impl Recipe {
             sparse::jobs::<K>(&gpu, self.seed, self.shape);
         } else if let Job::Arguments = self.job {
             let mut case = case::<K>(self.seed, self.shape.row);
-            // If only the type of the lengths gives the pitch, a GPU refuses rows that begin behind the keys. It cannot see that they are empty.
+            // If only the type of the lengths gives the pitch, a GPU refuses rows that begin behind the keys.
+            // It cannot see that they are empty.
             if let Form::Rows { count, size, pitch: None } = &case.request.form
                 && let Number::Deferred(.., Bound::None) | Number::Sequence(.., Bound::None) = size
             {

@@ -45,7 +45,8 @@ pub(crate) fn add(tests: &mut Tests) {
     });
     tests.add_skippable("graphs::replay_of_sorted_calls_on_clusters", |device| {
         device.has_clusters()?;
-        // Sorted by the kernel that selects, by a second one, and by one that holds more than its shared memory.
+        // Sorted by the kernel that selects, by a second one, and by one that holds more than its shared
+        // memory.
         for (count, length) in [(40, 1000), (20, 4000), (3, 20_000), (2, 100_000)] {
             replayed_sorted(device, count, length, 4);
         }
@@ -135,7 +136,8 @@ impl Batch {
         match how {
             How::Prepare => request.prepare(env),
             How::Run => request.run(env),
-            // SAFETY: the tests keep engine and buffers until the last launch has been waited for, all on one stream.
+            // SAFETY: the tests keep engine and buffers until the last launch has been waited for, all on one
+            // stream.
             How::Capture => unsafe { request.capture(env) },
         }
     }

@@ -1,4 +1,5 @@
-//! Keys that are hard for a kernel: the answer is right, and costs little more than for random keys, as the emulated driver counts it.
+//! Keys that are hard for a kernel: the answer is right, and costs little more than for random keys, as the
+//! emulated driver counts it.
 
 use super::device::Device;
 use super::harness::Tests;
@@ -84,7 +85,8 @@ fn key(name: &str, index: usize, len: usize, random: f32) -> f32 {
         "in one thread" if index % 256 == 7 => random + 9.0,
         "low samples" if index % (len / 64) < 8 => random - 9.0,
         "high samples" if index % (len / 64) < 8 => random + 9.0,
-        // Of every 16 lines the one that `stages::bound::sample` takes, so that too few keys are within the bound.
+        // Of every 16 lines the one that `stages::bound::sample` takes, so that too few keys are within the
+        // bound.
         "sampled lines" if index / 32 % 16 == (index / 512 + 1) * 0x9e37_79b9 / (1 << 28) % 16 => {
             random + 9.0
         }

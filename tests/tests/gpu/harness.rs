@@ -88,7 +88,8 @@ fn is_apart() -> bool {
     std::env::var_os(APART).is_some()
 }
 
-/// Runs a test in a process of its own. The emulated driver keeps one core busy, and so several tests run side by side.
+/// Runs a test in a process of its own. The emulated driver keeps one core busy, and so several tests run
+/// side by side.
 fn run_apart(name: &str, settings: &[(&str, &str)]) -> Result<Completion, Failed> {
     let output = emulated::command()?
         .args(["--exact", name])

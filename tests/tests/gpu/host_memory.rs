@@ -55,7 +55,8 @@ fn prepared() {
     assert_eq!(given, Ok(()));
 }
 
-/// The answer needs no kernel, not even for the cluster backend, whose plan does. Errors are those of the call.
+/// The answer needs no kernel, not even for the cluster backend, whose plan does. Errors are those of the
+/// call.
 fn workspace() {
     let gpu = new_engine();
     let env = Env::new(BestAvailable::with(Ok(gpu.clone()))).backend(BackendOverride::ForceCluster);

@@ -14,7 +14,8 @@ use std::ops::Range;
 use std::{env, fs};
 
 const CHANGING: &str = "CLUSTER_TOPK_KEYS_CHANGE";
-/// One instance of each kernel: how many of its barriers, fences and scopes cannot be missed, of how many that the calls reach.
+/// One instance of each kernel: how many of its barriers, fences and scopes cannot be missed, of how many
+/// that the calls reach.
 const MUTATIONS: &str = include_str!("../../mutations.txt");
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -73,7 +74,8 @@ fn barriers(file: &str) {
     assert!(found == MUTATIONS, "{file} has the lines of the PTX:\n{found}");
 }
 
-/// No answer is right then. But each kernel must end, stay within its buffers, and write only to the output rows.
+/// No answer is right then. But each kernel must end, stay within its buffers, and write only to the output
+/// rows.
 fn keys_change() {
     let gpu = Device::get().unwrap().runner.gpu();
     // More items than a block has room for: it counts them, and then reads all keys again to write them.
@@ -94,7 +96,8 @@ pub(crate) fn are_changing() -> bool {
     env::var_os(CHANGING).is_some()
 }
 
-/// Returns `buffer`. In that test it changes from now on: to other keys, to a few other keys, and to its first key throughout.
+/// Returns `buffer`. In that test it changes from now on: to other keys, to a few other keys, and to its
+/// first key throughout.
 pub(crate) fn changing<K: DeviceRepr + Copy>(buffer: CudaSlice<K>) -> CudaSlice<K> {
     if !are_changing() {
         return buffer;

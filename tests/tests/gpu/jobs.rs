@@ -1,4 +1,5 @@
-//! Sampling, routing from logits and merging on a GPU: against their references, and bit for bit against the CPU engine.
+//! Sampling, routing from logits and merging on a GPU: against their references, and bit for bit against the
+//! CPU engine.
 
 use super::harness::Tests;
 use super::hostile::changing;
@@ -190,7 +191,8 @@ fn draws_from_scattered_rows(gpu: &Gpu) {
     let sampling = sampling!(&logits, &starts, &words, &map, &seeds, &positions, found);
     let mut workspace = workspace(gpu, sampling.workspace_bytes(&env));
     sampling.prepare(&env).unwrap();
-    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
     let graph = captured(gpu, || unsafe { sampling.workspace(&mut workspace).capture(&env) }.unwrap());
     graph.launch().unwrap();
     assert_eq!((download(gpu, &found.0), download(gpu, &found.1)), out);
@@ -279,7 +281,8 @@ fn draws_in_a_graph(gpu: &Gpu) {
     sampling!().prepare(&env).unwrap();
     let graph = captured(gpu, || {
         assert_eq!(sampling!().workspace(&mut workspace).run(&env), Err(Error::Capturing));
-        // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+        // SAFETY: everything lives until the graph has been launched and waited for, and only this stream
+        // uses it.
         unsafe { sampling!().workspace(&mut workspace).capture(&env) }.unwrap();
     });
     for step in 0..4 {
@@ -304,7 +307,8 @@ fn filters(gpu: &Gpu) {
     // A `k` that the threads' best logits bound, and others; one tile, and several.
     let shapes = [(4, 40, 40), (4, 1500, 50), (3, 9000, 1023), (3, 5000, 5000), (2, 5, 0)];
     (0..20).for_each(|seed| filter(gpu, seed, shapes[seed as usize % 5]));
-    // Top-p ends among the ties of the k-th; top-k among logits that are too low to have a weight; exactly `k` logits are within the bound.
+    // Top-p ends among the ties of the k-th; top-k among logits that are too low to have a weight; exactly
+    // `k` logits are within the bound.
     let mut case = sampling::Case { ks: vec![300, 300, 300, 4], ..all_filters(4, 4200) };
     (case.top_ps, case.temperatures[2]) = (vec![0.95, 1.0, 1.0, 1.0], 1e-3);
     case.logits[3 * 4201..][..4].fill(9.0);
@@ -386,12 +390,13 @@ fn filters_with_a_row_map(gpu: &Gpu) {
 /// With starts and a stride, too.
 fn filters_in_a_graph(gpu: &Gpu) {
     let (env, gone) = (env(gpu), f32::NEG_INFINITY);
-    let logits = upload(gpu, &[9.0f32, 9.0, 1.0, 9.0, 2.0, 9.0, /**/ 3.0, 9.0, 3.0, 9.0, 9.0]);
+    let logits = upload(gpu, &[9.0f32, 9.0, 1.0, 9.0, 2.0, 9.0, /*  */ 3.0, 9.0, 3.0, 9.0, 9.0]);
     let (starts, mut k, mut out) = (upload(gpu, &[1, 0]), upload(gpu, &[0]), upload(gpu, &[7.0; 4]));
     let rows = Segments::rows(&logits, 2, 2).pitch(6).starts(&starts).element_stride(2);
     let filtering = filter_logits(rows, Deferred::new(&k).bounds(0..=2), &mut out);
     filtering.prepare(&env).unwrap();
-    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
     let graph = captured(gpu, || unsafe { filtering.capture(&env) }.unwrap());
     for (now, expected) in [(1, [gone, 2.0, 3.0, gone]), (0, [gone; 4]), (-1, [1.0, 2.0, 3.0, 3.0])] {
         gpu.stream().memcpy_htod(&[now], &mut k).unwrap();
@@ -401,7 +406,8 @@ fn filters_in_a_graph(gpu: &Gpu) {
 }
 
 fn routes_with_flags_and_a_pitch(gpu: &Gpu) {
-    // More tokens than a part of the CPU engine has. The best experts of a token are its number and the next, modulo 8.
+    // More tokens than a part of the CPU engine has. The best experts of a token are its number and the next,
+    // modulo 8.
     let (tokens, router) = (70, GroupedRouter { experts: 8, groups: 1, best_groups: 1, k: 2 });
     let scores = Vec::from_iter((0..tokens * 8).map(|at| (8 - (at + 800 - at / 8) % 8) as f32));
     let flags = Vec::from_iter((0..tokens).map(|token| [0u8, 1, 0, 0, 128][token % 5]));
@@ -585,7 +591,7 @@ fn with_empty_places(gpu: &Gpu, seed: u64) {
 
 fn merges_by_magnitude(gpu: &Gpu) {
     let env = env(gpu);
-    let keys = upload(gpu, &[1.0f32, -9.0, /**/ 3.0, -3.0]);
+    let keys = upload(gpu, &[1.0f32, -9.0, /*  */ 3.0, -3.0]);
     let ids = upload(gpu, &[10i64, 11, 12, 13]);
     let expected = (vec![-9.0, 3.0, -3.0, 1.0, 0.0], vec![11, 12, 13, 10, -1]);
     let mut best = (upload(gpu, &[7.0; 5]), upload(gpu, &[7; 5]));
@@ -617,7 +623,8 @@ fn merges_in_a_graph(gpu: &Gpu) {
     adding.prepare(&env).unwrap();
     assert!(matches!(adding.run(&env), Err(Error::WorkspaceMissing { .. })));
     let adding = accumulator.add(Segments::rows(&chunk, 1, 2)).ids(&ids).workspace(&mut workspace);
-    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
     let graph = captured(gpu, || unsafe { adding.capture(&env) }.unwrap());
     for (new, new_ids, expected) in [([0.5, 0.2], [10, 11], [11, 10, -1]), ([0.5, 0.1], [3, 4], [4, 11, 10])]
     {

@@ -1,4 +1,5 @@
-//! Calls that together reach every kernel that selects or sorts, each on few enough keys for the emulated driver.
+//! Calls that together reach every kernel that selects or sorts, each on few enough keys for the emulated
+//! driver.
 
 use cluster_topk::Gpu;
 use cluster_topk::gpu::{ClusterCaps, Streaming};

@@ -45,8 +45,8 @@ fn of_every_key(device: &Device, len: usize, caps: &[ClusterCaps], all: bool) ->
     Ok(())
 }
 
-/// Keys of any bits in any order, in both sorted ones, so that some block holds all selected items or all that is near the k-th, and few
-/// distinct ones.
+/// Keys of any bits in any order, in both sorted ones, so that some block holds all selected items or all
+/// that is near the k-th, and few distinct ones.
 fn arrangements<K: TestKey>(len: usize) -> [(&'static str, Vec<K>); 4] {
     let any: Vec<K> = keys(&mut rng(3), Distribution::Bits, len);
     let mut ascending = any.clone();

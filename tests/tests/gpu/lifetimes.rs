@@ -1,5 +1,5 @@
-//! Who may free or overwrite a buffer, and when: each test keeps the engine's stream busy in front of the call, so that what does not
-//! wait for the call comes too early.
+//! Who may free or overwrite a buffer, and when: each test keeps the engine's stream busy in front of the
+//! call, so that what does not wait for the call comes too early.
 
 use super::emulated;
 use super::harness::Tests;
@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// Long against everything that a test does on the host.
 const BUSY: Duration = Duration::from_millis(200);
-/// Keys of the segment: several MiB, so that a freed buffer's memory is the next one's. The emulated driver has no need of that.
+/// Keys of the segment: several MiB, so that a freed buffer's memory is the next one's. The emulated driver
+/// has no need of that.
 fn length() -> usize {
     if emulated::is_used() { 1 << 14 } else { 1 << 21 }
 }
@@ -97,7 +98,8 @@ fn two_readers(drops: bool) {
     drop(next);
 }
 
-/// cudarc keeps one event for the last reader. A call is another reader, and the first one is still waited for.
+/// cudarc keeps one event for the last reader. A call is another reader, and the first one is still waited
+/// for.
 fn read_before_the_call() {
     let context = context();
     let [home, other] = [0; 2].map(|_| stream(&context));
@@ -244,8 +246,8 @@ fn per_thread() {
     assert!(given.is_err(), "nobody knows which stream frees the keys");
 }
 
-/// The CPU engine serves what does not fit the device's memory. The copies to the device must have ended when the call returns, since host buffers are
-/// the caller's again.
+/// The CPU engine serves what does not fit the device's memory. The copies to the device must have ended when
+/// the call returns, since host buffers are the caller's again.
 fn staged() {
     const ROWS: usize = 1 << 8;
     const ROW: usize = 1 << 13;
@@ -277,8 +279,8 @@ fn staged() {
     }
 }
 
-/// The keys' last writer belongs to a graph, so that cudarc cannot wait for it, and only notes that in the context. With the capture still
-/// under way, whoever waits becomes part of it.
+/// The keys' last writer belongs to a graph, so that cudarc cannot wait for it, and only notes that in the
+/// context. With the capture still under way, whoever waits becomes part of it.
 fn written_in_a_graph(has_ended: bool) {
     let context = context();
     let [home, other, captured] = [0; 3].map(|_| stream(&context));

@@ -1,4 +1,5 @@
-//! Long segments, up to 2^31 − 1 keys: what does not fit shared memory, in every shape of launch; and how far each number goes.
+//! Long segments, up to 2^31 − 1 keys: what does not fit shared memory, in every shape of launch; and how far
+//! each number goes.
 //!
 //! Keys are made on the device, or repeat a pattern of the host's, so that ties lie in every block.
 
@@ -71,8 +72,8 @@ pub(crate) fn filled<K: LongKey>(stream: &Arc<CudaStream>, pattern: &[K], len: u
 /// Every chunk through the stages, where there are more than stages.
 pub(crate) const STREAMED: ClusterCaps = ClusterCaps { streaming: Streaming::Always, ..ClusterCaps::NONE };
 
-/// Segments of so many Mi of keys, against the host, under every pair in both directions; loaded as the plan decides, and through
-/// the stages.
+/// Segments of so many Mi of keys, against the host, under every pair in both directions; loaded as the plan
+/// decides, and through the stages.
 fn millions<K: LongKey>(device: &'static Device, sizes: &[usize]) -> Outcome {
     device.has_clusters()?;
     for &mi in sizes {
@@ -120,8 +121,8 @@ fn every_width(device: &'static Device) -> Outcome {
     Ok(())
 }
 
-/// Starts within a line and at its ends, with most of the segment passing through the stages: once, where those bound the k-th key,
-/// and in every pass where k is too large for that.
+/// Starts within a line and at its ends, with most of the segment passing through the stages: once, where
+/// those bound the k-th key, and in every pass where k is too large for that.
 fn every_start(device: &'static Device) -> Outcome {
     device.has_clusters()?;
     fn of<K: LongKey>(device: &Device) {
@@ -167,7 +168,8 @@ fn keys_apart(device: &'static Device) -> Outcome {
     Ok(())
 }
 
-/// Eight blocks of 48 KiB, whose width the kernel carries: `len` keys and a few of each width, resident or not.
+/// Eight blocks of 48 KiB, whose width the kernel carries: `len` keys and a few of each width, resident or
+/// not.
 fn portable(device: &'static Device, len: usize, pairs: &[Pair]) -> Outcome {
     device.has_clusters()?;
     fn of<K: LongKey>(device: &Device, len: usize, pairs: &[Pair], kernel: &str) {
@@ -196,8 +198,8 @@ fn portable(device: &'static Device, len: usize, pairs: &[Pair]) -> Outcome {
     Ok(())
 }
 
-/// A few chunks too many for the stages, small enough for a sanitizer: they pass through these or are loaded beside them, once or more
-/// often.
+/// A few chunks too many for the stages, small enough for a sanitizer: they pass through these or are loaded
+/// beside them, once or more often.
 fn overflow(device: &'static Device, streaming: Streaming) -> Outcome {
     device.has_clusters()?;
     fn of<K: LongKey>(device: &Device, streaming: Streaming) {
@@ -236,7 +238,8 @@ fn overflow(device: &'static Device, streaming: Streaming) -> Outcome {
     Ok(())
 }
 
-/// Keys that stand out of a long segment: some better than all, some tied behind them, both in every part of it.
+/// Keys that stand out of a long segment: some better than all, some tied behind them, both in every part of
+/// it.
 pub(crate) struct Planted<K> {
     pub(crate) better: K,
     pub(crate) tied: K,
@@ -246,7 +249,8 @@ impl<K: LongKey> Planted<K> {
     const BETTER: usize = 18;
     const TIED: usize = 64;
 
-    /// Plants the keys, the places moved by `shift`, and answers what a selection finds whose k cuts through the ties.
+    /// Plants the keys, the places moved by `shift`, and answers what a selection finds whose k cuts through
+    /// the ties.
     pub(crate) fn plant(
         &self,
         stream: &Arc<CudaStream>,

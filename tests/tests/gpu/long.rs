@@ -70,7 +70,8 @@ impl<K: LongKey> Long<'_, K> {
         Selected { plan, keys, indices }
     }
 
-    /// Selects and checks, and prints once what stayed in shared memory; the plan under the last of the pairs.
+    /// Selects and checks, and prints once what stayed in shared memory; the plan under the last of the
+    /// pairs.
     pub(crate) fn check(
         &self,
         name: &str,
@@ -93,7 +94,8 @@ impl<K: LongKey> Long<'_, K> {
     }
 }
 
-/// Asserts that chunks pass through the stages if they always are to, and are more than these; for large k they do in any case.
+/// Asserts that chunks pass through the stages if they always are to, and are more than these; for large k
+/// they do in any case.
 pub(crate) fn assert_streaming(plan: &Plan, streaming: Streaming) {
     let gpu = of_gpu(plan);
     let too_many = gpu.cluster.as_ref().is_some_and(|cluster| cluster.reread_chunks > 0);

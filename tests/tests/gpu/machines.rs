@@ -1,4 +1,5 @@
-//! Machines that few tests meet: two devices, an old driver, no compiler, a small partition, a GPU that another kernel shares.
+//! Machines that few tests meet: two devices, an old driver, no compiler, a small partition, a GPU that
+//! another kernel shares.
 
 use super::harness::Tests;
 use cluster_topk::cudarc::driver::{CudaContext, CudaStream};

@@ -1,4 +1,5 @@
-//! The tests of the GPU engine. Where there is no GPU, the small ones run on the emulated driver, and the others are skipped.
+//! The tests of the GPU engine. Where there is no GPU, the small ones run on the emulated driver, and the
+//! others are skipped.
 //!
 //! ```text
 //! gpu                              all tests, one after the other

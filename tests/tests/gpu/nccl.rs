@@ -1,4 +1,5 @@
-//! Ranks of NCCL that fail, by the stand-in of the emulated driver. A wait that would never end aborts the test's process.
+//! Ranks of NCCL that fail, by the stand-in of the emulated driver. A wait that would never end aborts the
+//! test's process.
 
 use super::device::untracked;
 use super::harness::Tests;

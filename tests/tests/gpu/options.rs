@@ -1,4 +1,5 @@
-//! The kernels that serve options themselves, and the launches that share rows by their lengths: random combinations against the oracle.
+//! The kernels that serve options themselves, and the launches that share rows by their lengths: random
+//! combinations against the oracle.
 
 use super::device::Device;
 use super::eligible::run_case;

@@ -1,4 +1,5 @@
-//! Sorted output of segments that only clusters serve: the selection into a workspace, and the kernel that sorts it.
+//! Sorted output of segments that only clusters serve: the selection into a workspace, and the kernel that
+//! sorts it.
 
 use super::contracts::{all, rows};
 use super::device::Device;
@@ -81,7 +82,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("order::host_buffers", host_buffers);
 }
 
-/// Rows of more chunks than stages, which all pass through these, of few and many items, sorted by the cluster and by the order kernel.
+/// Rows of more chunks than stages, which all pass through these, of few and many items, sorted by the
+/// cluster and by the order kernel.
 fn through_stages<K: TestKey>(device: &'static Device, length: usize) -> Outcome {
     device.has_clusters()?;
     let narrow = ClusterCaps { max_cluster_width: Some(2), max_resident_chunks: Some(1), ..STREAMED };

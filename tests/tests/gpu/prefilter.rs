@@ -48,7 +48,8 @@ fn every_distribution<K: TestKey>(device: &Device, count: usize, len: usize) {
     }
 }
 
-/// Rows with two blocks each. In every other row the first block has all of the best keys, in different vectors, so that it sends too few.
+/// Rows with two blocks each. In every other row the first block has all of the best keys, in different
+/// vectors, so that it sends too few.
 fn falls_back(device: &Device) {
     const LEN: usize = 40_000;
     let count = device.multiprocessors() / 2;

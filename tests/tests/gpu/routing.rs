@@ -59,7 +59,8 @@ fn captured_and_refused() {
 
     stream.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_THREAD_LOCAL).unwrap();
     assert_eq!(router.route(&scores, 1, &mut experts, &mut weights).run(&env), Err(Error::Capturing));
-    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
     unsafe { router.route(&scores, 1, &mut experts, &mut weights).capture(&env) }.unwrap();
     let graph = stream.end_capture(CUgraphInstantiate_flags(0)).unwrap().expect("it holds a call");
     for (new, expert, weight) in [([0.1f32, 0.2, 0.9, 0.3], 2, 0.9), ([0.8, 0.7, 0.9, 0.3], 0, 0.8)] {

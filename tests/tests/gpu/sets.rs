@@ -1,6 +1,6 @@
-//! Sets that must be the same every time: at every width of a cluster, with all keys resident and with most read again, by the threads
-//! and through the stages, beside a stream of copies and kernels that keeps the memory busy; and the CPU engine's, where the tie-break
-//! pins them.
+//! Sets that must be the same every time: at every width of a cluster, with all keys resident and with most
+//! read again, by the threads and through the stages, beside a stream of copies and kernels that keeps the
+//! memory busy; and the CPU engine's, where the tie-break pins them.
 
 use super::clusters::CHUNK;
 use super::device::Device;
@@ -34,7 +34,8 @@ pub(crate) fn add(tests: &mut Tests) {
     });
 }
 
-/// Runs `test` while another stream copies 128 MiB and looks for the largest key of each of many rows of it, over and over.
+/// Runs `test` while another stream copies 128 MiB and looks for the largest key of each of many rows of it,
+/// over and over.
 fn beside_others(context: &Arc<CudaContext>, test: impl FnOnce()) {
     /// Ends the copies when the test ends, in whatever way.
     struct Stop<'a>(&'a AtomicBool);
@@ -123,8 +124,8 @@ impl Case<'_> {
     }
 }
 
-/// Under every pair of caps, `times` times the same call, whose cut through the ties falls elsewhere for every pair, and `cuts` times
-/// calls that differ in it.
+/// Under every pair of caps, `times` times the same call, whose cut through the ties falls elsewhere for
+/// every pair, and `cuts` times calls that differ in it.
 fn the_same(device: &'static Device, times: usize, cuts: usize) {
     let keys = tying_keys();
     let stream = device.stream();

@@ -1,4 +1,5 @@
-//! Sharded calls on device buffers: several ranks on one GPU, which meet in host memory, and one rank of NCCL.
+//! Sharded calls on device buffers: several ranks on one GPU, which meet in host memory, and one rank of
+//! NCCL.
 
 use super::device::{Device, untracked};
 use super::harness::{Outcome, Skip, Tests};
@@ -77,7 +78,8 @@ fn shard<T: Copy + Default>(all: &[T], row: usize, start: usize, len: usize) -> 
     columns
 }
 
-/// Every rank has the answer of the CPU engine for the whole segments, with whatever is not written left alone.
+/// Every rank has the answer of the CPU engine for the whole segments, with whatever is not written left
+/// alone.
 fn keys_and_indices<K: LongKey>(lengths: &[usize], rows: usize, k: usize) {
     let row: usize = lengths.iter().sum();
     let all = keys::<K>(&mut rng(row as u64), Distribution::Boundary, rows * row);
@@ -156,7 +158,8 @@ fn other_memory() {
     });
 }
 
-/// Samples that are not sorted, which another rank must have caused, give a wrong answer, but nothing is read or written out of bounds.
+/// Samples that are not sorted, which another rank must have caused, give a wrong answer, but nothing is read
+/// or written out of bounds.
 fn samples_out_of_order() {
     let keys: Vec<u32> = (0..3 * 6400).map(|i: u32| i.wrapping_mul(2_654_435_761) % 1000).collect();
     each_rank(2, |ThroughHost(Eager(rank)), gpu| {
@@ -214,7 +217,8 @@ fn workspaces() {
     });
 }
 
-/// Rank 0 first passes outputs that are refused. Its right call is then combined with the first call of rank 1.
+/// Rank 0 first passes outputs that are refused. Its right call is then combined with the first call of rank
+/// 1.
 fn refused_before_the_exchange() {
     let answers = each_rank(2, |communicator, gpu| {
         let (rank, env, stream) = (communicator.place().rank, Env::gpu(gpu.clone()), gpu.stream());
@@ -268,7 +272,8 @@ fn one_rank_of_nccl(_: &'static Device) -> Outcome {
 
     stream.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_THREAD_LOCAL).unwrap();
     let request = max_indices(Segments::rows(&shard, 2, 3), 2, &mut place).workspace(&mut workspace);
-    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses it.
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
     unsafe { sharded.capture(request, &env) }.unwrap();
     let graph = stream.end_capture(CUgraphInstantiate_flags(0)).unwrap().expect("it holds a call");
     stream.memcpy_htod(&[1.0f32, 2.0, 3.0, 4.0, 4.0, 4.0], &mut shard).unwrap();

@@ -27,8 +27,9 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("few::a_run_of_ties_at_many_positions", |device| {
         moving_run(&device.runner, 16, 1 << 18, 2000 + 16 * PITCH)
     });
-    // In row 5 all candidates are ties. An abandoned convergence barrier can leave slots of such a row unwritten, in most rounds but not in all.
-    // So can a race: racecheck, which runs this test, names its addresses.
+    // In row 5 all candidates are ties. An abandoned convergence barrier can leave slots of such a row
+    // unwritten, in most rounds but not in all. So can a race: racecheck, which runs this test, names its
+    // addresses.
     tests.add("quick::all_candidates_are_ties", |device| {
         let runner =
             device.runner.with(device.runner.gpu().clone().with_forced_family(Family::SampledCooperative));
@@ -68,7 +69,8 @@ fn by_every_estimate(device: &Device) {
     }
 }
 
-/// Overlapping rows that all hold one run of the best keys, each at another position. In some of them the sample has the end of the run.
+/// Overlapping rows that all hold one run of the best keys, each at another position. In some of them the
+/// sample has the end of the run.
 fn moving_run(runner: &GpuRunner, rows: usize, len: usize, start: usize) {
     let mut keys = vec![0f32; len + rows * PITCH];
     keys[start..][..200].fill(1.0);

@@ -1,4 +1,5 @@
-//! A kernel that keeps a stream busy, so that what should wait for the stream and does not is seen to be too early.
+//! A kernel that keeps a stream busy, so that what should wait for the stream and does not is seen to be too
+//! early.
 
 use cluster_topk::cudarc::driver::{CudaStream, result};
 use core::ffi::c_void;

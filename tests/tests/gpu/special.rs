@@ -1,5 +1,5 @@
-//! Special values: zeros of both signs, infinities, NaNs, the extremes of every type, every 16-bit pattern; on
-//! every backend.
+//! Special values: zeros of both signs, infinities, NaNs, the extremes of every type, every 16-bit pattern;
+//! on every backend.
 
 use super::device::{Device, SERVED};
 use super::harness::Tests;
@@ -109,7 +109,8 @@ fn signed_zeros<K: TestKey>(device: &Device, one: u64, infinity: u64) {
     }
 }
 
-/// Keys around a chosen boundary, which is the k-th: zeros, infinities and every other special value of the type.
+/// Keys around a chosen boundary, which is the k-th: zeros, infinities and every other special value of the
+/// type.
 fn boundaries<K: TestKey>(device: &Device) {
     let specials = specials::<K>();
     for (i, &boundary) in specials.iter().enumerate() {
@@ -170,7 +171,8 @@ fn fewer_finite_keys(device: &'static Device) {
     }
 }
 
-/// Keys that no key is worse than take the slots that better ones leave: to the kernels they look like no key at all.
+/// Keys that no key is worse than take the slots that better ones leave: to the kernels they look like no key
+/// at all.
 fn among_the_worst(device: &'static Device) {
     for n in [11, 32, 33, 64, 100, 256, 1000, 1500, 5000] {
         for better in [1, 4, 6, 16] {

@@ -32,7 +32,8 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// The instructions of the busiest block, in the planner's launch. No long row is a multiple of four keys.
 fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: NanOrder) {
-    // 21 of 256 rows are long, and get six blocks each. The 26 of `gpu-bench --lengths mixed` get five, whose streams take one more dependent load.
+    // 21 of 256 rows are long, and get six blocks each. The 26 of `gpu-bench --lengths mixed` get five, whose
+    // streams take one more dependent load.
     let mixed = |row: usize, long: usize| if row % 12 == 5 { long } else { K / 2 + row * 2731 % (7 * K / 2) };
     for (rows, pitch, is_mixed, most) in [
         (128, 32_768, false, 50_000.0),
@@ -96,7 +97,8 @@ fn assert_are_best(row: &[f32], indices: &[u32]) {
     assert!(row.iter().zip(is_selected).all(|(&key, is_selected)| is_selected || key <= worst));
 }
 
-/// The blocks of a divided launch then disagree about who reads which row. Its result is arbitrary, but the next call's is not.
+/// The blocks of a divided launch then disagree about who reads which row. Its result is arbitrary, but the
+/// next call's is not.
 fn changing_lengths() {
     let (rows, pitch, k) = (3, 60_000, 100);
     let stream = &CudaContext::new(0).unwrap().new_stream().unwrap();

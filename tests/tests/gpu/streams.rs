@@ -117,7 +117,8 @@ fn dropped(device: &'static Device) {
     }
 }
 
-/// In a context that tracks events, buffers are written on one stream, selected from on a second and read on a third.
+/// In a context that tracks events, buffers are written on one stream, selected from on a second and read on
+/// a third.
 fn other_stream(_: &'static Device) {
     let context = CudaContext::new(0).expect("the device is there");
     let [before, engine, after] = [0; 3].map(|_| context.new_stream().expect("a stream can be made"));

@@ -1,5 +1,5 @@
-//! Ties, clustered keys, sizes and variable lengths: the cases of `tests/CASES.md` that fit the baseline kernels, on every
-//! backend.
+//! Ties, clustered keys, sizes and variable lengths: the cases of `tests/CASES.md` that fit the baseline
+//! kernels, on every backend.
 
 use super::device::{Device, SERVED};
 use super::harness::Tests;
@@ -148,7 +148,8 @@ fn around_powers<K: TestKey>(device: &Device) {
     }
 }
 
-/// More segments than are resident at once, and more than 65,535, to the end of which every row must be reached.
+/// More segments than are resident at once, and more than 65,535, to the end of which every row must be
+/// reached.
 fn many_segments(device: &'static Device) {
     for (count, len, k) in [(70_000, 3, 2), (66_001, 33, 5), (2000, 300, 40), (1500, 1100, 7)] {
         let some = keys::<u16>(&mut rng(count as u64), Distribution::Bits, count * len);

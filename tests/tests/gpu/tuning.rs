@@ -30,7 +30,8 @@ pub(crate) fn add(tests: &mut Tests) {
     }
     add!(the_fastest_wins, "serving_32_t512/1=5 serving_32_t256/1=7 *=10");
     add!(a_wrong_one_never_wins, "serving_32_t512/1=5 serving_32_t256/1=7 *=10");
-    // A round has six launches. These gain 2 %; much, but in one round; and much, but in a few launches of each round.
+    // A round has six launches. These gain 2 %; much, but in one round; and much, but in a few launches of
+    // each round.
     add!(
         noise_changes_nothing,
         "serving_32_t256/1=9.8 serving_32_t512/1=5:5:5:5:5:5:10 serving_32_t1024/1=1:1:1:10:10:10:1:1:1:10 *=10"

@@ -137,7 +137,8 @@ impl Call<'_> {
         Self { rows, pitch, k, length: None, options: &[], forced: None, variant: ServingVariant::Usual }
     }
 
-    /// Runs it on the keys that `key` gives for each index and a standard normal number. Without options it checks the result.
+    /// Runs it on the keys that `key` gives for each index and a standard normal number. Without options it
+    /// checks the result.
     fn work(self, stream: &Arc<CudaStream>, mut key: impl FnMut(usize, f32) -> f32) -> Work {
         let Self { rows, pitch, k, length, options, forced, variant } = self;
         let (rng, len) = (&mut rng(3), length.unwrap_or(pitch));
@@ -212,7 +213,8 @@ impl Call<'_> {
         self.work(stream, |_, normal| normal)
     }
 
-    /// Each of the `alone` options, and all together, take one launch and no workspace. Keys are read once, a sample and the selected ones again.
+    /// Each of the `alone` options, and all together, take one launch and no workspace. Keys are read once, a
+    /// sample and the selected ones again.
     fn options_cost_nothing(self, family: &str, alone: &[&str]) {
         let stream = &stream();
         // With the order of NaNs alone a call is a plain one.
@@ -273,7 +275,8 @@ fn the_order_of_nans_is_free() {
     }
 }
 
-/// The calls of an indexer for one row, as the planner serves them. More warps execute more instructions, so the smallest block has its own limit.
+/// The calls of an indexer for one row, as the planner serves them. More warps execute more instructions, so
+/// the smallest block has its own limit.
 fn the_usual_path() {
     let stream = &stream();
     for (pitch, k, forced, most, cluster_barriers) in [
@@ -302,7 +305,8 @@ fn the_usual_path() {
     }
 }
 
-/// Where the serving kernel was faster than the plain ones on an H200. Sorted output is not for that path, and keeps its kernels.
+/// Where the serving kernel was faster than the plain ones on an H200. Sorted output is not for that path,
+/// and keeps its kernels.
 fn plain_calls_take_the_usual_path() {
     let stream = &stream();
     for (rows, pitch) in [(1, 8192), (1, 32_768), (8, 32_768), (1, 131_072)] {
@@ -350,7 +354,8 @@ fn the_longest_path() {
     }
 }
 
-/// A block and a cluster. The only barriers with keys on their way are those that come before the bound is known.
+/// A block and a cluster. The only barriers with keys on their way are those that come before the bound is
+/// known.
 fn a_stream_is_under_way_and_has_few_barriers() {
     let stream = &stream();
     for (family, multiprocessors, pitch, in_flight, barriers) in [
@@ -402,7 +407,8 @@ fn multiprocessors_read_alike() {
     }
 }
 
-/// Each call must leave them ready for the next, also one whose sample has misled. A split row passes twelve barriers.
+/// Each call must leave them ready for the next, also one whose sample has misled. A split row passes twelve
+/// barriers.
 fn counters_spare_the_fill() {
     let (stream, len) = (&stream(), 100_000);
     let gpu = counting(stream).with_candidate(divided(Family::ServingLarge));
@@ -440,14 +446,16 @@ fn short_rows_in_wide_buffers() {
             let work = call.of_normal_keys(stream);
             assert!(!work.is_cooperative && !work.steps.contains(&"memset".into()), "{call:?}: {work:?}");
             if length <= call.k {
-                // The usual path loads before it looks at the length: early loads what a cluster holds, and others the row.
+                // The usual path loads before it looks at the length: early loads what a cluster holds, and
+                // others the row.
                 let read = |variant| Call { variant, ..call }.of_normal_keys(stream).read;
                 assert!(work.read <= 4 * pitch.min(1 << 18), "{call:?}: {work:?}");
                 assert!(read(ServingVariant::AfterLength) <= 4 * length, "{call:?}");
                 assert_eq!(read(ServingVariant::General), 0, "{call:?}");
                 continue;
             }
-            // The width of the buffer decides the size of a block, and each of its warps takes some hundred instructions for any row.
+            // The width of the buffer decides the size of a block, and each of its warps takes some hundred
+            // instructions for any row.
             let own = Call { length: Some(length), ..Call::plain(1, length, 64) }.of_normal_keys(stream);
             assert!(
                 work.steps.len() == 1 && work.busiest <= 2.1 * own.busiest,
@@ -479,7 +487,8 @@ fn ragged_segments_by_their_mean() {
     );
 }
 
-/// One row sets the time of a call, so a few rows stand for a batch, on as many multiprocessors as they would have there.
+/// One row sets the time of a call, so a few rows stand for a batch, on as many multiprocessors as they would
+/// have there.
 fn no_keys_are_slow() {
     let stream = &stream();
     let of_batch = |family, rows, multiprocessors| Call {
@@ -494,7 +503,8 @@ fn no_keys_are_slow() {
         (general(of_batch(Family::ServingCluster, 1, 132)), 1.65, 2.0),
         (of_batch(Family::ServingCluster, 1, 132), 1.6, 2.0),
         (of_batch(Family::ServingCluster, 1, 2), 1.6, 1.6),
-        // One block that streams. Some periods mislead its first sample, and it samples again to find a bound among ties.
+        // One block that streams. Some periods mislead its first sample, and it samples again to find a
+        // bound among ties.
         (Call { pitch: 32_768, ..of_batch(Family::ServingLarge, 1, 132) }, 2.0, 1.7),
         (of_batch(Family::ServingLarge, 1, 1), 2.2, 1.6),
         // It takes a second attempt.
@@ -593,7 +603,8 @@ fn a_draw_without_top_k_sorts_nothing() {
     assert!(work.steps.iter().all(|step| !step.starts_with("sort")), "{work:?}");
 }
 
-/// A second attempt of these families is the leader's alone, so no period may put the best keys into few blocks.
+/// A second attempt of these families is the leader's alone, so no period may put the best keys into few
+/// blocks.
 fn no_period_is_slow() {
     let stream = &stream();
     for (family, multiprocessors, len, k) in

@@ -1,4 +1,5 @@
-//! Workspaces: a wrong one gives a typed error and nothing is written; an optional one selects faster kernels.
+//! Workspaces: a wrong one gives a typed error and nothing is written; an optional one selects faster
+//! kernels.
 
 use super::device::Device;
 use super::errors::Buffers;
@@ -27,7 +28,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("workspace::none_for_what_the_baseline_sorts_fast", baseline_needs_none);
 }
 
-/// More items than the baseline sorts by buckets: it sorts them until the workspace suffices for the order kernel. The output is the CPU's either way.
+/// More items than the baseline sorts by buckets: it sorts them until the workspace suffices for the order
+/// kernel. The output is the CPU's either way.
 fn many_items(gpu: &Gpu, requirement: impl Requirements) {
     const K: usize = 5200;
     let on_host: Vec<f32> = keys(&mut rng(0), Distribution::Boundary, 6000);
@@ -56,7 +58,8 @@ fn many_items(gpu: &Gpu, requirement: impl Requirements) {
     }
 }
 
-/// The baseline keeps short segments if its buckets hold the items, if they are not sorted, if they may be few, or if it is forced.
+/// The baseline keeps short segments if its buckets hold the items, if they are not sorted, if they may be
+/// few, or if it is forced.
 fn baseline_needs_none(device: &'static Device) {
     let (env, stream) = (Env::gpu(device.runner.gpu().clone()), device.stream());
     let keys = stream.alloc_zeros::<f32>(16_384).expect("the GPU has room");
@@ -77,7 +80,8 @@ fn baseline_needs_none(device: &'static Device) {
     assert_eq!((of_gpu(&plan).backend, of_gpu(&plan).workspace_bytes), (Backend::Baseline, 0));
 }
 
-/// A plan without a workspace says with how much the call would be faster. That must be enough for all steps of the call.
+/// A plan without a workspace says with how much the call would be faster. That must be enough for all steps
+/// of the call.
 fn suggested(device: &'static Device) -> Outcome {
     const K: usize = 100_000;
     device.has_clusters()?;
@@ -162,6 +166,7 @@ fn workspace(device: &'static Device) -> Outcome {
 }
 
 fn room_at<'a>(address: u64, bytes: usize) -> DeviceViewMut<'a, u8> {
-    // SAFETY: the caller's buffers hold as many bytes, and a wrong address is refused before anything is written.
+    // SAFETY: the caller's buffers hold as many bytes, and a wrong address is refused before anything is
+    // written.
     unsafe { DeviceViewMut::from_raw(address, bytes) }
 }

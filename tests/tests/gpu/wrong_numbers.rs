@@ -1,5 +1,5 @@
-//! Wrong sizes, offsets and `k` in device memory: what lies around the buffers is never touched, and every row is answered as
-//! if its numbers had been clamped to their bounds and to the buffers.
+//! Wrong sizes, offsets and `k` in device memory: what lies around the buffers is never touched, and every
+//! row is answered as if its numbers had been clamped to their bounds and to the buffers.
 
 use super::device::{Device, SERVED};
 use super::harness::Tests;
@@ -134,7 +134,8 @@ fn sizes(device: &Device, lengths: &[usize]) {
         let numbers = spoilt(|i| (n - i) as i128);
         let all = normal(seed, numbers.len() * n);
         for written in OUTPUTS {
-            // A buffer that holds all rows; one that ends within the last rows; one that ends before most of them.
+            // A buffer that holds all rows; one that ends within the last rows; one that ends before most of
+            // them.
             for have in [all.len(), all.len() - n / 2, 5 * n + 3, 1, 0] {
                 let request = Request {
                     seed,

@@ -1,5 +1,5 @@
-//! The lists of architectures and the forced backends that a strict environment accepts, and those that it leaves to the call:
-//! in every method that takes an environment.
+//! The lists of architectures and the forced backends that a strict environment accepts, and those that it
+//! leaves to the call: in every method that takes an environment.
 
 use cluster_topk::env::targets::{Sm80, Sm86, Sm89, Sm90, Sm100, Sm120};
 use cluster_topk::env::{BackendOverride, ForceBaseline, ForceCluster, ForceGrid};
@@ -33,7 +33,8 @@ fn lists_and_backends() {
     expect!(fast().targets((Sm86, Sm89)), DeferredSequence::new(&[3u32, 3]).static_bounds::<-1, 3>());
     expect!(fast().targets((Sm80, Sm90)), Deferred::new(&[3u32]).static_bounds::<0, 3>());
 
-    // A forced backend: the baseline for segments that it covers, clusters where every target has them, the grid everywhere.
+    // A forced backend: the baseline for segments that it covers, clusters where every target has them, the
+    // grid everywhere.
     expect!(Env::best_available().targets((Sm80, Sm90)).backend(ForceGrid), 3);
     expect!(Env::best_available().backend(ForceBaseline), constant::<3>());
     expect!(

@@ -23,7 +23,8 @@ pub(crate) fn build(force: bool, features: &[&str]) -> Result<()> {
     prebuilt::write(&compile_all(force, features)?)
 }
 
-/// Compiles the modules of every target with `features` of the device crate beside the target's own, unless those there are current.
+/// Compiles the modules of every target with `features` of the device crate beside the target's own, unless
+/// those there are current.
 pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     let toolchain = Toolchain::find()?;
     let source_hash = source_hash(workspace::root())?;
@@ -56,7 +57,8 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     Ok(manifest)
 }
 
-/// Does `work` for each target: for the architectures side by side, and in turn for the targets of one, which share a directory.
+/// Does `work` for each target: for the architectures side by side, and in turn for the targets of one, which
+/// share a directory.
 fn each_target<T: Send>(work: impl Fn(&'static Target) -> Result<T> + Sync) -> Result<Vec<T>> {
     let of_arch = |arch| TARGETS.iter().filter(move |target| target.arch == arch).map(&work);
     BTreeSet::from_iter(TARGETS.iter().map(|target| target.arch))
@@ -95,7 +97,8 @@ pub(crate) fn example() -> Result<String> {
     Ok(fs::read_to_string(&assembly)?)
 }
 
-/// Runs clippy over the device crate as each target compiles it: elsewhere most of it is not there to be looked at.
+/// Runs clippy over the device crate as each target compiles it: elsewhere most of it is not there to be
+/// looked at.
 pub(crate) fn lint() -> Result<()> {
     let toolchain = Toolchain::find()?;
     let library = rust_src::find(&toolchain)?;
@@ -111,7 +114,8 @@ pub(crate) fn lint() -> Result<()> {
     Ok(())
 }
 
-/// The targets of an architecture share a directory, and so `core`. In the enclosing cargo's directory this one would wait for its lock.
+/// The targets of an architecture share a directory, and so `core`. In the enclosing cargo's directory this
+/// one would wait for its lock.
 fn target_dir(target: &Target) -> PathBuf {
     workspace::device_dir().join("cargo").join(target.arch)
 }
@@ -130,17 +134,20 @@ fn flags(target: &Target) -> Vec<String> {
 
 /// Flags for the device crate alone. With them `core` would take minutes to compile.
 fn optimisations(target: &Target) -> Vec<String> {
-    // rustc has no unroll pragma, and LLVM's default threshold leaves loops over a thread's keys rolled, which puts the keys in
-    // local memory. So does a closure that is called from two places and not inlined; LLVM has thresholds of their own for calls in
-    // loops and in unlikely branches. Loops whose trip count is known at run time only stay rolled: they are cold, and copies of them cost registers.
+    // rustc has no unroll pragma, and LLVM's default threshold leaves loops over a thread's keys rolled,
+    // which puts the keys in local memory. So does a closure that is called from two places and not
+    // inlined; LLVM has thresholds of their own for calls in loops and in unlikely branches. Loops whose
+    // trip count is known at run time only stay rolled: they are cold, and copies of them cost registers.
     let unrolls = "-Cllvm-args=-unroll-threshold=20000 -unroll-runtime=false -inline-threshold=100000 \
                    -locally-hot-callsite-threshold=100000 -inline-cold-callsite-threshold=100000";
-    // The serving kernel is one loop around many steps. What LLVM computes ahead of that loop takes registers from all of them.
+    // The serving kernel is one loop around many steps. What LLVM computes ahead of that loop takes registers
+    // from all of them.
     let keeps_in_loops = target.serving.then_some("-Cllvm-args=-opt-disable=licm -disable-machine-licm");
     [unrolls].into_iter().chain(keeps_in_loops).map(str::to_owned).collect()
 }
 
-/// The command line, up to what is particular to `verb`, of a cargo that works on the device crate for `target`.
+/// The command line, up to what is particular to `verb`, of a cargo that works on the device crate for
+/// `target`.
 fn cargo(toolchain: &Toolchain, library: &Path, target: &Target, features: &[&str], verb: &str) -> Command {
     let mut cargo = toolchain.cargo();
     cargo

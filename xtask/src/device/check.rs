@@ -14,17 +14,20 @@ use std::fs;
 
 #[derive(Args)]
 pub(crate) struct Check {
-    /// Write what is found to `device/expected-barriers.toml` and `device/assembled.csv`. A run that was stopped goes on where it was.
+    /// Write what is found to `device/expected-barriers.toml` and `device/assembled.csv`. A run that was
+    /// stopped goes on where it was.
     #[arg(long)]
     bless: bool,
-    /// Judge the spills of every kernel on every architecture, and check every kernel in its form for dependent launches. Otherwise the first
-    /// holds for the serving kernels and the plain ones for 32-bit keys, and for the others on sm_90; the second for the serving kernels.
+    /// Judge the spills of every kernel on every architecture, and check every kernel in its form for
+    /// dependent launches. Otherwise the first holds for the serving kernels and the plain ones for
+    /// 32-bit keys, and for the others on sm_90; the second for the serving kernels.
     #[arg(long)]
     all: bool,
     /// Also assemble what `device/assembled.csv` has, and fail if the result is another.
     #[arg(long)]
     reassemble: bool,
-    /// Assemble and judge only the modules whose name contains one of these. The record keeps its rows of the others.
+    /// Assemble and judge only the modules whose name contains one of these. The record keeps its rows of
+    /// the others.
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     only: Vec<String>,
     /// Leave out the modules whose name contains one of these. The record keeps their rows.

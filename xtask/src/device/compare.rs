@@ -21,7 +21,8 @@ struct Code {
     usage: Usage,
 }
 
-/// Compiles the sources, and prints which of their kernels those in `before`, a copy of `host/prebuilt`, do not have. Fails if there are any.
+/// Compiles the sources, and prints which of their kernels those in `before`, a copy of `host/prebuilt`, do
+/// not have. Fails if there are any.
 pub(crate) fn compare(before: &Path, arch: &str) -> Result<()> {
     let (mut old, mut new) = (Kernels::new(), Kernels::new());
     for file in

@@ -1,8 +1,10 @@
 //! Convergence barriers that ptxas abandons.
 //!
-//! `BSSY Bn` enrols the lanes of a warp in a barrier, and `BSYNC Bn` brings them together again. A lane that leaves by another way must pass
-//! `BREAK Bn`. A barrier is *abandoned* if a thread can reach another `BSSY Bn` without either. That is *harmful* if the second `BSSY` lies within
-//! the region of another barrier, where a part of the warp may come without the rest, and a collective follows that takes the warp for whole.
+//! `BSSY Bn` enrols the lanes of a warp in a barrier, and `BSYNC Bn` brings them together again. A lane that
+//! leaves by another way must pass `BREAK Bn`. A barrier is *abandoned* if a thread can reach another `BSSY
+//! Bn` without either. That is *harmful* if the second `BSSY` lies within the region of another barrier,
+//! where a part of the warp may come without the rest, and a collective follows that takes the warp for
+//! whole.
 
 use super::listing::{Barrier, Instruction, Operation};
 use super::predicates::Predicates;
@@ -50,7 +52,8 @@ struct Walk {
 struct Visit {
     /// The instruction before this one, on the first way that was found.
     from: Option<usize>,
-    /// What holds on every way here. ptxas writes `@P0 BREAK` and then `@P0 BRA`: without facts a member would seem to take that branch.
+    /// What holds on every way here. ptxas writes `@P0 BREAK` and then `@P0 BRA`: without facts a member
+    /// would seem to take that branch.
     facts: Predicates,
 }
 
@@ -88,7 +91,8 @@ impl Walk {
     }
 }
 
-/// Calls `step` with each place where a thread can go on while it stays a member of `barrier`, and with what is then known.
+/// Calls `step` with each place where a thread can go on while it stays a member of `barrier`, and with what
+/// is then known.
 fn each_step(
     instruction: &Instruction<'_>,
     at: usize,
@@ -134,7 +138,8 @@ fn is_in_a_region(code: &[Instruction<'_>], way: &[usize]) -> bool {
     is_open.into_values().any(|is_open| is_open)
 }
 
-/// The nearest collective that a thread can reach from `start` with nothing on the way that makes sure of a whole warp.
+/// The nearest collective that a thread can reach from `start` with nothing on the way that makes sure of a
+/// whole warp.
 fn collective_behind(code: &[Instruction<'_>], start: usize) -> Option<usize> {
     let mut is_seen = vec![false; code.len() + 1];
     let mut queue = VecDeque::from([start]);
@@ -160,7 +165,8 @@ mod tests {
     use super::{Verdict, judge};
     use crate::device::listing;
 
-    /// Lines of a kernel that left slots unwritten on an H200, from ptxas 13.0 for sm_90. The branch at 16360 leaves a loop without `BREAK B1`.
+    /// Lines of a kernel that left slots unwritten on an H200, from ptxas 13.0 for sm_90. The branch at 16360
+    /// leaves a loop without `BREAK B1`.
     const SAMPLED_BLOCK: &str = r#"
         .section .text.sampled_block_32,"ax",@progbits
         /*11280*/      BSSY B1, `(.L_x_287) ;

@@ -1,11 +1,13 @@
-//! What a kernel must not have: local memory, panics, spills beyond the known ones, and harmful abandoned barriers.
+//! What a kernel must not have: local memory, panics, spills beyond the known ones, and harmful abandoned
+//! barriers.
 
 use super::convergence::Verdict;
 use super::ptxas::Usage;
 use super::record::Assembly;
 use std::collections::BTreeMap;
 
-/// Faults that show in the PTX: local memory, and what panics leave. Of each kind the first line, and how many.
+/// Faults that show in the PTX: local memory, and what panics leave. Of each kind the first line, and how
+/// many.
 pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
     let mut faults: BTreeMap<&str, (String, u32)> = BTreeMap::new();
     for (number, line) in text.lines().enumerate() {
@@ -27,19 +29,23 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Kernels that may spill: the start of their names and of the architecture's, and the most bytes of such loads and stores together.
+/// Kernels that may spill: the start of their names and of the architecture's, and the most bytes of such
+/// loads and stores together.
 ///
-/// The cluster kernels spill outside the loops over keys: in the machine code every backward branch over a spill spans more than a thousand
-/// instructions. On sm_120 the loops of the cutoff among ties spill, too, which run once or twice a segment. The streaming kernels on sm_120 have
-/// spills in the loops of the scatter, and of passes whose candidates overflow the buffer. The kernels for large k have one load at most in the loop
-/// of the scatter (four on sm_120), and up to nine in those of passes (29 on sm_120, 16 for keys of 64 bits); they were slower with what would have
-/// removed them. The wide kernel for keys of 64 bits, the pipelined kernels, and on some architectures kernels for short segments, spill a few values
-/// once or twice a segment: their loops over keys are unrolled. The grid kernels, which have 64 registers a thread, spill outside of the
-/// loops over keys, but for those that go over all keys again when a sample was misleading. So does `sampled_cluster`, whose loops that sample and
-/// filter have no spill. The kernels that sort by groups spill about 60 times a
-/// warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The kernels with options spill where they rewrite keys, too.
-/// The serving kernels spill only on sm_120, and without clusters. For keys of 16 bits some of that is in the loop that filters a stream.
-/// Look again before raising a limit.
+/// The cluster kernels spill outside the loops over keys: in the machine code every backward branch over a
+/// spill spans more than a thousand instructions. On sm_120 the loops of the cutoff among ties spill, too,
+/// which run once or twice a segment. The streaming kernels on sm_120 have spills in the loops of the
+/// scatter, and of passes whose candidates overflow the buffer. The kernels for large k have one load at most
+/// in the loop of the scatter (four on sm_120), and up to nine in those of passes (29 on sm_120, 16 for keys
+/// of 64 bits); they were slower with what would have removed them. The wide kernel for keys of 64 bits, the
+/// pipelined kernels, and on some architectures kernels for short segments, spill a few values once or twice
+/// a segment: their loops over keys are unrolled. The grid kernels, which have 64 registers a thread, spill
+/// outside of the loops over keys, but for those that go over all keys again when a sample was misleading. So
+/// does `sampled_cluster`, whose loops that sample and filter have no spill. The kernels that sort by groups
+/// spill about 60 times a warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The
+/// kernels with options spill where they rewrite keys, too. The serving kernels spill only on sm_120, and
+/// without clusters. For keys of 16 bits some of that is in the loop that filters a stream. Look again before
+/// raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),

@@ -1,4 +1,5 @@
-//! The forms in which the library hands a module's kernels to the driver. ptxas makes other machine code of each.
+//! The forms in which the library hands a module's kernels to the driver. ptxas makes other machine code of
+//! each.
 
 use super::kernel_text::{ENTRY, PORTABLE, alone, dependent};
 use super::manifest::Module;

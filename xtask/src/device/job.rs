@@ -57,7 +57,8 @@ impl<'a> Job<'a> {
         Ok(jobs)
     }
 
-    /// Whether the limits on spills apply. They were found with one assembler, for the kernels as they are stored.
+    /// Whether the limits on spills apply. They were found with one assembler, for the kernels as they are
+    /// stored.
     pub(super) fn has_limits(&self) -> bool {
         self.assembler == Assembler::NEWEST && self.assembly.form == Form::Plain
     }

@@ -12,7 +12,8 @@ pub(super) struct Instruction<'a> {
     /// In hexadecimal, as the listing has it.
     pub(super) address: &'a str,
     pub(super) operation: Operation,
-    /// It acts only if both hold: its guard, and the predicate that is the first operand of a branch. Either may be empty.
+    /// It acts only if both hold: its guard, and the predicate that is the first operand of a branch. Either
+    /// may be empty.
     pub(super) conditions: [Predicates; 2],
     /// The statements that may be false after it.
     pub(super) overwrites: Predicates,
@@ -122,7 +123,8 @@ impl<'a> Section<'a> {
         let labels = words(operands).filter(|word| word.starts_with(LABEL));
         let index = |label| self.labels.get(label).copied().with_context(|| format!("no label {label}"));
         let targets = labels.map(index).collect::<Result<Vec<_>>>()?;
-        // With `--no-dataflow` nvdisasm does not list those of `BRX`, and the code behind it would seem out of reach.
+        // With `--no-dataflow` nvdisasm does not list those of `BRX`, and the code behind it would seem out
+        // of reach.
         ensure!(!targets.is_empty(), "a branch without targets");
         Ok(targets)
     }

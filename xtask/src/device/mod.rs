@@ -1,8 +1,8 @@
 //! The device code: from Rust to PTX, and from PTX to numbers.
 //!
-//! One cargo build per target gives one PTX file with every entry point; it is then split into modules, one per agent
-//! family and key width, as the device crate's table says. Compiling each module by itself would repeat the link-time
-//! optimisation of `core` for each, which costs more than the kernels do.
+//! One cargo build per target gives one PTX file with every entry point; it is then split into modules, one
+//! per agent family and key width, as the device crate's table says. Compiling each module by itself would
+//! repeat the link-time optimisation of `core` for each, which costs more than the kernels do.
 
 mod build;
 mod check;
@@ -40,23 +40,29 @@ use std::path::PathBuf;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Compile the device crate to PTX, and write the modules, compressed, to `host/prebuilt`, which is in git.
+    /// Compile the device crate to PTX, and write the modules, compressed, to `host/prebuilt`, which is in
+    /// git.
     ///
-    /// The PTX stays under `target/device`. Nothing is compiled when it was made from these sources by this compiler.
+    /// The PTX stays under `target/device`. Nothing is compiled when it was made from these sources by this
+    /// compiler.
     Build {
         /// Build even so.
         #[arg(long)]
         force: bool,
-        /// Have kernels trap where they would wait for a bulk copy for ever: to find a hang, not to be measured.
+        /// Have kernels trap where they would wait for a bulk copy for ever: to find a hang, not to be
+        /// measured.
         #[arg(long)]
         bounded_waits: bool,
     },
-    /// Compile, then print each kernel's registers, memory and barrier sites. ptxas assembles the modules that `device/assembled.csv` lacks.
+    /// Compile, then print each kernel's registers, memory and barrier sites. ptxas assembles the modules
+    /// that `device/assembled.csv` lacks.
     ///
-    /// Fails if `host/prebuilt` holds other modules, and on a spill, local memory, a panic path or trap, a harmful abandoned convergence
-    /// barrier, or a count of barrier sites that `device/expected-barriers.toml` does not have.
+    /// Fails if `host/prebuilt` holds other modules, and on a spill, local memory, a panic path or trap, a
+    /// harmful abandoned convergence barrier, or a count of barrier sites that
+    /// `device/expected-barriers.toml` does not have.
     Check(check::Check),
-    /// Compile, then list the kernels whose machine code differs from that of an earlier build, up to names and labels.
+    /// Compile, then list the kernels whose machine code differs from that of an earlier build, up to names
+    /// and labels.
     Compare {
         /// A copy of the earlier `host/prebuilt`.
         before: PathBuf,
@@ -73,7 +79,8 @@ pub(crate) enum Command {
         /// The architecture to assemble for.
         #[arg(long, default_value = "sm_90")]
         arch: String,
-        /// Also print how often each instruction was executed: a file that the emulated driver has written (`EMULATED_PROFILE`).
+        /// Also print how often each instruction was executed: a file that the emulated driver has written
+        /// (`EMULATED_PROFILE`).
         #[arg(long)]
         profile: Option<PathBuf>,
     },

@@ -1,5 +1,5 @@
-//! `host/prebuilt`: the modules as the library embeds them, compressed, and what they were built from. They are in git: whoever builds
-//! the library needs no compiler for device code.
+//! `host/prebuilt`: the modules as the library embeds them, compressed, and what they were built from. They
+//! are in git: whoever builds the library needs no compiler for device code.
 
 use super::manifest::Manifest;
 use super::numbering;

@@ -27,7 +27,8 @@ enum Kind {
 
 /// The directives that state a kernel's launch bounds.
 pub(crate) fn launch_bounds(kernel: &Kernel) -> String {
-    // Most loops of the serving kernel have one to four turns. Unrolled, it takes longer to get into them than through them.
+    // Most loops of the serving kernel have one to four turns. Unrolled, it takes longer to get into them
+    // than through them.
     let rolled = if kernel.is_serving { ".pragma \"nounroll\";\n" } else { "" };
     format!(".maxntid {}, 1, 1\n.minnctapersm {}\n{rolled}", kernel.max_threads, kernel.min_blocks)
 }
@@ -83,8 +84,8 @@ impl<'a> Ptx<'a> {
     }
 }
 
-/// `text` without the numbers of functions in its labels, which are theirs alone anyway. LLVM counts the functions of the whole program, and so a
-/// new kernel would change the text of the others.
+/// `text` without the numbers of functions in its labels, which are theirs alone anyway. LLVM counts the
+/// functions of the whole program, and so a new kernel would change the text of the others.
 fn with_own_labels(text: &str) -> String {
     let mut pieces = text.split("$L__BB");
     let first = pieces.next().unwrap_or_default().to_owned();

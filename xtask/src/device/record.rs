@@ -1,5 +1,5 @@
-//! `device/assembled.csv`: what ptxas has made of each kernel. The same text, architecture and ptxas give the same report, so the check
-//! assembles only what the file lacks.
+//! `device/assembled.csv`: what ptxas has made of each kernel. The same text, architecture and ptxas give the
+//! same report, so the check assembles only what the file lacks.
 
 use super::convergence::Verdict;
 use super::form::Form;
@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::{fmt, fs};
 
-/// What a report is kept under. After a change of the flags of ptxas, or of how machine code is judged, reassemble.
+/// What a report is kept under. After a change of the flags of ptxas, or of how machine code is judged,
+/// reassemble.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Assembly {
     pub(super) module: String,

@@ -17,7 +17,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Adds the reports of those `jobs` that `record` lacks, and calls `save` after each. Returns how many they were.
+/// Adds the reports of those `jobs` that `record` lacks, and calls `save` after each. Returns how many they
+/// were.
 pub(super) fn complete(
     record: &mut Record,
     jobs: &[Job<'_>],
@@ -49,7 +50,8 @@ pub(super) fn complete(
         record.insert(assembly.clone(), report);
         save(&record)
     };
-    // A bridge hands the jobs out in their order, whereas `par_iter` would give each thread a stretch of them.
+    // A bridge hands the jobs out in their order, whereas `par_iter` would give each thread a stretch of
+    // them.
     let results: Vec<Result<()>> = lacking.iter().par_bridge().map(work).collect();
     // A failure does not stop the others, since nobody may be watching a long run.
     results.into_iter().collect::<Result<()>>()?;

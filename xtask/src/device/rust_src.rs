@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 /// Names a `library` directory of the standard library's sources.
 const OVERRIDE: &str = "CLUSTER_TOPK_RUST_SRC";
 
-/// The `library` directory for `toolchain`: rustup's component, else what the environment names, else Debian's
-/// package.
+/// The `library` directory for `toolchain`: rustup's component, else what the environment names, else
+/// Debian's package.
 pub(crate) fn find(toolchain: &Toolchain) -> Result<PathBuf> {
     let component = toolchain.sysroot.join("lib/rustlib/src/rust/library");
     if component.join("core/src/lib.rs").exists() {

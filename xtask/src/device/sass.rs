@@ -14,7 +14,8 @@ use std::path::Path;
 /// The number of a line of PTX.
 type Line = u32;
 
-/// Prints the machine code of the entry point `entry`. `profile` is a file that the emulated driver has written for it.
+/// Prints the machine code of the entry point `entry`. `profile` is a file that the emulated driver has
+/// written for it.
 pub(crate) fn sass(entry: &str, arch: &str, profile: Option<&Path>) -> Result<()> {
     let manifest = build::compile_all(false, &[])?;
     let tools = CudaTools::fetch(Assembler::NEWEST)?;
@@ -56,7 +57,8 @@ pub(crate) fn sass(entry: &str, arch: &str, profile: Option<&Path>) -> Result<()
     Ok(())
 }
 
-/// `text`, PTX as LLVM writes it, with directives that tell the assembler the number of each line that holds an instruction.
+/// `text`, PTX as LLVM writes it, with directives that tell the assembler the number of each line that holds
+/// an instruction.
 fn with_line_numbers(text: &str) -> String {
     let mut numbered = String::with_capacity(2 * text.len());
     let mut depth = 0;
@@ -136,7 +138,8 @@ fn counts(profile: &str) -> Result<HashMap<Line, u64>> {
         .collect()
 }
 
-/// How often each instruction was executed, on average over the copies that the assembler has made of its line, such as by unrolling a loop.
+/// How often each instruction was executed, on average over the copies that the assembler has made of its
+/// line, such as by unrolling a loop.
 fn executed(code: &[Instruction], counts: &HashMap<Line, u64>) -> Vec<f64> {
     let mut operations = HashMap::<Line, HashMap<&str, u32>>::new();
     for instruction in code {
@@ -151,7 +154,8 @@ fn executed(code: &[Instruction], counts: &HashMap<Line, u64>) -> Vec<f64> {
 /// What executes an instruction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Unit {
-    /// Comparisons, minima, logic, additions and shifts: two a cycle on a Hopper multiprocessor, which issues four instructions.
+    /// Comparisons, minima, logic, additions and shifts: two a cycle on a Hopper multiprocessor, which issues
+    /// four instructions.
     Integer,
     /// Multiplications and additions of integers: two a cycle.
     MultiplyAdd,

@@ -1,7 +1,7 @@
 //! Synchronisation sites: how often each synchronising instruction stands in a kernel's PTX.
 //!
-//! The compiler must not duplicate them, and a bulk copy in an unrolled loop is a known cause of slow code: the counts
-//! are kept in a file, and a change is a decision.
+//! The compiler must not duplicate them, and a bulk copy in an unrolled loop is a known cause of slow code:
+//! the counts are kept in a file, and a change is a decision.
 
 use std::collections::BTreeMap;
 

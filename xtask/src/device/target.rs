@@ -1,6 +1,7 @@
 //! What is compiled for.
 
-/// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain ones, their options forms, or the serving kernels.
+/// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain ones, their
+/// options forms, or the serving kernels.
 #[derive(Debug)]
 pub(crate) struct Target {
     /// The name of its folder.

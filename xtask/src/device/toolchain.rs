@@ -1,6 +1,7 @@
 //! Which compiler builds the device code.
 //!
-//! One, the tested one: what nightlies make of barriers, unrolled loops and registers differs, and shows on a GPU only.
+//! One, the tested one: what nightlies make of barriers, unrolled loops and registers differs, and shows on a
+//! GPU only.
 
 use crate::process;
 use anyhow::{Context, Result, bail};

@@ -17,8 +17,8 @@ pub(crate) struct Gather {
     /// The folder; what it held before is removed.
     #[arg(long, default_value = "target/gather")]
     out: PathBuf,
-    /// Also build programs that time CUB, DeepSelect, FlashInfer, GVR V2, RAFT, SGLang, vLLM and torch, with a compiler and sources from
-    /// PyPI. They are kept in `target/peers`.
+    /// Also build programs that time CUB, DeepSelect, FlashInfer, GVR V2, RAFT, SGLang, vLLM and torch, with
+    /// a compiler and sources from PyPI. They are kept in `target/peers`.
     #[arg(long)]
     peers: bool,
     /// Also build the Python package, with maturin from PyPI, and add it and its tests as `python-tests`.
@@ -51,8 +51,9 @@ const SCRIPT: &str = "run-gpu.sh";
 const SCRIPTS: [(&str, &str); 2] =
     [(SCRIPT, include_str!("run-gpu.sh")), ("release.sh", include_str!("release.sh"))];
 
-/// A profile of its own, so that these builds and ordinary release builds leave each other's results alone. Debug
-/// information is left out; the thousands of instances in the tests need no more than light optimisation.
+/// A profile of its own, so that these builds and ordinary release builds leave each other's results alone.
+/// Debug information is left out; the thousands of instances in the tests need no more than light
+/// optimisation.
 const PROFILE: [&str; 4] = [
     "profile.gathered.inherits='release'",
     "profile.gathered.debug=false",
@@ -100,7 +101,8 @@ pub(crate) fn run(arguments: &Gather) -> Result<()> {
     if arguments.pack { pack::pack(out) } else { Ok(()) }
 }
 
-/// The commit that is checked out, and whether files differ from it. The compiled kernels follow from the other files, and are committed less often.
+/// The commit that is checked out, and whether files differ from it. The compiled kernels follow from the
+/// other files, and are committed less often.
 fn commit() -> Result<String> {
     let git = |arguments: &[&str]| {
         process::stdout(Command::new("git").current_dir(workspace::root()).args(arguments))

@@ -11,7 +11,8 @@ pub(super) fn pack(folder: &Path) -> Result<()> {
     let folder = folder.canonicalize()?;
     let (parent, name) = folder.parent().zip(folder.file_name()).context("the folder has no name")?;
     let archive = folder.with_added_extension("tar.xz");
-    // Many programs hold the same kernels and the same runtime. One thread with a large dictionary stores them once.
+    // Many programs hold the same kernels and the same runtime. One thread with a large dictionary stores
+    // them once.
     let xz = "--use-compress-program=xz --threads=1 --lzma2=preset=6,dict=128MiB";
     process::run(
         Command::new("tar").args(["--sort=name", xz, "-cf"]).arg(&archive).arg("-C").arg(parent).arg(name),

@@ -28,8 +28,8 @@ const PROBE: &str = "probe";
 /// The modules of the scripts.
 const LIB: &str = "lib";
 
-/// Builds the programs and copies them to `out`; answers with the bytes copied. For one that does not build there is a file `NAME.failed` with the
-/// reason, which the comparison shows.
+/// Builds the programs and copies them to `out`; answers with the bytes copied. For one that does not build
+/// there is a file `NAME.failed` with the reason, which the comparison shows.
 pub(super) fn gather(out: &Path) -> Result<u64> {
     let built = workspace::root().join("target/peers");
     [PROBE, LIB].iter().try_for_each(|folder| fs::create_dir_all(out.join(folder)))?;

@@ -1,4 +1,5 @@
-//! Whether the packages do for a user what they should: built from their files alone, away from the workspace.
+//! Whether the packages do for a user what they should: built from their files alone, away from the
+//! workspace.
 
 use super::{PACKAGES, cargo};
 use crate::{process, workspace};
@@ -34,8 +35,8 @@ struct Trial<'a> {
     target: PathBuf,
 }
 
-/// Unpacks `files`, and builds and runs a program with them, which must find exactly `modules` modules; then twice more with a
-/// fault, which must keep all of them out.
+/// Unpacks `files`, and builds and runs a program with them, which must find exactly `modules` modules; then
+/// twice more with a fault, which must keep all of them out.
 pub(super) fn run(files: &[PathBuf], modules: usize, toolchain: &str, target: Option<&Path>) -> Result<()> {
     let scratch = Scratch::new()?;
     let target = match target {

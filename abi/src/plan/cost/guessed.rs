@@ -2,8 +2,9 @@
 
 use crate::plan::{Demand, DeviceLimits};
 
-/// Times are in nanoseconds. Those of a *wave* are for the segments that the device runs at once, and for each [`WAVE_KEYS`] of their keys. They put
-/// the families for short segments in the order in which they were timed on an H200; only their ratios count.
+/// Times are in nanoseconds. Those of a *wave* are for the segments that the device runs at once, and for
+/// each [`WAVE_KEYS`] of their keys. They put the families for short segments in the order in which they were
+/// timed on an H200; only their ratios count.
 pub(in crate::plan) struct Guessed {
     /// A launch that does little.
     pub launch: u64,
@@ -19,11 +20,13 @@ pub(in crate::plan) struct Guessed {
     pub more_threads_wave: u64,
     /// The first wave of blocks that read ahead, and each further one.
     pub pipelined_waves: [u64; 2],
-    /// What 1,024 items add to a wave if a bitonic network sorts them. It takes 1.5 to 2.8 times the instructions of the other sorts, all in one block.
+    /// What 1,024 items add to a wave if a bitonic network sorts them. It takes 1.5 to 2.8 times the
+    /// instructions of the other sorts, all in one block.
     pub network_kilo_item: u64,
     /// A form with options beside the plain kernel, as in the mean on an H200.
     pub options_percent: u64,
-    /// Two launches beside one if rows may be short: the estimates are for full rows, and short ones gain nothing from the second.
+    /// Two launches beside one if rows may be short: the estimates are for full rows, and short ones gain
+    /// nothing from the second.
     pub short_rows_percent: u64,
     /// The serving kernel's blocks if warps take the short rows from them.
     pub behind_warps_percent: u64,
@@ -48,7 +51,8 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
 const WAVE_KEYS: u32 = 4096;
 
 impl Guessed {
-    /// The time of a launch that gives each short segment `threads` threads. Its first wave and each further one take `waves`, and `sorting` more.
+    /// The time of a launch that gives each short segment `threads` threads. Its first wave and each further
+    /// one take `waves`, and `sorting` more.
     pub(in crate::plan) fn time(
         &self,
         demand: &Demand,

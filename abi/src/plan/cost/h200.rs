@@ -1,4 +1,5 @@
-//! Fitted to the measurements in `benches/fit/`, which have no streamed rows: their costs are guesses. `cargo xtask plan fit` writes this file.
+//! Fitted to the measurements in `benches/fit/`, which have no streamed rows: their costs are guesses. `cargo
+//! xtask plan fit` writes this file.
 
 use super::{CostModel, ReadCosts, ServingCosts, Time};
 

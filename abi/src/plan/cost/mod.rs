@@ -15,8 +15,9 @@ use crate::policy::GridPolicy;
 
 /// How long parts of a launch take on a class of devices.
 ///
-/// The estimates only have to tell which of several launches is the fastest. Those for clusters count in a [`unit`](Self::unit) of their own: about a
-/// tenth of the time that a chunk in shared memory takes a block with a multiprocessor to itself.
+/// The estimates only have to tell which of several launches is the fastest. Those for clusters count in a
+/// [`unit`](Self::unit) of their own: about a tenth of the time that a chunk in shared memory takes a block
+/// with a multiprocessor to itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CostModel {
     /// A wave of clusters, besides its chunks.
@@ -25,12 +26,13 @@ pub struct CostModel {
     pub resident_chunk: Time,
     /// One read of a chunk from global memory. Blocks that share a multiprocessor overlap reads and work.
     pub streamed_chunk: Time,
-    /// A chunk that is read in every pass. It costs the same in shared and in global memory, since the passes are compute-bound.
+    /// A chunk that is read in every pass. It costs the same in shared and in global memory, since the
+    /// passes are compute-bound.
     pub every_pass_chunk: Time,
     /// A wave of the kernels for large k, besides its chunks.
     pub large_k_wave: Time,
-    /// A chunk of the kernels for large k: the more keys it has, the longer. First 8-bit keys, then 16-bit keys, then wider ones. (64-bit keys are
-    /// half as many, and take twice the memory.)
+    /// A chunk of the kernels for large k: the more keys it has, the longer. First 8-bit keys, then 16-bit
+    /// keys, then wider ones. (64-bit keys are half as many, and take twice the memory.)
     pub large_k_chunk: [Time; 3],
     /// How many nanoseconds the unit of the above takes.
     pub unit: u64,
@@ -46,7 +48,8 @@ pub struct CostModel {
     pub sampled_cooperative: ReadCosts,
     /// The blocks that keep delegates.
     pub delegates: ReadCosts,
-    /// What each 1,024 items beyond those that can be listed add to a wave of blocks that sample, if one block writes them, in nanoseconds.
+    /// What each 1,024 items beyond those that can be listed add to a wave of blocks that sample, if one
+    /// block writes them, in nanoseconds.
     pub unlisted_kilo_item: u64,
     /// What each KiB of such a block adds if its candidates overflow, so that every pass reads all keys.
     pub overflow_kib: u64,
@@ -54,7 +57,8 @@ pub struct CostModel {
     pub serving: ServingCosts,
 }
 
-/// How long parts of a launch of the serving kernel take, in nanoseconds. Those for 1,024 of something are a multiprocessor's.
+/// How long parts of a launch of the serving kernel take, in nanoseconds. Those for 1,024 of something are a
+/// multiprocessor's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ServingCosts {
     /// A launch that does nothing.
@@ -115,8 +119,8 @@ pub struct ReadCosts {
 }
 
 impl ReadCosts {
-    /// The time if each segment leaves `kept` candidates and has `members` blocks. A multiprocessor runs `at_once` blocks, and the launch can use
-    /// `usable` multiprocessors.
+    /// The time if each segment leaves `kept` candidates and has `members` blocks. A multiprocessor runs
+    /// `at_once` blocks, and the launch can use `usable` multiprocessors.
     pub(super) fn time(
         self,
         demand: &Demand,

@@ -14,10 +14,12 @@ pub(super) fn of_more_threads(_: Candidate, planner: &Planner, demand: &Demand) 
     Some(of(Family::BlockOfMoreThreads, [GUESSED.more_threads_wave; 2], planner, demand)?.0)
 }
 
-/// Blocks that read their next segment by a bulk copy while they select. Shared memory must have room for as many of them as registers allow.
+/// Blocks that read their next segment by a bulk copy while they select. Shared memory must have room for as
+/// many of them as registers allow.
 ///
-/// A thread holds 64 keys: for one segment after another that takes less time than twice as many threads. Segments that fill at most half of the
-/// smallest tile have enough plain blocks for some to read while others select.
+/// A thread holds 64 keys: for one segment after another that takes less time than twice as many threads.
+/// Segments that fill at most half of the smallest tile have enough plain blocks for some to read while
+/// others select.
 pub(super) fn pipelined(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let (mut launch, resident) = of(Family::BlockPipelined, GUESSED.pipelined_waves, planner, demand)
         .filter(|(launch, _)| demand.len() > launch.block_keys / 2)?;
@@ -39,7 +41,8 @@ fn of(family: Family, waves: [u64; 2], planner: &Planner, demand: &Demand) -> Op
     let shape = LaunchShape::of(demand.num_segments.try_into().ok()?, threads, bytes(demand, keys, threads));
     let sorted = if overflows_buckets(tile, demand) { demand.items() } else { 0 };
     let of_network = u64::from(sorted.div_ceil(1024)) * GUESSED.network_kilo_item;
-    // As many blocks that read ahead share a multiprocessor as plain ones do, although they have half the threads.
+    // As many blocks that read ahead share a multiprocessor as plain ones do, although they have half the
+    // threads.
     let taken = if family == Family::BlockPipelined { 2 * threads } else { threads };
     let time = GUESSED.time(demand, &planner.limits, taken, waves, of_network);
     Some((Launch::of(family, kernel, shape, LaunchParams::NONE, keys, time), resident))

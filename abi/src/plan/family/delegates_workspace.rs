@@ -1,18 +1,20 @@
-//! Several blocks for each segment, which bound their best keys by delegates while they read. A second launch selects from their candidates.
+//! Several blocks for each segment, which bound their best keys by delegates while they read. A second launch
+//! selects from their candidates.
 
 use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
 use crate::policy::{GridMemory, GridPolicy, Prefilter, word_bytes};
 
-/// Candidates that a block has room for at a second attempt, if the device allows it, or else. More would take memory from the L1 cache, through which
-/// the keys pass.
+/// Candidates that a block has room for at a second attempt, if the device allows it, or else. More would
+/// take memory from the L1 cache, through which the keys pass.
 const CANDIDATES: [u32; 2] = [8192, Prefilter::POLICY.threads * Prefilter::DELEGATES];
 
 /// The most blocks of a segment: the block that selects has four threads for the candidates of each.
 const MAX_BLOCKS: u32 = Prefilter::POLICY.threads / 4;
 
-/// Plans a launch in which all blocks run at once, with at least two for each segment. None if the policy does not allow it, if the device has too
-/// few multiprocessors or too little shared memory, or if k is too large for the delegates of a block.
+/// Plans a launch in which all blocks run at once, with at least two for each segment. None if the policy
+/// does not allow it, if the device has too few multiprocessors or too little shared memory, or if k is too
+/// large for the delegates of a block.
 pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
     let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());

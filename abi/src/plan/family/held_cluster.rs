@@ -5,7 +5,8 @@ use crate::params::LaunchParams;
 use crate::plan::CostModel;
 use crate::policy::{ClusterLists, HeldTile, SegmentLines};
 
-/// None unless k is small and the cluster holds a segment. The estimate holds for one width, with which all clusters run at once.
+/// None unless k is small and the cluster holds a segment. The estimate holds for one width, with which all
+/// clusters run at once.
 pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let (Candidate { family, width, .. }, Planner { policy, limits, .. }) = (candidate, planner);
     let (Tile { keys_per_thread, .. }, kernel, _) = Tile::of(family, demand, 0)?;
@@ -25,7 +26,8 @@ pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -
         let width = [1, 2, 4, 8].into_iter().find(|&width| serves(width, most))?;
         (demand.num_segments * u64::from(width) <= limits.usable_by(width).into()).then_some(width)
     };
-    // With a candidate for each thread, a wider cluster is faster than a narrower one with more of them, if there is room for it.
+    // With a candidate for each thread, a wider cluster is faster than a narrower one with more of them, if
+    // there is room for it.
     let is_trusted = policy.forced_width.is_none()
         && narrowest(tile.threads).or_else(|| narrowest(tile.max_bounded())) == Some(width);
     let candidates = ClusterLists::row_len(candidates(width));

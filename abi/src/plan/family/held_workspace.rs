@@ -1,10 +1,12 @@
-//! Several blocks for each segment, which hold all keys in registers. A second launch selects from their candidates.
+//! Several blocks for each segment, which hold all keys in registers. A second launch selects from their
+//! candidates.
 
 use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
 use crate::policy::{GridTileWorkspace, HeldTile, SegmentLines};
 
-/// As few blocks as hold a segment. None if one is enough, if not all run at once, or if k is too large for the list of a block.
+/// As few blocks as hold a segment. None if one is enough, if not all run at once, or if k is too large for
+/// the list of a block.
 pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
     let tile = HeldTile::of(demand.key_width);
@@ -45,7 +47,8 @@ mod tests {
     use crate::plan::DeviceLimits;
     use crate::plan::family::sampled_grid::tests::demand;
 
-    /// As few blocks as hold a segment, an odd number if there are multiprocessors for it, and more for larger k.
+    /// As few blocks as hold a segment, an odd number if there are multiprocessors for it, and more for
+    /// larger k.
     #[test]
     fn blocks_hold_the_segment() {
         let blocks = |num_segments, max_segment_size, max_k| {

@@ -1,4 +1,5 @@
-//! The table of families. The file of each says whether a candidate can serve a call, with which launch, and in what estimated time.
+//! The table of families. The file of each says whether a candidate can serve a call, with which launch, and
+//! in what estimated time.
 
 mod block;
 mod cluster_radix;

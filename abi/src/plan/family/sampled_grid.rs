@@ -1,4 +1,5 @@
-//! Blocks that keep the keys within a bound from a sample, without clusters: one for each segment, or a cooperative group.
+//! Blocks that keep the keys within a bound from a sample, without clusters: one for each segment, or a
+//! cooperative group.
 
 use super::{Candidate, Demand, DeviceLimits, Family, Launch, LaunchShape, Planner};
 use crate::arith;
@@ -13,8 +14,9 @@ pub(super) fn cooperative(_: Candidate, planner: &Planner, demand: &Demand) -> O
 
 /// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys.
 ///
-/// A block has room for as many candidates as a sample is expected to leave of the longest segment, with a margin, or for as many as shared
-/// memory holds. Then the last block that finishes a segment can take all of them.
+/// A block has room for as many candidates as a sample is expected to leave of the longest segment, with a
+/// margin, or for as many as shared memory holds. Then the last block that finishes a segment can take all of
+/// them.
 #[must_use]
 fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
     let policy = GridPolicy::DEFAULT;
@@ -33,7 +35,8 @@ fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
     let needed = arith::min(kept, 4 * k as u64);
     let has_list = k <= GridPolicy::MAX_LISTED && room(policy, word, k, limits) >= needed;
     let listed = if has_list { k } else { sorted };
-    // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the best key of each thread.
+    // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the best
+    // key of each thread.
     let expected = arith::min(3 * kept, len as u64);
     let expected = arith::min(expected, room(policy, word, listed, limits)) as u32;
     let candidates = if expected > least { expected } else { least };
@@ -86,7 +89,8 @@ pub(super) mod tests {
         assert_eq!([3, 67, 5000].map(blocks), [(3, 44), (67, 1), (5000, 1)]);
     }
 
-    /// With 99 KiB a list of 4,096 items would leave room for fewer than 4,096 candidates, so that every segment would be read again.
+    /// With 99 KiB a list of 4,096 items would leave room for fewer than 4,096 candidates, so that every
+    /// segment would be read again.
     #[test]
     fn candidates_come_before_the_list() {
         let demand = Demand { key_width: KeyWidth::W64, ..demand(512, 1 << 17, 4096, false) };

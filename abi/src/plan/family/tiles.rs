@@ -1,8 +1,10 @@
-//! The table of tiles. A *tile* is the keys of a segment that a subwarp, a warp or a block holds in registers, and each has its own kernel.
+//! The table of tiles. A *tile* is the keys of a segment that a subwarp, a warp or a block holds in
+//! registers, and each has its own kernel.
 
 use super::{Demand, Family, KernelName};
 
-/// Calls a macro with the table of tiles: the planner makes [`TILES`] of it, and the device code its entry points. A line reads
+/// Calls a macro with the table of tiles: the planner makes [`TILES`] of it, and the device code its entry
+/// points. A line reads
 ///
 /// ```text
 /// family target "module" "suffix", threads of a block: keys of a thread / their groups x threads, bits of a key => blocks of a multiprocessor, …;
@@ -60,7 +62,8 @@ pub struct Tile {
     pub keys_per_thread: u32,
     /// The threads that hold a tile.
     pub threads: u32,
-    /// By the bits of a key and by whether it serves options: a kernel, and how many of its blocks the registers of a multiprocessor allow.
+    /// By the bits of a key and by whether it serves options: a kernel, and how many of its blocks the
+    /// registers of a multiprocessor allow.
     kernels: &'static [(u32, bool, KernelName, u32)],
 }
 
@@ -90,7 +93,8 @@ impl Tile {
         self.keys_per_thread * self.threads
     }
 
-    /// The smallest tile of a family that holds `keys` keys of a demand, its kernel, and the kernel's blocks on a multiprocessor.
+    /// The smallest tile of a family that holds `keys` keys of a demand, its kernel, and the kernel's blocks
+    /// on a multiprocessor.
     pub(super) fn of(family: Family, demand: &Demand, keys: u64) -> Option<(Self, KernelName, u32)> {
         TILES.iter().filter(|tile| tile.family == family && keys <= tile.capacity().into()).find_map(|tile| {
             let form = (demand.key_width.bits(), demand.has_options);

@@ -3,7 +3,8 @@
 use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::policy::{ClusterFilter, HeldTile, SegmentLines};
 
-/// Shared memory of a block; offsets in bytes. The first block has the candidates of all blocks, a *row* for each.
+/// Shared memory of a block; offsets in bytes. The first block has the candidates of all blocks, a *row* for
+/// each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterLists {
     /// Where the headers of the rows start; a multiple of 16.
@@ -20,8 +21,9 @@ impl ClusterLists {
     /// Words of eight bytes in the header of a row.
     pub const HEADER_WORDS: u32 = 2;
 
-    /// How many of its best keys a block that holds these lines in registers takes as candidates: up to 128 even if that is more than it is likely to
-    /// have of the `k` best. There are so few blocks that it costs little, and then none of the k best is missing if one block has most of them.
+    /// How many of its best keys a block that holds these lines in registers takes as candidates: up to 128
+    /// even if that is more than it is likely to have of the `k` best. There are so few blocks that it
+    /// costs little, and then none of the k best is missing if one block has most of them.
     #[must_use]
     #[inline(always)]
     pub const fn candidates(lines: SegmentLines, k: u32, len: u32) -> u32 {
@@ -35,7 +37,8 @@ impl ClusterLists {
         candidates + candidates / 4 + 32
     }
 
-    /// `rows` rows of `row_len` candidates, up to `selected` of which are selected, if the blocks hold all keys as `tile` says.
+    /// `rows` rows of `row_len` candidates, up to `selected` of which are selected, if the blocks hold all
+    /// keys as `tile` says.
     #[must_use]
     #[inline(always)]
     pub const fn of_tile(tile: HeldTile, rows: u32, row_len: u32, selected: u32) -> Self {

@@ -1,4 +1,5 @@
-//! `sampled_cooperative`: its memory in a block and between blocks, and the rank of the sampled key that bounds the k-th.
+//! `sampled_cooperative`: its memory in a block and between blocks, and the rank of the sampled key that
+//! bounds the k-th.
 
 use crate::arith;
 use crate::policy::tunables::GRID_THREADS;
@@ -23,14 +24,16 @@ impl GridPolicy {
     /// The most neighbouring keys in the sample of a block.
     pub const SAMPLED_RUN: u32 = 32;
 
-    /// The vectors of 16 bytes that each thread samples, of keys of `key_bytes`: four, or as many as hold 16 keys.
+    /// The vectors of 16 bytes that each thread samples, of keys of `key_bytes`: four, or as many as hold 16
+    /// keys.
     #[must_use]
     pub const fn sampled_vectors(key_bytes: u32) -> u32 {
         if key_bytes < 4 { key_bytes } else { 4 }
     }
 
-    /// Room for the candidates that a block's sample leaves of `len` keys of `key_bytes`, if the `k` best are wanted. It is too little for about one in
-    /// a million segments whose keys are in random order. It is at least 4,096, as a margin for other orders.
+    /// Room for the candidates that a block's sample leaves of `len` keys of `key_bytes`, if the `k` best are
+    /// wanted. It is too little for about one in a million segments whose keys are in random order. It is
+    /// at least 4,096, as a margin for other orders.
     #[must_use]
     pub const fn candidates(self, key_bytes: u32, k: u32, len: u32) -> u32 {
         const LEAST: u32 = 4096;
@@ -38,13 +41,15 @@ impl GridPolicy {
             return LEAST;
         }
         let most = self.threads * Self::sampled_vectors(key_bytes) * (16 / key_bytes);
-        // The sample is a power of two of whole vectors. Of a short segment that is at least a quarter of the keys.
+        // The sample is a power of two of whole vectors. Of a short segment that is at least a quarter of the
+        // keys.
         let sampled = if len / 2 >= most { most } else { len.next_power_of_two() / 4 };
         let kept = keys_within_rank(sample_rank(k, len, sampled), len, sampled);
         arith::max(arith::min(kept, len as u64), LEAST as u64) as u32
     }
 
-    /// The least number of blocks that sample a segment together. Fewer gain less by a tighter bound than they lose by a barrier.
+    /// The least number of blocks that sample a segment together. Fewer gain less by a tighter bound than
+    /// they lose by a barrier.
     pub const SAMPLING_TOGETHER: u32 = 32;
 
     /// How a block sorts the selected items.
@@ -75,8 +80,8 @@ impl GridMemory {
     /// Words through which the threads of the block share results, at the front.
     pub const WORDS: u32 = 4;
 
-    /// The memory of a block that buffers up to `candidates` candidates, whose ordered keys take `word_bytes`, 4 or 8, and lists or sorts up to
-    /// `listed` of them.
+    /// The memory of a block that buffers up to `candidates` candidates, whose ordered keys take
+    /// `word_bytes`, 4 or 8, and lists or sorts up to `listed` of them.
     #[must_use]
     #[inline(always)]
     pub const fn of(policy: GridPolicy, word_bytes: u32, candidates: u32, listed: u32) -> Self {
@@ -131,12 +136,12 @@ impl GroupOrderMemory {
     }
 }
 
-/// The workspace of a call on the grid backend, through which the blocks of a segment exchange results. Each group of blocks has a
-/// part of its own; a group that is a single block needs none.
+/// The workspace of a call on the grid backend, through which the blocks of a segment exchange results. Each
+/// group of blocks has a part of its own; a group that is a single block needs none.
 ///
-/// The front, [`exchange_bytes`](Self::exchange_bytes) for each group, must be zero when the kernel starts. It holds a counter of arrivals
-/// and three areas that barriers take in turn, each with a few numbers and a histogram. Behind it each group has two buffers for
-/// candidates, which barriers take in turn.
+/// The front, [`exchange_bytes`](Self::exchange_bytes) for each group, must be zero when the kernel starts.
+/// It holds a counter of arrivals and three areas that barriers take in turn, each with a few numbers and a
+/// histogram. Behind it each group has two buffers for candidates, which barriers take in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GridWorkspace {
     /// Bytes of the front for each group.
@@ -167,7 +172,8 @@ impl GridWorkspace {
         Self::COUNTERS + Self::AREAS * Self::area_words(buckets)
     }
 
-    /// The workspace for `groups` groups of `members` blocks each, whose candidates take `word_bytes` and four bytes each.
+    /// The workspace for `groups` groups of `members` blocks each, whose candidates take `word_bytes` and
+    /// four bytes each.
     #[must_use]
     pub const fn of(policy: GridPolicy, word_bytes: u32, groups: u32, members: u32, candidates: u32) -> Self {
         if members <= 1 {
@@ -193,11 +199,11 @@ impl GridWorkspace {
     }
 }
 
-/// The rank of the key in a sample of `sampled` of `len` keys that bounds the `k`-th of all. Fewer than `k` items are within the bound in about one
-/// of a million segments whose keys are in random order.
+/// The rank of the key in a sample of `sampled` of `len` keys that bounds the `k`-th of all. Fewer than `k`
+/// items are within the bound in about one of a million segments whose keys are in random order.
 ///
-/// The sample has `e = k · sampled / len` of the `k` best, give or take √e; the rank is `e + 5 · √e + 5` (Floyd and Rivest, "Expected time
-/// bounds for selection", 1975).
+/// The sample has `e = k · sampled / len` of the `k` best, give or take √e; the rank is `e + 5 · √e + 5`
+/// (Floyd and Rivest, "Expected time bounds for selection", 1975).
 #[must_use]
 #[inline(always)]
 pub const fn sample_rank(k: u32, len: u32, sampled: u32) -> u32 {
@@ -206,8 +212,8 @@ pub const fn sample_rank(k: u32, len: u32, sampled: u32) -> u32 {
     (expected + 5.0 * sqrt(expected) + 5.0) as u32
 }
 
-/// An upper bound on the number of keys that are at least as good as the key of rank `rank` in a sample of `sampled` of `len` keys. It is exceeded
-/// in about one in a million segments whose keys are in random order.
+/// An upper bound on the number of keys that are at least as good as the key of rank `rank` in a sample of
+/// `sampled` of `len` keys. It is exceeded in about one in a million segments whose keys are in random order.
 const fn keys_within_rank(rank: u32, len: u32, sampled: u32) -> u64 {
     // If keys are sorted or equal, all pass up to the next run of sampled keys.
     let (random, run) = (5.0 * sqrt(rank as f32) + 8.0, GridPolicy::SAMPLED_RUN as f32);
@@ -250,7 +256,8 @@ mod tests {
         assert!(sample_rank(i32::MAX as u32, i32::MAX as u32, 1 << 16) > 1 << 16);
     }
 
-    /// Rank 100, or 125 where the search stops: 125 + 50 + 8 parts of 32 keys each, and up to 6.1 % more of the 50.
+    /// Rank 100, or 125 where the search stops: 125 + 50 + 8 parts of 32 keys each, and up to 6.1 % more of
+    /// the 50.
     #[test]
     fn a_rank_leaves_its_part_of_the_keys() {
         let kept = keys_within_rank(100, 1 << 17, 1 << 12);

@@ -23,8 +23,9 @@ impl Prefilter {
 
     /// That of `blocks` blocks, if the `k` best keys of `key_bytes` are wanted.
     ///
-    /// A block has no more of the k best than the rank says, except in about one of a million segments whose keys are in random order. If the best keys
-    /// lie side by side, it has whole lines of them, and a delegate for each vector. So the rank is at least three lines, and a row has room for
+    /// A block has no more of the k best than the rank says, except in about one of a million segments whose
+    /// keys are in random order. If the best keys lie side by side, it has whole lines of them, and a
+    /// delegate for each vector. So the rank is at least three lines, and a row has room for
     /// five keys per delegate.
     #[must_use]
     #[inline(always)]
@@ -35,14 +36,16 @@ impl Prefilter {
         Self { rank, row_len: 5 * rank + 2 * Self::LINE * (16 / key_bytes) }
     }
 
-    /// The most delegates within the bound. The search for the rank may stop at a quarter more, and a block with too few vectors for it keeps all.
+    /// The most delegates within the bound. The search for the rank may stop at a quarter more, and a block
+    /// with too few vectors for it keeps all.
     #[must_use]
     #[inline(always)]
     pub const fn max_delegates(self) -> u32 {
         self.rank + self.rank / 4 + Self::LINE
     }
 
-    /// Bytes of the headers and rows of a segment's `blocks` blocks, for ordered keys of `word_bytes`. Nothing of them needs to be zero.
+    /// Bytes of the headers and rows of a segment's `blocks` blocks, for ordered keys of `word_bytes`.
+    /// Nothing of them needs to be zero.
     #[must_use]
     #[inline(always)]
     pub const fn segment_bytes(self, word_bytes: u32, blocks: u32) -> u64 {
@@ -61,7 +64,8 @@ mod tests {
         assert_eq!([rank(1024, 128), rank(1024, 4), rank(100, 128), rank(10, 128)], [28, 341, 24, 10]);
     }
 
-    /// Sorted keys: the best of a segment are whole lines. A block that has too many candidates keeps three quarters of a row.
+    /// Sorted keys: the best of a segment are whole lines. A block that has too many candidates keeps three
+    /// quarters of a row.
     #[test]
     fn blocks_keep_more_than_the_best_lines() {
         for key_bytes in [1, 2, 4, 8] {

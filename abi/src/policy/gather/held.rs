@@ -1,4 +1,5 @@
-//! The tile of `held_cluster` and `held_workspace`, in which several blocks hold all keys of a segment in registers.
+//! The tile of `held_cluster` and `held_workspace`, in which several blocks hold all keys of a segment in
+//! registers.
 
 use crate::key_order::KeyWidth;
 use crate::policy::{BlockMemory, GridMemory, GridPolicy, word_bytes};
@@ -47,15 +48,16 @@ impl HeldTile {
         GridPolicy { threads: self.threads, buckets: Self::BUCKETS }
     }
 
-    /// The shared memory with which a block of `threads` threads selects up to `selected` items from the candidates of all, at its front.
+    /// The shared memory with which a block of `threads` threads selects up to `selected` items from the
+    /// candidates of all, at its front.
     #[must_use]
     #[inline(always)]
     pub const fn selection_memory(threads: u32, word_bytes: u32, selected: u32) -> GridMemory {
         GridMemory::of(GridPolicy { threads, buckets: Self::BUCKETS }, word_bytes, 0, selected)
     }
 
-    /// Bytes of shared memory with which a block finds its best keys, up to `candidates` of them, and then selects up to `selected` items from the
-    /// candidates of all.
+    /// Bytes of shared memory with which a block finds its best keys, up to `candidates` of them, and then
+    /// selects up to `selected` items from the candidates of all.
     #[must_use]
     #[inline(always)]
     pub const fn shared_bytes(self, candidates: u32, selected: u32) -> u32 {

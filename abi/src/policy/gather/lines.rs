@@ -1,11 +1,13 @@
-//! How blocks that hold all keys in registers divide a segment, how many candidates each has, and where `held_workspace` keeps the candidates.
+//! How blocks that hold all keys in registers divide a segment, how many candidates each has, and where
+//! `held_workspace` keeps the candidates.
 
 use crate::arith::scrambled;
 use crate::policy::{ClusterLists, Workspace, sample_rank};
 use crate::policy::{GridMemory, HeldTile};
 
-/// The keys that one of several blocks takes of a segment: *lines* of up to 32 adjacent keys. The blocks take turns, so that
-/// each has keys from everywhere in the segment. If the best keys lie side by side, as in sorted input, no block has many of them.
+/// The keys that one of several blocks takes of a segment: *lines* of up to 32 adjacent keys. The blocks take
+/// turns, so that each has keys from everywhere in the segment. If the best keys lie side by side, as in
+/// sorted input, no block has many of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentLines {
     /// The number of the block.
@@ -36,8 +38,9 @@ impl SegmentLines {
         Self { rank, blocks, keys: 0, round: 0, line: Self::LEN, is_rotated: false }.counted(len)
     }
 
-    /// The same for many blocks, each of which has room for few candidates. A line of keys of `key_bytes` is a sector of the cache then, or 8 keys: with
-    /// whole lines, every second running sum gives some block more of the best than it has room for.
+    /// The same for many blocks, each of which has room for few candidates. A line of keys of `key_bytes` is
+    /// a sector of the cache then, or 8 keys: with whole lines, every second running sum gives some block
+    /// more of the best than it has room for.
     ///
     /// So would a period of the keys, if the turns were not rotated.
     #[must_use]
@@ -53,8 +56,9 @@ impl SegmentLines {
         Self { rank, blocks, keys: 0, round: 0, line, is_rotated: true }.counted(len)
     }
 
-    /// Whole lines if the order of the turns changes after each `round` lines of a block, for a number of blocks that is a power of two. Otherwise
-    /// keys whose period is one, too, would go to some of the blocks only.
+    /// Whole lines if the order of the turns changes after each `round` lines of a block, for a number of
+    /// blocks that is a power of two. Otherwise keys whose period is one, too, would go to some of the
+    /// blocks only.
     #[must_use]
     #[inline(always)]
     pub const fn shuffled(len: u32, rank: u32, blocks: u32, round: u32) -> Self {
@@ -71,7 +75,8 @@ impl SegmentLines {
         Self { keys: whole + if rest < self.line { rest } else { self.line }, ..self }
     }
 
-    /// Which turn the block has in round `round`. Rounds at any distance that is a power of two have different ones.
+    /// Which turn the block has in round `round`. Rounds at any distance that is a power of two have
+    /// different ones.
     #[must_use]
     #[inline(always)]
     pub const fn turn(self, round: u32) -> u32 {
@@ -80,8 +85,8 @@ impl SegmentLines {
 
     /// The rotated turn of the line with the block's key `key`. The first line has that of its rank.
     ///
-    /// One pseudorandom amount belongs to the thread and one to the [stretch](Self::STRETCH), of which eight share most of the work. If the second grew
-    /// in equal steps, some period would follow it.
+    /// One pseudorandom amount belongs to the thread and one to the [stretch](Self::STRETCH), of which eight
+    /// share most of the work. If the second grew in equal steps, some period would follow it.
     #[must_use]
     #[inline(always)]
     pub const fn rotated(self, key: u32) -> u32 {
@@ -119,9 +124,10 @@ impl SegmentLines {
         if lines < self.blocks { lines } else { self.blocks }
     }
 
-    /// How many of its best keys the block takes as candidates, if the `k` best of the segment's `len` are wanted. It has no more of these than
-    /// that, except in about one of a million segments whose keys are in random order. If the best keys lie side by side, it has a line of them,
-    /// and some are left over to show that no more are missing.
+    /// How many of its best keys the block takes as candidates, if the `k` best of the segment's `len` are
+    /// wanted. It has no more of these than that, except in about one of a million segments whose keys
+    /// are in random order. If the best keys lie side by side, it has a line of them, and some are left
+    /// over to show that no more are missing.
     #[must_use]
     #[inline(always)]
     pub const fn candidates(self, k: u32, len: u32) -> u32 {
@@ -132,8 +138,8 @@ impl SegmentLines {
     }
 }
 
-/// The workspace of the kernel. Each segment has a header for each block, and behind these a *row* of candidates for each. Nothing needs to be
-/// zero.
+/// The workspace of the kernel. Each segment has a header for each block, and behind these a *row* of
+/// candidates for each. Nothing needs to be zero.
 #[derive(Clone, Copy, Debug)]
 pub struct GridTileWorkspace;
 
@@ -141,7 +147,8 @@ impl GridTileWorkspace {
     /// Places of a row: two for each lane of a warp.
     pub const ROW_LEN: u32 = 64;
 
-    /// The most [candidates](SegmentLines::candidates) that a block may want: the bound of the last lets some more pass.
+    /// The most [candidates](SegmentLines::candidates) that a block may want: the bound of the last lets some
+    /// more pass.
     pub const MAX_CANDIDATES: u32 = 48;
 
     /// Rows that a warp of the selecting block holds in registers.

@@ -29,8 +29,8 @@ impl ClusterFilter {
         Self { threads: Self::THREADS, word_bytes: word_bytes(width) }
     }
 
-    /// Room for the candidates of each of `blocks` blocks, for the `k` best of `len` keys of `width`: as many as the sample leaves, except in about
-    /// one of a million segments.
+    /// Room for the candidates of each of `blocks` blocks, for the `k` best of `len` keys of `width`: as many
+    /// as the sample leaves, except in about one of a million segments.
     #[must_use]
     pub const fn row_len(width: KeyWidth, k: u32, len: u32, blocks: u32) -> u32 {
         let per_vector = 16 / width.bytes();
@@ -44,7 +44,8 @@ impl ClusterFilter {
 mod tests {
     use super::*;
 
-    /// A sample of 8,192 of 131,072 keys has 128 of the 2,048 best, and its key of rank 193 bounds them; of 2^20 it has 8 of 1,024.
+    /// A sample of 8,192 of 131,072 keys has 128 of the 2,048 best, and its key of rank 193 bounds them; of
+    /// 2^20 it has 8 of 1,024.
     #[test]
     fn rows_hold_what_the_sample_leaves() {
         let all = |k, len| ClusterFilter::row_len(KeyWidth::W32, k, len, 1);

@@ -20,7 +20,8 @@ use std::path::PathBuf;
 pub(crate) struct Arguments {
     /// `dtype,segments,length,k`; those of `--set` where none is given.
     shapes: Vec<Shape>,
-    /// The shapes where none is given; by default `quick` beside peers, `ragged` with `--lengths`, else `peers`.
+    /// The shapes where none is given; by default `quick` beside peers, `ragged` with `--lengths`, else
+    /// `peers`.
     #[arg(long, value_enum)]
     set: Vec<Set>,
     /// Time these instead of plain selections, by default on shapes of their own.
@@ -31,21 +32,24 @@ pub(crate) struct Arguments {
     /// The key type of all shapes, instead of their own.
     #[arg(long)]
     pub(crate) dtype: Option<Dtype>,
-    /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered, few-distinct, masked, running-sum, period-64,
-    /// period-1024, period-4096, period-520, ramp, window, plateau-zero, plateau-inf or all.
+    /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered,
+    /// few-distinct, masked, running-sum, period-64, period-1024, period-4096, period-520, ramp, window,
+    /// plateau-zero, plateau-inf or all.
     #[arg(long, default_values = ["normal"])]
     distribution: Vec<String>,
     /// How long the segments are; but for full ones, the GPU reads their lengths.
     #[arg(long, value_enum, default_values = ["full"])]
     pub(crate) lengths: Vec<Lengths>,
-    /// The options of a call, joined by `+`: mask, first, last, nan, kth, better, offsets, pages, fill, by-index; or none or all. `each` stands for
-    /// none, each one alone, and all. Appended to a row's name.
+    /// The options of a call, joined by `+`: mask, first, last, nan, kth, better, offsets, pages, fill,
+    /// by-index; or none or all. `each` stands for none, each one alone, and all. Appended to a row's
+    /// name.
     #[arg(long, value_parser = option_sets, default_values = ["none"])]
     options: Vec<Box<[Options]>>,
     /// What is written of each item.
     #[arg(long, value_enum, default_values = ["pairs"])]
     pub(crate) outputs: Vec<Outputs>,
-    /// nondet, run-to-run, det, smaller or larger, with -sorted or -stable behind it or not; the end of a row's name.
+    /// nondet, run-to-run, det, smaller or larger, with -sorted or -stable behind it or not; the end of a
+    /// row's name.
     #[arg(long, default_values = ["nondet"])]
     pub(crate) contract: Vec<Contract>,
     /// Who chooses the backend; a forced one is appended to a row's name.
@@ -57,13 +61,15 @@ pub(crate) struct Arguments {
     /// The most chunks of 16 KiB in the shared memory of a block; appended to a row's name as `-sN`.
     #[arg(long)]
     max_resident_chunks: Option<u32>,
-    /// The largest k for which clusters may read all keys once, 0 for never; appended to a row's name as `-rN`.
+    /// The largest k for which clusters may read all keys once, 0 for never; appended to a row's name as
+    /// `-rN`.
     #[arg(long)]
     read_once_max_k: Option<u32>,
     /// How keys come in that do not fit shared memory; appended to a row's name.
     #[arg(long, value_enum, default_value = "estimated")]
     streaming: Streams,
-    /// Clusters of 8 blocks with 48 KiB each, and nothing asked of the driver; appended to a row's name as `-portable`.
+    /// Clusters of 8 blocks with 48 KiB each, and nothing asked of the driver; appended to a row's name as
+    /// `-portable`.
     #[arg(long)]
     portable: bool,
     /// Programmatic dependent launch; appended to a row's name as `-dependent`.
@@ -78,25 +84,28 @@ pub(crate) struct Arguments {
     /// Only load all kernels for the keys of `--dtype`, which fills the driver's cache.
     #[arg(long, requires = "dtype")]
     pub(crate) prepare: bool,
-    /// Only load the kernels that the other arguments need, for the I-th of N shares of the shapes. N such processes fill the driver's cache
-    /// side by side.
+    /// Only load the kernels that the other arguments need, for the I-th of N shares of the shapes. N such
+    /// processes fill the driver's cache side by side.
     #[arg(long, value_name = "I/N", value_parser = share, conflicts_with_all = ["job", "prepare", "first_calls"])]
     pub(crate) warm: Option<(usize, usize)>,
     /// Time one launch by the host's clock. For the emulated driver, whose events have no times.
     #[arg(long, hide = true)]
     pub(crate) host_clock: bool,
-    /// Also print how long kernels take to load, for keys as wide as those of `--dtype` or else for all, and what a call costs the host.
+    /// Also print how long kernels take to load, for keys as wide as those of `--dtype` or else for all, and
+    /// what a call costs the host.
     #[arg(long)]
     pub(crate) first_calls: bool,
     /// Check the results, and time nothing.
     #[arg(long)]
     pub(crate) check: bool,
-    /// Also print the clock cycles that thread blocks spend in each stage of a kernel; appended to a row's name as `-clocked`.
+    /// Also print the clock cycles that thread blocks spend in each stage of a kernel; appended to a row's
+    /// name as `-clocked`.
     #[arg(long)]
     pub(crate) stage_clock: bool,
-    /// Time every kernel and cluster width that can serve a shape, and write the rows to this file, for `cargo xtask plan fit`: first of plain calls,
-    /// then of calls with lengths or options. By default for the shapes that the cost model was fitted to; the latter only for those that are
-    /// also in the set `indexer` or `variants`.
+    /// Time every kernel and cluster width that can serve a shape, and write the rows to this file, for
+    /// `cargo xtask plan fit`: first of plain calls, then of calls with lengths or options. By default
+    /// for the shapes that the cost model was fitted to; the latter only for those that are also in the
+    /// set `indexer` or `variants`.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "distribution", "lengths", "outputs", "contract", "backend", "max_cluster_width", "max_resident_chunks",
         "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers", "options", "csv",
@@ -113,7 +122,8 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 30_000)]
     pub(crate) tune_milliseconds: u64,
 
-    /// Also time every block size and cluster width of the serving kernel, and the variants of the fastest; appended to a row's name.
+    /// Also time every block size and cluster width of the serving kernel, and the variants of the fastest;
+    /// appended to a row's name.
     #[arg(long, conflicts_with_all = ["fit", "job", "backend"])]
     pub(crate) serving_variants: bool,
 

@@ -89,8 +89,9 @@ impl<K: Key> Reference<K> {
         fault.map_or(Ok(()), Err)
     }
 
-    /// Compares the keys as a multiset, or in their order where the output is sorted; the indices by the keys they name, and as a set where the
-    /// contract pins it; and equal keys by their indices where it is stable.
+    /// Compares the keys as a multiset, or in their order where the output is sorted; the indices by the keys
+    /// they name, and as a set where the contract pins it; and equal keys by their indices where it is
+    /// stable.
     fn segment(
         &self,
         host: &[K],

@@ -89,7 +89,8 @@ impl FitFile {
         Self { path, file: None }
     }
 
-    /// Appends all launches of a call in one write, so that a run that is ended at any moment leaves whole calls.
+    /// Appends all launches of a call in one write, so that a run that is ended at any moment leaves whole
+    /// calls.
     pub(crate) fn add(&mut self, rows: &[Row]) -> Result<(), Box<dyn Error>> {
         let mut text = Vec::new();
         results::write(rows, &mut text)?;

@@ -41,7 +41,8 @@ pub(crate) struct Input<K> {
     reference: Option<Reference<K>>,
 }
 
-/// Evaluates `$body` with `$rows` bound to the segments of a copy. Their type depends on where the lengths are.
+/// Evaluates `$body` with `$rows` bound to the segments of a copy. Their type depends on where the lengths
+/// are.
 macro_rules! with_rows {
     ($input:expr, $setting:expr, $rotation:expr, |$rows:ident| $body:expr) => {{
         let (keys, shape, stride) = (&$input.copies[$rotation], $input.shape, $setting.element_stride);
@@ -59,7 +60,8 @@ macro_rules! with_rows {
     }};
 }
 
-/// Evaluates `$body` with `$request` bound to the whole request of a setting, on a copy. Its type depends on the outputs, too.
+/// Evaluates `$body` with `$request` bound to the whole request of a setting, on a copy. Its type depends on
+/// the outputs, too.
 macro_rules! with_request {
     ($input:expr, $setting:expr, $rotation:expr, |$request:ident| $body:expr) => {{
         let (shape, options) = ($input.shape, $setting.options);
@@ -199,7 +201,8 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         with_request!(self, setting, 0, |request| request.prepare(env))
     }
 
-    /// Runs the call that was [planned](Self::plan) last, checks its result, and captures a call for each copy.
+    /// Runs the call that was [planned](Self::plan) last, checks its result, and captures a call for each
+    /// copy.
     ///
     /// # Safety
     ///
@@ -243,8 +246,9 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
     }
 }
 
-/// The number of inputs in rotation: so many that calls read 512 MiB of keys in all, but at most 32. So inputs of less than about 1.5 MiB are read
-/// from the L2 cache, which has 50 MB on an H200, and larger ones from memory. Short segments far apart take at most 48 GiB.
+/// The number of inputs in rotation: so many that calls read 512 MiB of keys in all, but at most 32. So
+/// inputs of less than about 1.5 MiB are read from the L2 cache, which has 50 MB on an H200, and larger ones
+/// from memory. Short segments far apart take at most 48 GiB.
 pub(crate) fn rotations(read: usize, bytes: usize) -> usize {
     let wanted = ((512 << 20) / read.max(1)).clamp(2, 32);
     ((48 << 30) / bytes.max(1)).clamp(2, wanted)

@@ -1,4 +1,5 @@
-//! Times what is built on the selection: sampling, routing from logits and merging. Each result is compared with the CPU engine's.
+//! Times what is built on the selection: sampling, routing from logits and merging. Each result is compared
+//! with the CPU engine's.
 
 use super::arguments::Arguments;
 use super::check::Wrong;
@@ -23,7 +24,8 @@ use std::time::Instant;
 pub(crate) enum Job {
     /// Rows of logits to tokens, with temperature and top-p; a k of the whole length turns top-k off.
     Sample,
-    /// Tokens to experts by a sigmoid, as many experts as the length; from 256 on in 8 groups, of which 4 serve a token.
+    /// Tokens to experts by a sigmoid, as many experts as the length; from 256 on in 8 groups, of which 4
+    /// serve a token.
     Route,
     /// Tokens to experts by a softmax, without groups and bias.
     RouteSoftmax,
@@ -110,8 +112,8 @@ impl Timed<'_> {
         Ok(())
     }
 
-    /// Runs `call` once, which loads its kernels, and launches a graph of a call for each copy. Returns the microseconds of a call, unless only
-    /// results are checked.
+    /// Runs `call` once, which loads its kernels, and launches a graph of a call for each copy. Returns the
+    /// microseconds of a call, unless only results are checked.
     fn graph<K>(
         &self,
         copies: &[CudaSlice<K>],

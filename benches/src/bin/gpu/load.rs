@@ -49,7 +49,8 @@ fn of_width<K: Key + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, dtype: &str) -> Re
         let request = max_keys(Segments::rows(&keys, segments, length), 4, &mut out);
         print(&name(family), dtype, [segments, length, 4], || request.prepare(&env));
     }
-    // The selecting kernel is loaded before; what is left is the one that sorts. If the first fails, so does the second, which says why.
+    // The selecting kernel is loaded before; what is left is the one that sorts. If the first fails, so does
+    // the second, which says why.
     let (k, env) = (3000, Env::gpu(gpu.clone()).backend(BackendOverride::ForceCluster));
     let unsorted = env.clone().require((NotGuaranteed, Unspecified, Unsorted));
     let _ = max_keys(Segments::rows(&keys, 1, LENGTH), k, &mut out).prepare(&unsorted);

@@ -1,7 +1,8 @@
 //! Times the GPU engine: graph replays over rotated inputs, every result checked before it is timed.
 //!
-//! Prints rows of `name,key type,segments,length,k,distribution,microseconds`, and lines that start with `#`, the plan of each shape among
-//! them. With `--peers` it runs itself and the programs in a folder, and compares their times.
+//! Prints rows of `name,key type,segments,length,k,distribution,microseconds`, and lines that start with `#`,
+//! the plan of each shape among them. With `--peers` it runs itself and the programs in a folder, and
+//! compares their times.
 //!
 //! ```text
 //! gpu --contract nondet --contract det-stable --backend cluster f32,64,131072,2048

@@ -61,8 +61,8 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Checks and times the call that was [planned](Input::plan) last, and prints its plan and its row. Returns the microseconds, unless the setting only
-/// checks or loads.
+/// Checks and times the call that was [planned](Input::plan) last, and prints its plan and its row. Returns
+/// the microseconds, unless the setting only checks or loads.
 pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
@@ -95,8 +95,8 @@ pub(crate) fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     Ok(Some(time))
 }
 
-/// The median time of a launch of `graph`, in microseconds, divided by `calls`: 5 to 30 launches, and no further one after 15 ms.
-/// `peers/timing.cuh` and `peers/torch_topk.py` have the same rule.
+/// The median time of a launch of `graph`, in microseconds, divided by `calls`: 5 to 30 launches, and no
+/// further one after 15 ms. `peers/timing.cuh` and `peers/torch_topk.py` have the same rule.
 pub(crate) fn time_of(graph: &CudaGraph, stream: &CudaStream, calls: usize) -> Result<f64, DriverError> {
     let (calls, mut times) = (calls as f64, Vec::new());
     while times.len() < 5 || (times.len() < 30 && times.iter().sum::<f64>() * calls < 15e3) {

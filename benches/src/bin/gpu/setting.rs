@@ -93,7 +93,8 @@ impl Setting {
 }
 
 impl fmt::Display for Setting {
-    /// The name of a row: `ours-pairs-det-stable`, with what was forced or capped and then the options behind it.
+    /// The name of a row: `ours-pairs-det-stable`, with what was forced or capped and then the options behind
+    /// it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let backend = match self.backend {
             Backend::Auto => "",

@@ -13,7 +13,8 @@ pub(crate) struct Skipped {
 }
 
 impl Skipped {
-    /// Prints a note and goes on if the library has refused a call, if the GPU has no room for the buffers, or if a result is wrong.
+    /// Prints a note and goes on if the library has refused a call, if the GPU has no room for the buffers,
+    /// or if a result is wrong.
     pub(crate) fn unless_done<T: Default>(
         &mut self,
         what: impl Display,

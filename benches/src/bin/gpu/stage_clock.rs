@@ -1,11 +1,12 @@
 //! The stage clock: how many cycles a thread block spends in each stage of a kernel.
 //!
-//! The kernels' PTX has a comment where a stage begins (`begin_stage!` in the device crate). Before a module is loaded, each comment is replaced by
-//! instructions with which the first thread of a block adds the cycles of the stage that has ended to a counter. So the kernels that users run
-//! have no code for the clock.
+//! The kernels' PTX has a comment where a stage begins (`begin_stage!` in the device crate). Before a module
+//! is loaded, each comment is replaced by instructions with which the first thread of a block adds the cycles
+//! of the stage that has ended to a counter. So the kernels that users run have no code for the clock.
 //!
-//! A thread waits for a load where it first uses the value, which may be in a later stage. The clock takes registers, so a kernel may spill more:
-//! compare its time with that of a run without the clock. On the emulated driver a cycle is an instruction of the thread.
+//! A thread waits for a load where it first uses the value, which may be in a later stage. The clock takes
+//! registers, so a kernel may spill more: compare its time with that of a run without the clock. On the
+//! emulated driver a cycle is an instruction of the thread.
 
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, CudaStream, DevicePtr, DriverError};
@@ -34,7 +35,8 @@ impl StageClock {
         let ((address, _), stages) = (self.counters.device_ptr(&self.stream), self.stages.clone());
         let edit =
             move |ptx: &str| stages.lock().unwrap_or_else(PoisonError::into_inner).instrument(ptx, address);
-        // SAFETY: the added instructions use registers of their own and the counters, which the caller keeps alive.
+        // SAFETY: the added instructions use registers of their own and the counters, which the caller keeps
+        // alive.
         unsafe { gpu.with_edited_ptx(edit) }
     }
 

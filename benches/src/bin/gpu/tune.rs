@@ -12,8 +12,8 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-/// Tunes each setting of a shape, and adds the winners to the file. Lengths of one class, such as full and mixed ones on the device, get the launch
-/// that is the fastest over both.
+/// Tunes each setting of a shape, and adds the winners to the file. Lengths of one class, such as full and
+/// mixed ones on the device, get the launch that is the fastest over both.
 pub(crate) fn shape<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     arguments: &Arguments,

@@ -1,9 +1,11 @@
-//! Compacts the *eligible* keys of each segment, which are those that may be selected, before a selecting kernel reads them. They stay in the order
-//! of their indices, and become magnitudes or are [rewritten](cluster_topk_abi::params::Rewrite) if the call asks for it.
+//! Compacts the *eligible* keys of each segment, which are those that may be selected, before a selecting
+//! kernel reads them. They stay in the order of their indices, and become magnitudes or are
+//! [rewritten](cluster_topk_abi::params::Rewrite) if the call asks for it.
 //!
-//! Each block takes a part of a segment. A key's position among the collected keys is the number of eligible keys before it, so each block first
-//! counts the set bits of the mask before its part. In long segments many blocks would count the same words, so a first launch counts the
-//! bits of each part, and the blocks add up the parts' counts.
+//! Each block takes a part of a segment. A key's position among the collected keys is the number of eligible
+//! keys before it, so each block first counts the set bits of the mask before its part. In long segments many
+//! blocks would count the same words, so a first launch counts the bits of each part, and the blocks add up
+//! the parts' counts.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -23,8 +25,9 @@ const BATCH: usize = 4;
 ///
 /// # Safety
 ///
-/// Launched with [`CollectParams::blocks_per_segment`] blocks of `THREADS` threads for each segment, and the dynamic shared memory of
-/// [`CollectMemory`]. `THREADS` is a multiple of 32. `params` describes live device memory.
+/// Launched with [`CollectParams::blocks_per_segment`] blocks of `THREADS` threads for each segment, and the
+/// dynamic shared memory of [`CollectMemory`]. `THREADS` is a multiple of 32. `params` describes live device
+/// memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
@@ -32,7 +35,8 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let segment = Segment::<K>::of_any_call(&params.call, number).along(params.axis);
     let mask = Eligible::of(segment);
 
-    // A tile has a word of the mask for each thread. An empty segment has one, too: its block writes that there are no keys.
+    // A tile has a word of the mask for each thread. An empty segment has one, too: its block writes that
+    // there are no keys.
     let tiles = segment.len().div_ceil(const { CollectMemory::keys(THREADS) }).max(1);
     let tiles_of_part = tiles.div_ceil(blocks_per_segment);
     let part = thread::block_index() % blocks_per_segment;
@@ -76,11 +80,13 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     }
 }
 
-/// Collects the eligible keys of a tile of a segment, 32 for each thread: `before` precede them. Returns their number.
+/// Collects the eligible keys of a tile of a segment, 32 for each thread: `before` precede them. Returns
+/// their number.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with what the launch has promised. Nobody uses the shared memory.
+/// All threads of the block call it together, with what the launch has promised. Nobody uses the shared
+/// memory.
 #[inline(always)]
 unsafe fn collect<K: Key, const THREADS: u32>(
     params: &CollectParams,

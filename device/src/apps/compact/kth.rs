@@ -1,5 +1,5 @@
-//! Writes the k-th key of each segment, how many keys are better, and how many equal it. [`find`] takes the worst of the selected items, which is
-//! the k-th key. [`count`] then compares all collected keys with it.
+//! Writes the k-th key of each segment, how many keys are better, and how many equal it. [`find`] takes the
+//! worst of the selected items, which is the k-th key. [`count`] then compares all collected keys with it.
 
 use super::selected::SelectedRow;
 use crate::arch::global::Global;
@@ -33,12 +33,13 @@ unsafe fn row<'p, K: Key>(
 /// The items that a thread loads before it compares the first.
 const BATCH: usize = 4;
 
-/// Finds the k-th key of each segment, which is the worst of its selected items, and starts its counts at zero. With several blocks for a segment each only
-/// finds the worst of its own items.
+/// Finds the k-th key of each segment, which is the worst of its selected items, and starts its counts at
+/// zero. With several blocks for a segment each only finds the worst of its own items.
 ///
 /// # Safety
 ///
-/// Launched with [`find_blocks`](KthParams::find_blocks) blocks of `THREADS` threads for each segment, and the shared memory of [`CollectMemory::of_kth`]; `params` describes live device memory.
+/// Launched with [`find_blocks`](KthParams::find_blocks) blocks of `THREADS` threads for each segment, and
+/// the shared memory of [`CollectMemory::of_kth`]; `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn find<K: Key, const THREADS: u32>(params: &KthParams) {
     let find_blocks = params.find_blocks.max(1);
@@ -102,12 +103,13 @@ pub unsafe fn find<K: Key, const THREADS: u32>(params: &KthParams) {
     }
 }
 
-/// Counts the keys of a segment that are better than the k-th, and those that tie with it. Each of the segment's
-/// [`KthParams::blocks_per_segment`] blocks counts its part of the keys.
+/// Counts the keys of a segment that are better than the k-th, and those that tie with it. Each of the
+/// segment's [`KthParams::blocks_per_segment`] blocks counts its part of the keys.
 ///
 /// # Safety
 ///
-/// Launched with so many blocks of `THREADS` threads for each segment, and the shared memory of [`CollectMemory::of_kth`], after [`find`].
+/// Launched with so many blocks of `THREADS` threads for each segment, and the shared memory of
+/// [`CollectMemory::of_kth`], after [`find`].
 #[inline(always)]
 pub unsafe fn count<K: Key, const THREADS: u32>(params: &KthParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);

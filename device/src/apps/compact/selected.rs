@@ -1,4 +1,5 @@
-//! The items that a selecting kernel has left in the workspace, each as its position among the [collected](super::collect) keys.
+//! The items that a selecting kernel has left in the workspace, each as its position among the
+//! [collected](super::collect) keys.
 
 use crate::arch::global::Global;
 use crate::primitives::ordered_key::Key;
@@ -12,14 +13,16 @@ pub(super) struct SelectedRow {
     pub(super) start: u64,
     /// The number of its collected keys.
     pub(super) collected: u32,
-    /// The items that were selected by their keys: the place of each among the collected keys of the segment.
+    /// The items that were selected by their keys: the place of each among the collected keys of the
+    /// segment.
     pub(super) by_key: Global<u32>,
     indices: Global<u32>,
     has_indices: bool,
 }
 
 impl SelectedRow {
-    /// The items of segment `number`. Those selected by their keys are in row `number` of `rows`, and rows are `pitch` places apart. Any thread.
+    /// The items of segment `number`. Those selected by their keys are in row `number` of `rows`, and rows
+    /// are `pitch` places apart. Any thread.
     ///
     /// # Safety
     ///

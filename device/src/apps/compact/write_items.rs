@@ -1,5 +1,5 @@
-//! Writes the output rows of calls whose selecting kernel has left only positions in the workspace: where each selected key is among the
-//! [collected](super::collect) keys, or in the segment if none were collected.
+//! Writes the output rows of calls whose selecting kernel has left only positions in the workspace: where
+//! each selected key is among the [collected](super::collect) keys, or in the segment if none were collected.
 
 use super::selected::SelectedRow;
 use crate::arch::thread;
@@ -12,8 +12,8 @@ use cluster_topk_abi::params::WriteParams;
 ///
 /// # Safety
 ///
-/// Launched with blocks of `THREADS` threads, at least as many threads as the segments take together; `params` describes live device memory, and
-/// the kernels that compact and select have run.
+/// Launched with blocks of `THREADS` threads, at least as many threads as the segments take together;
+/// `params` describes live device memory, and the kernels that compact and select have run.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteParams) {
     let call = &params.call;

@@ -1,10 +1,13 @@
 //! Writes each row with −∞ for the tokens that a draw would leave out:
 //!
-//! 1. A pass finds the best logit of each thread. With a small `k` these bound the candidates, so that most threads skip step 2.
+//! 1. A pass finds the best logit of each thread. With a small `k` these bound the candidates, so that most
+//!    threads skip step 2.
 //! 2. Top-k and top-p are [a selection each](FilterRule::last_place).
-//! 3. A pass writes the row. A token is read and written by one thread only, so the row may be its own output.
+//! 3. A pass writes the row. A token is read and written by one thread only, so the row may be its own
+//!    output.
 //!
-//! These steps have no registers left for a mask. So [`mask`] writes the output first, and they then filter that in place.
+//! These steps have no registers left for a mask. So [`mask`] writes the output first, and they then filter
+//! that in place.
 
 use super::search::Search;
 use super::vocabulary::{Logits, THREADS, Tiles, best_of_all};

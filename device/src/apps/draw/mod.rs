@@ -1,8 +1,9 @@
-//! Draws a token for each row, behind a selection of its candidates or of the best one alone. One block serves a row. [`filter`] stops
-//! before the draw, and needs no selection.
+//! Draws a token for each row, behind a selection of its candidates or of the best one alone. One block
+//! serves a row. [`filter`] stops before the draw, and needs no selection.
 //!
-//! Every kernel is launched with a block of [`DrawParams::threads`] threads for each row, and [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more.
-//! Each thread reads the row's parameters for itself, so nobody may write them meanwhile.
+//! Every kernel is launched with a block of [`DrawParams::threads`] threads for each row, and
+//! [`DrawParams::REDUCTION_BYTES`] of dynamic shared memory or more. Each thread reads the row's parameters
+//! for itself, so nobody may write them meanwhile.
 
 pub mod filter;
 mod search;
@@ -99,7 +100,8 @@ unsafe fn rule_of(best: f32, floats: [&RowParameter; 3]) -> DrawRule {
     DrawRule { best, temperature, min_p, top_p }
 }
 
-/// The thread's index. The compiler does not compute what follows from it ahead of the passes over a row, where that would take registers.
+/// The thread's index. The compiler does not compute what follows from it ahead of the passes over a row,
+/// where that would take registers.
 #[inline(always)]
 fn own_index() -> u32 {
     opaque(thread::index())
@@ -110,11 +112,13 @@ fn logit<K: Scalar>(params: &DrawParams, bits: K) -> f32 {
     widened(bits.widen() as u32, K::BYTES, params.is_bf16 != 0)
 }
 
-/// In each lane the values of the last thread of the warp with the lane's number, or `neutral` if there is no such warp. One block barrier.
+/// In each lane the values of the last thread of the warp with the lane's number, or `neutral` if there is no
+/// such warp. One block barrier.
 ///
 /// # Safety
 ///
-/// The whole block of `threads` calls it together, with a `number` below 4 and at most three values. A barrier has followed the last call with that number.
+/// The whole block of `threads` calls it together, with a `number` below 4 and at most three values. A
+/// barrier has followed the last call with that number.
 #[inline(always)]
 unsafe fn of_warps<const N: usize>(threads: u32, number: u32, values: [u64; N], neutral: u64) -> [u64; N] {
     let (all, index) = (Shared::<u64>::carve(24 * WARP * number, 3 * WARP), own_index());

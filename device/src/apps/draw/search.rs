@@ -1,8 +1,11 @@
 //! Selections among the tokens of a whole row, by count or by units, without a sort:
 //!
-//! 1. One histogram of the row serves all of them. It adds up the tokens and the units of each [bucket](DrawRule::bucket).
-//! 2. A pass finds the first and the last [place](DrawRule::place) in the bucket that holds the target. If these are the same, that is the token.
-//! 3. Otherwise a histogram of the places between them gives a narrower bucket for step 2. These passes read only the tiles that have any.
+//! 1. One histogram of the row serves all of them. It adds up the tokens and the units of each
+//!    [bucket](DrawRule::bucket).
+//! 2. A pass finds the first and the last [place](DrawRule::place) in the bucket that holds the target. If
+//!    these are the same, that is the token.
+//! 3. Otherwise a histogram of the places between them gives a narrower bucket for step 2. These passes read
+//!    only the tiles that have any.
 //!
 //! If logits change while the kernel runs, the token is wrong, but each round still narrows the places.
 
@@ -28,7 +31,8 @@ pub(super) struct Search<'l, 'p, K> {
 impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
     /// # Safety
     ///
-    /// The launch has a thread for each bucket, and [`DrawParams::SHARED_BYTES`]. The whole block calls it together, once.
+    /// The launch has a thread for each bucket, and [`DrawParams::SHARED_BYTES`]. The whole block calls it
+    /// together, once.
     #[inline(always)]
     pub(super) unsafe fn begin(logits: &'l Logits<'p, K>, rule: DrawRule, counts_all: bool) -> Self {
         let [coarse, fine] = [0, 1].map(|number| Histogram::new(number));
@@ -57,7 +61,8 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
         self.fine.find(Sums::default(), Measure::Tokens)
     }
 
-    /// Makes the histogram of the tokens in this thread's `tiles`, up to the bucket `bound`. Returns the tiles that have any, and the sums of all.
+    /// Makes the histogram of the tokens in this thread's `tiles`, up to the bucket `bound`. Returns the
+    /// tiles that have any, and the sums of all.
     ///
     /// # Safety
     ///
@@ -82,7 +87,8 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
         counts
     }
 
-    /// The selection that [`DrawRule::draw_unsorted`] describes, among this thread's `tiles` and those of the others.
+    /// The selection that [`DrawRule::draw_unsorted`] describes, among this thread's `tiles` and those of the
+    /// others.
     ///
     /// # Safety
     ///
@@ -132,7 +138,8 @@ impl<'l, 'p, K: Scalar> Search<'l, 'p, K> {
 struct Histogram {
     /// The tokens, and the three words of the units from the lowest on.
     words: Shared<u32>,
-    /// The bucket that was found last in either histogram, the sums before it, and the target. The passes over a row have no registers for them.
+    /// The bucket that was found last in either histogram, the sums before it, and the target. The passes
+    /// over a row have no registers for them.
     found: Shared<u64>,
 }
 

@@ -1,4 +1,5 @@
-//! Draws from the sorted candidates that a selection has written. Each thread has a run of neighbouring candidates:
+//! Draws from the sorted candidates that a selection has written. Each thread has a run of neighbouring
+//! candidates:
 //!
 //! 1. The candidates end at the first that is impossible, or too light for min-p.
 //! 2. A prefix sum of their weights tells where top-p ends them.

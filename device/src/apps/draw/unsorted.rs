@@ -1,5 +1,5 @@
-//! Draws from a whole row without sorting it, behind a selection of its best token. Top-k, top-p and the draw are
-//! [a selection each](cluster_topk_abi::params::DrawRule::draw_unsorted), by count or by units.
+//! Draws from a whole row without sorting it, behind a selection of its best token. Top-k, top-p and the draw
+//! are [a selection each](cluster_topk_abi::params::DrawRule::draw_unsorted), by count or by units.
 
 use super::search::Search;
 use super::vocabulary::{Logits, Tiles};
@@ -9,7 +9,8 @@ use cluster_topk_abi::params::DrawParams;
 
 /// # Safety
 ///
-/// Launched as [the module](super) says, with a thread for each bucket and [`DrawParams::SHARED_BYTES`]; `params` describes live device memory.
+/// Launched as [the module](super) says, with a thread for each bucket and [`DrawParams::SHARED_BYTES`];
+/// `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &DrawParams) {
     let row = Row::<K>::of(params);

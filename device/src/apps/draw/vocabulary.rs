@@ -55,8 +55,9 @@ impl<'p, K: Scalar> Logits<'p, K> {
         Self { mask: None, ..Self::of(all, is_bf16) }
     }
 
-    /// Calls `each` with the logit and the token of each in this thread's `tiles`: with a NaN for those that the mask excludes or that lie behind
-    /// the row. Returns the tiles in which it has answered `true`, so that the next pass can skip the others.
+    /// Calls `each` with the logit and the token of each in this thread's `tiles`: with a NaN for those that
+    /// the mask excludes or that lie behind the row. Returns the tiles in which it has answered `true`,
+    /// so that the next pass can skip the others.
     #[inline(always)]
     pub(super) fn visit(&self, mut tiles: Tiles, mut each: impl FnMut(f32, u32) -> bool) -> Tiles {
         let mut wanted = 0;
@@ -91,7 +92,8 @@ impl<'p, K: Scalar> Logits<'p, K> {
         best
     }
 
-    /// Writes this thread's logits to `out`, with `otherwise` for those that it is not to `keep`. No other thread has read them.
+    /// Writes this thread's logits to `out`, with `otherwise` for those that it is not to `keep`. No other
+    /// thread has read them.
     #[inline(always)]
     pub(super) fn copy(&self, out: Global<K>, otherwise: K, keep: impl Fn(f32, u32) -> bool) {
         let length = self.all.length as u32;
@@ -148,7 +150,8 @@ pub(super) unsafe fn best_of_all(own: f32) -> f32 {
 ///
 /// # Safety
 ///
-/// Launched as [the module](super) says, behind a draw that has written log-probabilities; `params` describes live device memory.
+/// Launched as [the module](super) says, behind a draw that has written log-probabilities; `params` describes
+/// live device memory.
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(params: &DrawParams) {
     let logits = Logits::<K>::unmasked(&params.vocabulary, params.is_bf16);

@@ -1,4 +1,5 @@
-//! Thread block clusters (sm_90): ranks, the cluster barrier, and the shared memory of the cluster's other blocks.
+//! Thread block clusters (sm_90): ranks, the cluster barrier, and the shared memory of the cluster's other
+//! blocks.
 //!
 //! A launch without clusters is one of width 1: everything here works there too.
 
@@ -24,13 +25,13 @@ pub fn index() -> u32 {
     device::block_index() / device::cluster_width()
 }
 
-/// Arrives at the cluster barrier and releases what this thread wrote: PTX `barrier.cluster.arrive.aligned`. Does not
-/// wait.
+/// Arrives at the cluster barrier and releases what this thread wrote: PTX `barrier.cluster.arrive.aligned`.
+/// Does not wait.
 ///
 /// # Safety
 ///
-/// All threads of the cluster that have not exited call it, whole warps at one call site, and each calls [`wait`]
-/// before it arrives again.
+/// All threads of the cluster that have not exited call it, whole warps at one call site, and each calls
+/// [`wait`] before it arrives again.
 #[track_caller]
 pub unsafe fn arrive() {
     device::cluster_arrive();
@@ -61,8 +62,8 @@ pub unsafe fn wait() {
 ///
 /// # Safety
 ///
-/// All threads of the cluster that have not exited call it, whole warps at one call site; none has arrived without
-/// waiting.
+/// All threads of the cluster that have not exited call it, whole warps at one call site; none has arrived
+/// without waiting.
 #[track_caller]
 pub unsafe fn sync() {
     device::cluster_arrive();
@@ -112,7 +113,8 @@ impl<T: Scalar> ClusterShared<T> {
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.shared::cluster.v4.u32`. Any thread.
+    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
+    /// `ld.shared::cluster.v4.u32`. Any thread.
     #[track_caller]
     pub fn load16(self, index: u32) -> Vec16 {
         check16::<T>(Op::Load16, index.into(), self.len.into());
@@ -129,7 +131,8 @@ impl<T: Scalar> ClusterShared<T> {
 }
 
 impl ClusterShared<u32> {
-    /// Adds to element `index`, as one step for the cluster's threads: PTX `red.relaxed.cluster.shared::cluster.add.u32`. Any thread.
+    /// Adds to element `index`, as one step for the cluster's threads: PTX
+    /// `red.relaxed.cluster.shared::cluster.add.u32`. Any thread.
     #[track_caller]
     pub fn add(self, index: u32, value: u32) {
         let (space, address) = self.place(index, Op::Add);

@@ -15,8 +15,8 @@ pub fn cluster() {
     device::fence(Scope::Cluster);
 }
 
-/// Orders this thread's ordinary accesses to shared memory, the making of barriers among them, and the bulk copies that it or, after a
-/// barrier, another thread starts: PTX `fence.proxy.async.shared::cta`.
+/// Orders this thread's ordinary accesses to shared memory, the making of barriers among them, and the bulk
+/// copies that it or, after a barrier, another thread starts: PTX `fence.proxy.async.shared::cta`.
 #[cfg(feature = "cluster")]
 #[track_caller]
 pub fn proxy_async() {

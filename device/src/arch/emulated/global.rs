@@ -31,10 +31,10 @@ impl<T: Scalar> Global<T> {
     ///
     /// # Safety
     ///
-    /// The elements lie in memory of this GPU for as long as the kernel runs, and `address` is a multiple of the
-    /// element's size. Whoever uses the handle, or one made from it, keeps indices below its length and separates a
-    /// write from conflicting accesses by other threads by a barrier of their block or cluster (atomic operations at a
-    /// scope that covers the threads do not conflict with each other).
+    /// The elements lie in memory of this GPU for as long as the kernel runs, and `address` is a multiple of
+    /// the element's size. Whoever uses the handle, or one made from it, keeps indices below its length
+    /// and separates a write from conflicting accesses by other threads by a barrier of their block or
+    /// cluster (atomic operations at a scope that covers the threads do not conflict with each other).
     pub unsafe fn new(address: u64, len: u64) -> Self {
         Self { address, len, of: PhantomData }
     }
@@ -90,7 +90,8 @@ impl<T: Scalar> Global<T> {
         self.load((A * B * C).into())
     }
 
-    /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`. Any thread.
+    /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`. Any
+    /// thread.
     #[track_caller]
     pub fn load_once_below(self, index: u64, position: u32, end: u32, otherwise: T) -> T {
         if position < end { self.load(index) } else { otherwise }
@@ -109,7 +110,8 @@ impl<T: Scalar> Global<T> {
         device::store(space, address, T::BYTES, value.widen().into());
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`. Any thread.
+    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`.
+    /// Any thread.
     #[track_caller]
     pub fn load16(self, index: u64) -> Vec16 {
         self.load16_once(index)
@@ -132,7 +134,8 @@ impl<T: Scalar> Global<T> {
 
 /// Relaxed atomic operations among all threads of the GPU.
 impl Global<u32> {
-    /// Adds to element `index`, as one step for the GPU's threads: PTX `red.relaxed.gpu.global.add.u32`. Any thread.
+    /// Adds to element `index`, as one step for the GPU's threads: PTX `red.relaxed.gpu.global.add.u32`. Any
+    /// thread.
     #[track_caller]
     pub fn add_in_grid(self, index: u64, value: u32) {
         let (space, address) = self.place(index, Op::Add);
@@ -146,8 +149,9 @@ impl Global<u32> {
         device::atomic(space, address, 4, Atomic::Add(value.into()), Scope::Device) as u32
     }
 
-    /// Loads element `index` again and again until its value has `passed`, and returns that: PTX `ld.relaxed.gpu.global.u32`. Any thread. The launch is
-    /// cooperative, so that the blocks it waits for run.
+    /// Loads element `index` again and again until its value has `passed`, and returns that: PTX
+    /// `ld.relaxed.gpu.global.u32`. Any thread. The launch is cooperative, so that the blocks it waits
+    /// for run.
     #[track_caller]
     pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) -> u32 {
         device::check_cooperative();

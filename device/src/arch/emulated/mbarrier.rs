@@ -24,8 +24,9 @@ impl Mbarrier {
 
     /// Makes the barrier, expecting `arrivals` a phase: PTX `mbarrier.init.shared.b64`.
     ///
-    /// A barrier of the block follows before other threads use it, and [`fence::proxy_async`](super::fence::proxy_async) by this
-    /// thread before a bulk copy completes on it, whoever starts that.
+    /// A barrier of the block follows before other threads use it, and
+    /// [`fence::proxy_async`](super::fence::proxy_async) by this thread before a bulk copy completes on
+    /// it, whoever starts that.
     ///
     /// # Safety
     ///
@@ -35,12 +36,13 @@ impl Mbarrier {
         mbarrier::init(self.offset, arrivals);
     }
 
-    /// Arrives, and makes the phase wait for `bytes` more to be copied: PTX `mbarrier.arrive.expect_tx.shared.b64`.
+    /// Arrives, and makes the phase wait for `bytes` more to be copied: PTX
+    /// `mbarrier.arrive.expect_tx.shared.b64`.
     ///
     /// # Safety
     ///
-    /// The barrier is in use, this thread is one of the phase's arrivals, copies that complete on the barrier bring
-    /// exactly `bytes` in this phase, and the phase's sum is at most [`MAX_EXPECTED_BYTES`].
+    /// The barrier is in use, this thread is one of the phase's arrivals, copies that complete on the barrier
+    /// bring exactly `bytes` in this phase, and the phase's sum is at most [`MAX_EXPECTED_BYTES`].
     #[track_caller]
     pub unsafe fn arrive_expect(self, bytes: u32) {
         mbarrier::arrive_expect(self.offset, bytes);

@@ -1,8 +1,9 @@
-//! The architecture that any CPU can stand in for: the threads of a launch are fibers, and every operation is checked.
+//! The architecture that any CPU can stand in for: the threads of a launch are fibers, and every operation is
+//! checked.
 //!
-//! The machine itself is the crate `cluster-topk-emulate`; here are the names and signatures of `nvptx` in front of it. They
-//! work inside one of that crate's launches. What each instruction is, and who must call it, is said in `nvptx`; what
-//! becomes of someone who does not is a fault of the launch that names the line.
+//! The machine itself is the crate `cluster-topk-emulate`; here are the names and signatures of `nvptx` in
+//! front of it. They work inside one of that crate's launches. What each instruction is, and who must call
+//! it, is said in `nvptx`; what becomes of someone who does not is a fault of the launch that names the line.
 
 pub(in crate::arch) mod access;
 

@@ -36,10 +36,10 @@ impl<T: Scalar> Shared<T> {
     ///
     /// # Safety
     ///
-    /// The launch provides the bytes, and `offset` is a multiple of the element's size. Whoever uses the handle, or one
-    /// made from it, keeps indices below its length, reads what has been written, and separates a write from
-    /// conflicting accesses by other threads by a barrier (atomic operations at a scope that covers the threads do not
-    /// conflict with each other).
+    /// The launch provides the bytes, and `offset` is a multiple of the element's size. Whoever uses the
+    /// handle, or one made from it, keeps indices below its length, reads what has been written, and
+    /// separates a write from conflicting accesses by other threads by a barrier (atomic operations at a
+    /// scope that covers the threads do not conflict with each other).
     #[track_caller]
     pub unsafe fn carve(offset: u32, len: u32) -> Self {
         device::check_aligned(offset, T::BYTES);
@@ -99,7 +99,8 @@ impl<T: Scalar> Shared<T> {
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
-    /// [`load`](Self::load) of element `index` where `position` < `end`, else `otherwise`, without a branch. Any thread.
+    /// [`load`](Self::load) of element `index` where `position` < `end`, else `otherwise`, without a branch.
+    /// Any thread.
     #[track_caller]
     pub fn load_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
         if position < end { self.load(index) } else { otherwise }
@@ -112,8 +113,8 @@ impl<T: Scalar> Shared<T> {
         device::store(space, address, T::BYTES, value.widen().into());
     }
 
-    /// If `value` is at most `greatest`, sets the first element to it, sets `flag` in `flags`, and moves this handle on by `step` elements.
-    /// Without a branch. Any thread.
+    /// If `value` is at most `greatest`, sets the first element to it, sets `flag` in `flags`, and moves this
+    /// handle on by `step` elements. Without a branch. Any thread.
     #[track_caller]
     pub fn append(&mut self, value: T, greatest: T, step: u32, (flags, flag): (&mut u32, u32)) {
         if value.widen() <= greatest.widen() {
@@ -128,27 +129,29 @@ impl<T: Scalar> Shared<T> {
         if self.offset < last.offset { self } else { last }
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.shared.v4.u32`. Any thread.
+    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.shared.v4.u32`.
+    /// Any thread.
     #[track_caller]
     pub fn load16(self, index: u32) -> Vec16 {
         let (space, address) = self.place16(index, Op::Load16);
         load16(space, address)
     }
 
-    /// Sets the 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `st.shared.v4.u32`. Any
-    /// thread.
+    /// Sets the 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
+    /// `st.shared.v4.u32`. Any thread.
     #[track_caller]
     pub fn store16(self, index: u32, value: Vec16) {
         let (space, address) = self.place16(index, Op::Store16);
         store16(space, address, value);
     }
 
-    /// The same array in the shared memory of the cluster's block `rank`: PTX `mapa.shared::cluster.u32`. Any thread.
+    /// The same array in the shared memory of the cluster's block `rank`: PTX `mapa.shared::cluster.u32`. Any
+    /// thread.
     ///
     /// # Safety
     ///
-    /// `rank` is below the cluster's width. The block has started before the first access by the handle, which a barrier of the
-    /// cluster says, and does not exit before the last.
+    /// `rank` is below the cluster's width. The block has started before the first access by the handle,
+    /// which a barrier of the cluster says, and does not exit before the last.
     #[cfg(feature = "cluster")]
     #[track_caller]
     pub unsafe fn at(self, rank: u32) -> super::cluster::ClusterShared<T> {
@@ -156,16 +159,19 @@ impl<T: Scalar> Shared<T> {
     }
 }
 
-/// Relaxed atomic operations. Each names the threads among which it is one: its scope is part of the instruction.
+/// Relaxed atomic operations. Each names the threads among which it is one: its scope is part of the
+/// instruction.
 impl Shared<u32> {
-    /// Adds to element `index`, as one step for the block's threads: PTX `red.relaxed.cta.shared.add.u32`. Any thread.
+    /// Adds to element `index`, as one step for the block's threads: PTX `red.relaxed.cta.shared.add.u32`.
+    /// Any thread.
     #[track_caller]
     pub fn add(self, index: u32, value: u32) {
         let (space, address) = self.place(index, Op::Add);
         device::reduce_add(space, address, 4, value.into(), Scope::Block);
     }
 
-    /// Adds to element `index`, as one step for the cluster's threads: PTX `red.relaxed.cluster.shared.add.u32`. Any thread.
+    /// Adds to element `index`, as one step for the cluster's threads: PTX
+    /// `red.relaxed.cluster.shared.add.u32`. Any thread.
     #[cfg(feature = "cluster")]
     #[track_caller]
     pub fn add_in_cluster(self, index: u32, value: u32) {

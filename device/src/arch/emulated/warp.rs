@@ -1,7 +1,7 @@
 //! Operations of a warp.
 //!
-//! For every function that takes a `mask`: **the lanes in it, and no others, execute the same call together**; a lane
-//! that calls is in the mask. Of these only [`sync`] orders memory accesses.
+//! For every function that takes a `mask`: **the lanes in it, and no others, execute the same call
+//! together**; a lane that calls is in the mask. Of these only [`sync`] orders memory accesses.
 
 use super::thread;
 use cluster_topk_emulate::device::{self, From, Vote};

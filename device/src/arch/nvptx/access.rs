@@ -1,7 +1,8 @@
 //! The load and store instructions for each element type and state space, by macro.
 //!
-//! Loads are `pure, readonly` to the compiler: it may merge or drop them between two operations that write memory, as it
-//! may an ordinary load, but never move them across a store, an atomic operation, a fence or a barrier.
+//! Loads are `pure, readonly` to the compiler: it may merge or drop them between two operations that write
+//! memory, as it may an ordinary load, but never move them across a store, an atomic operation, a fence or a
+//! barrier.
 
 use core::arch::asm;
 
@@ -84,7 +85,8 @@ pub trait LoadBelow<S: Space>: Copy {
 
 /// Stores to shared memory under a condition, without a branch.
 pub trait Append: Copy {
-    /// If `value` ≤ `greatest`: `st.shared` at `address`, which is then increased by `step`; and `flag` is set in `flags`.
+    /// If `value` ≤ `greatest`: `st.shared` at `address`, which is then increased by `step`; and `flag` is
+    /// set in `flags`.
     ///
     /// # Safety
     ///

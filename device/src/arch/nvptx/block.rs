@@ -1,7 +1,8 @@
 //! The block's own barrier: PTX's barrier 0, which all threads of the block take part in.
 //!
-//! For every function: **all threads of the block that have not exited must call it, and all threads of a warp at the
-//! same call site**. Memory accesses before it, by any thread of the block, are visible after it to all of them.
+//! For every function: **all threads of the block that have not exited must call it, and all threads of a
+//! warp at the same call site**. Memory accesses before it, by any thread of the block, are visible after it
+//! to all of them.
 
 use super::intrinsics;
 

@@ -16,12 +16,13 @@ pub const ALIGN: u32 = 16;
 ///
 /// # Safety
 ///
-/// Both addresses and the byte count are multiples of [`ALIGN`]; the count is not 0 and fits `to`; `barrier`'s current
-/// phase expects these bytes. Ordinary accesses to the destination by any thread come before, with a barrier in between, and
-/// after writes a [`super::fence::proxy_async`] by that thread, too; and none come until the phase completes. No thread writes
-/// the source while the kernel runs.
+/// Both addresses and the byte count are multiples of [`ALIGN`]; the count is not 0 and fits `to`;
+/// `barrier`'s current phase expects these bytes. Ordinary accesses to the destination by any thread come
+/// before, with a barrier in between, and after writes a [`super::fence::proxy_async`] by that thread, too;
+/// and none come until the phase completes. No thread writes the source while the kernel runs.
 ///
-/// That reads need no fence is more than the PTX ISA says in so many words; it is what the pipelines of NVIDIA's CUTLASS rely on.
+/// That reads need no fence is more than the PTX ISA says in so many words; it is what the pipelines of
+/// NVIDIA's CUTLASS rely on.
 #[inline(always)]
 pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier) {
     // SAFETY: this block's shared addresses are valid in the cluster window and name this block.
@@ -32,8 +33,8 @@ pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier)
     }
 }
 
-/// Asks for `from` to be brought to the L2 cache: PTX `cp.async.bulk.prefetch.L2.global` (sm_90, PTX ISA 8.0). One
-/// thread.
+/// Asks for `from` to be brought to the L2 cache: PTX `cp.async.bulk.prefetch.L2.global` (sm_90, PTX ISA
+/// 8.0). One thread.
 ///
 /// # Safety
 ///

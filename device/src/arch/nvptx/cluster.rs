@@ -1,4 +1,5 @@
-//! Thread block clusters (sm_90): ranks, the cluster barrier, and the shared memory of the cluster's other blocks.
+//! Thread block clusters (sm_90): ranks, the cluster barrier, and the shared memory of the cluster's other
+//! blocks.
 //!
 //! A launch without clusters is one of width 1: everything here works there too.
 
@@ -27,13 +28,13 @@ pub fn index() -> u32 {
     intrinsics::cluster_index()
 }
 
-/// Arrives at the cluster barrier and releases what this thread wrote: PTX `barrier.cluster.arrive.aligned`, whose
-/// default is `.release` (sm_90, PTX ISA 8.0 for the semantics). Does not wait.
+/// Arrives at the cluster barrier and releases what this thread wrote: PTX `barrier.cluster.arrive.aligned`,
+/// whose default is `.release` (sm_90, PTX ISA 8.0 for the semantics). Does not wait.
 ///
 /// # Safety
 ///
-/// All threads of the cluster that have not exited call it, whole warps at one call site, and each calls [`wait`]
-/// before it arrives again.
+/// All threads of the cluster that have not exited call it, whole warps at one call site, and each calls
+/// [`wait`] before it arrives again.
 #[inline(always)]
 pub unsafe fn arrive() {
     intrinsics::cluster_arrive()
@@ -64,8 +65,8 @@ pub unsafe fn wait() {
 ///
 /// # Safety
 ///
-/// All threads of the cluster that have not exited call it, whole warps at one call site; none has arrived without
-/// waiting.
+/// All threads of the cluster that have not exited call it, whole warps at one call site; none has arrived
+/// without waiting.
 #[inline(always)]
 pub unsafe fn sync() {
     arrive();
@@ -75,8 +76,8 @@ pub unsafe fn sync() {
 
 /// An array in the shared memory of a block of this cluster.
 pub struct ClusterShared<T> {
-    /// An address of PTX's `.shared::cluster` window. It is no pointer, and no address in this block's shared memory either,
-    /// even if it leads there.
+    /// An address of PTX's `.shared::cluster` window. It is no pointer, and no address in this block's
+    /// shared memory either, even if it leads there.
     start: u32,
     of: PhantomData<T>,
 }
@@ -118,8 +119,8 @@ impl<T: Scalar> ClusterShared<T> {
         unsafe { <T as AccessIn<Peer>>::load(self.address(index)) }
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.shared::cluster.v4.u32` (sm_90, PTX
-    /// ISA 7.8). Any thread.
+    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
+    /// `ld.shared::cluster.v4.u32` (sm_90, PTX ISA 7.8). Any thread.
     #[inline(always)]
     pub fn load16(self, index: u32) -> Vec16 {
         let (a, b, c, d);
@@ -140,8 +141,8 @@ impl<T: Scalar> ClusterShared<T> {
 }
 
 impl ClusterShared<u32> {
-    /// Adds to element `index`, as one step for the cluster's threads: PTX `red.relaxed.cluster.shared::cluster.add.u32` (sm_90, PTX ISA
-    /// 7.8). Any thread.
+    /// Adds to element `index`, as one step for the cluster's threads: PTX
+    /// `red.relaxed.cluster.shared::cluster.add.u32` (sm_90, PTX ISA 7.8). Any thread.
     #[inline(always)]
     pub fn add(self, index: u32, value: u32) {
         // SAFETY: the promise made with the handle it was mapped from.

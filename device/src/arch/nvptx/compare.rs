@@ -1,4 +1,5 @@
-//! Comparisons that give bits of a mask, in fewer instructions than the compiler takes, and the search for such a bit. Any thread.
+//! Comparisons that give bits of a mask, in fewer instructions than the compiler takes, and the search for
+//! such a bit. Any thread.
 
 use core::arch::asm;
 
@@ -25,7 +26,8 @@ macro_rules! push {
     }};
 }
 
-/// Shifts four bits into `marks`. Bit `n` says whether value `n` is at most the limit: PTX `setp.le.u32` and a predicated `or`.
+/// Shifts four bits into `marks`. Bit `n` says whether value `n` is at most the limit: PTX `setp.le.u32` and
+/// a predicated `or`.
 #[inline(always)]
 pub fn push_at_most(marks: u32, values: [u32; 4], limit: u32) -> u32 {
     push!("setp.le.u32", marks, values, limit)

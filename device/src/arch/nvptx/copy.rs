@@ -1,13 +1,15 @@
 //! Copies from global to shared memory that go on while the thread does (sm_80). Any thread.
 //!
-//! What a copy writes counts as written by its thread, at some time between [`start`] and the [`wait`] that covers it.
+//! What a copy writes counts as written by its thread, at some time between [`start`] and the [`wait`] that
+//! covers it.
 
 use super::global::Global;
 use super::shared::Shared;
 use crate::arch::Scalar;
 use core::arch::asm;
 
-/// Starts to copy the first 16 bytes, past the L1 cache. Both addresses are multiples of 16: PTX `cp.async.cg.shared.global`.
+/// Starts to copy the first 16 bytes, past the L1 cache. Both addresses are multiples of 16: PTX
+/// `cp.async.cg.shared.global`.
 #[inline(always)]
 pub fn start<T: Scalar>(to: Shared<u32>, from: Global<T>) {
     // SAFETY: the promises made with the handles.
@@ -16,7 +18,8 @@ pub fn start<T: Scalar>(to: Shared<u32>, from: Global<T>) {
     }
 }
 
-/// Makes a group of the copies that this thread has started since the last group, even if there are none: PTX `cp.async.commit_group`.
+/// Makes a group of the copies that this thread has started since the last group, even if there are none: PTX
+/// `cp.async.commit_group`.
 #[inline(always)]
 pub fn commit() {
     // SAFETY: it touches no memory.

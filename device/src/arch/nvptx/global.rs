@@ -33,10 +33,10 @@ impl<T: Scalar> Global<T> {
     ///
     /// # Safety
     ///
-    /// The elements lie in memory of this GPU for as long as the kernel runs, and `address` is a multiple of the
-    /// element's size. Whoever uses the handle, or one made from it, keeps indices below its length and separates a
-    /// write from conflicting accesses by other threads by a barrier of their block or cluster (atomic operations at a
-    /// scope that covers the threads do not conflict with each other).
+    /// The elements lie in memory of this GPU for as long as the kernel runs, and `address` is a multiple of
+    /// the element's size. Whoever uses the handle, or one made from it, keeps indices below its length
+    /// and separates a write from conflicting accesses by other threads by a barrier of their block or
+    /// cluster (atomic operations at a scope that covers the threads do not conflict with each other).
     #[inline(always)]
     pub unsafe fn new(address: u64, len: u64) -> Self {
         Self { address, len, of: PhantomData }
@@ -92,7 +92,8 @@ impl<T: Scalar> Global<T> {
         unsafe { <T as LoadOnce>::load_once::<A, B, C>(self.address(0)) }
     }
 
-    /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`, without a branch. Any thread.
+    /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`, without
+    /// a branch. Any thread.
     #[inline(always)]
     pub fn load_once_below(self, index: u64, position: u32, end: u32, otherwise: T) -> T {
         // SAFETY: the promise made with the handle.
@@ -115,7 +116,8 @@ impl<T: Scalar> Global<T> {
         unsafe { <T as AccessIn<Device>>::store(self.address(index), value) }
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`. Any thread.
+    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`.
+    /// Any thread.
     #[inline(always)]
     pub fn load16(self, index: u64) -> Vec16 {
         let (a, b, c, d);
@@ -142,8 +144,8 @@ impl<T: Scalar> Global<T> {
         Vec16([a, b, c, d])
     }
 
-    /// [`load16_once`](Self::load16_once) where `position` < `end`, else zeros, without a branch. The compiler does not move it to where it is used,
-    /// behind the wait for an earlier load. Any thread.
+    /// [`load16_once`](Self::load16_once) where `position` < `end`, else zeros, without a branch. The
+    /// compiler does not move it to where it is used, behind the wait for an earlier load. Any thread.
     #[inline(always)]
     pub fn load16_once_below(self, index: u64, position: u32, end: u32) -> Vec16 {
         let [mut a, mut b, mut c, mut d] = [0; 4];
@@ -158,8 +160,8 @@ impl<T: Scalar> Global<T> {
 }
 
 impl Global<u32> {
-    /// Element `index` if it `is_wanted`, else `otherwise`, without a branch: PTX `ld.global`. The compiler does not move it to where it is used. Any
-    /// thread.
+    /// Element `index` if it `is_wanted`, else `otherwise`, without a branch: PTX `ld.global`. The compiler
+    /// does not move it to where it is used. Any thread.
     #[inline(always)]
     pub fn load_here_if(self, index: u64, is_wanted: bool, mut otherwise: u32) -> u32 {
         // SAFETY: the promise made with the handle.
@@ -173,7 +175,8 @@ impl Global<u32> {
 
 /// Relaxed atomic operations among all threads of the GPU.
 impl Global<u32> {
-    /// Adds to element `index`, as one step for the GPU's threads: PTX `red.relaxed.gpu.global.add.u32`. Any thread.
+    /// Adds to element `index`, as one step for the GPU's threads: PTX `red.relaxed.gpu.global.add.u32`. Any
+    /// thread.
     #[inline(always)]
     pub fn add_in_grid(self, index: u64, value: u32) {
         // SAFETY: the promise made with the handle.
@@ -195,10 +198,12 @@ impl Global<u32> {
         old
     }
 
-    /// Loads element `index` again and again until its value has `passed`, and returns that: PTX `ld.relaxed.gpu.global.u32`. Any thread. The launch is
-    /// cooperative, so that the blocks it waits for run.
+    /// Loads element `index` again and again until its value has `passed`, and returns that: PTX
+    /// `ld.relaxed.gpu.global.u32`. Any thread. The launch is cooperative, so that the blocks it waits
+    /// for run.
     ///
-    /// With the feature `bounded-waits` it gives up after ten seconds, by PTX `trap`: the launch fails, and does not hang.
+    /// With the feature `bounded-waits` it gives up after ten seconds, by PTX `trap`: the launch fails, and
+    /// does not hang.
     #[inline(always)]
     pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) -> u32 {
         #[cfg(feature = "bounded-waits")]

@@ -1,10 +1,11 @@
-//! Programmatic dependent launch (sm_90): a kernel that starts while the one before it in its stream still runs.
+//! Programmatic dependent launch (sm_90): a kernel that starts while the one before it in its stream still
+//! runs.
 
 use core::arch::asm;
 
 /// Waits until the grids that this one depends on have completed and their writes are visible: PTX
-/// `griddepcontrol.wait` (sm_90, PTX ISA 7.8). Any thread that reads what they wrote; returns at once where the launch
-/// is an ordinary one.
+/// `griddepcontrol.wait` (sm_90, PTX ISA 7.8). Any thread that reads what they wrote; returns at once where
+/// the launch is an ordinary one.
 #[inline(always)]
 pub fn wait_for_previous() {
     // SAFETY: waits, touches no memory of its own.

@@ -1,6 +1,7 @@
 //! Declarations of LLVM's NVPTX intrinsics. LLVM marks the collective ones `convergent`.
 
-// The unadjusted ABI hands `bool` over as LLVM's `i1`, and a pair as LLVM's struct, which is what the intrinsics take.
+// The unadjusted ABI hands `bool` over as LLVM's `i1`, and a pair as LLVM's struct, which is what the
+// intrinsics take.
 #[allow(improper_ctypes)]
 unsafe extern "unadjusted" {
     #[link_name = "llvm.nvvm.read.ptx.sreg.laneid"]

@@ -1,7 +1,7 @@
 //! Transaction barriers in shared memory (`mbarrier`, sm_90 for what is offered here).
 //!
-//! A barrier counts arrivals and, for bulk copies, bytes; a phase completes when both are in. Phases alternate in
-//! parity, the first being 0.
+//! A barrier counts arrivals and, for bulk copies, bytes; a phase completes when both are in. Phases
+//! alternate in parity, the first being 0.
 
 use super::shared::Shared;
 #[cfg(feature = "bounded-waits")]
@@ -31,8 +31,9 @@ impl Mbarrier {
 
     /// Makes the barrier, expecting `arrivals` a phase: PTX `mbarrier.init.shared.b64` (PTX ISA 7.0).
     ///
-    /// A barrier of the block follows before other threads use it, and [`fence::proxy_async`](super::fence::proxy_async) by this
-    /// thread before a bulk copy completes on it, whoever starts that.
+    /// A barrier of the block follows before other threads use it, and
+    /// [`fence::proxy_async`](super::fence::proxy_async) by this thread before a bulk copy completes on
+    /// it, whoever starts that.
     ///
     /// # Safety
     ///
@@ -48,8 +49,8 @@ impl Mbarrier {
     ///
     /// # Safety
     ///
-    /// The barrier is in use, this thread is one of the phase's arrivals, copies that complete on the barrier bring
-    /// exactly `bytes` in this phase, and the phase's sum is at most [`MAX_EXPECTED_BYTES`].
+    /// The barrier is in use, this thread is one of the phase's arrivals, copies that complete on the barrier
+    /// bring exactly `bytes` in this phase, and the phase's sum is at most [`MAX_EXPECTED_BYTES`].
     #[inline(always)]
     pub unsafe fn arrive_expect(self, bytes: u32) {
         // SAFETY: `_` discards the state.
@@ -94,7 +95,8 @@ impl Mbarrier {
 
     /// Waits until the phase of parity `parity` has completed: [`Self::try_wait`] until it says so.
     ///
-    /// With the feature `bounded-waits` it gives up after ten seconds, by PTX `trap`: the launch fails, and does not hang.
+    /// With the feature `bounded-waits` it gives up after ten seconds, by PTX `trap`: the launch fails, and
+    /// does not hang.
     ///
     /// # Safety
     ///

@@ -1,7 +1,7 @@
 //! The architecture that NVIDIA GPUs have: `core::arch::nvptx`, LLVM's NVPTX intrinsics, and `asm!`.
 //!
-//! Each function's documentation names its PTX instruction, the least architecture and PTX ISA version (nothing where
-//! sm_80 and PTX ISA 7.0 suffice), and which threads must call it.
+//! Each function's documentation names its PTX instruction, the least architecture and PTX ISA version
+//! (nothing where sm_80 and PTX ISA 7.0 suffice), and which threads must call it.
 
 pub(in crate::arch) mod access;
 mod intrinsics;

@@ -1,5 +1,5 @@
-//! An identity function that the optimiser cannot see through. What is computed from its result is computed where it is used, and not ahead of
-//! a loop, where it would take up registers that the loop needs.
+//! An identity function that the optimiser cannot see through. What is computed from its result is computed
+//! where it is used, and not ahead of a loop, where it would take up registers that the loop needs.
 
 use core::arch::asm;
 

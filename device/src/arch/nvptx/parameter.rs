@@ -1,7 +1,8 @@
 //! A kernel's parameter, read where it is used.
 //!
-//! The compiler reads a parameter that is passed by value at the kernel's start, and computes all that follows from it ahead of any loop. If the
-//! loop has many steps, the values computed ahead take more registers than there are.
+//! The compiler reads a parameter that is passed by value at the kernel's start, and computes all that
+//! follows from it ahead of any loop. If the loop has many steps, the values computed ahead take more
+//! registers than there are.
 
 use core::arch::asm;
 use core::marker::PhantomData;
@@ -34,7 +35,8 @@ impl<T: Copy> Parameter<T> {
         Self { address, of: PhantomData }
     }
 
-    /// Reads it anew: PTX `ld.param` for each word that is used, which the assembler makes an operand of other instructions. Any thread.
+    /// Reads it anew: PTX `ld.param` for each word that is used, which the assembler makes an operand of
+    /// other instructions. Any thread.
     #[inline(always)]
     pub fn get(self) -> T {
         const { assert!(size_of::<T>() <= 1024) };
@@ -50,7 +52,8 @@ impl<T: Copy> Parameter<T> {
                 [words!($first $(, $rest)*), words!($first + $step $(, $rest)*), words!($first + 2 * $step $(, $rest)*), words!($first + 3 * $step $(, $rest)*)]
             };
         }
-        // SAFETY: the host has copied the parameter from a `T`. Loads behind it are not used, so they are dropped. The move is not `pure`, so it stays here.
+        // SAFETY: the host has copied the parameter from a `T`. Loads behind it are not used, so they are
+        // dropped. The move is not `pure`, so it stays here.
         unsafe {
             asm!("mov.u64 {}, {};", out(reg64) address, in(reg64) self.address, options(nomem, nostack, preserves_flags));
             core::mem::transmute_copy(&words!(0, 64, 16, 4, 1))

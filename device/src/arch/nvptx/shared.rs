@@ -53,10 +53,10 @@ impl<T: Scalar> Shared<T> {
     ///
     /// # Safety
     ///
-    /// The launch provides the bytes, and `offset` is a multiple of the element's size. Whoever uses the handle, or one
-    /// made from it, keeps indices below its length, reads what has been written, and separates a write from
-    /// conflicting accesses by other threads by a barrier (atomic operations at a scope that covers the threads do not
-    /// conflict with each other).
+    /// The launch provides the bytes, and `offset` is a multiple of the element's size. Whoever uses the
+    /// handle, or one made from it, keeps indices below its length, reads what has been written, and
+    /// separates a write from conflicting accesses by other threads by a barrier (atomic operations at a
+    /// scope that covers the threads do not conflict with each other).
     #[inline(always)]
     pub unsafe fn carve(offset: u32, len: u32) -> Self {
         Self { address: base().wrapping_add(offset), len, of: PhantomData }
@@ -98,7 +98,8 @@ impl<T: Scalar> Shared<T> {
         unsafe { <T as AccessIn<Own>>::load(self.address(index)) }
     }
 
-    /// [`load`](Self::load) of element `index` where `position` < `end`, else `otherwise`, without a branch. Any thread.
+    /// [`load`](Self::load) of element `index` where `position` < `end`, else `otherwise`, without a branch.
+    /// Any thread.
     #[inline(always)]
     pub fn load_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
         // SAFETY: the promise made with the handle.
@@ -112,8 +113,8 @@ impl<T: Scalar> Shared<T> {
         unsafe { <T as AccessIn<Own>>::store(self.address(index), value) }
     }
 
-    /// If `value` is at most `greatest`, sets the first element to it, sets `flag` in `flags`, and moves this handle on by `step` elements.
-    /// Without a branch. Any thread.
+    /// If `value` is at most `greatest`, sets the first element to it, sets `flag` in `flags`, and moves this
+    /// handle on by `step` elements. Without a branch. Any thread.
     #[inline(always)]
     pub fn append(&mut self, value: T, greatest: T, step: u32, flags_and_flag: (&mut u32, u32)) {
         let step = step.wrapping_mul(T::BYTES);
@@ -127,7 +128,8 @@ impl<T: Scalar> Shared<T> {
         Self { address: self.address.min(last.address), ..last }
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.shared.v4.u32`. Any thread.
+    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.shared.v4.u32`.
+    /// Any thread.
     #[inline(always)]
     pub fn load16(self, index: u32) -> Vec16 {
         let (a, b, c, d);
@@ -139,8 +141,8 @@ impl<T: Scalar> Shared<T> {
         Vec16([a, b, c, d])
     }
 
-    /// Sets the 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `st.shared.v4.u32`. Any
-    /// thread.
+    /// Sets the 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
+    /// `st.shared.v4.u32`. Any thread.
     #[inline(always)]
     pub fn store16(self, index: u32, Vec16([a, b, c, d]): Vec16) {
         // SAFETY: the promise made with the handle.
@@ -150,13 +152,13 @@ impl<T: Scalar> Shared<T> {
         }
     }
 
-    /// The same array in the shared memory of the cluster's block `rank`: PTX `mapa.shared::cluster.u32` (sm_90, PTX
-    /// ISA 7.8). Any thread.
+    /// The same array in the shared memory of the cluster's block `rank`: PTX `mapa.shared::cluster.u32`
+    /// (sm_90, PTX ISA 7.8). Any thread.
     ///
     /// # Safety
     ///
-    /// `rank` is below the cluster's width. The block has started before the first access by the handle, which a barrier of the
-    /// cluster says, and does not exit before the last.
+    /// `rank` is below the cluster's width. The block has started before the first access by the handle,
+    /// which a barrier of the cluster says, and does not exit before the last.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub unsafe fn at(self, rank: u32) -> super::cluster::ClusterShared<T> {
@@ -164,11 +166,13 @@ impl<T: Scalar> Shared<T> {
     }
 }
 
-/// Relaxed atomic operations. Each names the threads among which it is one: its scope is part of the instruction.
+/// Relaxed atomic operations. Each names the threads among which it is one: its scope is part of the
+/// instruction.
 ///
 /// `AtomicU32` would give atomics on generic addresses, which are slower.
 impl Shared<u32> {
-    /// Adds to element `index`, as one step for the block's threads: PTX `red.relaxed.cta.shared.add.u32`. Any thread.
+    /// Adds to element `index`, as one step for the block's threads: PTX `red.relaxed.cta.shared.add.u32`.
+    /// Any thread.
     #[inline(always)]
     pub fn add(self, index: u32, value: u32) {
         // SAFETY: the promise made with the handle.
@@ -178,8 +182,8 @@ impl Shared<u32> {
         }
     }
 
-    /// Adds to element `index`, as one step for the cluster's threads: PTX `red.relaxed.cluster.shared.add.u32` (sm_90, PTX ISA 7.8).
-    /// Any thread.
+    /// Adds to element `index`, as one step for the cluster's threads: PTX
+    /// `red.relaxed.cluster.shared.add.u32` (sm_90, PTX ISA 7.8). Any thread.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub fn add_in_cluster(self, index: u32, value: u32) {

@@ -1,11 +1,13 @@
 //! Ordered keys: unsigned integers that compare as the call orders its keys, the best key being the least.
 //!
-//! The order-preserving map of `abi::key_order` turns the bits of a key into an unsigned integer that grows with the key; an
-//! exclusive or with the direction's mask reverses that where the largest keys are wanted. In this *total order* −0.0 and +0.0 are
-//! neighbours. To make them equal, an ordered key is the value in the total order, less one if it is above the lower of the two zeros. It leads
-//! back to its key, except that it does not tell the sign of a zero.
+//! The order-preserving map of `abi::key_order` turns the bits of a key into an unsigned integer that grows
+//! with the key; an exclusive or with the direction's mask reverses that where the largest keys are wanted.
+//! In this *total order* −0.0 and +0.0 are neighbours. To make them equal, an ordered key is the value in the
+//! total order, less one if it is above the lower of the two zeros. It leads back to its key, except that it
+//! does not tell the sign of a zero.
 //!
-//! A call may put all NaNs at one end. Its total order is then *shifted*: a number is added, so that the NaNs of one sign wrap around.
+//! A call may put all NaNs at one end. Its total order is then *shifted*: a number is added, so that the NaNs
+//! of one sign wrap around.
 
 use super::warp_sort::Item;
 use crate::arch::shared::Shared;
@@ -14,7 +16,8 @@ use crate::arch::{Scalar, Vec16, opaque};
 use cluster_topk_abi::key_order::{Direction, KeyBits, KeyMasks, KeyType};
 use cluster_topk_abi::params::KernelParams;
 
-/// The type of an ordered key: `u32` for keys of up to 32 bits, since a GPU has no narrower arithmetic, or `u64`.
+/// The type of an ordered key: `u32` for keys of up to 32 bits, since a GPU has no narrower arithmetic, or
+/// `u64`.
 pub trait OrderedKey: Scalar + Shuffle + Ord + core::ops::BitXor<Output = Self> {
     /// The greatest value: that of no better key, and of places without a key.
     const WORST: Self;
@@ -34,8 +37,8 @@ pub trait OrderedKey: Scalar + Shuffle + Ord + core::ops::BitXor<Output = Self> 
     fn low(self) -> u32;
     /// The number of bits up to the highest that is set: 0 for 0.
     fn bit_length(self) -> u32;
-    /// The order-preserving map of a key's bits, of which bit `sign` is the sign: `self ^ ((sign ? m1 : 0) | m2) ^
-    /// direction`. The masks are combined so that two of them take up registers, not three.
+    /// The order-preserving map of a key's bits, of which bit `sign` is the sign: `self ^ ((sign ? m1 : 0) |
+    /// m2) ^ direction`. The masks are combined so that two of them take up registers, not three.
     fn mapped(self, sign: u32, m1: Self, m2: Self, direction: Self) -> Self;
     /// The ordered key with an index, for a [sort by a warp](super::warp_sort).
     type Item: Item;
@@ -128,8 +131,8 @@ pub trait Key: Scalar + KeyBits + core::ops::BitXor<Output = Self> {
     type Ordered: OrderedKey;
     /// The bits, zero-extended.
     fn widened(self) -> Self::Ordered;
-    /// Maps the bits of a float to 2^(width − 1) + m, or 2^(width − 1) − m if the sign is set, where m is the other bits. Both zeros give the same
-    /// value.
+    /// Maps the bits of a float to 2^(width − 1) + m, or 2^(width − 1) − m if the sign is set, where m is the
+    /// other bits. Both zeros give the same value.
     fn ascending(self) -> Self::Ordered;
     /// The complement of [`ascending`](Self::ascending).
     fn descending(self) -> Self::Ordered;
@@ -201,8 +204,8 @@ impl<K: Key> KeyOrder<K> {
     /// The number of elements that [`store`](Self::store) takes.
     pub const WORDS: u32 = 4;
 
-    /// Stores the map in shared memory, from where [`load`](Self::load) gets it: registers are scarce while keys are held.
-    /// One thread.
+    /// Stores the map in shared memory, from where [`load`](Self::load) gets it: registers are scarce while
+    /// keys are held. One thread.
     #[inline(always)]
     pub fn store(self, words: Shared<K>) {
         words.store(0, self.shift);
@@ -239,8 +242,9 @@ impl<K: Key> KeyOrder<K> {
     #[inline(always)]
     pub fn ordered(self, key: K) -> K::Ordered {
         if K::BYTES == 1 {
-            // Keys of 8 bits are integers, whose ordered key is their value in the total order. The comparison with zero has no effect on the
-            // result. Without it the compiler keeps more values in registers, and the kernels for large k spill.
+            // Keys of 8 bits are integers, whose ordered key is their value in the total order. The
+            // comparison with zero has no effect on the result. Without it the compiler keeps
+            // more values in registers, and the kernels for large k spill.
             let bits = key.widened();
             let bits = if bits == self.masks.negative_zero.widened() { K::Ordered::BEST } else { bits };
             let (m1, m2) = (self.masks.m1.widened(), self.masks.m2.widened());
@@ -264,7 +268,8 @@ impl<K: Key> KeyOrder<K> {
         }
         let mut ordered = if self.direction == K::ZERO {
             each(keys, |key| {
-                // Otherwise the compiler moves what both directions compute ahead of the branch, where it takes twice the registers.
+                // Otherwise the compiler moves what both directions compute ahead of the branch, where it
+                // takes twice the registers.
                 let key = if const { N >= 64 } { opaque_key(key) } else { key };
                 key.ascending().minus(K::Ordered::shifted(1, 0))
             })
@@ -272,7 +277,8 @@ impl<K: Key> KeyOrder<K> {
             each(keys, K::descending)
         };
         if self.is_shifted() {
-            // Floats have one ordered key less than they have values, so the shift is a rotation of so many. In place it takes no register.
+            // Floats have one ordered key less than they have values, so the shift is a rotation of so many.
+            // In place it takes no register.
             let (count, shift) = (K::ONES.widen(), opaque_key(self.shift).widen());
             let by = K::Ordered::truncate(shift - (shift >> (8 * K::BYTES - 1)));
             let first_wrapped = K::Ordered::truncate(count).minus(by);
@@ -284,8 +290,8 @@ impl<K: Key> KeyOrder<K> {
         ordered
     }
 
-    /// A key's value in IEEE 754's total order, in which −0.0 and +0.0 are neighbours, not equal. This takes two instructions less than
-    /// [`ordered`](Self::ordered), which matters in loops over all keys.
+    /// A key's value in IEEE 754's total order, in which −0.0 and +0.0 are neighbours, not equal. This takes
+    /// two instructions less than [`ordered`](Self::ordered), which matters in loops over all keys.
     #[inline(always)]
     pub fn total_order(self, key: K) -> K::Ordered {
         let (m1, m2) = (self.masks.m1.widened(), self.masks.m2.widened());
@@ -297,7 +303,8 @@ impl<K: Key> KeyOrder<K> {
                 0
             }));
         }
-        // In the highest bits of a word, one multiplication flips the sign bit, reverses the direction and shifts.
+        // In the highest bits of a word, one multiplication flips the sign bit, reverses the direction and
+        // shifts.
         let high = |bits: K::Ordered| bits.low() << const { 32u32.saturating_sub(8 * K::BYTES) };
         let (key, direction) = (high(key.widened()), high(self.direction.widened()));
         let flipped = key ^ (key as i32 >> 31) as u32 & high(m1) & !high(m2);
@@ -308,8 +315,9 @@ impl<K: Key> KeyOrder<K> {
 
     /// The best ordered key of a vector, in two instructions for each key.
     ///
-    /// All keys are flipped as those with the better sign are. That is right for all integers. Floats with the worse sign then come last, but in
-    /// reverse order. So if there are no others, the greatest is the best.
+    /// All keys are flipped as those with the better sign are. That is right for all integers. Floats with
+    /// the worse sign then come last, but in reverse order. So if there are no others, the greatest is
+    /// the best.
     #[inline(always)]
     pub fn best_of(self, vector: Vec16) -> K::Ordered {
         if self.is_shifted() {
@@ -353,7 +361,8 @@ impl<K: Key> KeyOrder<K> {
         total.minus(K::Ordered::shifted(u32::from(total > self.zero()), 0))
     }
 
-    /// Turns the ends of an interval of the total order into the ends of an interval of ordered keys that has all of its keys.
+    /// Turns the ends of an interval of the total order into the ends of an interval of ordered keys that has
+    /// all of its keys.
     #[inline(always)]
     pub fn from_total_order(self, least: K::Ordered, greatest: K::Ordered) -> (K::Ordered, K::Ordered) {
         (self.merge_zeros(least), self.merge_zeros(greatest))
@@ -365,19 +374,22 @@ impl<K: Key> KeyOrder<K> {
         greatest.plus(K::Ordered::shifted(u32::from(greatest >= self.zero()), 0))
     }
 
-    /// The greatest value in the total order of the keys whose ordered key is less than `ordered`; wraps if there are none.
+    /// The greatest value in the total order of the keys whose ordered key is less than `ordered`; wraps if
+    /// there are none.
     #[inline(always)]
     pub fn total_order_limit_below(self, ordered: K::Ordered) -> K::Ordered {
         self.total_order_limit(ordered.minus(K::Ordered::shifted(1, 0)))
     }
 
-    /// The test for keys up to `limit`, a value in the total order. If that [is shifted](Self::is_shifted), it errs as [`moved`](Self::moved) says.
+    /// The test for keys up to `limit`, a value in the total order. If that [is shifted](Self::is_shifted),
+    /// it errs as [`moved`](Self::moved) says.
     #[inline(always)]
     pub fn limit(self, limit: K::Ordered) -> Limit<K> {
         self.limit_unshifted(self.unshifted(limit.min(K::ONES.widened())))
     }
 
-    /// Which keys `limit` judges wrongly if the order is shifted: those within the result, or if that comes with `true`, all others.
+    /// Which keys `limit` judges wrongly if the order is shifted: those within the result, or if that comes
+    /// with `true`, all others.
     #[inline(always)]
     pub fn moved(self, limit: Limit<K>) -> (Limit<K>, bool) {
         let last = self.limit_unshifted(self.unshifted(K::ONES.widened()));
@@ -395,8 +407,8 @@ impl<K: Key> KeyOrder<K> {
         Limit { flip: in_each_lane(key.widened() ^ greatest), greatest: in_each_lane(greatest) }
     }
 
-    /// The least that the ordered key of the [worst](Self::worst) key can be: the greatest value for integers, and one less for floats, whose
-    /// zeros share an ordered key.
+    /// The least that the ordered key of the [worst](Self::worst) key can be: the greatest value for
+    /// integers, and one less for floats, whose zeros share an ordered key.
     #[inline(always)]
     pub fn least_worst() -> K::Ordered {
         K::ONES.widened().minus(K::Ordered::shifted(1, 0))
@@ -408,8 +420,8 @@ impl<K: Key> KeyOrder<K> {
         K::from_ordered(self.unshifted(K::ONES.widened()) ^ self.direction, self.masks)
     }
 
-    /// The key of an ordered key. `None` where the key must be loaded: for the zeros, whose sign is not known, and for one value of an integer,
-    /// which saves a test.
+    /// The key of an ordered key. `None` where the key must be loaded: for the zeros, whose sign is not
+    /// known, and for one value of an integer, which saves a test.
     #[inline(always)]
     pub fn key(self, ordered: K::Ordered) -> Option<K> {
         let zero = self.zero();
@@ -421,8 +433,8 @@ impl<K: Key> KeyOrder<K> {
 
 /// A test of keys against a limit of the total order, in two instructions, or five for a word of narrow keys.
 ///
-/// The map to the total order flips some bits of a key: the same of all keys on the limit's side of zero. Flipped likewise, the keys of the
-/// other side are still all less than the limit, or all greater.
+/// The map to the total order flips some bits of a key: the same of all keys on the limit's side of zero.
+/// Flipped likewise, the keys of the other side are still all less than the limit, or all greater.
 #[derive(Clone, Copy, Debug)]
 pub struct Limit<K: Key> {
     /// For keys of less than 32 bits, in each lane of the word.
@@ -438,12 +450,14 @@ impl<K: Key> Limit<K> {
         key.widened() ^ self.flip <= self.greatest
     }
 
-    /// Which keys of a word of 8 or 16 bits each are within the limit: the highest bit of their lanes, and no other.
+    /// Which keys of a word of 8 or 16 bits each are within the limit: the highest bit of their lanes, and no
+    /// other.
     #[inline(always)]
     pub fn admits_packed(self, keys: u32) -> u32 {
         let highest = const { if K::BYTES == 1 { 0x8080_8080u32 } else { 0x8000_8000 } };
         let (keys, greatest) = (keys ^ self.flip.low(), self.greatest.low());
-        // The highest bit of a lane of the difference says whether the other bits are within the limit, and no lane borrows from the next.
+        // The highest bit of a lane of the difference says whether the other bits are within the limit, and
+        // no lane borrows from the next.
         let others = (greatest | highest).wrapping_sub(keys & !highest);
         ((greatest & !keys) | (!(greatest ^ keys) & others)) & highest
     }

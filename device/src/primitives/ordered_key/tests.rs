@@ -26,7 +26,8 @@ fn passes<K: Key>(limit: Limit<K>, key: K, other: K) -> bool {
     low == 1
 }
 
-/// Limits around every key tell the keys up to it, and those before it, from the others, as the ordered keys do. So does the best of a vector.
+/// Limits around every key tell the keys up to it, and those before it, from the others, as the ordered keys
+/// do. So does the best of a vector.
 fn limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
     let keys: Vec<K> = keys.iter().map(|&bits| <K as Scalar>::truncate(bits)).collect();
     for &key_type in types {

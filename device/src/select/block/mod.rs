@@ -1,23 +1,28 @@
-//! Selects the k best keys of a segment with one thread block, which holds all keys in registers: up to 16,384.
+//! Selects the k best keys of a segment with one thread block, which holds all keys in registers: up to
+//! 16,384.
 //!
-//! 1. *Bound.* Each thread divides its keys into small groups. The best key of a group is its *delegate*. A histogram of the delegates
-//!    bounds the k-th key, with fewer atomic operations than a histogram of all keys.
-//! 2. *Narrow.* Radix passes find the k-th key. Each counts the keys in a histogram over the interval that holds the k-th, not over a fixed
-//!    digit, and narrows the interval to one bucket, until all keys of the interval are selected or all are equal. If few keys are within
-//!    the bound, the passes read only those keys, from a buffer in shared memory.
+//! 1. *Bound.* Each thread divides its keys into small groups. The best key of a group is its *delegate*. A
+//!    histogram of the delegates bounds the k-th key, with fewer atomic operations than a histogram of all
+//!    keys.
+//! 2. *Narrow.* Radix passes find the k-th key. Each counts the keys in a histogram over the interval that
+//!    holds the k-th, not over a fixed digit, and narrows the interval to one bucket, until all keys of the
+//!    interval are selected or all are equal. If few keys are within the bound, the passes read only those
+//!    keys, from a buffer in shared memory.
 //! 3. *Assign offsets.* One prefix sum over the threads' counts gives every selected item its output offset.
-//! 4. *Write.* Each thread stores the indices of its selected items to shared memory, at their offsets. One loop over the offsets then
-//!    writes the items to the output row.
+//! 4. *Write.* Each thread stores the indices of its selected items to shared memory, at their offsets. One
+//!    loop over the offsets then writes the items to the output row.
 //!
-//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index. Sorted output is sorted in
-//! shared memory, by the module `write_sorted`. If there is no room for the keys beside the indices, a bitonic network sorts the indices, and loads the
-//! keys again.
+//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index.
+//! Sorted output is sorted in shared memory, by the module `write_sorted`. If there is no room for the keys
+//! beside the indices, a bitonic network sorts the indices, and loads the keys again.
 //!
-//! If few keys are within the bound, the modules `write_best` replace steps 2 to 4. Few means up to 256 keys for k up to 128 (96 keys in the kernels for few
-//! segments). For larger k it means up to 512 keys, unless the output is sorted and larger indices are preferred.
+//! If few keys are within the bound, the modules `write_best` replace steps 2 to 4. Few means up to 256 keys
+//! for k up to 128 (96 keys in the kernels for few segments). For larger k it means up to 512 keys, unless
+//! the output is sorted and larger indices are preferred.
 //!
-//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds: the sort
-//! loads the selected keys once more, and derives both its buckets and their limits from that one load.
+//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no
+//! access is out of bounds: the sort loads the selected keys once more, and derives both its buckets and
+//! their limits from that one load.
 
 mod pass;
 #[cfg(feature = "cluster")]
@@ -40,7 +45,8 @@ use cluster_topk_abi::policy::BlockMemory;
 use tile::{Partitioned, Tile};
 use write_sorted::write_selected;
 
-/// The part of the candidates' capacity that delegates may take: there are some more keys within the bound than delegates. In sixteenths.
+/// The part of the candidates' capacity that delegates may take: there are some more keys within the bound
+/// than delegates. In sixteenths.
 const DELEGATES: u32 = 13;
 
 /// Selects from segment `block index`.
@@ -48,8 +54,9 @@ const DELEGATES: u32 = 13;
 /// # Safety
 ///
 /// `GROUPS` divides `ITEMS`. Launched with one block of `THREADS` threads, a power of two, per segment and
-/// [`BlockMemory::bytes`] of dynamic shared memory, or [`BlockMemory::sorted_bytes`] where the output is sorted;
-/// `params` describes live device memory, and no segment is longer than `THREADS × ITEMS` ≤ 65,535 keys.
+/// [`BlockMemory::bytes`] of dynamic shared memory, or [`BlockMemory::sorted_bytes`] where the output is
+/// sorted; `params` describes live device memory, and no segment is longer than `THREADS × ITEMS` ≤ 65,535
+/// keys.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
@@ -65,11 +72,13 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     select::<K, ITEMS, GROUPS, THREADS>(params, segment, load);
 }
 
-/// Selects from a segment, whose keys `load` gives: item `i` of thread `t` is key `THREADS × i + t`, or, beyond the last, the worst key there can be.
+/// Selects from a segment, whose keys `load` gives: item `i` of thread `t` is key `THREADS × i + t`, or,
+/// beyond the last, the worst key there can be.
 ///
 /// # Safety
 ///
-/// As for [`run`]. All threads of the block call it together, and nobody uses the memory of [`BlockMemory`] any more.
+/// As for [`run`]. All threads of the block call it together, and nobody uses the memory of [`BlockMemory`]
+/// any more.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
@@ -187,7 +196,8 @@ unsafe fn sort_indices<K: Key, const THREADS: u32>(
     });
 }
 
-/// The segment and the order of keys, at the front of shared memory. There they take up no registers, which the keys need.
+/// The segment and the order of keys, at the front of shared memory. There they take up no registers, which
+/// the keys need.
 #[derive(Clone, Copy)]
 struct Stored<K> {
     segment: Shared<u64>,

@@ -1,4 +1,5 @@
-//! A radix pass of one thread block: a histogram in shared memory, and the search for the bucket that holds the k-th key.
+//! A radix pass of one thread block: a histogram in shared memory, and the search for the bucket that holds
+//! the k-th key.
 
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
@@ -23,8 +24,8 @@ impl<const THREADS: u32> Pass<THREADS> {
         clear::<THREADS, BUCKETS>(self.histogram);
     }
 
-    /// Counts an ordered key in its bucket, of width `2^shift`, if it is within `interval`. Any thread, after the barrier
-    /// that follows [`Self::clear`].
+    /// Counts an ordered key in its bucket, of width `2^shift`, if it is within `interval`. Any thread, after
+    /// the barrier that follows [`Self::clear`].
     #[inline(always)]
     pub(super) fn count<W: OrderedKey>(&self, ordered: W, interval: KeyInterval<W>, shift: u32) {
         // The distance of a better key wraps around, so one comparison tests both ends.
@@ -34,8 +35,8 @@ impl<const THREADS: u32> Pass<THREADS> {
         }
     }
 
-    /// [`count`](Self::count) without a branch, of an ordered key that is not below `least`. One beyond the last bucket is counted in a word behind the
-    /// histogram, which each lane has for itself.
+    /// [`count`](Self::count) without a branch, of an ordered key that is not below `least`. One beyond the
+    /// last bucket is counted in a word behind the histogram, which each lane has for itself.
     #[inline(always)]
     pub(super) fn count_or_drop<W: OrderedKey>(&self, ordered: W, least: W, shift: u32) {
         let beyond = W::shifted(BUCKETS + thread::lane(), 0);

@@ -1,7 +1,9 @@
-//! [`block`](crate::select::block) for more segments than blocks run at once: each block selects from one segment after another. Meanwhile a
-//! bulk copy brings the keys of its next segment to shared memory, the *stage*, so that reading and selecting overlap (sm_90).
+//! [`block`](crate::select::block) for more segments than blocks run at once: each block selects from one
+//! segment after another. Meanwhile a bulk copy brings the keys of its next segment to shared memory, the
+//! *stage*, so that reading and selecting overlap (sm_90).
 //!
-//! Bulk copies need addresses and sizes that are multiples of 16. The other keys, few at either end of a segment, are copied by threads.
+//! Bulk copies need addresses and sizes that are multiples of 16. The other keys, few at either end of a
+//! segment, are copied by threads.
 
 use super::select;
 use crate::arch::mbarrier::Mbarrier;
@@ -16,9 +18,11 @@ use cluster_topk_abi::policy::StageMemory;
 ///
 /// # Safety
 ///
-/// As for [`run`](super::run), but any number of blocks; at [`LaunchParams::selecting_bytes`](cluster_topk_abi::params::LaunchParams::selecting_bytes) the dynamic shared memory
-/// has a [`StageMemory`] for `ITEMS × THREADS` keys; the call is [`CHECKED`](cluster_topk_abi::params::Flags::CHECKED), the keys of a segment are
-/// contiguous, and k is less than their number, or the output is sorted.
+/// As for [`run`](super::run), but any number of blocks; at
+/// [`LaunchParams::selecting_bytes`](cluster_topk_abi::params::LaunchParams::selecting_bytes) the dynamic
+/// shared memory has a [`StageMemory`] for `ITEMS × THREADS` keys; the call is
+/// [`CHECKED`](cluster_topk_abi::params::Flags::CHECKED), the keys of a segment are contiguous, and k is less
+/// than their number, or the output is sorted.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
@@ -42,8 +46,9 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     loop {
         begin_stage!("load");
         let current = segment(number);
-        // The keys that threads have copied are there, too: a barrier has followed, the one above or those of `select`.
-        // SAFETY: the copy has been started, and the next one is only after the barrier below.
+        // The keys that threads have copied are there, too: a barrier has followed, the one above or those of
+        // `select`. SAFETY: the copy has been started, and the next one is only after the barrier
+        // below.
         unsafe { stage.barrier.wait(parity) };
         let held = stage.ordered_keys::<ITEMS, THREADS>(&current, KeyOrder::of(params));
         // All threads have read the stage, and are done with the segment before.
@@ -106,22 +111,25 @@ impl<K: Key> Stage<K> {
         self.keys.slice(first, self.keys.len() - first)
     }
 
-    /// Starts to copy the keys of a segment. They are there once a phase of the barrier has completed; those that a bulk copy cannot take, after a
-    /// barrier of the block, too.
+    /// Starts to copy the keys of a segment. They are there once a phase of the barrier has completed; those
+    /// that a bulk copy cannot take, after a barrier of the block, too.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; a barrier of the block has followed the last use of the stage.
+    /// All threads of the block call it together; a barrier of the block has followed the last use of the
+    /// stage.
     #[inline(always)]
     unsafe fn copy(&self, segment: &Segment<'_, K>) {
         let (Aligned { head, len }, places) = (Aligned::of(segment), self.places(segment));
         let own = thread::index();
         if own == 0 {
-            // SAFETY: this thread is the phase's only arrival, and the copy brings these bytes, fewer than 2^20.
+            // SAFETY: this thread is the phase's only arrival, and the copy brings these bytes, fewer than
+            // 2^20.
             unsafe { self.barrier.arrive_expect(len * K::BYTES) };
             if len > 0 {
                 let from = segment.keys().slice(head.into(), len.into());
-                // SAFETY: both start at a multiple of 16 bytes, and whole vectors are copied. Whoever wrote to the stage has fenced.
+                // SAFETY: both start at a multiple of 16 bytes, and whole vectors are copied. Whoever wrote
+                // to the stage has fenced.
                 unsafe { bulk::copy(places.slice(head, len), from, self.barrier) };
             }
         }

@@ -1,11 +1,13 @@
-//! Writes the k best of up to 512 [candidates](crate::select::warp::candidates) to the output row, by all threads of a block. It serves a k so large that one warp would take
-//! longer.
+//! Writes the k best of up to 512 [candidates](crate::select::warp::candidates) to the output row, by all
+//! threads of a block. It serves a k so large that one warp would take longer.
 //!
-//! A histogram of the candidates finds the *boundary*: the bucket that holds the k-th. The candidates of better buckets are written at once. One warp ranks the few
-//! candidates of the boundary, and writes the best of them.
+//! A histogram of the candidates finds the *boundary*: the bucket that holds the k-th. The candidates of
+//! better buckets are written at once. One warp ranks the few candidates of the boundary, and writes the best
+//! of them.
 //!
-//! Sorted output is left to the [stage that selects and sorts](crate::stages::select). For unsorted output that stage executes more instructions than the
-//! steps here, and the keys would have to stay in registers in case it declines.
+//! Sorted output is left to the [stage that selects and sorts](crate::stages::select). For unsorted output
+//! that stage executes more instructions than the steps here, and the keys would have to stay in registers in
+//! case it declines.
 
 use super::pass::Pass;
 use super::write_sorted::{Listed, write_candidates};
@@ -46,13 +48,14 @@ impl<W: OrderedKey> Boundary<W> {
 }
 
 impl<W: OrderedKey> Candidates<W> {
-    /// Writes the best of the `count` candidates to the output row: `interval.k`, all of which lie within `interval`. If the output is sorted, the call
-    /// prefers smaller indices.
+    /// Writes the best of the `count` candidates to the output row: `interval.k`, all of which lie within
+    /// `interval`. If the output is sorted, the call prefers smaller indices.
     ///
     /// # Safety
     ///
-    /// All `THREADS` threads of the block call it together with the same numbers. A barrier has followed the last [`add`](Self::add). Nobody else
-    /// uses `memory`, whose histogram is that of `pass`, and which is laid out for `interval.k` items.
+    /// All `THREADS` threads of the block call it together with the same numbers. A barrier has followed the
+    /// last [`add`](Self::add). Nobody else uses `memory`, whose histogram is that of `pass`, and which
+    /// is laid out for `interval.k` items.
     #[inline(always)]
     pub(super) unsafe fn write_best_by_block<K: Key<Ordered = W>, const THREADS: u32>(
         self,
@@ -151,12 +154,14 @@ impl<W: OrderedKey> Candidates<W> {
         }
     }
 
-    /// Narrows an interval of the values that `value` gives for the first `count` candidates until it holds no more of them than a warp has lanes, or
-    /// all that it holds are selected, or equal; and how many it holds.
+    /// Narrows an interval of the values that `value` gives for the first `count` candidates until it holds
+    /// no more of them than a warp has lanes, or all that it holds are selected, or equal; and how many
+    /// it holds.
     ///
     /// # Safety
     ///
-    /// As for [`write_best_by_block`](Self::write_best_by_block); at least `interval.k` values lie within the interval.
+    /// As for [`write_best_by_block`](Self::write_best_by_block); at least `interval.k` values lie within the
+    /// interval.
     #[inline(always)]
     unsafe fn search<V: OrderedKey, const THREADS: u32>(
         self,

@@ -1,5 +1,6 @@
-//! Writes items of a block in the order of key and index, by the [stage that selects and sorts](crate::stages::select). The stage declines if too many
-//! items share a bucket. It then tries again with separate buckets for the ties, and failing that a bitonic network sorts the items.
+//! Writes items of a block in the order of key and index, by the [stage that selects and
+//! sorts](crate::stages::select). The stage declines if too many items share a bucket. It then tries again
+//! with separate buckets for the ties, and failing that a bitonic network sorts the items.
 
 use super::pass::BUCKETS;
 use crate::arch::shared::Shared;
@@ -26,8 +27,9 @@ pub(super) type Listed<W, const THREADS: u32> = Candidates<W, THREADS, u16>;
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; a barrier has followed the last write of an index, and the last use of the
-/// rest of `memory`. The segment selects at most [`BlockMemory::sorted_capacity`] items, and the launch provides [`BlockMemory::sorted_bytes`].
+/// All `THREADS` threads of the block call it together; a barrier has followed the last write of an index,
+/// and the last use of the rest of `memory`. The segment selects at most [`BlockMemory::sorted_capacity`]
+/// items, and the launch provides [`BlockMemory::sorted_bytes`].
 #[inline(always)]
 pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
@@ -77,7 +79,8 @@ pub(super) unsafe fn write_selected<K: Key, const THREADS: u32>(
 
 /// The number of low bits in which the ordered keys of all items agree. One barrier.
 ///
-/// Floats that hold integers or narrower floats have many such bits. Leaving them out frees buckets for the indices, which spread equal keys.
+/// Floats that hold integers or narrower floats have many such bits. Leaving them out frees buckets for the
+/// indices, which spread equal keys.
 ///
 /// # Safety
 ///
@@ -98,13 +101,14 @@ unsafe fn equal_low_bits<W: OrderedKey, const THREADS: u32>(
     fewest.bit_length().wrapping_sub(1)
 }
 
-/// Writes the best of the `candidates`, as many as the segment selects, in the order of key and index. Their ordered keys lie from `least` to
-/// `greatest`.
+/// Writes the best of the `candidates`, as many as the segment selects, in the order of key and index. Their
+/// ordered keys lie from `least` to `greatest`.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; a barrier has followed the last write of a candidate, and the last use of `memory`, which is laid
-/// out for the selected items. The call does not prefer larger indices.
+/// All `THREADS` threads of the block call it together; a barrier has followed the last write of a candidate,
+/// and the last use of `memory`, which is laid out for the selected items. The call does not prefer larger
+/// indices.
 #[inline(always)]
 pub(super) unsafe fn write_candidates<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
@@ -128,7 +132,8 @@ pub(super) unsafe fn write_candidates<K: Key, const THREADS: u32>(
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after the stage has declined. If the call prefers larger indices, all candidates are selected.
+/// All threads of the block call it together, after the stage has declined. If the call prefers larger
+/// indices, all candidates are selected.
 #[inline(always)]
 unsafe fn write_by_network<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,

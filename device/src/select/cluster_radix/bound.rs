@@ -1,12 +1,15 @@
-//! Bounds the k-th key before the first radix pass, by the best key of each small group of keys (the group-maxima prefilter of "Dr. Top-k").
+//! Bounds the k-th key before the first radix pass, by the best key of each small group of keys (the
+//! group-maxima prefilter of "Dr. Top-k").
 //!
-//! The best key of such a group is its *delegate*. (The type [`Group`] is something else: the thread blocks that work on a segment.)
-//! If at least k delegates are within a bound, so are at least k keys, whatever the keys are.
-//! The bound comes from a histogram of the delegates, which takes one atomic operation per group. A histogram of all keys would take one
-//! per key, most of them on the same few buckets, since real keys are not evenly distributed.
+//! The best key of such a group is its *delegate*. (The type [`Group`] is something else: the thread blocks
+//! that work on a segment.) If at least k delegates are within a bound, so are at least k keys, whatever the
+//! keys are. The bound comes from a histogram of the delegates, which takes one atomic operation per group. A
+//! histogram of all keys would take one per key, most of them on the same few buckets, since real keys are
+//! not evenly distributed.
 //!
-//! If only a part of the keys stays in shared memory, the bound comes from the delegates of those keys alone, if they are enough. Such a
-//! bound is looser, but the other keys are then read only once, and kept only if they are within it.
+//! If only a part of the keys stays in shared memory, the bound comes from the delegates of those keys alone,
+//! if they are enough. Such a bound is looser, but the other keys are then read only once, and kept only if
+//! they are within it.
 
 use super::chunk_range::ChunkRange;
 use super::destination::Destination;
@@ -26,7 +29,8 @@ use cluster_topk_abi::partition::{Bound, KeyGroups};
 /// What is known of the k-th key before the first pass over keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Start<W> {
-    /// The interval that holds it. After [`Bound::InSharedMemory`] the k-th key can also be better than the whole interval.
+    /// The interval that holds it. After [`Bound::InSharedMemory`] the k-th key can also be better than the
+    /// whole interval.
     pub(super) interval: KeyInterval<W>,
     /// What bounded it.
     pub(super) bound: Bound,
@@ -45,8 +49,8 @@ pub(super) enum Expected {
     Overflow,
 }
 
-/// With up to this many delegates within the bound, all keys within it can probably be ranked at once. The keys are a few more than the
-/// delegates, since a group can have several of them.
+/// With up to this many delegates within the bound, all keys within it can probably be ranked at once. The
+/// keys are a few more than the delegates, since a group can have several of them.
 #[inline(always)]
 fn max_rankable<K: Key, T: Tuning>(key_groups: KeyGroups, bound: Bound) -> u32 {
     let max = const {

@@ -1,7 +1,8 @@
 //! The candidates: the keys of a block that are within the bound.
 //!
-//! A block copies its candidates to a buffer in shared memory, with their indices. Later passes read this buffer instead of all keys. If a
-//! block has more candidates than its buffer holds, that block goes on with all of its keys.
+//! A block copies its candidates to a buffer in shared memory, with their indices. Later passes read this
+//! buffer instead of all keys. If a block has more candidates than its buffer holds, that block goes on with
+//! all of its keys.
 
 use super::chunk_range::ChunkRange;
 use super::group::Group;
@@ -43,7 +44,8 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
             });
             within
         };
-        // A tile in registers can only be indexed by constants, so candidates are loaded again from their stage.
+        // A tile in registers can only be indexed by constants, so candidates are loaded again from their
+        // stage.
         let mut add_staged = |tile: ThreadTile| {
             let mut rest = within(&tile);
             if rest != 0 {
@@ -84,7 +86,8 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
         Self::stored(range)
     }
 
-    /// The candidates that have been stored in the buffer, if it had room for all. Any thread, after a barrier of the block.
+    /// The candidates that have been stored in the buffer, if it had room for all. Any thread, after a
+    /// barrier of the block.
     #[inline(always)]
     pub(super) fn stored(range: &'s ChunkRange<'p, K, T>) -> Self {
         let count = range.memory.state.load(word::CANDIDATES);
@@ -113,8 +116,8 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
         }
     }
 
-    /// Calls `act` with this thread's part of the candidates that pass `test`, and their indices. For an `act` that is rare,
-    /// and too large to be inlined for each key of a tile.
+    /// Calls `act` with this thread's part of the candidates that pass `test`, and their indices. For an
+    /// `act` that is rare, and too large to be inlined for each key of a tile.
     ///
     /// # Safety
     ///
@@ -147,11 +150,11 @@ impl<'s, 'p, K: Key, T: Tuning> Candidates<'s, 'p, K, T> {
         }
     }
 
-    /// Counts this thread's part of the candidates, each in the bucket that `bucket` gives for its key and index, or in the
-    /// [discard bin](Group::DISCARD).
+    /// Counts this thread's part of the candidates, each in the bucket that `bucket` gives for its key and
+    /// index, or in the [discard bin](Group::DISCARD).
     ///
-    /// There is no branch for each key, and a tile is counted once all its buckets are known, so that no atomic operation
-    /// waits for another.
+    /// There is no branch for each key, and a tile is counted once all its buckets are known, so that no
+    /// atomic operation waits for another.
     ///
     /// # Safety
     ///

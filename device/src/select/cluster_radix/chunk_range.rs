@@ -1,7 +1,9 @@
-//! The part of a segment that one block works on: a contiguous range of chunks, and at the ends of the segment a few *edge keys*.
+//! The part of a segment that one block works on: a contiguous range of chunks, and at the ends of the
+//! segment a few *edge keys*.
 //!
-//! One bulk copy can load a chunk, so it starts and ends at an aligned address. The edge keys are those before the first aligned address of
-//! the segment and after the last. They are loaded once, by one thread each. The loops over the keys are in [`sweep`](super::sweep).
+//! One bulk copy can load a chunk, so it starts and ends at an aligned address. The edge keys are those
+//! before the first aligned address of the segment and after the last. They are loaded once, by one thread
+//! each. The loops over the keys are in [`sweep`](super::sweep).
 
 use super::memory::Memory;
 use super::tile::ThreadTile;
@@ -23,7 +25,8 @@ pub(super) struct ChunkRange<'p, K: Key, T> {
     pub(super) first: u32,
     /// The number of keys that stay in stages: none if chunks are streamed.
     pub(super) resident: u32,
-    /// The number of the other keys in chunks. Passes load them from global memory, or stream them through the ring if chunks are streamed.
+    /// The number of the other keys in chunks. Passes load them from global memory, or stream them through
+    /// the ring if chunks are streamed.
     pub(super) overflow: u32,
     /// The numbers of edge keys, in one register: low half before the chunks, high half after them.
     edges: u32,
@@ -47,7 +50,8 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
         // Only the last chunk of a segment can be short, and the block that has it has the tail, too.
         let behind = split.head_keys + split.bulk_keys - first;
         let keys = if own.tail { behind } else { behind.min(own.chunks * chunk_keys) };
-        // Keys that are not adjacent in memory can leave a remainder that fills no vector. It joins the edge keys.
+        // Keys that are not adjacent in memory can leave a remainder that fills no vector. It joins the edge
+        // keys.
         let vectors = keys & !(per_vector - 1);
         let resident = if const { T::STREAMS } { 0 } else { vectors.min(memory.staged.len()) };
         let head = if own.head { split.head_keys } else { 0 };

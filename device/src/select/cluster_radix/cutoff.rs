@@ -1,13 +1,15 @@
-//! The tie cutoff: which of a block's ties are selected, if the call asks for a deterministic set. (The [cutoff](crate::stages::cutoff) of the
-//! stages is something else: an item.)
+//! The tie cutoff: which of a block's ties are selected, if the call asks for a deterministic set. (The
+//! [cutoff](crate::stages::cutoff) of the stages is something else: an item.)
 //!
-//! Ties are selected by index. The *preference* of a tie is a number, and lower numbers are selected first. It is the index, or, if larger indices
-//! are preferred, the index counted from the other end. A block selects the ties whose preference is below a limit.
+//! Ties are selected by index. The *preference* of a tie is a number, and lower numbers are selected first.
+//! It is the index, or, if larger indices are preferred, the index counted from the other end. A block
+//! selects the ties whose preference is below a limit.
 //!
-//! Up to 32 ties in the candidate buffer are compared with each other while they are written ([`preferred_before`]). For
-//! more, a scan over the keys in the order of their indices would need a barrier for every tile. Instead the block finds the
-//! limit by histograms of preferences, as the passes find the k-th key by histograms of keys: one sweep over its keys,
-//! rarely two. Ties can then be visited in any order.
+//! Up to 32 ties in the candidate buffer are compared with each other while they are written
+//! ([`preferred_before`]). For more, a scan over the keys in the order of their indices would need a barrier
+//! for every tile. Instead the block finds the limit by histograms of preferences, as the passes find the
+//! k-th key by histograms of keys: one sweep over its keys, rarely two. Ties can then be visited in any
+//! order.
 
 use super::candidates::Candidates;
 use super::group::Group;
@@ -18,14 +20,15 @@ use crate::arch::thread;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::Key;
 
-/// A block with up to this many ties compares them with each other: one for each lane of a warp. They are stored in the histogram.
+/// A block with up to this many ties compares them with each other: one for each lane of a warp. They are
+/// stored in the histogram.
 pub(super) const fn max_compared<K: Key, T: Tuning>() -> u32 {
     let buckets = Memory::<K, T>::BUCKETS;
     if buckets < thread::WARP { buckets } else { thread::WARP }
 }
 
-/// The preference of this lane's tie among the `own` ones in the histogram, at most [`max_compared`], and how many of them
-/// precede it. For a lane without a tie, the greatest preference, and all.
+/// The preference of this lane's tie among the `own` ones in the histogram, at most [`max_compared`], and how
+/// many of them precede it. For a lane without a tie, the greatest preference, and all.
 ///
 /// Any thread, after a barrier of the block that follows the last store.
 #[inline(always)]
@@ -33,7 +36,8 @@ pub(super) fn preferred_before<K: Key, T: Tuning>(memory: Memory<K, T>, own: u32
     let lane = thread::lane();
     let mine = if lane < own { memory.histogram.load(lane) } else { u32::MAX };
     let mut before = 0;
-    // The trip count is a constant, so that the loads are in flight together. Places without a tie do not count.
+    // The trip count is a constant, so that the loads are in flight together. Places without a tie do not
+    // count.
     for first in (0..const { max_compared::<K, T>() }).step_by(4) {
         for (at, &its) in memory.histogram.load16(first).0.iter().enumerate() {
             before += u32::from(first + (at as u32) < own && its < mine);
@@ -91,7 +95,8 @@ impl TieCutoff {
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; its histogram is empty, and a barrier has followed the last access to it.
+    /// All threads of the block call it together; its histogram is empty, and a barrier has followed the last
+    /// access to it.
     #[inline(always)]
     pub(super) unsafe fn find<K: Key, T>(
         candidates: &Candidates<'_, '_, K, T>,
@@ -120,7 +125,8 @@ impl TieCutoff {
             // SAFETY: the interval is the same in the whole block and holds at least as many ties.
             let bucket = unsafe { group.resolve_own(interval.k) };
             interval = interval.narrowed(bucket.index, shift, interval.k.wrapping_sub(bucket.before));
-            // A single preference has one tie, which is then selected; unless keys have changed since they were counted.
+            // A single preference has one tie, which is then selected; unless keys have changed since they
+            // were counted.
             if bucket.count == interval.k || interval.least == interval.greatest {
                 return Self { preference_mask, limit: interval.greatest + 1 };
             }

@@ -1,5 +1,5 @@
-//! The destination of the selected items: the output row, or, if the output is sorted, a buffer in the leader's shared memory, behind its
-//! stages. The leader then sorts and writes them.
+//! The destination of the selected items: the output row, or, if the output is sorted, a buffer in the
+//! leader's shared memory, behind its stages. The leader then sorts and writes them.
 
 use super::group::Group;
 use super::memory::Memory;
@@ -48,8 +48,8 @@ impl<K: Key, T: Tuning> Destination<K, T> {
         OrderMemory::of(const { T::POLICY.order() }, <K::Ordered as Scalar>::BYTES, items)
     }
 
-    /// Stores a selected item at `offset`: of the leader's sort buffer if the output is sorted, else of the output row. Any
-    /// thread, one for each offset.
+    /// Stores a selected item at `offset`: of the leader's sort buffer if the output is sorted, else of the
+    /// output row. Any thread, one for each offset.
     #[inline(always)]
     pub(super) fn store(
         &self,
@@ -78,8 +78,8 @@ impl<K: Key, T: Tuning> Destination<K, T> {
                     indices.store(offset, index);
                 }
             } else {
-                // SAFETY: which items are selected is known after a barrier of the group, and the leader waits at another
-                // for all of them.
+                // SAFETY: which items are selected is known after a barrier of the group, and the leader
+                // waits at another for all of them.
                 unsafe { words.at(group.leader()) }.store(offset, word);
                 if wide {
                     // SAFETY: as above.
@@ -93,8 +93,8 @@ impl<K: Key, T: Tuning> Destination<K, T> {
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after a barrier that has followed the last [`Self::store`]; it
-    /// [`Self::sorts`], and every item is there.
+    /// All threads of the block call it together, after a barrier that has followed the last [`Self::store`];
+    /// it [`Self::sorts`], and every item is there.
     #[inline(always)]
     pub(super) unsafe fn write_sorted(&self, segment: &Segment<'_, K>, key_order: KeyOrder<K>) {
         let (memory, start, count) = (Self::memory(self.items), self.start, self.items);
@@ -104,8 +104,9 @@ impl<K: Key, T: Tuning> Destination<K, T> {
             unsafe { Items::<K::Ordered, u32>::carve(start + memory.items, start + memory.indices, count) };
         // SAFETY: the parts lie apart.
         let scratch = unsafe { Scratch::of(policy, &memory, start, count) };
-        // If keys have changed while the kernel ran, fewer items may have come than selected, and an index is whatever the
-        // memory held. The sort cuts it to the last key's, so that it leads to a key of the segment.
+        // If keys have changed while the kernel ran, fewer items may have come than selected, and an index is
+        // whatever the memory held. The sort cuts it to the last key's, so that it leads to a key of
+        // the segment.
         let last_index = segment.len().wrapping_sub(1);
         // SAFETY: the whole block is here.
         let sorted = unsafe { T::sort(items, scratch, count, last_index) };

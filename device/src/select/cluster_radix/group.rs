@@ -1,5 +1,5 @@
-//! The blocks of the cluster that work on the segment; a short segment leaves some idle. They wait for each other at a barrier, and add up
-//! their histograms in the shared memory of one of them, the leader.
+//! The blocks of the cluster that work on the segment; a short segment leaves some idle. They wait for each
+//! other at a barrier, and add up their histograms in the shared memory of one of them, the leader.
 
 use super::memory::{Memory, word};
 use super::tuning::Tuning;
@@ -67,16 +67,18 @@ impl<K: Key, T: Tuning> Group<K, T> {
         Preference::mask(!matches!(self.order, ScanOrder::Ascending))
     }
 
-    /// A barrier over the group. A thread that passes `needs_fence` executes a fence before it arrives. The fence orders this thread's
-    /// accesses to other blocks' memory, and those that any thread of its block has made before a block barrier.
+    /// A barrier over the group. A thread that passes `needs_fence` executes a fence before it arrives. The
+    /// fence orders this thread's accesses to other blocks' memory, and those that any thread of its
+    /// block has made before a block barrier.
     ///
-    /// An arrival with release semantics would make every warp wait for all its accesses, remote ones included. So all threads arrive
-    /// relaxed, and only those whose accesses matter to other blocks fence.
+    /// An arrival with release semantics would make every warp wait for all its accesses, remote ones
+    /// included. So all threads arrive relaxed, and only those whose accesses matter to other blocks
+    /// fence.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together. If another block relies on the order of this block's accesses, a thread that has made
-    /// them, or has passed a block barrier since, passes `needs_fence`.
+    /// All threads of the group call it together. If another block relies on the order of this block's
+    /// accesses, a thread that has made them, or has passed a block barrier since, passes `needs_fence`.
     #[inline(always)]
     pub(super) unsafe fn sync(&self, needs_fence: bool) {
         if self.is_single() {
@@ -98,33 +100,34 @@ impl<K: Key, T: Tuning> Group<K, T> {
         if self.is_single() {
             return words.load(0);
         }
-        // SAFETY: the pass has ended with a barrier of the group, and the leader does not exit before all have arrived at
-        // the scatter's.
+        // SAFETY: the pass has ended with a barrier of the group, and the leader does not exit before all
+        // have arrived at the scatter's.
         unsafe { words.at(self.leader()) }.load(0)
     }
 
-    /// The least ordered key that the pass over delegates has read. After a [sample](cluster_topk_abi::partition::Bound::InSharedMemory), keys
-    /// outside shared memory can be less.
+    /// The least ordered key that the pass over delegates has read. After a
+    /// [sample](cluster_topk_abi::partition::Bound::InSharedMemory), keys outside shared memory can be
+    /// less.
     #[inline(always)]
     pub(super) fn least(&self) -> K::Ordered {
         self.load_from_leader(self.memory.least())
     }
 
-    /// Whether the bucket of the last pass has more items than the candidate buffers of all blocks hold. Before the next
-    /// pass.
+    /// Whether the bucket of the last pass has more items than the candidate buffers of all blocks hold.
+    /// Before the next pass.
     #[inline(always)]
     pub(super) fn overflows(&self) -> bool {
         let count = self.load_from_leader(self.memory.state.slice(word::IN_BUCKET, 1));
         count > self.width.wrapping_mul(T::POLICY.list_capacity)
     }
 
-    /// The number of this block's items in the bucket of the last pass, of which the blocks before it in scan order have
-    /// `before`.
+    /// The number of this block's items in the bucket of the last pass, of which the blocks before it in scan
+    /// order have `before`.
     #[inline(always)]
     pub(super) fn own_ties(&self, before: u32) -> u32 {
         let state = self.memory.state;
-        // The leader's histogram is the merged one, so it does not know its own count; but as the last block it has what is
-        // left.
+        // The leader's histogram is the merged one, so it does not know its own count; but as the last block
+        // it has what is left.
         if self.is_leader() {
             state.load(word::IN_BUCKET).wrapping_sub(before)
         } else {

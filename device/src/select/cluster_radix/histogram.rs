@@ -1,5 +1,5 @@
-//! Histograms over the group. Each block counts its keys in its own shared memory. The counts are then added up in the leader's memory, and
-//! the leader finds the bucket that holds the k-th item.
+//! Histograms over the group. Each block counts its keys in its own shared memory. The counts are then added
+//! up in the leader's memory, and the leader finds the bucket that holds the k-th item.
 
 use super::group::Group;
 use super::memory::{Memory, word};
@@ -17,7 +17,8 @@ pub(super) enum Merge {
     PushAfterStart,
     /// Each block adds its counts to the leader's.
     Push,
-    /// The leader loads the counts of all blocks: faster if most buckets have some in every block. For large k only.
+    /// The leader loads the counts of all blocks: faster if most buckets have some in every block. For large
+    /// k only.
     Pull,
 }
 
@@ -27,28 +28,28 @@ impl<K: Key, T: Tuning> Group<K, T> {
 
     /// Adds an item to a bucket of this block's histogram.
     ///
-    /// The scope is the cluster, since the leader may still count while other blocks add to its histogram. On the block's
-    /// own memory that is the same instruction as at block scope (`ATOMS.POPC.INC`).
+    /// The scope is the cluster, since the leader may still count while other blocks add to its histogram. On
+    /// the block's own memory that is the same instruction as at block scope (`ATOMS.POPC.INC`).
     #[inline(always)]
     pub(super) fn count(&self, bucket: u32) {
         self.memory.histogram.add_in_cluster(bucket, 1);
     }
 
-    /// Merges the histograms of all blocks, finds the bucket of the `k`-th item, and clears the histograms. Two barriers of
-    /// the group.
+    /// Merges the histograms of all blocks, finds the bucket of the `k`-th item, and clears the histograms.
+    /// Two barriers of the group.
     ///
-    /// After a pass over keys every block but the leader has noted how many of its own items precede the bucket and how many
-    /// are in it. After a pass over delegates [`Self::least`] is known.
+    /// After a pass over keys every block but the leader has noted how many of its own items precede the
+    /// bucket and how many are in it. After a pass over delegates [`Self::least`] is known.
     ///
-    /// After [`Merge::Pull`] the histograms of the other blocks are not cleared if the outcome is [`Outcome::Rankable`]:
-    /// keys to be ranked may already arrive there.
+    /// After [`Merge::Pull`] the histograms of the other blocks are not cleared if the outcome is
+    /// [`Outcome::Rankable`]: keys to be ranked may already arrive there.
     ///
     /// # Safety
     ///
     /// All threads of the group call it together, with the same arguments but for `least`.
     ///
-    /// The histograms hold at least `k` items, unless keys have changed since the last pass. The result is then that of the
-    /// last pass: a bucket that exists, and no more selected items than before.
+    /// The histograms hold at least `k` items, unless keys have changed since the last pass. The result is
+    /// then that of the last pass: a bucket that exists, and no more selected items than before.
     #[inline(always)]
     pub(super) unsafe fn resolve(&self, k: u32, counted: Counted<K::Ordered>, merge: Merge) -> PassResult {
         let memory = self.memory;
@@ -58,7 +59,8 @@ impl<K: Key, T: Tuning> Group<K, T> {
         let own_first = thread::index() * 4;
         let has_buckets = own_first < const { Memory::<K, T>::BUCKETS };
         let (is_leader, mut counts) = (self.is_leader(), Vec16([0; 4]));
-        // Thread 0 fences for its block, whose threads have all read the last result: they did so before the block barrier below.
+        // Thread 0 fences for its block, whose threads have all read the last result: they did so before the
+        // block barrier below.
         let mut needs_fence = thread::index() == 0;
         if let Some(least) = least {
             // SAFETY: the whole warp is here.
@@ -113,8 +115,8 @@ impl<K: Key, T: Tuning> Group<K, T> {
             if !is_leader && has_buckets {
                 memory.histogram.store16(own_first, Vec16([0; 4]));
             }
-            // Whether another pass follows is not known here. A barrier that depended on it would cost registers.
-            // SAFETY: the result is the same in the whole group.
+            // Whether another pass follows is not known here. A barrier that depended on it would cost
+            // registers. SAFETY: the result is the same in the whole group.
             unsafe { block::sync() };
         }
         if matches!(counted, Counted::Keys { .. }) && !is_leader && result.bucket / 4 == thread::index() {
@@ -134,7 +136,8 @@ impl<K: Key, T: Tuning> Group<K, T> {
     /// Adds the counts of this thread's buckets to those of the leader. Returns whether there were any.
     #[inline(always)]
     fn push(&self, first: u32, counts: Vec16) -> bool {
-        // SAFETY: the caller knows that all blocks have started, and all wait at the next barrier of the group.
+        // SAFETY: the caller knows that all blocks have started, and all wait at the next barrier of the
+        // group.
         let sums = unsafe { self.memory.histogram.at(self.leader()) };
         let mut has_pushed = false;
         for (at, &count) in counts.0.iter().enumerate() {
@@ -150,16 +153,19 @@ impl<K: Key, T: Tuning> Group<K, T> {
     ///
     /// # Safety
     ///
-    /// The whole first warp calls it together, after a barrier of the block has followed the stores of all warps.
+    /// The whole first warp calls it together, after a barrier of the block has followed the stores of all
+    /// warps.
     #[inline(always)]
     unsafe fn send_least(&self) {
         let memory = self.memory;
         let least = least_of(memory.least_of_warps(), const { Memory::<K, T>::THREADS / 32 });
-        // The fence of thread 0 also covers the warp's reads of these words, which a scan is about to overwrite.
+        // The fence of thread 0 also covers the warp's reads of these words, which a scan is about to
+        // overwrite.
         warp::sync(warp::ALL);
         if thread::lane() == 0 {
-            // Each block stores its own minimum: a 64-bit atomic minimum in distributed shared memory gave wrong answers on an H200. The local one
-            // is a loop of compare-and-swap, which the remote one does not seem to respect.
+            // Each block stores its own minimum: a 64-bit atomic minimum in distributed shared memory gave
+            // wrong answers on an H200. The local one is a loop of compare-and-swap, which the
+            // remote one does not seem to respect.
             if self.is_single() {
                 memory.least_of_ranks().store(0, least);
             } else {
@@ -169,8 +175,8 @@ impl<K: Key, T: Tuning> Group<K, T> {
         }
     }
 
-    /// Stores the result of the pass if one of this thread's buckets, which start at `first` with `before` items before them, holds the `k`-th
-    /// item. Returns whether one does. The leader's threads.
+    /// Stores the result of the pass if one of this thread's buckets, which start at `first` with `before`
+    /// items before them, holds the `k`-th item. Returns whether one does. The leader's threads.
     #[inline(always)]
     fn store_result(
         &self,
@@ -201,7 +207,8 @@ impl<K: Key, T: Tuning> Group<K, T> {
             if rank >= self.width() {
                 return Vec16([0; 4]);
             }
-            // SAFETY: the group's barrier has just said that all blocks have started, and all wait at the next one.
+            // SAFETY: the group's barrier has just said that all blocks have started, and all wait at the
+            // next one.
             unsafe { self.memory.histogram.at(rank) }.load16(first)
         };
         let mut sums = Vec16([0; 4]);
@@ -215,13 +222,13 @@ impl<K: Key, T: Tuning> Group<K, T> {
         sums
     }
 
-    /// Finds the bucket of this block's own histogram that holds the `k`-th item, and clears the histogram. Three block
-    /// barriers.
+    /// Finds the bucket of this block's own histogram that holds the `k`-th item, and clears the histogram.
+    /// Three block barriers.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. The histogram holds at least `k` items, unless keys have changed since the
-    /// last pass; the result is then any.
+    /// All threads of the block call it together. The histogram holds at least `k` items, unless keys have
+    /// changed since the last pass; the result is then any.
     #[inline(always)]
     pub(super) unsafe fn resolve_own(&self, k: u32) -> Bucket {
         let memory = self.memory;
@@ -274,8 +281,8 @@ pub(super) unsafe fn scan_buckets<K: Key, T: Tuning>(
     block_sum_before(const { Memory::<K, T>::THREADS }, scratch, own)
 }
 
-/// How many of a bucket's `count` items are among the first `k`, if the bucket holds the `k`-th and `before` items precede
-/// it.
+/// How many of a bucket's `count` items are among the first `k`, if the bucket holds the `k`-th and `before`
+/// items precede it.
 #[inline(always)]
 pub(super) fn selected_in_bucket(k: u32, before: u32, count: u32) -> Option<u32> {
     let selected = k.wrapping_sub(before);

@@ -1,10 +1,14 @@
-//! The search for large k: for more selected items than the candidate buffers hold. Delegates would bound such a k-th key badly.
+//! The search for large k: for more selected items than the candidate buffers hold. Delegates would bound
+//! such a k-th key badly.
 //!
 //! 1. A [`sample`] of the keys estimates an interval that holds the k-th key.
-//! 2. The first pass counts all keys in buckets over this interval, so that few keys share the bucket of the k-th.
-//! 3. A second sweep over all keys writes those better than this bucket, which are selected in any case, and copies the keys of the bucket
-//!    to the candidate buffer ([`Round::Better`]). If they do not fit, more passes over all keys come first.
-//! 4. Later passes read only the buffer, and the rest of the selected items is written from it ([`Round::Rest`]).
+//! 2. The first pass counts all keys in buckets over this interval, so that few keys share the bucket of the
+//!    k-th.
+//! 3. A second sweep over all keys writes those better than this bucket, which are selected in any case, and
+//!    copies the keys of the bucket to the candidate buffer ([`Round::Better`]). If they do not fit, more
+//!    passes over all keys come first.
+//! 4. Later passes read only the buffer, and the rest of the selected items is written from it
+//!    ([`Round::Rest`]).
 
 use super::candidates::Candidates;
 use super::chunk_range::ChunkRange;
@@ -60,7 +64,8 @@ pub(super) unsafe fn select<K: Key, T>(
             (interval, outcome) = unsafe { pass(&candidates, group, interval, limits, merge) };
             limits = Limits::Exact;
             is_decided = outcome != Outcome::Undecided || interval.least == interval.greatest;
-            // Buffering the keys of the interval pays if they are read more than once, and keys to be ranked always fit.
+            // Buffering the keys of the interval pays if they are read more than once, and keys to be ranked
+            // always fit.
             let reads_again = !is_decided || range.flags().contains(Flags::DETERMINISTIC);
             writes_better = !is_buffered
                 && match outcome {
@@ -104,7 +109,8 @@ enum Limits {
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, with the same arguments; a barrier of the block has followed the last pass.
+/// All threads of the group call it together, with the same arguments; a barrier of the block has followed
+/// the last pass.
 #[inline(always)]
 unsafe fn pass<K: Key, T>(
     candidates: &Candidates<'_, '_, K, T>,
@@ -133,8 +139,8 @@ where
     let counted = Counted::Keys { rankable: const { ranking::max_after_pass::<K, T>() } };
     let result = group.resolve(interval.k, counted, merge);
     if is_estimated {
-        // All blocks have estimated the same interval, unless keys have changed meanwhile. All take the leader's, since the number of
-        // barriers depends on it.
+        // All blocks have estimated the same interval, unless keys have changed meanwhile. All take the
+        // leader's, since the number of barriers depends on it.
         let estimate = range.memory.estimate();
         interval.least = group.load_from_leader(estimate);
         interval.greatest = group.load_from_leader(estimate.slice(1, 1));

@@ -1,7 +1,8 @@
 //! The load: initialises a block's shared memory and starts the copies of its chunks.
 //!
-//! Contiguous keys are loaded by bulk copies (`cp.async.bulk`), which complete on mbarriers. So a block can read its first chunks while others are
-//! on their way: in [`Batches`], or one by one if they are streamed through the [`ring`]. Other keys are loaded by the threads.
+//! Contiguous keys are loaded by bulk copies (`cp.async.bulk`), which complete on mbarriers. So a block can
+//! read its first chunks while others are on their way: in [`Batches`], or one by one if they are streamed
+//! through the [`ring`]. Other keys are loaded by the threads.
 
 use super::chunk_range::ChunkRange;
 use super::group::Group;
@@ -17,8 +18,8 @@ use crate::primitives::strided;
 /// Keys that a thread loads at once if they are not adjacent in memory and cannot be copied in bulk.
 const LOADS: usize = 4;
 
-/// The batches of resident chunks. Each has one barrier, which all of its copies complete on, so that the first batch can be
-/// used while others are on their way.
+/// The batches of resident chunks. Each has one barrier, which all of its copies complete on, so that the
+/// first batch can be used while others are on their way.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Batches {
     /// Keys of a batch; the last may have fewer.
@@ -50,8 +51,8 @@ impl Batches {
 
 /// Initialises this block's memory and starts the load.
 ///
-/// A batch is there once [`wait`] has returned for it, and a chunk of the ring once [`RingPass::wait`](ring::RingPass::wait)
-/// has. Keys that are not adjacent in memory are there at once.
+/// A batch is there once [`wait`] has returned for it, and a chunk of the ring once
+/// [`RingPass::wait`](ring::RingPass::wait) has. Keys that are not adjacent in memory are there at once.
 ///
 /// # Safety
 ///
@@ -104,10 +105,12 @@ pub(super) unsafe fn start<K: Key, T>(
         }
     }
     block::sync();
-    // The search for large k needs no barrier here: no block uses another's memory before the barrier of its first pass.
+    // The search for large k needs no barrier here: no block uses another's memory before the barrier of its
+    // first pass.
     if const { !T::LARGE_K } && !group.is_single() {
-        // Other blocks may use this block's memory once all have arrived, and wait for that as late as possible. One thread
-        // fences for the block, whose other threads the barrier above has ordered before it.
+        // Other blocks may use this block's memory once all have arrived, and wait for that as late as
+        // possible. One thread fences for the block, whose other threads the barrier above has
+        // ordered before it.
         if thread::index() == 0 {
             fence::cluster();
         }
@@ -138,16 +141,16 @@ where
     while at < range.resident {
         if at == batch_end {
             let in_batch = batches.keys.min(range.resident - at);
-            // SAFETY: this thread is the phase's only arrival, and the batch's copies bring these bytes: fewer than the
-            // shared memory of a block, hence fewer than 2^20.
+            // SAFETY: this thread is the phase's only arrival, and the batch's copies bring these bytes:
+            // fewer than the shared memory of a block, hence fewer than 2^20.
             unsafe { Mbarrier::at(memory.barriers, batch).arrive_expect(in_batch * K::BYTES) };
             batch_end = at + in_batch;
             batch += 1;
         }
         let len = chunk.min(range.resident - at);
         let from = keys.slice(u64::from(range.first + at), len.into());
-        // SAFETY: chunks start and end on lines, in global memory by the split and in shared memory by the layout; nobody
-        // has touched the stage, and the barrier's phase expects the bytes.
+        // SAFETY: chunks start and end on lines, in global memory by the split and in shared memory by the
+        // layout; nobody has touched the stage, and the barrier's phase expects the bytes.
         unsafe { bulk::copy(memory.staged.slice(at, len), from, Mbarrier::at(memory.barriers, batch - 1)) };
         at += len;
     }

@@ -1,5 +1,5 @@
-//! The shared memory of a block. Its layout is the same in every block of the cluster, so that a block finds its peers'
-//! arrays.
+//! The shared memory of a block. Its layout is the same in every block of the cluster, so that a block finds
+//! its peers' arrays.
 
 use super::tuning::Tuning;
 use crate::arch::opaque;
@@ -9,7 +9,8 @@ use crate::primitives::segment::Segment;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::layout::{FixedRegion, TileGeometry};
 
-/// The words of the block's state, by their index. "The leader's" are used in the leader's memory, by all blocks.
+/// The words of the block's state, by their index. "The leader's" are used in the leader's memory, by all
+/// blocks.
 pub(super) mod word {
     /// The result of a pass, 64 bits: the leader's.
     pub(crate) const RESULT: u32 = 0;
@@ -25,11 +26,13 @@ pub(super) mod word {
     pub(crate) const LEAST: u32 = 6;
     /// The number of all blocks' items in the bucket of the last pass: the leader's.
     pub(crate) const IN_BUCKET: u32 = 8;
-    /// Three words for a bucket of this block's own histogram: its index, the items before it, and those in it.
+    /// Three words for a bucket of this block's own histogram: its index, the items before it, and those in
+    /// it.
     pub(crate) const OWN_BUCKET: u32 = 9;
-    /// The output offset of this block's next key that is better than the interval, while these are written before the k-th
-    /// is known. It shares the last word of [`OWN_BUCKET`]: a [sample](crate::agents::sample) uses only the first two, and the search for
-    /// ties comes after the last use of this offset.
+    /// The output offset of this block's next key that is better than the interval, while these are written
+    /// before the k-th is known. It shares the last word of [`OWN_BUCKET`]: a
+    /// [sample](crate::agents::sample) uses only the first two, and the search for ties comes after the
+    /// last use of this offset.
     pub(crate) const NEXT_EARLY: u32 = 11;
     /// The number of this block's candidates, also of those that the buffer had no room for.
     pub(crate) const CANDIDATES: u32 = 12;
@@ -39,8 +42,8 @@ pub(super) mod word {
     pub(crate) const STAGE_PHASES: u32 = 14;
     /// The stage that the next pass over the ring begins with, and its direction.
     pub(crate) const RING: u32 = 15;
-    /// The least ordered key that each block has read in the pass over delegates, up to 64 bits each: the leader's. Later steps use the
-    /// same words for other arrays.
+    /// The least ordered key that each block has read in the pass over delegates, up to 64 bits each: the
+    /// leader's. Later steps use the same words for other arrays.
     pub(crate) const LEAST_OF_RANKS: u32 = 16;
     /// The segment, in words of 64 bits.
     pub(crate) const SEGMENT: u32 = LEAST_OF_RANKS + 2 * cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
@@ -93,8 +96,8 @@ impl<K: Key, T: Tuning> Memory<K, T> {
     ///
     /// # Safety
     ///
-    /// The launch provides the geometry's bytes for that many stages; the block's threads, and after a cluster barrier those
-    /// of its peers, use them as the documentation of each array says.
+    /// The launch provides the geometry's bytes for that many stages; the block's threads, and after a
+    /// cluster barrier those of its peers, use them as the documentation of each array says.
     #[inline(always)]
     pub(super) unsafe fn carve(stages: u32) -> Self {
         // SAFETY: `FixedRegion` keeps the parts apart.
@@ -165,14 +168,15 @@ impl<K: Key, T: Tuning> Memory<K, T> {
         self.state.slice(word::LEAST_OF_RANKS, 2 * MAX_CLUSTER_WIDTH).cast()
     }
 
-    /// The number of keys that each block has sent to be ranked, in the first half of [`Self::least_of_ranks`].
+    /// The number of keys that each block has sent to be ranked, in the first half of
+    /// [`Self::least_of_ranks`].
     #[inline(always)]
     pub(super) fn sent_by_rank(&self) -> Shared<u32> {
         self.state.slice(word::LEAST_OF_RANKS, MAX_CLUSTER_WIDTH)
     }
 
-    /// The ordered key below which keys have been written before the k-th was known. This and the next two lie in the second
-    /// half of [`Self::least_of_ranks`].
+    /// The ordered key below which keys have been written before the k-th was known. This and the next two
+    /// lie in the second half of [`Self::least_of_ranks`].
     #[inline(always)]
     pub(super) fn written_below(&self) -> Shared<K::Ordered> {
         self.state.slice(word::LEAST_OF_RANKS + MAX_CLUSTER_WIDTH, 2).cast()

@@ -1,14 +1,18 @@
-//! Selects the k best keys of a segment with one thread-block cluster, for segments of any length. In five steps:
+//! Selects the k best keys of a segment with one thread-block cluster, for segments of any length. In five
+//! steps:
 //!
-//! 1. *Load.* Each block divides its part of the segment into *chunks*. One bulk copy brings a chunk to a *stage*, a buffer of that size in shared
-//!    memory (`load`). Chunks for which there is no stage are read from global memory when a pass needs them.
-//! 2. *Bound.* The best key of each small group of keys is its *delegate*. A histogram of the delegates, merged over the cluster, bounds
-//!    the k-th key (`bound`). Keys within the bound go to a candidate buffer (`candidates`).
-//! 3. *Radix passes.* Each pass counts the candidates in a histogram over the interval that holds the k-th key, and narrows the interval to
-//!    one bucket, until it is known which keys are selected (`passes`).
-//! 4. *Scatter.* Blocks exchange how many items they have selected, which gives every item its output offset, and write their items
-//!    (`scatter`).
-//! 5. *Sort.* If the output is sorted, blocks send their items to one block instead, which sorts and writes them (`destination`).
+//! 1. *Load.* Each block divides its part of the segment into *chunks*. One bulk copy brings a chunk to a
+//!    *stage*, a buffer of that size in shared memory (`load`). Chunks for which there is no stage are read
+//!    from global memory when a pass needs them.
+//! 2. *Bound.* The best key of each small group of keys is its *delegate*. A histogram of the delegates,
+//!    merged over the cluster, bounds the k-th key (`bound`). Keys within the bound go to a candidate buffer
+//!    (`candidates`).
+//! 3. *Radix passes.* Each pass counts the candidates in a histogram over the interval that holds the k-th
+//!    key, and narrows the interval to one bucket, until it is known which keys are selected (`passes`).
+//! 4. *Scatter.* Blocks exchange how many items they have selected, which gives every item its output offset,
+//!    and write their items (`scatter`).
+//! 5. *Sort.* If the output is sorted, blocks send their items to one block instead, which sorts and writes
+//!    them (`destination`).
 //!
 //! | file | what it has |
 //! | --- | --- |
@@ -23,20 +27,24 @@
 //! | `cutoff` | which ties a block selects, if the call asks for a deterministic set |
 //! | `output_row`, `destination` | coalesced writes to the output row; the buffer in which sorted output is sorted |
 //!
-//! There are three kernels, and the planner chooses. `radix_resident` loads the keys that do not fit shared memory from global memory in every pass; with
-//! a fixed width of 8 blocks it is the *portable* kernel. `radix_ring` streams all chunks through a ring of stages, which is faster if keys are read more
-//! than once while several blocks share a multiprocessor. `radix_large_k` does that, too, and has the search for large k.
+//! There are three kernels, and the planner chooses. `radix_resident` loads the keys that do not fit shared
+//! memory from global memory in every pass; with a fixed width of 8 blocks it is the *portable* kernel.
+//! `radix_ring` streams all chunks through a ring of stages, which is faster if keys are read more
+//! than once while several blocks share a multiprocessor. `radix_large_k` does that, too, and has the search
+//! for large k.
 //!
-//! **Barriers of the cluster.** A pass takes two: one before the leader reads the sum of the histograms, one before the other blocks read
-//! its result. The bound is such a pass. Each round of the scatter takes one, and sorted output one more. Before the first access to another
-//! block's memory, all blocks must have started: one more barrier makes sure of it, except in `radix_large_k`, which accesses that memory only after
-//! the first barrier of a pass. If one block does all the work, there are none.
+//! **Barriers of the cluster.** A pass takes two: one before the leader reads the sum of the histograms, one
+//! before the other blocks read its result. The bound is such a pass. Each round of the scatter takes one,
+//! and sorted output one more. Before the first access to another block's memory, all blocks must have
+//! started: one more barrier makes sure of it, except in `radix_large_k`, which accesses that memory only
+//! after the first barrier of a pass. If one block does all the work, there are none.
 //!
-//! **Keys must not change while the kernel runs.** If they do, the counts of different sweeps contradict each other, and the result is
-//! arbitrary. But every loop ends, and no access is out of bounds, because neither relies on the counts: each pass leaves a smaller
-//! interval ([`KeyInterval::narrowed`](crate::primitives::interval::KeyInterval::narrowed)); all blocks read from the leader what decides
-//! which barriers follow; and an address that comes from a count is checked where it is used, an output offset against k, a place in a
-//! buffer or a histogram against its length.
+//! **Keys must not change while the kernel runs.** If they do, the counts of different sweeps contradict each
+//! other, and the result is arbitrary. But every loop ends, and no access is out of bounds, because neither
+//! relies on the counts: each pass leaves a smaller
+//! interval ([`KeyInterval::narrowed`](crate::primitives::interval::KeyInterval::narrowed)); all blocks read
+//! from the leader what decides which barriers follow; and an address that comes from a count is checked
+//! where it is used, an output offset against k, a place in a buffer or a histogram against its length.
 //!
 //! The delegates are those of Gaihre et al., "Dr. Top-k: delegate-centric Top-k on GPUs", SC '21.
 
@@ -83,8 +91,9 @@ use passes::Remaining;
 ///
 /// # Safety
 ///
-/// Launched with one cluster per segment, blocks of the policy's threads, and dynamic shared memory for `params.launch.stages`
-/// stages of the policy's [`TileGeometry`](cluster_topk_abi::layout::TileGeometry); `params` describes live device memory.
+/// Launched with one cluster per segment, blocks of the policy's threads, and dynamic shared memory for
+/// `params.launch.stages` stages of the policy's [`TileGeometry`](cluster_topk_abi::layout::TileGeometry);
+/// `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
     let threads = const { T::POLICY.threads_per_block };
@@ -126,7 +135,8 @@ pub unsafe fn run<K: Key, T: Tuning>(params: &KernelParams) {
         scan,
     );
     if partition.is_idle(rank) {
-        // The cluster barrier does not wait for threads that have exited, and no other block uses this one's memory.
+        // The cluster barrier does not wait for threads that have exited, and no other block uses this one's
+        // memory.
         return;
     }
     let key_groups =
@@ -187,7 +197,8 @@ unsafe fn select<K: Key, T: Tuning>(
     passes::select(range, group, destination, start)
 }
 
-/// The order in which blocks get their output offsets: [`ScanOrder::of`] of the contract that the flags stand for.
+/// The order in which blocks get their output offsets: [`ScanOrder::of`] of the contract that the flags stand
+/// for.
 fn scan_order(flags: Flags) -> ScanOrder {
     if flags.contains(Flags::DETERMINISTIC) && !flags.contains(Flags::PREFER_LARGER_INDEX) {
         ScanOrder::Ascending

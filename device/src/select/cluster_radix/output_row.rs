@@ -1,5 +1,5 @@
-//! Writes a warp's selected items to consecutive offsets of the output row. It has two loops: one is faster if many keys of the
-//! warp are selected, the other if few are.
+//! Writes a warp's selected items to consecutive offsets of the output row. It has two loops: one is faster
+//! if many keys of the warp are selected, the other if few are.
 
 use super::chunk_range::ChunkRange;
 use super::tile::{ThreadTile, tile_vectors};
@@ -16,13 +16,13 @@ pub(super) struct OutputRow<K: Key> {
     pub(super) len: u32,
 }
 
-/// [`OutputRow::store_dense`] is taken if more than this many of 32 keys are selected: it was faster for a quarter, and
-/// slower for an eighth.
+/// [`OutputRow::store_dense`] is taken if more than this many of 32 keys are selected: it was faster for a
+/// quarter, and slower for an eighth.
 const SPARSE: u32 = 7;
 
 impl<K: Key> OutputRow<K> {
-    /// Writes the keys of a warp's tiles whose bits are set in `selected`, `count` in all of the warp, to offsets from
-    /// `first` on.
+    /// Writes the keys of a warp's tiles whose bits are set in `selected`, `count` in all of the warp, to
+    /// offsets from `first` on.
     ///
     /// # Safety
     ///
@@ -105,8 +105,8 @@ impl<K: Key> OutputRow<K> {
     }
 }
 
-/// The offset for this lane's next item, if it has any in `left`; `None` if no lane of the warp has. Lanes get consecutive
-/// offsets from `first` on, which moves past them.
+/// The offset for this lane's next item, if it has any in `left`; `None` if no lane of the warp has. Lanes
+/// get consecutive offsets from `first` on, which moves past them.
 ///
 /// # Safety
 ///

@@ -29,7 +29,8 @@ pub(super) enum Counted<W> {
 }
 
 impl<W> Counted<W> {
-    /// The outcome of a pass whose bucket has `count` items, `k` of them selected, and `before` items before it.
+    /// The outcome of a pass whose bucket has `count` items, `k` of them selected, and `before` items before
+    /// it.
     #[inline(always)]
     pub(super) fn outcome(&self, before: u32, count: u32, k: u32) -> Outcome {
         match *self {
@@ -57,8 +58,8 @@ impl PassResult {
     const EXACT: u32 = 1 << 31;
     const RANKABLE: u32 = 1 << 30;
 
-    /// Packs the result into one word, so that one load from the leader's memory reads it: bucket and outcome in the low
-    /// half, `k` in the high one.
+    /// Packs the result into one word, so that one load from the leader's memory reads it: bucket and outcome
+    /// in the low half, `k` in the high one.
     #[inline(always)]
     pub(super) fn packed(self) -> u64 {
         let outcome = match self.outcome {

@@ -1,6 +1,6 @@
-//! The radix passes. Each counts the candidates of all blocks in a histogram over the interval that holds the k-th key, and narrows the
-//! interval to one bucket. They end when all keys of the interval are selected, or all are equal, or so few are left that they are
-//! [ranked](super::ranking).
+//! The radix passes. Each counts the candidates of all blocks in a histogram over the interval that holds the
+//! k-th key, and narrows the interval to one bucket. They end when all keys of the interval are selected, or
+//! all are equal, or so few are left that they are [ranked](super::ranking).
 
 use super::bound::{Expected, Start};
 use super::candidates::Candidates;
@@ -28,14 +28,14 @@ pub(super) enum Remaining {
 
 /// Selects the items by passes, from what is known at the `start`, and scatters them.
 ///
-/// Passes count all keys as long as those within the interval overflow the candidate buffers, and the candidates from then
-/// on. If all keys within the bound are expected to be few enough, they are ranked without a pass, which writes them in
-/// order.
+/// Passes count all keys as long as those within the interval overflow the candidate buffers, and the
+/// candidates from then on. If all keys within the bound are expected to be few enough, they are ranked
+/// without a pass, which writes them in order.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together; the keys are loaded. At least `interval.k` ordered keys are at most `interval.greatest`. None is less
-/// than `interval.least`, except after [`Bound::InSharedMemory`].
+/// All threads of the group call it together; the keys are loaded. At least `interval.k` ordered keys are at
+/// most `interval.greatest`. None is less than `interval.least`, except after [`Bound::InSharedMemory`].
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, T>(
     range: &ChunkRange<'_, K, T>,

@@ -1,9 +1,11 @@
-//! Ranking: the end of the search if few keys are left. Every block sends its remaining keys to all blocks. Then it counts for each of its own keys
-//! how many of all keys precede it: the key's rank, and so its output offset.
+//! Ranking: the end of the search if few keys are left. Every block sends its remaining keys to all blocks.
+//! Then it counts for each of its own keys how many of all keys precede it: the key's rank, and so its output
+//! offset.
 //!
-//! After a pass, the keys are sent together with the counts that the [scatter](super::scatter) needs in any case. So ranking takes no further barrier
-//! of the group, where a pass takes two. Right after the bound, [`rank_all`] replaces both the passes and the scatter, with one barrier. If the keys
-//! do not fit the receive buffers, it takes another barrier, and the passes follow.
+//! After a pass, the keys are sent together with the counts that the [scatter](super::scatter) needs in any
+//! case. So ranking takes no further barrier of the group, where a pass takes two. Right after the bound,
+//! [`rank_all`] replaces both the passes and the scatter, with one barrier. If the keys do not fit the
+//! receive buffers, it takes another barrier, and the passes follow.
 
 use super::candidates::Candidates;
 use super::group::Group;
@@ -22,14 +24,15 @@ const SHARING: u32 = 8;
 /// Items that a lane loads at once.
 const LOADS: u32 = 4;
 
-/// After a pass, the keys of its bucket are ranked if there are up to this many: they then fit the receive buffer even if all are in one
-/// block. Keys of less than 32 bits are not ranked, since many of them are equal.
+/// After a pass, the keys of its bucket are ranked if there are up to this many: they then fit the receive
+/// buffer even if all are in one block. Keys of less than 32 bits are not ranked, since many of them are
+/// equal.
 pub(super) const fn max_after_pass<K: Key, T: Tuning>() -> u32 {
     if K::BYTES < 4 { 0 } else { ReceiveBuffer::<K>::capacity::<T>() / (2 * MAX_CLUSTER_WIDTH) }
 }
 
-/// After a bound, ranking is tried if all blocks together have up to this many candidates. It fails if one block has more than its part of
-/// the receive buffer holds.
+/// After a bound, ranking is tried if all blocks together have up to this many candidates. It fails if one
+/// block has more than its part of the receive buffer holds.
 pub(super) const fn max_after_bound<K: Key, T: Tuning>() -> u32 {
     let all = if ReceiveBuffer::<K>::capacity::<T>() < Memory::<K, T>::THREADS {
         ReceiveBuffer::<K>::capacity::<T>()
@@ -39,7 +42,8 @@ pub(super) const fn max_after_bound<K: Key, T: Tuning>() -> u32 {
     all * 7 / 8
 }
 
-/// A key to be ranked. Items compare as they are selected: better keys first, and among ties the preferred ones.
+/// A key to be ranked. Items compare as they are selected: better keys first, and among ties the preferred
+/// ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Item<W> {
     ordered: W,
@@ -47,7 +51,8 @@ struct Item<W> {
     preference: u32,
 }
 
-/// Where a block receives the items of all blocks: in the memory of the histogram, which is not needed any more.
+/// Where a block receives the items of all blocks: in the memory of the histogram, which is not needed any
+/// more.
 #[derive(Clone, Copy)]
 struct ReceiveBuffer<K> {
     /// One word for an item with an ordered key of 32 bits, two for one of 64.
@@ -67,7 +72,8 @@ impl<K: Key> ReceiveBuffer<K> {
 
     #[inline(always)]
     fn of<T: Tuning>(memory: Memory<K, T>, group: &Group<K, T>) -> Self {
-        // One place of each block stays free, so that the blocks' first items do not all lie in one memory bank.
+        // One place of each block stays free, so that the blocks' first items do not all lie in one memory
+        // bank.
         let per_block = (const { Self::capacity::<T>() }
             >> group.width().next_power_of_two().trailing_zeros())
         .saturating_sub(1);
@@ -103,7 +109,8 @@ impl<K: Key> ReceiveBuffer<K> {
                 self.words.store(first + 1, two);
             }
         } else {
-            // SAFETY: a pass has gone before, with its barriers of the group, and one follows that all wait for.
+            // SAFETY: a pass has gone before, with its barriers of the group, and one follows that all wait
+            // for.
             let peer = unsafe { self.words.at(rank) };
             peer.store(first, one);
             if const { Self::WORDS > 1 } {
@@ -120,13 +127,13 @@ impl<K: Key> ReceiveBuffer<K> {
     }
 }
 
-/// Sends this block's keys within the interval to all blocks, and returns whether this thread has sent any. [`send_count`]
-/// is to follow a barrier of the block.
+/// Sends this block's keys within the interval to all blocks, and returns whether this thread has sent any.
+/// [`send_count`] is to follow a barrier of the block.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together. Nobody reads the histograms any more, since the keys are stored over them. A barrier of the block
-/// has followed the last pass.
+/// All threads of the group call it together. Nobody reads the histograms any more, since the keys are stored
+/// over them. A barrier of the block has followed the last pass.
 #[inline(always)]
 pub(super) unsafe fn send<K: Key, T>(
     candidates: &Candidates<'_, '_, K, T>,
@@ -158,11 +165,11 @@ where
     has_sent
 }
 
-/// Sends block `rank` the number of keys that this block has sent by [`send`]. One thread for each block, after a barrier of
-/// this block.
+/// Sends block `rank` the number of keys that this block has sent by [`send`]. One thread for each block,
+/// after a barrier of this block.
 ///
-/// It is never more than the receive buffer holds, although keys that change while the kernel runs can be more than the last pass has
-/// counted.
+/// It is never more than the receive buffer holds, although keys that change while the kernel runs can be
+/// more than the last pass has counted.
 #[inline(always)]
 pub(super) fn send_count<K: Key, T: Tuning>(memory: Memory<K, T>, group: &Group<K, T>, rank: u32) {
     let per_block = ReceiveBuffer::<K>::of(memory, group).per_block;
@@ -179,8 +186,8 @@ fn store_count<K: Key, T: Tuning>(memory: Memory<K, T>, group: &Group<K, T>, ran
     }
 }
 
-/// Ranks all candidates and writes the selected ones in order, if every block's candidates fit the receive buffer. Returns whether
-/// they did; if not, nothing has changed.
+/// Ranks all candidates and writes the selected ones in order, if every block's candidates fit the receive
+/// buffer. Returns whether they did; if not, nothing has changed.
 ///
 /// # Safety
 ///
@@ -213,8 +220,8 @@ where
     false
 }
 
-/// Sends all candidates of this block to all blocks if they fit the receive buffer, and their number in any case. Returns whether
-/// this thread has sent anything. Any thread; the group's histograms are empty.
+/// Sends all candidates of this block to all blocks if they fit the receive buffer, and their number in any
+/// case. Returns whether this thread has sent anything. Any thread; the group's histograms are empty.
 #[inline(always)]
 fn send_all<K: Key, T>(candidates: &Candidates<'_, '_, K, T>, group: &Group<K, T>) -> bool
 where
@@ -258,18 +265,20 @@ unsafe fn all_fit<K: Key, T: Tuning>(memory: Memory<K, T>, group: &Group<K, T>) 
         || memory.sent_by_rank().load(lane) <= ReceiveBuffer::<K>::of(memory, group).per_block;
     // SAFETY: the whole block is here, so the whole warp is.
     let all_fit = unsafe { warp::all(warp::ALL, fits) };
-    // True in every lane, which ptxas does not know. If it takes the branch on the result for uniform, it abandons a convergence barrier there,
-    // and the shuffles of `rank_sent` may run with a part of the warp: see "Abandoned barriers" in docs/gpu.md.
+    // True in every lane, which ptxas does not know. If it takes the branch on the result for uniform, it
+    // abandons a convergence barrier there, and the shuffles of `rank_sent` may run with a part of the
+    // warp: see "Abandoned barriers" in docs/gpu.md.
     let depends_on_lane = warp::lanes_below() != u32::MAX;
     all_fit & depends_on_lane
 }
 
-/// Ranks this block's keys among all that were sent, and calls `store` with the rank, the index and the key of each that is
-/// among the `k` best. Ties are ranked by preference, or by index if the output is sorted.
+/// Ranks this block's keys among all that were sent, and calls `store` with the rank, the index and the key
+/// of each that is among the `k` best. Ties are ranked by preference, or by index if the output is sorted.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after the barrier of the group that follows [`send_all`] or [`send_count`].
+/// All threads of the block call it together, after the barrier of the group that follows [`send_all`] or
+/// [`send_count`].
 #[inline(always)]
 pub(super) unsafe fn rank_sent<K: Key, T>(
     candidates: &Candidates<'_, '_, K, T>,
@@ -284,15 +293,16 @@ pub(super) unsafe fn rank_sent<K: Key, T>(
     let (receive_buffer, counts, preference_mask) =
         (ReceiveBuffer::<K>::of(memory, group), memory.sent_by_rank(), group.preference_mask());
     let own = counts.load(group.rank());
-    // `sharing` neighbouring lanes share the comparisons of an item: several lanes for each block, or several blocks for
-    // each lane.
+    // `sharing` neighbouring lanes share the comparisons of an item: several lanes for each block, or several
+    // blocks for each lane.
     let sharing =
         if own <= const { Memory::<K, T>::THREADS / thread::WARP } { thread::WARP } else { SHARING };
     let log_lanes = (sharing >> group.width().next_power_of_two().trailing_zeros()).max(1).trailing_zeros();
     let lane = thread::lane() & (sharing - 1);
     let (first_rank, ranks) = (lane >> log_lanes, sharing >> log_lanes);
     let (first, step) = (lane & ((1 << log_lanes) - 1), 1 << log_lanes);
-    // If larger indices are preferred, selected ties are ranked in reverse, and sorted output wants them by ascending index.
+    // If larger indices are preferred, selected ties are ranked in reverse, and sorted output wants them by
+    // ascending index.
     let reverses_ties = preference_mask != 0 && range.flags().contains(Flags::SORTED);
     let mut first_of_warp = (thread::index() - thread::lane()) >> sharing.trailing_zeros();
     while first_of_warp < own {

@@ -1,13 +1,16 @@
-//! The ring: a circular buffer of stages in shared memory, through which bulk copies stream all chunks of a block in every pass.
+//! The ring: a circular buffer of stages in shared memory, through which bulk copies stream all chunks of a
+//! block in every pass.
 //!
-//! Chunk `c` uses stage `c mod S`, where `S` is the number of stages. If the block has no more chunks than stages, each chunk is copied once and
-//! stays. Otherwise each pass visits the chunks in the opposite order of the pass before. The last `S` chunks of that pass are still in their
-//! stages, so only the others are copied again.
+//! Chunk `c` uses stage `c mod S`, where `S` is the number of stages. If the block has no more chunks than
+//! stages, each chunk is copied once and stays. Otherwise each pass visits the chunks in the opposite order
+//! of the pass before. The last `S` chunks of that pass are still in their stages, so only the others are
+//! copied again.
 //!
-//! Each stage has two mbarriers: `filled` completes when its copy has landed, `emptied` when every thread has read the chunk. Only thread 0 waits
-//! for `emptied`, before it refills the stage, so warps need not keep in step. It refills a stage one chunk late, so that it rarely has to wait.
-//! Every thread arrives at `emptied`: one arrival per warp, behind a barrier of the warp, was slower, and the compute sanitizer's racecheck does not
-//! follow that order.
+//! Each stage has two mbarriers: `filled` completes when its copy has landed, `emptied` when every thread has
+//! read the chunk. Only thread 0 waits for `emptied`, before it refills the stage, so warps need not keep in
+//! step. It refills a stage one chunk late, so that it rarely has to wait. Every thread arrives at `emptied`:
+//! one arrival per warp, behind a barrier of the warp, was slower, and the compute sanitizer's racecheck does
+//! not follow that order.
 
 use super::chunk_range::ChunkRange;
 use super::memory::{Memory, word};
@@ -87,8 +90,8 @@ impl RingPass {
     where
         T: Tuning,
     {
-        // SAFETY: the barrier was made before the block barrier in `load::start`. The phase is that of the stage's last
-        // copy, and the next one begins only when the whole block has read the stage.
+        // SAFETY: the barrier was made before the block barrier in `load::start`. The phase is that of the
+        // stage's last copy, and the next one begins only when the whole block has read the stage.
         unsafe { filled(range, self.stage).wait(self.phases >> self.stage & 1) };
         self.stage
     }
@@ -121,7 +124,8 @@ impl RingPass {
         self.stage = wrap(self.stage.wrapping_add(self.step), stages, self.step);
     }
 
-    /// Starts the copy that refills the previous chunk's stage, if there is one, once all threads have read that chunk.
+    /// Starts the copy that refills the previous chunk's stage, if there is one, once all threads have read
+    /// that chunk.
     ///
     /// # Safety
     ///
@@ -134,8 +138,8 @@ impl RingPass {
         // The compiler must not compute anything of this ahead of the loop: registers are scarce there.
         let range = &range.opaque();
         let stages = stages(range);
-        // By now most threads have read the previous chunk, so its stage is refilled, not that of the current one. A single stage leaves no
-        // choice.
+        // By now most threads have read the previous chunk, so its stage is refilled, not that of the current
+        // one. A single stage leaves no choice.
         let late = u32::from(stages > 1);
         let left = self.left + late;
         if left > stages && left <= chunks(range) {
@@ -146,7 +150,8 @@ impl RingPass {
             );
             // Each stage takes the chunk that is `stages` further than the one it held.
             let chunk = self.chunk.wrapping_add((stages - late).wrapping_mul(self.step));
-            // SAFETY: the phase completes with the arrivals for the chunk in the stage; there is one for each copy into it.
+            // SAFETY: the phase completes with the arrivals for the chunk in the stage; there is one for each
+            // copy into it.
             unsafe { emptied(range, stage).wait(self.phases >> stage & 1 ^ 1) };
             // SAFETY: the whole block has read the stage, and its last copy is complete.
             unsafe { copy(&range.segment(), range, chunk, stage) };
@@ -157,8 +162,8 @@ impl RingPass {
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after the last chunk, and a barrier of the block follows before the next
-    /// pass.
+    /// All threads of the block call it together, after the last chunk, and a barrier of the block follows
+    /// before the next pass.
     #[inline(always)]
     pub(super) unsafe fn end<K: Key, T>(self, range: &ChunkRange<'_, K, T>)
     where
@@ -167,7 +172,8 @@ impl RingPass {
         if !self.refills {
             return;
         }
-        // All threads have read what is about to change: some chunk has replaced another, which waited for every thread.
+        // All threads have read what is about to change: some chunk has replaced another, which waited for
+        // every thread.
         if thread::index() == 0 {
             let state = range.memory.state;
             state.store(word::STAGE_PHASES, self.phases);
@@ -255,8 +261,8 @@ where
 ///
 /// # Safety
 ///
-/// One thread; the stage's barriers are made, its last copy, if any, is complete, and all threads have read what that
-/// brought.
+/// One thread; the stage's barriers are made, its last copy, if any, is complete, and all threads have read
+/// what that brought.
 #[inline(always)]
 unsafe fn copy<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>, chunk: u32, stage: u32)
 where
@@ -273,8 +279,8 @@ where
     unsafe {
         barrier.arrive_expect(len * K::BYTES);
     }
-    // SAFETY: chunks begin on lines and are whole vectors, in global memory by the split and in shared memory by
-    // the layout.
+    // SAFETY: chunks begin on lines and are whole vectors, in global memory by the split and in shared memory
+    // by the layout.
     unsafe {
         bulk::copy(to, from, barrier);
     }

@@ -1,11 +1,13 @@
 //! Estimates an interval that probably holds the k-th key, from a sample of one key per thread.
 //!
-//! The k-th of many keys is at about the same quantile of any few hundred of them that are spread over the segment
-//! (Floyd and Rivest, "Expected time bounds for selection", CACM 18 (3), 1975). All blocks load the same sample, so that
-//! they agree on the interval without a barrier. The first pass then has its buckets where the k-th key is expected. Keys
-//! outside the interval count in its first and last bucket, so that a wrong estimate only takes another pass.
+//! The k-th of many keys is at about the same quantile of any few hundred of them that are spread over the
+//! segment (Floyd and Rivest, "Expected time bounds for selection", CACM 18 (3), 1975). All blocks load the
+//! same sample, so that they agree on the interval without a barrier. The first pass then has its buckets
+//! where the k-th key is expected. Keys outside the interval count in its first and last bucket, so that a
+//! wrong estimate only takes another pass.
 //!
-//! If all samples near the expected rank are equal, the interval is just their key and its two neighbours. One pass then confirms it.
+//! If all samples near the expected rank are equal, the interval is just their key and its two neighbours.
+//! One pass then confirms it.
 
 use super::group::Group;
 use super::histogram::{scan_buckets, selected_in_bucket};
@@ -20,8 +22,8 @@ use crate::primitives::segment::Segment;
 /// Neighbouring keys that are sampled together: a memory access brings no fewer.
 const NEIGHBOURS: u32 = 8;
 
-/// Loads this thread's key of the sample; `None` if the segment has fewer keys than the block has threads. It comes before the load of the
-/// segment, which keeps the memory busy.
+/// Loads this thread's key of the sample; `None` if the segment has fewer keys than the block has threads. It
+/// comes before the load of the segment, which keeps the memory busy.
 #[inline(always)]
 pub(super) fn load<K: Key, T>(segment: &Segment<'_, K>) -> Option<K>
 where
@@ -38,13 +40,14 @@ const fn bits_beside_samples<K: Key, T: Tuning>() -> u32 {
     Memory::<K, T>::THREADS.leading_zeros()
 }
 
-/// Estimates the interval that holds the `k`-th of `len` keys from the `sampled` ones. It is that of all keys if there is no
-/// sample, or if a histogram has a bucket for each ordered key.
+/// Estimates the interval that holds the `k`-th of `len` keys from the `sampled` ones. It is that of all keys
+/// if there is no sample, or if a histogram has a bucket for each ordered key.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with what [`load`] has returned; the histogram is empty, and a barrier of the
-/// block has followed the last access to it and to the scratch. Nobody uses the candidate buffer until the next barrier.
+/// All threads of the block call it together, with what [`load`] has returned; the histogram is empty, and a
+/// barrier of the block has followed the last access to it and to the scratch. Nobody uses the candidate
+/// buffer until the next barrier.
 #[inline(always)]
 pub(super) unsafe fn estimate<K: Key, T>(
     group: &Group<K, T>,
@@ -66,7 +69,8 @@ where
     }
     let ordered = key_order.ordered(key);
     group.count(ordered.shr(shift).low());
-    // The expected rank in the sample, and about three standard deviations to either side. One is less than 12, so 36 is always enough.
+    // The expected rank in the sample, and about three standard deviations to either side. One is less than
+    // 12, so 36 is always enough.
     let scale = (u32::BITS - len.leading_zeros()).saturating_sub(const { bits_beside_samples::<K, T>() });
     let expected = ((k >> scale) * samples / (len >> scale).max(1)).min(samples);
     let margin = (expected.min(samples - expected) / 2 + 4).min(36);
@@ -112,7 +116,8 @@ where
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, and nobody else uses the candidate buffer until the next barrier.
+/// All threads of the block call it together, and nobody else uses the candidate buffer until the next
+/// barrier.
 #[inline(always)]
 unsafe fn common_key<K: Key, T: Tuning>(memory: Memory<K, T>, own: Option<K::Ordered>) -> Option<K::Ordered> {
     let warps = const { Memory::<K, T>::THREADS / thread::WARP };

@@ -1,9 +1,12 @@
-//! The scatter: writes every selected item at its offset in the output row, or in the sort buffer if the output is sorted.
+//! The scatter: writes every selected item at its offset in the output row, or in the sort buffer if the
+//! output is sorted.
 //!
-//! Keys better than the interval of the last pass fill the front of the row, and the selected keys of that interval the rest. The code calls the
-//! keys of the interval *ties*, although they need not be equal. In both parts a block's items follow those of the blocks before it in *scan order*, which is
-//! by ascending or by descending rank. For this each block adds its two counts to the counters of all blocks after it, which then hold the
-//! offsets of their first items. After one barrier of the group, each block writes its items without waiting for another.
+//! Keys better than the interval of the last pass fill the front of the row, and the selected keys of that
+//! interval the rest. The code calls the keys of the interval *ties*, although they need not be equal. In
+//! both parts a block's items follow those of the blocks before it in *scan order*, which is by ascending or
+//! by descending rank. For this each block adds its two counts to the counters of all blocks after it, which
+//! then hold the offsets of their first items. After one barrier of the group, each block writes its items
+//! without waiting for another.
 //!
 //! If the last pass has left few keys, those keys are written by their rank instead: see [`ranking`].
 
@@ -36,8 +39,8 @@ pub(super) struct Selection<W> {
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, after the passes that found `selection`. [`Round::Better`] comes once, after a
-/// pass over all keys.
+/// All threads of the group call it together, after the passes that found `selection`. [`Round::Better`]
+/// comes once, after a pass over all keys.
 #[inline(always)]
 pub(super) unsafe fn scatter<K: Key, T>(
     candidates: &Candidates<'_, '_, K, T>,
@@ -87,8 +90,8 @@ pub(super) unsafe fn scatter<K: Key, T>(
                 if selected == 0 {
                     cutoff = TieCutoff::NONE;
                 } else if selected < own {
-                    // SAFETY: the interval is a single value if not all of it is selected, and the passes left the
-                    // histogram empty.
+                    // SAFETY: the interval is a single value if not all of it is selected, and the passes
+                    // left the histogram empty.
                     cutoff = unsafe { TieCutoff::find(candidates, group, interval.greatest, selected) };
                 }
             }
@@ -114,8 +117,8 @@ pub(super) unsafe fn scatter<K: Key, T>(
     }
 }
 
-/// Adds this block's count of better keys to the counters of all blocks after it, before the k-th key is known. One barrier
-/// of the block, and one of the group.
+/// Adds this block's count of better keys to the counters of all blocks after it, before the k-th key is
+/// known. One barrier of the block, and one of the group.
 ///
 /// # Safety
 ///
@@ -151,8 +154,8 @@ enum Exchange {
     },
 }
 
-/// Adds this block's counts of better keys and of ties to the counters of all blocks after it. One barrier of the group, and
-/// one of the block.
+/// Adds this block's counts of better keys and of ties to the counters of all blocks after it. One barrier of
+/// the group, and one of the block.
 ///
 /// # Safety
 ///
@@ -208,7 +211,7 @@ unsafe fn share_counts<K: Key, T: Tuning>(
             state.add_in_cluster(word::NEXT_BETTER, memory.written_early().load(0));
         }
     }
-    // After this barrier no block uses another's memory, so each may exit when it is done. Only the sort buffer is the
-    // leader's, and has a barrier of its own.
+    // After this barrier no block uses another's memory, so each may exit when it is done. Only the sort
+    // buffer is the leader's, and has a barrier of its own.
     group.sync(needs_fence);
 }

@@ -1,5 +1,5 @@
-//! Writes the selected items among all keys of a block, for large k. Whole warps do this together: neighbouring lanes write to neighbouring
-//! offsets, so that the writes are coalesced.
+//! Writes the selected items among all keys of a block, for large k. Whole warps do this together:
+//! neighbouring lanes write to neighbouring offsets, so that the writes are coalesced.
 
 use super::memory::word;
 use super::output_row::{OutputRow, next_offset};
@@ -9,12 +9,13 @@ use super::tuning::Tuning;
 use crate::arch::{thread, warp};
 use crate::primitives::ordered_key::Key;
 
-/// Writes the selected items of a round among all keys. In [`Round::Better`], keys within the interval go to the candidate
-/// buffer.
+/// Writes the selected items of a round among all keys. In [`Round::Better`], keys within the interval go to
+/// the candidate buffer.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after a barrier that has followed the last access to its counters.
+/// All threads of the block call it together, after a barrier that has followed the last access to its
+/// counters.
 #[inline(always)]
 pub(super) unsafe fn scatter_all<K: Key, T>(selected: Selected<'_, '_, '_, K, T>, round: Round)
 where

@@ -1,5 +1,5 @@
-//! The selected items of a block: the loops that find them among its candidates, or among all of its keys, and write each at
-//! its offset.
+//! The selected items of a block: the loops that find them among its candidates, or among all of its keys,
+//! and write each at its offset.
 
 use super::candidates::Candidates;
 use super::cutoff::{TieCutoff, max_compared, preferred_before};
@@ -33,7 +33,8 @@ pub(super) struct Selected<'c, 's, 'p, K: Key, T> {
 pub(super) enum Round {
     /// All, in a single round.
     Only,
-    /// Those better than the interval, before the k-th key is known. Keys within the interval go to the candidate buffer.
+    /// Those better than the interval, before the k-th key is known. Keys within the interval go to the
+    /// candidate buffer.
     Better,
     /// The rest, after a round of [`Round::Better`].
     Rest,
@@ -44,8 +45,8 @@ pub(super) enum Round {
 pub(super) enum TieOffsets {
     /// In the order in which they are found.
     Claimed,
-    /// By comparing them with each other, which also decides which of them are selected: there are few, and the cutoff
-    /// selects all.
+    /// By comparing them with each other, which also decides which of them are selected: there are few, and
+    /// the cutoff selects all.
     Compared,
 }
 
@@ -66,8 +67,9 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after a barrier that has followed the last access to its histogram and its
-    /// counters. Only with [`TieOffsets::Compared`] may [`word::NEXT_TIE`] have been read since: it does not change then.
+    /// All threads of the block call it together, after a barrier that has followed the last access to its
+    /// histogram and its counters. Only with [`TieOffsets::Compared`] may [`word::NEXT_TIE`] have been
+    /// read since: it does not change then.
     #[inline(always)]
     pub(super) unsafe fn scatter_candidates(&self, count: u32, tie_offsets: TieOffsets) {
         let (range, k) = (self.candidates.range, self.segment.selected());
@@ -124,8 +126,8 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after a barrier that has followed the last access to its counters, but for
-    /// reads.
+    /// All threads of the block call it together, after a barrier that has followed the last access to its
+    /// counters, but for reads.
     #[inline(always)]
     pub(super) unsafe fn scatter_all(&self) {
         let (range, k) = (self.candidates.range, self.segment.selected());
@@ -193,8 +195,8 @@ impl<K: Key, T: Tuning> Selected<'_, '_, '_, K, T> {
     }
 }
 
-/// Claims offsets for a whole warp from two counters of the block, with one atomic operation each: lane 0 adds its `count` to its `counter`, and
-/// so does lane 1. Returns the first offset of each in every lane.
+/// Claims offsets for a whole warp from two counters of the block, with one atomic operation each: lane 0
+/// adds its `count` to its `counter`, and so does lane 1. Returns the first offset of each in every lane.
 ///
 /// # Safety
 ///

@@ -1,5 +1,6 @@
-//! Loops over a block's keys, one [tile](super::tile) at a time: over *resident* keys, which stay in shared memory, over *overflow* keys,
-//! which the threads load from global memory in every pass, and over all keys, if they are streamed through the [ring](super::ring).
+//! Loops over a block's keys, one [tile](super::tile) at a time: over *resident* keys, which stay in shared
+//! memory, over *overflow* keys, which the threads load from global memory in every pass, and over all keys,
+//! if they are streamed through the [ring](super::ring).
 
 use super::chunk_range::ChunkRange;
 use super::memory::Memory;
@@ -13,7 +14,8 @@ use crate::primitives::segment::Segment;
 /// Tiles that a thread visits before it checks again whether it may stop.
 const TILES_PER_CHECK: u32 = 4;
 
-/// Rows that are prefetched ahead of the one that is loaded. A row is one vector for each thread of the block.
+/// Rows that are prefetched ahead of the one that is loaded. A row is one vector for each thread of the
+/// block.
 const PREFETCHED_ROWS: u32 = 16;
 
 /// A chunk of the ring in its stage.
@@ -27,7 +29,8 @@ struct Chunk {
 }
 
 impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
-    /// Calls `each` with this thread's tiles of the resident keys `from..to`, by their number, multiples of a vector.
+    /// Calls `each` with this thread's tiles of the resident keys `from..to`, by their number, multiples of a
+    /// vector.
     #[inline(always)]
     pub(super) fn each_resident(&self, from: u32, to: u32, each: &mut impl FnMut(ThreadTile)) {
         self.each_tile_between(from, to, each, |at| self.memory.staged.load16(at));
@@ -64,18 +67,20 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
         let end = self.keys();
         if at < end && segment.is_contiguous() {
             let from = segment.keys().slice(u64::from(self.first + at), len.min(end - at).into());
-            // SAFETY: keys without a stage begin where a chunk does, on a line, rows are whole vectors, and so are keys.
+            // SAFETY: keys without a stage begin where a chunk does, on a line, rows are whole vectors, and
+            // so are keys.
             unsafe { bulk::prefetch(from) };
         }
     }
 
-    /// Calls `each` with this thread's tiles of all chunks, by a single loop: for a large `each`, which the compiler inlines
-    /// once.
+    /// Calls `each` with this thread's tiles of all chunks, by a single loop: for a large `each`, which the
+    /// compiler inlines once.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; the load has been started, and a barrier of the block has followed the
-    /// last such pass. Unless chunks are streamed, [`load::wait`](super::load::wait) has returned for every batch.
+    /// All threads of the block call it together; the load has been started, and a barrier of the block has
+    /// followed the last such pass. Unless chunks are streamed, [`load::wait`](super::load::wait) has
+    /// returned for every batch.
     #[inline(always)]
     pub(super) unsafe fn each_tile(&self, each: &mut impl FnMut(ThreadTile)) {
         if const { T::STREAMS } {
@@ -86,8 +91,8 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
         }
     }
 
-    /// [`Self::each_tile`] that a thread leaves early once it is `done`. If chunks are streamed it never does, since a stage
-    /// is filled again only when every thread has read it.
+    /// [`Self::each_tile`] that a thread leaves early once it is `done`. If chunks are streamed it never
+    /// does, since a stage is filled again only when every thread has read it.
     ///
     /// # Safety
     ///
@@ -117,7 +122,8 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
         self.stream::<false>(visit, each);
     }
 
-    /// [`Self::each_streamed`] with code of its own for full chunks, which has no conditions. This is faster, but has a second copy of `each`.
+    /// [`Self::each_streamed`] with code of its own for full chunks, which has no conditions. This is faster,
+    /// but has a second copy of `each`.
     ///
     /// # Safety
     ///
@@ -159,8 +165,8 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
         });
     }
 
-    /// Calls `each` with this thread's tiles of all streamed chunks, by whole warps: a lane without a tile gets one that is
-    /// not valid.
+    /// Calls `each` with this thread's tiles of all streamed chunks, by whole warps: a lane without a tile
+    /// gets one that is not valid.
     ///
     /// # Safety
     ///
@@ -223,7 +229,8 @@ impl<'p, K: Key, T: Tuning> ChunkRange<'p, K, T> {
     /// Whether a chunk is one tile of two vectors for every thread.
     const TILE_IS_CHUNK: bool = tile_vectors::<K>() == 2 && Memory::<K, T>::CHUNK_KEYS == 2 * Self::ROW;
 
-    /// Loads the vector whose first key is number `at`, from its stage or, if it has none, from global memory.
+    /// Loads the vector whose first key is number `at`, from its stage or, if it has none, from global
+    /// memory.
     #[inline(always)]
     fn vector(&self, segment: &Segment<'p, K>, at: u32) -> Vec16 {
         if at < self.resident { self.memory.staged.load16(at) } else { self.load(segment, at) }

@@ -1,6 +1,6 @@
-//! Tests the steps of the cluster kernel one by one, in emulated launches. The steps before produce the input of each, and its result is
-//! compared with a plain computation over the keys. (`ranking`, `destination` and the search for large k are tested only together with all other
-//! steps, in the workspace's `tests`.)
+//! Tests the steps of the cluster kernel one by one, in emulated launches. The steps before produce the input
+//! of each, and its result is compared with a plain computation over the keys. (`ranking`, `destination` and
+//! the search for large k are tested only together with all other steps, in the workspace's `tests`.)
 
 extern crate std;
 
@@ -59,8 +59,8 @@ struct Stage<'p, T> {
     key_groups: KeyGroups,
 }
 
-/// Launches one cluster that selects the `k` smallest of `keys`, ties by the smaller index, up to `stage`; the indices that
-/// it wrote.
+/// Launches one cluster that selects the `k` smallest of `keys`, ties by the smaller index, up to `stage`;
+/// the indices that it wrote.
 ///
 /// The keys begin 12 bytes behind a line, so that every split has a head.
 fn on<T: Tuning + 'static>(
@@ -222,8 +222,8 @@ unsafe fn end<T: Tuning>(group: &Group<u32, T>) {
     }
 }
 
-/// The bound holds the k-th key, and at least k keys; the candidate buffer has exactly the keys within it, if it has room
-/// for them.
+/// The bound holds the k-th key, and at least k keys; the candidate buffer has exactly the keys within it, if
+/// it has room for them.
 fn the_bound_and_the_buffer<T: Tuning + 'static>() {
     let mut bounded = 0;
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
@@ -299,8 +299,8 @@ fn the_bound_and_the_buffer_streamed() {
     the_bound_and_the_buffer::<Streaming<Tiny>>();
 }
 
-/// A pass finds the bucket of the k-th key and how many of its keys are selected; then the scatter writes the selected
-/// items, of the ties those with the smallest indices.
+/// A pass finds the bucket of the k-th key and how many of its keys are selected; then the scatter writes the
+/// selected items, of the ties those with the smallest indices.
 #[test]
 fn a_pass_and_the_scatter() {
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {

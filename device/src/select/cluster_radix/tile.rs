@@ -1,5 +1,5 @@
-//! A thread tile: the one or two 16-byte vectors of keys that one thread has in registers at a time. The best key of a tile is its *delegate*, from
-//! which [`bound`](super::bound) computes a bound on the k-th key.
+//! A thread tile: the one or two 16-byte vectors of keys that one thread has in registers at a time. The best
+//! key of a tile is its *delegate*, from which [`bound`](super::bound) computes a bound on the k-th key.
 
 use crate::arch::Vec16;
 use crate::primitives::ordered_key::Key;
@@ -21,8 +21,8 @@ pub(super) struct ThreadTile {
     pub(super) first: u32,
     /// The index of the second vector's first key.
     pub(super) second: u32,
-    /// Whether the tile has keys. A lane without any still takes part in the warp's operations, with the keys of another
-    /// lane.
+    /// Whether the tile has keys. A lane without any still takes part in the warp's operations, with the
+    /// keys of another lane.
     pub(super) is_valid: bool,
     /// The difference between a key's index and its place in the stages, if it is in one.
     pub(super) shift: u32,
@@ -52,7 +52,8 @@ impl ThreadTile {
         }
     }
 
-    /// Calls `each` with every key that a full tile has, its number, and whether this tile has it: without a branch.
+    /// Calls `each` with every key that a full tile has, its number, and whether this tile has it: without a
+    /// branch.
     #[inline(always)]
     pub(super) fn each_of_full<K: Key>(&self, mut each: impl FnMut(K, u32, bool)) {
         for lane in 0..K::PER_VEC16 {

@@ -1,5 +1,5 @@
-//! The compile-time parameters of a cluster kernel: its policy (as in CUB), how it loads the keys that do not fit shared memory, and
-//! whether it has the search for large k.
+//! The compile-time parameters of a cluster kernel: its policy (as in CUB), how it loads the keys that do not
+//! fit shared memory, and whether it has the search for large k.
 
 use crate::primitives::bucket_sort::{Scratch, Sorted};
 use crate::primitives::items::Items;
@@ -11,15 +11,16 @@ use cluster_topk_abi::policy::tunables::RADIX_THREADS;
 pub trait Tuning: Copy + core::fmt::Debug {
     /// The policy; valid.
     const POLICY: ClusterPolicy;
-    /// Whether all chunks are streamed through a ring of stages in shared memory, again in every pass. Otherwise each stage
-    /// keeps its chunk, and the threads load the chunks without a stage from global memory.
+    /// Whether all chunks are streamed through a ring of stages in shared memory, again in every pass.
+    /// Otherwise each stage keeps its chunk, and the threads load the chunks without a stage from global
+    /// memory.
     const STREAMS: bool = false;
     /// Whether the search is the one for large k, which streams its chunks. It is right for any k.
     const LARGE_K: bool = false;
 
-    /// Sorts items in place by [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()), with as many threads as the
-    /// policy says, for up to as many items as its [`order`](ClusterPolicy::order) holds. Indices above `last_index` count
-    /// as that.
+    /// Sorts items in place by [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()), with as many
+    /// threads as the policy says, for up to as many items as its [`order`](ClusterPolicy::order) holds.
+    /// Indices above `last_index` count as that.
     ///
     /// # Safety
     ///
@@ -59,8 +60,8 @@ macro_rules! cluster_sort {
     };
 }
 
-/// The tuning `T`, but with streamed chunks, and with the search for large k or without. Its launches are over adjacent keys, with at
-/// most as many stages as [`pipeline_stages`](ClusterPolicy::pipeline_stages).
+/// The tuning `T`, but with streamed chunks, and with the search for large k or without. Its launches are
+/// over adjacent keys, with at most as many stages as [`pipeline_stages`](ClusterPolicy::pipeline_stages).
 #[derive(Clone, Copy, Debug)]
 pub struct Streamed<T, const LARGE_K: bool>(core::marker::PhantomData<T>);
 

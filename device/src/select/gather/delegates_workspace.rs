@@ -1,5 +1,6 @@
-//! Gather by any number of blocks that keep delegates while they read. It serves few long segments with k up to 4,096. The kernel is launched twice, so
-//! that no block waits for another, and no counter needs to be cleared.
+//! Gather by any number of blocks that keep delegates while they read. It serves few long segments with k up
+//! to 4,096. The kernel is launched twice, so that no block waits for another, and no counter needs to be
+//! cleared.
 
 use super::deliver::workspace::Lists;
 use super::deliver::{Deliver, Header};
@@ -27,9 +28,10 @@ const HELD: usize = 12;
 ///
 /// # Safety
 ///
-/// Launched for both steps in turn with the same parameters: with 2 to `THREADS` blocks for each segment, and then with one. `listed` is at least k, and
-/// `candidates` at least the delegates of a block. The launches provide shared memory for both, and [`Prefilter::segment_bytes`] of workspace for each
-/// segment. `params` describes live device memory.
+/// Launched for both steps in turn with the same parameters: with 2 to `THREADS` blocks for each segment, and
+/// then with one. `listed` is at least k, and `candidates` at least the delegates of a block. The launches
+/// provide shared memory for both, and [`Prefilter::segment_bytes`] of workspace for each segment. `params`
+/// describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let planned = Prefilter::of(K::BYTES, params.launch.listed, params.launch.members.max(1));

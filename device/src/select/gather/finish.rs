@@ -1,4 +1,5 @@
-//! The leader's step: it selects the k best from the candidates of all blocks, and writes them to the output row.
+//! The leader's step: it selects the k best from the candidates of all blocks, and writes them to the output
+//! row.
 
 use crate::arch::{Scalar, block, opaque};
 use crate::group::Block;
@@ -26,7 +27,8 @@ pub(super) struct Missing<W> {
     pub(super) bound: Cutoff<W>,
 }
 
-/// For blocks that hold all keys of a segment in registers: whether each has room for all candidates that it wants to send, if that is `room`.
+/// For blocks that hold all keys of a segment in registers: whether each has room for all candidates that it
+/// wants to send, if that is `room`.
 #[inline(always)]
 pub(super) fn holds_candidates<K: Key>(segment: &Segment<'_, K>, blocks: u32, room: u32) -> bool {
     let (k, len) = (segment.selected(), segment.len());
@@ -35,13 +37,15 @@ pub(super) fn holds_candidates<K: Key>(segment: &Segment<'_, K>, blocks: u32, ro
     first.candidates(k, len).min(first.keys) <= room
 }
 
-/// Selects from the candidates, of which there are at least k, and writes the items. If there are none, it selects from all keys instead if it
-/// `FALLS_BACK`. Otherwise, or if their `coverage` leaves out some of the k best, it writes no item, and returns what it knows.
+/// Selects from the candidates, of which there are at least k, and writes the items. If there are none, it
+/// selects from all keys instead if it `FALLS_BACK`. Otherwise, or if their `coverage` leaves out some of the
+/// k best, it writes no item, and returns what it knows.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together, after the last write to the candidates, which all or none of them have, and with the same
-/// kind of coverage. The launch provides the shared memory of [`HeldTile::selection_memory`] at the front, which nobody else uses.
+/// All `THREADS` threads of the block call it together, after the last write to the candidates, which all or
+/// none of them have, and with the same kind of coverage. The launch provides the shared memory of
+/// [`HeldTile::selection_memory`] at the front, which nobody else uses.
 #[inline(always)]
 pub(super) unsafe fn finish<K: Key, const THREADS: u32, const FALLS_BACK: bool>(
     segment: &Segment<'_, K>,

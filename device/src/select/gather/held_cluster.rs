@@ -24,9 +24,10 @@ use cluster_topk_abi::policy::{ClusterLists, HeldTile, SegmentLines};
 ///
 /// # Safety
 ///
-/// `GROUPS` divides `ITEMS`. Launched with one cluster per segment, whose blocks hold the longest one, and blocks of `THREADS` threads; the width and
-/// `THREADS` are powers of two, `THREADS` at least 32. The launch provides the shared memory of [`ClusterLists::of_tile`] as `params.launch` says, for at
-/// least k selected items; the lists together have room for as many. `params` describes live device memory.
+/// `GROUPS` divides `ITEMS`. Launched with one cluster per segment, whose blocks hold the longest one, and
+/// blocks of `THREADS` threads; the width and `THREADS` are powers of two, `THREADS` at least 32. The launch
+/// provides the shared memory of [`ClusterLists::of_tile`] as `params.launch` says, for at least k selected
+/// items; the lists together have room for as many. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
@@ -35,7 +36,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     let segment = segment_or_return!(member, params, true);
     let lines = SegmentLines::shuffled(segment.len(), member.rank, member.size, const { warps(THREADS) });
     if lines.keys == 0 {
-        // The cluster barrier does not wait for threads that have exited, and no other block uses this one's memory.
+        // The cluster barrier does not wait for threads that have exited, and no other block uses this one's
+        // memory.
         return;
     }
     // SAFETY: the leader has keys.
@@ -81,7 +83,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS
     }
 }
 
-/// The second attempt. Radix passes of the whole cluster find a bound whose items fit the lists, and the leader selects from the lists.
+/// The second attempt. Radix passes of the whole cluster find a bound whose items fit the lists, and the
+/// leader selects from the lists.
 ///
 /// # Safety
 ///

@@ -1,5 +1,6 @@
-//! Gather by any number of blocks that hold all keys in registers. The kernel is launched twice, so that no block waits for another, and no counter
-//! needs to be cleared. The leader loads all candidates into registers.
+//! Gather by any number of blocks that hold all keys in registers. The kernel is launched twice, so that no
+//! block waits for another, and no counter needs to be cleared. The leader loads all candidates into
+//! registers.
 
 use super::deliver::Deliver;
 use super::deliver::workspace::Lists;
@@ -29,10 +30,11 @@ const NONE: u32 = u32::MAX;
 ///
 /// # Safety
 ///
-/// `GROUPS` divides `ITEMS`. Launched for both steps in turn with the same parameters: with `members` blocks for each segment, at most
-/// [`GridTileWorkspace::max_blocks`], and then with one. Blocks have `THREADS` threads, a power of two, at least 32. The launches provide the memory of
-/// [`GridTileWorkspace`], and the shared memory of
-/// [`GridTileWorkspace::shared_bytes`] for `listed` items, at least k. The blocks hold the longest segment. `params` describes live device memory.
+/// `GROUPS` divides `ITEMS`. Launched for both steps in turn with the same parameters: with `members` blocks
+/// for each segment, at most [`GridTileWorkspace::max_blocks`], and then with one. Blocks have `THREADS`
+/// threads, a power of two, at least 32. The launches provide the memory of [`GridTileWorkspace`], and the
+/// shared memory of [`GridTileWorkspace::shared_bytes`] for `listed` items, at least k. The blocks hold the
+/// longest segment. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
@@ -100,7 +102,8 @@ struct Held<W> {
 }
 
 impl<W: OrderedKey> Held<W> {
-    /// Loads the candidates of this thread: two of each list that its warp takes. The block has `THREADS` threads, and the segment `blocks` lists.
+    /// Loads the candidates of this thread: two of each list that its warp takes. The block has `THREADS`
+    /// threads, and the segment `blocks` lists.
     #[inline(always)]
     fn load<const THREADS: u32>(lists: &Lists<W>, blocks: u32) -> Self {
         let mut held = [(W::WORST, NONE); HELD];

@@ -1,4 +1,5 @@
-//! Selects the k best keys of a long segment with a group of thread blocks, in one read of the keys and with one wait for each other.
+//! Selects the k best keys of a long segment with a group of thread blocks, in one read of the keys and with
+//! one wait for each other.
 //!
 //! ```text
 //! each block:  segment = prologue()
@@ -7,9 +8,10 @@
 //! the leader:  finish(all lists)                          selects, sorts and writes by one histogram
 //! ```
 //!
-//! Blocks take short runs of keys in turns, so that each has a like share of the best, also of sorted keys. A list may still leave out one of the k
-//! best. The leader sees from the headers if one does. A cluster then selects again with all its blocks. A leader in a second launch has no other
-//! blocks left, so it reads again only the keys of the blocks whose list ends too early.
+//! Blocks take short runs of keys in turns, so that each has a like share of the best, also of sorted keys. A
+//! list may still leave out one of the k best. The leader sees from the headers if one does. A cluster then
+//! selects again with all its blocks. A leader in a second launch has no other blocks left, so it reads again
+//! only the keys of the blocks whose list ends too early.
 //!
 //! | kernel | finds candidates | delivers them through |
 //! | --- | --- | --- |
@@ -19,8 +21,8 @@
 //! | `sampled_cluster` | within a bound from a sample | the leader's shared memory |
 //! | [`cooperative`] | the same | the workspace, in a cooperative launch; or the block is alone |
 //!
-//! If keys change while a kernel runs, the result is arbitrary, but every loop ends and no access is out of bounds: an address that comes from a count
-//! is checked where it is used.
+//! If keys change while a kernel runs, the result is arbitrary, but every loop ends and no access is out of
+//! bounds: an address that comes from a count is checked where it is used.
 
 pub mod cooperative;
 pub mod delegates_workspace;

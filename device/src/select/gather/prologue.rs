@@ -1,4 +1,5 @@
-//! How each block of a gather kernel starts, by finding its place in its group and its segment, and how it ends.
+//! How each block of a gather kernel starts, by finding its place in its group and its segment, and how it
+//! ends.
 
 #[cfg(feature = "cluster")]
 use crate::arch::cluster;
@@ -67,7 +68,8 @@ impl Member {
 
 /// [`Member::segment`]. Returns from the function if there is none, or if nothing is to be selected.
 ///
-/// An `Option` would do, but its choice between `params` and a null pointer makes the compiler copy the parameters to local memory.
+/// An `Option` would do, but its choice between `params` and a null pointer makes the compiler copy the
+/// parameters to local memory.
 macro_rules! segment_or_return {
     ($member:expr, $params:expr, $fills:expr $(, $otherwise:expr)?) => {{
         if $member.number >= $params.num_segments {

@@ -1,5 +1,6 @@
-//! The second attempt of a leader whose lists lie in the workspace. The other blocks have ended, so it reads again the keys of the blocks whose list
-//! ends too early. Few blocks can: each of them has more than its share of the k best.
+//! The second attempt of a leader whose lists lie in the workspace. The other blocks have ended, so it reads
+//! again the keys of the blocks whose list ends too early. Few blocks can: each of them has more than its
+//! share of the k best.
 
 use super::deliver::workspace::Lists;
 use super::finish::{BUCKETS, Missing, write_within};
@@ -19,12 +20,13 @@ use cluster_topk_abi::policy::{GridMemory, GridPolicy};
 /// Where the number of items within the bound lies among the block's words.
 const COUNT: u32 = 2;
 
-/// Selects from the lists of `blocks` blocks, and from the keys of those that may have left out one of the k best. `keys_of` gives the keys of a block.
+/// Selects from the lists of `blocks` blocks, and from the keys of those that may have left out one of the k
+/// best. `keys_of` gives the keys of a block.
 ///
 /// # Safety
 ///
-/// As for [`finish`](super::finish::finish), which has just returned `missing`. The launch provides shared memory for
-/// [`candidates`](cluster_topk_abi::params::LaunchParams::candidates) items behind the histogram.
+/// As for [`finish`](super::finish::finish), which has just returned `missing`. The launch provides shared
+/// memory for [`candidates`](cluster_topk_abi::params::LaunchParams::candidates) items behind the histogram.
 #[inline(always)]
 pub(super) unsafe fn reread<K: Key, S: Source<K::Ordered>, const THREADS: u32>(
     segment: &Segment<'_, K>,

@@ -1,4 +1,5 @@
-//! Gather by a cluster that bounds the k-th key by a sample. It serves batches of segments that do not fit the registers of their clusters.
+//! Gather by a cluster that bounds the k-th key by a sample. It serves batches of segments that do not fit
+//! the registers of their clusters.
 
 use super::deliver::Deliver;
 use super::deliver::cluster::Lists;
@@ -17,18 +18,21 @@ use crate::stages::select::Coverage;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::HeldTile;
 
-/// The most keys for each thread of a block in segments that the leader selects from alone. With more, a cluster takes less time.
+/// The most keys for each thread of a block in segments that the leader selects from alone. With more, a
+/// cluster takes less time.
 const SHORT: u32 = 4;
-/// Bytes that each block has brought to the L2 cache while it takes the sample: about as many as the memory can send meanwhile.
+/// Bytes that each block has brought to the L2 cache while it takes the sample: about as many as the memory
+/// can send meanwhile.
 const PREFETCHED: u32 = 64 << 10;
 
 /// Selects from segment `cluster index`.
 ///
 /// # Safety
 ///
-/// Launched with one cluster per segment and blocks of `THREADS` threads, at least 32; the width and `THREADS` are powers of two. The launch provides the
-/// shared memory of [`ClusterLists::of_filter`](cluster_topk_abi::policy::ClusterLists::of_filter) as `params.launch` says, for at least `THREADS`
-/// candidates in all and k selected items. `params` describes live device memory.
+/// Launched with one cluster per segment and blocks of `THREADS` threads, at least 32; the width and
+/// `THREADS` are powers of two. The launch provides the shared memory of
+/// [`ClusterLists::of_filter`](cluster_topk_abi::policy::ClusterLists::of_filter) as `params.launch` says,
+/// for at least `THREADS` candidates in all and k selected items. `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let member = Member::of_cluster();
@@ -71,7 +75,8 @@ fn are_complete<K: Key>(segment: &Segment<'_, K>, member: Member, lists: Lists<'
 
 /// Finds this block's candidates, delivers them, and waits for the others. Every block then has all headers.
 ///
-/// The sample and the turns of a second attempt take longer, and are not misled by runs or periods of the best keys.
+/// The sample and the turns of a second attempt take longer, and are not misled by runs or periods of the
+/// best keys.
 ///
 /// # Safety
 ///
@@ -119,7 +124,8 @@ unsafe fn gather<K: Key, const THREADS: u32>(
     block::sync();
 }
 
-/// Writes all keys of a segment to the lists, one after another. All threads of the leader, if the lists have room and no other block uses them.
+/// Writes all keys of a segment to the lists, one after another. All threads of the leader, if the lists have
+/// room and no other block uses them.
 #[inline(always)]
 fn take_all<K: Key, const THREADS: u32>(segment: &Segment<'_, K>, lists: Lists<'_, K::Ordered>) {
     let (items, _) = lists.all();

@@ -1,8 +1,9 @@
 //! Which rows a block selects from, if that depends on their lengths.
 //!
-//! In a *divided* launch every block computes the same list of jobs. Some blocks are kept for the short rows, and a *share* is the keys of the long
-//! rows divided by the rest. A row of two shares or more is *split*: it gets a block for each whole share, and these blocks get nothing else. The
-//! remaining blocks take the other rows in turn, forwards and then backwards. So no row waits behind the selection of a split row.
+//! In a *divided* launch every block computes the same list of jobs. Some blocks are kept for the short rows,
+//! and a *share* is the keys of the long rows divided by the rest. A row of two shares or more is *split*: it
+//! gets a block for each whole share, and these blocks get nothing else. The remaining blocks take the other
+//! rows in turn, forwards and then backwards. So no row waits behind the selection of a split row.
 
 use super::group::Group;
 use super::place::{self, Method};
@@ -49,7 +50,8 @@ impl Job {
     }
 }
 
-/// The block's first job in one of its threads, and none in the others. If it has none at all, its method is [`Method::NOTHING`].
+/// The block's first job in one of its threads, and none in the others. If it has none at all, its method is
+/// [`Method::NOTHING`].
 ///
 /// # Safety
 ///
@@ -229,7 +231,8 @@ unsafe fn list_rows<const THREADS: u32>(params: &ServingParams) -> Job {
     first_job
 }
 
-/// Which of this block's jobs whole row `nth` is, or [`END`] if it falls to another. The first `splitting` blocks get no such rows.
+/// Which of this block's jobs whole row `nth` is, or [`END`] if it falls to another. The first `splitting`
+/// blocks get no such rows.
 #[inline(always)]
 fn turn_of(nth: u32, splitting: u32) -> u32 {
     let others = thread::blocks().saturating_sub(splitting).max(1);

@@ -1,5 +1,5 @@
-//! The bound that the keys of a streamed row are filtered by: an item of a certain rank in the [sample](super::sample). The keys within it are the
-//! *candidates*.
+//! The bound that the keys of a streamed row are filtered by: an item of a certain rank in the
+//! [sample](super::sample). The keys within it are the *candidates*.
 
 use super::buckets::{Buckets, bucket_of};
 use super::fill::Extremes;
@@ -44,7 +44,8 @@ impl Search {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// Samples the row, starts its stream, clears the counts, and sets the bound for the filter. One pass finds it, unless there are outliers or ties.
+    /// Samples the row, starts its stream, clears the counts, and sets the bound for the filter. One pass
+    /// finds it, unless there are outliers or ties.
     ///
     /// # Safety
     ///
@@ -103,7 +104,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         if self.reader().size > 1 { self.params.plan.shared_sample } else { self.params.plan.sample }
     }
 
-    /// The first range ends where each thread has a key, or each four threads: enough for the rank, and few more.
+    /// The first range ends where each thread has a key, or each four threads: enough for the rank, and few
+    /// more.
     ///
     /// # Safety
     ///
@@ -151,7 +153,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         if attempt == ATTEMPTS {
             cutoff = Cutoff::ALL;
         }
-        // A thin sample may have none of the k best, so the range reaches beyond its best key, by a power of two at most. Empty slots lie behind it.
+        // A thin sample may have none of the k best, so the range reaches beyond its best key, by a power of
+        // two at most. Empty slots lie behind it.
         let greatest = greatest.min(u32::MAX - 1);
         let least = least.min(greatest);
         let reach = (greatest - least).min(self.params.order.kept_around_zero / 8);

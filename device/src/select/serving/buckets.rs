@@ -22,9 +22,11 @@ pub(super) fn among_ties(tied: u32, ordered: u32, preference: u32) -> u32 {
     }
 }
 
-/// Buckets of equal width over the values `least..=least + span`. The `gap + 1` values up to `least + gap_end` count as one.
+/// Buckets of equal width over the values `least..=least + span`. The `gap + 1` values up to `least +
+/// gap_end` count as one.
 ///
-/// Half of all floats lie between −1 and 1, and few keys do. So all but the highest powers of two share a bucket with zero.
+/// Half of all floats lie between −1 and 1, and few keys do. So all but the highest powers of two share a
+/// bucket with zero.
 pub(super) struct Buckets {
     least: u32,
     span: u32,
@@ -72,7 +74,8 @@ impl Buckets {
         offset.min(offset.max(self.gap_end).wrapping_sub(self.gap)).wrapping_shr(self.shift)
     }
 
-    /// The counter of `value` among all of the block: that of its bucket, or one that nobody reads. To count under a condition would take a branch.
+    /// The counter of `value` among all of the block: that of its bucket, or one that nobody reads. To count
+    /// under a condition would take a branch.
     #[inline(always)]
     pub(super) fn counter(&self, value: u32) -> u32 {
         let (first, is_within) =
@@ -116,7 +119,8 @@ pub(super) unsafe fn among_lanes(count: u32, rank: u32) -> Bucket {
     Bucket { index, before, count: warp::shuffle(warp::ALL, count, index) }
 }
 
-/// The bucket of the item of `rank`, from 1 on, among `N` counts for each lane. It lies behind all if these have too few items.
+/// The bucket of the item of `rank`, from 1 on, among `N` counts for each lane. It lies behind all if these
+/// have too few items.
 ///
 /// # Safety
 ///

@@ -1,4 +1,5 @@
-//! The candidates of a streamed row. They are counted as they are kept, so the first pass of their search is only a scan, which one warp does.
+//! The candidates of a streamed row. They are counted as they are kept, so the first pass of their search is
+//! only a scan, which one warp does.
 
 use super::buckets::{Buckets, among_lanes, sum_of_part};
 use super::fill::{EMPTY, Slots};
@@ -46,7 +47,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         unsafe { shared(Memory::BUCKETS, 8) }
     }
 
-    /// Sets the range over which candidates are counted. Better ones count as the least, and worse ones not at all. Thread 0, and a barrier follows.
+    /// Sets the range over which candidates are counted. Better ones count as the least, and worse ones not
+    /// at all. Thread 0, and a barrier follows.
     #[inline(always)]
     pub(super) fn set_range(&self, least: u32, greatest: u32, admits_all: bool) {
         Buckets::of(least, greatest, &self.params.order, true, BUCKETS).store(self.bucket_words());
@@ -65,7 +67,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// What counts a candidate, and puts its ordered key and its preference into a slot, unless a ring lies there.
+    /// What counts a candidate, and puts its ordered key and its preference into a slot, unless a ring lies
+    /// there.
     #[inline(always)]
     pub(super) fn keeper(&self) -> impl Fn(u32, u32, u32) {
         let plan = &self.params.plan;
@@ -96,7 +99,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, once they have counted. The group has another barrier before a block exits.
+    /// All threads of the group call it together, once they have counted. The group has another barrier
+    /// before a block exits.
     #[inline(always)]
     pub(super) unsafe fn first_pass(&self, is_split: bool, is_last_attempt: bool) -> FirstPass {
         begin_stage!("scan");
@@ -146,7 +150,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         if !is_good && !is_last_attempt {
             return FirstPass { outcome: Outcome::MISLED, ..nothing };
         }
-        // Blocks with other buckets would disagree about their barriers. Keys have changed then, and nothing is selected.
+        // Blocks with other buckets would disagree about their barriers. Keys have changed then, and nothing
+        // is selected.
         if !of_group.is_alike || selected == 0 {
             return nothing;
         }

@@ -1,4 +1,5 @@
-//! The keys of a streamed row that lie before and behind its vectors: at most 14, or all if it has no vectors. Real lengths mostly leave some.
+//! The keys of a streamed row that lie before and behind its vectors: at most 14, or all if it has no
+//! vectors. Real lengths mostly leave some.
 
 use super::fill::{BATCH, Vectors, load_key};
 use super::{Memory, Row, shared, thread_index};
@@ -7,8 +8,8 @@ use crate::primitives::ordered_key::Key;
 use crate::stages::cutoff::Cutoff;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// If the row has vectors, the first threads of its first block take an edge each. Calls `each` with the index of this thread's, and with
-    /// its word of shared memory.
+    /// If the row has vectors, the first threads of its first block take an edge each. Calls `each` with the
+    /// index of this thread's, and with its word of shared memory.
     #[inline(always)]
     fn with_own_edge(&self, each: impl FnOnce(u32, Shared<u32>)) {
         let (vectors, nth) = (self.vectors(), thread_index());

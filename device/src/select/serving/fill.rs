@@ -12,17 +12,19 @@ use core::marker::PhantomData;
 
 /// Loads of a thread that are in flight together.
 pub(super) const BATCH: usize = 4;
-/// The ordered key of a slot without a key. Its preference is greater than any key's, so it is never selected.
+/// The ordered key of a slot without a key. Its preference is greater than any key's, so it is never
+/// selected.
 pub(super) const EMPTY: u32 = u32::MAX;
 
 /// The slots that are in use.
 ///
-/// This and the other values that last for several steps have no optional part: the assembler reserves the registers of a value that may be undefined
-/// in the whole kernel.
+/// This and the other values that last for several steps have no optional part: the assembler reserves the
+/// registers of a value that may be undefined in the whole kernel.
 #[derive(Clone, Copy)]
 pub(super) struct Slots {
     pub(super) count: u32,
-    /// Whether they hold adjacent keys. Otherwise these are in any order, and their preferences lie behind all slots.
+    /// Whether they hold adjacent keys. Otherwise these are in any order, and their preferences lie behind
+    /// all slots.
     pub(super) are_adjacent: bool,
     /// The index of the first of adjacent keys. It wraps around if empty slots precede key 0.
     pub(super) first: u32,
@@ -40,7 +42,8 @@ impl Slots {
     }
 }
 
-/// The least and the greatest of some ordered keys. The greatest is that of the keys plus a bias, which lets the keys that are to be ignored wrap around.
+/// The least and the greatest of some ordered keys. The greatest is that of the keys plus a bias, which lets
+/// the keys that are to be ignored wrap around.
 #[derive(Clone, Copy)]
 pub(super) struct Extremes {
     pub(super) least: u32,
@@ -69,7 +72,8 @@ impl Extremes {
     }
 }
 
-/// The keys of a row as aligned vectors of 16 bytes. The keys before and behind these are its *edges*; all keys are, unless they are adjacent.
+/// The keys of a row as aligned vectors of 16 bytes. The keys before and behind these are its *edges*; all
+/// keys are, unless they are adjacent.
 pub(super) struct Vectors<K> {
     pub(super) address: u64,
     /// The keys before them.
@@ -137,7 +141,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         unsafe { shared(self.params.plan.memory.slots, 2 * self.params.plan.capacity) }
     }
 
-    /// Puts a contiguous part of the keys into the slots. Whole vectors stay whole there, so the edges share theirs with empty slots.
+    /// Puts a contiguous part of the keys into the slots. Whole vectors stay whole there, so the edges share
+    /// theirs with empty slots.
     #[inline(always)]
     pub(super) fn hold(&self) -> (Slots, Extremes) {
         begin_stage!("hold");
@@ -183,7 +188,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         (Slots { count, are_adjacent: true, first: first_index, are_unread: false }, extremes)
     }
 
-    /// Loads this thread's keys of the window one by one, `N` at a time. Calls `each` with the ordered key and the preference of those that are there.
+    /// Loads this thread's keys of the window one by one, `N` at a time. Calls `each` with the ordered key
+    /// and the preference of those that are there.
     #[inline(always)]
     pub(super) fn each_loose<const N: usize>(&self, mut each: impl FnMut(u32, u32)) {
         let (window, order, preference) = (&self.window(), &self.params.order, self.preference());

@@ -1,4 +1,5 @@
-//! The blocks that select from a row: one, or a whole cluster. They read each other's counts, and send items to the leader, the block of rank 0.
+//! The blocks that select from a row: one, or a whole cluster. They read each other's counts, and send items
+//! to the leader, the block of rank 0.
 
 use super::fill::Extremes;
 use super::{Memory, lane, shared, thread_index};
@@ -24,7 +25,8 @@ pub(super) struct Kept {
     pub(super) admits_all: bool,
     /// Whether they had the same bound. They have, unless keys change.
     pub(super) is_alike: bool,
-    /// The candidates of all blocks together, and the most of one block. Both include those that found no slot.
+    /// The candidates of all blocks together, and the most of one block. Both include those that found no
+    /// slot.
     pub(super) all: u32,
     pub(super) most: u32,
 }
@@ -106,7 +108,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     ///
     /// # Safety
     ///
-    /// `at` lies within the array. The leader has passed a barrier of the group, and waits at another one before it exits.
+    /// `at` lies within the array. The leader has passed a barrier of the group, and waits at another one
+    /// before it exits.
     #[inline(always)]
     pub(super) unsafe fn send<T: Scalar>(self, array: Shared<T>, at: u32, value: T) {
         #[cfg(feature = "cluster")]
@@ -245,12 +248,13 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         shared(Memory::SUMS + 4 * Memory::FINE * nth, counts.len())
     }
 
-    /// The sums of the `counts` of all blocks. If it has peers, [`sums`](Self::sums) `2 × level + 1` are then those of the
-    /// blocks of a lower rank.
+    /// The sums of the `counts` of all blocks. If it has peers, [`sums`](Self::sums) `2 × level + 1` are then
+    /// those of the blocks of a lower rank.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, between two barriers of the group. `level` is 0 or 1, and there are at most `FINE` counts.
+    /// All threads of the block call it together, between two barriers of the group. `level` is 0 or 1, and
+    /// there are at most `FINE` counts.
     #[inline(always)]
     pub(super) unsafe fn add_up(self, counts: Shared<u32>, level: u32) -> Shared<u32> {
         if !self.has_peers() {

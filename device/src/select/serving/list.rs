@@ -1,7 +1,8 @@
-//! From the splitter to the lists. Each block lists its own items that are better than the splitter, and only the keys of the splitter travel to
-//! the leader, which ranks them.
+//! From the splitter to the lists. Each block lists its own items that are better than the splitter, and only
+//! the keys of the splitter travel to the leader, which ranks them.
 //!
-//! Sorted output and the k-th key need all items in one place. The blocks then send their lists to the leader, too.
+//! Sorted output and the k-th key need all items in one place. The blocks then send their lists to the
+//! leader, too.
 
 use super::fill::Slots;
 use super::marks::each_bit;
@@ -169,7 +170,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 }
 
-/// Calls `each` with the rank, the place and the preference of the `wanted` best of `count` items. No thread gets more than one of them.
+/// Calls `each` with the rank, the place and the preference of the `wanted` best of `count` items. No thread
+/// gets more than one of them.
 ///
 /// # Safety
 ///

@@ -1,4 +1,5 @@
-//! Which keys of a turn are within the bound. That is most of what a streamed key costs, so the usual orders have tests of two or three instructions.
+//! Which keys of a turn are within the bound. That is most of what a streamed key costs, so the usual orders
+//! have tests of two or three instructions.
 
 use super::fill::{BATCH, Vectors};
 use crate::arch::compare::{highest_bit, push_at_most, push_not_less};
@@ -59,7 +60,8 @@ impl KeyTest {
         let word_of = |nth: usize| batch[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4];
         let keys = 0..BATCH * K::PER_VEC16;
         let fours = (0..keys.end / 4).rev();
-        // The kinds are compared one by one, the usual first. Without `opaque` the compiler would search among them.
+        // The kinds are compared one by one, the usual first. Without `opaque` the compiler would search
+        // among them.
         if self.kind == INTERVAL {
             // The factor also moves the lower key of a word to the highest bits.
             let factors = [opaque(self.factor << (32 - 8 * K::BYTES)), self.factor];

@@ -1,6 +1,6 @@
-//! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. A call with few rows spends its time on barriers,
-//! dependent loads and the instructions of one block, so this kernel has few of these. It tries the [`usual`] path first. All other rows take the
-//! general one:
+//! The kernel for the calls of servers: lengths on the device, options, `k` up to 4,096. A call with few rows
+//! spends its time on barriers, dependent loads and the instructions of one block, so this kernel has few of
+//! these. It tries the [`usual`] path first. All other rows take the general one:
 //!
 //! ```text
 //! for each row of this group:                               assign
@@ -17,13 +17,14 @@
 //!     write them, while the leader ranks the splitter's     write
 //! ```
 //!
-//! A *group* is one block or a cluster. A *slot* holds an ordered key in shared memory. Items are ordered by key and then by
-//! [preference](crate::primitives::ties), so no contract changes the steps.
+//! A *group* is one block or a cluster. A *slot* holds an ordered key in shared memory. Items are ordered by
+//! key and then by [preference](crate::primitives::ties), so no contract changes the steps.
 //!
-//! An instruction that all 32 warps of a block execute takes eight cycles. So one warp computes what is the same for all, and leaves it in shared
-//! memory.
+//! An instruction that all 32 warps of a block execute takes eight cycles. So one warp computes what is the
+//! same for all, and leaves it in shared memory.
 //!
-//! If keys change while the kernel runs, or the lengths of a divided launch, the result is arbitrary, but every loop ends and no access is out of bounds.
+//! If keys change while the kernel runs, or the lengths of a divided launch, the result is arbitrary, but
+//! every loop ends and no access is out of bounds.
 
 mod assign;
 mod bound;
@@ -62,8 +63,8 @@ use search::Splitter;
 ///
 /// # Safety
 ///
-/// Launched as the planner says: with blocks of `THREADS` threads, in clusters only if `IN_CLUSTER`, and with the shared memory of
-/// [`ServingMemory`](Memory). `params` describes live device memory.
+/// Launched as the planner says: with blocks of `THREADS` threads, in clusters only if `IN_CLUSTER`, and with
+/// the shared memory of [`ServingMemory`](Memory). `params` describes live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     (parameter, usual): (Parameter<ServingParams>, &UsualRows),
@@ -109,8 +110,9 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 
 /// A row, as a block of its group sees it.
 ///
-/// Only [`run`] makes one, so the launch has all parts of [`ServingMemory`](Memory). All threads of the group call its methods together,
-/// and branch only on values that they share. The barriers in the methods rest on that.
+/// Only [`run`] makes one, so the launch has all parts of [`ServingMemory`](Memory). All threads of the group
+/// call its methods together, and branch only on values that they share. The barriers in the methods rest on
+/// that.
 #[derive(Clone, Copy)]
 struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
     parameter: Parameter<ServingParams>,
@@ -123,7 +125,8 @@ struct Row<K, const THREADS: u32, const IN_CLUSTER: bool> {
     key: PhantomData<K>,
 }
 
-/// Samples that may mislead before the keys are read again in each pass, which no slots limit. Of independent keys, one in some 10,000 does.
+/// Samples that may mislead before the keys are read again in each pass, which no slots limit. Of independent
+/// keys, one in some 10,000 does.
 const ATTEMPTS: u32 = 2;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
@@ -227,7 +230,8 @@ unsafe fn shared<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
     Shared::carve(opaque(offset), len)
 }
 
-/// The thread's index. The compiler does not compute what follows from it ahead of the loops over rows and stages, where that would take registers.
+/// The thread's index. The compiler does not compute what follows from it ahead of the loops over rows and
+/// stages, where that would take registers.
 #[inline(always)]
 fn thread_index() -> u32 {
     opaque(thread::index())

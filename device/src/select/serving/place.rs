@@ -1,5 +1,5 @@
-//! Where a row lies, and how it is read: a few words of shared memory. One thread computes them. Each step loads what it needs of them, so that no
-//! step takes registers from another.
+//! Where a row lies, and how it is read: a few words of shared memory. One thread computes them. Each step
+//! loads what it needs of them, so that no step takes registers from another.
 
 use super::assign::{Job, Reader};
 use super::fill::Vectors;
@@ -12,8 +12,8 @@ use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::sanitize::SegmentRange;
 
-/// The words of [`Memory::ROW`] for the keys between those that are always selected: their first element in two words, their number, and the items
-/// of the output row.
+/// The words of [`Memory::ROW`] for the keys between those that are always selected: their first element in
+/// two words, their number, and the items of the output row.
 const WINDOW: u32 = 0;
 /// The same for all keys.
 const WHOLE: u32 = 4;
@@ -45,7 +45,8 @@ impl Method {
     const STREAM: Self = Self(3);
 }
 
-/// Those of the block's job `nth`. Jobs take two sets in turn, so that a thread can find the next row while others still write the last.
+/// Those of the block's job `nth`. Jobs take two sets in turn, so that a thread can find the next row while
+/// others still write the last.
 ///
 /// # Safety
 ///

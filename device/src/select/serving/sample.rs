@@ -1,7 +1,8 @@
 //! The sample of a streamed row.
 //!
-//! All blocks of a row take the same sample, so they get the same bound without an exchange. A thread loads four keys in each *round*, and keeps the
-//! best of each of its four *columns*. That can only loosen the bound. Nothing but the time depends on the sample: the filter's counts show a bad one.
+//! All blocks of a row take the same sample, so they get the same bound without an exchange. A thread loads
+//! four keys in each *round*, and keeps the best of each of its four *columns*. That can only loosen the
+//! bound. Nothing but the time depends on the sample: the filter's counts show a bad one.
 
 use super::buckets::among_ties;
 use super::fill::{Vectors, load_key};
@@ -12,7 +13,8 @@ use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::scrambled;
 use core::array::from_fn;
 
-/// The adjacent keys that the first attempt samples together: whole sectors. Runs of 8 keys took an H200 0.7 µs longer.
+/// The adjacent keys that the first attempt samples together: whole sectors. Runs of 8 keys took an H200 0.7
+/// µs longer.
 const RUN: u32 = 32;
 /// The rounds whose loads are in flight together.
 const ROUNDS: usize = 4;
@@ -43,7 +45,8 @@ fn place_in_run(number: u32, step: u32) -> u32 {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// Samples one ordered key in `step`. Starts the stream behind the first loads, so that these are ahead of it in the memory's queues.
+    /// Samples one ordered key in `step`. Starts the stream behind the first loads, so that these are ahead
+    /// of it in the memory's queues.
     #[inline(always)]
     pub(super) fn sample(&self, step: u32, attempt: u32) -> Columns {
         begin_stage!("sample");
@@ -109,7 +112,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         behind_first_loads: impl Fn(),
     ) -> Columns {
         let (window, vectors, order) = (self.window(), self.vectors(), &self.params.order);
-        // Adjacent keys may resemble each other, so later attempts sample single keys, and other ones each time.
+        // Adjacent keys may resemble each other, so later attempts sample single keys, and other ones each
+        // time.
         let takes_runs = attempt == 0 && vectors.count > 0;
         let end = if takes_runs { vectors.head + vectors.count * Vectors::<K>::KEYS } else { window.len() };
         let mut columns = Columns::EMPTY;
@@ -147,7 +151,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     }
 }
 
-/// Starts the load of the four keys from `at` on, a multiple of four, if that lies below `end`. They come as they lie in memory.
+/// Starts the load of the four keys from `at` on, a multiple of four, if that lies below `end`. They come as
+/// they lie in memory.
 #[inline(always)]
 fn load_four<K: Key>(vectors: &Vectors<K>, at: u32, end: u32) -> Vec16 {
     if K::BYTES == 4 {

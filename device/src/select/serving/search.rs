@@ -1,7 +1,8 @@
 //! The search for the item of a rank among the slots of a group.
 //!
-//! A pass divides the range that the keys really have into buckets, counts, and goes on with the bucket of that item, the *splitter*. On usual keys one
-//! pass leaves a few dozen keys in the splitter. Once all keys of the splitter are equal, the slots are rewritten so that further passes go by preference.
+//! A pass divides the range that the keys really have into buckets, counts, and goes on with the bucket of
+//! that item, the *splitter*. On usual keys one pass leaves a few dozen keys in the splitter. Once all keys
+//! of the splitter are equal, the slots are rewritten so that further passes go by preference.
 
 use super::buckets::{Buckets, among_ties, bucket_of};
 use super::fill::{EMPTY, Extremes, Slots};
@@ -90,7 +91,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// Calls `each` with the value and the preference of each of this thread's keys in global memory, if no slots hold them.
+    /// Calls `each` with the value and the preference of each of this thread's keys in global memory, if no
+    /// slots hold them.
     #[inline(always)]
     pub(super) fn each_unread(&self, slots: Slots, splitter: &Splitter, mut each: impl FnMut(u32, u32)) {
         if slots.are_unread {
@@ -102,12 +104,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// Narrows a splitter to so few items that the leader can rank them. The search has had `pass` passes. Before the first, no slot has a smaller
-    /// value than the splitter's least, but keys that are read again may have.
+    /// Narrows a splitter to so few items that the leader can rank them. The search has had `pass` passes.
+    /// Before the first, no slot has a smaller value than the splitter's least, but keys that are read
+    /// again may have.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together. Before the first pass, a barrier of the block has followed [`clear_counts`](Self::clear_counts).
+    /// All threads of the group call it together. Before the first pass, a barrier of the block has followed
+    /// [`clear_counts`](Self::clear_counts).
     #[inline(always)]
     pub(super) unsafe fn search(&self, slots: Slots, mut splitter: Splitter, mut pass: u32) -> Splitter {
         loop {
@@ -171,11 +175,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         self.group.sync();
     }
 
-    /// Narrows the splitter to its bucket in the group's histograms. Returns false, and takes the values behind all buckets, if these have too few items.
+    /// Narrows the splitter to its bucket in the group's histograms. Returns false, and takes the values
+    /// behind all buckets, if these have too few items.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, behind a barrier of the group that has followed all counting.
+    /// All threads of the group call it together, behind a barrier of the group that has followed all
+    /// counting.
     #[inline(always)]
     unsafe fn narrow(&self, splitter: &mut Splitter, buckets: &Buckets) -> bool {
         begin_stage!("scan");
@@ -203,7 +209,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         true
     }
 
-    /// Prepares another pass: narrows the splitter to the values that its slots have. If that is one key, they become its preferences.
+    /// Prepares another pass: narrows the splitter to the values that its slots have. If that is one key,
+    /// they become its preferences.
     ///
     /// # Safety
     ///
@@ -233,7 +240,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// Replaces the values of this thread's slots by those [among the ties](among_ties) with the splitter's one key.
+    /// Replaces the values of this thread's slots by those [among the ties](among_ties) with the splitter's
+    /// one key.
     #[inline(always)]
     fn rewrite_as_ties(&self, slots: Slots, splitter: &mut Splitter) {
         let (key, preference, values) = (splitter.least, self.preference(), self.slots());
@@ -249,7 +257,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     fn extremes_within(&self, slots: Slots, splitter: &Splitter) -> Extremes {
         let Splitter { least, greatest, .. } = *splitter;
-        // The distances from both ends. Those of a value outside the splitter wrap around, and exceed its width.
+        // The distances from both ends. Those of a value outside the splitter wrap around, and exceed its
+        // width.
         let mut distances = [u32::MAX; 2];
         let mut add = |value: u32| {
             distances =

@@ -1,8 +1,9 @@
-//! The end of a split row. Its blocks put their candidates into the row's *slab* of the workspace, and the block that finishes last selects. So no
-//! block waits for another.
+//! The end of a split row. Its blocks put their candidates into the row's *slab* of the workspace, and the
+//! block that finishes last selects. So no block waits for another.
 //!
-//! The blocks count in the slab's *tally*, which must be zero at first. If lengths change during a launch, its blocks disagree about who is last,
-//! so none of them can be trusted to clear the tally. Each slab therefore has two. Launches use them in turn, and each clears those of the next.
+//! The blocks count in the slab's *tally*, which must be zero at first. If lengths change during a launch,
+//! its blocks disagree about who is last, so none of them can be trusted to clear the tally. Each slab
+//! therefore has two. Launches use them in turn, and each clears those of the next.
 
 use super::{Memory, Row, lane, shared, thread_index};
 use crate::arch::global::Global;
@@ -26,7 +27,8 @@ const AT_ONCE: u32 = 8;
 const SLAB: u32 = 0;
 const TALLY: u32 = 1;
 
-/// Returns the block's ticket in the first lane. The tickets of a launch add up to `MAX_BLOCKS`, so their quotient by that counts launches.
+/// Returns the block's ticket in the first lane. The tickets of a launch add up to `MAX_BLOCKS`, so their
+/// quotient by that counts launches.
 ///
 /// # Safety
 ///
@@ -76,7 +78,8 @@ unsafe fn tally(params: &ServingParams, slab: u32, nth: u32) -> Global<u32> {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// The row's slab. Like the slots it has ordered keys in its first half, and their preferences in the second.
+    /// The row's slab. Like the slots it has ordered keys in its first half, and their preferences in the
+    /// second.
     ///
     /// # Safety
     ///
@@ -88,7 +91,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         Global::<u32>::new(self.params.handover.slabs, u64::MAX).slice(u64::from(number) * words, words)
     }
 
-    /// Hands over this block's candidates. Returns true in the last block, which has then kept and counted those of all, as if it had filtered alone.
+    /// Hands over this block's candidates. Returns true in the last block, which has then kept and counted
+    /// those of all, as if it had filtered alone.
     ///
     /// # Safety
     ///
@@ -133,7 +137,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         all != NOT_LAST
     }
 
-    /// Copies the `all` candidates of the slab to the slots, and counts them. All loads are in flight together.
+    /// Copies the `all` candidates of the slab to the slots, and counts them. All loads are in flight
+    /// together.
     ///
     /// # Safety
     ///

@@ -1,7 +1,8 @@
 //! Reading a row that the slots do not hold, and keeping its candidates.
 //!
-//! A warp reads a *turn* of 2 KiB at a time. Its *ring* in shared memory has room for two, so the next is on its way while it filters one. A lane
-//! reads only what it has copied itself, and the loop has no barrier. The rings lie behind the candidates: one *buffer* in each half of the slots.
+//! A warp reads a *turn* of 2 KiB at a time. Its *ring* in shared memory has room for two, so the next is on
+//! its way while it filters one. A lane reads only what it has copied itself, and the loop has no barrier.
+//! The rings lie behind the candidates: one *buffer* in each half of the slots.
 
 use super::fill::{BATCH, Vectors};
 use super::marks::{KeyTest, each_bit};
@@ -20,14 +21,16 @@ use core::array::from_fn;
 const TURN: u32 = BATCH as u32 * WARP;
 const _: () = assert!(16 * TURN == ServingPlan::TURN_BYTES);
 
-/// The words of [`Memory::CUTOFF`]: the test for the turns that keep the ties with the cutoff, and that for the others.
+/// The words of [`Memory::CUTOFF`]: the test for the turns that keep the ties with the cutoff, and that for
+/// the others.
 const WITH_TIES: u32 = 0;
 const WITHOUT_TIES: u32 = 4;
 /// The cutoff, and the vectors with which the former turns begin: the first, and how many.
 const CUTOFF_AND_TURNS: u32 = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
-    /// The first vector of the block's turn `nth`. The order of the blocks changes, so that no period of the keys puts the best ones into one block.
+    /// The first vector of the block's turn `nth`. The order of the blocks changes, so that no period of the
+    /// keys puts the best ones into one block.
     #[inline(always)]
     fn turn(&self, nth: u32) -> u32 {
         let reader = self.reader();
@@ -90,7 +93,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// Says what the filter keeps. One thread, and a barrier follows.
     ///
-    /// Ties with the cutoff are kept or dropped a turn at a time. So some more may be kept, but none is dropped that is better than one that is kept.
+    /// Ties with the cutoff are kept or dropped a turn at a time. So some more may be kept, but none is
+    /// dropped that is better than one that is kept.
     #[inline(always)]
     pub(super) fn set_cutoff(&self, cutoff: Cutoff<u32>) {
         let (words, order, vectors) = (self.cutoff_words(), &self.params.order, self.vectors());
@@ -109,7 +113,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         words.store16(CUTOFF_AND_TURNS, Vec16([cutoff.ordered, cutoff.preference, first, count]));
     }
 
-    /// Puts the candidates of this block's turns into the slots, and counts them, also those that find no slot.
+    /// Puts the candidates of this block's turns into the slots, and counts them, also those that find no
+    /// slot.
     #[inline(always)]
     pub(super) fn filter(&self) {
         begin_stage!("filter");

@@ -18,7 +18,8 @@ use core::array::from_fn;
 
 /// The words of [`Memory::MAP`]: those of a [`NarrowMap`].
 const MAP: u32 = 0;
-/// The address of the row's indices, the number of items from which on it needs no finishing, and whether its items are written as they are listed.
+/// The address of the row's indices, the number of items from which on it needs no finishing, and whether its
+/// items are written as they are listed.
 const OUTPUT: u32 = 4;
 
 /// The item of the splitter that a thread writes.
@@ -61,7 +62,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         unsafe { shared(Memory::MAP, 8) }
     }
 
-    /// Finds where the indices of the row go and what becomes of them, and asks for its entries of the page table. One warp, and a barrier follows.
+    /// Finds where the indices of the row go and what becomes of them, and asks for its entries of the page
+    /// table. One warp, and a barrier follows.
     #[inline(always)]
     pub(super) fn prepare_write(&self) {
         let (call, options, whole) = (&self.params.call, &self.params.call.options, self.whole());
@@ -167,7 +169,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
-    /// Writes what servers ask for: indices of 32 bits, with or without keys, `N` for each thread at a time. That takes a third of the instructions.
+    /// Writes what servers ask for: indices of 32 bits, with or without keys, `N` for each thread at a time.
+    /// That takes a third of the instructions.
     ///
     /// # Safety
     ///
@@ -189,7 +192,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         // The last threads begin, since the first ones rank.
         let first = thread_index() ^ (THREADS - WARP);
         for next in strided(first, part.len, N as u32 * THREADS) {
-            // Beyond the end the last item is loaded again: without a branch all loads are in flight together.
+            // Beyond the end the last item is loaded again: without a branch all loads are in flight
+            // together.
             let places: [u32; N] = from_fn(|nth| next + nth as u32 * THREADS);
             let items = places.map(|at| index_of(list.load(at.min(part.len - 1))));
             let to = |nth: usize| u64::from(part.first + next) + nth as u64 * u64::from(THREADS);

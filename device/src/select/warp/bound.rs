@@ -1,5 +1,6 @@
-//! Finds a bound on the k-th best of a warp's values: at least k values *reach* it, which means that they equal it or are better. So
-//! [`warp`](crate::select::warp) can drop all worse keys. This takes warp reductions and ballots, but no shared memory.
+//! Finds a bound on the k-th best of a warp's values: at least k values *reach* it, which means that they
+//! equal it or are better. So [`warp`](crate::select::warp) can drop all worse keys. This takes warp
+//! reductions and ballots, but no shared memory.
 
 use crate::arch::warp;
 use crate::primitives::ordered_key::OrderedKey;
@@ -7,16 +8,18 @@ use crate::primitives::ordered_key::OrderedKey;
 /// The most lanes beyond `k` that may reach the bound of [`kth_distinct`], if it is not the best value.
 const SLACK: u32 = 8;
 
-/// A bound that at least `k` of the warp's values reach, one value a lane: the k-th best distinct value, or, if there are
-/// fewer or many are equal, the least value that `k` lanes reach; and whether that is the best one.
+/// A bound that at least `k` of the warp's values reach, one value a lane: the k-th best distinct value, or,
+/// if there are fewer or many are equal, the least value that `k` lanes reach; and whether that is the best
+/// one.
 ///
 /// # Safety
 ///
 /// All 32 lanes call it together with the same `k`, 1 to 32.
 #[inline(always)]
 pub(crate) unsafe fn kth_distinct<W: OrderedKey>(value: W, k: u32) -> (W, bool) {
-    // Here the greatest value is the best. Subtracting it from all makes it the least. The others wrap around, which keeps their order: they are
-    // now greater than all that have been removed. What has been subtracted in all is the value removed last.
+    // Here the greatest value is the best. Subtracting it from all makes it the least. The others wrap
+    // around, which keeps their order: they are now greater than all that have been removed. What has
+    // been subtracted in all is the value removed last.
     let reversed = W::WORST.minus(value);
     let mut left = reversed;
     // SAFETY: the trip count is the same in every lane.
@@ -27,9 +30,9 @@ pub(crate) unsafe fn kth_distinct<W: OrderedKey>(value: W, k: u32) -> (W, bool) 
     if reached.wrapping_sub(k) <= SLACK && kth != W::WORST {
         return (kth, false);
     }
-    // Equal values are removed together, so there were fewer than k distinct ones, or many equal ones. They are tried again, from the best on,
-    // counting how many lanes reach each. The loop ends: all lanes reach the worst value, which is that of lanes without a
-    // key, too.
+    // Equal values are removed together, so there were fewer than k distinct ones, or many equal ones. They
+    // are tried again, from the best on, counting how many lanes reach each. The loop ends: all lanes
+    // reach the worst value, which is that of lanes without a key, too.
     left = value;
     let mut is_best = true;
     loop {
@@ -46,7 +49,8 @@ pub(crate) unsafe fn kth_distinct<W: OrderedKey>(value: W, k: u32) -> (W, bool) 
     }
 }
 
-/// Calls `step` so many times, two in each turn of the loop: of few instructions, those of the loop itself are a large part.
+/// Calls `step` so many times, two in each turn of the loop: of few instructions, those of the loop itself
+/// are a large part.
 #[inline(always)]
 pub(crate) fn repeat(times: u32, mut step: impl FnMut()) {
     for _ in 0..times / 2 {
@@ -58,12 +62,13 @@ pub(crate) fn repeat(times: u32, mut step: impl FnMut()) {
     }
 }
 
-/// A bound that at least `k` of the warp's `values` reach, and at most `k + slack` unless ties forbid it. It lies within `least..=greatest`.
+/// A bound that at least `k` of the warp's `values` reach, and at most `k + slack` unless ties forbid it. It
+/// lies within `least..=greatest`.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together with the same `k`, at most `32 N`, `slack` and limits. At least `k` values are at most `greatest`, and none is better
-/// than `least`.
+/// All 32 lanes call it together with the same `k`, at most `32 N`, `slack` and limits. At least `k` values
+/// are at most `greatest`, and none is better than `least`.
 #[inline(always)]
 pub(crate) unsafe fn bisect_within<W: OrderedKey, const N: usize>(
     values: &[W; N],

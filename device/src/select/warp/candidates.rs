@@ -1,10 +1,11 @@
-//! Selects from the keys of a segment within a bound, if these *candidates* are few: the last step of [`warp`](crate::select::warp), and
-//! of [`block`](crate::select::block).
+//! Selects from the keys of a segment within a bound, if these *candidates* are few: the last step of
+//! [`warp`](crate::select::warp), and of [`block`](crate::select::block).
 //!
-//! 1. *Stage.* Each thread copies its keys within the bound to a column of its own in shared memory, since registers cannot be addressed by
-//!    a number.
+//! 1. *Stage.* Each thread copies its keys within the bound to a column of its own in shared memory, since
+//!    registers cannot be addressed by a number.
 //! 2. *Gather.* It adds them to the candidates of all threads, with their indices.
-//! 3. *Write.* One warp selects the k best: see [`write_best`](super::write_best). For larger k all threads of a block do.
+//! 3. *Write.* One warp selects the k best: see [`write_best`](super::write_best). For larger k all threads
+//!    of a block do.
 
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
@@ -32,8 +33,9 @@ pub(in crate::select) struct Staged<W, const ITEMS: usize, const THREADS: u32> {
 }
 
 impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> Staged<W, ITEMS, THREADS> {
-    /// Copies the keys up to `greatest`. `columns` has `rows` places for each thread, a constant. With fewer than `ITEMS` some keys may be
-    /// missing: see [`Self::fits`]. Any thread; nobody else uses its column.
+    /// Copies the keys up to `greatest`. `columns` has `rows` places for each thread, a constant. With fewer
+    /// than `ITEMS` some keys may be missing: see [`Self::fits`]. Any thread; nobody else uses its
+    /// column.
     #[inline(always)]
     pub(in crate::select) fn new(
         held: &[W; ITEMS],
@@ -115,7 +117,8 @@ impl<W: OrderedKey> Candidates<W> {
     /// What the count says beside their number if some were added without their keys.
     const KEYLESS: u32 = 1 << 20;
 
-    /// Adds a thread's staged keys. Any thread; a barrier is to follow. Item `i` of thread `t` is key `THREADS × i + t`.
+    /// Adds a thread's staged keys. Any thread; a barrier is to follow. Item `i` of thread `t` is key
+    /// `THREADS × i + t`.
     #[inline(always)]
     pub(in crate::select) fn add<const ITEMS: usize, const THREADS: u32>(
         self,
@@ -154,8 +157,8 @@ impl<W: OrderedKey> Candidates<W> {
         }
     }
 
-    /// If [`count`](Self::count) has exceeded the capacity only since few threads have had most keys, loads these again by `ordered`, and returns the
-    /// true number. Otherwise that count.
+    /// If [`count`](Self::count) has exceeded the capacity only since few threads have had most keys, loads
+    /// these again by `ordered`, and returns the true number. Otherwise that count.
     ///
     /// # Safety
     ///

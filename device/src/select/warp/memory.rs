@@ -7,7 +7,8 @@ use crate::primitives::items::Items;
 use crate::primitives::ordered_key::OrderedKey;
 use cluster_topk_abi::policy::WarpMemory;
 
-/// The staged keys, and after their last use the selected indices or the items to be sorted, have the same place.
+/// The staged keys, and after their last use the selected indices or the items to be sorted, have the same
+/// place.
 #[derive(Clone, Copy)]
 pub(super) struct Memory<W: OrderedKey, const ITEMS: usize> {
     front: u32,

@@ -1,17 +1,21 @@
-//! Selects the k best keys of a segment with one warp, which holds all keys in registers: up to 1,024. It needs no block barrier.
+//! Selects the k best keys of a segment with one warp, which holds all keys in registers: up to 1,024. It
+//! needs no block barrier.
 //!
-//! 1. *Bound.* Each lane divides its keys into groups: one for k up to 16, four for k up to 32, eight for k up to 128 (64 if it has no more
-//!    than eight keys). The best key of a group is its *delegate*. If at least k delegates are within a bound, so are at least k keys. Such a bound is
-//!    found by removing the best delegate k times, or by bisection. For larger k there is no bound.
-//! 2. *Few candidates*: up to 96, or 256 if k is more than 64. Keys within the bound, usually few more than k, are copied to shared memory, and the best
-//!    of them are written: see the module `candidates`.
-//!    If at least k keys equal the best one, k of those equal keys are taken instead, in the order of their indices.
+//! 1. *Bound.* Each lane divides its keys into groups: one for k up to 16, four for k up to 32, eight for k
+//!    up to 128 (64 if it has no more than eight keys). The best key of a group is its *delegate*. If at
+//!    least k delegates are within a bound, so are at least k keys. Such a bound is found by removing the
+//!    best delegate k times, or by bisection. For larger k there is no bound.
+//! 2. *Few candidates*: up to 96, or 256 if k is more than 64. Keys within the bound, usually few more than
+//!    k, are copied to shared memory, and the best of them are written: see the module `candidates`. If at
+//!    least k keys equal the best one, k of those equal keys are taken instead, in the order of their
+//!    indices.
 //! 3. *More candidates.* Bisection finds the k-th key exactly, and ballots assign the offsets.
 //!
-//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index. Otherwise any of the ties
-//! may be selected.
+//! If the call asks for a deterministic set or for sorted output, ties at the k-th key are selected by index.
+//! Otherwise any of the ties may be selected.
 //!
-//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no access is out of bounds.
+//! The selection loads each key once. If keys change while the kernel runs, the result is wrong, but no
+//! access is out of bounds.
 
 pub(crate) mod bound;
 pub(super) mod candidates;
@@ -39,7 +43,8 @@ use tile::{Tile, select_equal};
 /// # Safety
 ///
 /// Launched with blocks of `32 × WARPS` threads and [`WarpMemory`] for each warp as dynamic shared memory, of
-/// [`warp_bytes`](cluster_topk_abi::params::LaunchParams::warp_bytes); `params` describes live device memory, and no segment is longer than `32 × ITEMS` keys.
+/// [`warp_bytes`](cluster_topk_abi::params::LaunchParams::warp_bytes); `params` describes live device memory,
+/// and no segment is longer than `32 × ITEMS` keys.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelParams) {
     let number = u64::from(thread::block_index()) * u64::from(WARPS) + u64::from(thread::warp_index());
@@ -145,7 +150,8 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
 ///
 /// # Safety
 ///
-/// All lanes call it together, with at least k keys between them. Nobody reads the staged keys any more, whose place `selected` takes.
+/// All lanes call it together, with at least k keys between them. Nobody reads the staged keys any more,
+/// whose place `selected` takes.
 #[inline(always)]
 unsafe fn write_equal<K: Key, const ITEMS: usize>(
     segment: &Segment<'_, K>,

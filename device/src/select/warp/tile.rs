@@ -1,5 +1,5 @@
-//! Keys in the registers of a warp, and the steps of [`warp`](crate::select::warp) on them: bounding the k-th key, finding it, and
-//! assigning output offsets.
+//! Keys in the registers of a warp, and the steps of [`warp`](crate::select::warp) on them: bounding the k-th
+//! key, finding it, and assigning output offsets.
 
 use super::bound::{bisect_within, kth_distinct};
 use super::candidates::MAX_K;
@@ -40,7 +40,8 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         item as u32 * WARP + thread::lane()
     }
 
-    /// Calls `each` with the index and the ordered key of each of this lane's keys, of which there are up to 96 in the warp.
+    /// Calls `each` with the index and the ordered key of each of this lane's keys, of which there are up to
+    /// 96 in the warp.
     #[inline(always)]
     pub(super) fn each_of_few(&self, mut each: impl FnMut(u32, W)) {
         for (item, &ordered) in self.held.iter().enumerate() {
@@ -50,8 +51,8 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         }
     }
 
-    /// A bound that at least `k` keys reach, and probably few more, or `worst`, which no key is worse than; and whether it is known that no key is better
-    /// than the bound.
+    /// A bound that at least `k` keys reach, and probably few more, or `worst`, which no key is worse than;
+    /// and whether it is known that no key is better than the bound.
     ///
     /// # Safety
     ///
@@ -113,12 +114,13 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         (bound, false)
     }
 
-    /// Replaces candidates that are too many, since the bound is loose or many keys equal it, by some that fit and include the `k` best. Returns their bound
-    /// and their number.
+    /// Replaces candidates that are too many, since the bound is loose or many keys equal it, by some that
+    /// fit and include the `k` best. Returns their bound and their number.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together, with their keys within `bound`, of which there are at least `k`. So many candidates fit.
+    /// All 32 lanes call it together, with their keys within `bound`, of which there are at least `k`. So
+    /// many candidates fit.
     #[inline(always)]
     pub(super) unsafe fn thin_out(
         &self,
@@ -153,7 +155,8 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         (bound, count.max(k))
     }
 
-    /// Calls `store` with the output offset, the index and the ordered key of each of this lane's keys among the `k` best.
+    /// Calls `store` with the output offset, the index and the ordered key of each of this lane's keys among
+    /// the `k` best.
     ///
     /// # Safety
     ///
@@ -174,9 +177,9 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
         self.assign_offsets(bound, k, preference, assign);
     }
 
-    /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better than the k-th
-    /// first, then as many of those that equal it as are selected, both in the order of their indices. Returns the k-th key
-    /// if some that equal it are not selected.
+    /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better
+    /// than the k-th first, then as many of those that equal it as are selected, both in the order of
+    /// their indices. Returns the k-th key if some that equal it are not selected.
     ///
     /// # Safety
     ///
@@ -203,8 +206,9 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
             better_count = self.count_better(kth);
         }
         let selected_ties = k.wrapping_sub(better_count);
-        // The number of the next tie, counted from the first that is selected. Where larger indices are preferred that is
-        // not the first tie of all: those before it have negative numbers, which wrap beyond any limit.
+        // The number of the next tie, counted from the first that is selected. Where larger indices are
+        // preferred that is not the first tie of all: those before it have negative numbers, which
+        // wrap beyond any limit.
         let mut next_tie = 0;
         if preference.is_reversed() {
             let mut equal = 0;
@@ -248,8 +252,8 @@ impl<W: OrderedKey, const ITEMS: usize> Tile<W, ITEMS> {
     }
 }
 
-/// Calls `store` with the output offset and the index of each of this lane's items among the `k` that `preference` puts first of the warp's `equal` ones.
-/// They are stored in the order of their indices.
+/// Calls `store` with the output offset and the index of each of this lane's items among the `k` that
+/// `preference` puts first of the warp's `equal` ones. They are stored in the order of their indices.
 ///
 /// # Safety
 ///

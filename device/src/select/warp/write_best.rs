@@ -1,8 +1,9 @@
 //! Writes the k best of up to 256 [candidates](super::candidates) to the output row, by one warp.
 //!
-//! If the candidates are few, the worst are dropped, one value after another, until k are left. If they are many, or too many must go, bisection finds
-//! the k-th. Where it matters which ties are selected, a second bisection finds the index of the last one. If the call asks for sorted output, the warp
-//! sorts the k items in its registers.
+//! If the candidates are few, the worst are dropped, one value after another, until k are left. If they are
+//! many, or too many must go, bisection finds the k-th. Where it matters which ties are selected, a second
+//! bisection finds the index of the last one. If the call asks for sorted output, the warp sorts the k items
+//! in its registers.
 
 use super::bound::{bisect_within, repeat};
 use super::candidates::{Candidates, FEW, MANY, MAX_K};
@@ -23,10 +24,12 @@ const SORTED_PER_LANE: usize = (MAX_K / WARP) as usize;
 const FEW_PER_LANE: usize = (FEW / WARP) as usize;
 /// Candidates of a lane otherwise.
 const MANY_PER_LANE: usize = (MANY / WARP) as usize;
-/// The most candidates that are dropped one after another. For more it takes fewer steps to find the k-th by bisection.
+/// The most candidates that are dropped one after another. For more it takes fewer steps to find the k-th by
+/// bisection.
 const MAX_DROPPED: u32 = 32;
 
-/// The output offset of each of this lane's candidates, in any order; `u32::MAX` for those that are not selected.
+/// The output offset of each of this lane's candidates, in any order; `u32::MAX` for those that are not
+/// selected.
 type Offsets<const N: usize> = [u32; N];
 
 impl<W: OrderedKey> Candidates<W> {
@@ -34,8 +37,8 @@ impl<W: OrderedKey> Candidates<W> {
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together. `k` is at most [`MAX_K`]. There are `k` to `capacity` candidates, all within `bound`, and a barrier has followed the
-    /// last [`add`](Self::add).
+    /// All lanes of a warp call it together. `k` is at most [`MAX_K`]. There are `k` to `capacity`
+    /// candidates, all within `bound`, and a barrier has followed the last [`add`](Self::add).
     #[inline(always)]
     pub(in crate::select) unsafe fn write_best<K: Key<Ordered = W>>(
         self,
@@ -47,7 +50,8 @@ impl<W: OrderedKey> Candidates<W> {
     ) {
         let flags = segment.flags();
         let (is_sorted, preference) = (flags.contains(Flags::SORTED), Preference::of(flags, segment.len()));
-        // The output offsets of this lane's candidates, once they are known; and how many candidates are left to choose from, or to sort.
+        // The output offsets of this lane's candidates, once they are known; and how many candidates are left
+        // to choose from, or to sort.
         let (mut known, mut left) = (None, count);
         // To rank a few candidates takes no longer than to drop some of them first.
         if !is_sorted || count > WARP {
@@ -94,7 +98,8 @@ impl<W: OrderedKey> Candidates<W> {
         }
     }
 
-    /// Sorts the first `k` candidates, equal ones by index. A lane reads and writes those at `lane`, `lane + 32`, … only.
+    /// Sorts the first `k` candidates, equal ones by index. A lane reads and writes those at `lane`, `lane +
+    /// 32`, … only.
     ///
     /// # Safety
     ///
@@ -169,7 +174,8 @@ unsafe fn few_offsets<W: OrderedKey>(
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together; `k` ≤ `count` ≤ `32 N`, and all candidates are within `bound` and may be read.
+/// All 32 lanes call it together; `k` ≤ `count` ≤ `32 N`, and all candidates are within `bound` and may be
+/// read.
 #[inline(always)]
 unsafe fn any_offsets<W: OrderedKey, const N: usize>(
     candidates: Items<W>,
@@ -195,7 +201,8 @@ unsafe fn any_offsets<W: OrderedKey, const N: usize>(
     }
 }
 
-/// The [`Offsets`] of this lane's candidates that are better than `kth`, and of as many of the ties that the call prefers as make `k`.
+/// The [`Offsets`] of this lane's candidates that are better than `kth`, and of as many of the ties that the
+/// call prefers as make `k`.
 ///
 /// # Safety
 ///
@@ -210,7 +217,8 @@ unsafe fn preferred_offsets<W: OrderedKey, const N: usize>(
 ) -> Offsets<N> {
     // Only the order of preferences matters here, so any length does that no segment exceeds.
     let preference = Preference::of(flags, u32::MAX / 2);
-    // Better candidates have the value 0. Ties follow by preference, each with a value of its own, so that exactly k reach some value.
+    // Better candidates have the value 0. Ties follow by preference, each with a value of its own, so that
+    // exactly k reach some value.
     let (mut values, mut least, mut greatest) = ([u32::MAX; N], u32::MAX, 0);
     for (item, value) in values.iter_mut().enumerate() {
         let own = item as u32 * WARP + thread::lane();
@@ -231,7 +239,8 @@ unsafe fn preferred_offsets<W: OrderedKey, const N: usize>(
     offsets_where(&values, |_, value| value <= last).0
 }
 
-/// The [`Offsets`] of this lane's candidates that are kept, by their number and value; and how many the warp keeps.
+/// The [`Offsets`] of this lane's candidates that are kept, by their number and value; and how many the warp
+/// keeps.
 ///
 /// # Safety
 ///
@@ -266,8 +275,9 @@ fn load<W: OrderedKey, const N: usize>(candidates: Items<W>, count: u32, missing
     held
 }
 
-/// The output offsets of this lane's candidates, of which the `count - k` worst are dropped; a dropped one gets `u32::MAX`. `None` for keys of 64 bits, if
-/// more than [`MAX_DROPPED`] are to be dropped, and if equal keys are among those dropped or at the boundary.
+/// The output offsets of this lane's candidates, of which the `count - k` worst are dropped; a dropped one
+/// gets `u32::MAX`. `None` for keys of 64 bits, if more than [`MAX_DROPPED`] are to be dropped, and if equal
+/// keys are among those dropped or at the boundary.
 ///
 /// # Safety
 ///
@@ -283,8 +293,9 @@ unsafe fn drop_worst<W: OrderedKey, const N: usize>(
         return None;
     }
     let held: [W; N] = load(candidates, count, W::BEST);
-    // Subtracting the worst value from all makes it the least. The others wrap around, which keeps their order: they are now greater than
-    // all that have been dropped. What has been subtracted in all leads back to the last value dropped.
+    // Subtracting the worst value from all makes it the least. The others wrap around, which keeps their
+    // order: they are now greater than all that have been dropped. What has been subtracted in all leads
+    // back to the last value dropped.
     let mut left = held;
     let drop_one = || {
         let own = left.iter().fold(W::BEST, |worst, &value| worst.max(value));

@@ -12,11 +12,13 @@ use crate::primitives::{block_exclusive_sum, block_scan_scratch, strided};
 use crate::stages::sort::ITEMS;
 use cluster_topk_abi::policy::{GroupOrderMemory, OrderMemory, OrderPolicy};
 
-/// A bucket of a sample sort rarely has more than this many times the mean size. Equal widths are kept up to that size.
+/// A bucket of a sample sort rarely has more than this many times the mean size. Equal widths are kept up to
+/// that size.
 const SKEW: u32 = 8;
 
-/// The map of a sample sort (Frazer and McKellar, 1970): each bucket starts at an item of a sorted sample. The buckets have similar sizes for any
-/// keys, but the sample must be sorted, and finding a bucket takes a binary search.
+/// The map of a sample sort (Frazer and McKellar, 1970): each bucket starts at an item of a sorted sample.
+/// The buckets have similar sizes for any keys, but the sample must be sorted, and finding a bucket takes a
+/// binary search.
 #[derive(Clone, Copy)]
 struct Splitters<W> {
     items: Items<W, u32>,
@@ -29,8 +31,8 @@ impl<W: OrderedKey> Splitters<W> {
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. A barrier of the group has followed the last write to the records. Nobody else uses the items
-    /// of the sort's memory.
+    /// All threads of the block call it together. A barrier of the group has followed the last write to the
+    /// records. Nobody else uses the items of the sort's memory.
     #[inline(always)]
     unsafe fn of<const THREADS: u32, const BUCKETS: u32>(
         memory: &GroupOrderMemory,
@@ -43,7 +45,8 @@ impl<W: OrderedKey> Splitters<W> {
         // SAFETY: the launch provides the memory for as many items as a block sorts.
         let items =
             unsafe { Items::<W, u32>::carve(start + of_sort.items, start + of_sort.indices, BUCKETS) };
-        // Few splitters are sorted sooner. With this many, the largest bucket is about half of what a block sorts.
+        // Few splitters are sorted sooner. With this many, the largest bucket is about half of what a block
+        // sorts.
         let len = (count / const { THREADS * ITEMS as u32 / (2 * SKEW) }).next_power_of_two().min(BUCKETS);
         for nth in strided(thread::index(), len, THREADS) {
             let (ordered, index) = records.get(nth * (count >> len.trailing_zeros()));
@@ -70,8 +73,9 @@ impl<W: OrderedKey> BucketMap<W> for Splitters<W> {
     }
 }
 
-/// Moves the `count` records of the group from `from` to `to`, each to its bucket. Returns the start of each bucket, and the end of the last. Two
-/// barriers of the group, and a third if `distribution` gives a bucket too many items.
+/// Moves the `count` records of the group from `from` to `to`, each to its bucket. Returns the start of each
+/// bucket, and the end of the last. Two barriers of the group, and a third if `distribution` gives a bucket
+/// too many items.
 ///
 /// # Safety
 ///
@@ -100,8 +104,8 @@ pub(super) unsafe fn distribute<W: OrderedKey, const THREADS: u32, const BUCKETS
     starts
 }
 
-/// Counts this block's records of each bucket in `own`, and finds the `starts` of the group's buckets. Returns whether all buckets are small. One
-/// barrier of the group.
+/// Counts this block's records of each bucket in `own`, and finds the `starts` of the group's buckets.
+/// Returns whether all buckets are small. One barrier of the group.
 ///
 /// # Safety
 ///
@@ -126,7 +130,8 @@ unsafe fn count_items<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
         own.store(bucket, grid.block.histogram.load(bucket));
     }
     grid.sum();
-    // A run with a larger bucket may not fit shared memory, and one block would sort it while the others wait.
+    // A run with a larger bucket may not fit shared memory, and one block would sort it while the others
+    // wait.
     let limit = (const { THREADS * ITEMS as u32 / 2 }).max((count / BUCKETS).saturating_mul(SKEW));
     find_starts::<THREADS, BUCKETS>(grid.block.histogram, starts, scratch, limit)
 }
@@ -173,11 +178,13 @@ pub(super) fn own_items<const THREADS: u32, const BUCKETS: u32>(
     strided(grid.rank() * THREADS + thread::index(), count, grid.size() * THREADS)
 }
 
-/// Turns the sizes of all buckets into their starts, and the end of the last. Returns whether no size is above `limit`.
+/// Turns the sizes of all buckets into their starts, and the end of the last. Returns whether no size is
+/// above `limit`.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together; nobody else uses the starts, and the scratch `scratch` bytes into shared memory.
+/// All threads of the block call it together; nobody else uses the starts, and the scratch `scratch` bytes
+/// into shared memory.
 #[inline(always)]
 unsafe fn find_starts<const THREADS: u32, const BUCKETS: u32>(
     sizes: Shared<u32>,

@@ -1,15 +1,17 @@
-//! Several thread blocks sort the selected items of a segment together, by a distribution sort. This is for few segments with more than
-//! 4,096 selected items each, where one block per segment would leave most of the GPU idle.
+//! Several thread blocks sort the selected items of a segment together, by a distribution sort. This is for
+//! few segments with more than 4,096 selected items each, where one block per segment would leave most of the
+//! GPU idle.
 //!
-//! As for the [order kernel](super::block), the selecting kernel leaves the indices of the items in the segment's row of the workspace, in
-//! any order.
+//! As for the [order kernel](super::block), the selecting kernel leaves the indices of the items in the
+//! segment's row of the workspace, in any order.
 //!
-//! 1. *Load.* Each block loads the keys of its part of the items, and stores them with their indices in the second half of the row.
-//! 2. *Distribute.* The interval of all keys is divided into buckets. A histogram, summed over the blocks, gives the start of each bucket,
-//!    and every item moves to its bucket, in the first half of the row. If a bucket would get too many items, a sample of the items gives the
-//!    limits of the buckets instead.
-//! 3. *Sort.* Each block sorts runs of whole buckets in shared memory, and writes them to the output. A run that does not fit
-//!    is sorted by [radix passes](crate::primitives::radix_sort) between the halves.
+//! 1. *Load.* Each block loads the keys of its part of the items, and stores them with their indices in the
+//!    second half of the row.
+//! 2. *Distribute.* The interval of all keys is divided into buckets. A histogram, summed over the blocks,
+//!    gives the start of each bucket, and every item moves to its bucket, in the first half of the row. If a
+//!    bucket would get too many items, a sample of the items gives the limits of the buckets instead.
+//! 3. *Sort.* Each block sorts runs of whole buckets in shared memory, and writes them to the output. A run
+//!    that does not fit is sorted by [radix passes](crate::primitives::radix_sort) between the halves.
 
 mod distribute;
 
@@ -34,10 +36,10 @@ use distribute::{distribute, own_items};
 ///
 /// # Safety
 ///
-/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched cooperatively with as many blocks of `THREADS` threads as [`GroupOrderParams`]
-/// says, and the dynamic shared memory of [`GroupOrderMemory`]; `params` describes live device memory, every row of the workspace has two
-/// halves, and the selecting kernel has run with the parameters [`selection`](cluster_topk_abi::params::OrderParams::selection) on the same
-/// memory.
+/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched cooperatively with as many blocks of `THREADS`
+/// threads as [`GroupOrderParams`] says, and the dynamic shared memory of [`GroupOrderMemory`]; `params`
+/// describes live device memory, every row of the workspace has two halves, and the selecting kernel has run
+/// with the parameters [`selection`](cluster_topk_abi::params::OrderParams::selection) on the same memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &GroupOrderParams) {
     let members = params.members.max(1);
@@ -95,7 +97,8 @@ unsafe fn sort<K: Key, const THREADS: u32, const BUCKETS: u32>(
         greatest = greatest.max(ordered);
         second.set(at, ordered, index);
     }
-    // The extremes of the keys, and if all are equal, those of the indices: ties that are selected by index lie in a small part of the segment.
+    // The extremes of the keys, and if all are equal, those of the indices: ties that are selected by index
+    // lie in a small part of the segment.
     let (mut own, mut tie) = ((least, greatest), None);
     let ((least, greatest), indices) = loop {
         // SAFETY: what is branched on is the same in the whole group.
@@ -172,7 +175,8 @@ unsafe fn group_extremes<W: OrderedKey, const THREADS: u32, const BUCKETS: u32>(
     block_extremes::<W, THREADS>(extremes, least, greatest)
 }
 
-/// The least start of a bucket that is at least `place`; `k`, the end of the last one, if there is none. Any thread.
+/// The least start of a bucket that is at least `place`; `k`, the end of the last one, if there is none. Any
+/// thread.
 #[inline(always)]
 fn start_from<const BUCKETS: u32>(starts: Shared<u32>, place: u32, k: u32) -> u32 {
     // All buckets up to `below` start before the place.
@@ -189,11 +193,13 @@ fn start_from<const BUCKETS: u32>(starts: Shared<u32>, place: u32, k: u32) -> u3
     starts.load(below + 1).min(k)
 }
 
-/// Sorts the `count` records in the first of `halves`, and calls `write` with each: with its place, its ordered key and its index.
+/// Sorts the `count` records in the first of `halves`, and calls `write` with each: with its place, its
+/// ordered key and its index.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together; nobody else uses the halves and the memory of a sort `start` bytes into shared memory.
+/// All threads of the block call it together; nobody else uses the halves and the memory of a sort `start`
+/// bytes into shared memory.
 #[inline(always)]
 unsafe fn sort_run<W: OrderedKey, const THREADS: u32>(
     halves: (Records<W>, Records<W>),

@@ -1,12 +1,14 @@
 //! A block finds the best of its own keys in one read, without a sample (Gaihre et al., "Dr. Top-k", 2021).
 //!
-//! 1. *Read.* Each thread divides its vectors into a few *groups*, and keeps the best key of each group, its *delegate*.
+//! 1. *Read.* Each thread divides its vectors into a few *groups*, and keeps the best key of each group, its
+//!    *delegate*.
 //! 2. *Bound.* At least r keys are within the delegate of rank r, which is the cutoff.
-//! 3. *Reload.* The block loads the vectors of the delegates within the cutoff again, and keeps their keys within it. It loads a whole group only
-//!    if a second vector of it may have such keys.
+//! 3. *Reload.* The block loads the vectors of the delegates within the cutoff again, and keeps their keys
+//!    within it. It loads a whole group only if a second vector of it may have such keys.
 //!
-//! Blocks take rotated turns by lines of the cache, so that no block has many of the best keys if the best lie side by side or have a period. A block
-//! counts its vectors from the end of the segment whose ties are preferred: this number is a vector's *position*.
+//! Blocks take rotated turns by lines of the cache, so that no block has many of the best keys if the best
+//! lie side by side or have a period. A block counts its vectors from the end of the segment whose ties are
+//! preferred: this number is a vector's *position*.
 
 use super::sample::{Sampled, bound, reached_by};
 use crate::arch::shared::Shared;
@@ -23,25 +25,27 @@ use cluster_topk_abi::policy::{Prefilter, SegmentLines};
 
 const GROUPS: usize = Prefilter::DELEGATES as usize;
 
-/// Counters at the front of the list: single vectors to reload, whole groups to reload, and candidates of the first and the second
-/// attempt.
+/// Counters at the front of the list: single vectors to reload, whole groups to reload, and candidates of the
+/// first and the second attempt.
 const VECTORS: u32 = 0;
 const WHOLE_GROUPS: u32 = 1;
 const KEPT: [u32; 2] = [2, 3];
 const COUNTERS: u32 = 4;
 
-/// The words of the list: the counters, the positions of single vectors after them, and the first positions of whole groups at the end.
+/// The words of the list: the counters, the positions of single vectors after them, and the first positions
+/// of whole groups at the end.
 pub const fn list_words(policy: Prefilter) -> u32 {
     COUNTERS + policy.max_delegates()
 }
 
-/// Calls `keep` with a place in a row, the ordered key and the index of each of this block's best items. Returns their cutoff and their number, in every
-/// thread. They are at least `policy.rank`, or all items of the block. A later call for the same place replaces an earlier one.
+/// Calls `keep` with a place in a row, the ordered key and the index of each of this block's best items.
+/// Returns their cutoff and their number, in every thread. They are at least `policy.rank`, or all items of
+/// the block. A later call for the same place replaces an earlier one.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together with the same `policy`, whose rank is at least 1 and at most the delegates of the block. Nobody else uses
-/// `list`, of [`list_words`].
+/// All threads of the block call it together with the same `policy`, whose rank is at least 1 and at most the
+/// delegates of the block. Nobody else uses `list`, of [`list_words`].
 #[inline(always)]
 pub unsafe fn keep_best<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &mut Block<THREADS, BUCKETS>,
@@ -100,14 +104,16 @@ impl Positions {
         Self { lines, preference: preference.among(keys.vectors()) }
     }
 
-    /// Beyond the end it is the last vector. To load that again needs no branch, so all loads are in flight together.
+    /// Beyond the end it is the last vector. To load that again needs no branch, so all loads are in flight
+    /// together.
     #[inline(always)]
     fn vector(self, position: u32) -> u32 {
         self.preference.index_of(self.lines.index(position).min(self.preference.greatest()))
     }
 }
 
-/// What a thread knows of its groups. Group `g` of thread `t` has the position `t + g × THREADS`, and every `GROUPS × THREADS` from there on.
+/// What a thread knows of its groups. Group `g` of thread `t` has the position `t + g × THREADS`, and every
+/// `GROUPS × THREADS` from there on.
 struct Delegates<W, const THREADS: u32> {
     best: [W; GROUPS],
     /// The position of the first vector with the best key.
@@ -123,7 +129,8 @@ impl<W: OrderedKey, const THREADS: u32> Delegates<W, THREADS> {
     #[inline(always)]
     fn read<K: Key<Ordered = W>>(keys: &Keys<'_, K, THREADS>, positions: Positions) -> Self {
         let vectors = positions.lines.keys;
-        // In this form the compiler sees which bits of a position follow from the batch, the group and the thread.
+        // In this form the compiler sees which bits of a position follow from the batch, the group and the
+        // thread.
         let of_batch = |batch: u32| -> [u32; GROUPS] {
             core::array::from_fn(|group| {
                 (batch * GROUPS as u32 + group as u32) * THREADS + thread::index() % THREADS
@@ -147,7 +154,8 @@ impl<W: OrderedKey, const THREADS: u32> Delegates<W, THREADS> {
         Self { best, position, second, vectors }
     }
 
-    /// The block's delegate of rank `rank` or slightly more, with its position as its preference. All are within it if the block has too few.
+    /// The block's delegate of rank `rank` or slightly more, with its position as its preference. All are
+    /// within it if the block has too few.
     ///
     /// # Safety
     ///
@@ -174,7 +182,8 @@ impl<W: OrderedKey, const THREADS: u32> Delegates<W, THREADS> {
         for group in 0..GROUPS {
             let (start, position) = (thread::index() + group as u32 * THREADS, self.position[group]);
             if start < self.vectors && last.admits(self.best[group], position) {
-                // The least position that the second best key can have. It keeps equal keys from being reloaded all.
+                // The least position that the second best key can have. It keeps equal keys from being
+                // reloaded all.
                 let other = if position == start { start + GROUPS as u32 * THREADS } else { start };
                 let is_whole = other < self.vectors && last.admits(self.second[group], other);
                 let nth = list.fetch_add(if is_whole { WHOLE_GROUPS } else { VECTORS }, 1);
@@ -253,7 +262,8 @@ impl<K: Key, const THREADS: u32> Source<K::Ordered> for Reloaded<'_, '_, K, THRE
     }
 }
 
-/// The keys that [`keep_best`] reads with the first two arguments. Those that are worse than the third may be left out.
+/// The keys that [`keep_best`] reads with the first two arguments. Those that are worse than the third may be
+/// left out.
 #[derive(Debug)]
 pub struct KeysOfBlock<'p, K: Key, const THREADS: u32>(
     pub Keys<'p, K, THREADS>,

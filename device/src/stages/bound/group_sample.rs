@@ -1,5 +1,6 @@
-//! The sample of a group of many blocks: each samples other keys, and gives the best key of each warp, its *delegate*, to all blocks. The bound is
-//! tighter than that of a [sample](super::sample) that one block can take, so that fewer candidates are left. It costs a barrier of the group.
+//! The sample of a group of many blocks: each samples other keys, and gives the best key of each warp, its
+//! *delegate*, to all blocks. The bound is tighter than that of a [sample](super::sample) that one block can
+//! take, so that fewer candidates are left. It costs a barrier of the group.
 
 use super::sample::{Parts, Sampled, bound};
 use crate::arch::thread::{self, WARP};
@@ -13,7 +14,8 @@ use crate::primitives::warps;
 use crate::source::{Candidates, Keys};
 use cluster_topk_abi::policy::{GridPolicy, sample_rank};
 
-/// The binary logarithm of the number of neighbouring vectors that are sampled: 128 bytes, a line of the cache.
+/// The binary logarithm of the number of neighbouring vectors that are sampled: 128 bytes, a line of the
+/// cache.
 const NEIGHBOURS: u32 = 3;
 
 /// How a group takes its sample: a vector for each thread.
@@ -28,8 +30,9 @@ pub struct GroupSample {
 }
 
 impl GroupSample {
-    /// The sample by which `members` blocks bound the item of rank `k` of `len` keys. `None` if they are too few to gain by it, if the delegates do not
-    /// fit `room`, or if so many keys of the sample are wanted that a warp often has several.
+    /// The sample by which `members` blocks bound the item of rank `k` of `len` keys. `None` if they are too
+    /// few to gain by it, if the delegates do not fit `room`, or if so many keys of the sample are wanted
+    /// that a warp often has several.
     #[inline(always)]
     pub fn of<K: Key, const THREADS: u32>(
         keys: &Keys<'_, K, THREADS>,
@@ -47,7 +50,8 @@ impl GroupSample {
         (rank <= parts.count() / const { 4 * WARP }).then_some(Self { parts, members, rank, delegates })
     }
 
-    /// Writes the delegates of block `rank` to the group's records, which are there for all after the next barrier of the group.
+    /// Writes the delegates of block `rank` to the group's records, which are there for all after the next
+    /// barrier of the group.
     ///
     /// # Safety
     ///
@@ -61,7 +65,8 @@ impl GroupSample {
         to: Records<K::Ordered>,
     ) {
         begin_stage!("sample");
-        // Neighbouring parts go to different blocks, so that no warp has several of the best keys where these lie side by side.
+        // Neighbouring parts go to different blocks, so that no warp has several of the best keys where these
+        // lie side by side.
         let neighbour = thread::index() & const { (1 << NEIGHBOURS) - 1 };
         let part = thread::index().wrapping_shr(NEIGHBOURS).wrapping_mul(self.members).wrapping_add(rank);
         let nth = part.wrapping_shl(NEIGHBOURS).wrapping_add(neighbour);
@@ -71,7 +76,8 @@ impl GroupSample {
         let own = if is_sampled { keys.key_order.best_of(vector) } else { K::Ordered::WORST };
         let best = own.warp_min();
         let lanes = warp::ballot(warp::ALL, own == best && is_sampled);
-        // The preferred one of equal keys, or a bound among ties would admit far too many. Lane 0 writes for a warp beyond the sample.
+        // The preferred one of equal keys, or a bound among ties would admit far too many. Lane 0 writes for
+        // a warp beyond the sample.
         let lane = if preference.is_reversed() { (lanes | 1).ilog2() } else { lanes.trailing_zeros() % WARP };
         if thread::lane() == lane {
             // With the index of the vector's first key, as in a block's sample.
@@ -83,7 +89,8 @@ impl GroupSample {
     ///
     /// # Safety
     ///
-    /// As for [`sample`](super::sample::sample), after the barrier of the group. The buffer has room for all delegates.
+    /// As for [`sample`](super::sample::sample), after the barrier of the group. The buffer has room for all
+    /// delegates.
     #[inline(always)]
     pub unsafe fn bound<W, const THREADS: u32, const BUCKETS: u32>(
         self,

@@ -1,9 +1,12 @@
-//! The sample: estimates a key slightly worse than the k-th from a small part of the keys, so that the filter can drop most of the others.
+//! The sample: estimates a key slightly worse than the k-th from a small part of the keys, so that the filter
+//! can drop most of the others.
 //!
-//! A sample of a fraction f of the keys holds about k·f of the k best, and its key of a slightly greater rank is the bound ([`sample_rank`]).
-//! With that rank, fewer than k keys are within the bound in about one segment in a million. The caller notices, since it counts the keys within the bound. All
-//! blocks of a group take the same sample, which saves a barrier; if they are many, a [sample of the group](super::group_sample) gains more. The sample is
-//! stratified: each of many equal parts of the segment gives a run of up to 32 neighbouring keys at a random place, so that neither sorted nor periodic
+//! A sample of a fraction f of the keys holds about k·f of the k best, and its key of a slightly greater rank
+//! is the bound ([`sample_rank`]). With that rank, fewer than k keys are within the bound in about one
+//! segment in a million. The caller notices, since it counts the keys within the bound. All blocks of a group
+//! take the same sample, which saves a barrier; if they are many, a [sample of the
+//! group](super::group_sample) gains more. The sample is stratified: each of many equal parts of the segment
+//! gives a run of up to 32 neighbouring keys at a random place, so that neither sorted nor periodic
 //! input distorts the estimate. The sampled keys stay in registers.
 
 use crate::arch::{begin_stage, opaque, thread, warp};
@@ -40,12 +43,14 @@ pub(super) struct Parts {
     /// The number of sampled vectors: two to this power.
     bits: u32,
     vectors: u32,
-    /// The binary logarithm of the number of neighbours. A vector alone takes as long to load as a line of the cache.
+    /// The binary logarithm of the number of neighbours. A vector alone takes as long to load as a line of
+    /// the cache.
     neighbours: u32,
 }
 
 impl Parts {
-    /// Samples the greatest power of two of vectors that is at most `max` and at most the number of vectors. Both are at least 1.
+    /// Samples the greatest power of two of vectors that is at most `max` and at most the number of vectors.
+    /// Both are at least 1.
     #[inline(always)]
     pub(super) fn of(vectors: u32, max: u32, neighbours: u32) -> Self {
         Self { bits: vectors.min(max).bit_length().wrapping_sub(1), vectors, neighbours }
@@ -84,7 +89,8 @@ struct Sample<K: Key> {
 impl<K: Key> Sample<K> {
     const VECTORS: usize = GridPolicy::sampled_vectors(K::BYTES) as usize;
 
-    /// The binary logarithm of the number of neighbouring vectors: they hold [`GridPolicy::SAMPLED_RUN`] keys, or are a line of the cache.
+    /// The binary logarithm of the number of neighbouring vectors: they hold [`GridPolicy::SAMPLED_RUN`]
+    /// keys, or are a line of the cache.
     const NEIGHBOURS: u32 =
         if K::BYTES > 4 { 3 } else { (GridPolicy::SAMPLED_RUN / K::PER_VEC16 as u32).ilog2() };
 
@@ -113,7 +119,8 @@ impl<K: Key> Source<K::Ordered> for Sample<K> {
         }
         for nth in 0..Self::VECTORS {
             if (nth as u32) < self.vectors {
-                // Opaque, so that the compiler does not compute the preferences of all keys ahead of the passes, most of which need none.
+                // Opaque, so that the compiler does not compute the preferences of all keys ahead of the
+                // passes, most of which need none.
                 let first = opaque(self.indices[nth]);
                 for lane in 0..K::PER_VEC16 {
                     each(self.ordered[nth * K::PER_VEC16 + lane], first + lane as u32);
@@ -123,13 +130,15 @@ impl<K: Key> Source<K::Ordered> for Sample<K> {
     }
 }
 
-/// Bounds the item of rank `k` of a segment of `len` keys, for a filter that has `room` for so many candidates.
+/// Bounds the item of rank `k` of a segment of `len` keys, for a filter that has `room` for so many
+/// candidates.
 ///
-/// A sample that is not `in_runs` has single vectors. It takes longer, and is not misled if the best keys lie side by side.
-/// `meanwhile` is called once the loads have been issued.
+/// A sample that is not `in_runs` has single vectors. It takes longer, and is not misled if the best keys lie
+/// side by side. `meanwhile` is called once the loads have been issued.
 ///
-/// If few of the sampled keys are wanted, only the best of each thread counts. A thread rarely holds two of them, unless the best keys lie side
-/// by side. Then the bound is looser, so each thread gives all its keys unless the buffer has room for more candidates.
+/// If few of the sampled keys are wanted, only the best of each thread counts. A thread rarely holds two of
+/// them, unless the best keys lie side by side. Then the bound is looser, so each thread gives all its keys
+/// unless the buffer has room for more candidates.
 ///
 /// # Safety
 ///
@@ -164,7 +173,8 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     if rank >= sampled {
         return Sampled::NOTHING;
     }
-    // Each sampled vector stands for `len >> parts.bits` keys. If keys are sorted, all of these pass, and so do those up to the next run.
+    // Each sampled vector stands for `len >> parts.bits` keys. If keys are sorted, all of these pass, and so
+    // do those up to the next run.
     let loosest = u64::from(rank + rank / 4 + const { 1 << Sample::<K>::NEIGHBOURS })
         * u64::from(len.wrapping_shr(parts.bits));
     let takes_best = in_runs && rank <= THREADS / 4 && parts.count() >= THREADS && loosest <= room.into();
@@ -184,8 +194,9 @@ pub unsafe fn sample<K: Key, const THREADS: u32, const BUCKETS: u32>(
     unsafe { bound(block, &sample, best.0, reached, rank, preference) }
 }
 
-/// The best key of a few neighbouring threads, of which each has its `best`. The threads form at least `rank` such groups, if they are as many. So `rank`
-/// keys are within the worst result, where a histogram can end. Larger groups give a better key, and so narrower buckets and fewer atomic operations.
+/// The best key of a few neighbouring threads, of which each has its `best`. The threads form at least `rank`
+/// such groups, if they are as many. So `rank` keys are within the worst result, where a histogram can end.
+/// Larger groups give a better key, and so narrower buckets and fewer atomic operations.
 ///
 /// # Safety
 ///
@@ -202,8 +213,8 @@ pub(super) unsafe fn reached_by<W: OrderedKey, const THREADS: u32>(best: W, rank
     reached
 }
 
-/// Bounds the item of rank `rank` of a sample. None of this thread's items is better than `least`, and at least `rank` items are within the
-/// greatest `greatest` of all threads.
+/// Bounds the item of rank `rank` of a sample. None of this thread's items is better than `least`, and at
+/// least `rank` items are within the greatest `greatest` of all threads.
 ///
 /// # Safety
 ///

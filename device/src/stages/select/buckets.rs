@@ -1,4 +1,5 @@
-//! The buckets of a [`BucketSelect`]: the prefix sum over its histogram, and where buckets and keys lie in its list.
+//! The buckets of a [`BucketSelect`]: the prefix sum over its histogram, and where buckets and keys lie in
+//! its list.
 
 use super::{BucketSelect, COUNTED};
 use crate::arch::shared::Shared;
@@ -16,7 +17,8 @@ pub(super) struct Boundary {
 }
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
-    /// Replaces the count of each bucket by its start, and finds the boundary. `None` if a bucket has too many candidates to rank them.
+    /// Replaces the count of each bucket by its start, and finds the boundary. `None` if a bucket has too
+    /// many candidates to rank them.
     ///
     /// # Safety
     ///
@@ -85,7 +87,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         if bucket > 0 { self.end(bucket - 1) } else { 0 }
     }
 
-    /// Where the listed candidates with one key start and end in sorted order. The key has the buckets from `first` to `last`.
+    /// Where the listed candidates with one key start and end in sorted order. The key has the buckets from
+    /// `first` to `last`.
     #[inline(always)]
     pub(super) fn equal_range(
         &self,

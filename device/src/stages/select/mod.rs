@@ -1,13 +1,17 @@
-//! Selection by one block in a single histogram pass: a bucket sort that stops at the bucket of the k-th item.
+//! Selection by one block in a single histogram pass: a bucket sort that stops at the bucket of the k-th
+//! item.
 //!
-//! 1. *Count.* The interval of the candidates is divided into buckets, by key and then by index. A histogram and a prefix sum give the start of each
-//!    bucket, and the *boundary*: the bucket that holds the k-th item.
+//! 1. *Count.* The interval of the candidates is divided into buckets, by key and then by index. A histogram
+//!    and a prefix sum give the start of each bucket, and the *boundary*: the bucket that holds the k-th
+//!    item.
 //! 2. *Move.* The candidates up to the boundary move to their buckets in a list.
-//! 3. *Write.* A candidate of the boundary counts the candidates of its bucket that precede it, which gives its output offset. For sorted output every
-//!    candidate counts so. For unsorted output the candidates of better buckets keep their place in the list.
+//! 3. *Write.* A candidate of the boundary counts the candidates of its bucket that precede it, which gives
+//!    its output offset. For sorted output every candidate counts so. For unsorted output the candidates of
+//!    better buckets keep their place in the list.
 //!
-//! Counting takes quadratic time. So if such a bucket has many candidates, the steps are repeated with separate buckets for the ties at the worst
-//! key. If that does not help, nothing is written, and the caller uses radix passes or a sorting network instead.
+//! Counting takes quadratic time. So if such a bucket has many candidates, the steps are repeated with
+//! separate buckets for the ties at the worst key. If that does not help, nothing is written, and the caller
+//! uses radix passes or a sorting network instead.
 
 mod buckets;
 mod ties;
@@ -37,13 +41,15 @@ pub enum Coverage<W> {
     Best,
     /// Those within the cutoffs of all threads of the block, each of which names one.
     Within(Cutoff<W>),
-    /// The same for the leader of a cluster, whose other blocks wait at its barrier. If the k best are candidates, it lets them go at once.
+    /// The same for the leader of a cluster, whose other blocks wait at its barrier. If the k best are
+    /// candidates, it lets them go at once.
     #[cfg(feature = "cluster")]
     OfCluster(Cutoff<W>),
 }
 
 impl<W: OrderedKey> Coverage<W> {
-    /// Whether the k best items of the segment are candidates. `has_k` says whether k candidates are within a cutoff.
+    /// Whether the k best items of the segment are candidates. `has_k` says whether k candidates are within a
+    /// cutoff.
     ///
     /// # Safety
     ///
@@ -99,7 +105,8 @@ struct Limits<W> {
     last: u32,
 }
 
-/// The shared memory with which a block of `THREADS` threads selects by `BUCKETS` buckets. An `I` holds any index of the segment.
+/// The shared memory with which a block of `THREADS` threads selects by `BUCKETS` buckets. An `I` holds any
+/// index of the segment.
 #[derive(Clone, Copy, Debug)]
 pub struct BucketSelect<W, const THREADS: u32, const BUCKETS: u32, I = u32> {
     /// Where the scratch of scans and reductions starts, in bytes.
@@ -125,13 +132,14 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         Self { scratch: memory.scratch, list_start: memory.list, histogram, list }
     }
 
-    /// Writes the best candidates to the segment's output row, as many as the segment selects. Ties are always selected by index.
+    /// Writes the best candidates to the segment's output row, as many as the segment selects. Ties are
+    /// always selected by index.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, and nobody else uses the memory until the first barrier after the call. The segment selects at
-    /// least one item, and no more than there are candidates, or than the memory is for. The candidates do not change, and have distinct indices of
-    /// the segment.
+    /// All threads of the block call it together, and nobody else uses the memory until the first barrier
+    /// after the call. The segment selects at least one item, and no more than there are candidates, or
+    /// than the memory is for. The candidates do not change, and have distinct indices of the segment.
     #[inline(always)]
     pub unsafe fn write_best<K: Key<Ordered = W>, S>(
         &self,
@@ -175,19 +183,21 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         }
     }
 
-    /// Clears the histogram for [`write_sorted`](Self::write_sorted). All threads of the block; a barrier is to follow.
+    /// Clears the histogram for [`write_sorted`](Self::write_sorted). All threads of the block; a barrier is
+    /// to follow.
     #[inline(always)]
     pub fn clear(&self) {
         clear::<THREADS, BUCKETS>(self.histogram);
     }
 
-    /// [`write_best`](Self::write_best) for sorted output, where the candidates are known to include the k best items, and the caller has their
-    /// `distribution`. Returns whether it has written the items. Ties are in the order of their indices, and the smaller ones are selected.
+    /// [`write_best`](Self::write_best) for sorted output, where the candidates are known to include the k
+    /// best items, and the caller has their `distribution`. Returns whether it has written the items.
+    /// Ties are in the order of their indices, and the smaller ones are selected.
     ///
     /// # Safety
     ///
-    /// As for [`write_best`](Self::write_best). A barrier has followed [`clear`](Self::clear). All threads have the same `distribution`, which maps
-    /// each candidate to one of the buckets.
+    /// As for [`write_best`](Self::write_best). A barrier has followed [`clear`](Self::clear). All threads
+    /// have the same `distribution`, which maps each candidate to one of the buckets.
     #[inline(always)]
     pub unsafe fn write_sorted<K: Key<Ordered = W>, S>(
         &self,
@@ -214,7 +224,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         matches!(outcome, Outcome::Written)
     }
 
-    /// Counts, moves and writes the candidates as `flags` say. `row` gives the [`pairs_row`](Segment::pairs_row), if that is to be used.
+    /// Counts, moves and writes the candidates as `flags` say. `row` gives the
+    /// [`pairs_row`](Segment::pairs_row), if that is to be used.
     ///
     /// # Safety
     ///
@@ -272,7 +283,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             let index = preference.index_of(self.list.index(at));
             segment.write_item(row, (offset, index, self.list.ordered(at)), key_order);
         };
-        // The last threads rank the boundary, since they write the fewest other items. Without `opaque` the pipelined kernels spill more.
+        // The last threads rank the boundary, since they write the fewest other items. Without `opaque` the
+        // pipelined kernels spill more.
         for at in strided(first_ranked + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS) {
             let ordered = self.list.ordered(at);
             let bucket = distribution.bucket(ordered, self.list.index(at));
@@ -282,7 +294,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
                 continue;
             }
             if flags.contains(Flags::STABLE.union(Flags::PREFER_LARGER_INDEX)) {
-                // The output has equal keys in the order of their indices, which is the reverse of the list's.
+                // The output has equal keys in the order of their indices, which is the reverse of the
+                // list's.
                 let buckets = (distribution.bucket(ordered, 0), distribution.bucket(ordered, last));
                 let (start, end) = self.equal_range(ordered, buckets, boundary);
                 offset = start + (end.min(k) - 1 - offset);
@@ -297,7 +310,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. At byte `scratch` lie [`extremes_words`] values that nobody else uses until the next barrier.
+    /// All threads of the block call it together. At byte `scratch` lie [`extremes_words`] values that nobody
+    /// else uses until the next barrier.
     #[inline(always)]
     unsafe fn extremes<V: OrderedKey>(
         scratch: u32,

@@ -12,7 +12,8 @@ use crate::source::Source;
 use cluster_topk_abi::params::Flags;
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
-    /// Writes the best candidates as `flags` say, with the buckets of [`TiesApart`]. `least` and `greatest` are their best and their worst key.
+    /// Writes the best candidates as `flags` say, with the buckets of [`TiesApart`]. `least` and `greatest`
+    /// are their best and their worst key.
     ///
     /// # Safety
     ///

@@ -237,7 +237,8 @@ pub unsafe extern "C" fn cuMemsetD32Async(
     fill(to, &value.to_le_bytes(), count, stream)
 }
 
-/// No function of CUDA. From now on the buffer at `address` changes while kernels read it: between what it holds, and what `count` other buffers hold.
+/// No function of CUDA. From now on the buffer at `address` changes while kernels read it: between what it
+/// holds, and what `count` other buffers hold.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn emulatedChange(address: u64, others: *const u64, count: usize) -> CUresult {
     // SAFETY: the program passes so many addresses.

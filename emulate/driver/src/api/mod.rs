@@ -1,4 +1,5 @@
-//! The exported functions, as CUDA's documentation of the driver describes them. Their names and parameters are the driver's.
+//! The exported functions, as CUDA's documentation of the driver describes them. Their names and parameters
+//! are the driver's.
 #![allow(non_snake_case, reason = "the names are the driver's")]
 #![allow(clippy::missing_safety_doc, reason = "the driver's documentation says what each pointer must be")]
 #![allow(unreachable_pub, reason = "exported from the shared library")]

@@ -1,7 +1,7 @@
 //! A stand-in for NCCL. The program is rank 0; the other ranks are imagined, and add zeros.
 //!
-//! `EMULATED_PEERS` says what they do: `absent` never connect; `dead` and `silent` take part in no all-reduce, and NCCL reports only the former;
-//! anything else take part. It is read at each call.
+//! `EMULATED_PEERS` says what they do: `absent` never connect; `dead` and `silent` take part in no
+//! all-reduce, and NCCL reports only the former; anything else take part. It is read at each call.
 
 use super::give;
 use crate::driver::{Driver, hang};
@@ -68,7 +68,8 @@ impl Communicator {
     /// Frees a communicator once no graph holds a call of it.
     fn free(self) -> c_int {
         if Driver::current_context() != Ok(self.context) {
-            // NCCL ends by making the thread's earlier device current again, which is device 0 if it had none.
+            // NCCL ends by making the thread's earlier device current again, which is device 0 if it had
+            // none.
             eprintln!("emulated driver: NCCL would make a context on another device");
             std::process::abort();
         }

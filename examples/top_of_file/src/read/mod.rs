@@ -67,7 +67,8 @@ fn copy(pipe: &mut dyn Read) -> Result<File, ReadError> {
     Ok(file)
 }
 
-/// The first bytes decide. Where they say nothing the name does, so that a damaged array is not reported as bad text.
+/// The first bytes decide. Where they say nothing the name does, so that a damaged array is not reported as
+/// bad text.
 fn format(start: &[u8], path: Option<&Path>) -> Format {
     let extension = path.and_then(Path::extension).unwrap_or_default().to_ascii_lowercase();
     match (start, extension.to_str()) {

@@ -65,7 +65,8 @@ pub(super) fn npy(reader: impl Read, bytes: u64) -> Result<Table, ReadError> {
     Ok(Table { shape, entries })
 }
 
-/// Reads the header by npyz, after checking what npyz trusts: its length, its nesting and the product of its shape.
+/// Reads the header by npyz, after checking what npyz trusts: its length, its nesting and the product of its
+/// shape.
 fn header(mut reader: impl Read) -> Result<NpyHeader, Box<dyn std::error::Error>> {
     // Six bytes of magic, two of version, and the length of the text: two bytes in version 1, later four.
     let mut start = [0; 12];

@@ -10,7 +10,8 @@ use std::io::{Read, Seek, SeekFrom};
 
 /// Reads one tensor of a file of `bytes` bytes, and skips the others.
 ///
-/// The file holds the length of the header, the header, and the tensors. The library checks that the header fits itself.
+/// The file holds the length of the header, the header, and the tensors. The library checks that the header
+/// fits itself.
 pub(super) fn read(mut reader: impl Read + Seek, bytes: u64, name: Option<&str>) -> Result<Table, ReadError> {
     let require = |required| {
         if required > bytes { Err(ReadError::Truncated { required, given: bytes }) } else { Ok(()) }

@@ -11,7 +11,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-/// Runs the program with the words of `flags` on a file called `name`: whether it succeeds, and its standard error.
+/// Runs the program with the words of `flags` on a file called `name`: whether it succeeds, and its standard
+/// error.
 fn run_into(stdout: &mut dyn Write, name: &str, file: &[u8], flags: &str) -> (bool, String) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join(name);

@@ -38,7 +38,8 @@ impl<K: Key> RowsOut<'_, K> {
     }
 }
 
-// The functions that are not inlined take references. To copy a struct that was just stored field by field, the processor would wait for those stores.
+// The functions that are not inlined take references. To copy a struct that was just stored field by field,
+// the processor would wait for those stores.
 impl BatchItems<'_> {
     /// Writes the selected ones of `keys` to the rows that start at element `first` of `out`.
     #[inline(never)]
@@ -49,7 +50,8 @@ impl BatchItems<'_> {
         }
     }
 
-    /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments count from that of `values`.
+    /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments
+    /// count from that of `values`.
     fn write_payload(
         &self,
         out: &mut RowPayload<'_>,
@@ -68,7 +70,8 @@ impl BatchItems<'_> {
         }
     }
 
-    /// Writes the rows that start at element `first` of `out`. `item` gets the start of an item's segment, and its index.
+    /// Writes the rows that start at element `first` of `out`. `item` gets the start of an item's segment,
+    /// and its index.
     #[inline(always)]
     fn write<T>(self, out: &mut [T], first: usize, pitch: usize, item: impl Fn(usize, u16) -> T) {
         let is_dense = self.segments.len() == LANES && self.fewest_items == pitch;

@@ -1,4 +1,5 @@
-//! Short segments are selected in batches: their steps do not depend on each other, so they can share vectors or overlap in time.
+//! Short segments are selected in batches: their steps do not depend on each other, so they can share vectors
+//! or overlap in time.
 
 mod items;
 mod packed;
@@ -38,7 +39,8 @@ impl Method {
             return Some(Self::Transposed);
         }
         // For more items a tournament gains little, and loses if keys tie. All segments of a
-        // batch take as many rounds as the one with the most items, so the limit is highest for rows of one length and one `k`.
+        // batch take as many rounds as the one with the most items, so the limit is highest for rows of one
+        // length and one `k`.
         let max_k = match (len, size_of::<K>()) {
             (_, ..=4) if shape.is_uniform() => (len / 2).clamp(64, MAX_K),
             (..=256, _) => 64,
@@ -60,7 +62,8 @@ pub(super) struct BatchSelector<R> {
 }
 
 impl<R: Pooled> BatchSelector<R> {
-    /// `keys` is the input. Batches may also lie in copies of it, if these are padded as [`Transposed::new`] requires.
+    /// `keys` is the input. Batches may also lie in copies of it, if these are padded as [`Transposed::new`]
+    /// requires.
     #[inline(always)]
     pub(super) fn new<K: Key<Ordered = R>>(method: Method, keys: &[K]) -> Self {
         let transposed = (method == Method::Transposed).then(|| Transposed::new(keys));
@@ -104,7 +107,8 @@ mod tests {
     use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
     use crate::{Env, Segments, max_indices};
 
-    /// Long rows come first and leave large ranks in the scratch memory. The short ones that follow must also select keys of rank zero.
+    /// Long rows come first and leave large ranks in the scratch memory. The short ones that follow must also
+    /// select keys of rank zero.
     #[test]
     fn items_are_in_the_order_of_the_contract() {
         const K: usize = 9;

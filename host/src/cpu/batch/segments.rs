@@ -31,7 +31,8 @@ pub(crate) struct Extremes {
 }
 
 impl Extremes {
-    /// There is at least one segment. This is not inlined: with AVX2, LLVM would gather the fields into vectors, which takes longer.
+    /// There is at least one segment. This is not inlined: with AVX2, LLVM would gather the fields into
+    /// vectors, which takes longer.
     #[inline(never)]
     pub(crate) fn of(segments: &[HostSegment]) -> Self {
         let mut distances = segments.array_windows().map(|[a, b]| b.start.wrapping_sub(a.start));
@@ -82,7 +83,8 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         Ranks::new(self.keys, self.order).rank(segment.start + index * self.stride)
     }
 
-    /// The keys to prefetch while a part of the batch is selected. They follow the part's last segment, and are as many as the part has.
+    /// The keys to prefetch while a part of the batch is selected. They follow the part's last segment, and
+    /// are as many as the part has.
     ///
     /// There are none if the batch's first two segments are far apart, since mostly padding would follow.
     #[inline(always)]
@@ -98,7 +100,8 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
         &behind[..count.min(behind.len())]
     }
 
-    /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key and then by the smaller index.
+    /// Changes the order of `indices` from that of the selection to that of the output: by index, or by key
+    /// and then by the smaller index.
     #[inline(never)]
     pub(super) fn reorder(self, by_index: bool, indices: &mut [PerSegment<u16>]) {
         let mut row = [0; MAX_K];
@@ -117,7 +120,8 @@ impl<'b, K: Key<Ordered: Pooled>> Batch<'b, K> {
 
     /// Completes `indices` with keys of rank zero, where a segment has `found` too few others.
     ///
-    /// [`transposed`](super::transposed) and [`tournament`](super::tournament) remove a key by setting its rank to zero, so they cannot find these keys.
+    /// [`transposed`](super::transposed) and [`tournament`](super::tournament) remove a key by setting its
+    /// rank to zero, so they cannot find these keys.
     #[inline(always)]
     pub(super) fn complete(self, found: PerSegment<u16>, indices: &mut [PerSegment<u16>]) {
         if found != [indices.len() as u16; LANES] {

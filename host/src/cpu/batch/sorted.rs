@@ -13,7 +13,8 @@ const MANY_ITEMS: usize = 12;
 const FEW_ITEMS: usize = 4;
 
 impl<K: Key<Ordered: Pooled>> Batch<'_, K> {
-    /// Stores the indices of the best keys and returns true if the segments are sorted. For very few items it skips the test and returns false.
+    /// Stores the indices of the best keys and returns true if the segments are sorted. For very few items it
+    /// skips the test and returns false.
     #[inline(always)]
     pub(super) fn select_if_sorted(self, indices: &mut [PerSegment<u16>]) -> bool {
         match indices.len() {
@@ -23,7 +24,8 @@ impl<K: Key<Ordered: Pooled>> Batch<'_, K> {
         }
     }
 
-    /// Stores the indices of the best keys in the order of the selection, if every segment is sorted. Otherwise it returns false.
+    /// Stores the indices of the best keys in the order of the selection, if every segment is sorted.
+    /// Otherwise it returns false.
     #[inline(never)]
     fn select_sorted(self, indices: &mut [PerSegment<u16>]) -> bool {
         for (lane, segment) in (0..LANES).zip(self.segments) {
@@ -39,14 +41,15 @@ impl<K: Key<Ordered: Pooled>> Batch<'_, K> {
             }
         }
         if self.ties == Ties::Last {
-            // A run yields equal keys by ascending index, a tournament by descending. Unsorted output must not depend on which one selected, and
-            // `reorder` reverses equal keys.
+            // A run yields equal keys by ascending index, a tournament by descending. Unsorted output must
+            // not depend on which one selected, and `reorder` reverses equal keys.
             self.reorder(false, indices);
         }
         true
     }
 
-    /// Like [`select_sorted`](Self::select_sorted), but only if every segment is descending and ties go to the smaller index.
+    /// Like [`select_sorted`](Self::select_sorted), but only if every segment is descending and ties go to
+    /// the smaller index.
     #[inline(always)]
     fn select_descending(self, indices: &mut [PerSegment<u16>]) -> bool {
         let is_descending =

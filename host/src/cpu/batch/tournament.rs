@@ -1,9 +1,12 @@
-//! Few items of short segments: tree selection (Knuth, *The Art of Computer Programming*, vol. 3, §5.2.3) with two levels of wide nodes.
+//! Few items of short segments: tree selection (Knuth, *The Art of Computer Programming*, vol. 3, §5.2.3)
+//! with two levels of wide nodes.
 //!
-//! A leaf holds the ranks of adjacent keys, and the root the maximum of each leaf. A *round* finds the best leaf in the root and the best key in that
-//! leaf, removes the key, and updates the root. Each step is a few vector instructions, and no branch depends on the keys.
+//! A leaf holds the ranks of adjacent keys, and the root the maximum of each leaf. A *round* finds the best
+//! leaf in the root and the best key in that leaf, removes the key, and updates the root. Each step is a few
+//! vector instructions, and no branch depends on the keys.
 //!
-//! Each step needs the result of the one before. It is therefore taken for several segments in a row, which the processor overlaps.
+//! Each step needs the result of the one before. It is therefore taken for several segments in a row, which
+//! the processor overlaps.
 
 use super::segments::{Batch, LANES, PerSegment};
 use crate::cpu::ranks::{AHEAD_BYTES, Ranks};
@@ -20,7 +23,8 @@ const LEAF_BYTES: usize = 32 << 10;
 /// The most bytes that half a round prefetches. With more, the round would wait for memory.
 const MAX_PREFETCHED_AT_ONCE: usize = 64 * LINE;
 
-/// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
+/// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer
+/// than [`MAX_LEN`].
 ///
 /// Returns how many of them are valid. The keys that are missing have rank zero.
 #[inline(always)]
@@ -152,7 +156,8 @@ impl<'m, R: Lane, const ROOT: usize, const LEAF: usize> Forest<'m, R, ROOT, LEAF
     /// Removes a key from each tree.
     #[inline(always)]
     fn remove(&mut self, simd: impl Simd, indices: &[u16]) {
-        // A load of a vector waits until an earlier store to a part of it has completed. Two loops put other work between them.
+        // A load of a vector waits until an earlier store to a part of it has completed. Two loops put other
+        // work between them.
         for (tree, &index) in indices.iter().enumerate() {
             self.leaves.as_flattened_mut()[tree * self.pitch * LEAF + usize::from(index)] = R::ZERO;
         }
@@ -164,7 +169,8 @@ impl<'m, R: Lane, const ROOT: usize, const LEAF: usize> Forest<'m, R, ROOT, LEAF
     }
 }
 
-/// The preferred position of `rank` in a node; any position if it is not there. `N` is a power of two, at most 64.
+/// The preferred position of `rank` in a node; any position if it is not there. `N` is a power of two, at
+/// most 64.
 #[inline(always)]
 fn position<S: Simd, R: Lane, const N: usize>(simd: S, node: &[R; N], rank: R, ties: Ties) -> usize {
     let equal = Predicate::Equal(rank).bitmask(simd, node);

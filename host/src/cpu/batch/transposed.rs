@@ -1,7 +1,8 @@
 //! Many very short segments: each lane of a vector selects from a segment of its own.
 //!
-//! The keys of a batch are transposed, so that one vector holds the same position of all segments. A *sweep* over these vectors finds the best
-//! remaining key of every segment, which is then removed. Sweeps have no branch that depends on the keys, and no reduction across lanes.
+//! The keys of a batch are transposed, so that one vector holds the same position of all segments. A *sweep*
+//! over these vectors finds the best remaining key of every segment, which is then removed. Sweeps have no
+//! branch that depends on the keys, and no reduction across lanes.
 //!
 //! For several items, [sorting networks](super::packed) are tried before the sweeps.
 //!
@@ -19,7 +20,8 @@ use crate::cpu::runtime::simd::{Block, Lane, Simd, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
-/// Up to this length, a pass with vectors removes keys at least as fast as a store for each lane. For keys of 64 bits it does not.
+/// Up to this length, a pass with vectors removes keys at least as fast as a store for each lane. For keys of
+/// 64 bits it does not.
 const MAX_LEN_OF_VECTOR_REMOVAL: usize = 16;
 /// How far ahead the keys of adjacent segments are prefetched, in bytes.
 const ADJACENT_AHEAD: usize = 4 * LINE;
@@ -27,14 +29,17 @@ const ADJACENT_AHEAD: usize = 4 * LINE;
 /// The memory for selecting from batches of one key buffer.
 #[repr(C, align(64))]
 pub(super) struct Transposed<R> {
-    /// The ranks of a batch by index. Rank zero also stands for removed keys, and for those beyond a segment's end.
+    /// The ranks of a batch by index. Rank zero also stands for removed keys, and for those beyond a
+    /// segment's end.
     ranks: [PerSegment<R>; MAX_LEN],
-    /// The first half ends with the buffer's last keys, and the second is padding. Loads that would leave the buffer read from here.
+    /// The first half ends with the buffer's last keys, and the second is padding. Loads that would leave
+    /// the buffer read from here.
     tail: [R; 2 * MAX_LEN],
 }
 
 impl<R: Pooled> Transposed<R> {
-    /// The keys of every batch must end where `keys` ends, or have [`MAX_LEN`] elements of padding behind the last segment.
+    /// The keys of every batch must end where `keys` ends, or have [`MAX_LEN`] elements of padding behind the
+    /// last segment.
     #[inline(always)]
     pub(super) fn new<K: Key<Ordered = R>>(keys: &[K]) -> Self {
         let last = &keys[keys.len().saturating_sub(MAX_LEN)..];
@@ -43,7 +48,8 @@ impl<R: Pooled> Transposed<R> {
         Self { ranks: [[R::ZERO; LANES]; _], tail }
     }
 
-    /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer than [`MAX_LEN`].
+    /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer
+    /// than [`MAX_LEN`].
     #[inline(always)]
     pub(super) fn select<S: Simd, K: Key<Ordered = R>>(
         &mut self,
@@ -59,7 +65,8 @@ impl<R: Pooled> Transposed<R> {
         }
         self.pad(batch);
         let (k, longest) = (indices.len(), batch.extremes.longest);
-        // For descending keys the test takes about as long as one sweep. For random keys it ends at the first comparison.
+        // For descending keys the test takes about as long as one sweep. For random keys it ends at the first
+        // comparison.
         if k > 1 && batch.ties == Ties::First && is_descending(simd, &self.ranks[..longest]) {
             return select_first(indices);
         }
@@ -177,14 +184,16 @@ impl<R: Pooled> Transposed<R> {
                 for lane in 0..LANES {
                     ranks[lane] = ranks[lane].min(if index < lengths[lane] { R::ONES } else { R::ZERO });
                 }
-                // Otherwise LLVM makes vectors of several ranks of one lane, which it has to gather one by one.
+                // Otherwise LLVM makes vectors of several ranks of one lane, which it has to gather one by
+                // one.
                 core::hint::black_box(());
             }
         }
     }
 }
 
-/// The columns of `rows` from column `start` on, as many as a [`Block`] has keys. There is a row for each lane of a vector.
+/// The columns of `rows` from column `start` on, as many as a [`Block`] has keys. There is a row for each
+/// lane of a vector.
 ///
 /// Each block of the vectors holds a square tile, so one shuffle works on several tiles.
 #[inline(always)]
@@ -243,7 +252,8 @@ fn last_maximum<'r, S: Simd, R: Lane>(
     vectors: impl Iterator<Item = &'r [R]>,
 ) -> (R::Vector<S>, R::Vector<S>) {
     let zero = R::Vector::<S>::splat(simd, R::ZERO);
-    // AVX2 compares only signed integers of 64 bits, and has no maximum for them. The bias keeps the conversion out of the chain of maxima.
+    // AVX2 compares only signed integers of 64 bits, and has no maximum for them. The bias keeps the
+    // conversion out of the chain of maxima.
     let is_wide = size_of::<R>() == 8;
     let bias = R::from_u64(if is_wide { 1 << 63 } else { 0 });
     let (mut best, mut following) = (zero ^ bias, zero);

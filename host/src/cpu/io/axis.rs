@@ -1,6 +1,8 @@
-//! Outputs along an axis. They have the shape `[outer, pitch, inner]`, so the items of a segment lie `inner` elements apart.
+//! Outputs along an axis. They have the shape `[outer, pitch, inner]`, so the items of a segment lie `inner`
+//! elements apart.
 //!
-//! A thread writes the items of its segments as ordinary rows, and copies them to their places while they are in its cache.
+//! A thread writes the items of its segments as ordinary rows, and copies them to their places while they are
+//! in its cache.
 
 use super::output::{Beside, Pitches, Row, RowPayload, RowsOut};
 use crate::call::KthOut;
@@ -77,7 +79,8 @@ impl<'o> AxisOut<'o> {
         Self { keys, payload, raw_indices, ..*self }
     }
 
-    /// Lets `select` write ordinary rows in `memory`, and copies them to the outputs. `out` has the outputs with an element for each segment.
+    /// Lets `select` write ordinary rows in `memory`, and copies them to the outputs. `out` has the outputs
+    /// with an element for each segment.
     pub(crate) fn write<K: Key>(
         &mut self,
         out: RowsOut<'_, K>,
@@ -128,9 +131,11 @@ enum Towards {
     Rows,
 }
 
-/// One output of a range of segments. Each outer index has a matrix of `pitch` × `inner` elements, with a column for each segment.
+/// One output of a range of segments. Each outer index has a matrix of `pitch` × `inner` elements, with a
+/// column for each segment.
 ///
-/// The range may start and end within a matrix. Such a part of a matrix is not contiguous, so it is held as one slice for each item.
+/// The range may start and end within a matrix. Such a part of a matrix is not contiguous, so it is held as
+/// one slice for each item.
 struct Columns<'o> {
     layout: Layout,
     /// The number of segments.

@@ -86,7 +86,8 @@ impl Steps<'_> {
         }
     }
 
-    /// Replaces the indices of segment `segment` by what the call makes of them, cut to the type of the output.
+    /// Replaces the indices of segment `segment` by what the call makes of them, cut to the type of the
+    /// output.
     fn map(&self, segment: usize, payload: &mut RowPayload<'_>, items: Range<usize>) {
         let IndexMap { offset, pages, .. } = &self.index_map;
         let offset = offset.and_then(|offset| offset.source.get(segment)).unwrap_or(0) as i64;

@@ -1,7 +1,8 @@
-//! Copies strided segments to contiguous memory, which all methods of selection but the transposed batches need.
+//! Copies strided segments to contiguous memory, which all methods of selection but the transposed batches
+//! need.
 //!
-//! Segments along an axis of an array are *adjacent*: each starts one element after the previous one. They share cache lines, so they are copied
-//! together, by a transposition.
+//! Segments along an axis of an array are *adjacent*: each starts one element after the previous one. They
+//! share cache lines, so they are copied together, by a transposition.
 
 use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
 use crate::cpu::runtime::scratch::aligned;
@@ -14,9 +15,11 @@ use fearless_simd::SimdBase;
 pub(crate) const PADDING: usize = 64;
 /// The copies of adjacent segments take about this many bytes, so that they stay in the L2 cache.
 const CACHED_BYTES: usize = 256 << 10;
-/// Longer ones are still copied by whole cache lines, unless their copies would take more than this many bytes.
+/// Longer ones are still copied by whole cache lines, unless their copies would take more than this many
+/// bytes.
 const MAX_BYTES: usize = 64 << 20;
-/// The most segments that are copied together. The transposition writes to one cache line of each, and these lines must fit the L1 cache.
+/// The most segments that are copied together. The transposition writes to one cache line of each, and these
+/// lines must fit the L1 cache.
 const MAX_SEGMENTS: usize = 128;
 /// The transposition prefetches this many keys ahead in each segment.
 const PREFETCHED_KEYS: usize = 16;
@@ -44,7 +47,8 @@ pub(crate) const fn are_adjacent(a: &HostSegment, b: &HostSegment) -> bool {
     a.len == b.len && a.start.wrapping_add(1) == b.start
 }
 
-/// The keys from one copy to the next. An odd number of cache lines spreads the copies over all sets of the cache.
+/// The keys from one copy to the next. An odd number of cache lines spreads the copies over all sets of the
+/// cache.
 const fn pitch<K>(len: usize) -> usize {
     let line = LINE / size_of::<K>();
     (len.div_ceil(line) | 1) * line
@@ -67,7 +71,8 @@ impl<K: Lane> Gathered<K> {
         self.keys.capacity() * size_of::<K>()
     }
 
-    /// Replaces the copies by those of `segments`, which have every `stride`-th of `keys`. Returns the copies and where each lies.
+    /// Replaces the copies by those of `segments`, which have every `stride`-th of `keys`. Returns the copies
+    /// and where each lies.
     pub(crate) fn fill(
         &mut self,
         keys: &[K],

@@ -26,7 +26,8 @@ pub(crate) struct RowsOut<'o, K: Key> {
     pub(crate) row: Row,
 }
 
-/// The outputs that are written when a row is [finished](super::finish). Those that a call does not have are empty.
+/// The outputs that are written when a row is [finished](super::finish). Those that a call does not have are
+/// empty.
 pub(crate) struct Beside<'o> {
     /// The bytes of the raw indices, which lie as the indices do.
     pub(crate) raw_indices: &'o mut [u8],
@@ -34,7 +35,8 @@ pub(crate) struct Beside<'o> {
     pub(crate) item_counts: &'o mut [u32],
 }
 
-/// One of the output rows. (Splitting the buffers for each row would take as long as selecting from eight keys.)
+/// One of the output rows. (Splitting the buffers for each row would take as long as selecting from eight
+/// keys.)
 #[derive(Clone, Copy)]
 pub(crate) struct Row {
     pub(crate) number: usize,
@@ -56,7 +58,8 @@ impl Row {
     }
 }
 
-/// The values of a call, from a segment on: the one of its key `i` is element `start + i * stride` of `bytes`.
+/// The values of a call, from a segment on: the one of its key `i` is element `start + i * stride` of
+/// `bytes`.
 #[derive(Clone, Copy)]
 pub(crate) struct StridedValues<'v> {
     pub(crate) bytes: &'v [u8],
@@ -211,7 +214,8 @@ impl<'o, K: Key> RowsOut<'o, K> {
         }
     }
 
-    /// Writes the items with these `indices` from `offset` of the row on. `key` returns the key with an index.
+    /// Writes the items with these `indices` from `offset` of the row on. `key` returns the key with an
+    /// index.
     ///
     /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
     #[inline(always)]
@@ -239,7 +243,8 @@ pub(crate) struct RowSink<'r, 'o, K: Key> {
 }
 
 impl<K: Key> RowSink<'_, '_, K> {
-    /// Whether no index is needed, and every rank from `lowest` up stands for a single bit pattern, so that the key follows from it.
+    /// Whether no index is needed, and every rank from `lowest` up stands for a single bit pattern, so that
+    /// the key follows from it.
     pub(crate) fn ranks_suffice(&self, lowest: K::Ordered) -> bool {
         matches!(self.out.payload, RowPayload::None) && self.order.names_keys::<K>(lowest)
     }

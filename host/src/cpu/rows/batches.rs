@@ -10,15 +10,18 @@ use crate::validate::HostSegment;
 use core::ops::Range;
 
 impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
-    /// Selects from short segments, [several at once](crate::cpu::batch). It is not inlined, so that other calls do not reserve its stack.
+    /// Selects from short segments, [several at once](crate::cpu::batch). It is not inlined, so that other
+    /// calls do not reserve its stack.
     #[inline(never)]
     pub(super) fn in_batches(&self, method: Method, segments: Range<usize>, out: RowsOut<'_, K>) {
         dispatch(InBatches { context: self, method, segments, out });
     }
 
-    /// Writes the rows of the batch that starts with segment `first`. `out` starts with the row of segment `task_start`.
+    /// Writes the rows of the batch that starts with segment `first`. `out` starts with the row of segment
+    /// `task_start`.
     ///
-    /// The segments of `items` say where the keys lie in `keys`, and `inputs` where the values lie in `values`.
+    /// The segments of `items` say where the keys lie in `keys`, and `inputs` where the values lie in
+    /// `values`.
     #[inline(always)]
     pub(super) fn write_batch(
         &self,
@@ -41,8 +44,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
 
 /// The work of [`Context::in_batches`].
 ///
-/// The loop is compiled for the vector unit as a whole. With a dispatch for each batch, as in [`indirect`](super::indirect), rows of 4 or 8 keys
-/// took 1.13 times as long.
+/// The loop is compiled for the vector unit as a whole. With a dispatch for each batch, as in
+/// [`indirect`](super::indirect), rows of 4 or 8 keys took 1.13 times as long.
 struct InBatches<'r, 'c, 'a, 'o, K: Key<Ordered: Pooled>> {
     context: &'r Context<'c, 'a, K>,
     method: Method,
@@ -62,8 +65,9 @@ impl<K: Key<Ordered: Pooled>> Vectorized for InBatches<'_, '_, '_, '_, K> {
         let (mut extremes, mut holds_first_segments) = (Extremes::default(), false);
         for first in segments.clone().step_by(LANES) {
             let lanes = &mut lanes[..LANES.min(segments.end - first)];
-            // Looking up a short segment takes as long as selecting from it. So a batch reuses the first segments of the call if it can. Their
-            // starts then count from element `base` of the keys and values.
+            // Looking up a short segment takes as long as selecting from it. So a batch reuses the first
+            // segments of the call if it can. Their starts then count from element `base` of the
+            // keys and values.
             let base = shape.repeats_first_segments(first, lanes.len());
             if !(base.is_some() && holds_first_segments) {
                 let lookup = if base.is_some() { 0 } else { first };

@@ -31,7 +31,8 @@ pub(super) struct Context<'c, 'a, K: Key<Ordered: Pooled>> {
     pub(super) threads: usize,
     /// A thread takes a multiple of this many segments at a time.
     pub(super) grain: usize,
-    /// The remaining segments, divided by this, are the most that a thread takes if it takes more than `grain`.
+    /// The remaining segments, divided by this, are the most that a thread takes if it takes more than
+    /// `grain`.
     pub(super) shares: usize,
     /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the next segments.
     pub(super) prefetches: bool,
@@ -47,7 +48,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
     }
 
-    /// Finishes the row of segment `segment`, which has `items` of its `k` items, if the call asks for more than these.
+    /// Finishes the row of segment `segment`, which has `items` of its `k` items, if the call asks for more
+    /// than these.
     #[inline(always)]
     pub(super) fn finish_row(&self, segment: usize, items: usize, k: usize, out: &mut RowsOut<'_, K>) {
         if let Some(finish) = self.finish {
@@ -55,8 +57,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
     }
 
-    /// Selects from a segment whose keys lie side by side, in the order of the keys, and says how many items there are.
-    /// This thread selects from the segments `following` next.
+    /// Selects from a segment whose keys lie side by side, in the order of the keys, and says how many items
+    /// there are. This thread selects from the segments `following` next.
     fn segment(
         &self,
         HostSegment { start, len, k }: HostSegment,
@@ -77,7 +79,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         len.min(k)
     }
 
-    /// The keys to prefetch while this thread selects from a segment of `len` keys: those of the first of the segments `following`.
+    /// The keys to prefetch while this thread selects from a segment of `len` keys: those of the first of the
+    /// segments `following`.
     pub(super) fn upcoming(&self, len: usize, mut following: Range<usize>) -> &[K] {
         let is_prefetched = self.prefetches && self.workers(len) == Workers::One;
         let Some(next) = following.next().filter(|_| is_prefetched) else { return &[] };

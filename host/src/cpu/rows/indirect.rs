@@ -1,7 +1,9 @@
-//! Selection in three steps: make the keys contiguous, select their positions by the usual methods, and write the items.
+//! Selection in three steps: make the keys contiguous, select their positions by the usual methods, and write
+//! the items.
 //!
-//! It serves calls with long strided segments, a mask, magnitudes, keys that are skipped or always selected, the k-th key, or long rows
-//! sorted by index. The last two steps take a batch of short segments at a time, or one long segment.
+//! It serves calls with long strided segments, a mask, magnitudes, keys that are skipped or always selected,
+//! the k-th key, or long rows sorted by index. The last two steps take a batch of short segments at a time,
+//! or one long segment.
 
 use super::context::Context;
 use super::path::Indirect;
@@ -94,7 +96,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
     }
 
-    /// Writes the k-th key of one segment without selecting its items. Returns false if these are wanted, or are the faster way.
+    /// Writes the k-th key of one segment without selecting its items. Returns false if these are wanted, or
+    /// are the faster way.
     fn find_kth(&self, part: &Part<'_, K>, out: &mut RowsOut<'_, K>) -> bool {
         let (input, division) = (part.inputs[0], self.eligibility.divide(part.inputs[0]));
         let has_items = out.keys.is_some() || !matches!(out.payload, RowPayload::None);
@@ -206,7 +209,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         }
     }
 
-    /// Writes the current row, which is that of segment `lane` of a part. `selected` are the indices of the items between its ends.
+    /// Writes the current row, which is that of segment `lane` of a part. `selected` are the indices of the
+    /// items between its ends.
     #[inline(always)]
     fn write_row(
         &self,
@@ -223,7 +227,8 @@ impl<K: Key<Ordered: Pooled>> Context<'_, '_, K> {
         let (key, values) = (|index| part.keys[start + index * part.stride], self.values.skip(input.start));
         let [at_start, at_end] = division.always.clone();
         let items = at_start.len() + at_end.len() + selected.len();
-        // A row by index holds the start, the selected items and the end. Other rows hold the start, the end and the selected items.
+        // A row by index holds the start, the selected items and the end. Other rows hold the start, the end
+        // and the selected items.
         let (offset, end_offset) = if self.rules.by_index {
             (at_start.len(), items - at_end.len())
         } else {

@@ -13,7 +13,8 @@ use crate::validate::HostShape;
 
 /// The most bytes of an item in the rows of an axis: a key, and a value or two indices.
 const AXIS_ITEM_BYTES: u64 = 24;
-/// The bytes of the slices that a task holds for each place of such a row: at both of its ends, for three outputs.
+/// The bytes of the slices that a task holds for each place of such a row: at both of its ends, for three
+/// outputs.
 const AXIS_SLICE_BYTES: u64 = 6 * size_of::<&[u8]>() as u64;
 
 /// The scratch memory of one thread, for the longest segment and the largest `k` of a call.
@@ -46,7 +47,8 @@ impl Needs {
             _ if is_streamed => (streamed::scratch_bytes::<K::Ordered>(size, k) + copy, 0),
             CpuStrategy::SelectAll => (packed(size) + copy, 0),
             CpuStrategy::Direct => (ranks(sample::size(size)) + copy, packed(select::most_candidates(k))),
-            // Fewer than k groups have a delegate above the k-th delegate, and at most k more are equal to it.
+            // Fewer than k groups have a delegate above the k-th delegate, and at most k more are equal to
+            // it.
             CpuStrategy::Delegates { group } => (
                 ranks(delegates::Layout::of::<K::Ordered>(size, group).count()) + copy,
                 packed(2 * k * group),
@@ -62,10 +64,11 @@ impl Needs {
     }
 }
 
-/// Refuses a call whose scratch memory cannot be allocated. `axis` are the rows of an axis, and how many a thread holds.
+/// Refuses a call whose scratch memory cannot be allocated. `axis` are the rows of an axis, and how many a
+/// thread holds.
 ///
-/// The vectors of a selection grow while rows are written, so a failure there could not leave the outputs as they were. Instead their upper bound
-/// is allocated here, and freed untouched.
+/// The vectors of a selection grow while rows are written, so a failure there could not leave the outputs as
+/// they were. Instead their upper bound is allocated here, and freed untouched.
 pub(super) fn check<K: Key>(
     shape: &HostShape<'_>,
     (path, eligibility): (Path, &Eligibility<'_>),
@@ -82,7 +85,8 @@ pub(super) fn check<K: Key>(
     }
     let Needs { filled, growing, .. } = Needs::of::<K>(shape, path, eligibility);
     let positions = if matches!(path, Path::Indirect(_)) { 4 * shape.max_k.min(shape.max_size) } else { 0 };
-    // A vector may have twice the capacity that it fills, and the threads that share a segment have such vectors of their own.
+    // A vector may have twice the capacity that it fills, and the threads that share a segment have such
+    // vectors of their own.
     let of_thread = (filled + 2 * growing + positions).saturating_add(rows);
     let bytes = of_thread.saturating_mul(threads.min(shape.num_segments.div_ceil(path.alignment())) as u64);
     let mut memory = Vec::<u8>::new();

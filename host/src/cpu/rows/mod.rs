@@ -30,7 +30,8 @@ pub(super) use path::Path;
 use scratch::PooledIndirect;
 use std::sync::{Mutex, PoisonError};
 
-/// Calls with fewer bytes of keys use no [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). Their keys are probably in a cache.
+/// Calls with fewer bytes of keys use no [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). Their
+/// keys are probably in a cache.
 const MIN_PREFETCHED_BYTES: u128 = 8 << 20;
 
 /// A range of segments, and their outputs.
@@ -42,8 +43,8 @@ struct Task<'o, K: Key> {
     axis: Option<Box<AxisOut<'o>>>,
 }
 
-/// Selects every segment of a checked call, on `threads` threads: the calling one and others of the pool. `key` is the type of the keys, whose bits
-/// are held as `K`s.
+/// Selects every segment of a checked call, on `threads` threads: the calling one and others of the pool.
+/// `key` is the type of the keys, whose bits are held as `K`s.
 pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
     key: KeyType,
     call: Call<'a, '_, K, HostMemory>,
@@ -97,7 +98,8 @@ pub(super) fn run<'a, K: Key<Ordered: PooledIndirect>>(
         path,
         pitches,
         prefetches,
-        // Long tasks only help prefetching. They must not hold much of the work, even with the longest segments or the largest `k`.
+        // Long tasks only help prefetching. They must not hold much of the work, even with the longest
+        // segments or the largest `k`.
         shares: if prefetches && shape.has_one_k() {
             (shape.max_size.div_ceil(mean).max(1) as usize).saturating_mul(4 * threads)
         } else {
@@ -143,8 +145,9 @@ fn for_each_task<'o, K: Key>(
 impl<K: Key<Ordered: PooledIndirect>> Context<'_, '_, K> {
     /// The next segments for a thread, if there are any.
     ///
-    /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because a thread does not prefetch for its next
-    /// task. The last ones are short, so that the threads finish together.
+    /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because a
+    /// thread does not prefetch for its next task. The last ones are short, so that the threads finish
+    /// together.
     fn take<'o>(&self, untaken: &Mutex<Option<Task<'o, K>>>) -> Option<Task<'o, K>> {
         let mut untaken = untaken.lock().unwrap_or_else(PoisonError::into_inner);
         let Task { segments: Range { start, end }, out, mut axis } = untaken.take()?;

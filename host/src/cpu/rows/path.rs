@@ -9,7 +9,8 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
 
-/// Of a longer segment with a mask no copy is made. Up to here the copy stays in the first two caches, and the other methods are faster on it.
+/// Of a longer segment with a mask no copy is made. Up to here the copy stays in the first two caches, and
+/// the other methods are faster on it.
 const MAX_COPIED_LEN: usize = 1 << 13;
 
 /// How a thread selects from its segments.
@@ -44,7 +45,8 @@ impl Path {
         threads: usize,
     ) -> Self {
         let is_contiguous = call.element_stride == 1;
-        // If all keys are selected in any order, copying them row by row is faster than selecting in batches, unless they are very few.
+        // If all keys are selected in any order, copying them row by row is faster than selecting in batches,
+        // unless they are very few.
         let copies_rows = !rules.ordered
             && eligibility.has_all_keys()
             && shape.has_one_k()
@@ -88,7 +90,8 @@ impl Path {
         }
     }
 
-    /// Whether a segment of `len` keys is [streamed](crate::cpu::segment::streamed), and not copied, for the keys that are excluded.
+    /// Whether a segment of `len` keys is [streamed](crate::cpu::segment::streamed), and not copied, for the
+    /// keys that are excluded.
     pub(super) const fn streams(self, eligibility: &Eligibility<'_>, len: usize) -> bool {
         let is_contiguous =
             matches!(self, Self::Indirect(Indirect { method: None, is_contiguous: true, .. }));

@@ -1,4 +1,5 @@
-//! The threads of the CPU engine: a rayon pool. `serial.rs` has the same functions for a build without the feature `rayon`.
+//! The threads of the CPU engine: a rayon pool. `serial.rs` has the same functions for a build without the
+//! feature `rayon`.
 //!
 //! Work reaches rayon as a trait object, so that its generic code is compiled once.
 
@@ -6,7 +7,8 @@ use rayon::prelude::*;
 use std::error::Error as _;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
-/// Starts rayon's global pool, unless that has been done. Where its threads cannot be started, every other use of it panics.
+/// Starts rayon's global pool, unless that has been done. Where its threads cannot be started, every other
+/// use of it panics.
 static HAS_GLOBAL_POOL: LazyLock<bool> =
     LazyLock::new(|| match rayon::ThreadPoolBuilder::new().build_global() {
         Ok(()) => true,
@@ -47,8 +49,9 @@ impl Pool {
         }
     }
 
-    /// Runs `work` on the calling thread and, at the same time, on up to `others` threads of the pool. A call that has little work ends about as
-    /// soon as if the calling thread were alone, since it does not wait for a thread to wake up before it starts.
+    /// Runs `work` on the calling thread and, at the same time, on up to `others` threads of the pool. A call
+    /// that has little work ends about as soon as if the calling thread were alone, since it does not
+    /// wait for a thread to wake up before it starts.
     pub(crate) fn run_beside(&self, others: usize, work: &(dyn Fn() + Sync)) {
         fn share<'s>(scope: &rayon::Scope<'s>, others: usize, work: &'s (dyn Fn() + Sync)) {
             (0..others).for_each(|_| scope.spawn(|_| work()));

@@ -1,4 +1,5 @@
-//! Software prefetching. The hardware prefetches only during a pass over the keys, so memory would be idle during the other steps of a selection.
+//! Software prefetching. The hardware prefetches only during a pass over the keys, so memory would be idle
+//! during the other steps of a selection.
 
 /// The bytes of a cache line.
 pub(crate) const LINE: usize = 64;

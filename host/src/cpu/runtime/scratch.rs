@@ -28,7 +28,8 @@ pub(crate) struct KeyOnly<R>(pub(crate) R);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Indexed<R: Ranked>(pub(crate) R::Packed);
 
-/// A thread keeps at most this many bytes in each kind of scratch memory: one huge segment must not hold memory for good.
+/// A thread keeps at most this many bytes in each kind of scratch memory: one huge segment must not hold
+/// memory for good.
 pub(crate) const KEPT_BYTES: usize = 4 << 20;
 
 impl<R: Ranked> Scratch<R> {
@@ -58,7 +59,8 @@ impl<R: Ranked> core::fmt::Debug for Scratch<R> {
     }
 }
 
-/// `len` elements of `memory`, from the start of a cache line on. It grows if it is too short; the elements may have any value.
+/// `len` elements of `memory`, from the start of a cache line on. It grows if it is too short; the elements
+/// may have any value.
 #[inline(always)]
 pub(crate) fn aligned<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
     let spare = LINE / size_of::<T>();
@@ -73,8 +75,8 @@ pub(crate) fn aligned<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
 pub(crate) trait Pooled: Lane + Key<Ordered = Self> + radsort::Key {
     /// Lends this thread's scratch memory to `f`.
     ///
-    /// It is taken out, not borrowed: while `f` waits for other threads, this one may work on another segment, which then
-    /// allocates its own.
+    /// It is taken out, not borrowed: while `f` waits for other threads, this one may work on another
+    /// segment, which then allocates its own.
     fn with_scratch<T>(f: impl FnOnce(&mut Scratch<Self>) -> T) -> T;
 }
 

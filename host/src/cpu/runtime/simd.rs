@@ -11,7 +11,8 @@ use fearless_simd::{
 pub(crate) trait Vectorized {
     type Output;
 
-    /// Does the work. This function and all that it calls must be inlined, or they are compiled for the baseline instruction set.
+    /// Does the work. This function and all that it calls must be inlined, or they are compiled for the
+    /// baseline instruction set.
     fn call<S: Simd>(self, simd: S) -> Self::Output;
 }
 
@@ -31,7 +32,8 @@ fn level() -> Level {
     Level::new()
 }
 
-/// Does `work` with the best of AVX-512, AVX2 and SSE2. SSE4.2 would be one more copy of all code, for processors from before 2013.
+/// Does `work` with the best of AVX-512, AVX2 and SSE2. SSE4.2 would be one more copy of all code, for
+/// processors from before 2013.
 #[cfg(target_arch = "x86_64")]
 #[inline(always)]
 pub(crate) fn dispatch<W: Vectorized>(work: W) -> W::Output {
@@ -92,21 +94,26 @@ pub(crate) fn has_wide_registers() -> bool {
 
 /// A rank that has a vector type.
 pub(crate) trait Lane: Ranked + SimdIntElement {
-    /// It has 8 or 16 lanes, whatever the instruction set: what is tested on one processor takes the same steps on all.
+    /// It has 8 or 16 lanes, whatever the instruction set: what is tested on one processor takes the same
+    /// steps on all.
     type Vector<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Vector<S>>;
 
-    /// The vector that [`high_words`](Self::high_words) takes. It has 8 lanes, or 16 if ranks have up to 16 bits.
+    /// The vector that [`high_words`](Self::high_words) takes. It has 8 lanes, or 16 if ranks have up to 16
+    /// bits.
     type Unpacked<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Unpacked<S>>;
 
     /// Concatenates as many of `blocks` as a vector holds.
     fn concat<S: Simd>(blocks: [Block<S, Self>; 4]) -> Self::Vector<S>;
 
-    /// Interleaves each block of `a` with the same block of `b`. The first vector has the low halves, and the second the high ones.
+    /// Interleaves each block of `a` with the same block of `b`. The first vector has the low halves, and the
+    /// second the high ones.
     ///
-    /// x86 has an instruction for each, but fearless_simd only interleaves whole vectors. LLVM finds the instruction if their blocks are then reordered.
+    /// x86 has an instruction for each, but fearless_simd only interleaves whole vectors. LLVM finds the
+    /// instruction if their blocks are then reordered.
     fn interleave_blocks<S: Simd>(a: Self::Vector<S>, b: Self::Vector<S>) -> Pair<Self::Vector<S>>;
 
-    /// The highest 32 bits of each rank; a narrower rank is followed by zeros. With 8 ranks, both vectors hold the same.
+    /// The highest 32 bits of each rank; a narrower rank is followed by zeros. With 8 ranks, both vectors
+    /// hold the same.
     fn high_words<S: Simd>(ranks: Self::Unpacked<S>) -> [u32x8<S>; 2];
 }
 
@@ -222,7 +229,8 @@ pub(crate) const fn tile_side<K>() -> usize {
     16 / size_of::<K>()
 }
 
-/// Transposes the square tiles in the first `side` of `rows`. `interleave` interleaves two rows within each tile.
+/// Transposes the square tiles in the first `side` of `rows`. `interleave` interleaves two rows within each
+/// tile.
 #[inline(always)]
 pub(crate) fn transpose<V: Copy>(
     mut rows: [V; 16],

@@ -20,8 +20,8 @@ pub(crate) enum Workers {
 }
 
 impl Workers {
-    /// Several threads share a segment that is long, and more than one thread's part of all keys. Otherwise there are enough segments
-    /// for every thread to have its own, which is faster.
+    /// Several threads share a segment that is long, and more than one thread's part of all keys. Otherwise
+    /// there are enough segments for every thread to have its own, which is faster.
     pub(crate) fn of(len: usize, total_keys: u128, threads: usize) -> Self {
         if len >= SPLIT_SEGMENT_KEYS && len as u128 * threads as u128 > total_keys {
             Self::Pool
@@ -30,7 +30,8 @@ impl Workers {
         }
     }
 
-    /// Calls `work` with parts of `items`, and the index of the first item of each. A pool shares parts of `len` items; one thread takes all at once.
+    /// Calls `work` with parts of `items`, and the index of the first item of each. A pool shares parts of
+    /// `len` items; one thread takes all at once.
     pub(crate) fn for_each_part<T: Send>(
         self,
         items: &mut [T],

@@ -1,11 +1,13 @@
-//! Bounds the k-th of many ranks by bisection. Each step counts the ranks that reach a bound, which takes one vector instruction for several ranks.
+//! Bounds the k-th of many ranks by bisection. Each step counts the ranks that reach a bound, which takes one
+//! vector instruction for several ranks.
 
 use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
 use crate::key::Ranked;
 
 /// A lower bound of the k-th largest of `ranks`, and whether it has many ties. `k` is 1 to `ranks.len()`.
 ///
-/// Either `k` to `k + k / 8` ranks reach the bound, or it is the k-th rank itself. With many ties, more than `k` ranks are equal to it.
+/// Either `k` to `k + k / 8` ranks reach the bound, or it is the k-th rank itself. With many ties, more than
+/// `k` ranks are equal to it.
 pub(super) fn kth<R: Ranked>(ranks: &[R], k: usize) -> (R, bool) {
     dispatch(Kth { ranks, k })
 }
@@ -35,7 +37,8 @@ impl<R: Ranked> Vectorized for Kth<'_, R> {
             } else {
                 least = middle;
             }
-            // An equal count means that this step excluded no rank. Without shrinking the interval, tied ranks would take a step for each bit.
+            // An equal count means that this step excluded no rank. Without shrinking the interval, tied
+            // ranks would take a step for each bit.
             if reached_before.replace(reached) == Some(reached) {
                 (least, greatest) = extremes_within(ranks, R::from_u64(least), R::from_u64(greatest));
             }

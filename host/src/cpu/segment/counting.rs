@@ -1,4 +1,5 @@
-//! Items of a very short segment: the place of a key is the number of larger ones. No bound is computed, and nothing is sorted.
+//! Items of a very short segment: the place of a key is the number of larger ones. No bound is computed, and
+//! nothing is sorted.
 
 use crate::cpu::io::output::RowSink;
 use crate::cpu::ranks::Ranks;
@@ -57,14 +58,16 @@ impl<K: Key, const KEYS: usize> Vectorized for Counting<'_, '_, '_, K, KEYS> {
             for index in 0..KEYS {
                 larger[index] += u32::from(other > all[index]);
             }
-            // Otherwise LLVM sums up the comparisons of one key after the other, and not those of all keys at once.
+            // Otherwise LLVM sums up the comparisons of one key after the other, and not those of all keys at
+            // once.
             core::hint::black_box(());
         }
         let mut padded = [0; MOST];
         padded[..KEYS].copy_from_slice(&larger);
         let mut selected =
             !Predicate::AtLeast(k.min(len) as u32).bitmask(simd, &padded) & u64::MAX >> (MOST - len);
-        // Equal keys have the same number of larger ones: they take the places from there on, in the order in which they are preferred.
+        // Equal keys have the same number of larger ones: they take the places from there on, in the order in
+        // which they are preferred.
         let mut taken = 0u64;
         while selected != 0 {
             let index = match rules.ties {

@@ -1,13 +1,14 @@
 //! A bound for a small k: a delegate for each group of keys bounds the k-th key from below.
 //!
-//! The largest key of a group stands for it. The k-th largest of these delegates is a lower bound of the k-th largest key,
-//! whatever the keys are: k groups hold a key at least as large. Fewer than k groups hold a key above
-//! it. Only these groups, and those whose delegate equals the bound, are read again; if they are a large part of the segment, all keys are.
-//! After the delegate-centric top-k of Gaihre et al. ("Dr. Top-k", SC '21).
+//! The largest key of a group stands for it. The k-th largest of these delegates is a lower bound of the k-th
+//! largest key, whatever the keys are: k groups hold a key at least as large. Fewer than k groups hold a key
+//! above it. Only these groups, and those whose delegate equals the bound, are read again; if they are a
+//! large part of the segment, all keys are. After the delegate-centric top-k of Gaihre et al. ("Dr. Top-k",
+//! SC '21).
 //!
-//! A chunk is `group` blocks of [`lanes`] neighbouring keys; lane `l` of all its blocks is one group, so that taking the
-//! maxima is plain vector arithmetic. The blocks behind the last whole chunk are a chunk of fewer rows, and the keys behind
-//! the last whole block stand for themselves.
+//! A chunk is `group` blocks of [`lanes`] neighbouring keys; lane `l` of all its blocks is one group, so that
+//! taking the maxima is plain vector arithmetic. The blocks behind the last whole chunk are a chunk of fewer
+//! rows, and the keys behind the last whole block stand for themselves.
 
 use super::candidate::Candidate;
 use super::filter::equal_to;
@@ -35,8 +36,9 @@ const MIN_SAMPLED_BYTES: usize = 64 << 10;
 
 /// Keys per group; `None` if a [sample](super::sample) is faster.
 ///
-/// More delegates cost more to select from, larger groups cost more to search again: √(k·len) delegates balance the two. At
-/// least 4k of them keep the bound tight: on random keys it then lets about 1.1 k keys through.
+/// More delegates cost more to select from, larger groups cost more to search again: √(k·len) delegates
+/// balance the two. At least 4k of them keep the bound tight: on random keys it then lets about 1.1 k keys
+/// through.
 pub(crate) const fn group_size<K>(len: usize, k: usize) -> Option<usize> {
     let balanced = ((k as u64) * (len as u64)).isqrt() as usize;
     let delegates = if balanced / 4 >= k { balanced } else { k.saturating_mul(4) };
@@ -45,7 +47,8 @@ pub(crate) const fn group_size<K>(len: usize, k: usize) -> Option<usize> {
     if is_long && is_second_pass_faster(len, k, group) { None } else { Some(group) }
 }
 
-/// Whether reading `k` groups again, key by key, takes longer than a second pass over all `len` keys with vectors.
+/// Whether reading `k` groups again, key by key, takes longer than a second pass over all `len` keys with
+/// vectors.
 pub(crate) const fn is_second_pass_faster(len: usize, k: usize, group: usize) -> bool {
     k.saturating_mul(group) > len / 16
 }
@@ -166,7 +169,8 @@ impl<K: Key, const W: usize> Vectorized for Maxima<'_, K, W> {
                 for lane in 0..W {
                     largest[lane] = largest[lane].larger(block[lane]);
                 }
-                // Otherwise LLVM makes vectors of a lane's keys in several rows, which it has to gather one by one.
+                // Otherwise LLVM makes vectors of a lane's keys in several rows, which it has to gather one
+                // by one.
                 core::hint::black_box(());
             }
             out.copy_from_slice(&largest);
@@ -175,7 +179,8 @@ impl<K: Key, const W: usize> Vectorized for Maxima<'_, K, W> {
     }
 }
 
-/// Appends every key of at least `bound`, given the delegates that [`collect`] filled, in no particular order.
+/// Appends every key of at least `bound`, given the delegates that [`collect`] filled, in no particular
+/// order.
 pub(crate) fn at_least<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     ranks: Ranks<'_, K>,
     group: usize,
@@ -205,7 +210,8 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for AtLeast<'
         let Self { ranks, group, delegates, bound, rules, out } = self;
         let layout = Layout::of::<K::Ordered>(ranks.len(), group);
         let delegates = Ranks::new(delegates, Order::PLAIN);
-        // Each key of a group lies in a different cache line. A step prefetches as many lines as a group reads.
+        // Each key of a group lies in a different cache line. A step prefetches as many lines as a group
+        // reads.
         let mut prefetcher = Prefetcher::new(ranks.upcoming, group * LINE);
         for block in (0..delegates.len()).step_by(BLOCK) {
             let mut reached = delegates.bitmask(simd, block, Predicate::AtLeast(bound));
@@ -213,7 +219,8 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for AtLeast<'
                 let (first, rows) = layout.group(block + reached.trailing_zeros() as usize);
                 let index = |row| first + row * lanes::<K::Ordered>();
                 prefetcher.step();
-                // Usually one key of a group passes. The processor predicts that, but would not predict which.
+                // Usually one key of a group passes. The processor predicts that, but would not predict
+                // which.
                 for start in (0..rows).step_by(BLOCK) {
                     let mut passed = 0u64;
                     for row in (start..rows.min(start + BLOCK)).rev() {

@@ -1,7 +1,7 @@
 //! Very few items of a short segment: the maximum, again and again. Each time its key is taken out.
 //!
-//! This takes about `k` sweeps over keys that lie in registers or in the first cache. The other ways need a bound first, which costs more than
-//! a few such sweeps.
+//! This takes about `k` sweeps over keys that lie in registers or in the first cache. The other ways need a
+//! bound first, which costs more than a few such sweeps.
 
 use crate::cpu::io::output::RowSink;
 use crate::cpu::ranks::{BLOCK, Ranks};
@@ -17,7 +17,8 @@ const MOST_BLOCKS: usize = 4;
 /// The most keys that all sweeps together visit.
 const MOST_VISITS: usize = 512;
 
-/// Selects `k` items, best first. Returns false if this method does not apply; the caller selects again and overwrites the row.
+/// Selects `k` items, best first. Returns false if this method does not apply; the caller selects again and
+/// overwrites the row.
 #[inline]
 pub(super) fn select<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,

@@ -70,7 +70,8 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
                 prefetcher.step();
                 let mut passed = ranks.bitmask(simd, tile + block, Predicate::Above(bound));
                 let end = count + passed.count_ones() as usize;
-                // A branch for each set bit would often be mispredicted. Offsets beyond `end` are overwritten or ignored.
+                // A branch for each set bit would often be mispredicted. Offsets beyond `end` are overwritten
+                // or ignored.
                 loop {
                     for offset in &mut offsets[count..][..UNROLLED] {
                         *offset = block as u16 + passed.trailing_zeros() as u16;
@@ -89,8 +90,8 @@ impl<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>> Vectorized for Above<'_,
     }
 }
 
-/// Calls `found` with up to `wanted` of the keys that are equal to `bound`, as `ties` says: the first ones in index order, or the last
-/// ones from the end. Returns how many there were.
+/// Calls `found` with up to `wanted` of the keys that are equal to `bound`, as `ties` says: the first ones in
+/// index order, or the last ones from the end. Returns how many there were.
 pub(crate) fn equal_to<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
     keys: Range<usize>,

@@ -1,5 +1,5 @@
-//! The k-th key alone, for a large k (after Floyd and Rivest, 1975). A [`sample`] gives an interval that probably holds it, and one pass counts the
-//! keys above the interval and keeps those within.
+//! The k-th key alone, for a large k (after Floyd and Rivest, 1975). A [`sample`] gives an interval that
+//! probably holds it, and one pass counts the keys above the interval and keeps those within.
 
 use super::sample;
 use super::select::most_candidates;
@@ -16,7 +16,8 @@ pub(crate) fn is_faster(len: usize, k: usize) -> bool {
     len >= 1 << 13 && k >= 8 * len / sample::size(len).isqrt()
 }
 
-/// The k-th of the keys that are allowed, as a selection would find it, and the number of its ties. `None` if the sample misleads, or they are fewer.
+/// The k-th of the keys that are allowed, as a selection would find it, and the number of its ties. `None` if
+/// the sample misleads, or they are fewer.
 pub(crate) fn find<K: Key<Ordered: Pooled>>(
     allowed: Allowed<'_, K>,
     k: usize,

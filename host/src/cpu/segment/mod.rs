@@ -1,8 +1,10 @@
 //! The methods for one segment. [`select`] chooses among them.
 //!
-//! Few items of a short segment are found without scratch memory ([`few`], [`counting`], [`short`]). Sorted segments are recognised ([`monotone`]). For
-//! the others the k-th key is bounded from below, by [`delegates`] for a small k and by a [`sample`] for a large one, so that few keys are left to select from.
-//! Long segments with a mask, and those that mislead the sample, are [`streamed`]. A large k without items needs only the [`kth`] key.
+//! Few items of a short segment are found without scratch memory ([`few`], [`counting`], [`short`]). Sorted
+//! segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by
+//! [`delegates`] for a small k and by a [`sample`] for a large one, so that few keys are left to select from.
+//! Long segments with a mask, and those that mislead the sample, are [`streamed`]. A large k without items
+//! needs only the [`kth`] key.
 
 mod bisection;
 pub(super) mod candidate;

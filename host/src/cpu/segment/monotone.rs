@@ -16,8 +16,8 @@ pub(crate) enum Run {
 }
 
 impl Run {
-    /// The direction of a segment of at least one key that has one. Stops at the first block of keys that breaks the run,
-    /// so that other segments pay for a few keys only.
+    /// The direction of a segment of at least one key that has one. Stops at the first block of keys that
+    /// breaks the run, so that other segments pay for a few keys only.
     pub(crate) fn of<K: Key>(ranks: Ranks<'_, K>) -> Option<Self> {
         // The first and the last key leave one possible direction.
         let run = if ranks.rank(0) >= ranks.rank(ranks.len() - 1) { Self::Falling } else { Self::Rising };
@@ -29,7 +29,8 @@ impl Run {
         dispatch(Holds { ranks, run: self })
     }
 
-    /// Calls `found` with the k selected keys as runs of neighbours, 1 ≤ k ≤ len, best first, equal ones by ascending index.
+    /// Calls `found` with the k selected keys as runs of neighbours, 1 ≤ k ≤ len, best first, equal ones by
+    /// ascending index.
     pub(crate) fn select<K: Key>(
         self,
         ranks: Ranks<'_, K>,
@@ -73,7 +74,8 @@ impl Run {
     }
 }
 
-/// The first index of a range from which on `holds` is true, given that it stays true; the end if it never is.
+/// The first index of a range from which on `holds` is true, given that it stays true; the end if it never
+/// is.
 fn first(mut range: Range<usize>, holds: impl Fn(usize) -> bool) -> usize {
     while !range.is_empty() {
         let middle = range.start + range.len() / 2;

@@ -1,7 +1,8 @@
 //! A bound for a large k: a sample of the keys estimates the k-th key from below.
 //!
-//! The sample is taken at fixed places, so some layouts of keys mislead it. The caller counts the keys above the bound, and asks for a
-//! lower one if there are too few. A bad estimate costs time, but does not change the result.
+//! The sample is taken at fixed places, so some layouts of keys mislead it. The caller counts the keys above
+//! the bound, and asks for a lower one if there are too few. A bad estimate costs time, but does not change
+//! the result.
 
 use super::{bisection, delegates};
 use crate::cpu::io::eligible::allowed::Allowed;
@@ -13,14 +14,15 @@ use core::ops::Range;
 /// A sample is taken at no fewer places than this.
 const MIN_PLACES: usize = 64;
 
-/// The most keys of a sample. len^(3/4) / 2 cost little beside the pass over all keys, and guess the better the longer the segment is.
+/// The most keys of a sample. len^(3/4) / 2 cost little beside the pass over all keys, and guess the better
+/// the longer the segment is.
 pub(crate) fn size(len: usize) -> usize {
     let root = len.isqrt();
     (root * root.isqrt() / 2).max(MIN_PLACES)
 }
 
-/// A rank that at least k keys of the segment are probably above; each step of `slack` makes it lower. `None` if the sample has no rank
-/// that low.
+/// A rank that at least k keys of the segment are probably above; each step of `slack` makes it lower. `None`
+/// if the sample has no rank that low.
 ///
 /// `sample` is scratch memory.
 pub(super) fn bound<K: Key>(
@@ -66,7 +68,8 @@ pub(super) fn interval<K: Key>(
 
 fn bound_by<R: Ranked>(sample: &[R], len: usize, k: usize, slack: u32) -> Option<R> {
     let expected = (k as u64 * sample.len() as u64 / len as u64) as usize;
-    // For independent keys, the number of sampled keys among the k best has a standard deviation of at most the root of its expectation.
+    // For independent keys, the number of sampled keys among the k best has a standard deviation of at most
+    // the root of its expectation.
     let above = expected + ((5 * expected.isqrt() / 2 + 2) << slack.min(16));
     (above < sample.len()).then(|| bisection::kth(sample, above + 1).0)
 }
@@ -92,7 +95,8 @@ fn take<K: Key, I: Iterator<Item = K::Ordered>>(
     });
     sample.clear();
     sample.reserve_exact(size);
-    // One loop without the prefetching serves both cases, too, but calls on up to 4,096 keys a segment took about 1.03 times as long with it.
+    // One loop without the prefetching serves both cases, too, but calls on up to 4,096 keys a segment took
+    // about 1.03 times as long with it.
     if neighbours == 1 {
         sample.extend(starts.map(|start| of(start..start + 1).next().unwrap_or(K::Ordered::ZERO)));
     } else {
@@ -136,7 +140,8 @@ mod tests {
             let mut keys: Vec<u32> =
                 indices.iter().map(|i| (1 << 17) + i.wrapping_mul(40_503) % (1 << 17)).collect();
             sampled.iter().for_each(|&i| keys[i as usize] = if are_best { (2 << 17) + i } else { i });
-            // Either two bounds are too high, or nearly all keys are candidates: so many that they are streamed.
+            // Either two bounds are too high, or nearly all keys are candidates: so many that they are
+            // streamed.
             assert!(if are_best { passing(&keys, 2) < K } else { passing(&keys, 0) > LEN - sampled.len() });
             let mut expected = indices.clone();
             expected.sort_by_key(|&i| !keys[i as usize]);

@@ -1,6 +1,7 @@
 //! The selection of one segment.
 //!
-//! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of these.
+//! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of
+//! these.
 
 use super::candidate::{Candidate, write_best};
 use super::monotone::Run;
@@ -23,7 +24,8 @@ const SHORT: usize = 64;
 enum Bound<R> {
     /// Nothing: every key is a candidate.
     Unknown,
-    /// `bound` is the k-th largest delegate, hence at most the k-th rank. `many_ties`: more than k delegates are equal to it.
+    /// `bound` is the k-th largest delegate, hence at most the k-th rank. `many_ties`: more than k delegates
+    /// are equal to it.
     Delegates { group: usize, bound: R, many_ties: bool },
     /// It is probably not above the k-th rank.
     Guessed { bound: R, slack: u32 },
@@ -59,7 +61,8 @@ pub(crate) fn select_indices<K: Key<Ordered: Pooled>>(
     }
 }
 
-/// Fills the front of `indices` with those of the best keys that are allowed, and returns their number. 1 ≤ `indices.len()` ≤ len ≤ 2^31 − 1.
+/// Fills the front of `indices` with those of the best keys that are allowed, and returns their number. 1 ≤
+/// `indices.len()` ≤ len ≤ 2^31 − 1.
 pub(crate) fn select_allowed<K: Key<Ordered: Pooled>>(
     allowed: Allowed<'_, K>,
     rules: Rules,
@@ -72,7 +75,8 @@ pub(crate) fn select_allowed<K: Key<Ordered: Pooled>>(
     K::Ordered::with_scratch(|scratch| streamed::select(scratch, allowed, k, rules, workers, &mut sink))
 }
 
-/// Selects few items, or all. Returns false if no method for these applies; the caller selects again and overwrites the row.
+/// Selects few items, or all. Returns false if no method for these applies; the caller selects again and
+/// overwrites the row.
 #[inline(always)]
 pub(crate) fn select_without_scratch<K: Key<Ordered: Pooled>>(
     ranks: Ranks<'_, K>,
@@ -109,7 +113,8 @@ fn select_with<K: Key<Ordered: Pooled>>(
     mut sink: RowSink<'_, '_, K>,
 ) {
     let len = ranks.len();
-    // Delegates bound up to a vector of sorted keys as tightly as others. In long segments they take less time than the test for a run.
+    // Delegates bound up to a vector of sorted keys as tightly as others. In long segments they take less
+    // time than the test for a run.
     let is_bounded_tightly = k <= delegates::lanes::<K::Ordered>() && len / k >= 1024;
     if k < len
         && !is_bounded_tightly
@@ -211,7 +216,8 @@ fn gather_and_write<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     gathered
 }
 
-/// Appends the candidates: all keys above the bound, and at least as many of those equal to it as are missing. Without a bound, all keys.
+/// Appends the candidates: all keys above the bound, and at least as many of those equal to it as are
+/// missing. Without a bound, all keys.
 fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
     ranks: Ranks<'_, K>,
     k: usize,
@@ -243,7 +249,8 @@ fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
                 let above = K::Ordered::from_u64(bound.to_u64() + 1);
                 delegates::at_least(ranks, group, delegates, above, rules, candidates);
             }
-            // If fewer than k keys are above this lower bound, it is the k-th rank itself, and only ties are missing.
+            // If fewer than k keys are above this lower bound, it is the k-th rank itself, and only ties are
+            // missing.
             let missing = k.saturating_sub(candidates.len());
             delegates::ties(ranks, group, delegates, bound, missing, rules.ties, |i| {
                 candidates.push(W::new(rules, bound, i));

@@ -1,4 +1,5 @@
-//! Few items of a short segment: a bound from the maxima of groups, and places by counting. Nothing is allocated or sorted.
+//! Few items of a short segment: a bound from the maxima of groups, and places by counting. Nothing is
+//! allocated or sorted.
 //!
 //! The groups are those of [`delegates`](super::delegates), but there are always 32.
 
@@ -51,7 +52,8 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Short<'_, '_, '_, K> {
         let Self { ranks, k, rules, sink } = self;
         let maxima = maxima(simd, ranks);
         let bound = kth(&maxima, k);
-        // If maxima tie at the bound, many keys may. Then only larger keys are candidates, and ties fill the row.
+        // If maxima tie at the bound, many keys may. Then only larger keys are candidates, and ties fill the
+        // row.
         let has_ties = bisection::count(&maxima, |rank| rank >= bound) > k;
         let (least, mut start) = if !has_ties {
             (bound, 0)
@@ -101,7 +103,8 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Short<'_, '_, '_, K> {
     }
 }
 
-/// The largest key of each group. The keys behind the last whole group are left out, which only lowers the bound.
+/// The largest key of each group. The keys behind the last whole group are left out, which only lowers the
+/// bound.
 #[inline(always)]
 fn maxima<K: Key>(simd: impl Simd, ranks: Ranks<'_, K>) -> [K::Ordered; GROUPS] {
     let mut out = [K::Ordered::ZERO; GROUPS];
@@ -136,8 +139,8 @@ mod tests {
     use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
     use crate::{Env, max_indices};
 
-    /// All lengths up to some blocks, and keys with and without ties: up to 200 equal ones, which do not fit. So every way of selecting from short
-    /// segments is taken.
+    /// All lengths up to some blocks, and keys with and without ties: up to 200 equal ones, which do not fit.
+    /// So every way of selecting from short segments is taken.
     #[test]
     fn the_best_are_found_in_order() {
         for (len, distinct) in (1..=200).flat_map(|len| [1, 3, 40, 251].map(|distinct| (len, distinct))) {

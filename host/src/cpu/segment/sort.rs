@@ -5,10 +5,12 @@ use crate::cpu::runtime::parallel;
 use crate::cpu::runtime::scratch::Pooled;
 use crate::cpu::runtime::workers::Workers;
 
-/// This many items or more are sorted by several threads, unless a radix sort serves them: on two threads that was faster.
+/// This many items or more are sorted by several threads, unless a radix sort serves them: on two threads
+/// that was faster.
 const PARALLEL_SORT: usize = 1 << 16;
 
-/// Whether one thread sorts this many items with ranks of type `R` by a radix sort. That allocates a copy of the items.
+/// Whether one thread sorts this many items with ranks of type `R` by a radix sort. That allocates a copy of
+/// the items.
 pub(crate) const fn uses_radix_sort<R>(items: usize) -> bool {
     size_of::<R>() <= 4 && items >= 512
 }
@@ -30,7 +32,8 @@ pub(crate) fn sort_descending<R: Pooled, W: Candidate<R>>(items: &mut [W], worke
     if is_descending(items) {
         return;
     }
-    // Sorting by index too would double the number of passes. Equal ranks are sorted afterwards, if they are out of order.
+    // Sorting by index too would double the number of passes. Equal ranks are sorted afterwards, if they are
+    // out of order.
     let key = |item: &W| item.rank() ^ R::ONES;
     if !items.is_sorted_by_key(key) {
         radsort::sort_by_key(items, key);

@@ -1,7 +1,8 @@
 //! One pass over a long segment, with memory for about 2 k candidates whatever its length and its keys.
 //!
-//! A [`sample`] gives the first bound. Whenever the candidates fill their memory, the k best stay, and the worst of these is the new bound. The keys are
-//! visited from the end that ties prefer, so that keys equal to the bound no longer pass then.
+//! A [`sample`] gives the first bound. Whenever the candidates fill their memory, the k best stay, and the
+//! worst of these is the new bound. The keys are visited from the end that ties prefer, so that keys equal to
+//! the bound no longer pass then.
 
 use super::candidate::{Candidate, write_best};
 use super::sample;
@@ -33,7 +34,8 @@ pub(crate) fn scratch_bytes<R: Ranked>(len: usize, k: usize) -> u64 {
     (sample::size(len).min(MOST_SAMPLED) * size_of::<R>()) as u64 + candidates
 }
 
-/// Writes the `k` best keys that are allowed, or all if they are fewer, and returns their number. 1 ≤ `k`, and there is a key.
+/// Writes the `k` best keys that are allowed, or all if they are fewer, and returns their number. 1 ≤ `k`,
+/// and there is a key.
 ///
 /// They are sorted whatever the rules say: the order in which threads find them differs from call to call.
 pub(super) fn select<K: Key<Ordered: Pooled>>(
@@ -142,7 +144,8 @@ mod tests {
     use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
     use crate::{Env, Mask, NanOrder, Segments, max_indices};
 
-    /// Rising and equal keys fill the memory again and again, and those that the mask allows in one place mislead the sample.
+    /// Rising and equal keys fill the memory again and again, and those that the mask allows in one place
+    /// mislead the sample.
     #[test]
     fn the_best_allowed_keys_are_found() {
         const LEN: u32 = 300_001;

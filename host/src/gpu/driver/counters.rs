@@ -9,13 +9,15 @@ use std::sync::Arc;
 
 const BYTES: u64 = ServingPlan::counter_bytes(Counters::SLABS);
 
-/// 8 KiB of device memory that is zeroed once, and that every call leaves ready for the next, even one whose lengths change while it runs.
+/// 8 KiB of device memory that is zeroed once, and that every call leaves ready for the next, even one whose
+/// lengths change while it runs.
 ///
-/// A launch that divides rows by their lengths counts its blocks in the workspace, so a fill of that runs in front of it. An engine
-/// [with these counters](Gpu::with_counters) needs no fill. Clones share the memory.
+/// A launch that divides rows by their lengths counts its blocks in the workspace, so a fill of that runs in
+/// front of it. An engine [with these counters](Gpu::with_counters) needs no fill. Clones share the memory.
 ///
-/// They may be made and dropped while any thread captures a graph, and the capture stays valid. The drop of the last clone waits for the device. A
-/// graph does not keep them alive: keep the engine that it was captured with, which holds a clone, until its last launch has completed.
+/// They may be made and dropped while any thread captures a graph, and the capture stays valid. The drop of
+/// the last clone waits for the device. A graph does not keep them alive: keep the engine that it was
+/// captured with, which holds a clone, until its last launch has completed.
 #[derive(Clone, Debug)]
 pub struct Counters(Arc<Allocation>);
 
@@ -36,7 +38,8 @@ impl Counters {
     /// [`Error::Driver`].
     pub fn new(gpu: &Gpu) -> Result<Self, Error> {
         gpu.make_current()?;
-        // In another mode the allocation and the wait would fail, and invalidate the captures that are under way.
+        // In another mode the allocation and the wait would fail, and invalidate the captures that are under
+        // way.
         relaxed(|| Self::zeroed(gpu))?
     }
 
@@ -73,7 +76,8 @@ impl Gpu {
     ///
     /// # Safety
     ///
-    /// No two calls with the same counters run at once. That holds for the calls of one stream, but not for graphs that are launched side by side.
+    /// No two calls with the same counters run at once. That holds for the calls of one stream, but not for
+    /// graphs that are launched side by side.
     ///
     /// # Errors
     ///
@@ -88,10 +92,11 @@ impl Gpu {
 
 impl Drop for Allocation {
     fn drop(&mut self) {
-        // Launches may still use it, but no mode allows `cuCtxSynchronize` while a stream of the context is being captured. Errors cannot be
-        // returned from here.
+        // Launches may still use it, but no mode allows `cuCtxSynchronize` while a stream of the context is
+        // being captured. Errors cannot be returned from here.
         if self.context.bind_to_thread().is_ok() {
-            // SAFETY: the memory is this object's own, and comes from `cuMemAlloc`, so that `cuMemFree` waits for the launches.
+            // SAFETY: the memory is this object's own, and comes from `cuMemAlloc`, so that `cuMemFree` waits
+            // for the launches.
             let _ = relaxed(|| unsafe { result::free_sync(self.address) });
         }
     }

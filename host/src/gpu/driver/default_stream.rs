@@ -1,8 +1,9 @@
 //! Has cudarc free the buffers of a default stream on their own device.
 //!
-//! The handle of the default stream is null, and stands for that of whichever context is current on the thread. `CudaSlice::drop` makes its
-//! context current only if its `CudaContext` object counts a further stream. Otherwise it frees on another device, out of order with the kernels
-//! that use the buffer, or fails on a thread without a context. So the object is made to count a stream for as long as it lives.
+//! The handle of the default stream is null, and stands for that of whichever context is current on the
+//! thread. `CudaSlice::drop` makes its context current only if its `CudaContext` object counts a further
+//! stream. Otherwise it frees on another device, out of order with the kernels that use the buffer, or fails
+//! on a thread without a context. So the object is made to count a stream for as long as it lives.
 #![allow(unsafe_code, reason = "cudarc has no function for this")]
 
 use crate::error::Error;
@@ -21,7 +22,8 @@ pub(in crate::gpu) fn guard_new(context: &Arc<CudaContext>) -> Result<(), Error>
     count_for_ever(counted.map_err(failed("cuStreamCreate"))?)
 }
 
-/// For any stream, of an object that may be in use. Without event tracking cudarc never makes the context current, so nothing can be done.
+/// For any stream, of an object that may be in use. Without event tracking cudarc never makes the context
+/// current, so nothing can be done.
 pub(in crate::gpu) fn guard(stream: &CudaStream) -> Result<(), Error> {
     let context = stream.context();
     if !stream.cu_stream().is_null() || context.is_in_multi_stream_mode() || !context.is_event_tracking() {

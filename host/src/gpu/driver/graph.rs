@@ -9,8 +9,8 @@ use cudarc::driver::{CudaStream, result};
 pub(in crate::gpu) struct Graph(sys::CUgraphExec);
 
 impl Graph {
-    /// Captures what `enqueue` gives to a stream in the current context. The engine's stream may be one that cannot be captured, and a new one of
-    /// cudarc's would make it track the events of all buffers.
+    /// Captures what `enqueue` gives to a stream in the current context. The engine's stream may be one that
+    /// cannot be captured, and a new one of cudarc's would make it track the events of all buffers.
     pub(in crate::gpu) fn of(enqueue: impl FnOnce(CUstream) -> Result<(), Error>) -> Result<Self, Error> {
         let stream = result::stream::create(result::stream::StreamKind::NonBlocking)
             .map_err(failed("cuStreamCreate"))?;
@@ -60,7 +60,8 @@ impl Graph {
 
 impl Drop for Graph {
     fn drop(&mut self) {
-        // SAFETY: the handle is this object's own. A launch that is under way keeps what it needs. Errors cannot be returned from here.
+        // SAFETY: the handle is this object's own. A launch that is under way keeps what it needs. Errors
+        // cannot be returned from here.
         let _ = unsafe { result::graph::exec_destroy(self.0) };
     }
 }

@@ -9,7 +9,8 @@ pub(super) const ENTRY: &str = ".visible .entry ";
 /// What the name of a kernel ends in whose clusters have 8 blocks, whatever the launch says.
 pub(super) const PORTABLE: &str = "_portable";
 
-/// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and share only the module's head.
+/// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and
+/// share only the module's head.
 pub(super) fn alone(module: &str, entry: &str) -> Option<String> {
     let (mut parts, stored) = (module.split(ENTRY), entry.trim_end_matches(PORTABLE));
     let head = parts.next()?;
@@ -22,8 +23,9 @@ pub(super) fn alone(module: &str, entry: &str) -> Option<String> {
     Some(if stored == entry { text } else { text.replace(stored, entry).replacen("\n{\n", &fixed, 1) })
 }
 
-/// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one before it in the stream still runs,
-/// and its first instruction waits for that one's end. It does not release the next kernel early: that made some shapes slower.
+/// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one
+/// before it in the stream still runs, and its first instruction waits for that one's end. It does not
+/// release the next kernel early: that made some shapes slower.
 pub(super) fn dependent(ptx: &str) -> String {
     const WAIT: &str = "\n{\n\tgriddepcontrol.wait;\n";
     let ptx = ptx.replacen(".target sm_80", ".target sm_90", 1).replacen(".version 7.4", ".version 7.8", 1);

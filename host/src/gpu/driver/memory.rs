@@ -81,8 +81,9 @@ impl<T> DeviceView<'_, T> {
     ///
     /// # Safety
     ///
-    /// The elements lie in memory of the device that the engine runs on, initialised, aligned to `T`, and nobody frees or
-    /// writes them until the work of every call that the view was given to has completed on the engine's stream.
+    /// The elements lie in memory of the device that the engine runs on, initialised, aligned to `T`, and
+    /// nobody frees or writes them until the work of every call that the view was given to has completed
+    /// on the engine's stream.
     #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
     #[must_use]
     pub const unsafe fn from_raw(address: u64, len: usize) -> Self {
@@ -95,8 +96,8 @@ impl<T> DeviceViewMut<'_, T> {
     ///
     /// # Safety
     ///
-    /// The elements lie in memory of the device that the engine runs on, aligned to `T`, and nobody else frees, reads or
-    /// writes them until the call's work on the engine's stream has completed.
+    /// The elements lie in memory of the device that the engine runs on, aligned to `T`, and nobody else
+    /// frees, reads or writes them until the call's work on the engine's stream has completed.
     #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
     #[must_use]
     pub const unsafe fn from_raw(address: u64, len: usize) -> Self {

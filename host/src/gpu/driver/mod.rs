@@ -22,7 +22,8 @@ use core::ffi::c_void;
 #[cfg(feature = "cust")]
 use cudarc::driver::CudaEvent;
 use cudarc::driver::sys::{self, CUfunction_attribute, CUlaunchAttribute, CUlaunchAttributeValue, CUresult};
-// The compiler shows the next line, comment included, if cudarc has taken its bindings from an nvcc before 11.8.
+// The compiler shows the next line, comment included, if cudarc has taken its bindings from an nvcc before
+// 11.8.
 use cudarc::driver::{CudaContext, CudaStream, DriverError, result};
 use libloading::Library;
 use std::ffi::CString;
@@ -80,9 +81,10 @@ struct Module {
 impl Drop for Module {
     fn drop(&mut self) {
         if self.context.bind_to_thread().is_ok() {
-            // Unloading waits for the module's kernels. During a capture, even on another thread, only the relaxed mode allows that. In other
-            // modes the capture would be invalidated, and the module would stay loaded. Errors cannot be returned from here.
-            // SAFETY: the handle is this object's own, and no function outlives it.
+            // Unloading waits for the module's kernels. During a capture, even on another thread, only the
+            // relaxed mode allows that. In other modes the capture would be invalidated, and the
+            // module would stay loaded. Errors cannot be returned from here. SAFETY: the handle
+            // is this object's own, and no function outlives it.
             let _ = relaxed(|| unsafe { result::module::unload(self.raw) });
         }
     }
@@ -133,7 +135,8 @@ impl Function {
         Ok(Self { raw, module, is_dependent, allowed })
     }
 
-    /// Sets the attributes that the shape needs. Limits are only ever raised, since another thread may be launching.
+    /// Sets the attributes that the shape needs. Limits are only ever raised, since another thread may be
+    /// launching.
     pub(in crate::gpu) fn allow(&self, shape: LaunchShape) -> Result<(), Error> {
         let mut allowed = self.allowed.lock().unwrap_or_else(PoisonError::into_inner);
         if shape.shared_bytes > allowed.dynamic_shared {
@@ -155,8 +158,8 @@ impl Function {
         Ok(())
     }
 
-    /// How many clusters of this shape the device runs at once; 0 for a width that it does not launch. The number of blocks
-    /// does not matter.
+    /// How many clusters of this shape the device runs at once; 0 for a width that it does not launch. The
+    /// number of blocks does not matter.
     pub(in crate::gpu) fn max_active_clusters(&self, shape: LaunchShape) -> Result<u32, Error> {
         let shape = LaunchShape { blocks: shape.cluster_width, ..shape };
         self.module.context.bind_to_thread().map_err(failed("cuCtxSetCurrent"))?;
@@ -176,13 +179,14 @@ impl Function {
         })
     }
 
-    /// Enqueues a launch. If it `is_cooperative`, all its blocks run at once and may wait for each other; the driver refuses one that does not fit
-    /// the device.
+    /// Enqueues a launch. If it `is_cooperative`, all its blocks run at once and may wait for each other; the
+    /// driver refuses one that does not fit the device.
     ///
     /// # Safety
     ///
-    /// The stream is live, and `P` is what the kernel takes by value. The parameters describe live device memory of the stream's context, in the way
-    /// that the kernel documents, and the shape is one that the kernel was compiled for.
+    /// The stream is live, and `P` is what the kernel takes by value. The parameters describe live device
+    /// memory of the stream's context, in the way that the kernel documents, and the shape is one that
+    /// the kernel was compiled for.
     pub(in crate::gpu) unsafe fn launch<P: Copy>(
         &self,
         stream: sys::CUstream,
@@ -204,7 +208,8 @@ impl Function {
         self.allow(shape)?;
         let config = launch_config(shape, stream, &mut attributes);
         let mut arguments = [core::ptr::from_ref(params).cast_mut().cast::<c_void>()];
-        // SAFETY: configuration and arguments outlive the call, which copies them; the rest is the caller's promise.
+        // SAFETY: configuration and arguments outlive the call, which copies them; the rest is the caller's
+        // promise.
         unsafe {
             sys::cuLaunchKernelEx(&raw const config, self.raw, arguments.as_mut_ptr(), core::ptr::null_mut())
         }
@@ -255,7 +260,8 @@ fn launch_config(
 ///
 /// # Safety
 ///
-/// The stream is live. They are live device memory of its context, which nobody else uses until the stream has done it; the address is a multiple of 4.
+/// The stream is live. They are live device memory of its context, which nobody else uses until the stream
+/// has done it; the address is a multiple of 4.
 pub(in crate::gpu) unsafe fn set_words(
     stream: sys::CUstream,
     address: u64,
@@ -302,7 +308,8 @@ pub(in crate::gpu) fn is_blocking(stream: &CudaStream) -> Result<bool, Error> {
     Ok(flags & sys::CUstream_flags::CU_STREAM_NON_BLOCKING as u32 == 0)
 }
 
-/// Waits until the stream has done all its work. Not by cudarc's method, which may report an older error instead of waiting.
+/// Waits until the stream has done all its work. Not by cudarc's method, which may report an older error
+/// instead of waiting.
 pub(in crate::gpu) fn wait_for(stream: &CudaStream) -> Result<(), Error> {
     // SAFETY: the stream holds its context alive.
     unsafe { result::ctx::set_current(stream.context().cu_ctx()) }.map_err(failed("cuCtxSetCurrent"))?;

@@ -27,7 +27,8 @@ impl fmt::Debug for Edit {
 struct Slot {
     /// Held during a load, so that no second thread compiles the same kernel.
     loading: Mutex<()>,
-    /// A failure of the compiler is kept, since another attempt takes as long. Other errors, such as a lack of memory, may pass.
+    /// A failure of the compiler is kept, since another attempt takes as long. Other errors, such as a lack
+    /// of memory, may pass.
     loaded: OnceLock<Result<Arc<Function>, Error>>,
 }
 
@@ -47,7 +48,8 @@ impl Modules {
         type All = HashMap<usize, Weak<Modules>>;
         static ALL: OnceLock<Mutex<All>> = OnceLock::new();
         let mut all = ALL.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner);
-        // Modules keep their context alive, so an entry without modules may name a context that no longer exists.
+        // Modules keep their context alive, so an entry without modules may name a context that no longer
+        // exists.
         all.retain(|_, modules| modules.strong_count() > 0);
         let key = context.cu_ctx() as usize;
         if let Some(modules) = all.get(&key).and_then(Weak::upgrade) {

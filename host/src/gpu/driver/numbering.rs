@@ -1,5 +1,6 @@
-//! How the numbers of registers and labels are stored. Inlined and unrolled code repeats itself except for these numbers, which hide the repetition from zstd. So
-//! each is written as its distance from one of the last few of its kind: `%rB-2` is two less than the second latest `%r`. That leaves a third of the bytes.
+//! How the numbers of registers and labels are stored. Inlined and unrolled code repeats itself except for
+//! these numbers, which hide the repetition from zstd. So each is written as its distance from one of the
+//! last few of its kind: `%rB-2` is two less than the second latest `%r`. That leaves a third of the bytes.
 //!
 //! `cargo xtask device build` includes this file, too.
 
@@ -33,8 +34,8 @@ pub(crate) fn absolute(text: &str) -> String {
     })
 }
 
-/// Copies `text`. Behind each name, such as `%rd` or `$L_`, `convert` may write a number: it returns which of the latest it is near to, the number, and
-/// the text behind it.
+/// Copies `text`. Behind each name, such as `%rd` or `$L_`, `convert` may write a number: it returns which of
+/// the latest it is near to, the number, and the text behind it.
 fn each_number<'t>(
     mut text: &'t str,
     convert: impl Fn(&'t str, &Latest, &mut String) -> Option<(usize, i64, &'t str)>,

@@ -8,7 +8,8 @@ use cluster_topk_abi::plan::{CLUSTER_WIDTHS, CostModel, DeviceLimits, SMEM_RESER
 use cudarc::driver::CudaContext;
 use cudarc::driver::sys::CUdevice_attribute;
 
-/// Refuses a driver that lacks a function, for which cudarc would panic, or that cannot read the PTX for a device of that capability.
+/// Refuses a driver that lacks a function, for which cudarc would panic, or that cannot read the PTX for a
+/// device of that capability.
 pub(in crate::gpu) fn check_driver(capability: Option<ComputeCapability>) -> Result<(), Error> {
     // `cuLaunchKernelEx` came with CUDA 11.8, and PTX 8.0 with CUDA 12.0.
     let required =
@@ -52,7 +53,8 @@ pub(in crate::gpu) fn limits(
     // An engine may be made while a stream is being captured.
     let empty = driver::relaxed(|| modules.own("empty", || empty_kernel(capability)))??;
 
-    // GPUs of one architecture differ in the clusters that they run, and so do their MIG slices. Blocks that fill a multiprocessor are the worst case.
+    // GPUs of one architecture differ in the clusters that they run, and so do their MIG slices. Blocks that
+    // fill a multiprocessor are the worst case.
     let unknown = if capability.cluster_capable() { MAX_CLUSTER_WIDTH } else { 1 };
     let widest = capability.limits().map_or(unknown, |limits| limits.max_cluster_width);
     let (mut clusters, mut width) = ([[0; 2]; 5], 1);

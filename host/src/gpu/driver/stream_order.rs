@@ -1,10 +1,11 @@
-//! The order between the engine's stream and the streams that own a call's buffers: [`manual::streams`](crate::manual::streams) states
-//! the rules, this file keeps them.
+//! The order between the engine's stream and the streams that own a call's buffers:
+//! [`manual::streams`](crate::manual::streams) states the rules, this file keeps them.
 //!
-//! cudarc frees a buffer in the order of the stream that it was allocated on, its *owner*, and keeps one event for the last reader and
-//! one for the last writer. The events miss all readers but the last, and cudarc records none while it counts only the default
-//! stream. So a call orders the streams itself: before the kernels the engine's stream waits for the owner, and after them the owner waits
-//! for the engine's stream. Then cudarc's event is recorded on the owner, where it covers all earlier calls.
+//! cudarc frees a buffer in the order of the stream that it was allocated on, its *owner*, and keeps one
+//! event for the last reader and one for the last writer. The events miss all readers but the last, and
+//! cudarc records none while it counts only the default stream. So a call orders the streams itself: before
+//! the kernels the engine's stream waits for the owner, and after them the owner waits for the engine's
+//! stream. Then cudarc's event is recorded on the owner, where it covers all earlier calls.
 
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::{self, failed};
@@ -13,10 +14,11 @@ use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaEvent, CudaStream, DriverError, SyncOnDrop};
 use std::sync::Arc;
 
-/// Buffers that a call can write: three outputs of items, their counts, three of k-th keys, and the workspace.
+/// Buffers that a call can write: three outputs of items, their counts, three of k-th keys, and the
+/// workspace.
 pub(crate) const WRITTEN: usize = 8;
-/// Buffers that a call can read: keys; `k`; a mask and its row map; values, or offsets of indices, a page table and its row map; and two that
-/// delimit the segments.
+/// Buffers that a call can read: keys; `k`; a mask and its row map; values, or offsets of indices, a page
+/// table and its row map; and two that delimit the segments.
 pub(crate) const READ: usize = 9;
 
 /// Buffers that a call can have: what [`lower`](crate::gpu::lower::lower) checks against each other.
@@ -27,11 +29,13 @@ const BUFFERS: usize = READ + WRITTEN;
 pub(crate) enum Lifetimes {
     /// The order of streams, which this file makes.
     Ordered,
-    /// The caller, for as long as a graph holds the call. Nothing is waited for, which a capture would not allow.
+    /// The caller, for as long as a graph holds the call. Nothing is waited for, which a capture would not
+    /// allow.
     Captured,
 }
 
-/// The streams that a call is ordered with. Dropped once the work is enqueued, which orders what follows on them after it.
+/// The streams that a call is ordered with. Dropped once the work is enqueued, which orders what follows on
+/// them after it.
 pub(in crate::gpu) struct StreamOrder<'s> {
     engine: &'s Arc<CudaStream>,
     lifetimes: Lifetimes,
@@ -93,7 +97,8 @@ impl<'s> StreamOrder<'s> {
         }
     }
 
-    /// Keeps the event that cudarc returns beside a buffer's address, and would record on the engine's stream otherwise.
+    /// Keeps the event that cudarc returns beside a buffer's address, and would record on the engine's stream
+    /// otherwise.
     pub(in crate::gpu) fn add_access(&mut self, mut access: SyncOnDrop<'s>, owner: Arc<CudaStream>) {
         if let SyncOnDrop::Record(event) = &mut access
             && let Some((event, _)) = event.take()
@@ -112,20 +117,22 @@ impl<'s> StreamOrder<'s> {
         }
     }
 
-    /// Has the engine's stream wait for the owners. Called when every buffer is known, before the first launch.
+    /// Has the engine's stream wait for the owners. Called when every buffer is known, before the first
+    /// launch.
     pub(in crate::gpu) fn begin(&self) -> Result<(), Error> {
         // If cudarc fails to wait for the last writer of a buffer, it only records the error in the context.
         self.engine.context().check_err().map_err(failed("cuStreamWaitEvent"))?;
         for owner in &self.owners {
             self.engine.join(owner).map_err(failed("cuStreamWaitEvent"))?;
         }
-        // cust may have copied to the lent buffers since their scope began, on the default stream. Blocking streams, such as cust's own, wait for that
-        // in any case.
+        // cust may have copied to the lent buffers since their scope began, on the default stream. Blocking
+        // streams, such as cust's own, wait for that in any case.
         #[cfg(feature = "cust")]
         if !self.done.is_empty() && !driver::is_blocking(self.engine)? {
             self.engine.join(&self.engine.context().default_stream()).map_err(failed("cuStreamWaitEvent"))?;
         }
-        // The last writer may have been part of a capture, which the engine's stream is part of, too, since it waited.
+        // The last writer may have been part of a capture, which the engine's stream is part of, too, since
+        // it waited.
         if !self.accesses.is_empty() && driver::is_capturing(self.engine)? {
             return Err(Error::Capturing);
         }
@@ -141,8 +148,8 @@ impl<'s> StreamOrder<'s> {
             }
         }
         for (event, owner) in &self.accesses {
-            // The last access may be one of a third stream, which the new record replaces. If it was part of a capture that has ended, there is
-            // nothing to wait for.
+            // The last access may be one of a third stream, which the new record replaces. If it was part of
+            // a capture that has ended, there is nothing to wait for.
             match owner.wait(event) {
                 Ok(()) | Err(DriverError(CUresult::CUDA_ERROR_CAPTURED_EVENT)) => event.record(owner)?,
                 Err(error) => return Err(error),
@@ -155,7 +162,8 @@ impl<'s> StreamOrder<'s> {
 impl Drop for StreamOrder<'_> {
     fn drop(&mut self) {
         if self.lifetimes == Lifetimes::Ordered && self.end().is_err() {
-            // Without events the host has to wait. If that fails, too, the context is lost and its work is over.
+            // Without events the host has to wait. If that fails, too, the context is lost and its work is
+            // over.
             let _ = driver::wait_for(self.engine);
         }
     }

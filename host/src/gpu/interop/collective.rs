@@ -1,4 +1,5 @@
-//! What a [sharded](crate::sharded) call needs of a GPU beside its two selections: a workspace that it divides itself, and copies.
+//! What a [sharded](crate::sharded) call needs of a GPU beside its two selections: a workspace that it
+//! divides itself, and copies.
 #![allow(unsafe_code, reason = "addresses that the caller vouches for")]
 
 use crate::call::{Call, Spec};
@@ -14,7 +15,8 @@ use crate::requirement::Contract;
 use cudarc::driver::{CudaSlice, DeviceRepr, result};
 
 impl Gpu {
-    /// Refuses a call for any fault of its buffers, among them a workspace of `workspace_bytes` bytes. Launches nothing.
+    /// Refuses a call for any fault of its buffers, among them a workspace of `workspace_bytes` bytes.
+    /// Launches nothing.
     pub(crate) fn check_buffers<K: Key>(
         &self,
         call: &mut Call<'_, '_, K, DeviceMemory>,
@@ -34,8 +36,9 @@ impl Gpu {
         streams.begin()
     }
 
-    /// Has `work` enqueue copies and calls that use the workspace and a table, whose addresses it gets. They are ordered with the streams that own
-    /// the two buffers, as a call's buffers are. [`check_buffers`](Self::check_buffers) comes first.
+    /// Has `work` enqueue copies and calls that use the workspace and a table, whose addresses it gets. They
+    /// are ordered with the streams that own the two buffers, as a call's buffers are.
+    /// [`check_buffers`](Self::check_buffers) comes first.
     pub(crate) fn with_workspace(
         &self,
         workspace: &mut DeviceViewMut<'_, u8>,
@@ -75,7 +78,8 @@ impl Gpu {
     ///
     /// # Safety
     ///
-    /// They are memory of this device, which nobody else uses until the stream has done it; the address is a multiple of 4.
+    /// They are memory of this device, which nobody else uses until the stream has done it; the address is a
+    /// multiple of 4.
     pub(crate) unsafe fn zero(&self, address: u64, bytes: u64) -> Result<(), Error> {
         // SAFETY: the caller's promise.
         unsafe { driver::set_words(self.stream.cu_stream(), address, bytes, 0) }
@@ -85,7 +89,8 @@ impl Gpu {
     ///
     /// # Safety
     ///
-    /// Both places are memory of this device, which nobody else writes, or uses, until the stream has done it.
+    /// Both places are memory of this device, which nobody else writes, or uses, until the stream has done
+    /// it.
     pub(crate) unsafe fn copy(&self, from: u64, to: u64, bytes: usize) -> Result<(), Error> {
         // SAFETY: the caller's promise.
         unsafe { result::memcpy_dtod_async(to, from, bytes, self.stream.cu_stream()) }

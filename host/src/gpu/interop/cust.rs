@@ -22,19 +22,21 @@
 //!
 //! # One context for both
 //!
-//! cust's `Context` and cudarc's `CudaContext` are the device's primary context, which the driver counts references to; so what one
-//! of them makes, the other may use. The engine holds a reference of its own. A stream in a context of
-//! [`cust::context::legacy`] is refused: [`Error::NotPrimaryContext`]. A call leaves the engine's context current on the calling
-//! thread; with several GPUs on one thread, cust's `CurrentContext::set_current` brings another back.
+//! cust's `Context` and cudarc's `CudaContext` are the device's primary context, which the driver counts
+//! references to; so what one of them makes, the other may use. The engine holds a reference of its own. A
+//! stream in a context of [`cust::context::legacy`] is refused: [`Error::NotPrimaryContext`]. A call leaves
+//! the engine's context current on the calling thread; with several GPUs on one thread, cust's
+//! `CurrentContext::set_current` brings another back.
 //!
 //! # What keeps a buffer alive
 //!
-//! A call returns before its work is done, and a `DeviceBuffer` neither knows the streams that work on it nor waits for them
-//! when it is freed: its borrow for the call does not suffice. There are two ways:
+//! A call returns before its work is done, and a `DeviceBuffer` neither knows the streams that work on it nor
+//! waits for them when it is freed: its borrow for the call does not suffice. There are two ways:
 //!
-//! * [`Gpu::cust_scope`]: buffers are borrowed until the scope ends, and it ends when the stream has done the work. Safe.
-//! * [`DeviceView::from_cust`], [`DeviceViewMut::from_cust`]: nothing is waited for, and the caller answers for the buffers
-//!   until the call's work on the stream has completed. Unsafe, as launches are in cust.
+//! * [`Gpu::cust_scope`]: buffers are borrowed until the scope ends, and it ends when the stream has done the
+//!   work. Safe.
+//! * [`DeviceView::from_cust`], [`DeviceViewMut::from_cust`]: nothing is waited for, and the caller answers
+//!   for the buffers until the call's work on the stream has completed. Unsafe, as launches are in cust.
 //!
 //! Key types that cust cannot copy, such as [`half::f16`], lie in buffers of integers: see [`View::cast`].
 #![allow(unsafe_code, reason = "handles pass from one binding of the driver to another")]
@@ -73,8 +75,8 @@ impl Gpu {
     ///
     /// # Safety
     ///
-    /// The stream, and the context it was made in, outlive the engine, its clones, and everything that holds its
-    /// [stream](Gpu::stream): cudarc's buffers and graphs do.
+    /// The stream, and the context it was made in, outlive the engine, its clones, and everything that holds
+    /// its [stream](Gpu::stream): cudarc's buffers and graphs do.
     pub unsafe fn on_cust_unchecked(stream: &Stream) -> Result<Self, Error> {
         if !driver::present() {
             return Err(Error::NoDriver);
@@ -94,8 +96,9 @@ impl Gpu {
         gpu
     }
 
-    /// Runs `work`, then waits until the calls on buffers that the scope borrowed are done. Only then can the buffers be freed.
-    /// It also waits if `work` fails or panics. It does not wait for work that is enqueued after them.
+    /// Runs `work`, then waits until the calls on buffers that the scope borrowed are done. Only then can the
+    /// buffers be freed. It also waits if `work` fails or panics. It does not wait for work that is
+    /// enqueued after them.
     ///
     /// # Errors
     ///
@@ -143,8 +146,9 @@ impl Drop for Waiting<'_> {
 
 /// Borrows buffers until the work on them is done: see [`Gpu::cust_scope`].
 ///
-/// What it borrows is for [`Request::run`](crate::Request::run) on the engine's stream: another stream is [`Error::WrongStream`], and a
-/// CUDA graph, for whose launches the scope does not wait, [`Error::Unsupported`].
+/// What it borrows is for [`Request::run`](crate::Request::run) on the engine's stream: another stream is
+/// [`Error::WrongStream`], and a CUDA graph, for whose launches the scope does not wait,
+/// [`Error::Unsupported`].
 ///
 /// Neither can a borrow outlive its scope nor a scope the buffers:
 ///
@@ -318,11 +322,13 @@ impl<'a, T: DeviceCopy> DeviceView<'a, T> {
     ///
     /// # Safety
     ///
-    /// As [`from_raw`](DeviceView::from_raw): the slice lies in memory of the device that the engine runs on, and nobody frees or
-    /// writes it until the work of every call that the view was given to has completed on the engine's stream. The borrow does not ensure that.
+    /// As [`from_raw`](DeviceView::from_raw): the slice lies in memory of the device that the engine runs on,
+    /// and nobody frees or writes it until the work of every call that the view was given to has
+    /// completed on the engine's stream. The borrow does not ensure that.
     #[must_use]
     pub unsafe fn from_cust(slice: &'a DeviceSlice<T>) -> Self {
-        // SAFETY: the slice's elements are initialised and aligned, by cust's own contract; the rest the caller promises.
+        // SAFETY: the slice's elements are initialised and aligned, by cust's own contract; the rest the
+        // caller promises.
         unsafe { Self::from_raw(slice.as_device_ptr().as_raw(), slice.len()) }
     }
 }
@@ -332,8 +338,9 @@ impl<'a, T: DeviceCopy> DeviceViewMut<'a, T> {
     ///
     /// # Safety
     ///
-    /// As [`from_raw`](DeviceViewMut::from_raw): the slice lies in memory of the device that the engine runs on, and nobody else
-    /// frees, reads or writes it until the call's work on the engine's stream has completed. The borrow does not ensure that.
+    /// As [`from_raw`](DeviceViewMut::from_raw): the slice lies in memory of the device that the engine runs
+    /// on, and nobody else frees, reads or writes it until the call's work on the engine's stream has
+    /// completed. The borrow does not ensure that.
     #[must_use]
     pub unsafe fn from_cust(slice: &'a mut DeviceSlice<T>) -> Self {
         // SAFETY: as for a shared view.

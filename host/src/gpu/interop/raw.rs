@@ -7,22 +7,26 @@ use core::ffi::c_void;
 use cudarc::driver::sys::CUstream;
 
 impl Gpu {
-    /// Device `ordinal`, on a stream that was made elsewhere: a `CUstream` of the driver, which is also a `cudaStream_t` of the runtime.
+    /// Device `ordinal`, on a stream that was made elsewhere: a `CUstream` of the driver, which is also a
+    /// `cudaStream_t` of the runtime.
     ///
-    /// Null is the device's default stream, which PyTorch uses unless told otherwise. The engine never destroys the
-    /// stream. Make the engine once and keep it: it holds the loaded kernels. [`manual::interop`](crate::manual::interop) has an example.
+    /// Null is the device's default stream, which PyTorch uses unless told otherwise. The engine never
+    /// destroys the stream. Make the engine once and keep it: it holds the loaded kernels.
+    /// [`manual::interop`](crate::manual::interop) has an example.
     ///
-    /// The device's primary context is current on the calling thread afterwards, as after `cudaSetDevice`, and after each call.
+    /// The device's primary context is current on the calling thread afterwards, as after `cudaSetDevice`,
+    /// and after each call.
     ///
     /// # Errors
     ///
-    /// [`Error::NotPrimaryContext`] if the stream belongs to another device, or to another context than the device's primary one;
-    /// [`Error::PerThreadStream`] for `cudaStreamPerThread`; and those of [`Gpu::new`].
+    /// [`Error::NotPrimaryContext`] if the stream belongs to another device, or to another context than the
+    /// device's primary one; [`Error::PerThreadStream`] for `cudaStreamPerThread`; and those of
+    /// [`Gpu::new`].
     ///
     /// # Safety
     ///
-    /// `stream` is null or the handle of a stream that is not destroyed before the engine, its clones, and everything that holds its
-    /// [stream](Gpu::stream) are dropped: cudarc's buffers and graphs do.
+    /// `stream` is null or the handle of a stream that is not destroyed before the engine, its clones, and
+    /// everything that holds its [stream](Gpu::stream) are dropped: cudarc's buffers and graphs do.
     pub unsafe fn on_raw(ordinal: usize, stream: *mut c_void) -> Result<Self, Error> {
         let stream: CUstream = stream.cast();
         // Also what the driver takes the default stream of.
@@ -34,8 +38,8 @@ impl Gpu {
         if stream.is_null() {
             crate::gpu::driver::default_stream::guard_new(&context)?;
         }
-        // SAFETY: the stream lies in this context, and lives for as long as the caller promises. Work that is given to it here and
-        // elsewhere is in the order of the calls: it is one stream.
+        // SAFETY: the stream lies in this context, and lives for as long as the caller promises. Work that is
+        // given to it here and elsewhere is in the order of the calls: it is one stream.
         Self::on(unsafe { context.wrap_borrowed_stream(stream) })
     }
 }

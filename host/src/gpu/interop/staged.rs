@@ -17,8 +17,8 @@ use cudarc::driver::{CudaSlice, DevicePtr};
 
 /// Device copies of host buffers, alive until the results are back.
 ///
-/// Dropping it waits for the stream: copies to and from pinned memory go on after the driver has returned, and the caller's borrows end
-/// with the call, whether it fails or not.
+/// Dropping it waits for the stream: copies to and from pinned memory go on after the driver has returned,
+/// and the caller's borrows end with the call, whether it fails or not.
 struct Staging<'g, 'o> {
     gpu: &'g Gpu,
     buffers: Vec<CudaSlice<u8>>,
@@ -51,12 +51,13 @@ impl<'o> Staging<'_, 'o> {
 
     fn input<T: Pod>(&mut self, data: &[T]) -> Result<DeviceView<'static, T>, Error> {
         let address = self.copy(data)?;
-        // SAFETY: the copy is as long as the data, aligned as every allocation of the driver is, to 256 bytes, and kept by
-        // `self` until the stream has been waited for.
+        // SAFETY: the copy is as long as the data, aligned as every allocation of the driver is, to 256
+        // bytes, and kept by `self` until the stream has been waited for.
         Ok(unsafe { DeviceView::from_raw(address, data.len()) })
     }
 
-    /// Outputs are copied in both directions, so that elements which the call does not write keep their values.
+    /// Outputs are copied in both directions, so that elements which the call does not write keep their
+    /// values.
     fn output<T: Pod>(&mut self, data: &'o mut [T]) -> Result<DeviceViewMut<'static, T>, Error> {
         let (address, len) = (self.copy(data)?, data.len());
         self.outputs.push((self.buffers.len() - 1, bytemuck::must_cast_slice_mut(data)));

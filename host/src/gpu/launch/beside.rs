@@ -1,4 +1,5 @@
-//! A small kernel that runs beside selections or instead of one: its buffers, a workspace that it shares with them, and its launch.
+//! A small kernel that runs beside selections or instead of one: its buffers, a workspace that it shares with
+//! them, and its launch.
 #![allow(unsafe_code, reason = "a launch is unsafe, and parts of a workspace are addresses")]
 
 use super::map_indices::of_items;
@@ -19,12 +20,14 @@ use cluster_topk_abi::policy::Workspace;
 use core::marker::PhantomData;
 use std::sync::Arc;
 
-/// A launch in the making. Until it is dropped, all work on the engine's stream is ordered with the owners of the buffers that it was given.
+/// A launch in the making. Until it is dropped, all work on the engine's stream is ordered with the owners of
+/// the buffers that it was given.
 pub(crate) struct Beside<'s> {
     gpu: &'s Gpu,
     function: Arc<Function>,
     streams: StreamOrder<'s>,
-    /// Names, addresses and bytes. A draw has the most: `k`, five parameters, logits, starts, mask and row map; four outputs and the workspace.
+    /// Names, addresses and bytes. A draw has the most: `k`, five parameters, logits, starts, mask and row
+    /// map; four outputs and the workspace.
     read: ArrayVec<(BufferName, u64, u64), 10>,
     written: ArrayVec<(BufferName, u64, u64), 5>,
 }
@@ -206,7 +209,8 @@ impl<'s> Beside<'s> {
         Ok(Scratch { address, given: Some(workspace.len), used: 0 })
     }
 
-    /// Checks the workspace, and the buffers against each other. Called when all are known, before anything is enqueued.
+    /// Checks the workspace, and the buffers against each other. Called when all are known, before anything
+    /// is enqueued.
     pub(crate) fn begin(&mut self, scratch: &Scratch) -> Result<(), Error> {
         if scratch.used > 0 {
             let (name, required) = (BufferName::Workspace, scratch.used as u64);
@@ -221,8 +225,9 @@ impl<'s> Beside<'s> {
     ///
     /// # Safety
     ///
-    /// [`begin`](Self::begin) has succeeded. Parameters and shape are those that the kernel documents, and their addresses come from this launch. Where
-    /// it is captured: the promise of [`Request::capture`](crate::Request::capture).
+    /// [`begin`](Self::begin) has succeeded. Parameters and shape are those that the kernel documents, and
+    /// their addresses come from this launch. Where it is captured: the promise of
+    /// [`Request::capture`](crate::Request::capture).
     pub(crate) unsafe fn launch<P: Copy>(
         &self,
         blocks: u32,
@@ -230,11 +235,13 @@ impl<'s> Beside<'s> {
         params: &P,
     ) -> Result<(), Error> {
         let shape = LaunchShape { blocks, threads, shared_bytes, cluster_width: 1 };
-        // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams` keeps their order and lifetimes.
+        // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams`
+        // keeps their order and lifetimes.
         unsafe { self.function.launch(self.gpu.stream.cu_stream(), (shape, false), params) }
     }
 
-    /// [`launch`](Self::launch) with a thread for each of up to `items` items of every row. `params` gets the binary logarithm of a row's threads.
+    /// [`launch`](Self::launch) with a thread for each of up to `items` items of every row. `params` gets the
+    /// binary logarithm of a row's threads.
     ///
     /// # Safety
     ///
@@ -285,7 +292,8 @@ impl Scratch {
 
 /// Elements of the workspace or of an output.
 ///
-/// A selection with its views may be enqueued only between [`Beside::begin`] and the drop of that launch. Whoever enqueues one promises that.
+/// A selection with its views may be enqueued only between [`Beside::begin`] and the drop of that launch.
+/// Whoever enqueues one promises that.
 #[derive(Clone, Copy)]
 pub(crate) struct Part<T> {
     pub(crate) address: u64,
@@ -300,7 +308,8 @@ impl<T> Part<T> {
     }
 
     pub(crate) const fn view<'a>(self) -> DeviceView<'a, T> {
-        // SAFETY: by the rule above the memory is checked and ordered before it is accessed. A step before has written what is read.
+        // SAFETY: by the rule above the memory is checked and ordered before it is accessed. A step before
+        // has written what is read.
         unsafe { DeviceView::from_raw(self.address, self.count) }
     }
 

@@ -1,5 +1,5 @@
-//! The launch of a call: the table's or the planner's. The latest are kept, since pricing every candidate takes longer than all else that a call
-//! does on the host.
+//! The launch of a call: the table's or the planner's. The latest are kept, since pricing every candidate
+//! takes longer than all else that a call does on the host.
 
 use crate::gpu::tuning::Tuned;
 use cluster_topk_abi::plan::{Around, Candidate, Choice, Demand, NoPlan, Planner};

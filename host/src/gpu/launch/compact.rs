@@ -1,4 +1,5 @@
-//! The launches around the selection of a call whose items go through the workspace: they collect keys, find the k-th ones and write items.
+//! The launches around the selection of a call whose items go through the workspace: they collect keys, find
+//! the k-th ones and write items.
 
 use super::map_indices;
 use super::params::Params;

@@ -1,5 +1,5 @@
-//! The launch that adds offsets to the indices of selected items, and translates them through a page table: pure functions over plain
-//! numbers.
+//! The launch that adds offsets to the indices of selected items, and translates them through a page table:
+//! pure functions over plain numbers.
 
 use crate::gpu::lower::DeviceShape;
 use cluster_topk_abi::params::{KernelParams, MapParams};
@@ -10,7 +10,8 @@ const KERNEL: KernelName = KernelName { module: "map_indices_32", entry: "map_in
 
 const THREADS: u32 = 256;
 
-/// A launch with a thread for each of up to `items` items of every segment, and the binary logarithm of the threads that share one.
+/// A launch with a thread for each of up to `items` items of every segment, and the binary logarithm of the
+/// threads that share one.
 pub(super) fn of_items(num_segments: u64, items: u64) -> (LaunchShape, u32) {
     // More than a million threads for a segment would find little to do.
     let threads_log2 = items.clamp(1, 1 << 20).next_power_of_two().ilog2();

@@ -38,7 +38,8 @@ pub(super) struct Selection {
 }
 
 impl Gpu {
-    /// Checks a call that has `workspace` bytes of workspace, and chooses its kernels. Loads nothing and does not call the driver.
+    /// Checks a call that has `workspace` bytes of workspace, and chooses its kernels. Loads nothing and does
+    /// not call the driver.
     pub(super) fn plan_kernels(
         &self,
         numbers: DeviceCall,

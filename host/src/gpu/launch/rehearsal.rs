@@ -1,4 +1,5 @@
-//! A call whose outputs are buffers of the tuner, so that a wrong launch spoils nothing and a lazy one is noticed.
+//! A call whose outputs are buffers of the tuner, so that a wrong launch spoils nothing and a lazy one is
+//! noticed.
 
 use crate::error::Error;
 use crate::gpu::driver::{self, failed};
@@ -26,7 +27,8 @@ struct Output {
 /// What a launch has written, in a form that does not depend on what the contract leaves open.
 #[derive(PartialEq, Eq)]
 pub(super) struct Written {
-    /// For unsorted output: of each segment the sum of its items' hashes. The items are then zero in `bytes`.
+    /// For unsorted output: of each segment the sum of its items' hashes. The items are then zero in
+    /// `bytes`.
     sums: Vec<u64>,
     bytes: Vec<Vec<u8>>,
     /// The elements of items that are as they were.

@@ -99,7 +99,8 @@ impl Gpu {
         params.is_aligned = firsts.is_multiple_of(4).into();
         launch.begin(&Scratch::NONE)?;
         let (blocks, shared_bytes) = blocks(tokens, items);
-        // SAFETY: a warp for each token, with the memory that the kernel asks for. A `RouteCall` has buffers that are long enough.
+        // SAFETY: a warp for each token, with the memory that the kernel asks for. A `RouteCall` has buffers
+        // that are long enough.
         unsafe { launch.launch(blocks, [RouteParams::THREADS, shared_bytes], &params) }
     }
 }

@@ -40,7 +40,8 @@ impl Gpu {
     ///
     /// # Safety
     ///
-    /// The engine and the buffers outlive the last launch of the graph; nothing writes the inputs or uses the outputs meanwhile.
+    /// The engine and the buffers outlive the last launch of the graph; nothing writes the inputs or uses the
+    /// outputs meanwhile.
     #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
     pub(crate) unsafe fn capture<K: Key>(
         &self,
@@ -91,13 +92,13 @@ impl Gpu {
         streams.begin()?;
 
         // SAFETY:
-        // * Bounds: `DeviceShape::of` checked the buffers' lengths against the declared bounds, and the kernel cuts what it reads from
-        //   device memory to these. Where the output is the workspace, `lower` checked its length, and `WorkspaceLayout` and the steps
-        //   keep to it.
+        // * Bounds: `DeviceShape::of` checked the buffers' lengths against the declared bounds, and the
+        //   kernel cuts what it reads from device memory to these. Where the output is the workspace, `lower`
+        //   checked its length, and `WorkspaceLayout` and the steps keep to it.
         // * Alignment and aliasing: `lower` checked both.
-        // * Lifetime: `streams` found the buffers in this context. The kernel runs after the work that their owners had been given before
-        //   the call; dropping `streams` puts everything after it that they are given later, freeing included. In a graph, and for raw
-        //   addresses, the caller promises that.
+        // * Lifetime: `streams` found the buffers in this context. The kernel runs after the work that their
+        //   owners had been given before the call; dropping `streams` puts everything after it that they are
+        //   given later, freeing included. In a graph, and for raw addresses, the caller promises that.
         // * Launch: the shape is the one that the kernel was compiled for, which the planner's tests check.
         // * Order: each launch uses what the one before, on the same stream, has written.
         unsafe { steps.enqueue(&functions, &lowered, self.stream.cu_stream()) }
@@ -125,7 +126,8 @@ impl Gpu {
         acquire(&mut call, &mut numbers, &mut streams)?;
         let counts = lower(&numbers, &shape, 0)?.params.options.item_counts;
         streams.begin()?;
-        // SAFETY: as for a launch: `DeviceShape::of` checked the length, `lower` the alignment, and `streams` orders the fill.
+        // SAFETY: as for a launch: `DeviceShape::of` checked the length, `lower` the alignment, and `streams`
+        // orders the fill.
         unsafe { driver::set_words(self.stream.cu_stream(), counts, 4 * shape.num_segments, 0) }
     }
 }

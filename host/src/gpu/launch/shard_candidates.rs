@@ -34,7 +34,8 @@ const fn kernel(width: KeyWidth) -> KernelName {
 
 const THREADS: u32 = 256;
 
-/// Blocks for each of `segments` segments with lists of `items` items: several only if there are few segments.
+/// Blocks for each of `segments` segments with lists of `items` items: several only if there are few
+/// segments.
 fn blocks_per_segment(segments: u32, items: u64) -> u32 {
     /// Each thread copies at least this many items.
     const ITEMS: u64 = 4 * THREADS as u64;
@@ -48,12 +49,14 @@ impl Gpu {
         self.function(kernel(K::TYPE.width())).map(drop)
     }
 
-    /// Enqueues the copying of sorted lists, the segments of `call`, to its outputs: of all items, or of those that can be among the best of all ranks.
+    /// Enqueues the copying of sorted lists, the segments of `call`, to its outputs: of all items, or of
+    /// those that can be among the best of all ranks.
     ///
     /// # Safety
     ///
-    /// That of [`Self::capture`], where the lifetimes say so. The addresses are those of live memory of this device, which nobody else uses until the
-    /// stream has done it. The outputs have room for the candidates of all ranks.
+    /// That of [`Self::capture`], where the lifetimes say so. The addresses are those of live memory of this
+    /// device, which nobody else uses until the stream has done it. The outputs have room for the
+    /// candidates of all ranks.
     pub(crate) unsafe fn copy_lists<K: Key>(
         &self,
         mut call: Call<'_, '_, K, DeviceMemory>,
@@ -78,8 +81,8 @@ impl Gpu {
             cluster_width: 1,
         };
         streams.begin()?;
-        // SAFETY: the launch has the shape that the kernel was compiled for, and the memory it asks for. `DeviceShape::of` and `lower` checked the
-        // buffers; the rest is the caller's promise.
+        // SAFETY: the launch has the shape that the kernel was compiled for, and the memory it asks for.
+        // `DeviceShape::of` and `lower` checked the buffers; the rest is the caller's promise.
         unsafe { function.launch(self.stream.cu_stream(), (launch, false), &params) }
     }
 }

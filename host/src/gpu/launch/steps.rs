@@ -77,7 +77,8 @@ impl Steps {
         self.0.push(Step { work: Work::Launch { job, kernel, shape, is_cooperative }, workspace });
     }
 
-    /// Adds the steps of a selection whose workspace starts at `start`. If the engine `has_counters`, a divided launch needs none there.
+    /// Adds the steps of a selection whose workspace starts at `start`. If the engine `has_counters`, a
+    /// divided launch needs none there.
     fn select(&mut self, part: Part, choice: &Choice, start: u64, has_counters: bool) {
         let span = |from: u64, bytes: u64| {
             start.saturating_add(from)..start.saturating_add(from).saturating_add(bytes)

@@ -22,7 +22,8 @@ use cudarc::driver::CudaSlice;
 use cudarc::driver::sys::CUstream;
 use std::time::{Duration, Instant};
 
-/// A graph holds so many calls that they take about this many nanoseconds, beside which its own launch is short.
+/// A graph holds so many calls that they take about this many nanoseconds, beside which its own launch is
+/// short.
 const GRAPH_TIME: u64 = 200_000;
 const MOST_CALLS: u64 = 20;
 /// A time is the median of so many launches of the graph.
@@ -180,13 +181,15 @@ impl Tuner<'_> {
         let steps = planned.steps();
         let (functions, lowered) =
             (self.gpu.functions(&steps)?, LoweredCall::of(planned, steps.workspace_bytes())?);
-        // SAFETY: the caller's buffers are ordered with the engine's stream until the tuner returns, and the tuner's own are freed in the order of that
-        // stream. Another stream only captures, for a graph that is launched there.
+        // SAFETY: the caller's buffers are ordered with the engine's stream until the tuner returns, and the
+        // tuner's own are freed in the order of that stream. Another stream only captures, for a
+        // graph that is launched there.
         unsafe { steps.enqueue(&functions, &lowered, stream) }
     }
 
-    /// What a candidate writes under the strictest contract that takes the same kernels. All right ones then select the same items. And how many
-    /// slots it leaves unwritten under the caller's contract, which may take other steps.
+    /// What a candidate writes under the strictest contract that takes the same kernels. All right ones then
+    /// select the same items. And how many slots it leaves unwritten under the caller's contract, which
+    /// may take other steps.
     fn written(&mut self, candidate: Candidate) -> Result<(Written, usize), Error> {
         let own = self.rehearsal.numbers;
         let Contract { tie_break, ordering, .. } = own.contract;

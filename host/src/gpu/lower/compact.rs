@@ -1,4 +1,5 @@
-//! Calls whose selecting kernel does not serve their options. They take several steps, with intermediate results in the workspace: pure functions over plain numbers.
+//! Calls whose selecting kernel does not serve their options. They take several steps, with intermediate
+//! results in the workspace: pure functions over plain numbers.
 //!
 //! 1. For masks, magnitudes, k-th keys and segments along an axis, a kernel compacts the eligible keys.
 //! 2. An ordinary call selects among the compacted keys, or among all keys, and writes their places.
@@ -28,8 +29,9 @@ const ITEMS_PER_FIND_BLOCK: u64 = 4096;
 /// Blocks for a segment, at most: more than run at once.
 const MAX_BLOCKS: u64 = 1024;
 
-/// Blocks that collect the keys of a segment: one for each tile, unless that would leave too many idle. Where the lengths are not known, a segment may be
-/// much longer than most. All segments together have `all_keys` keys.
+/// Blocks that collect the keys of a segment: one for each tile, unless that would leave too many idle. Where
+/// the lengths are not known, a segment may be much longer than most. All segments together have `all_keys`
+/// keys.
 fn collecting_blocks(shape: &DeviceShape, all_keys: u64) -> u64 {
     /// So many blocks cost little if they find nothing to do.
     const IDLE: u64 = 4096;
@@ -39,15 +41,16 @@ fn collecting_blocks(shape: &DeviceShape, all_keys: u64) -> u64 {
     shape.max_size.div_ceil(keys).min(of_a_mean.max(IDLE / segments)).clamp(1, MAX_BLOCKS)
 }
 
-/// The workspace of an indirect call: where its parts start, in bytes, and how many elements they have. The spans of the collected keys are at
-/// its front.
+/// The workspace of an indirect call: where its parts start, in bytes, and how many elements they have. The
+/// spans of the collected keys are at its front.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gpu) struct WorkspaceLayout {
     /// Whether the eligible keys are collected.
     pub(in crate::gpu) collects: bool,
     /// Blocks that collect the keys of a segment.
     pub(in crate::gpu) blocks_per_segment: u64,
-    /// Collected keys from the first of a segment to that of the next; 0 if segments lie one behind the other.
+    /// Collected keys from the first of a segment to that of the next; 0 if segments lie one behind the
+    /// other.
     pub(in crate::gpu) collected_pitch: u64,
     /// Collected keys of all segments, at most.
     pub(in crate::gpu) max_collected_keys: u64,
@@ -63,9 +66,11 @@ pub(in crate::gpu) struct WorkspaceLayout {
     pub(in crate::gpu) sorted_offset: u64,
     /// The ordered key of the k-th of each segment.
     pub(in crate::gpu) kth_keys_offset: u64,
-    /// The collecting blocks' counts of eligible keys. None if each block counts the keys before its part itself.
+    /// The collecting blocks' counts of eligible keys. None if each block counts the keys before its part
+    /// itself.
     pub(in crate::gpu) counts_offset: Option<u64>,
-    /// Blocks that look for the k-th key of a segment. If there are several, another block looks among the keys that they find.
+    /// Blocks that look for the k-th key of a segment. If there are several, another block looks among the
+    /// keys that they find.
     pub(in crate::gpu) find_kth_blocks: u64,
     /// The place of the worst item of each of these blocks.
     pub(in crate::gpu) worst_items_offset: u64,
@@ -99,7 +104,8 @@ impl WorkspaceLayout {
             }
         };
         let blocks_per_segment = collecting_blocks(shape, max_collected_keys);
-        // Each block counts the words before its part, of which there are many in long segments. To find skipped keys it would read all.
+        // Each block counts the words before its part, of which there are many in long segments. To find
+        // skipped keys it would read all.
         let counts_first = blocks_per_segment > 1
             && (call.eligible.skipped != 0 || call.eligible.mask.is_some() && shape.max_size > COUNTED_FIRST);
         let selected_pitch = shape.max_k.min(shape.max_size);
@@ -144,7 +150,8 @@ impl WorkspaceLayout {
         })
     }
 
-    /// The ordinary call: it writes the places of the selected keys among those that were collected, or among all. The workspace is `workspace`.
+    /// The ordinary call: it writes the places of the selected keys among those that were collected, or among
+    /// all. The workspace is `workspace`.
     pub(in crate::gpu) fn selection(
         &self,
         call: &DeviceCall,
@@ -202,7 +209,8 @@ impl WorkspaceLayout {
         }
     }
 
-    /// The call that sorts the places, if the items are written by index: it selects all of them. Rows are filled up by `u32::MAX`.
+    /// The call that sorts the places, if the items are written by index: it selects all of them. Rows are
+    /// filled up by `u32::MAX`.
     pub(in crate::gpu) fn sorting(
         &self,
         call: &DeviceCall,

@@ -1,8 +1,9 @@
 //! From a call to the parameters of a kernel, in plain numbers: no driver, no device.
 //!
 //! [`DeviceCall`] is a request whose buffers are addresses and lengths. [`DeviceShape::of`] checks it, and
-//! [`KernelParams`](cluster_topk_abi::params::KernelParams) are what [`lower`] makes of it. The GPU engine fills the addresses in from the
-//! caller's buffers; the tests of this workspace fill in those of emulated memory, and so run the same checks and the same arithmetic.
+//! [`KernelParams`](cluster_topk_abi::params::KernelParams) are what [`lower`] makes of it. The GPU engine
+//! fills the addresses in from the caller's buffers; the tests of this workspace fill in those of emulated
+//! memory, and so run the same checks and the same arithmetic.
 //!
 //! Public for these tests only: it changes without notice.
 
@@ -64,7 +65,8 @@ pub enum NumberSource {
 }
 
 impl NumberSource {
-    /// The largest value that the number may have, where `bound` is the largest declared: its type may hold less.
+    /// The largest value that the number may have, where `bound` is the largest declared: its type may hold
+    /// less.
     fn at_most(&self, bound: u64) -> u64 {
         match self {
             Self::Immediate(_) => bound,

@@ -23,12 +23,13 @@ pub struct Lowered {
     pub workspace: u64,
 }
 
-/// Lowers a call that [`DeviceShape::of`] has checked and that needs `workspace_bytes` bytes of workspace. A workspace that is not
-/// needed is ignored.
+/// Lowers a call that [`DeviceShape::of`] has checked and that needs `workspace_bytes` bytes of workspace. A
+/// workspace that is not needed is ignored.
 ///
 /// # Errors
 ///
-/// [`Error::Unaligned`], [`Error::Overlap`], [`Error::WorkspaceMissing`], or [`Error::BufferTooShort`] for the workspace.
+/// [`Error::Unaligned`], [`Error::Overlap`], [`Error::WorkspaceMissing`], or [`Error::BufferTooShort`] for
+/// the workspace.
 pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Result<Lowered, Error> {
     let mut buffers = Buffers::default();
     let key_bytes = call.key_type.width().bytes() as usize;
@@ -96,7 +97,8 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
         PayloadRegions::Values { width, input, output } => {
             params.value_kind = ValueKind::Payload;
             params.payload_bytes = width as u8;
-            // Kernels move a payload in pieces that its width and both addresses allow, so any alignment will do.
+            // Kernels move a payload in pieces that its width and both addresses allow, so any alignment will
+            // do.
             params.values_in = buffers.read(BufferName::Values, input, 1, 1)?;
             params.values_out = buffers.written(BufferName::ValuesOut, output, 1, 1)?;
         }
@@ -176,7 +178,8 @@ fn eligibility(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) ->
 
 /// What becomes of the call's indices.
 fn index_map(buffers: &mut Buffers, call: &DeviceCall, shape: &DeviceShape) -> Result<IndexMap, Error> {
-    // Sums are taken modulo 2^64, where `u64` and `i64` are the same. A kernel cuts a `u64` to the largest `i64`.
+    // Sums are taken modulo 2^64, where `u64` and `i64` are the same. A kernel cuts a `u64` to the largest
+    // `i64`.
     let wrapping = |scalar| if scalar == ScalarType::U64 { ScalarType::I64 } else { scalar };
     let mut offset = match &call.index_offset {
         Some(offset) => scalar(buffers, BufferName::IndexOffsets, offset)?,

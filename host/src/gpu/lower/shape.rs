@@ -33,7 +33,8 @@ pub struct DeviceShape {
     pub output_elements: u128,
     /// Elements between the first keys of neighbouring rows; 0 for segments of other forms.
     pub(in crate::gpu) row_pitch: u64,
-    /// Elements of the key buffer that a kernel may read. Values are read at the same places, so it is at most their number.
+    /// Elements of the key buffer that a kernel may read. Values are read at the same places, so it is at
+    /// most their number.
     pub(crate) readable_elements: u64,
 }
 
@@ -49,7 +50,8 @@ impl DeviceShape {
             return Err(Error::ZeroStride);
         }
         let strided_keys = keys.div_ceil(stride) as u64;
-        // The elements that the segments are known to reach. Where sizes or offsets lie in device memory none are.
+        // The elements that the segments are known to reach. Where sizes or offsets lie in device memory none
+        // are.
         let mut reached = 0;
         let mut axis = Axis::NONE;
         let (num_segments, max_size, row_pitch) = match &call.segments {
@@ -65,8 +67,8 @@ impl DeviceShape {
                         reached = row_elements(segments, pitch, bound, stride);
                         long_enough(BufferName::Keys, reached, keys)?;
                     }
-                    // Without pitch or bounds the pitch is the largest value of the lengths' type. Kernels would take rows that begin
-                    // behind the keys for empty ones.
+                    // Without pitch or bounds the pitch is the largest value of the lengths' type. Kernels
+                    // would take rows that begin behind the keys for empty ones.
                     NumberSource::Deferred(lengths) | NumberSource::Sequence(lengths) => {
                         if !is_stated && bound == lengths.scalar.max() && bound < LIMIT as u64 {
                             long_enough(BufferName::Keys, (segments.saturating_sub(1) * pitch).into(), keys)?;
@@ -145,8 +147,9 @@ impl DeviceShape {
     }
 }
 
-/// Refuses an offset that the host knows, if it is certain that a key which may be selected has no place in the page table, or gets an index that
-/// the output cannot hold. `known_size` is 0 where only the device knows the lengths.
+/// Refuses an offset that the host knows, if it is certain that a key which may be selected has no place in
+/// the page table, or gets an index that the output cannot hold. `known_size` is 0 where only the device
+/// knows the lengths.
 fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -> Result<(), Error> {
     let Some(Number { source: NumberSource::Immediate(offset), .. }) = call.index_offset else {
         return Ok(());
@@ -166,10 +169,11 @@ fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -
     sums.holds(None, offset + i128::from(known_size.saturating_sub(1)))
 }
 
-/// Checks the lengths of values and of outputs other than keys, and returns the number of values, or `usize::MAX` without values.
+/// Checks the lengths of values and of outputs other than keys, and returns the number of values, or
+/// `usize::MAX` without values.
 ///
-/// Starts, row maps, counts and k-th keys need an element for each segment, the others `elements`. There must be a value for each of the `reached` elements of the
-/// key buffer.
+/// Starts, row maps, counts and k-th keys need an element for each segment, the others `elements`. There must
+/// be a value for each of the `reached` elements of the key buffer.
 fn check_buffers(call: &DeviceCall, segments: u64, reached: u128, elements: u128) -> Result<usize, Error> {
     let KthRegions { keys, better, ties } = &call.kth;
     let Indexer { starts, mask_rows, page_rows, raw_indices, item_counts, .. } = &call.indexer;

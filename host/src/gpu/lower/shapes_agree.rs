@@ -1,4 +1,5 @@
-//! The two shapes of one call: what [`HostShape`] accepts, for the CPU engine, [`DeviceShape`] accepts with the same bounds.
+//! The two shapes of one call: what [`HostShape`] accepts, for the CPU engine, [`DeviceShape`] accepts with
+//! the same bounds.
 
 use super::{DeviceCall, DeviceShape, SegmentsForm};
 use crate::args::{Argument, Deferred, DeferredSequence, Immediate, constant};
@@ -124,7 +125,8 @@ fn the_gpu_path_accepts_what_the_cpu_engine_accepts() {
     assert!(accepted > 5000 && refused > 5000 && short_values > 2000, "{accepted} {refused} {short_values}");
 }
 
-/// No segment is longer than the type system was told: what a strict environment compiles for a list of GPUs runs on them.
+/// No segment is longer than the type system was told: what a strict environment compiles for a list of GPUs
+/// runs on them.
 #[test]
 fn static_bounds_hold_or_are_refused() {
     const fn static_max<'a, G: IntoSegments<'a, Memory = HostMemory>>(_: &G) -> i64 {

@@ -344,7 +344,8 @@ fn what_may_be_selected_reaches_the_kernel() {
     }
 }
 
-/// The mask of segments whose lengths only the device knows may end before the longest segment that there could be.
+/// The mask of segments whose lengths only the device knows may end before the longest segment that there
+/// could be.
 #[test]
 fn masks_are_checked_where_the_lengths_are_known() {
     let mask = Some((Integers { region: region(4, 1), scalar: ScalarType::U32 }, TableRows::Shared));

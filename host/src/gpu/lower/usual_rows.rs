@@ -1,4 +1,5 @@
-//! Whether the serving kernel's usual path will take the rows of a call. The planner must know before any address is.
+//! Whether the serving kernel's usual path will take the rows of a call. The planner must know before any
+//! address is.
 
 use super::params::is_padded;
 use super::{DeviceCall, DeviceShape, KthRegions, NumberSource, PayloadRegions, SegmentsForm};
@@ -6,7 +7,8 @@ use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_abi::params::ValueKind;
 
 impl DeviceCall {
-    /// Whether it has [`UsualRows`](cluster_topk_abi::params::UsualRows), if its keys begin at a multiple of 16 bytes.
+    /// Whether it has [`UsualRows`](cluster_topk_abi::params::UsualRows), if its keys begin at a multiple of
+    /// 16 bytes.
     pub(in crate::gpu) fn has_usual_rows(&self, shape: &DeviceShape) -> bool {
         let takes_any_float = self.key_type.kind() == KeyKind::Float
             && self.eligible.keeps_indices()

@@ -68,9 +68,11 @@ impl Table {
         }
     }
 
-    /// Adds the entries to those of a file, which is made if it is missing. Of two for the same class, GPU and device code, this table's stays.
+    /// Adds the entries to those of a file, which is made if it is missing. Of two for the same class, GPU
+    /// and device code, this table's stays.
     ///
-    /// Several processes may save to one file, and read it meanwhile: writers take turns by a lock on `PATH.lock`, and replace the file in one step.
+    /// Several processes may save to one file, and read it meanwhile: writers take turns by a lock on
+    /// `PATH.lock`, and replace the file in one step.
     ///
     /// # Errors
     ///

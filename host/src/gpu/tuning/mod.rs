@@ -1,7 +1,8 @@
 //! Choosing the launch by measuring it on the GPU at hand, in place of the planner's estimates.
 //!
-//! [`Request::tune`](crate::Request::tune) times the launches that can serve a request, and returns a [`Report`]. A [`Table`] keeps the winners of
-//! such reports, each for a *class* of calls. An engine that [has the table](crate::Gpu::with_tuning) takes the winner for every call of that class.
+//! [`Request::tune`](crate::Request::tune) times the launches that can serve a request, and returns a
+//! [`Report`]. A [`Table`] keeps the winners of such reports, each for a *class* of calls. An engine that
+//! [has the table](crate::Gpu::with_tuning) takes the winner for every call of that class.
 //!
 //! ```no_run
 //! use cluster_topk::{Gpu, prelude::*, tuning::Table};
@@ -21,10 +22,11 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A class has one width of keys, order of the output and kind of options; and ranges of the rows, their length and `k`, each from one power of two
-//! to the next. An entry counts only on the same model of GPU with the same device code. Otherwise, or if its launch cannot serve a call or lacks
-//! its workspace, the planner chooses, and [`Plan::reason`](crate::Plan::reason) says so. Every launch keeps the contract, so a table changes no
-//! result that the contract pins.
+//! A class has one width of keys, order of the output and kind of options; and ranges of the rows, their
+//! length and `k`, each from one power of two to the next. An entry counts only on the same model of GPU with
+//! the same device code. Otherwise, or if its launch cannot serve a call or lacks its workspace, the planner
+//! chooses, and [`Plan::reason`](crate::Plan::reason) says so. Every launch keeps the contract, so a table
+//! changes no result that the contract pins.
 
 mod class;
 mod file;

@@ -32,7 +32,8 @@ pub struct Trial {
 pub enum Outcome {
     /// Its result is right. These are the microseconds of a call, in two rounds.
     Timed([f64; 2]),
-    /// Its result differs from that of the planner's choice. One of the two kernels has a fault, unless the keys changed meanwhile.
+    /// Its result differs from that of the planner's choice. One of the two kernels has a fault, unless the
+    /// keys changed meanwhile.
     Wrong,
     /// The driver could not compile it, or had no memory for its workspace.
     Failed(String),
@@ -53,7 +54,8 @@ impl Trial {
 }
 
 impl Report {
-    /// The planner's choice first, then the others in the order of their estimates. None for a request without items.
+    /// The planner's choice first, then the others in the order of their estimates. None for a request
+    /// without items.
     #[must_use]
     pub fn trials(&self) -> &[Trial] {
         &self.trials
@@ -65,7 +67,8 @@ impl Report {
         self.trials.first()
     }
 
-    /// The fastest of the launches that took 3 % less time than the planner's choice in both rounds. If there is none, the planner's choice.
+    /// The fastest of the launches that took 3 % less time than the planner's choice in both rounds. If there
+    /// is none, the planner's choice.
     #[must_use]
     pub fn winner(&self) -> Option<&Trial> {
         let planned = self.planned()?;
@@ -77,8 +80,9 @@ impl Report {
         Some(fastest.map_or(planned, |(trial, _)| trial))
     }
 
-    /// One report for two inputs of the same request, such as full rows and mixed lengths. Its times are the geometric means of theirs, and a launch
-    /// has one only if it has both. None if the requests differ in their class or in the planner's choice.
+    /// One report for two inputs of the same request, such as full rows and mixed lengths. Its times are the
+    /// geometric means of theirs, and a launch has one only if it has both. None if the requests differ
+    /// in their class or in the planner's choice.
     #[must_use]
     pub fn and(&self, other: &Self) -> Option<Self> {
         (self.scope == other.scope && self.planned()?.name == other.planned()?.name).then_some(())?;

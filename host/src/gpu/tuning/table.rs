@@ -7,7 +7,8 @@ use cluster_topk_abi::selector::BackendOverride;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
-/// The launch that was the fastest for each class of calls, on any number of GPU models. [The module](super) has an example.
+/// The launch that was the fastest for each class of calls, on any number of GPU models. [The module](super)
+/// has an example.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     pub(super) entries: Vec<Entry>,
@@ -38,8 +39,9 @@ impl Table {
         Self { entries: Vec::new() }
     }
 
-    /// Keeps the [winner](Report::winner) of a report, in place of an earlier one for the same class, GPU and device code. A report of a request
-    /// without items, or of an environment with a forced backend, changes nothing.
+    /// Keeps the [winner](Report::winner) of a report, in place of an earlier one for the same class, GPU and
+    /// device code. A report of a request without items, or of an environment with a forced backend,
+    /// changes nothing.
     pub fn insert(&mut self, report: &Report) {
         if let Some((scope, winner)) = report.scope.clone().zip(report.winner()) {
             self.put(Entry { scope, candidate: winner.name.clone() });
@@ -82,7 +84,8 @@ pub(in crate::gpu) struct Tuned {
 const OTHER_GPU: &str = "it was measured on another GPU";
 
 impl Tuned {
-    /// The entries of `table`, and behind them those that ship for a GPU of this name. None if there are none.
+    /// The entries of `table`, and behind them those that ship for a GPU of this name. None if there are
+    /// none.
     pub(in crate::gpu) fn of(table: &Table, gpu: &str) -> Option<Arc<Self>> {
         static IDS: AtomicU64 = AtomicU64::new(1);
         let names: LazyLock<Vec<_>> =
@@ -101,7 +104,8 @@ impl Tuned {
         (!entries.is_empty()).then(|| Arc::new(Self { id: IDS.fetch_add(1, Ordering::Relaxed), entries }))
     }
 
-    /// The candidate for a call, or why the entries of its class are passed over. None if there is no such entry, or the caller forces a launch.
+    /// The candidate for a call, or why the entries of its class are passed over. None if there is no such
+    /// entry, or the caller forces a launch.
     pub(in crate::gpu) fn find(
         &self,
         demand: &Demand,

@@ -43,15 +43,16 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         })
     }
 
-    /// [`Job::prepare`](crate::Job::prepare). One kernel serves all calls with logits of this size, and one more all masks.
+    /// [`Job::prepare`](crate::Job::prepare). One kernel serves all calls with logits of this size, and one
+    /// more all masks.
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         self.checked()?;
         env.engine.prepare_kernel(Self::KERNEL)?;
         self.mask.map_or(Ok(()), |_| env.engine.prepare_kernel(Self::MASK))
     }
 
-    /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It has the errors of a job in host memory that the host can tell, and
-    /// writes no output then.
+    /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It has the errors of a job in
+    /// host memory that the host can tell, and writes no output then.
     pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: nothing is captured.
         unsafe { self.enqueue(&env.engine, Lifetimes::Ordered) }
@@ -111,11 +112,13 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         if self.mask.is_some() {
             launch.turn_to(Self::MASK)?;
             let masking = FilterParams { vocabulary: masked(given, eligible), ..params };
-            // SAFETY: as for the launch below. `checked` has found that each row of the mask covers the logits.
+            // SAFETY: as for the launch below. `checked` has found that each row of the mask covers the
+            // logits.
             unsafe { launch.launch(rows as u32, [DrawParams::THREADS, 0], &masking) }?;
             launch.turn_to(Self::KERNEL)?;
         }
-        // SAFETY: a block for each row, as the kernel asks. `checked` has found all buffers long enough, and `begin` the output apart from other logits.
+        // SAFETY: a block for each row, as the kernel asks. `checked` has found all buffers long enough, and
+        // `begin` the output apart from other logits.
         unsafe { launch.launch(rows as u32, [DrawParams::THREADS, DrawParams::SHARED_BYTES], &params) }
     }
 }

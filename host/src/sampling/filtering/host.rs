@@ -16,7 +16,8 @@ use std::sync::OnceLock;
 
 job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Filtering<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 
-/// Evaluates `$body` with the `$candidates` of a filtering. Those in place borrow it for a shorter time, and so have another type.
+/// Evaluates `$body` with the `$candidates` of a filtering. Those in place borrow it for a shorter time, and
+/// so have another type.
 macro_rules! with_candidates {
     ($filtering:expr, $shape:expr, $candidates:ident => $body:expr) => {
         match $filtering.logits {
@@ -34,7 +35,8 @@ macro_rules! with_candidates {
 }
 
 impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
-    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are not sorted.
+    /// The [plan](crate::Request::plan) of the selection of the candidates, or of the best one where they are
+    /// not sorted.
     ///
     /// # Errors
     ///
@@ -51,7 +53,8 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     ///
     /// # Errors
     ///
-    /// Those of [`Sampling::run`](crate::sampling::Sampling::run), and [`Error::PitchTooSmall`]. Nothing is written then.
+    /// Those of [`Sampling::run`](crate::sampling::Sampling::run), and [`Error::PitchTooSmall`]. Nothing is
+    /// written then.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         let shape @ Shape { rows, length, pitch, written, .. } = self.checked()?;
         let ends = with_candidates!(self, shape, all => self.last_places(&env.engine, all, shape))?;

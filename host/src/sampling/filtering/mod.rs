@@ -14,10 +14,12 @@ use crate::segments::IntoSegments;
 use crate::table::Mask;
 use crate::validate::{long_enough, pitched_rows};
 
-/// Copies each row of `logits` to `filtered_out`, with −∞ for the tokens that would not [survive](super) in [`sample`](super::sample).
+/// Copies each row of `logits` to `filtered_out`, with −∞ for the tokens that would not [survive](super) in
+/// [`sample`](super::sample).
 ///
-/// `logits` and `k` are as there; for no top-k pass the length of a row. Survivors keep their bits: the temperature counts for min-p and top-p only.
-/// NaNs become −∞. No vocabulary is sorted. A GPU takes one launch, of a block for each row, one more for a mask, and no workspace.
+/// `logits` and `k` are as there; for no top-k pass the length of a row. Survivors keep their bits: the
+/// temperature counts for min-p and top-p only. NaNs become −∞. No vocabulary is sorted. A GPU takes one
+/// launch, of a block for each row, one more for a mask, and no workspace.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -91,7 +93,8 @@ struct Shape {
 }
 
 impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
-    /// Lets only the tokens whose bit is set survive. It applies before all filters, on a GPU by a further launch.
+    /// Lets only the tokens whose bit is set survive. It applies before all filters, on a GPU by a further
+    /// launch.
     ///
     /// ```
     /// use cluster_topk::{Mask, prelude::*, sampling::filter_logits};
@@ -105,7 +108,8 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
         Self { mask: Some(mask), ..self }
     }
 
-    /// As [`Sampling::temperature`](super::Sampling::temperature). A greedy row keeps one token, whatever ties with it.
+    /// As [`Sampling::temperature`](super::Sampling::temperature). A greedy row keeps one token, whatever
+    /// ties with it.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
         Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
     }
@@ -120,12 +124,14 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
         Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
     }
 
-    /// Lets top-k keep every token whose logit equals the k-th. Top-p may still end among equal ones, and then keeps the smaller tokens.
+    /// Lets top-k keep every token whose logit equals the k-th. Top-p may still end among equal ones, and
+    /// then keeps the smaller tokens.
     pub fn keep_ties(self) -> Self {
         Self { keeps_ties: true, ..self }
     }
 
-    /// The distance between the rows of the output, in elements: at least their length, the default. What lies between them stays as it is.
+    /// The distance between the rows of the output, in elements: at least their length, the default. What
+    /// lies between them stays as it is.
     pub fn output_pitch(self, elements: usize) -> Self {
         Self { pitch: Some(elements), ..self }
     }

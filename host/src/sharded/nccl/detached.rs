@@ -5,7 +5,8 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a process waits for such work when it exits. Work that takes longer is blocked, by a graph or by another rank.
+/// How long a process waits for such work when it exits. Work that takes longer is blocked, by a graph or by
+/// another rank.
 const AT_EXIT: Duration = Duration::from_secs(5);
 
 /// Each channel closes when its work has ended.
@@ -27,7 +28,8 @@ pub(super) fn run(limit: Duration, work: impl FnOnce() + Send + 'static) {
         let mut under_way = UNDER_WAY.lock().unwrap_or_else(PoisonError::into_inner);
         under_way.retain(|has_ended| has_ended.try_recv() == Err(mpsc::TryRecvError::Empty));
         under_way.push(has_ended);
-        // A thread in NCCL crashes the process when NCCL's own handlers run. They are older than this one, so they run after it.
+        // A thread in NCCL crashes the process when NCCL's own handlers run. They are older than this one, so
+        // they run after it.
         atexit(await_all);
     }
 }

@@ -1,7 +1,7 @@
 //! NCCL's C interface, loaded when it is first used.
 //!
-//! cudarc's bindings of it are not used: they find the library only by the name `libnccl.so`, which NVIDIA's packages for running do not have, and
-//! they link it where another crate in the build asks cudarc to link.
+//! cudarc's bindings of it are not used: they find the library only by the name `libnccl.so`, which NVIDIA's
+//! packages for running do not have, and they link it where another crate in the build asks cudarc to link.
 
 use super::NcclId;
 use crate::error::{Error, ShardError};
@@ -13,7 +13,8 @@ use std::sync::OnceLock;
 pub(super) const UINT32: c_int = 3;
 /// `ncclSum` of `ncclRedOp_t`.
 pub(super) const SUM: c_int = 0;
-/// `ncclInProgress` of `ncclResult_t`: a communicator that does not block has accepted the call, and is still working on it.
+/// `ncclInProgress` of `ncclResult_t`: a communicator that does not block has accepted the call, and is still
+/// working on it.
 pub(super) const IN_PROGRESS: c_int = 7;
 
 /// `ncclConfig_t` as NCCL 2.14 has it. Later versions take their defaults for the fields that it lacks.

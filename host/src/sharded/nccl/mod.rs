@@ -24,10 +24,12 @@ use library::{Config, Functions, IN_PROGRESS, SUM, UINT32};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a communicator without a time limit waits for its stream when it is dropped. Generous, since an abort spoils the calls under way.
+/// How long a communicator without a time limit waits for its stream when it is dropped. Generous, since an
+/// abort spoils the calls under way.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// What ranks that shall be connected have in common. One rank makes it, and sends it to the others: it is plain data.
+/// What ranks that shall be connected have in common. One rank makes it, and sends it to the others: it is
+/// plain data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
 pub struct NcclId([u8; 128]);
@@ -48,7 +50,8 @@ impl NcclId {
     }
 }
 
-/// A rank that NCCL connects with the others: one for each GPU, in one process or in several (feature `nccl`).
+/// A rank that NCCL connects with the others: one for each GPU, in one process or in several (feature
+/// `nccl`).
 ///
 /// ```no_run
 /// use cluster_topk::sharded::{Nccl, NcclId, Place, Sharded};
@@ -76,13 +79,15 @@ impl NcclId {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// Everything is enqueued on the stream of the engine that the communicator was made for. If another rank fails, that stream stands still until
-/// the communicator is aborted. [`wait`](Self::wait) does that when NCCL reports the failure or the time limit has passed. Dropping a communicator
-/// waits in the same way, for ten minutes if it has no time limit. One that was captured is freed when its graphs are gone; a process that exits
-/// waits up to five seconds for that.
+/// Everything is enqueued on the stream of the engine that the communicator was made for. If another rank
+/// fails, that stream stands still until the communicator is aborted. [`wait`](Self::wait) does that when
+/// NCCL reports the failure or the time limit has passed. Dropping a communicator waits in the same way, for
+/// ten minutes if it has no time limit. One that was captured is freed when its graphs are gone; a process
+/// that exits waits up to five seconds for that.
 #[derive(Debug)]
 pub struct Nccl {
-    /// Null once it is aborted. What changes lies in boxes, so that this type has no interior mutability of its own.
+    /// Null once it is aborted. What changes lies in boxes, so that this type has no interior mutability of
+    /// its own.
     communicator: Box<AtomicPtr<c_void>>,
     nccl: &'static Functions,
     place: Place,
@@ -100,19 +105,22 @@ pub struct Nccl {
 unsafe impl Send for Nccl {}
 
 impl Nccl {
-    /// Connects this rank with the others. Every rank calls this, with the same `id`; it waits for the others without a time limit.
+    /// Connects this rank with the others. Every rank calls this, with the same `id`; it waits for the others
+    /// without a time limit.
     ///
     /// # Errors
     ///
-    /// [`ShardError::NoSuchRank`], [`ShardError::NoNccl`], [`ShardError::NcclTooOld`], or [`ShardError::Nccl`], for example where two ranks have
-    /// the same GPU.
+    /// [`ShardError::NoSuchRank`], [`ShardError::NoNccl`], [`ShardError::NcclTooOld`], or
+    /// [`ShardError::Nccl`], for example where two ranks have the same GPU.
     pub fn new(gpu: &Gpu, place: Place, id: NcclId) -> Result<Self, Error> {
         Self::connect(gpu, place, id, None)
     }
 
-    /// As [`new`](Self::new), but each wait for other ranks, here and later, takes at most `limit`. Needs NCCL 2.14.
+    /// As [`new`](Self::new), but each wait for other ranks, here and later, takes at most `limit`. Needs
+    /// NCCL 2.14.
     ///
-    /// The limit costs a thread of NCCL for each collective. With `NCCL_COMM_BLOCKING=1` in the environment, NCCL waits without a limit while the ranks connect.
+    /// The limit costs a thread of NCCL for each collective. With `NCCL_COMM_BLOCKING=1` in the environment,
+    /// NCCL waits without a limit while the ranks connect.
     ///
     /// # Errors
     ///
@@ -152,8 +160,8 @@ impl Nccl {
     ///
     /// # Errors
     ///
-    /// [`ShardError::Nccl`] if NCCL reports a failure, of another rank for example; [`ShardError::TimedOut`]; [`ShardError::OutOfStep`] after an
-    /// abort; [`Error::Driver`]. [`Error::Capturing`] aborts nothing.
+    /// [`ShardError::Nccl`] if NCCL reports a failure, of another rank for example; [`ShardError::TimedOut`];
+    /// [`ShardError::OutOfStep`] after an abort; [`Error::Driver`]. [`Error::Capturing`] aborts nothing.
     pub fn wait(&self) -> Result<(), Error> {
         self.wait_at_most(self.time_limit)
     }
@@ -163,8 +171,9 @@ impl Nccl {
         self.poll("ncclAllReduce", limit, || self.gpu.is_idle())
     }
 
-    /// Ends the sums that are under way, so that the stream goes on. The outputs of their calls are unspecified. Further calls return
-    /// [`ShardError::OutOfStep`], and graphs that hold calls must not be launched again.
+    /// Ends the sums that are under way, so that the stream goes on. The outputs of their calls are
+    /// unspecified. Further calls return [`ShardError::OutOfStep`], and graphs that hold calls must not
+    /// be launched again.
     pub fn abort(&self) {
         self.release(self.nccl.comm_abort);
     }
@@ -207,8 +216,9 @@ impl Nccl {
         Ok(())
     }
 
-    /// Frees the communicator by `end`, on another thread: NCCL waits there until every graph that holds a call is destroyed, and may wait for
-    /// other ranks. If no thread can be started, the communicator stays.
+    /// Frees the communicator by `end`, on another thread: NCCL waits there until every graph that holds a
+    /// call is destroyed, and may wait for other ranks. If no thread can be started, the communicator
+    /// stays.
     fn release(&self, end: unsafe extern "C" fn(*mut c_void) -> c_int) {
         let Ok(handle) = self.handle().map(AtomicPtr::new) else { return };
         self.communicator.store(core::ptr::null_mut(), Relaxed);
@@ -244,7 +254,8 @@ impl Communicator for Nccl {
         unsafe { self.gpu.read(address, words) }
     }
 
-    /// 8 MiB: an estimate for the two kernels and the all-reduce that samples take, some 40 µs, on GPUs that NVLink connects.
+    /// 8 MiB: an estimate for the two kernels and the all-reduce that samples take, some 40 µs, on GPUs that
+    /// NVLink connects.
     fn bandwidth_delay(&self) -> usize {
         8 << 20
     }
@@ -286,8 +297,9 @@ impl Drop for Nccl {
 }
 
 impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
-    /// Adds the call to the CUDA graph that the engine's stream is being captured into, as [`Request::capture`] does. All ranks capture it, and launch
-    /// their graphs equally often. [`agree`](Self::agree) has loaded the kernels.
+    /// Adds the call to the CUDA graph that the engine's stream is being captured into, as
+    /// [`Request::capture`] does. All ranks capture it, and launch their graphs equally often.
+    /// [`agree`](Self::agree) has loaded the kernels.
     ///
     /// # Errors
     ///
@@ -295,8 +307,8 @@ impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
     ///
     /// # Safety
     ///
-    /// That of [`Request::capture`]. Until the last launch has completed, this object and its communicator exist, too, and the communicator is
-    /// not aborted before a launch.
+    /// That of [`Request::capture`]. Until the last launch has completed, this object and its communicator
+    /// exist, too, and the communicator is not aborted before a launch.
     pub unsafe fn capture<'i, K, S, O, R, A, D, B>(
         &self,
         request: Request<'i, '_, K, DeviceMemory, S, O>,

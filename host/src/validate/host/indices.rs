@@ -30,7 +30,8 @@ struct PageRow<'a> {
 }
 
 impl Mapping<'_> {
-    /// Checks the keys from `first` to `last`. For one key the answer is exact; for more, an error may concern an index that none of them gets.
+    /// Checks the keys from `first` to `last`. For one key the answer is exact; for more, an error may
+    /// concern an index that none of them gets.
     fn check(&self, first: usize, last: usize) -> Result<(), Error> {
         let holds = |range: &IndexRange, ends: [i128; 2]| {
             ends.iter().try_for_each(|&end| range.holds(Some(self.segment), end))
@@ -52,7 +53,8 @@ impl Mapping<'_> {
 }
 
 impl HostShape<'_> {
-    /// Refuses a call in which a key that may be selected has no place in the page table, or gets an index that the output cannot hold.
+    /// Refuses a call in which a key that may be selected has no place in the page table, or gets an index
+    /// that the output cannot hold.
     pub(super) fn check_indices<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>) -> Result<(), Error> {
         let output = match &call.payload {
             // Empty segments may be billions.
@@ -70,7 +72,8 @@ impl HostShape<'_> {
         self.check_mapped(&call.index_map, output, &call.eligible, &is_skipped)
     }
 
-    /// The part that is compiled once for all key types. `is_skipped` gets the start of a segment and the index of a key.
+    /// The part that is compiled once for all key types. `is_skipped` gets the start of a segment and the
+    /// index of a key.
     fn check_mapped(
         &self,
         map: &IndexMap<'_, HostMemory>,

@@ -132,7 +132,8 @@ impl HostShape<'_> {
         }
     }
 
-    /// Whether an output row may get an item or be filled. If not, the counts of items are all 0, and nothing else is written.
+    /// Whether an output row may get an item or be filled. If not, the counts of items are all 0, and nothing
+    /// else is written.
     pub(crate) const fn writes_rows(&self) -> bool {
         self.output.elements > 0 || self.keys_output.elements > 0
     }
@@ -148,7 +149,8 @@ impl HostShape<'_> {
             && matches!(self.layout, Layout::Axis { .. } | Layout::Rows { size: Values::Same(_), .. })
     }
 
-    /// The start of segment `first`, if the `count` segments from it on equal the first `count` of the call, moved by that many elements.
+    /// The start of segment `first`, if the `count` segments from it on equal the first `count` of the call,
+    /// moved by that many elements.
     #[inline]
     pub(crate) const fn repeats_first_segments(&self, first: usize, count: usize) -> Option<usize> {
         match self.layout {

@@ -67,7 +67,8 @@ impl<'a> HostShape<'a> {
         let strided_keys = keys.div_ceil(stride) as u64;
 
         let max_k = usable_bounds(ArgumentName::K, call.k.lo, call.k.hi)?;
-        // The keys that a segment may hold as declared: by these the outputs are measured, so that their lengths do not depend on the data.
+        // The keys that a segment may hold as declared: by these the outputs are measured, so that their
+        // lengths do not depend on the data.
         let (mut axis, mut longest) = (Axis::NONE, None);
         let (num_segments, bound, layout) = match &call.form {
             Form::Axis { outer, length, inner, element_stride, max_length } => {
@@ -191,8 +192,8 @@ impl<'a> HostShape<'a> {
                 let first = offsets.get(0).unwrap_or(0);
                 let last = offsets.get(self.num_segments).unwrap_or(first);
                 self.total_keys = last.abs_diff(first);
-                // The offsets were checked against the keys already, but the values must reach as far. They are monotone,
-                // so the last one is the end of all that is read.
+                // The offsets were checked against the keys already, but the values must reach as far. They
+                // are monotone, so the last one is the end of all that is read.
                 row_elements(1, 0, if self.total_keys == 0 { 0 } else { last as u64 }, stride)
             }
             Layout::Windows { begins, ends, .. } => {

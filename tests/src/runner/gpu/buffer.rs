@@ -19,8 +19,8 @@ pub(super) struct Buffer {
 /// What lies around a buffer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Guard<'g> {
-    /// Elements in front, so that the buffer starts at any multiple of its elements' size; 0 leaves nothing behind
-    /// either, so that a memory checker sees a read past the end.
+    /// Elements in front, so that the buffer starts at any multiple of its elements' size; 0 leaves nothing
+    /// behind either, so that a memory checker sees a read past the end.
     pub(super) lead: usize,
     /// The bytes of one element.
     pub(super) width: usize,
@@ -58,7 +58,8 @@ impl Buffer {
     /// The elements, as a typed view.
     pub(super) fn view<T: bytemuck::Pod>(&self) -> CudaView<'_, T> {
         let view = self.device.slice(self.start..self.start + self.len);
-        // SAFETY: any bytes are a `Pod`; allocations are aligned to 256 bytes and `start` is a multiple of the width.
+        // SAFETY: any bytes are a `Pod`; allocations are aligned to 256 bytes and `start` is a multiple of
+        // the width.
         unsafe { view.transmute(self.len / size_of::<T>()) }.expect("the bytes are there")
     }
 

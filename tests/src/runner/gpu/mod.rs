@@ -42,7 +42,8 @@ pub struct GpuRunner {
     env: Env<Gpu, Served>,
     backend: BackendOverride,
     caps: ClusterCaps,
-    /// The kernels that were launched so far, each with its cluster width; shared with the runners made from this one.
+    /// The kernels that were launched so far, each with its cluster width; shared with the runners made from
+    /// this one.
     launched: Arc<Mutex<BTreeSet<(&'static str, u32)>>>,
 }
 
@@ -84,7 +85,8 @@ impl GpuRunner {
         Self { caps, ..self.forcing(gpu, BackendOverride::ForceCluster) }
     }
 
-    /// A runner on this one's stream that forces the grid backend, whose blocks hold or prefilter the keys if they can and `may_read_once`.
+    /// A runner on this one's stream that forces the grid backend, whose blocks hold or prefilter the keys if
+    /// they can and `may_read_once`.
     ///
     /// # Panics
     ///
@@ -97,7 +99,8 @@ impl GpuRunner {
         self.forcing(gpu, BackendOverride::ForceGrid)
     }
 
-    /// A runner on this one's stream that forces the grid backend, whose blocks prefilter the keys if they can.
+    /// A runner on this one's stream that forces the grid backend, whose blocks prefilter the keys if they
+    /// can.
     #[must_use]
     pub fn prefiltering(&self) -> Self {
         self.forcing(self.gpu.clone().with_forced_prefilter(), BackendOverride::ForceGrid)

@@ -22,7 +22,8 @@ impl Workspace {
 
     fn view<'a>(&self, runner: &GpuRunner) -> Option<DeviceViewMut<'a, u8>> {
         let address = self.buffer.as_ref()?.address(runner.gpu.stream());
-        // SAFETY: the buffer holds `len` bytes, and nothing else uses it until `check` has waited for the stream.
+        // SAFETY: the buffer holds `len` bytes, and nothing else uses it until `check` has waited for the
+        // stream.
         Some(unsafe { DeviceViewMut::from_raw(address, self.len) })
     }
 

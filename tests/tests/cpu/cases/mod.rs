@@ -1,8 +1,9 @@
 //! Inputs that broke other implementations, one test each, named after its id in `tests/CASES.md`.
 //!
-//! Each asserts the answer that is stated there and, through the matrix, what holds for every request: how many items are written,
-//! canaries, indices distinct and in range, keys bit-equal, values at their index, the exact multiset, the exact set where a
-//! tie rule is given, the order that was asked for, inputs unchanged.
+//! Each asserts the answer that is stated there and, through the matrix, what holds for every request: how
+//! many items are written, canaries, indices distinct and in range, keys bit-equal, values at their index,
+//! the exact multiset, the exact set where a tie rule is given, the order that was asked for, inputs
+//! unchanged.
 //!
 //! Not here, because no CPU engine can show them:
 //!

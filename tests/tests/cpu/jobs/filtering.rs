@@ -40,7 +40,7 @@ fn it_leaves_the_survivors_of_a_draw() {
 
 #[test]
 fn rows_with_starts_and_a_stride() {
-    let (logits, mut out) = ([9.0f32, 9.0, 1.0, 9.0, 2.0, 9.0, /**/ 3.0, 9.0, 3.0, 9.0, 9.0], [0.0; 4]);
+    let (logits, mut out) = ([9.0f32, 9.0, 1.0, 9.0, 2.0, 9.0, /*  */ 3.0, 9.0, 3.0, 9.0, 9.0], [0.0; 4]);
     let rows = Segments::rows(&logits, 2, 2).pitch(6).starts(&[1, 0]).element_stride(2);
     filter_logits(rows, 1, &mut out).keep_ties().top_p(0.9).run(&Env::cpu()).unwrap();
     assert_eq!(out, [GONE, 2.0, 3.0, 3.0]);

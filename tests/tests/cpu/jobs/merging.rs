@@ -104,7 +104,7 @@ fn the_id_minus_one_is_an_empty_place_of_a_chunk() {
 
 #[test]
 fn magnitudes_keep_their_signs_and_the_worst_is_zero() {
-    let keys = [1i8, -128, /**/ 3, -3];
+    let keys = [1i8, -128, /*  */ 3, -3];
     let (mut best, mut ids) = ([7; 5], [7; 5]);
     let lists = Lists::new(&keys, &[10, 11, 12, 13], [2, 1, 2]);
     merge(Largest, lists, 5, &mut best, &mut ids).by_magnitude().run(&Env::cpu()).unwrap();

@@ -133,7 +133,8 @@ fn caps_and_a_forced_grid_need_no_workspace() {
     }
 }
 
-/// The launches that were the fastest for a prototype of the serving kernel on an H200, in the mean of full rows and mixed lengths.
+/// The launches that were the fastest for a prototype of the serving kernel on an H200, in the mean of full
+/// rows and mixed lengths.
 #[test]
 fn long_rows_get_the_launches_of_the_prototype() {
     for (rows, len, shape) in [

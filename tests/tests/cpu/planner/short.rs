@@ -16,8 +16,8 @@ fn launch(demand: &Demand, bulk_copies: bool, limits: &DeviceLimits) -> Option<L
     Some(planner.choose(demand, BackendOverride::ForceBaseline, 0).ok()?.launch)
 }
 
-/// Blocks read ahead if there are more segments than run at once, if bulk copies can read them, and if shared memory has room for as many
-/// blocks as registers.
+/// Blocks read ahead if there are more segments than run at once, if bulk copies can read them, and if shared
+/// memory has room for as many blocks as registers.
 #[test]
 fn when_blocks_read_ahead() {
     let reads_ahead = |demand: &Demand, overlaps, limits: &DeviceLimits| {

@@ -37,7 +37,8 @@ fn the_workspace_is_proportional_to_the_items() {
     }
 }
 
-/// Segments share the multiprocessors, a block has at least 512 items, and a group no more members than its exchange has room for.
+/// Segments share the multiprocessors, a block has at least 512 items, and a group no more members than its
+/// exchange has room for.
 #[test]
 fn groups_are_as_large_as_it_pays() {
     for width in KeyWidth::ALL {
@@ -60,7 +61,8 @@ fn groups_are_as_large_as_it_pays() {
             );
         }
     }
-    // Each group has an exchange of its own, with a histogram of four bytes a bucket for each of several barriers.
+    // Each group has an exchange of its own, with a histogram of four bytes a bucket for each of several
+    // barriers.
     let exchange = |segments| {
         on(132, KeyWidth::W32, segments, 100_000, true)
             .map(|sort| sort.workspace_bytes - sort.exchange)

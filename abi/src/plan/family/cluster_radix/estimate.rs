@@ -15,11 +15,14 @@ pub(super) enum Reads {
     Once,
     /// Twice: delegates of all keys bound the k-th, and the second read collects the candidates.
     Twice,
-    /// In several radix passes: nothing bounds the k-th before the first one. The selected items fit the candidate buffers.
+    /// In several radix passes: nothing bounds the k-th before the first one. The selected items fit the
+    /// candidate buffers.
     Passes,
-    /// In every radix pass and once more to write the selected items, which do not fit the candidate buffers. Delegates bound the k-th.
+    /// In every radix pass and once more to write the selected items, which do not fit the candidate buffers.
+    /// Delegates bound the k-th.
     EveryPass,
-    /// Twice, by the kernels for large k: nothing bounds the k-th, and the selected items do not fit the candidate buffers.
+    /// Twice, by the kernels for large k: nothing bounds the k-th, and the selected items do not fit the
+    /// candidate buffers.
     LargeK,
 }
 

@@ -1,33 +1,39 @@
 //! Cluster radix: how wide the clusters are, and how much shared memory their blocks take.
 //!
-//! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and fewer blocks wait for one
-//! another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes of shared memory, looks up how many such
-//! clusters the driver runs at once, hence in how many *waves* all segments are served, and takes the least time by an [estimate](self#the-estimate).
-//! Among equals the widest wins, and of two sizes the larger.
+//! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and
+//! fewer blocks wait for one another. [`plan_cluster`] tries each width of [`CLUSTER_WIDTHS`] with two sizes
+//! of shared memory, looks up how many such clusters the driver runs at once, hence in how many *waves* all
+//! segments are served, and takes the least time by an [estimate](self#the-estimate). Among equals the widest
+//! wins, and of two sizes the larger.
 //!
 //! # The candidates
 //!
-//! Widths are powers of two. The slowest block sets the pace, and it owns ceil(chunks / width) chunks: segments whose length is a power
-//! of two, as most are, gain nothing from 9 to 15 blocks over 8. No width is taken beyond the blocks that the longest segment can
-//! occupy, rounded up to a power of two: with five chunks, eight blocks own one chunk each and three of them none, which is faster than
-//! four blocks of up to two chunks; sixteen blocks would add idle ones alone.
+//! Widths are powers of two. The slowest block sets the pace, and it owns ceil(chunks / width) chunks:
+//! segments whose length is a power of two, as most are, gain nothing from 9 to 15 blocks over 8. No width is
+//! taken beyond the blocks that the longest segment can occupy, rounded up to a power of two: with five
+//! chunks, eight blocks own one chunk each and three of them none, which is faster than four blocks of up to
+//! two chunks; sixteen blocks would add idle ones alone.
 //!
-//! A block gets the shared memory that its chunks of the longest segment need, but at most a multiprocessor's, or half of that. With half, two
-//! blocks share a multiprocessor, and one loads while the other computes.
+//! A block gets the shared memory that its chunks of the longest segment need, but at most a
+//! multiprocessor's, or half of that. With half, two blocks share a multiprocessor, and one loads while the
+//! other computes.
 //!
-//! A width is dropped if the driver's occupancy query returns 0. (Non-portable widths depend on which multiprocessors a product has.)
+//! A width is dropped if the driver's occupancy query returns 0. (Non-portable widths depend on which
+//! multiprocessors a product has.)
 //!
 //! # The estimate
 //!
-//! It is linear in waves and in the chunks that a block reads, with the coefficients of a [`CostModel`]. Keys beyond the shared memory are
-//! read again, mostly once only ([`Bound::InSharedMemory`](crate::partition::Bound::InSharedMemory)). If more keys are wanted than the candidate
-//! buffers hold, every pass visits all keys, so the estimate counts all chunks, in shared memory or not. If k is also too large for a bound by delegates,
-//! `radix_large_k` reads all keys twice ([`ClusterPlan::large_k`]).
+//! It is linear in waves and in the chunks that a block reads, with the coefficients of a [`CostModel`]. Keys
+//! beyond the shared memory are read again, mostly once only
+//! ([`Bound::InSharedMemory`](crate::partition::Bound::InSharedMemory)). If more keys are wanted than the
+//! candidate buffers hold, every pass visits all keys, so the estimate counts all chunks, in shared memory or
+//! not. If k is also too large for a bound by delegates, `radix_large_k` reads all keys twice
+//! ([`ClusterPlan::large_k`]).
 //!
 //! # Without a search
 //!
-//! [`ClusterSizing::Portable`] takes 8 blocks with as much of 48 KiB each as the longest segment fills, which every whole GPU with clusters
-//! launches. No widths are compared, and the plan has no waves.
+//! [`ClusterSizing::Portable`] takes 8 blocks with as much of 48 KiB each as the longest segment fills, which
+//! every whole GPU with clusters launches. No widths are compared, and the plan has no waves.
 
 mod estimate;
 mod search;
@@ -49,14 +55,15 @@ pub struct ClusterPlan {
     pub shape: ClusterShape,
     /// Stages of one block: at least 1.
     pub stages: u32,
-    /// Whether the streaming kernel runs: every pass over the keys copies all chunks of a block through its stages, a ring of at most
-    /// [`pipeline_stages`](ClusterPolicy::pipeline_stages). [`Streaming`](crate::policy::Streaming) says when; it takes a block that owns
-    /// more chunks than stages. Otherwise a chunk that has a stage stays there, and the threads load the
-    /// others from global memory.
+    /// Whether the streaming kernel runs: every pass over the keys copies all chunks of a block through its
+    /// stages, a ring of at most [`pipeline_stages`](ClusterPolicy::pipeline_stages).
+    /// [`Streaming`](crate::policy::Streaming) says when; it takes a block that owns more chunks than
+    /// stages. Otherwise a chunk that has a stage stays there, and the threads load the others from
+    /// global memory.
     pub streams: bool,
-    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates: for adjacent keys, where k is too large for
-    /// delegates to bound the k-th key and the selected items do not fit the candidate buffers. Short segments that one block takes alone
-    /// are excepted.
+    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates: for adjacent
+    /// keys, where k is too large for delegates to bound the k-th key and the selected items do not fit
+    /// the candidate buffers. Short segments that one block takes alone are excepted.
     pub large_k: bool,
     /// The most chunks that a block owns of any segment.
     pub chunks_per_rank: u32,
@@ -73,8 +80,9 @@ impl ClusterPlan {
         if self.chunks_per_rank < self.stages { self.chunks_per_rank } else { self.stages }
     }
 
-    /// The others of the [`chunks_per_rank`](Self::chunks_per_rank): every pass over all keys reads them from global memory. There is one
-    /// such pass if the resident chunks bound the k-th key well, and more otherwise.
+    /// The others of the [`chunks_per_rank`](Self::chunks_per_rank): every pass over all keys reads them from
+    /// global memory. There is one such pass if the resident chunks bound the k-th key well, and more
+    /// otherwise.
     #[must_use]
     pub const fn reread_chunks_per_rank(&self) -> u32 {
         self.chunks_per_rank.saturating_sub(self.stages)
@@ -89,15 +97,17 @@ impl ClusterPlan {
 
 /// Plans a launch under a valid policy.
 ///
-/// `max_active_clusters` answers how many clusters of a shape the device runs at once, 0 for a shape that it cannot launch; it
-/// is asked at most four times for each width, and once more for a single block. Under
+/// `max_active_clusters` answers how many clusters of a shape the device runs at once, 0 for a shape that it
+/// cannot launch; it is asked at most four times for each width, and once more for a single block. Under
 /// [`ClusterSizing::Portable`] it is not asked, and `limits` do not count.
 ///
-/// A width at which the grid would have more than [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) blocks is dropped.
+/// A width at which the grid would have more than [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) blocks is
+/// dropped.
 ///
 /// # Errors
 ///
-/// [`NoPlan`], which no device with clusters gives under [`ClusterPolicy::DEFAULT`] for up to 2^31 − 1 segments.
+/// [`NoPlan`], which no device with clusters gives under [`ClusterPolicy::DEFAULT`] for up to 2^31 − 1
+/// segments.
 pub fn plan_cluster(
     policy: &ClusterPolicy,
     demand: &Demand,
@@ -107,7 +117,8 @@ pub fn plan_cluster(
     search(policy, demand, limits, None, max_active_clusters).map(|(plan, _)| plan)
 }
 
-/// Among all launches, or for `only` one. With the estimated time in nanoseconds: a portable launch has no rival, and counts as 0.
+/// Among all launches, or for `only` one. With the estimated time in nanoseconds: a portable launch has no
+/// rival, and counts as 0.
 fn search(
     policy: &ClusterPolicy,
     demand: &Demand,

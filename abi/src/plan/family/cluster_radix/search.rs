@@ -67,7 +67,8 @@ impl<'a> Search<'a> {
         self.launched(candidate, limits, max_active_clusters)
     }
 
-    /// The launch of least time by estimate, of all widths with all the shared memory that they need and with half of it. With the estimate.
+    /// The launch of least time by estimate, of all widths with all the shared memory that they need and with
+    /// half of it. With the estimate.
     pub(super) fn least_time(
         &self,
         limits: &DeviceLimits,
@@ -157,8 +158,8 @@ impl<'a> Search<'a> {
             && self.reads(width, stages) == Reads::LargeK
     }
 
-    /// Whether chunks beyond the stages may pass through them; [`launched`](Self::launched) decides when it is known how many blocks run
-    /// at once.
+    /// Whether chunks beyond the stages may pass through them; [`launched`](Self::launched) decides when it
+    /// is known how many blocks run at once.
     fn may_stream(&self, width: u32, stages: u32) -> bool {
         self.loads_in_bulk()
             && match self.policy.streaming {
@@ -186,8 +187,8 @@ impl<'a> Search<'a> {
         }
         // How many clusters have their multiprocessors to themselves.
         let alone = if candidate.large_k {
-            // Clusters lie within parts of the device that are no multiples of their width, so that two blocks may share a
-            // multiprocessor while others have none.
+            // Clusters lie within parts of the device that are no multiples of their width, so that two
+            // blocks may share a multiprocessor while others have none.
             max_active_clusters(ClusterShape { dynamic_smem_bytes: self.available, ..candidate.shape })
         } else {
             limits.multiprocessors / cluster_width

@@ -16,7 +16,8 @@ pub(super) fn times(shape: LaunchShape, plan: &ServingPlan, demand: &Demand, lim
     let (full, is_divided) = (rows.div_ceil(ROWS_FOR_FULL_ONE), plan.assignment == Assignment::Divided);
     let time = |rows, len| time(shape, plan, rows, len, demand, limits);
     let [long, short] = [time(full, demand.usual_len()), time(rows, demand.len().min(SHORT_LEN))];
-    // Short rows are served beside the long ones, as far as these leave blocks over. A few rows often have no long one.
+    // Short rows are served beside the long ones, as far as these leave blocks over. A few rows often have no
+    // long one.
     let (with_long, share) =
         (long.max(short).saturating_add(long.min(short) / 4), rows.min(ROWS_FOR_FULL_ONE));
     let mixed = short.saturating_add((with_long - short) / ROWS_FOR_FULL_ONE * share);
@@ -78,7 +79,8 @@ fn time(
     let idle = u64::from(Limits::THREADS_AT_ONCE) / (threads * of_busiest.clamp(1, resident.into())) - 1;
     let computing =
         of_busiest.saturating_mul((fixed + of_keys / 1024) * (100 + idle * costs.idle_percent) / 100);
-    // A block reads nothing for a part of its time. Others on its multiprocessor do meanwhile, unless all stream in step.
+    // A block reads nothing for a part of its time. Others on its multiprocessor do meanwhile, unless all
+    // stream in step.
     let overlapping = if is_usual || waves > 1 { of_busiest.clamp(1, resident.into()) } else { 1 };
     let apart = computing.min(reading).min(2 * of_busiest * fixed) / (2 * overlapping);
     (waves * (costs.search + waiting + exchange)).saturating_add(computing.max(reading)).saturating_add(apart)

@@ -17,7 +17,8 @@ const LEAST_READERS: u32 = 24;
 /// A turn, in words of one half of the slots.
 const TURN: u32 = ServingPlan::TURN_BYTES / 4;
 
-/// A launch with clusters of `width` blocks for each segment, or a divided one. None if a block cannot list or sort so many items.
+/// A launch with clusters of `width` blocks for each segment, or a divided one. None if a block cannot list
+/// or sort so many items.
 pub(super) fn launch(
     threads: u32,
     width: u32,
@@ -44,7 +45,8 @@ pub(super) fn launch(
     let buckets = (demand.usual_len() / 4).next_power_of_two().clamp(1024, 4096.min(8 * threads));
     let holds = are_adjacent && !is_divided && share <= held && for_held(share) <= room(buckets, 1);
 
-    // The slots that the candidates of a sample need in all blocks together, and in one of a cluster, whose shares differ.
+    // The slots that the candidates of a sample need in all blocks together, and in one of a cluster, whose
+    // shares differ.
     let (turn_keys, sample) = (ServingPlan::TURN_BYTES / demand.key_width.bytes(), |step| sample(k, step));
     let needs = |step| needs(sample(step), threads, turn_keys).min(len);
     let of_member = |all: u32, width: u32| if width > 1 { all * 4 / 3 / width + turn_keys } else { all };
@@ -83,7 +85,8 @@ pub(super) fn launch(
     if is_divided {
         shape.blocks = (limits.multiprocessors * resident).min(ServingPlan::MAX_BLOCKS);
     }
-    // The peers of a row that one block has in its registers leave at once, so the general path must not need them either.
+    // The peers of a row that one block has in its registers leave at once, so the general path must not need
+    // them either.
     let (in_registers, alone_len) =
         (threads * UsualRows::KEYS_OF_THREAD, if are_adjacent { held } else { held.min(candidates) });
     let may_be_usual = demand.has_usual_rows
@@ -122,7 +125,8 @@ fn sample(k: u32, step: u32) -> Sample {
     Sample { step, rank: (k + 4 * (k * step).isqrt()) / step + 4 }
 }
 
-/// The candidates that it leaves, with as much to spare, or a turn of ties. The search for the bound has some slack, and sampled keys share columns.
+/// The candidates that it leaves, with as much to spare, or a turn of ties. The search for the bound has some
+/// slack, and sampled keys share columns.
 fn needs(Sample { step, rank }: Sample, threads: u32, turn_keys: u32) -> u32 {
     (rank + Sample::slack(rank) + rank * rank / (6 * threads)) * step
         + ((4 * rank.isqrt() + 6) * step).max(turn_keys + step)

@@ -1,4 +1,5 @@
-//! The serving kernel: a block or a cluster for each segment, or a divided launch. It is made for lengths on the device and options.
+//! The serving kernel: a block or a cluster for each segment, or a divided launch. It is made for lengths on
+//! the device and options.
 
 mod estimate;
 mod layout;
@@ -7,14 +8,16 @@ use super::{Candidate, Demand, DeviceLimits, Form, Launch, LaunchShape, Planner,
 use crate::params::{Assignment, LaunchParams, ServingPlan, Start};
 use crate::policy::ServingMemory;
 
-/// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too long for a warp.
+/// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too
+/// long for a warp.
 const MEAN_OF_WARPS: u64 = ServingPlan::WARP_LEN as u64 / 2;
 /// The segments for each multiprocessor from which on that is worth a launch.
 const SEGMENTS_FOR_WARPS: u64 = 8;
 /// The most rows whose lengths every block adds up.
 const MAX_DIVIDED_ROWS: u64 = 8192;
 
-/// Choices of the serving kernel that only a measurement can judge. All but the first two leave out the usual path.
+/// Choices of the serving kernel that only a measurement can judge. All but the first two leave out the usual
+/// path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingVariant {
     /// What the library does.
@@ -73,8 +76,9 @@ pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &D
     })
 }
 
-/// Whether the launch may compete for a plain call: every row takes the usual path, which is the one that was timed. The estimates of the other
-/// kernels for `short` rows are guesses that hold only beside each other, so there all rows must also run at once.
+/// Whether the launch may compete for a plain call: every row takes the usual path, which is the one that was
+/// timed. The estimates of the other kernels for `short` rows are guesses that hold only beside each other,
+/// so there all rows must also run at once.
 pub(crate) fn suits_plain_call(launch: &Launch, demand: &Demand, short: bool) -> bool {
     match launch.serving.map(|plan| plan.start) {
         Some(Start::Early) => demand.len() > ServingPlan::WARP_LEN,
@@ -83,7 +87,8 @@ pub(crate) fn suits_plain_call(launch: &Launch, demand: &Demand, short: bool) ->
     }
 }
 
-/// If most rows are short, a launch of warps that takes these from a launch of single `blocks`. Few are left then, so a block looks at several.
+/// If most rows are short, a launch of warps that takes these from a launch of single `blocks`. Few are left
+/// then, so a block looks at several.
 pub(crate) fn warps_before(blocks: &mut Launch, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let has_short_rows = demand.mean_length.is_some_and(|mean| mean <= MEAN_OF_WARPS && !demand.by_magnitude)
         && demand.num_segments / SEGMENTS_FOR_WARPS >= planner.limits.multiprocessors.into();

@@ -12,15 +12,17 @@ use crate::select::block::pass::BUCKETS;
 pub(in crate::select) struct Bound<W> {
     /// The interval that holds it. It starts at the best key, unless `delegates` is `u32::MAX`.
     pub(in crate::select) interval: KeyInterval<W>,
-    /// At least as many as there are delegates within it; `u32::MAX` if they do not bound the k-th key, or if many of them equal it.
+    /// At least as many as there are delegates within it; `u32::MAX` if they do not bound the k-th key, or
+    /// if many of them equal it.
     pub(in crate::select) delegates: u32,
 }
 
 impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
     Tile<W, ITEMS, GROUPS, THREADS, ALONE>
 {
-    /// Bounds the `k`-th key by the delegates. The bucket that holds their `k`-th is divided again as long as it leaves more than `slack` delegates
-    /// too many; not if that is `u32::MAX`. No key is worse than `worst`.
+    /// Bounds the `k`-th key by the delegates. The bucket that holds their `k`-th is divided again as long as
+    /// it leaves more than `slack` delegates too many; not if that is `u32::MAX`. No key is worse than
+    /// `worst`.
     ///
     /// # Safety
     ///
@@ -37,8 +39,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
         let (least, greatest) = self.range(&held_best, k);
         let interval = KeyInterval { least, greatest: worst, k };
-        // Delegates bound the k-th key well if there are at least twice as many as k. A short segment has no more of them
-        // than keys.
+        // Delegates bound the k-th key well if there are at least twice as many as k. A short segment has no
+        // more of them than keys.
         if k > self.len.min(GROUPS as u32 * THREADS) / 2 {
             return Bound { interval, delegates: u32::MAX };
         }
@@ -67,7 +69,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             of_delegates = of_delegates.narrowed(bucket.index, shift, left);
             delegates = k.wrapping_sub(left).wrapping_add(bucket.count);
             if is_first && of_delegates.greatest == last {
-                // Half of the delegates are in the last bucket. Often they equal the worst one, as under a mask.
+                // Half of the delegates are in the last bucket. Often they equal the worst one, as under a
+                // mask.
                 let better = self.count_better(last);
                 if better < k {
                     let interval = KeyInterval { least: last, greatest: last, k: k - better };
@@ -96,7 +99,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. A barrier has followed the last scan, and one follows before the next.
+    /// All threads of the block call it together. A barrier has followed the last scan, and one follows
+    /// before the next.
     #[inline(always)]
     unsafe fn count_better(&self, limit: W) -> u32 {
         let mut own = 0;
@@ -108,8 +112,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
 
     /// The range of the delegates' histogram. It holds at least `k` delegates if there are `2 k` or more.
     ///
-    /// A narrower range has narrower buckets and gives a tighter bound. So for small `k` it ends at the worst of the threads' best delegates. For
-    /// larger `k` each thread counts with two: the best of its even groups and the best of its odd groups.
+    /// A narrower range has narrower buckets and gives a tighter bound. So for small `k` it ends at the worst
+    /// of the threads' best delegates. For larger `k` each thread counts with two: the best of its even
+    /// groups and the best of its odd groups.
     ///
     /// # Safety
     ///

@@ -1,5 +1,5 @@
-//! The keys of a segment in the registers of a thread block, and its shared memory. The steps of [`block`](crate::select::block) on
-//! them are in the files `bound`, `search` and `scatter`.
+//! The keys of a segment in the registers of a thread block, and its shared memory. The steps of
+//! [`block`](crate::select::block) on them are in the files `bound`, `search` and `scatter`.
 
 mod bound;
 mod scatter;
@@ -21,8 +21,8 @@ use crate::select::warp::candidates::MAX_K;
 use crate::select::warp::candidates::{Candidates, FEW, MANY, Staged};
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
-/// The ordered keys of a segment: item `i` of thread `t` is key `THREADS × i + t`. `ALONE` says whether the block has the shared memory of a
-/// multiprocessor to itself.
+/// The ordered keys of a segment: item `i` of thread `t` is key `THREADS × i + t`. `ALONE` says whether the
+/// block has the shared memory of a multiprocessor to itself.
 pub(in crate::select) struct Tile<
     W,
     const ITEMS: usize,
@@ -48,7 +48,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// The words behind the histogram that are free until keys are staged there: one for each lane, if there are any.
+    /// The words behind the histogram that are free until keys are staged there: one for each lane, if there
+    /// are any.
     const SPARE: u32 = if Self::memory().rows > 0 { WARP } else { 0 };
 
     /// The shared memory of a pass.
@@ -68,8 +69,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         Pass { histogram, scratch }
     }
 
-    /// Copies this thread's keys within `bound` to shared memory, if they are expected to fit. What is held beyond the last key is at least
-    /// `worst`, and must not be within the bound.
+    /// Copies this thread's keys within `bound` to shared memory, if they are expected to fit. What is held
+    /// beyond the last key is at least `worst`, and must not be within the bound.
     #[inline(always)]
     pub(in crate::select) fn stage(&self, bound: &Bound<W>, worst: W) -> Option<Staged<W, ITEMS, THREADS>> {
         begin_stage!("gather");
@@ -80,22 +81,27 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         {
             return None;
         }
-        // SAFETY: the launch provides it. The selected items are stored to the same bytes, but after its last use.
+        // SAFETY: the launch provides it. The selected items are stored to the same bytes, but after its last
+        // use.
         let columns = unsafe { Shared::carve(memory.selected, memory.rows * THREADS) };
         Some(Staged::new(&self.held, bound.interval.greatest, columns, memory.rows, thread::index()))
     }
 
-    /// The largest k for which one warp selects from the candidates. Beyond that it takes longer than all threads do, if `all_can`.
+    /// The largest k for which one warp selects from the candidates. Beyond that it takes longer than all
+    /// threads do, if `all_can`.
     pub(in crate::select) const fn max_k_of_warp(all_can: bool) -> u32 {
-        // With 64 keys a thread, 8,192 segments of 16,384 keys take 203 µs if one warp selects 128 items, and 170 µs if all threads select 130.
+        // With 64 keys a thread, 8,192 segments of 16,384 keys take 203 µs if one warp selects 128 items, and
+        // 170 µs if all threads select 130.
         if ITEMS >= 64 && all_can { 64 } else { MAX_K }
     }
 
-    /// The most candidates of which one warp selects. If there are few segments, with more threads each, it takes longer than all threads do.
+    /// The most candidates of which one warp selects. If there are few segments, with more threads each, it
+    /// takes longer than all threads do.
     const BY_WARP: u32 = if ITEMS >= 32 || ITEMS as u32 * 8 >= THREADS { MANY } else { FEW };
 
-    /// The most candidates of which all threads select, or 0: of short segments, where the staged keys leave no room for a second histogram, and where
-    /// registers would be spilled. The candidates lie in place of the first histogram, and the second one in place of the staged keys.
+    /// The most candidates of which all threads select, or 0: of short segments, where the staged keys leave
+    /// no room for a second histogram, and where registers would be spilled. The candidates lie in place
+    /// of the first histogram, and the second one in place of the staged keys.
     pub(in crate::select) const BY_BLOCK: u32 = {
         let memory = Self::memory();
         // The histogram, and the boundary or the sorted candidates.
@@ -108,8 +114,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     };
 
-    /// The candidates of the block, for the keys within a bound if they are few, from which one warp or all threads select. They lie where the
-    /// histogram does.
+    /// The candidates of the block, for the keys within a bound if they are few, from which one warp or all
+    /// threads select. They lie where the histogram does.
     #[inline(always)]
     pub(in crate::select) fn candidates(by_warp: bool) -> Candidates<W> {
         let memory = const { Self::memory() };

@@ -1,4 +1,5 @@
-//! Decides which keys of a tile are selected once the k-th is known, chooses among ties, and assigns output offsets.
+//! Decides which keys of a tile are selected once the k-th is known, chooses among ties, and assigns output
+//! offsets.
 
 use super::search::Search;
 use super::{Bound, Tile};
@@ -30,7 +31,8 @@ pub(in crate::select) struct Best<W> {
     pub(in crate::select) items: Partitioned,
     /// No selected key is worse.
     pub(in crate::select) last: W,
-    /// The index of the last selected tie, or `u32::MAX` if all ties are selected or the call may select any.
+    /// The index of the last selected tie, or `u32::MAX` if all ties are selected or the call may select
+    /// any.
     pub(in crate::select) last_tie: u32,
 }
 
@@ -60,7 +62,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         Best { items, last: interval.greatest, last_tie }
     }
 
-    /// Partitions this thread's keys by the interval that holds the `k`-th. Only the `staged` keys are read, if there are any.
+    /// Partitions this thread's keys by the interval that holds the `k`-th. Only the `staged` keys are read,
+    /// if there are any.
     #[inline(always)]
     fn partition(
         &self,
@@ -92,12 +95,13 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// Drops ties that the call does not select, of which it needs `k`. Returns those that are left to this thread, and the index of the last selected
-    /// tie, or `u32::MAX` if the call may select any.
+    /// Drops ties that the call does not select, of which it needs `k`. Returns those that are left to this
+    /// thread, and the index of the last selected tie, or `u32::MAX` if the call may select any.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with their own ties; there are at least `k` in all. Each has passed the barrier that ends the search.
+    /// All threads of the block call it together, with their own ties; there are at least `k` in all. Each
+    /// has passed the barrier that ends the search.
     #[inline(always)]
     unsafe fn choose_ties(tied: Set, k: u32, flags: Flags) -> (Set, u32) {
         if Preference::matters(flags) {
@@ -107,8 +111,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// Leaves each thread only a few of its ties, if that leaves every warp its share of `k`. Otherwise the first threads would list all their items
-    /// one after another, while the others wait.
+    /// Leaves each thread only a few of its ties, if that leaves every warp its share of `k`. Otherwise the
+    /// first threads would list all their items one after another, while the others wait.
     ///
     /// # Safety
     ///
@@ -122,7 +126,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         if block::sync_all(of_warp * const { warps(THREADS) } >= k) { tied.take(kept) } else { tied }
     }
 
-    /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first, and the index of the last of these `k`.
+    /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first, and the
+    /// index of the last of these `k`.
     ///
     /// # Safety
     ///
@@ -131,15 +136,17 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     unsafe fn preferred_ties(tied: Set, k: u32, preference: Preference) -> (Set, u32) {
         const { assert!(ITEMS as u32 * warps(THREADS) <= BUCKETS) };
         let prefers_larger = preference.is_reversed();
-        // The lanes of a warp hold 32 consecutive keys as their item `i`: a row. The histogram has a bucket for each row, with the number
-        // of its ties. Rows are in the order of their indices, or in reverse if larger indices are preferred.
+        // The lanes of a warp hold 32 consecutive keys as their item `i`: a row. The histogram has a bucket
+        // for each row, with the number of its ties. Rows are in the order of their indices, or in
+        // reverse if larger indices are preferred.
         let rows = const { ITEMS as u32 * warps(THREADS) };
         let in_preference = |row: u32| if prefers_larger { rows.wrapping_sub(row + 1) } else { row };
         let Pass { histogram, scratch } = Self::pass();
         for unused in strided(rows + thread::index(), BUCKETS, THREADS) {
             histogram.store(unused, 0);
         }
-        // Opaque, so that the compiler does not compute places and masks in advance and keep them in registers.
+        // Opaque, so that the compiler does not compute places and masks in advance and keep them in
+        // registers.
         let lane = opaque(thread::lane());
         for first in strided(0, ITEMS as u32, WARP) {
             // SAFETY: the whole block is here, so the whole warp is.
@@ -162,7 +169,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             histogram.store(0, item * THREADS + thread::index());
         }
         block::sync();
-        // The index of the last tie that is selected: item `i` of this thread has index `THREADS × i + thread`.
+        // The index of the last tie that is selected: item `i` of this thread has index `THREADS × i +
+        // thread`.
         let last = histogram.load(0);
         let items_before =
             |end: u32| Set::first::<ITEMS>(end.saturating_sub(thread::index()).div_ceil(THREADS));
@@ -171,8 +179,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         (selected, last)
     }
 
-    /// Lists the `selected` keys by their indices, each at its output offset: those better than the interval first, then as
-    /// many within it as there is room for, in the order of threads. They may be read after a block barrier.
+    /// Lists the `selected` keys by their indices, each at its output offset: those better than the interval
+    /// first, then as many within it as there is room for, in the order of threads. They may be read
+    /// after a block barrier.
     ///
     /// # Safety
     ///

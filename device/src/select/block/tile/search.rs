@@ -12,7 +12,8 @@ use crate::select::warp::candidates::Staged;
 pub(super) struct Search<W, const ITEMS: usize, const THREADS: u32> {
     /// The interval that holds the k-th key. What is better is selected.
     pub(super) interval: KeyInterval<W>,
-    /// Whether all keys of the interval are selected. Otherwise it is a single value, and some of the ties are.
+    /// Whether all keys of the interval are selected. Otherwise it is a single value, and some of the ties
+    /// are.
     pub(super) is_exact: bool,
     /// This thread's keys within the bound, if only these were read: all that are in the interval or better.
     pub(super) staged: Option<Staged<W, ITEMS, THREADS>>,
@@ -21,12 +22,13 @@ pub(super) struct Search<W, const ITEMS: usize, const THREADS: u32> {
 impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
     Tile<W, ITEMS, GROUPS, THREADS, ALONE>
 {
-    /// Narrows the interval that holds the `k`-th key until it decides which keys are selected. Only the `staged` keys are read, if they fit.
+    /// Narrows the interval that holds the `k`-th key until it decides which keys are selected. Only the
+    /// `staged` keys are read, if they fit.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with the same bound and their staged keys; a barrier has followed the last use of
-    /// the histogram.
+    /// All threads of the block call it together, with the same bound and their staged keys; a barrier has
+    /// followed the last use of the histogram.
     #[inline(always)]
     pub(super) unsafe fn search(
         &self,
@@ -36,13 +38,16 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         begin_stage!("refine");
         let pass = Self::pass();
         let (mut interval, mut is_exact, mut fits, mut within) = (bound.interval, false, false, self.len);
-        // Without ties about k delegates are within the bound, which is at most half of all. Many more are a sign of ties.
+        // Without ties about k delegates are within the bound, which is at most half of all. Many more are a
+        // sign of ties.
         let mut may_be_equal =
             (const { GROUPS as u32 * THREADS / 8 * 5 }..u32::MAX).contains(&bound.delegates);
         while !is_exact && interval.least < interval.greatest {
-            // If all keys of the interval are equal, their extremes show that sooner than more passes. Blocks that are alone test for ties in `bound`.
+            // If all keys of the interval are equal, their extremes show that sooner than more passes. Blocks
+            // that are alone test for ties in `bound`.
             if may_be_equal && !ALONE {
-                // SAFETY: the branches are the same in all threads. Barriers have followed the last use of the extremes.
+                // SAFETY: the branches are the same in all threads. Barriers have followed the last use of
+                // the extremes.
                 interval = unsafe { self.tightened(interval) };
                 if interval.least == interval.greatest {
                     break;

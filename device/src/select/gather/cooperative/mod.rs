@@ -1,12 +1,16 @@
 //! Gather for any k, by any number of blocks that exchange results through global memory.
 //!
-//! 1. *Sample.* Every block bounds the k-th item by the same sample of the keys; many blocks take a larger one together.
-//! 2. *Filter.* All keys are read once. Each block keeps those of its part that are within the bound, its candidates.
-//! 3. *Gather.* If the candidates of all blocks fit the buffer of one, the last block to arrive at the barrier goes on with them alone. Otherwise
-//!    each block goes on with its own. If the bound was wrong, or a block has more candidates than fit its buffer, all keys are candidates again.
+//! 1. *Sample.* Every block bounds the k-th item by the same sample of the keys; many blocks take a larger
+//!    one together.
+//! 2. *Filter.* All keys are read once. Each block keeps those of its part that are within the bound, its
+//!    candidates.
+//! 3. *Gather.* If the candidates of all blocks fit the buffer of one, the last block to arrive at the
+//!    barrier goes on with them alone. Otherwise each block goes on with its own. If the bound was wrong, or
+//!    a block has more candidates than fit its buffer, all keys are candidates again.
 //! 4. *Select.* A block that is alone selects, sorts and writes the items in one pass, if it can. Otherwise:
 //! 5. *Refine.* Histograms of the candidates find the k-th item.
-//! 6. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block gathers, sorts and writes them instead.
+//! 6. *Scatter.* The selected items are written to the output row. If this kernel sorts the output, one block
+//!    gathers, sorts and writes them instead.
 //!
 //! If a segment is short, one block of the group selects from it alone.
 
@@ -33,12 +37,14 @@ const SHORT: u32 = 16;
 
 /// Selects from the segment of this block's group.
 ///
-/// There is no loop over segments. With one, the compiler computes much in advance and spills it, which delays the first load by microseconds.
+/// There is no loop over segments. With one, the compiler computes much in advance and spills it, which
+/// delays the first load by microseconds.
 ///
 /// # Safety
 ///
-/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks of `THREADS` threads as [`KernelParams`] says,
-/// and the dynamic shared memory of [`GridMemory`]; cooperatively if groups have several members. `params` describes live device memory, and the part of
+/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks
+/// of `THREADS` threads as [`KernelParams`] says, and the dynamic shared memory of [`GridMemory`];
+/// cooperatively if groups have several members. `params` describes live device memory, and the part of
 /// the workspace that [`GridWorkspace`] names is zero.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &KernelParams) {
@@ -49,8 +55,8 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32>(params: &Kerne
 
 /// A block of the kernel: its parameters and its place in its group.
 ///
-/// Offsets into memory are computed from [`opaque`] values where they are used. Otherwise the compiler computes them in advance and keeps them
-/// in registers.
+/// Offsets into memory are computed from [`opaque`] values where they are used. Otherwise the compiler
+/// computes them in advance and keeps them in registers.
 struct Worker<'p, K, const THREADS: u32, const BUCKETS: u32> {
     params: &'p KernelParams,
     grid: Grid<THREADS, BUCKETS>,
@@ -70,7 +76,8 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
     #[inline(always)]
     unsafe fn new(params: &'p KernelParams, members: u32) -> Self {
         let Member { number: group, rank, size: members } = Member::of_grid(members);
-        // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0 here.
+        // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0
+        // here.
         let memory = GridMemory::of(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
         let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
         let exchange = params.launch.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
@@ -107,7 +114,8 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'p, K, THREADS, 
         }
     }
 
-    /// Selects from the group's segment. If the kernel has options, one block lists all items: returns whether it is this one.
+    /// Selects from the group's segment. If the kernel has options, one block lists all items: returns
+    /// whether it is this one.
     ///
     /// # Safety
     ///

@@ -68,12 +68,14 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         );
         let before = layout.buffer_bytes.wrapping_mul(u64::from(opaque(self.group)));
         let buffers = self.params.launch.workspace.wrapping_add(layout.zeroed_bytes()).wrapping_add(before);
-        // SAFETY: the launch provides the workspace, and only this group uses its part. Who reads a buffer has done so before it arrives at
-        // the next barrier, and the buffer is written again after that.
+        // SAFETY: the launch provides the workspace, and only this group uses its part. Who reads a buffer
+        // has done so before it arrives at the next barrier, and the buffer is written again after
+        // that.
         unsafe { Records::half(buffers, candidates, group.buffer_parity()) }
     }
 
-    /// Brings the candidates together, of which this block has `own`. Returns `None` if another block goes on with the segment alone.
+    /// Brings the candidates together, of which this block has `own`. Returns `None` if another block goes on
+    /// with the segment alone.
     ///
     /// # Safety
     ///
@@ -109,7 +111,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
             let is_last = self.grid.sync();
             group = self.grid;
             (total, overflows) = (group.get(Counter::Candidates), group.get(Counter::Overflows));
-            // All members use the first one's limits, so that they take the same branches even if keys have changed meanwhile.
+            // All members use the first one's limits, so that they take the same branches even if keys have
+            // changed meanwhile.
             limits = group.limits();
             if k <= total && total <= capacity {
                 if !is_last {
@@ -129,7 +132,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32> Worker<'_, K, THREADS, BUCK
         })
     }
 
-    /// Writes the items within the cutoff to the segment's output row. Returns whether this block has written all.
+    /// Writes the items within the cutoff to the segment's output row. Returns whether this block has written
+    /// all.
     ///
     /// # Safety
     ///

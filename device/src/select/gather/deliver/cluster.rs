@@ -15,7 +15,8 @@ use cluster_topk_abi::params::LaunchParams;
 use cluster_topk_abi::policy::ClusterLists;
 use core::marker::PhantomData;
 
-/// The lists of a cluster, as one of its blocks sees them. Their memory lies at the same place in every block.
+/// The lists of a cluster, as one of its blocks sees them. Their memory lies at the same place in every
+/// block.
 #[derive(Clone, Copy)]
 pub(in super::super) struct Lists<'p, W> {
     launch: &'p LaunchParams,
@@ -26,14 +27,16 @@ pub(in super::super) struct Lists<'p, W> {
 impl<'p, W: OrderedKey> Lists<'p, W> {
     /// # Safety
     ///
-    /// From [`LaunchParams::selecting_bytes`] on the launch provides [`ClusterLists`] of [`LaunchParams::candidates`], which nobody else uses. The leader
-    /// does not exit before all blocks that write have arrived at [`sync`](Self::sync).
+    /// From [`LaunchParams::selecting_bytes`] on the launch provides [`ClusterLists`] of
+    /// [`LaunchParams::candidates`], which nobody else uses. The leader does not exit before all blocks
+    /// that write have arrived at [`sync`](Self::sync).
     #[inline(always)]
     pub(in super::super) unsafe fn of(launch: &'p LaunchParams, member: Member) -> Self {
         Self { launch, member, of: PhantomData }
     }
 
-    /// Computed where it is used, from [`opaque`] values: otherwise the compiler computes it in advance and keeps it in registers.
+    /// Computed where it is used, from [`opaque`] values: otherwise the compiler computes it in advance and
+    /// keeps it in registers.
     #[inline(always)]
     fn memory(&self) -> ClusterLists {
         ClusterLists::at(opaque(self.launch.selecting_bytes), W::BYTES, self.member.size, opaque(self.room()))
@@ -110,7 +113,8 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
         }
     }
 
-    /// Writes the headers of `count` candidates that lie in the lists one after another, and include the k best. All threads of one block.
+    /// Writes the headers of `count` candidates that lie in the lists one after another, and include the k
+    /// best. All threads of one block.
     #[inline(always)]
     pub(in super::super) fn seal_as_one(&self, count: u32) {
         let rank = thread::index();
@@ -120,13 +124,15 @@ impl<'p, W: OrderedKey> Lists<'p, W> {
         }
     }
 
-    /// Prepares for the [`verdict`](Self::verdict), which goes where the leader has the headers. The block's first thread, before [`Deliver::seal`].
+    /// Prepares for the [`verdict`](Self::verdict), which goes where the leader has the headers. The block's
+    /// first thread, before [`Deliver::seal`].
     #[inline(always)]
     pub(in super::super) fn expect_nothing(&self) {
         self.headers().store(1, 0);
     }
 
-    /// Tells the other blocks what the leader has found `missing`. If that is nothing, it just passes the barrier, or exits.
+    /// Tells the other blocks what the leader has found `missing`. If that is nothing, it just passes the
+    /// barrier, or exits.
     ///
     /// # Safety
     ///
@@ -204,7 +210,8 @@ impl<W: OrderedKey> Deliver<W> for Lists<'_, W> {
         if thread::index() == 0 {
             self.set_header(self.member.rank, header);
         }
-        // The leader sees what this thread has written once it has passed the barrier that follows. Its own list takes a barrier of the block.
+        // The leader sees what this thread has written once it has passed the barrier that follows. Its own
+        // list takes a barrier of the block.
         if self.member.rank > 0 && thread::index() < header.count.max(1) {
             fence::cluster();
         }

@@ -21,7 +21,8 @@ impl<W: OrderedKey> Lists<W> {
     ///
     /// # Safety
     ///
-    /// The launch provides [`GridTileWorkspace::segment_bytes`] for each group, from a multiple of 16 on, and only that group uses them.
+    /// The launch provides [`GridTileWorkspace::segment_bytes`] for each group, from a multiple of 16 on, and
+    /// only that group uses them.
     #[inline(always)]
     pub(in super::super) unsafe fn at(
         address: u64,

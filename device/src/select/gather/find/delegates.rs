@@ -1,4 +1,5 @@
-//! Candidates [by delegates](crate::stages::bound::delegates) that the block keeps while it reads. No sample is needed.
+//! Candidates [by delegates](crate::stages::bound::delegates) that the block keeps while it reads. No sample
+//! is needed.
 
 use crate::arch::Scalar;
 use crate::arch::shared::Shared;
@@ -12,12 +13,13 @@ use crate::source::Keys;
 use crate::stages::bound::delegates::{keep_best, list_words};
 use cluster_topk_abi::policy::{HeldTile, Prefilter};
 
-/// Reads the block's keys, and writes the best of them to its list, whose room is that of `planned`. Returns the header.
+/// Reads the block's keys, and writes the best of them to its list, whose room is that of `planned`. Returns
+/// the header.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, for a segment that selects something. Behind the block's memory the launch provides eight bytes for each
-/// of its delegates.
+/// All threads of the block call it together, for a segment that selects something. Behind the block's memory
+/// the launch provides eight bytes for each of its delegates.
 #[inline(always)]
 pub(in super::super) unsafe fn find<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,

@@ -1,5 +1,5 @@
-//! Candidates among keys that the block holds in registers. It takes [lines](SegmentLines) from everywhere in the segment, and bounds the best of
-//! their keys by delegates, as [`block`](crate::select::block) does.
+//! Candidates among keys that the block holds in registers. It takes [lines](SegmentLines) from everywhere in
+//! the segment, and bounds the best of their keys by delegates, as [`block`](crate::select::block) does.
 
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, begin_stage, block, thread};
@@ -25,12 +25,13 @@ const LISTED: u32 = 2 * BlockMemory::BUCKETS;
 /// Those of them that a thread takes if they are too many to send.
 const HELD: usize = 4;
 
-/// Loads the keys of the block's lines, and writes the `k` best of them to its list, perhaps with some more. Returns the header.
+/// Loads the keys of the block's lines, and writes the `k` best of them to its list, perhaps with some more.
+/// Returns the header.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together with the same `k`, at least 1. The lines have keys, and fit the tile. The launch provides
-/// [`BlockMemory::bytes`] of shared memory for `k` selected items.
+/// All threads of the block call it together with the same `k`, at least 1. The lines have keys, and fit the
+/// tile. The launch provides [`BlockMemory::bytes`] of shared memory for `k` selected items.
 #[inline(always)]
 pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     segment: &Segment<'_, K>,
@@ -110,7 +111,8 @@ pub(in super::super) unsafe fn find<K: Key, const ITEMS: usize, const GROUPS: us
     out
 }
 
-/// Adds this thread's staged keys to `list` as far as they fit, each as its number in the block's lines, and their number to `count`.
+/// Adds this thread's staged keys to `list` as far as they fit, each as its number in the block's lines, and
+/// their number to `count`.
 #[inline(always)]
 fn list_staged<W: OrderedKey, const ITEMS: usize, const THREADS: u32>(
     staged: &Staged<W, ITEMS, THREADS>,
@@ -123,7 +125,8 @@ fn list_staged<W: OrderedKey, const ITEMS: usize, const THREADS: u32>(
     }
 }
 
-/// The keys within a bound, dealt out evenly. If the best keys have a period, few threads hold them all, and their delegates give a loose bound.
+/// The keys within a bound, dealt out evenly. If the best keys have a period, few threads hold them all, and
+/// their delegates give a loose bound.
 struct Dealt<W, const THREADS: u32> {
     items: [(W, u32); HELD],
     count: u32,

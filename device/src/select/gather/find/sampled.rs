@@ -1,5 +1,6 @@
-//! Candidates within a bound from a sample, which every block of the group takes alike. For keys in random order the bound fails in about one
-//! of a million segments: it then keeps fewer than k keys, or more than the lists hold.
+//! Candidates within a bound from a sample, which every block of the group takes alike. For keys in random
+//! order the bound fails in about one of a million segments: it then keeps fewer than k keys, or more than
+//! the lists hold.
 
 use crate::group::Block;
 use crate::primitives::items::Items;
@@ -13,7 +14,8 @@ use crate::stages::filter::filter;
 /// Where the number of the block's candidates lies among its words.
 const COUNT: u32 = 2;
 
-/// Reads the block's keys, and keeps those within `last` in `list`, a buffer in its own shared memory with its length. Returns the header.
+/// Reads the block's keys, and keeps those within `last` in `list`, a buffer in its own shared memory with
+/// its length. Returns the header.
 ///
 /// # Safety
 ///

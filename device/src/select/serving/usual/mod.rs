@@ -1,4 +1,5 @@
-//! The usual path: a row of floats that fits the registers of its group, and that one pass decides. [`UsualRows`] says which calls have such rows.
+//! The usual path: a row of floats that fits the registers of its group, and that one pass decides.
+//! [`UsualRows`] says which calls have such rows.
 //!
 //! ```text
 //! load keys, length and page entries, all at once       tile
@@ -8,8 +9,9 @@
 //! each block writes its list, while the leader ranks    output
 //! ```
 //!
-//! The buckets only have to keep the order of the keys, since those of the splitter are ranked exactly. So their range is an estimate, and a key's
-//! bucket takes two multiplications. A row with a NaN, or with too many different keys in its splitter, is left to the general path, and nothing is written.
+//! The buckets only have to keep the order of the keys, since those of the splitter are ranked exactly. So
+//! their range is an estimate, and a key's bucket takes two multiplications. A row with a NaN, or with too
+//! many different keys in its splitter, is left to the general path, and nothing is written.
 
 mod output;
 mod plateau;
@@ -36,7 +38,8 @@ use tile::Tile;
 ///
 /// # Safety
 ///
-/// All threads of the cluster call it together, before anything else. The parameter describes live device memory, and has these `rows`.
+/// All threads of the cluster call it together, before anything else. The parameter describes live device
+/// memory, and has these `rows`.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     rows: &UsualRows,

@@ -30,8 +30,9 @@ impl<'p, K: Key, const THREADS: u32> Output<'p, K, THREADS> {
     ///
     /// # Safety
     ///
-    /// The parameter describes live device memory, and has these `rows`. Nobody uses the slots. A barrier lies between
-    /// [`keep_entry`](Self::keep_entry) and [`translated`](Self::translated), whose keys are in the row.
+    /// The parameter describes live device memory, and has these `rows`. Nobody uses the slots. A barrier
+    /// lies between [`keep_entry`](Self::keep_entry) and [`translated`](Self::translated), whose keys are
+    /// in the row.
     #[inline(always)]
     pub(super) unsafe fn of(
         rows: &'p UsualRows,
@@ -52,7 +53,8 @@ impl<'p, K: Key, const THREADS: u32> Output<'p, K, THREADS> {
         }
     }
 
-    /// Starts the load of this thread's entry, if its page begins before key `end`. Without a page table that is the row's offset.
+    /// Starts the load of this thread's entry, if its page begins before key `end`. Without a page table that
+    /// is the row's offset.
     #[inline(always)]
     pub(super) fn load_entry(&self, end: u32) -> u32 {
         let rows = self.rows;

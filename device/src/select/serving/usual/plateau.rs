@@ -1,5 +1,6 @@
-//! A splitter with more keys than the leader ranks. They are mostly equal then: zeros, masked keys, or coarse scores. If the k-th key is the one that
-//! they share, a sum in the order of preference says which of its ties are selected, and nothing is left to rank.
+//! A splitter with more keys than the leader ranks. They are mostly equal then: zeros, masked keys, or coarse
+//! scores. If the k-th key is the one that they share, a sum in the order of preference says which of its
+//! ties are selected, and nothing is left to rank.
 
 use super::super::fill::Extremes;
 use super::super::group::Group;
@@ -28,7 +29,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     is_reversed: bool,
 ) -> Option<(Splitter, u32)> {
     begin_stage!("plateau");
-    // Each lane shows one key of the splitter. A warp names it if several lanes show the same and none shows another.
+    // Each lane shows one key of the splitter. A warp names it if several lanes show the same and none shows
+    // another.
     let (mut shown, lanes) = (Extremes::NONE, warp::ballot(warp::ALL, within != 0));
     if within != 0 {
         shown.add(tile.ordered(31 - within.leading_zeros()), 0);

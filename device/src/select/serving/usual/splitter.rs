@@ -35,11 +35,13 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// That of the group's histograms, which hold more than `k` keys. The last bucket also has what lies beyond the row, so its count is more than any.
+    /// That of the group's histograms, which hold more than `k` keys. The last bucket also has what lies
+    /// beyond the row, so its count is more than any.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, once they have counted. The group has another barrier before a block exits.
+    /// All threads of the group call it together, once they have counted. The group has another barrier
+    /// before a block exits.
     #[inline(always)]
     pub(super) unsafe fn find<const THREADS: u32, const IN_CLUSTER: bool>(
         group: Group<THREADS, IN_CLUSTER>,

@@ -1,4 +1,5 @@
-//! The keys that a thread holds, as `f32` of which the largest are the best. A warp holds adjacent keys, so only one warp meets the end of a row.
+//! The keys that a thread holds, as `f32` of which the largest are the best. A warp holds adjacent keys, so
+//! only one warp meets the end of a row.
 
 use super::super::fill::{Extremes, picked};
 use super::super::group::Group;
@@ -53,7 +54,8 @@ impl<K: Key> Tile<K> {
             + (nth / Self::PER_VECTOR * WARP * Self::PER_VECTOR + nth % Self::PER_VECTOR)
     }
 
-    /// Starts the loads of a block whose keys begin with key `first` of row `number`. It loads the vectors that begin before key `end`.
+    /// Starts the loads of a block whose keys begin with key `first` of row `number`. It loads the vectors
+    /// that begin before key `end`.
     ///
     /// # Safety
     ///
@@ -99,8 +101,8 @@ impl<K: Key> Tile<K> {
 
     /// Divides the range of the group's keys. None if a key is a NaN.
     ///
-    /// Keys of a magnitude from `huge` on stand for masks or for forced choices, and would stretch the range. Its lower end comes from a quarter of
-    /// the keys, with a margin.
+    /// Keys of a magnitude from `huge` on stand for masks or for forced choices, and would stretch the range.
+    /// Its lower end comes from a quarter of the keys, with a margin.
     ///
     /// # Safety
     ///
@@ -144,7 +146,8 @@ impl<K: Key> Tile<K> {
         }
     }
 
-    /// The keys of better buckets than `splitter`, and those of that one. Key `n` has bit `2n + 1` of the former or bit `2n` of the latter.
+    /// The keys of better buckets than `splitter`, and those of that one. Key `n` has bit `2n + 1` of the
+    /// former or bit `2n` of the latter.
     #[inline(always)]
     pub(super) fn marks(&self, buckets: Buckets, splitter: u32) -> [u32; 2] {
         if !self.has_keys {
@@ -163,7 +166,8 @@ impl<K: Key> Tile<K> {
         [0xaaaa_aaaa, 0x5555_5555].map(|bits| (high << 16 | low & 0xffff) & bits)
     }
 
-    /// The marks of the keys that are better than the key that is [`ordered`](Self::ordered) so, and of those that equal it.
+    /// The marks of the keys that are better than the key that is [`ordered`](Self::ordered) so, and of those
+    /// that equal it.
     #[inline(always)]
     pub(super) fn compared(&self, ordered: u32) -> [u32; 2] {
         if !self.has_keys {

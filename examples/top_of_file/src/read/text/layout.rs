@@ -49,7 +49,8 @@ impl Layout {
         }
         let start = usize::from(options.row_labels || header && corner);
 
-        // Columns at the end count unless they are empty in every line. In most files the first line settles that.
+        // Columns at the end count unless they are empty in every line. In most files the first line settles
+        // that.
         let (width, mut end) = (cells.len(), start);
         for line in lines(reader, first.number - 1)? {
             end = end.max(used(&splitter.cells(&line?)?).min(width));
@@ -66,7 +67,8 @@ pub(super) fn used(cells: &[&str]) -> usize {
     cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)
 }
 
-/// The first candidate that splits the second line, or else the first: a header's names may hold any character.
+/// The first candidate that splits the second line, or else the first: a header's names may hold any
+/// character.
 fn delimiter(top: &[Line], options: &TextOptions) -> u8 {
     // Commas come after the delimiters that go with decimal commas.
     let candidates: &[u8] = if options.decimal_comma { b";\t " } else { b";\t, " };

@@ -1,6 +1,7 @@
 //! Splits text into lines, and lines into cells.
 //!
-//! The CSV parser gets one line at a time: so an open quote cannot swallow rows, and lines are counted as an editor counts them.
+//! The CSV parser gets one line at a time: so an open quote cannot swallow rows, and lines are counted as an
+//! editor counts them.
 
 use crate::error::ReadError;
 use csv_core::{ReadRecordResult, ReaderBuilder};

@@ -52,7 +52,8 @@ pub(super) fn read(
     Ok(Table { shape: Shape::new(&[rows, columns.len() as u64])?, entries: numbers.entries()? })
 }
 
-/// Where every line looks like `1,5`, the file may be one column with decimal commas. It is refused if that is likely.
+/// Where every line looks like `1,5`, the file may be one column with decimal commas. It is refused if that
+/// is likely.
 fn check_commas(
     reader: &mut (impl Read + Seek),
     skip: u64,

@@ -1,7 +1,9 @@
-//! Up to 16 items of short segments: each key is packed into 32 bits with its index, and [sorting networks](network) keep the largest words.
+//! Up to 16 items of short segments: each key is packed into 32 bits with its index, and [sorting
+//! networks](network) keep the largest words.
 //!
-//! The high 24 bits of a packed key are a *prefix* of its rank. If two of the best keys have the same prefix, their whole ranks are compared afterwards.
-//! That corrects their order, and detects if a better key was left out. In that case a [`tournament`](super::tournament) selects from the batch.
+//! The high 24 bits of a packed key are a *prefix* of its rank. If two of the best keys have the same prefix,
+//! their whole ranks are compared afterwards. That corrects their order, and detects if a better key was left
+//! out. In that case a [`tournament`](super::tournament) selects from the batch.
 //!
 //! Segments of up to 64 keys take the same networks after they are [`transposed`].
 
@@ -29,17 +31,20 @@ const PREFIX_BITS: u32 = INDEX_BITS.count_zeros();
 /// The most credit. It pays for two failed batches.
 const MAX_CREDIT: i32 = 2 * LANES as i32;
 
-/// Selects from one batch after another, and skips batches after failures: some keys, such as small integers, nearly always have the same prefix.
+/// Selects from one batch after another, and skips batches after failures: some keys, such as small integers,
+/// nearly always have the same prefix.
 #[derive(Default)]
 pub(super) struct PackedSelector {
-    /// A segment earns 1, or costs 1 if it has to be read again. While the credit is negative, batches are skipped, and each of these earns 1.
+    /// A segment earns 1, or costs 1 if it has to be read again. While the credit is negative, batches are
+    /// skipped, and each of these earns 1.
     credit: i32,
     /// It is kept here because clearing it for each batch would take time.
     best: Best,
 }
 
 impl PackedSelector {
-    /// Stores the indices of the best keys of each segment by output offset, best first. Returns false if another method has to do so.
+    /// Stores the indices of the best keys of each segment by output offset, best first. Returns false if
+    /// another method has to do so.
     #[inline(always)]
     pub(super) fn select<K: Key<Ordered: Pooled>>(
         &mut self,
@@ -96,7 +101,8 @@ const fn is_truncated<K>() -> bool {
     size_of::<K>() > 2
 }
 
-/// The low byte of the packed key at each index. It is the index, inverted for [`Ties::First`], so that the preferred one of equal keys is the larger number.
+/// The low byte of the packed key at each index. It is the index, inverted for [`Ties::First`], so that the
+/// preferred one of equal keys is the larger number.
 #[inline(always)]
 const fn low_bytes(ties: Ties) -> &'static [u32; MAX_LEN] {
     const fn table(ties: Ties) -> [u32; MAX_LEN] {
@@ -113,7 +119,8 @@ const fn low_bytes(ties: Ties) -> &'static [u32; MAX_LEN] {
     }
 }
 
-/// Finds the `N` largest packed keys of each segment, and the next one if ranks are truncated. A *chunk* is `N` vectors of keys.
+/// Finds the `N` largest packed keys of each segment, and the next one if ranks are truncated. A *chunk* is
+/// `N` vectors of keys.
 ///
 /// It returns `None` if a chunk would end beyond the buffer.
 struct Selection<'s, K: Key, const N: usize> {
@@ -147,9 +154,11 @@ impl<K: Key<Ordered: Pooled>, const N: usize> Vectorized for Selection<'_, K, N>
     }
 }
 
-/// Packs the chunk from key `start` on. `keys` continues to the end of the buffer; those from `len` on become zero.
+/// Packs the chunk from key `start` on. `keys` continues to the end of the buffer; those from `len` on become
+/// zero.
 ///
-/// The worst key of a segment may become zero, too. That does no harm: if a zero is selected, it unpacks to the index of this key.
+/// The worst key of a segment may become zero, too. That does no harm: if a zero is selected, it unpacks to
+/// the index of this key.
 #[inline(always)]
 fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
     simd: S,
@@ -179,7 +188,8 @@ fn pack<S: Simd, R: Pooled, K: Key<Ordered = R>, const N: usize>(
     Some(packed)
 }
 
-/// Stores the indices of the best packed keys. Returns a bit for each segment in which one of them has the same prefix as the next.
+/// Stores the indices of the best packed keys. Returns a bit for each segment in which one of them has the
+/// same prefix as the next.
 #[inline(always)]
 fn unpack(simd: impl Simd, best: &Best, ties: Ties, indices: &mut [PerSegment<u16>]) -> u64 {
     let (inverted, mut tied) = (low_bytes(ties)[0], 0);
@@ -192,7 +202,8 @@ fn unpack(simd: impl Simd, best: &Best, ties: Ties, indices: &mut [PerSegment<u1
     tied
 }
 
-/// Sorts items that are nearly sorted, by descending rank. Equal keys stay in the order of the tie-break. Returns whether one has moved.
+/// Sorts items that are nearly sorted, by descending rank. Equal keys stay in the order of the tie-break.
+/// Returns whether one has moved.
 #[inline]
 fn sort_few<R: Ord>(items: &mut [(R, u16)]) -> bool {
     let mut has_moved = false;

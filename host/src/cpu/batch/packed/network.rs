@@ -1,4 +1,5 @@
-//! Sorting networks (Batcher, *Sorting networks and their applications*, 1968) that keep the largest numbers of each vector lane.
+//! Sorting networks (Batcher, *Sorting networks and their applications*, 1968) that keep the largest numbers
+//! of each vector lane.
 //!
 //! A comparator is one maximum and one minimum of two vectors. No branch depends on the numbers.
 
@@ -6,7 +7,8 @@ use crate::cpu::batch::segments::PerSegment;
 use crate::cpu::runtime::simd::Simd;
 use fearless_simd::{Select, SimdBase, u32x8};
 
-/// The lanes of a vector. With 16, the networks took about as long with AVX-512, and up to twice as long with AVX2, which has too few registers for them.
+/// The lanes of a vector. With 16, the networks took about as long with AVX-512, and up to twice as long with
+/// AVX2, which has too few registers for them.
 pub(super) const WIDTH: usize = 8;
 /// The most items of a segment.
 pub(super) const MAX_K: usize = 16;
@@ -14,7 +16,8 @@ pub(super) const MAX_K: usize = 16;
 /// The packed keys of a batch by output offset, best first. One more follows the last item.
 pub(super) type Best = [PerSegment<u32>; MAX_K + 1];
 
-/// The `N` largest numbers of each lane, in descending order, and the next one. `N` is 4, 8 or 16. Zero stands for a missing number.
+/// The `N` largest numbers of each lane, in descending order, and the next one. `N` is 4, 8 or 16. Zero
+/// stands for a missing number.
 #[derive(Clone, Copy)]
 pub(super) struct Largest<S: Simd, const N: usize> {
     pub(super) sorted: [u32x8<S>; N],
@@ -65,8 +68,8 @@ impl<S: Simd, const N: usize> Largest<S, N> {
         self.compare_at_distance::<1>();
     }
 
-    /// Merges the lanes of `self` that lie `DISTANCE` apart, and likewise those of `other`. The results for `other` go to the lanes whose number has
-    /// the bit `DISTANCE`.
+    /// Merges the lanes of `self` that lie `DISTANCE` apart, and likewise those of `other`. The results for
+    /// `other` go to the lanes whose number has the bit `DISTANCE`.
     #[inline(always)]
     fn merge_lanes<const DISTANCE: usize>(&mut self, simd: S, other: &Self) {
         let mut partners = *self;
@@ -77,7 +80,8 @@ impl<S: Simd, const N: usize> Largest<S, N> {
         self.merge(&partners);
     }
 
-    /// Stores the numbers in the lanes of `best` from `first` on. If the next number is not stored, the compiler drops its computation.
+    /// Stores the numbers in the lanes of `best` from `first` on. If the next number is not stored, the
+    /// compiler drops its computation.
     #[inline(always)]
     pub(super) fn store(&self, best: &mut Best, first: usize, with_next: bool) {
         for (numbers, to) in self.sorted.iter().zip(&mut *best) {
@@ -105,7 +109,8 @@ impl<S: Simd, const N: usize> Largest<S, N> {
     }
 }
 
-/// Merges the lanes of each of [`WIDTH`] parts, which arrive one at a time. It works like a binary counter: its entries hold 1, 2 and 4 merged parts.
+/// Merges the lanes of each of [`WIDTH`] parts, which arrive one at a time. It works like a binary counter:
+/// its entries hold 1, 2 and 4 merged parts.
 pub(super) struct AcrossLanes<S: Simd, const N: usize>([Largest<S, N>; 3]);
 
 impl<S: Simd, const N: usize> AcrossLanes<S, N> {
@@ -114,7 +119,8 @@ impl<S: Simd, const N: usize> AcrossLanes<S, N> {
         Self([Largest::empty(simd); _])
     }
 
-    /// Adds part `number`. After the last part it returns the result, whose lane `i` has the largest numbers of part `i`.
+    /// Adds part `number`. After the last part it returns the result, whose lane `i` has the largest numbers
+    /// of part `i`.
     #[inline(always)]
     pub(super) fn add(&mut self, simd: S, number: usize, mut part: Largest<S, N>) -> Option<Largest<S, N>> {
         macro_rules! carry {
@@ -133,7 +139,8 @@ impl<S: Simd, const N: usize> AcrossLanes<S, N> {
     }
 }
 
-/// Takes the lanes of `b` whose number has the bit `DISTANCE`, and the others of `a`. The second vector has their partners, `DISTANCE` lanes away.
+/// Takes the lanes of `b` whose number has the bit `DISTANCE`, and the others of `a`. The second vector has
+/// their partners, `DISTANCE` lanes away.
 #[inline(always)]
 fn pair<S: Simd, const DISTANCE: usize>(simd: S, a: u32x8<S>, b: u32x8<S>) -> (u32x8<S>, u32x8<S>) {
     let is_of_a = (u32x8::from_slice(simd, &[0, 1, 2, 3, 4, 5, 6, 7]) & DISTANCE as u32).simd_eq(0);

@@ -1,5 +1,5 @@
-//! The networks, and keys that have the same prefix. `tests/instruction_sets.rs` covers the key types and the instruction sets.
-//! Keys are packed only where the processor has wide registers.
+//! The networks, and keys that have the same prefix. `tests/instruction_sets.rs` covers the key types and the
+//! instruction sets. Keys are packed only where the processor has wide registers.
 
 use super::*;
 use crate::cpu::batch::Extremes;
@@ -39,7 +39,8 @@ fn batch<'b>(keys: &'b [u32], segments: &'b [HostSegment], ties: Ties) -> Batch<
     Batch { keys, segments, stride: 1, extremes, order: Order::PLAIN, ties, prefetches: false }
 }
 
-/// The keys have few prefixes and few values of the low bits, so that many rows have equal keys, and unequal ones with the same prefix.
+/// The keys have few prefixes and few values of the low bits, so that many rows have equal keys, and unequal
+/// ones with the same prefix.
 #[test]
 fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
     if !has_wide_registers() {
@@ -88,7 +89,8 @@ fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
     assert!(seen.iter().all(|&count| count > 100), "{seen:?}");
 }
 
-/// Every lane has different prefixes, except that in half of the cases one lane has few. Its dropped bits are all the same, or one of them varies.
+/// Every lane has different prefixes, except that in half of the cases one lane has few. Its dropped bits are
+/// all the same, or one of them varies.
 fn check_transposed<R: Lane>() {
     let mut random = StdRng::seed_from_u64(1);
     let dropped = 8 * size_of::<R>() as u32 - PREFIX_BITS;

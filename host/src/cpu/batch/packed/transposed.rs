@@ -1,4 +1,5 @@
-//! The networks for [transposed](crate::cpu::batch::transposed) batches. Each lane has a segment of its own, so no lanes are merged.
+//! The networks for [transposed](crate::cpu::batch::transposed) batches. Each lane has a segment of its own,
+//! so no lanes are merged.
 
 use super::network::{Best, Largest, MAX_K, WIDTH};
 use super::{INDEX_BITS, PREFIX_BITS, PackedSelector, is_truncated, low_bytes, unpack};
@@ -9,7 +10,8 @@ use crate::key::Key;
 use fearless_simd::{SimdBase, SimdMask, u32x8, u32x16};
 
 impl PackedSelector {
-    /// Like [`select`](Self::select), from the transposed `ranks` of `batch`. It may clear those beyond the longest segment.
+    /// Like [`select`](Self::select), from the transposed `ranks` of `batch`. It may clear those beyond the
+    /// longest segment.
     #[inline(always)]
     pub(in crate::cpu::batch) fn select_transposed<S: Simd, K: Key<Ordered: Lane>>(
         &mut self,
@@ -17,7 +19,8 @@ impl PackedSelector {
         ranks: &mut [PerSegment<K::Ordered>; MAX_LEN],
         indices: &mut [PerSegment<u16>],
     ) -> bool {
-        // One item takes a single sweep, and keys of 8 or 16 bits would fill more registers if they were packed.
+        // One item takes a single sweep, and keys of 8 or 16 bits would fill more registers if they were
+        // packed.
         if const { !(is_wide::<S>() && is_truncated::<K>()) } {
             return false;
         }
@@ -27,7 +30,8 @@ impl PackedSelector {
     }
 }
 
-/// Fills `indices` from the first `len` of `ranks`. It fails if two of the best keys of a segment have the same prefix, unless [`prefixes_suffice`].
+/// Fills `indices` from the first `len` of `ranks`. It fails if two of the best keys of a segment have the
+/// same prefix, unless [`prefixes_suffice`].
 #[inline(never)]
 pub(super) fn attempt<R: Lane>(
     ranks: &mut [PerSegment<R>; MAX_LEN],
@@ -80,8 +84,8 @@ impl<R: Lane, const N: usize> Vectorized for Selection<'_, R, N> {
     }
 }
 
-/// Whether packing lost nothing, because the ranks of each segment differ only in their prefixes. That holds for floats that were converted from bf16
-/// or f16.
+/// Whether packing lost nothing, because the ranks of each segment differ only in their prefixes. That holds
+/// for floats that were converted from bf16 or f16.
 ///
 /// Padding has the prefix zero, so none of the `last` selected keys may have it.
 #[inline(always)]

@@ -51,7 +51,8 @@ impl<'a, K: Key> Allowed<'a, K> {
 }
 
 impl<K: Key<Ordered: Lane>> Allowed<'_, K> {
-    /// A bit for each key of a block that may be selected, and for which `predicate` holds. Keys are not read if the mask excludes them all.
+    /// A bit for each key of a block that may be selected, and for which `predicate` holds. Keys are not read
+    /// if the mask excludes them all.
     #[inline(always)]
     pub(crate) fn passing(self, simd: impl Simd, block: usize, predicate: Predicate<K::Ordered>) -> u64 {
         let start = block * BLOCK;

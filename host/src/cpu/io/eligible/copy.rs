@@ -1,7 +1,8 @@
 //! Copies the keys of a batch as ranks, with the mask applied.
 //!
-//! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes, or that are [skipped](skip), get rank zero.
-//! Words without a set bit are left out, so the copy is short if the mask is sparse.
+//! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes, or that are
+//! [skipped](skip), get rank zero. Words without a set bit are left out, so the copy is short if the mask is
+//! sparse.
 
 use super::allowed::{Allowed, magnitudes, padded};
 use super::searched::{Source, Word};
@@ -54,7 +55,8 @@ impl<R: Pooled> RankCopies<R> {
         self.ranks.capacity() * size_of::<R>() + self.places.words.capacity() * size_of::<Word>()
     }
 
-    /// Copies `segments`, which have every `stride`-th of `keys`; without a mask `stride` is 1. The first of them is segment `first_segment` of the call.
+    /// Copies `segments`, which have every `stride`-th of `keys`; without a mask `stride` is 1. The first of
+    /// them is segment `first_segment` of the call.
     ///
     /// With [`Workers::Pool`] there is one segment.
     pub(crate) fn fill<K: Key<Ordered = R>>(
@@ -78,7 +80,8 @@ impl<R: Pooled> RankCopies<R> {
 }
 
 impl Places {
-    /// Lists where each copy lies, and the words that have a set bit. Returns the length of all copies, in words. `keys` start with the buffer.
+    /// Lists where each copy lies, and the words that have a set bit. Returns the length of all copies, in
+    /// words. `keys` start with the buffer.
     fn fill(
         &mut self,
         keys: RawKeys<'_>,
@@ -125,7 +128,8 @@ impl Places {
     }
 }
 
-/// Lists the words that have a set bit for the keys `between`, and returns their number. `mask` starts with the word of the first of these keys.
+/// Lists the words that have a set bit for the keys `between`, and returns their number. `mask` starts with
+/// the word of the first of these keys.
 #[inline(always)]
 fn nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &mut [Word]) -> usize {
     let (first_word, end, mut count) = (between.start / WORD, between.end.div_ceil(WORD), 0);
@@ -173,7 +177,8 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
     }
 }
 
-/// Stores the ranks of the keys from `start` on whose bit is set, and zero for the others. `start` is within the buffer.
+/// Stores the ranks of the keys from `start` on whose bit is set, and zero for the others. `start` is within
+/// the buffer.
 #[inline(always)]
 fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
     simd: S,

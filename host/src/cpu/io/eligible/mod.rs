@@ -1,7 +1,8 @@
 //! Segments of which not every key may be selected.
 //!
-//! An ordinary selection runs on the keys between the ends that are always selected. With a mask, skipped keys or magnitudes it runs on a [`copy`] of a short
-//! segment; of a long one it reads the keys that are [`allowed`] where they lie.
+//! An ordinary selection runs on the keys between the ends that are always selected. With a mask, skipped
+//! keys or magnitudes it runs on a [`copy`] of a short segment; of a long one it reads the keys that are
+//! [`allowed`] where they lie.
 
 pub(crate) mod allowed;
 pub(crate) mod copy;
@@ -61,7 +62,8 @@ impl<'a> Eligibility<'a> {
         Self { always_first: first, always_last: last, mask, segments, skipped, magnitude }
     }
 
-    /// Whether keys between the ends may be absent, or compare as others. The loops of plain calls are spared both.
+    /// Whether keys between the ends may be absent, or compare as others. The loops of plain calls are spared
+    /// both.
     pub(crate) const fn changes_keys(&self) -> bool {
         self.mask.is_some() || self.skipped.is_some() || self.magnitude.is_some()
     }
@@ -89,7 +91,8 @@ impl<'a> Eligibility<'a> {
         }
     }
 
-    /// Whether there is a mask that allows at most an eighth of the keys, by a sample of its words. With a row map they would say little.
+    /// Whether there is a mask that allows at most an eighth of the keys, by a sample of its words. With a
+    /// row map they would say little.
     pub(crate) fn is_sparse(&self) -> bool {
         self.mask.filter(|mask| mask.row_map.is_none()).is_some_and(|mask| {
             let (words, pitch) = (mask.words(), mask.rows.pitch(mask.words.len(), self.segments));
@@ -113,7 +116,8 @@ impl<'a> Eligibility<'a> {
         Division { always: [0..at_start, len - at_end..len], between, k }
     }
 
-    /// The contiguous keys between the ends of `segment`, and how many of them are selected if there is no mask.
+    /// The contiguous keys between the ends of `segment`, and how many of them are selected if there is no
+    /// mask.
     #[inline(always)]
     pub(crate) fn between_ends(&self, segment: HostSegment) -> HostSegment {
         let Division { between, k, .. } = self.divide(segment);

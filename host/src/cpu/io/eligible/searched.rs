@@ -55,7 +55,8 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
         }
     }
 
-    /// Replaces selected positions that the mask excludes. They have rank zero, so they tie with the worst keys that it allows.
+    /// Replaces selected positions that the mask excludes. They have rank zero, so they tie with the worst
+    /// keys that it allows.
     #[inline(always)]
     pub(crate) fn replace_excluded(&self, positions: &mut [u32], ties: Ties) {
         let is_zero = |position: &u32| self.ranks.rank(*position as usize) == K::Ordered::ZERO;

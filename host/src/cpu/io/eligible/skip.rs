@@ -5,7 +5,8 @@ use super::searched::Word;
 use crate::cpu::runtime::simd::{Lane, Predicate, Simd, Vectorized, dispatch};
 use crate::cpu::runtime::workers::{STRIPE, Workers};
 
-/// The keys of a segment, as bytes: this code is then compiled once, and not with the engine for each key type.
+/// The keys of a segment, as bytes: this code is then compiled once, and not with the engine for each key
+/// type.
 #[derive(Clone, Copy)]
 pub(super) struct RawKeys<'k> {
     /// From the segment's first key to the end of the buffer.
@@ -15,7 +16,8 @@ pub(super) struct RawKeys<'k> {
     pub(super) stride: usize,
 }
 
-/// Clears the bits of the keys that equal `skipped`, and moves the words that still have a set bit to the front. Returns their number.
+/// Clears the bits of the keys that equal `skipped`, and moves the words that still have a set bit to the
+/// front. Returns their number.
 pub(super) fn clear(keys: RawKeys<'_>, skipped: u64, words: &mut [Word], workers: Workers) -> usize {
     let RawKeys { bytes, width, stride } = keys;
     workers.for_each_part(words, STRIPE / WORD, |_, words| match width {
