@@ -36,7 +36,8 @@ pub struct Kernel {
 /// Defines entry points, and [`KERNELS`]. A line reads
 ///
 /// ```text
-/// target "family" "suffix", threads: function[parameter type], bits of a key => blocks of a multiprocessor, … | options: bits => blocks, …;
+/// target "family" "suffix", threads: function[parameter type],
+///     bits of a key => blocks of a multiprocessor, … | options: bits => blocks, …;
 /// ```
 ///
 /// The target is `any` GPU, or one with a `cluster`. In the function, `K` is the key. The last part adds the
@@ -50,7 +51,9 @@ macro_rules! kernels {
             $($(kernels!(@row $target concat!($family, "_options_", $option_bits), $suffix, $threads, $option_blocks, true, $params),)+)?
         )*];
         $(
-            $(#[cfg(not(feature = "options"))] kernels! { @entry $params $target concat!($family, "_", $bits, $suffix), $bits, $run, $params })+
+            $(#[cfg(not(feature = "options"))] kernels! {
+                @entry $params $target concat!($family, "_", $bits, $suffix), $bits, $run, $params
+            })+
             $($(#[cfg(feature = "options")] kernels! {
                 @entry $params $target concat!($family, "_options_", $option_bits, $suffix), $option_bits, $run, $params
             })+)?
@@ -89,8 +92,8 @@ macro_rules! kernels {
 
             #[unsafe(export_name = $name)]
             unsafe extern "ptx-kernel" fn entry(params: $params) {
-                // SAFETY: the host launches with the table's bounds, the shared memory that the function asks for, and parameters that describe
-                // live device memory.
+                // SAFETY: the host launches with the table's bounds, the shared memory that the function
+                // asks for, and parameters that describe live device memory.
                 unsafe { $run(kernels!(@argument $params, params, $name)) }
             }
         };
@@ -129,8 +132,8 @@ cluster_topk_abi::with_tiles!(tiles_and! {
         | options: 32 => 1;
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
         8 => SAMPLED_CLUSTER_BLOCKS, 16 => SAMPLED_CLUSTER_BLOCKS, 32 => SAMPLED_CLUSTER_BLOCKS, 64 => SAMPLED_CLUSTER_BLOCKS;
-    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1
-        | options: 16 => 1, 32 => 1;
+    any "sampled_cooperative" "", GRID_THREADS: gather::cooperative::run::<K, GRID_THREADS, 2048>[KernelParams],
+        8 => 1, 16 => 1, 32 => 1, 64 => 1 | options: 16 => 1, 32 => 1;
 
     cluster "radix_resident" "", RADIX_THREADS: cluster_radix::run::<K, DefaultTuning>[KernelParams],
         8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;

@@ -20,10 +20,12 @@ bitflags! {
         const STABLE = 1 << 4;
         /// Keys are written. Without it `keys_out` is not used.
         const WRITE_KEYS = 1 << 5;
-        /// An output row is filled from the number of selected items up to k with the fill key, value or index.
+        /// An output row is filled from the number of selected items up to k with the fill key, value or
+        /// index.
         const FILL = 1 << 6;
-        /// The host knows every size and k and has checked them: the segments are strided rows that lie within the key
-        /// buffer, all of the immediate size, and the immediate k is at most the output pitch. Nothing is left to [sanitize](crate::sanitize).
+        /// The host knows every size and k and has checked them: the segments are strided rows that lie
+        /// within the key buffer, all of the immediate size, and the immediate k is at most the output pitch.
+        /// Nothing is left to [sanitize](crate::sanitize).
         const CHECKED = 1 << 7;
         /// The same but for the sizes, a sequence of 32-bit integers: a row of the greatest size lies within the key buffer.
         const PADDED = 1 << 8;
@@ -33,7 +35,8 @@ bitflags! {
         const OPTIONS = 1 << 10;
         /// The sizes of strided rows count from the front of the row, not from its start. Plain selecting kernels ignore it.
         const ENDS = 1 << 11;
-        /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the serving kernel is told so, by its [`WordOrder`](super::WordOrder).
+        /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the serving kernel is told
+        /// so, by its [`WordOrder`](super::WordOrder).
         const BY_MAGNITUDE = 1 << 12;
     }
 }

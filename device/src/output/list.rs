@@ -85,14 +85,15 @@ unsafe fn write<K: Key, const THREADS: u32, const IS_WARP: bool>(
         let free = front + Team::<THREADS, IS_WARP>::SCRATCH;
         items.sort_by_index(Shared::carve(free, (list - free) / 4));
     }
-    let (row, own) = (Row { first: whole.row(), step: 1 }, items.team.own());
+    let row = Row { first: whole.row(), step: 1 };
+    let thread_index = items.team.thread_index();
     let index_of = |nth| window.list().load(nth).wrapping_add(options.eligible.first);
     if IS_WARP {
-        whole.write_row::<1>(row, own, THREADS, Part::whole(items.count), index_of);
+        whole.write_row::<1>(row, thread_index, THREADS, Part::whole(items.count), index_of);
     } else {
-        whole.write_row::<2>(row, own, THREADS, Part::whole(items.count), index_of);
+        whole.write_row::<2>(row, thread_index, THREADS, Part::whole(items.count), index_of);
     }
-    whole.finish_row(row, own, THREADS, items.count);
+    whole.finish_row(row, thread_index, THREADS, items.count);
 }
 
 /// The first `count` items of a window's list. A barrier has followed the last write to it.
@@ -123,14 +124,15 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
 
     /// This thread's indices.
     #[inline(always)]
-    fn own(&self) -> impl Iterator<Item = u32> {
-        strided(self.team.own(), self.count, THREADS).map(|at| self.index(at))
+    fn own_indices(&self) -> impl Iterator<Item = u32> {
+        strided(self.team.thread_index(), self.count, THREADS).map(|at| self.index(at))
     }
 
     /// The worst ordered key.
     #[inline(always)]
     fn worst(&self) -> K::Ordered {
-        self.team.max(self.own().fold(K::Ordered::BEST, |worst, index| worst.max(self.ordered(index))))
+        self.team
+            .max(self.own_indices().fold(K::Ordered::BEST, |worst, index| worst.max(self.ordered(index))))
     }
 
     /// Drops the absent keys, and keeps the order of the others.
@@ -138,7 +140,7 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
     fn drop_absent(&mut self) {
         let (list, mut kept) = (self.window.list(), 0);
         for first in strided(0, self.count, THREADS) {
-            let at = first + self.team.own();
+            let at = first + self.team.thread_index();
             let index = (at < self.count)
                 .then(|| self.index(at))
                 .filter(|&index| self.ordered(index) != self.absent());
@@ -164,7 +166,11 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
         let share = lines.div_ceil(THREADS);
         // This thread's keys in the order of their preference, as long as `act` says so.
         let each = |act: &mut dyn FnMut(u32) -> bool| {
-            for line in strided(self.team.own() * share, lines.min((self.team.own() + 1) * share), 1) {
+            for line in strided(
+                self.team.thread_index() * share,
+                lines.min((self.team.thread_index() + 1) * share),
+                1,
+            ) {
                 let first = WARP * if is_reversed { lines - 1 - line } else { line };
                 let count = window.left(first).min(WARP);
                 let mut bits = window.mask.bits(first, count) & u32::MAX.wrapping_shr(WARP - count);
@@ -198,7 +204,9 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
     /// Sorts the list: by a bit for each key if these fit the `free` words, otherwise by a network.
     #[inline(always)]
     fn sort_by_index(&self, free: Shared<u32>) {
-        let (list, words, own) = (self.window.list(), self.window.len().div_ceil(32), self.team.own());
+        let list = self.window.list();
+        let words = self.window.len().div_ceil(32);
+        let thread_index = self.team.thread_index();
         // For few items the network takes fewer steps, too.
         if words > free.len().min(32 * self.count) {
             let exchange = |low, high| {
@@ -209,16 +217,16 @@ impl<K: Key, const THREADS: u32, const IS_WARP: bool> List<'_, K, THREADS, IS_WA
             // SAFETY: the promise made with the team.
             return unsafe { sort::<THREADS>(self.count, exchange) };
         }
-        strided(own, words, THREADS).for_each(|word| free.store(word, 0));
+        strided(thread_index, words, THREADS).for_each(|word| free.store(word, 0));
         self.team.sync();
         // Indices differ, so the sum sets a bit.
-        self.own().for_each(|index| free.add(index / 32, 1 << (index % 32)));
+        self.own_indices().for_each(|index| free.add(index / 32, 1 << (index % 32)));
         self.team.sync();
         // An odd number, so that the lanes use different banks.
         let share = words.div_ceil(THREADS) | 1;
-        let own = || strided(own * share, words.min((own + 1) * share), 1);
-        let (mut at, _) = self.team.sums(own().map(|word| free.load(word).count_ones()).sum());
-        for word in own() {
+        let own_words = || strided(thread_index * share, words.min((thread_index + 1) * share), 1);
+        let (mut at, _) = self.team.sums(own_words().map(|word| free.load(word).count_ones()).sum());
+        for word in own_words() {
             let mut bits = free.load(word);
             while bits != 0 {
                 list.store(at, 32 * word + bits.trailing_zeros());

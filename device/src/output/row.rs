@@ -35,14 +35,14 @@ impl Part {
 }
 
 impl<K: Key> Segment<'_, K> {
-    /// Writes the row of a whole segment: a `part` by thread `own` of `threads`, `N` items at a time.
-    /// `index_of` gives the indices of the part's items. The keys that are always selected come first, unless
-    /// items are written by index.
+    /// Writes the row of a whole segment: a `part` by thread `thread_index` of `threads`, `N` items at a
+    /// time. `index_of` gives the indices of the part's items. The keys that are always selected come
+    /// first, unless items are written by index.
     #[inline(always)]
     pub fn write_row<const N: usize>(
         &self,
         row: Row,
-        own: u32,
+        thread_index: u32,
         threads: u32,
         part: Part,
         index_of: impl Fn(u32) -> u32,
@@ -62,9 +62,9 @@ impl<K: Key> Segment<'_, K> {
             _ if at < first => at,
             _ => self.len() - (if at < before { before } else { end } - at),
         };
-        if from + own < until {
+        if from + thread_index < until {
             let map = SegmentMap::of(&options.map, self.number);
-            for next in strided(from + own, until, threads.saturating_mul(N as u32)) {
+            for next in strided(from + thread_index, until, threads.saturating_mul(N as u32)) {
                 // Beyond the end the last item is loaded again: without a branch all loads are in flight
                 // together.
                 let offsets: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads);
@@ -92,7 +92,7 @@ impl<K: Key> Segment<'_, K> {
                 }
             }
             if params.value_kind == ValueKind::Payload {
-                strided(from + own, until, threads)
+                strided(from + thread_index, until, threads)
                     .for_each(|at| self.copy_payload(to(at.into()), self.range.element(index_at(at))));
             }
         }
@@ -101,13 +101,13 @@ impl<K: Key> Segment<'_, K> {
     /// Fills the row behind its items, of which `selected` were selected by their keys, and writes their
     /// number.
     #[inline(always)]
-    pub fn finish_row(&self, row: Row, own: u32, threads: u32, selected: u32) {
+    pub fn finish_row(&self, row: Row, thread_index: u32, threads: u32, selected: u32) {
         let (params, options) = (self.params, &self.params.options);
         let (first, last) = options.eligible.ends(self.len());
         let end = (first + last).min(self.row_len) + selected;
         let to = |at: u64| row.first.wrapping_add(at.wrapping_mul(row.step));
         if params.flags.contains(Flags::FILL) {
-            let mut at = u64::from(end) + u64::from(own);
+            let mut at = u64::from(end) + u64::from(thread_index);
             while at < options.filled_len.max(self.row_len.into()) {
                 self.fill_element(to(at));
                 if options.raw_indices != 0 {
@@ -116,7 +116,7 @@ impl<K: Key> Segment<'_, K> {
                 at += u64::from(threads);
             }
         }
-        if own == 0 {
+        if thread_index == 0 {
             self.set_count(options.item_counts, end);
         }
     }

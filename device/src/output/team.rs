@@ -25,9 +25,9 @@ impl<const THREADS: u32, const IS_WARP: bool> Team<THREADS, IS_WARP> {
         Self(())
     }
 
-    /// This thread's number.
+    /// This thread's index in the team.
     #[inline(always)]
-    pub(crate) fn own(&self) -> u32 {
+    pub(crate) fn thread_index(&self) -> u32 {
         if IS_WARP { thread::lane() } else { thread::index() }
     }
 
@@ -82,15 +82,15 @@ impl<const THREADS: u32, const IS_WARP: bool> Team<THREADS, IS_WARP> {
         index: impl Fn(u32) -> u32,
         ordered: impl Fn(u32) -> W,
     ) {
-        let own = || strided(self.own(), count, THREADS).map(&index);
-        let worst = self.max(own().map(&ordered).fold(W::BEST, Ord::max));
+        let own_items = || strided(self.thread_index(), count, THREADS).map(&index);
+        let worst = self.max(own_items().map(&ordered).fold(W::BEST, Ord::max));
         // Zeros of both signs tie: the first one counts.
         let (mut better, mut first) = (0, u32::MAX);
-        for index in own() {
+        for index in own_items() {
             if ordered(index) < worst { better += 1 } else { first = first.min(index) }
         }
         let (first, (_, better)) = (!self.max(!first), self.sums(better));
-        if self.own() == 0 {
+        if self.thread_index() == 0 {
             window.set_kth_key(first);
             window.set_count(window.params.options.better_counts, better);
         }

@@ -1,6 +1,6 @@
-//! [`BlockTopK`]: the k best of the items that the threads of a block insert, one per thread and call. They are collected in shared memory. When the
-//! buffer is full, all but the k best are dropped. The blocks of a cluster can combine their items at the
-//! end.
+//! [`BlockTopK`]: the k best of the items that the threads of a block insert, one per thread and call.
+//! They are collected in shared memory. When the buffer is full, all but the k best are dropped. The blocks
+//! of a cluster can combine their items at the end.
 
 use crate::arch::block;
 #[cfg(feature = "cluster")]

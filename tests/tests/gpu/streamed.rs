@@ -32,23 +32,25 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// The instructions of the busiest block, in the planner's launch. No long row is a multiple of four keys.
 fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: NanOrder) {
-    // 21 of 256 rows are long, and get six blocks each. The 26 of `gpu-bench --lengths mixed` get five, whose
-    // streams take one more dependent load.
-    let mixed = |row: usize, long: usize| if row % 12 == 5 { long } else { K / 2 + row * 2731 % (7 * K / 2) };
-    for (rows, pitch, is_mixed, most) in [
-        (128, 32_768, false, 50_000.0),
-        (64, 131_072, false, 55_000.0),
-        (1, 1 << 20, false, 50_000.0),
-        (64, 131_072, true, 55_000.0),
-        (256, 262_144, true, 55_000.0),
+    // Rows, their pitch, one in how many is long, and the most instructions and dependent loads.
+    for (rows, pitch, period, most, most_loads) in [
+        (128, 32_768, 1, 50_000.0, 8),
+        (64, 131_072, 1, 55_000.0, 8),
+        (1, 1 << 20, 1, 50_000.0, 8),
+        (64, 131_072, 12, 55_000.0, 8),
+        // These 21 long rows get six blocks each.
+        (256, 262_144, 12, 55_000.0, 8),
+        // These 26, as many as `gpu-bench --lengths mixed` has, get five. A warp then reads seven turns of
+        // f32 keys, two at a time.
+        (256, 262_144, 10, 55_000.0, 9),
     ] {
-        let long = |row: usize| pitch - 1 - row % 3;
-        let lengths =
-            Vec::from_iter((0..rows).map(|row| if is_mixed { mixed(row, long(row)) } else { long(row) }));
-        let work = indexer(&lengths, pitch, key_of, nans);
+        let is_long = |row: usize| row % period == 5 % period;
+        let length =
+            |row: usize| if is_long(row) { pitch - 1 - row % 3 } else { K / 2 + row * 2731 % (7 * K / 2) };
+        let work = indexer(&Vec::from_iter((0..rows).map(length)), pitch, key_of, nans);
         assert!(work.steps.len() == 1 && work.busiest <= most, "{rows} x {pitch}: {work:?}");
         let [block_barriers, cluster_barriers, loads] = work.path;
-        assert!(block_barriers + cluster_barriers <= 12 && loads <= 8, "{rows} x {pitch}: {work:?}");
+        assert!(block_barriers + cluster_barriers <= 12 && loads <= most_loads, "{rows} x {pitch}: {work:?}");
     }
 }
 

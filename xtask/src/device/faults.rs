@@ -43,9 +43,8 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
 /// outside of the loops over keys, but for those that go over all keys again when a sample was misleading. So
 /// does `sampled_cluster`, whose loops that sample and filter have no spill. The kernels that sort by groups
 /// spill about 60 times a warp for a segment with keys of 64 bits on sm_90, and 130 times on sm_120. The
-/// kernels with options spill where they rewrite keys, too. The serving kernels spill only on sm_120, and
-/// without clusters. For keys of 16 bits some of that is in the loop that filters a stream. Look again before
-/// raising a limit.
+/// kernels with options spill where they rewrite keys, too. The serving kernels spill only on sm_120, without
+/// clusters, and outside the loops over keys. Look again before raising a limit.
 const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("radix_resident_", "sm_", 128),
     ("radix_resident_64", "sm_120", 192),
@@ -76,7 +75,7 @@ const COLD_SPILLS: &[(&str, &str, u32)] = &[
     ("warp_options_", "sm_", 220),
     ("warp_options_16_by_length", "sm_", 400),
     ("warp_options_32_by_length", "sm_", 450),
-    ("serving_16", "sm_120", 208),
+    ("serving_16", "sm_120", 80),
     ("serving_32", "sm_120", 64),
     ("delegates_workspace_options_", "sm_", 1100),
     ("sampled_cooperative_options_", "sm_", 1300),

@@ -14,7 +14,12 @@ use core::arch::asm;
 pub fn start<T: Scalar>(to: Shared<u32>, from: Global<T>) {
     // SAFETY: the promises made with the handles.
     unsafe {
-        asm!("cp.async.cg.shared.global [{}], [{}], 16;", in(reg32) to.address(0), in(reg64) from.address(0), options(nostack, preserves_flags));
+        asm!(
+            "cp.async.cg.shared.global [{}], [{}], 16;",
+            in(reg32) to.address(0),
+            in(reg64) from.address(0),
+            options(nostack, preserves_flags)
+        );
     }
 }
 

@@ -9,7 +9,15 @@ macro_rules! operations {
         pub fn $name($first: f32 $(, $other: f32)*) -> f32 {
             let result;
             // SAFETY: an operation on registers.
-            unsafe { asm!($text, out(reg32) result, in(reg32) $first, $(in(reg32) $other,)* options(pure, nomem, nostack, preserves_flags)) };
+            unsafe {
+                asm!(
+                    $text,
+                    out(reg32) result,
+                    in(reg32) $first,
+                    $(in(reg32) $other,)*
+                    options(pure, nomem, nostack, preserves_flags)
+                );
+            }
             result
         }
     )*};

@@ -151,9 +151,17 @@ impl<T: Scalar> Global<T> {
         let [mut a, mut b, mut c, mut d] = [0; 4];
         // SAFETY: the promise made with the handle.
         unsafe {
-            asm!("{{", ".reg .pred below;", "setp.lt.u32 below, {}, {};", "@below ld.global.L1::no_allocate.v4.u32 {{{}, {}, {}, {}}}, [{}];", "}}",
-                 in(reg32) position, in(reg32) end, inout(reg32) a, inout(reg32) b, inout(reg32) c, inout(reg32) d, in(reg64) self.address(index),
-                 options(readonly, nostack, preserves_flags));
+            asm!(
+                "{{",
+                ".reg .pred below;",
+                "setp.lt.u32 below, {}, {};",
+                "@below ld.global.L1::no_allocate.v4.u32 {{{}, {}, {}, {}}}, [{}];",
+                "}}",
+                in(reg32) position, in(reg32) end,
+                inout(reg32) a, inout(reg32) b, inout(reg32) c, inout(reg32) d,
+                in(reg64) self.address(index),
+                options(readonly, nostack, preserves_flags)
+            );
         }
         Vec16([a, b, c, d])
     }
@@ -166,8 +174,17 @@ impl Global<u32> {
     pub fn load_here_if(self, index: u64, is_wanted: bool, mut otherwise: u32) -> u32 {
         // SAFETY: the promise made with the handle.
         unsafe {
-            asm!("{{", ".reg .pred wanted;", "setp.ne.u32 wanted, {}, 0;", "@wanted ld.global.u32 {}, [{}];", "}}",
-                 in(reg32) u32::from(is_wanted), inout(reg32) otherwise, in(reg64) self.address(index), options(readonly, nostack, preserves_flags));
+            asm!(
+                "{{",
+                ".reg .pred wanted;",
+                "setp.ne.u32 wanted, {}, 0;",
+                "@wanted ld.global.u32 {}, [{}];",
+                "}}",
+                in(reg32) u32::from(is_wanted),
+                inout(reg32) otherwise,
+                in(reg64) self.address(index),
+                options(readonly, nostack, preserves_flags)
+            );
         }
         otherwise
     }

@@ -45,11 +45,22 @@ impl<T: Copy> Parameter<T> {
         macro_rules! words {
             ($first:expr) => {{
                 let word: u32;
-                asm!("ld.param.u32 {}, [{}+{}];", out(reg32) word, in(reg64) address, const 4 * ($first), options(pure, nomem, nostack, preserves_flags));
+                asm!(
+                    "ld.param.u32 {}, [{}+{}];",
+                    out(reg32) word,
+                    in(reg64) address,
+                    const 4 * ($first),
+                    options(pure, nomem, nostack, preserves_flags)
+                );
                 word
             }};
             ($first:expr, $step:literal $(, $rest:literal)*) => {
-                [words!($first $(, $rest)*), words!($first + $step $(, $rest)*), words!($first + 2 * $step $(, $rest)*), words!($first + 3 * $step $(, $rest)*)]
+                [
+                    words!($first $(, $rest)*),
+                    words!($first + $step $(, $rest)*),
+                    words!($first + 2 * $step $(, $rest)*),
+                    words!($first + 3 * $step $(, $rest)*),
+                ]
             };
         }
         // SAFETY: the host has copied the parameter from a `T`. Loads behind it are not used, so they are

@@ -171,7 +171,8 @@ unsafe fn list_rows<const THREADS: u32>(params: &ServingParams) -> Job {
     let least_share = const { ServingPlan::LEAST_KEYS_OF_THREAD * THREADS / UNIT };
     let is_long = |len: u32| len > plan.alone_len && len / UNIT >= 2 * least_share;
     // Most threads have one row, whose length is loaded once.
-    let (mut last, mut last_len) = (END, 0);
+    let mut last = END;
+    let mut last_len = 0;
     let mut totals = Totals::default();
     for row in rows() {
         (last, last_len) = (row, length(params, row));
@@ -200,7 +201,8 @@ unsafe fn list_rows<const THREADS: u32>(params: &ServingParams) -> Job {
     };
     let of_thread = rows().map(|row| jobs_of(length_of(row)).0).sum();
     let (before, all) = block_exclusive_sum::<THREADS>(shared(Memory::SCRATCH, WARP), of_thread);
-    let (mut before, all) = (JobCounts(before), JobCounts(all));
+    let mut before = JobCounts(before);
+    let all = JobCounts(all);
 
     let mut first_job = Job::NONE;
     for row in rows() {
@@ -245,7 +247,8 @@ fn turn_of(nth: u32, splitting: u32) -> u32 {
 /// The length of a row as it is given. The row has no more keys, and fewer if it leaves the buffer.
 #[inline(always)]
 fn length(params: &ServingParams, row: u32) -> u32 {
-    let (call, row) = (&params.call, u64::from(row));
+    let call = &params.call;
+    let row = u64::from(row);
     let end = if call.segment_form == SegmentForm::Offsets {
         read(&call.offsets, row + 1)
     } else {

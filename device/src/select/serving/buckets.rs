@@ -39,9 +39,11 @@ impl Buckets {
     /// A gap can leave most keys in one bucket, pass after pass, so only early passes over keys have one.
     #[inline(always)]
     pub(super) fn of(least: u32, greatest: u32, order: &WordOrder, has_gap: bool, buckets: u32) -> Self {
-        let (zero, kept) = (order.zero, if has_gap { order.kept_around_zero } else { u32::MAX });
-        let (span, below, above) =
-            (greatest.wrapping_sub(least), zero.wrapping_sub(least), greatest.wrapping_sub(zero));
+        let zero = order.zero;
+        let kept = if has_gap { order.kept_around_zero } else { u32::MAX };
+        let span = greatest.wrapping_sub(least);
+        let below = zero.wrapping_sub(least);
+        let above = greatest.wrapping_sub(zero);
         let reach = if below <= span { below.max(above).saturating_sub(kept) } else { 0 };
         let gap = below.min(reach) + above.min(reach);
         let shift = buckets.leading_zeros().saturating_add(1).saturating_sub((span - gap).leading_zeros());
@@ -78,8 +80,8 @@ impl Buckets {
     /// under a condition would take a branch.
     #[inline(always)]
     pub(super) fn counter(&self, value: u32) -> u32 {
-        let (first, is_within) =
-            ((Memory::HISTOGRAM - Memory::COUNTERS) / 4, value.wrapping_sub(self.least) <= self.span);
+        let first = (Memory::HISTOGRAM - Memory::COUNTERS) / 4;
+        let is_within = value.wrapping_sub(self.least) <= self.span;
         opaque(select_unpredictable(is_within, self.bucket(value), Memory::IGNORED.wrapping_sub(first)))
             .wrapping_add(first)
     }

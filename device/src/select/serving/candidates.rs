@@ -58,7 +58,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// What counts a candidate.
     #[inline(always)]
     pub(super) fn counting(&self) -> impl Fn(u32) {
-        let (buckets, histogram) = (Buckets::load(self.bucket_words()), self.histogram());
+        let buckets = Buckets::load(self.bucket_words());
+        let histogram = self.histogram();
         let (least, greatest) = buckets.range();
         move |ordered| {
             if ordered <= greatest {
@@ -72,7 +73,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     pub(super) fn keeper(&self) -> impl Fn(u32, u32, u32) {
         let plan = &self.params.plan;
-        let (count, room) = (self.counting(), plan.candidates());
+        let count = self.counting();
+        let room = plan.candidates();
         let keys = self.slots();
         let preferences = keys.slice(plan.capacity, plan.capacity);
         move |at, ordered, preference| {

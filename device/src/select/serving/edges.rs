@@ -12,7 +12,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// index of this thread's, and with its word of shared memory.
     #[inline(always)]
     fn with_own_edge(&self, each: impl FnOnce(u32, Shared<u32>)) {
-        let (vectors, nth) = (self.vectors(), thread_index());
+        let vectors = self.vectors();
+        let nth = thread_index();
         let index = if nth < vectors.head { nth } else { nth + vectors.count * Vectors::<K>::KEYS };
         if vectors.count > 0 && self.reader().rank == 0 && index < self.window().len() {
             // SAFETY: `EDGES` has 16 words, and less than a vector lies on either side of the vectors.
@@ -29,7 +30,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// Keeps the edges that are within the cutoff. The first warp, or all if the row has no vectors.
     #[inline(always)]
     pub(super) fn filter_edges(&self, cutoff: Cutoff<u32>) {
-        let (kept, keep) = (self.counter(Memory::KEPT), self.keeper());
+        let kept = self.counter(Memory::KEPT);
+        let keep = self.keeper();
         let filter = |ordered, preference| {
             if cutoff.admits(ordered, preference) {
                 keep(kept.fetch_add(0, 1), ordered, preference);
@@ -39,7 +41,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
             return self.each_loose::<BATCH>(filter);
         }
         self.with_own_edge(|index, word| {
-            let (key, order, mask) = (word.load(0), &self.params.order, self.window().mask);
+            let key = word.load(0);
+            let order = &self.params.order;
+            let mask = self.window().mask;
             if !order.skips(key) && (!mask.is_there || mask.bit(index)) {
                 filter(order.ordered(key), self.preference().of_index(index));
             }

@@ -87,7 +87,8 @@ impl<K: Key> Vectors<K> {
 
     #[inline(always)]
     pub(super) fn of(window: &Segment<'_, K>, are_adjacent: bool) -> Self {
-        let (keys, len) = (window.keys(), window.len());
+        let keys = window.keys();
+        let len = window.len();
         let head = if are_adjacent { keys.elements_to_align16().min(len) } else { len };
         let address = window.address().wrapping_add(u64::from(head) * u64::from(K::BYTES));
         Self { address, head, count: (len - head) / Self::KEYS, of: PhantomData }
@@ -146,11 +147,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     pub(super) fn hold(&self) -> (Slots, Extremes) {
         begin_stage!("hold");
-        let (window, order) = (self.window(), &self.params.order);
-        let (vectors, per_vector) = (self.vectors(), Vectors::<K>::KEYS);
+        let window = self.window();
+        let order = &self.params.order;
+        let vectors = self.vectors();
+        let per_vector = Vectors::<K>::KEYS;
         let len = window.len();
-        let (share, rank) = (self.group.share(vectors.count), self.group.rank);
-        let (first, end) = (vectors.count.min(rank * share), vectors.count.min((rank + 1) * share));
+        let share = self.group.share(vectors.count);
+        let rank = self.group.rank;
+        let first = vectors.count.min(rank * share);
+        let end = vectors.count.min((rank + 1) * share);
         let front = if rank == 0 && vectors.head > 0 { per_vector } else { 0 };
         let first_index = (vectors.head + first * per_vector).wrapping_sub(front);
         let back = front + (end - first) * per_vector;
@@ -166,7 +171,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         } else {
             0
         };
-        let (slots, mut extremes) = (self.slots(), Extremes::NONE);
+        let slots = self.slots();
+        let mut extremes = Extremes::NONE;
         for next in strided(first + thread_index(), end, const { BATCH as u32 * THREADS }) {
             for (nth, &vector) in vectors.load(next, THREADS, end).iter().enumerate() {
                 let number = next + nth as u32 * THREADS;
@@ -192,9 +198,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// and the preference of those that are there.
     #[inline(always)]
     pub(super) fn each_loose<const N: usize>(&self, mut each: impl FnMut(u32, u32)) {
-        let (window, order, preference) = (&self.window(), &self.params.order, self.preference());
-        let (len, mask) = (window.len(), &window.mask);
-        let (reader, threads) = (self.reader(), self.reader().size * THREADS);
+        let window = &self.window();
+        let order = &self.params.order;
+        let preference = self.preference();
+        let len = window.len();
+        let mask = &window.mask;
+        let reader = self.reader();
+        let threads = self.reader().size * THREADS;
         // Warps take turns, so that the blocks have like shares of few keys, too.
         let first = (thread_index() & !(WARP - 1)) * reader.size + reader.rank * WARP + lane();
         for next in strided(first, len, N as u32 * threads) {

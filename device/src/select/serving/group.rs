@@ -141,7 +141,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     /// All threads of the group call it together, in a launch of the serving kernel.
     #[inline(always)]
     pub(super) unsafe fn exchange(self, extremes: Extremes) -> Extremes {
-        let (warps, lane) = (const { THREADS / WARP }, lane());
+        let warps = const { THREADS / WARP };
+        let lane = lane();
         let of_warps = shared::<u64>(Memory::SCRATCH, warps);
         let Extremes { least, biased } = extremes.of_warp();
         if lane == 0 {
@@ -200,7 +201,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
             let differs = [least, greatest, admits_all]
                 .into_iter()
                 .fold(0, |differs, word| differs | word ^ warp::shuffle(warp::ALL, word, 0));
-            let (all, most) = (warp::reduce_add(warp::ALL, count), warp::reduce_max(warp::ALL, count));
+            let all = warp::reduce_add(warp::ALL, count);
+            let most = warp::reduce_max(warp::ALL, count);
             return Kept { is_alike: warp::all(warp::ALL, differs == 0), all, most, ..kept };
         }
         kept
@@ -260,7 +262,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         if !self.has_peers() {
             return counts;
         }
-        let (all, ahead) = (Self::sums(counts, 2 * level), Self::sums(counts, 2 * level + 1));
+        let all = Self::sums(counts, 2 * level);
+        let ahead = Self::sums(counts, 2 * level + 1);
         // A lane for each block, so that all loads are in flight together.
         let rank = lane() % Memory::MAX_MEMBERS;
         for first in strided(thread_index() / WARP * 8, counts.len(), const { THREADS / WARP * 8 }) {

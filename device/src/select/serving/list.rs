@@ -65,7 +65,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// All threads of the block call it together, and the block has the row to itself.
     #[inline(always)]
     pub(super) unsafe fn list_first(&self) -> Listed {
-        let (count, preference, list) = (self.window().selected(), self.preference(), self.listed());
+        let count = self.window().selected();
+        let preference = self.preference();
+        let list = self.listed();
         strided(thread_index(), count, THREADS).for_each(|at| list.store(at, preference.of_index(at)));
         block::sync();
         Listed::decided(Part::whole(count))
@@ -82,13 +84,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         if slots.are_adjacent {
             self.list_held(slots, &splitter);
         } else {
-            let (values, place) = (self.slots(), self.placer(&splitter, all));
+            let values = self.slots();
+            let place = self.placer(&splitter, all);
             let preferences = values.slice(self.params.plan.capacity, slots.count);
             strided(thread_index(), slots.count, THREADS)
                 .for_each(|at| place(values.load(at), preferences.load(at)));
             self.each_unread(slots, &splitter, place);
         }
-        let (group, list) = (self.group, self.listed());
+        let group = self.group;
+        let list = self.listed();
         // The leader's items come first, with those of the splitter.
         let first = (splitter.rank + splitter.better_ahead).min(all);
         let own_items = || self.counter(Memory::LISTED).load(0).min(all - first);
@@ -117,8 +121,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// As for [`list`](Self::list).
     #[inline(always)]
     unsafe fn placer(&self, splitter: &Splitter, all: u32) -> impl Fn(u32, u32) {
-        let (list, listed) = (self.listed(), self.counter(Memory::LISTED));
-        let (undecided, sent) = (self.undecided(), self.counter(Memory::SENT));
+        let list = self.listed();
+        let listed = self.counter(Memory::LISTED);
+        let undecided = self.undecided();
+        let sent = self.counter(Memory::SENT);
         // Keys that are read again may have changed, so no count of the search can be trusted here.
         move |value, preference| {
             if value < splitter.least {
@@ -142,11 +148,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// As for [`list`](Self::list).
     #[inline(always)]
     unsafe fn list_held(&self, slots: Slots, splitter: &Splitter) {
-        let (values, list, preference) = (self.slots(), self.listed(), self.preference());
+        let values = self.slots();
+        let list = self.listed();
+        let preference = self.preference();
         let preference_of = |at| preference.of_index(slots.first.wrapping_add(at));
         for first in strided(4 * thread_index(), slots.count, 32 * THREADS) {
             // A bit for each of up to 32 slots. Those of the last four are the lowest.
-            let (mut better, mut within) = (0u32, 0u32);
+            let mut better = 0u32;
+            let mut within = 0u32;
             let mut last = first;
             for at in strided(first, slots.count.min(first + 32 * THREADS), 4 * THREADS) {
                 let four = values.load16(at).0;
@@ -186,7 +195,8 @@ pub(super) unsafe fn rank_undecided<const THREADS: u32>(
     begin_stage!("rank");
     // Eight lanes for each item. They take turns at getting it.
     for first in strided(thread_index() / WARP * 4, count, const { THREADS / 8 }) {
-        let (at, helper) = (first + lane() / 8, lane() % 8);
+        let at = first + lane() / 8;
+        let helper = lane() % 8;
         let item = undecided.load(at.min(count - 1));
         let before = strided(helper, count, 8).map(|other| u32::from(undecided.load(other) < item)).sum();
         let rank = [1, 2, 4]

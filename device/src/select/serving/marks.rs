@@ -6,6 +6,7 @@ use crate::arch::compare::{highest_bit, push_at_most, push_not_less};
 use crate::arch::shared::Shared;
 use crate::arch::{Vec16, opaque};
 use crate::primitives::ordered_key::Key;
+use crate::primitives::strided;
 use cluster_topk_abi::params::WordOrder;
 use core::array::from_fn;
 
@@ -54,12 +55,12 @@ impl KeyTest {
         Self { kind, factor, addend, limit }
     }
 
-    /// A bit for each key of a lane's vectors that passes.
+    /// A bit for each key of a lane's vectors that passes. `load` gives one of these by its number.
     #[inline(always)]
-    pub(super) fn marks<K: Key>(self, batch: [Vec16; BATCH], order: &WordOrder) -> u32 {
+    pub(super) fn marks<K: Key>(self, load: impl Fn(u32) -> Vec16, order: &WordOrder) -> u32 {
+        let batch: [Vec16; BATCH] = from_fn(|nth| load(nth as u32));
         let word_of = |nth: usize| batch[nth / K::PER_VEC16].0[nth * K::BYTES as usize / 4 % 4];
-        let keys = 0..BATCH * K::PER_VEC16;
-        let fours = (0..keys.end / 4).rev();
+        let fours = (0..BATCH * K::PER_VEC16 / 4).rev();
         // The kinds are compared one by one, the usual first. Without `opaque` the compiler would search
         // among them.
         if self.kind == INTERVAL {
@@ -72,14 +73,27 @@ impl KeyTest {
             let least = f32::from_bits(self.limit);
             fours.fold(0, |marks, four| push_not_less(marks, from_fn(|nth| value(4 * four + nth)), least))
         } else if self.kind == ORDERED {
-            keys.fold(0, |marks, nth| {
-                // Opaque, so that none of this is computed ahead of the branches.
-                let key = Vectors::<K>::key_of(opaque(word_of(nth)), nth as u32);
-                if (order.ordered(key) <= self.limit) & !order.skips(key) { marks | 1 << nth } else { marks }
-            })
+            self.marks_by_ordered_keys::<K>(load, order)
         } else {
             0
         }
+    }
+
+    /// The same by the test that serves every order. It takes a vector at a time: with all keys at once, the
+    /// assembler for sm_120 spills registers.
+    #[inline(always)]
+    fn marks_by_ordered_keys<K: Key>(self, load: impl Fn(u32) -> Vec16, order: &WordOrder) -> u32 {
+        let mut marks = 0;
+        for number in strided(0, opaque(BATCH as u32), 1) {
+            let vector = load(number);
+            let of_vector = (0..K::PER_VEC16).fold(0, |bits, nth| {
+                let key = Vectors::<K>::key(vector, nth);
+                let passes = (order.ordered(key) <= self.limit) & !order.skips(key);
+                bits | u32::from(passes) << nth
+            });
+            marks |= of_vector.wrapping_shl(number * Vectors::<K>::KEYS);
+        }
+        marks
     }
 }
 

@@ -87,7 +87,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// One thread calls it, behind the barrier that has followed the last job's. The call has that row.
     #[inline(always)]
     pub(super) unsafe fn remember(&self, job: Job) {
-        let (call, plan) = (&self.params.call, &self.params.plan);
+        let call = &self.params.call;
+        let plan = &self.params.plan;
         let whole = if job.len != Job::UNKNOWN_LEN && call.flags.contains(Flags::PADDED) {
             // To load the length again would delay the keys.
             let full = Segment::<K>::checked(call, job.row.into());
@@ -161,7 +162,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     #[inline(always)]
     fn recalled(&self, at: u32) -> Segment<'_, K> {
-        let (words, call) = (self.words(), &self.params.call);
+        let words = self.words();
+        let call = &self.params.call;
         let first = words.cast::<u64>().load(at / 2);
         let range = SegmentRange { first, stride: call.key_element_stride, len: words.load(at + 2) };
         // SAFETY: these are the numbers of a segment of the call.

@@ -70,7 +70,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// The first attempt, if no key is absent: a load for each round.
     #[inline(always)]
     fn sample_vectors(&self, step: u32) -> Columns {
-        let (vectors, order) = (self.vectors(), &self.params.order);
+        let vectors = self.vectors();
+        let order = &self.params.order;
         let end = vectors.count * Vectors::<K>::KEYS;
         let has_keys = |round: u32| round * 4 * THREADS * step < end;
         let mut columns = Columns::EMPTY;
@@ -111,7 +112,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         value_of: impl Fn(u32, u32) -> u32,
         behind_first_loads: impl Fn(),
     ) -> Columns {
-        let (window, vectors, order) = (self.window(), self.vectors(), &self.params.order);
+        let window = self.window();
+        let vectors = self.vectors();
+        let order = &self.params.order;
         // Adjacent keys may resemble each other, so later attempts sample single keys, and other ones each
         // time.
         let takes_runs = attempt == 0 && vectors.count > 0;

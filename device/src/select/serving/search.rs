@@ -185,7 +185,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     unsafe fn narrow(&self, splitter: &mut Splitter, buckets: &Buckets) -> bool {
         begin_stage!("scan");
-        let (coarse, lane) = (shared::<u32>(Memory::COARSE, WARP), lane());
+        let coarse = shared::<u32>(Memory::COARSE, WARP);
+        let lane = lane();
         let parts = self.params.plan.buckets / Memory::FINE;
         let mut level = |counts: Shared<u32>, level, find: &dyn Fn(Shared<u32>, u32) -> Bucket| {
             let bucket = find(self.group.add_up(counts, level), splitter.rank);
@@ -244,7 +245,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// one key.
     #[inline(always)]
     fn rewrite_as_ties(&self, slots: Slots, splitter: &mut Splitter) {
-        let (key, preference, values) = (splitter.least, self.preference(), self.slots());
+        let key = splitter.least;
+        let preference = self.preference();
+        let values = self.slots();
         *splitter =
             Splitter { least: 1, greatest: self.window().len(), is_tied: true, tied: key, ..*splitter };
         self.each_four(slots, |at, keys| {

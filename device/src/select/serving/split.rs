@@ -102,7 +102,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         const NOT_LAST: u32 = u32::MAX;
         begin_stage!("hand_over");
         let plan = &self.params.plan;
-        let (slots, slab) = (self.slots(), self.slab());
+        let slots = self.slots();
+        let slab = self.slab();
         let split = shared::<u32>(Memory::SPLIT, 2);
         let tally = tally(&self.params, split.load(SLAB), split.load(TALLY));
         block::sync();
@@ -146,7 +147,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     unsafe fn take_over(&self, all: u32) {
         let plan = &self.params.plan;
-        let (slots, slab) = (self.slots(), self.slab());
+        let slots = self.slots();
+        let slab = self.slab();
         let in_vectors = all - all % 4;
         let fours = || strided(4 * thread_index(), in_vectors, 4 * THREADS);
         for at in fours() {

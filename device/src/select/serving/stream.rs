@@ -41,7 +41,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// This lane's first vector in each buffer of its warp's ring.
     #[inline(always)]
     fn ring(&self) -> [Shared<u32>; 2] {
-        let (plan, index) = (&self.params.plan, thread_index());
+        let plan = &self.params.plan;
+        let index = thread_index();
         let first = plan.candidates() + 4 * (index / WARP * TURN + index % WARP);
         [first, first + plan.capacity].map(|first| self.slots().slice(first, 4 * (TURN - WARP + 1)))
     }
@@ -76,7 +77,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let warp = thread_index() / WARP;
         let readers = self.params.plan.readers;
         if warp < readers {
-            let (vectors, [first, second]) = (self.vectors(), self.ring());
+            let vectors = self.vectors();
+            let [first, second] = self.ring();
             Self::request(&vectors, self.turn(warp), first);
             Self::request(&vectors, self.turn(warp + readers), second);
         }
@@ -97,7 +99,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// dropped that is better than one that is kept.
     #[inline(always)]
     pub(super) fn set_cutoff(&self, cutoff: Cutoff<u32>) {
-        let (words, order, vectors) = (self.cutoff_words(), &self.params.order, self.vectors());
+        let words = self.cutoff_words();
+        let order = &self.params.order;
+        let vectors = self.vectors();
         KeyTest::up_to::<K>(cutoff.ordered, order).store(words, WITH_TIES);
         let mut turns_with_ties = [0, u32::MAX];
         if cutoff.preference != u32::MAX {
@@ -131,24 +135,28 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// Filters the block's turn `nth`, and the warp's further ones.
     #[inline(always)]
     fn filter_turns(&self, mut nth: u32) {
-        let (plan, order) = (&self.params.plan, &self.params.order);
-        let (vectors, per_vector) = (self.vectors(), Vectors::<K>::KEYS);
+        let plan = &self.params.plan;
+        let order = &self.params.order;
+        let vectors = self.vectors();
+        let per_vector = Vectors::<K>::KEYS;
         let cutoff_words = self.cutoff_words();
         let Vec16([.., first_with_ties, with_ties]) = cutoff_words.load16(CUTOFF_AND_TURNS);
-        let (kept, keep) = (self.counter(Memory::KEPT), self.keeper());
+        let kept = self.counter(Memory::KEPT);
+        let keep = self.keeper();
         let has_mask = self.has_mask();
         // From a key to the next, the preference rises or falls by one.
         let [first_preference, next_preference, ..] =
             self.preference().of_four(vectors.head + lane() * per_vector);
         let preference_step = opaque(next_preference.wrapping_sub(first_preference));
-        let (mut turn, mut next_turn) = (self.turn(nth), self.turn(nth + plan.readers));
+        let mut turn = self.turn(nth);
+        let mut next_turn = self.turn(nth + plan.readers);
         let [mut buffer, mut next_buffer] = self.ring();
         // Only the last turn of a block can lie behind the row.
         while turn < vectors.count {
             let keeps_ties = turn.wrapping_sub(first_with_ties) < with_ties;
             let test = KeyTest::load(cutoff_words, if keeps_ties { WITH_TIES } else { WITHOUT_TIES });
             copy::wait::<1>();
-            let mut marks = test.marks::<K>(from_fn(|nth| buffer.load16(4 * WARP * nth as u32)), order);
+            let mut marks = test.marks::<K>(|nth| buffer.load16(4 * WARP * nth), order);
             if has_mask | (turn + TURN > vectors.count) {
                 marks &= self.afresh().keys_that_are_there(turn);
             }
@@ -173,7 +181,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// A bit for each of this lane's keys of a turn that lies within the row, and that the mask allows.
     #[inline(always)]
     fn keys_that_are_there(&self, turn: u32) -> u32 {
-        let (vectors, per_vector, mask) = (self.vectors(), Vectors::<K>::KEYS, self.window().mask);
+        let vectors = self.vectors();
+        let per_vector = Vectors::<K>::KEYS;
+        let mask = self.window().mask;
         let first = turn + lane();
         let of_lane = vectors.count.saturating_sub(first).div_ceil(WARP).min(BATCH as u32);
         let in_row = !u32::MAX.unbounded_shl(of_lane * per_vector);

@@ -66,7 +66,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// table. One warp, and a barrier follows.
     #[inline(always)]
     pub(super) fn prepare_write(&self) {
-        let (call, options, whole) = (&self.params.call, &self.params.call.options, self.whole());
+        let call = &self.params.call;
+        let options = &self.params.call.options;
+        let whole = self.whole();
         let map = SegmentMap::of(&options.map, whole.number);
         let share = self.group.share(whole.len());
         map.prefetch(self.group.rank * share, share, lane());
@@ -151,7 +153,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// All threads of the block call it together, behind a barrier.
     #[inline(always)]
     unsafe fn finish_gathered(&self, all: u32) {
-        let (list, preference) = (self.listed(), self.preference());
+        let list = self.listed();
+        let preference = self.preference();
         let index = |at| self.listed_index(at);
         let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
         if self.tells_kth() && all > 0 {
@@ -183,7 +186,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         map: NarrowMap<'_>,
         indices: Global<u32>,
     ) {
-        let (list, preference) = (self.listed(), self.preference());
+        let list = self.listed();
+        let preference = self.preference();
         let index_of = |listed: u32| preference.index_of(listed.min(preference.greatest()));
         let writes_keys = self.params.call.flags.contains(Flags::WRITE_KEYS);
         // This entry is on its way while the listed items are written.

@@ -46,13 +46,18 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
 ) -> bool {
     begin_stage!("load");
-    let (cluster, own) = (Group::<THREADS, IN_CLUSTER>::whole(), thread::index());
-    let (number, held) =
-        (Group::<THREADS, IN_CLUSTER>::number(), const { THREADS * UsualRows::KEYS_OF_THREAD });
+    let cluster = Group::<THREADS, IN_CLUSTER>::whole();
+    let thread_index = thread::index();
+    let number = Group::<THREADS, IN_CLUSTER>::number();
+    let held = const { THREADS * UsualRows::KEYS_OF_THREAD };
     let first = cluster.rank * held;
-    let (shared, fewer) = rows.length_of(number);
+    let (length_index, fewer) = rows.length_of(number);
     let load_length = || {
-        Global::<u32>::new(rows.lengths, u64::MAX).load_here_if(shared.into(), rows.lengths != 0, rows.bound)
+        Global::<u32>::new(rows.lengths, u64::MAX).load_here_if(
+            length_index.into(),
+            rows.lengths != 0,
+            rows.bound,
+        )
     };
     let length =
         |given: u32| if given & rows.negative == 0 { given.saturating_sub(fewer).min(rows.bound) } else { 0 };
@@ -63,8 +68,10 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     }
     let vectors = Tile::<K>::load(rows, number, first, loaded);
     let output = Output::<K, THREADS>::of(rows, parameter, number, first);
-    let (given, entry) = (load_length(), output.load_entry(loaded));
-    let (len, k) = (length(given), rows.k);
+    let given = load_length();
+    let entry = output.load_entry(loaded);
+    let len = length(given);
+    let k = rows.k;
     if len > cluster.size * held {
         return false;
     }
@@ -75,24 +82,25 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     output.keep_entry(entry);
     if len <= k {
         block::sync();
-        strided(own, len, THREADS).for_each(|index| output.write(index, index, output.translated(index)));
+        strided(thread_index, len, THREADS)
+            .for_each(|index| output.write(index, index, output.translated(index)));
         output.finish(len);
         return true;
     }
     let counts = Shared::<u32>::carve(Memory::COUNTERS, (Memory::HISTOGRAM - Memory::COUNTERS) / 4 + BUCKETS);
-    strided(4 * own, counts.len(), 4 * THREADS).for_each(|at| counts.store16(at, Vec16([0; 4])));
+    strided(4 * thread_index, counts.len(), 4 * THREADS).for_each(|at| counts.store16(at, Vec16([0; 4])));
     let tile = Tile::<K>::of(rows.has, vectors, len.saturating_sub(first));
     let splitter = match tile.buckets(group, rows.huge) {
         Some(buckets) => {
             tile.count(buckets);
             let splitter = Splitter::find(group, k);
-            let marks = tile.marks(buckets, splitter.bucket);
+            let [better, within] = tile.marks(buckets, splitter.bucket);
             if splitter.count <= UsualRows::RANKED {
-                Some((splitter, marks))
+                Some((splitter, [better, within]))
             } else {
                 let is_reversed = rows.has.contains(UsualFlags::PREFER_LARGER_INDEX);
                 let selected =
-                    plateau::select((&tile, len.saturating_sub(first)), marks[1], group, k, is_reversed);
+                    plateau::select(&tile, len.saturating_sub(first), within, group, k, is_reversed);
                 selected.map(|(splitter, marks)| (splitter, [marks, 0]))
             }
         }
@@ -106,33 +114,26 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 
     begin_stage!("list");
     let counter = |nth| Shared::<u32>::carve(Memory::COUNTERS, 4).slice(nth, 1);
-    let (list, preference) = (
-        Shared::<u32>::carve(rows.memory[0], k),
-        Preference::of(Flags::from_bits_retain(rows.has.bits()), len),
-    );
-    let (undecided, translated) = (
-        Shared::<u64>::carve(Memory::UNDECIDED, UsualRows::RANKED),
-        Shared::<u32>::carve(Memory::ROWS, UsualRows::RANKED),
-    );
+    let list = Shared::<u32>::carve(rows.memory[0], k);
+    let preference = Preference::of(Flags::from_bits_retain(rows.has.bits()), len);
+    let undecided = Shared::<u64>::carve(Memory::UNDECIDED, UsualRows::RANKED);
+    let translated = Shared::<u32>::carve(Memory::ROWS, UsualRows::RANKED);
     let mut next = if better == 0 { 0 } else { counter(Memory::LISTED).fetch_add(0, better.count_ones()) };
     each_bit(better, |bit| {
-        list.store(next, own << 5 | bit);
+        list.store(next, thread_index << 5 | bit);
         next += 1;
     });
     each_bit(within, |bit| {
-        let (at, place) =
-            (Tile::<K>::place(own, bit), splitter.ahead + counter(Memory::SENT).fetch_add(0, 1));
-        group.send(
-            undecided,
-            place,
-            u64::from(tile.ordered(bit)) << 32 | u64::from(preference.of_index(first + at)),
-        );
+        let at = Tile::<K>::place(thread_index, bit);
+        let place = splitter.ahead + counter(Memory::SENT).fetch_add(0, 1);
+        let item = u64::from(tile.ordered(bit)) << 32 | u64::from(preference.of_index(first + at));
+        group.send(undecided, place, item);
         group.send(translated, place, output.translated(at));
     });
     group.sync_around(|| {
         begin_stage!("write");
         // The splitter's items come first. The last threads begin, since the first ones rank.
-        for nth in strided(THREADS - 1 - own, counter(Memory::LISTED).load(0), THREADS) {
+        for nth in strided(THREADS - 1 - thread_index, counter(Memory::LISTED).load(0), THREADS) {
             let mark = list.load(nth);
             let at = Tile::<K>::place(mark >> 5, mark & 31);
             output.write(splitter.rank + splitter.better_ahead + nth, first + at, output.translated(at));

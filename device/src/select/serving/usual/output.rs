@@ -80,7 +80,8 @@ impl<'p, K: Key, const THREADS: u32> Output<'p, K, THREADS> {
     /// What is written for the block's key `at`.
     #[inline(always)]
     pub(super) fn translated(&self, at: u32) -> u32 {
-        let (shift, index) = (self.rows.page_shift, self.first + at);
+        let shift = self.rows.page_shift;
+        let index = self.first + at;
         // Smaller pages have more entries than the block has threads.
         let first = if shift < UsualRows::KEYS_OF_THREAD.ilog2() {
             self.table.load(index.wrapping_shr(shift).into()).wrapping_shl(shift)
@@ -103,7 +104,8 @@ impl<'p, K: Key, const THREADS: u32> Output<'p, K, THREADS> {
         self.out.store(nth.into(), translated);
         if self.rows.has.contains(UsualFlags::MORE_OUTPUTS) {
             let call = &self.parameter.get().call;
-            let (segment, raw) = (self.segment(call), call.options.raw_indices);
+            let segment = self.segment(call);
+            let raw = call.options.raw_indices;
             let to = segment.row().wrapping_add(nth.into());
             if raw != 0 {
                 // SAFETY: the host checked that every row lies within the buffer.

@@ -22,7 +22,8 @@ use cluster_topk_abi::params::UsualRows;
 /// All threads of the group call it together. The group has another barrier before a block exits.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
-    (tile, len): (&Tile<K>, u32),
+    tile: &Tile<K>,
+    len: u32,
     within: u32,
     group: Group<THREADS, IN_CLUSTER>,
     k: u32,
@@ -31,30 +32,30 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     begin_stage!("plateau");
     // Each lane shows one key of the splitter. A warp names it if several lanes show the same and none shows
     // another.
-    let (mut shown, lanes) = (Extremes::NONE, warp::ballot(warp::ALL, within != 0));
+    let mut shown = Extremes::NONE;
+    let lanes = warp::ballot(warp::ALL, within != 0);
     if within != 0 {
         shown.add(tile.ordered(31 - within.leading_zeros()), 0);
     }
     let shown = shown.of_warp();
-    let named = group.exchange(if shown.least == shown.biased && lanes.count_ones() > 1 {
-        shown
-    } else {
-        Extremes::NONE
-    });
+    let names_a_key = shown.least == shown.biased && lanes.count_ones() > 1;
+    let named = group.exchange(if names_a_key { shown } else { Extremes::NONE });
     if named.least != named.biased {
         return None;
     }
     let [better, ties] = tile.compared(named.least);
     let ties = ties
         & Tile::<K>::before(len.saturating_sub(thread_index() / WARP * WARP * UsualRows::KEYS_OF_THREAD));
+    // One sum counts both: the better keys in the high half of a word, and the ties in the low one.
     let (before, of_block) =
         Team::<THREADS, false>::new().sums(better.count_ones() << 16 | ties.count_ones());
-    let (before, of_warp) =
-        (warp::shuffle(warp::ALL, before, 0) & 0xffff, warp::reduce_add(warp::ALL, ties.count_ones()));
+    let before = warp::shuffle(warp::ALL, before, 0) & 0xffff;
+    let of_warp = warp::reduce_add(warp::ALL, ties.count_ones());
     let before = if is_reversed { (of_block & 0xffff) - before - of_warp } else { before };
 
     // The better keys and the ties of all blocks, and of those that are preferred to this one.
-    let (mut all, mut ahead) = ([of_block >> 16, of_block & 0xffff], [0; 2]);
+    let mut all = [of_block >> 16, of_block & 0xffff];
+    let mut ahead = [0; 2];
     if group.has_peers() {
         let record = shared::<u32>(Memory::SPLIT, 4);
         if thread_index() == 0 {
@@ -70,13 +71,16 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         all = [better, ties].map(|count| warp::reduce_add(warp::ALL, count));
         ahead = [better, ties].map(|count| warp::reduce_add(warp::ALL, if is_ahead { count } else { 0 }));
     }
-    let wanted = k.checked_sub(all[0]).filter(|&wanted| wanted <= all[1])?;
-    let taken = match wanted.saturating_sub(ahead[1] + before) {
+    let [all_better, all_ties] = all;
+    let [better_ahead, ties_ahead] = ahead;
+    let wanted = k.checked_sub(all_better).filter(|&wanted| wanted <= all_ties)?;
+    let taken = match wanted.saturating_sub(ties_ahead + before) {
         0 => 0,
         left if left >= of_warp => ties,
         left => {
             // One warp of the group finds the place in front of which it has so many ties.
-            let (in_front, mut place) = (if is_reversed { of_warp - left } else { left }, 0);
+            let in_front = if is_reversed { of_warp - left } else { left };
+            let mut place = 0;
             let mut distance = WARP * UsualRows::KEYS_OF_THREAD / 2;
             while distance > 0 {
                 let count =
@@ -87,7 +91,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
             ties & (Tile::<K>::before(place) ^ if is_reversed { u32::MAX } else { 0 })
         }
     };
-    let splitter =
-        Splitter { bucket: 0, count: 0, rank: 0, better_ahead: ahead[0] + wanted.min(ahead[1]), ahead: 0 };
+    let better_ahead = better_ahead + wanted.min(ties_ahead);
+    let splitter = Splitter { bucket: 0, count: 0, rank: 0, better_ahead, ahead: 0 };
     Some((splitter, better | taken))
 }

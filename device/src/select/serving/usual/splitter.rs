@@ -48,9 +48,10 @@ impl Splitter {
         k: u32,
     ) -> Self {
         begin_stage!("scan");
-        let (coarse, found) =
-            (Shared::<u32>::carve(Memory::COARSE, WARP), Shared::<u32>::carve(Memory::MAP, 4));
-        let (is_first_warp, lane) = (thread::index() < WARP, thread::index() % WARP);
+        let coarse = Shared::<u32>::carve(Memory::COARSE, WARP);
+        let found = Shared::<u32>::carve(Memory::MAP, 4);
+        let is_first_warp = thread::index() < WARP;
+        let lane = thread::index() % WARP;
         block::sync();
         if is_first_warp {
             coarse.store(lane, sum_of_part(histogram(), lane));
@@ -58,7 +59,8 @@ impl Splitter {
         if group.has_peers() {
             group.sync();
         }
-        let (mut rank, mut better_ahead) = (k, 0);
+        let mut rank = k;
+        let mut better_ahead = 0;
         let mut narrow = |sums: Shared<u32>, level: u32| {
             let count = sums.load(lane);
             let ahead = if group.has_peers() {
@@ -72,7 +74,8 @@ impl Splitter {
             (warp::ballot(warp::ALL, is_before).count_ones(), count, ahead)
         };
         // Four warps add up the counts of a cluster.
-        let (sums, helpers) = (group.add_up(coarse, 0), if group.has_peers() { 4 * WARP } else { WARP });
+        let sums = group.add_up(coarse, 0);
+        let helpers = if group.has_peers() { 4 * WARP } else { WARP };
         let part = if thread::index() < helpers { narrow(sums, 0).0 } else { 0 };
         let sums = group.add_up(histogram().slice(WARP * part, WARP), 1);
         if is_first_warp {

@@ -46,11 +46,12 @@ impl Buckets {
 impl<K: Key> Tile<K> {
     const PER_VECTOR: u32 = K::PER_VEC16 as u32;
 
-    /// The place in its block of the key of thread `own` that has this `bit` of the [marks](Self::marks).
+    /// The place in its block of the key of thread `thread_index` that has this `bit` of the
+    /// [marks](Self::marks).
     #[inline(always)]
-    pub(super) fn place(own: u32, bit: u32) -> u32 {
+    pub(super) fn place(thread_index: u32, bit: u32) -> u32 {
         let nth = bit / 2;
-        (own / WARP * WARP * KEYS as u32 + own % WARP * Self::PER_VECTOR)
+        (thread_index / WARP * WARP * KEYS as u32 + thread_index % WARP * Self::PER_VECTOR)
             + (nth / Self::PER_VECTOR * WARP * Self::PER_VECTOR + nth % Self::PER_VECTOR)
     }
 
@@ -89,9 +90,10 @@ impl<K: Key> Tile<K> {
             let sign = opaque(1 << 31);
             keys = keys.map(|key| f32::from_bits(key.to_bits() ^ sign));
         }
-        let (own, first) = (thread::index(), thread::warp_index() * WARP * KEYS as u32);
+        let thread_index = thread::index();
+        let first = thread::warp_index() * WARP * KEYS as u32;
         if len > first && len < first + WARP * KEYS as u32 {
-            let left = opaque(len.saturating_sub(Self::place(own, 0)));
+            let left = opaque(len.saturating_sub(Self::place(thread_index, 0)));
             keys = from_fn(
                 |nth| if Self::place(0, 2 * nth as u32) < left { keys[nth] } else { f32::NEG_INFINITY },
             );
@@ -113,7 +115,8 @@ impl<K: Key> Tile<K> {
         group: Group<THREADS, IN_CLUSTER>,
         huge: u32,
     ) -> Option<Buckets> {
-        let (huge, mut extremes) = (f32::from_bits(huge), Extremes::NONE);
+        let huge = f32::from_bits(huge);
+        let mut extremes = Extremes::NONE;
         if self.has_keys {
             let greatest = self.keys.into_iter().fold(-huge, max_or_nan);
             let greatest = if greatest >= huge { -huge } else { greatest };
@@ -183,7 +186,8 @@ impl<K: Key> Tile<K> {
     /// The marks of this thread's keys that lie before key `place` of its warp.
     #[inline(always)]
     pub(super) fn before(place: u32) -> u32 {
-        let (left, turn) = (place.saturating_sub(thread::lane() * Self::PER_VECTOR), WARP * Self::PER_VECTOR);
+        let left = place.saturating_sub(thread::lane() * Self::PER_VECTOR);
+        let turn = WARP * Self::PER_VECTOR;
         !u32::MAX.unbounded_shl(2 * (left / turn * Self::PER_VECTOR + (left % turn).min(Self::PER_VECTOR)))
     }
 
