@@ -53,8 +53,8 @@
 //!
 //!     /// # Safety
 //!     ///
-//!     /// `logits` points to `rows` × `length` floats and `places` to `rows` × `k` indices, on device 0. Both stay allocated, and only work
-//!     /// on this stream uses them, until the stream has done this call.
+//!     /// `logits` points to `rows` × `length` floats and `places` to `rows` × `k` indices, on device 0.
+//!     /// Until the stream has done this call, both stay allocated, and no other stream uses them.
 //!     pub unsafe fn best(
 //!         &self,
 //!         logits: *const f32,

@@ -36,7 +36,7 @@
 //!
 //! # Determinism × tie-break
 //!
-//! The first question has five answers. Determinism and tie-break are given together, or both are left out.
+//! Five pairs of a determinism and a tie-break are valid. Give both, or leave both out.
 //!
 //! | | `Unspecified` | `PreferSmallerIndex` | `PreferLargerIndex` |
 //! | --- | --- | --- | --- |
@@ -80,8 +80,8 @@
 //!
 //! At `RunToRun` and `GpuToGpu` the set of a segment depends only on its keys, `k`, the direction, and
 //! options such as a mask. It does not depend on the segment's neighbours, its place in the batch, or the
-//! batch's size. Run-to-run reproducibility often means less, namely the same answer to the same *whole*
-//! call; here a query keeps its answer when the batch around it changes.
+//! batch's size. So a query keeps its answer when the batch around it changes. That is more than
+//! "run-to-run" often means elsewhere, which is only the same answer to the same *whole* call.
 //!
 //! ```
 //! use cluster_topk::prelude::*;

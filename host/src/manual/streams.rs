@@ -6,8 +6,8 @@
 //!
 //! # Buffers of cudarc
 //!
-//! cudarc frees a buffer in the order of the stream that it was allocated on, its *owner*. Each call keeps to
-//! that order:
+//! The stream that a buffer was allocated on is its *owner*. When you drop the buffer, cudarc enqueues its
+//! release on that stream, behind the work that is already there. So each call orders itself with the owner:
 //!
 //! 1. the engine's stream waits for the work that was enqueued on the owner before the call;
 //! 2. the kernels run;
@@ -18,10 +18,11 @@
 //! It does not matter whether the two streams come from one `CudaContext` object or from two of the same
 //! device. Nothing waits on the host.
 //!
-//! **Cost.** A buffer that the engine's stream owns costs least: at most, later work on that stream waits for
-//! the last other stream that used the buffer. Each other owner costs a call two waits, and all later work on
-//! that owner waits for the call, even if it does not use the buffers. To copy the next batch while this one
-//! is searched, allocate the buffers on the engine's stream and fill them from another one.
+//! **Cost.** It is cheapest if the engine's stream owns the buffers. Then, at most, later work on that stream
+//! waits for the last other stream that used one of them. For each other owner a call adds two waits, those
+//! of steps 1 and 3. All later work on that owner then waits for the call, even if it does not use the
+//! buffers. So to copy the next batch while this one is searched, allocate the buffers on the engine's stream
+//! and fill them from another one.
 //!
 //! **Other streams** that use the buffer through cudarc wait for the call, too, by the event that cudarc
 //! keeps for the last reader and the last writer. That has two limits, with or without this library:
@@ -38,15 +39,17 @@
 //!
 //! # The default stream
 //!
-//! The default stream's handle is null, and refers to whichever context is current. cudarc makes a buffer's
-//! context current before freeing it only if the `CudaContext` object has more than one stream. Otherwise it
-//! could free the buffer on the wrong device.
+//! You may drop a buffer of the default stream on any thread, also after work on another device. That takes
+//! a precaution, which has side effects.
 //!
-//! So whenever an engine or a buffer uses a default stream, the library makes its `CudaContext` object count
-//! one more stream. You may then drop the buffer on any thread, also after work on another device. There are
-//! two side effects: cudarc records events from then on, and if you created the object, the host waits once
-//! for its default stream. Without event tracking this does not work: call `bind_to_thread` before you drop
-//! such a buffer.
+//! The default stream's handle is null, and means the default stream of whichever context is current. Before
+//! cudarc frees a buffer, it makes the buffer's context current, but only if its `CudaContext` object has
+//! more than one stream. With a single stream it could free the buffer on the wrong device. So whenever an
+//! engine or a buffer uses a default stream, the library makes that object count one more stream.
+//!
+//! From then on cudarc records events. And if you created the object, the host waits once for its default
+//! stream. Without event tracking the precaution does not work: call `bind_to_thread` before you drop such a
+//! buffer.
 //!
 //! # The per-thread default stream
 //!
@@ -91,8 +94,8 @@
 //! The GPU takes some time to start a kernel after the one before it in the stream has ended.
 //! [`Gpu::with_dependent_launches`](crate::Gpu::with_dependent_launches) lets it set up a kernel of this
 //! library while the one before it still runs, whichever library launched that one. The kernel waits for the
-//! other to end before it accesses memory, so the rules above still hold. On an H200 calls of up to 13 µs,
-//! one after another in a CUDA graph, take 0.2 to 0.3 µs less. Capturing them needs a driver for CUDA 12.3.
+//! other to end before it accesses memory, so the rules above still hold. It is meant for short calls
+//! that follow one another. Capturing such launches into a graph needs a driver for CUDA 12.3.
 //!
 //! # Raw addresses
 //!

@@ -132,7 +132,7 @@ impl Communicator for Threads {
         }
     }
 
-    /// 256 KiB: where samples save more, they made most calls of 8 ranks 1.2 to 3 times as fast on two cores.
+    /// 256 KiB: exchanging samples first pays off if it saves more than that.
     fn bandwidth_delay(&self) -> usize {
         256 << 10
     }
