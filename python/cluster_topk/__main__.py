@@ -10,31 +10,48 @@ from . import _check, _native, _timing, _tune_command
 from ._console import imported, progress, say
 
 # The share of the time that checks may take.
-_OF_CHECKS = 0.6
+_CHECKS_SHARE = 0.6
 
 
 def _checks(gpu: int | None, seconds: float) -> int:
-    """Returns the number of faults."""
+    """Returns the number of faults. The first round runs however long it takes, and only its successes are listed."""
     say(f"\nChecks against {'a sort' if gpu is None else 'the CPU engine'}")
-    rounds, start, ran, wrong = list(_check.rounds(gpu is not None)), time.monotonic(), 0, 0
+    rounds = list(_check.rounds(gpu is not None))
     checks = [check for each in rounds for check in each]
+    start = time.monotonic()
+    ran = 0
+    wrong = 0
     for place, check in enumerate(checks):
-        is_needed, spent = place < len(rounds[0]), time.monotonic() - start
-        if not is_needed and spent > seconds:
+        is_first_round = place < len(rounds[0])
+        spent = time.monotonic() - start
+        if not is_first_round and spent > seconds:
             say(f"  no time for {len(checks) - place} more: see --seconds")
             break
         name = check.family or "as planned"
-        progress(_OF_CHECKS * max(place / len(checks), spent / (seconds or spent or 1)), f"{name}, {check.dtype}")
-        try:
-            outcome = check.run(gpu)
-        except RuntimeError as error:
-            outcome = f"{check.dtype}: {error}", False
-        what, is_right = outcome or ("does not run on this GPU", True)
-        ran, wrong = ran + (outcome is not None), wrong + (not is_right)
-        if is_needed or not is_right:
-            say(f"  {name:22} {'-' if outcome is None else 'right' if is_right else 'WRONG':6} {what}")
+        share_of_time = spent / seconds if seconds else 1
+        progress(_CHECKS_SHARE * max(place / len(checks), share_of_time), f"{name}, {check.dtype}")
+
+        verdict, what = _verdict(check, gpu)
+        if verdict != "-":
+            ran += 1
+        if verdict == "WRONG":
+            wrong += 1
+        if is_first_round or verdict == "WRONG":
+            say(f"  {name:22} {verdict:6} {what}")
     say(f"  {ran - wrong} of {ran} are right")
     return wrong
+
+
+def _verdict(check: _check.Check | _check.RunOfTies, gpu: int | None) -> tuple[str, str]:
+    """Runs a check. Returns "right", "WRONG" or "-" if it cannot run, and what has happened."""
+    try:
+        outcome = check.run(gpu)
+    except RuntimeError as error:
+        return "WRONG", f"{check.dtype}: {error}"
+    if outcome is None:
+        return "-", "does not run on this GPU"
+    what, is_right = outcome
+    return "right" if is_right else "WRONG", what
 
 
 def _times(torch: Any, numpy: Any, gpu: int | None, seconds: float) -> int:
@@ -46,21 +63,40 @@ def _times(torch: Any, numpy: Any, gpu: int | None, seconds: float) -> int:
         say("\nTo time the CPU takes torch or NumPy.")
         return 0
     say(f"\nMicroseconds for float32 {'on the CPU' if gpu is None else 'in a CUDA graph'}")
-    say(f"  {'rows x length, k':26}{'topk':>12}" + (f"{'torch.topk':>12}{'ratio':>8}" if torch else ""))
-    wrong, each = 0, seconds / len(_timing.SHAPES)
+    heading = f"  {'rows x length, k':26}{'topk':>12}"
+    if torch:
+        heading += f"{'torch.topk':>12}{'ratio':>8}"
+    say(heading)
+
+    seconds_per_shape = seconds / len(_timing.SHAPES)
+    wrong = 0
     for place, shape in enumerate(_timing.SHAPES):
         name = "{:,} x {:,}, {:,}".format(*shape)
-        progress(_OF_CHECKS + (1 - _OF_CHECKS) * place / len(_timing.SHAPES), name)
-        try:
-            times, is_right = (
-                _timing.beside_torch(torch, gpu, shape, each) if torch else _timing.alone(numpy, shape, each)
-            )
-            cells = "".join(f"{1e6 * one:12,.1f}" for one in times) + (f"{times[1] / times[0]:8.1f}" if torch else "")
-        except RuntimeError as error:
-            cells, is_right = f"  {error}", False
-        say(f"  {name:26}{cells}{'' if is_right else '  WRONG'}")
-        wrong += not is_right
+        progress(_CHECKS_SHARE + (1 - _CHECKS_SHARE) * place / len(_timing.SHAPES), name)
+        cells, is_right = _timed_cells(torch, numpy, gpu, shape, seconds_per_shape)
+        if not is_right:
+            cells += "  WRONG"
+            wrong += 1
+        say(f"  {name:26}{cells}")
     return wrong
+
+
+def _timed_cells(
+    torch: Any, numpy: Any, gpu: int | None, shape: tuple[int, int, int], seconds: float
+) -> tuple[str, bool]:
+    """The times of a shape, or its error, as the cells of a line; and whether the answer was right."""
+    try:
+        if torch:
+            times, is_right = _timing.beside_torch(torch, gpu, shape, seconds)
+        else:
+            times, is_right = _timing.alone(numpy, shape, seconds)
+    except RuntimeError as error:
+        return f"  {error}", False
+    cells = "".join(f"{1e6 * each:12,.1f}" for each in times)
+    if torch:
+        ours, theirs = times
+        cells += f"{theirs / ours:8.1f}"
+    return cells, is_right
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -96,12 +132,14 @@ def main(arguments: list[str] | None = None) -> int:
             return 1
         say(f"The CPU is used, since GPU {gpu} cannot be: {error}")
         gpu = None
-    wrong = _checks(gpu, _OF_CHECKS * options.seconds)
+    wrong = _checks(gpu, _CHECKS_SHARE * options.seconds)
     if not options.no_times:
         wrong += _times(modules["torch"], modules["numpy"], gpu, options.seconds / 10)
-    success = "All answers are right." + (" No GPU was checked." if gpu is None else "")
-    say(f"\nFAILED: wrong answers or errors: {wrong}" if wrong else f"\n{success}")
-    return int(wrong > 0)
+    if wrong:
+        say(f"\nFAILED: wrong answers or errors: {wrong}")
+        return 1
+    say("\nAll answers are right." + (" No GPU was checked." if gpu is None else ""))
+    return 0
 
 
 if __name__ == "__main__":

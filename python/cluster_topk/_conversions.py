@@ -1,4 +1,4 @@
-"""From what people have to what the engines read: lists and booleans."""
+"""Converts lists and arrays of booleans to the arrays that the engines read."""
 
 from __future__ import annotations
 
@@ -12,23 +12,44 @@ if TYPE_CHECKING:
 
 
 def leaves_of(numbers: Any) -> list[Any]:
-    return [leaf for each in numbers for leaf in leaves_of(each)] if isinstance(numbers, (list, tuple)) else [numbers]
+    """The elements of nested lists in one flat list."""
+    if not isinstance(numbers, (list, tuple)):
+        return [numbers]
+    return [leaf for each in numbers for leaf in leaves_of(each)]
 
 
 def is_bool(value: Any) -> bool:
-    """Whether it is one of Python or of NumPy."""
+    """Whether it is a bool of Python or of NumPy."""
     # The compiler of older versions of torch knows no names of classes.
-    return isinstance(value, bool) if isinstance(value, (int, float)) else type(value).__name__ in ("bool", "bool_")
+    if isinstance(value, (int, float)):
+        return isinstance(value, bool)
+    return type(value).__name__ in ("bool", "bool_")
+
+
+def _is_bool_or_bool_array(leaf: Any) -> bool:
+    if is_bool(leaf):
+        return True
+    return not isinstance(leaf, int) and "bool" in str(getattr(leaf, "dtype", ""))
 
 
 def _warn_of_misreadings(like: Any, name: str, leaves: list[Any]) -> None:
     """For a list that is read as integers."""
-    if any(
-        is_bool(leaf) or (not isinstance(leaf, int) and "bool" in str(getattr(leaf, "dtype", ""))) for leaf in leaves
-    ):
+    if any(_is_bool_or_bool_array(leaf) for leaf in leaves):
         warn(f"{name} is a list with bools, which are read as 1 and 0: pass integers")
-    elif name == "mask" and leaves and all(-1 <= leaf < max([1, *like.shape]) for leaf in leaves):
-        warn("mask is a list of integers, which are words of 32 keys: pass token_mask of ids, or an array of words")
+    elif name == "mask" and leaves:
+        longest_dimension = max([1, *like.shape])
+        may_be_ids = all(-1 <= leaf < longest_dimension for leaf in leaves)
+        if may_be_ids:
+            warn("mask is a list of integers, which are words of 32 keys: pass token_mask of ids, or an array of words")
+
+
+def _converts_to(dtype: str, leaf: Any) -> bool:
+    """Stricter than the frameworks, which would cut off a fraction, and read a number from a text."""
+    if dtype == "bool":
+        return is_bool(leaf)
+    if dtype == "float32":
+        return isinstance(leaf, (int, float)) or hasattr(leaf, "__float__")
+    return isinstance(leaf, int) or hasattr(leaf, "__index__")
 
 
 def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], dtype: str) -> Any:
@@ -36,13 +57,12 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
     leaves = leaves_of(numbers)
     if framework.is_capturing(like):
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
-    if (dtype == "bool" or (name == "mask" and leaves)) and all(is_bool(leaf) for leaf in leaves):
+    may_be_booleans = dtype == "bool" or (name == "mask" and len(leaves) > 0)
+    if may_be_booleans and all(is_bool(leaf) for leaf in leaves):
         return framework.moved(framework.on_host(numbers, "bool"), like)
     refusal = f"{name} is a list that does not make an array of {dtype}"
-    # The frameworks would cut off a fraction, and read a number from a text.
-    classes, method = ((int, float), "__float__") if dtype == "float32" else (int, "__index__")
     for leaf in leaves:
-        if not is_bool(leaf) if dtype == "bool" else not isinstance(leaf, classes) and not hasattr(leaf, method):
+        if not _converts_to(dtype, leaf):
             raise TypeError(f"{refusal}: it holds a {type(leaf)}")
     try:
         host = framework.on_host(numbers, dtype)

@@ -115,7 +115,8 @@ class Framework(ABC):
 
 class NumPy(Framework):
     def __init__(self, module: Any) -> None:
-        self.module, self.array = module, module.ndarray
+        self.module = module
+        self.array = module.ndarray
         # Only a capsule with a version can say that an array is read-only.
         self.has_versions = not is_before(module, (2, 1))
 
@@ -127,7 +128,8 @@ class NumPy(Framework):
             return None
         # The same memory as another array, which keeps `x` alive.
         interface = x.__array_interface__
-        alias = SimpleNamespace(__array_interface__={**interface, "data": (interface["data"][0], False)}, owner=x)
+        address, _is_read_only = interface["data"]
+        alias = SimpleNamespace(__array_interface__={**interface, "data": (address, False)}, owner=x)
         return self.export(self.module.asarray(alias))
 
     def stream(self, x: Any) -> int:
@@ -156,8 +158,9 @@ class NumPy(Framework):
 
     def put(self, to: Any, places: Any, value: bool) -> None:
         # Not by `put_along_axis`, which older versions of CuPy lack. A number would be copied from the host.
-        rows = self.module.indices(places.shape[:-1])
-        to[(*(rows[dim, ..., None] for dim in range(rows.shape[0])), places)] = self.allocate(to, (), "bool", value)
+        grid = self.module.indices(places.shape[:-1])
+        row_indices = [grid[dim, ..., None] for dim in range(grid.shape[0])]
+        to[(*row_indices, places)] = self.allocate(to, (), "bool", value)
 
     def packed(self, bits: Any) -> Any:
         return self.module.packbits(bits.reshape(-1), bitorder="little").view("int32").reshape(bits.shape[:-1])
@@ -177,9 +180,11 @@ class CuPy(NumPy):
     most_packed = 2**30
 
     def __init__(self, module: Any) -> None:
-        self.module, self.array = module, module.ndarray
-        # Its pool knows nothing of graphs, and would give their memory to other arrays. Nothing tells when one ends.
-        self.of_graphs: list[object] = []
+        self.module = module
+        self.array = module.ndarray
+        # Its pool knows nothing of graphs, and would give their memory to other arrays. Nothing tells when a graph is
+        # destroyed, so that memory is kept for ever.
+        self.memory_of_graphs: list[object] = []
 
     def export(self, x: Any) -> object:
         return x.__dlpack__(stream=-1)
@@ -202,11 +207,12 @@ class CuPy(NumPy):
         return bool(stream.ptr and stream.is_capturing())
 
     def can_stack(self, parts: Sequence[Any]) -> bool:
-        # For more it copies their addresses from the host.
+        # For more parts CuPy copies their addresses from the host, which a capture does not allow.
         return len(parts) <= 8 or not self.is_capturing(parts[0])
 
     def packed(self, bits: Any) -> Any:
-        flat, step = bits.reshape((-1, 32)), self.most_packed // 32
+        flat = bits.reshape((-1, 32))
+        step = self.most_packed // 32
         if flat.shape[0] <= step:
             return super().packed(flat).reshape(bits.shape[:-1])
         words = self.allocate(bits, flat.shape[:1], "int32", None)
@@ -215,15 +221,16 @@ class CuPy(NumPy):
         return words.reshape(bits.shape[:-1])
 
     def working(self, like: Any) -> Any:
-        return self._keeping(like) if self.is_capturing(like) else like.device
+        return self._keeping_memory(like) if self.is_capturing(like) else like.device
 
     @contextmanager
-    def _keeping(self, like: Any) -> Iterator[None]:
+    def _keeping_memory(self, like: Any) -> Iterator[None]:
         def allocate(size: int) -> object:
-            self.of_graphs.append(memory := usual(size))
+            memory = usual_allocator(size)
+            self.memory_of_graphs.append(memory)
             return memory
 
-        usual = self.module.cuda.get_allocator()
+        usual_allocator = self.module.cuda.get_allocator()
         with like.device, self.module.cuda.using_allocator(allocate):
             yield
 
@@ -266,7 +273,7 @@ def looked_up(name: str, x: Any) -> Framework:
 
 
 def framework_of(name: str, x: Any) -> Framework:
-    """The same for any call."""
+    """The framework of an argument, whether or not the call is traced."""
     if is_compiling() and isinstance(x, sys.modules["torch"].Tensor):
         from ._torch import TORCH
 
@@ -275,7 +282,10 @@ def framework_of(name: str, x: Any) -> Framework:
 
 
 def direct(name: str, x: Any, out: Any = None) -> Framework | None:
-    """The same, unless the call needs torch's operator, which takes much more of the host's time."""
+    """The framework of an argument, if the native module may be called directly.
+
+    None if the call must go through torch's operator, which takes much more of the host's time.
+    """
     # Every call passes here, so it calls as little as it can.
     if "torch" in sys.modules and is_compiling() and isinstance(x, sys.modules["torch"].Tensor):
         return None

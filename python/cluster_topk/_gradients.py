@@ -20,8 +20,9 @@ def _below_autograd(operator: Any, x: Tensor, *arguments: Any, **options: Any) -
 def register_gradient(name: str, differentiable: Callable[..., Any]) -> None:
     """Has an operator call `differentiable` if its first argument needs a derivative.
 
-    That gets the operator without any derivative, and then the arguments. It makes the results of torch's own
-    functions, which serve every mode; `register_autograd` would serve neither forward mode nor `torch.func`.
+    The first argument of `differentiable` is the operator without any derivative, and the operator's own follow. It
+    builds the results from torch's own functions, whose derivatives work in every mode. `register_autograd` would
+    serve neither forward mode nor `torch.func`.
     """
     plain = partial(_below_autograd, getattr(torch.ops.cluster_topk, name).default)
 

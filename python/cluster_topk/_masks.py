@@ -10,7 +10,8 @@ from ._words import words
 def pack_mask(allowed: Any) -> Any:
     """The `mask` that allows the elements whose boolean in `allowed`, of shape `(*rows, length)`, is true.
 
-    Words count from the start of each row. So with `starts` or ragged rows, give booleans in the shape of `x` unpacked.
+    The bits of a mask count from where each row begins. So with `starts` or ragged rows, do not pack booleans that
+    have the shape of `x`: pass them as they are.
     """
     framework = framework_of("allowed", allowed)
     if framework.dtype_name(allowed.dtype) != "bool":
@@ -21,9 +22,10 @@ def pack_mask(allowed: Any) -> Any:
 
 
 def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
-    """The `mask` for rows of `length` elements that allows only `tokens`, or if not `allowed`, all others.
+    """A `mask` for rows of `length` elements, made from a list of indices for each row.
 
-    `tokens` are integers of shape `(*rows, count)`. Those outside the row, such as -1, are padding.
+    With `allowed=True` it allows only the `tokens`, and with `allowed=False` all but them. `tokens` are integers of
+    shape `(*rows, count)`. Those outside the row, such as -1, are ignored.
     """
     framework = framework_of("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
@@ -34,12 +36,13 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
         raise ValueError("tokens must have a dimension, and length must lie within 0..=2147483647")
     if framework.is_plain_on_cpu(tokens):
         return _native.token_mask(framework, tokens, length, bool(allowed))
-    # Padding marks a further word, since to leave it out would wait for the device.
-    count = (length + 31) // 32
+    # To drop the tokens outside the row would wait for the device. So they mark a spare word, which is cut off.
+    word_count = (length + 31) // 32
+    spare_place = 32 * word_count
     with framework.working(tokens):
         places = framework.converted(tokens, "int64")
-        places = framework.module.where((places < 0) | (places >= length), 32 * count, places)
-        marks = framework.allocate(tokens, (*tokens.shape[:-1], 32 * count + 32), "bool", False)
+        places = framework.module.where((places < 0) | (places >= length), spare_place, places)
+        marks = framework.allocate(tokens, (*tokens.shape[:-1], spare_place + 32), "bool", False)
         marks[..., :length] = not allowed
         framework.put(marks, places, allowed)
-        return framework.converted(words(framework, marks)[..., :count], "int32")
+        return framework.converted(words(framework, marks)[..., :word_count], "int32")

@@ -4,12 +4,12 @@ from typing import Any, Literal, TypedDict
 
 # The default of a parameter that is needed, unless the call gives it in another way.
 REQUIRED: Any = None
-# The default of one whose absence a call must tell from every value, to warn of a misreading.
+# The default of a parameter for which leaving it out differs from passing any value, for example by a warning.
 UNSAID: Any = ...
 
 
 class Options(TypedDict, total=False):
-    """What `topk` takes beyond the arguments of `torch.topk`; its docstring describes them. None is the default."""
+    """What `topk` takes beyond the arguments of `torch.topk`; `help(topk)` describes them. None means the default."""
 
     lengths: Any
     starts: Any

@@ -37,7 +37,8 @@ class Selected(NamedTuple):
 _new_tuple = tuple.__new__
 
 
-def _by_other_names(x: Any, dim: int, input: Any, axis: int | None) -> tuple[Any, int]:
+def _resolve_aliases(x: Any, dim: int, input: Any, axis: int | None) -> tuple[Any, int]:
+    """`x` and `dim`, which the caller may have given as `input` and `axis`."""
     if x is not None and input is not None:
         raise TypeError("x and input are the same argument: give one of them")
     x = x if input is None else input
@@ -85,42 +86,48 @@ def topk(
         lengths: Integers of shape `rows`: only so many elements at the front of each row count.
         starts: With `lengths` or `ends`, integers of shape `rows`: where each row begins. Indices and the words of a
             mask count from there.
-        next_n: So many adjacent rows share a length or an end, which is that of the last. Each of the others ends an
-            element before the next. The last dimension of `lengths` or `ends` is so many times shorter.
+        next_n: For speculative decoding. Each group of `next_n` adjacent rows has one entry in `lengths` or `ends`,
+            whose last dimension is shorter by that factor. The entry is for the group's last row, and each earlier
+            row is one element shorter: with `next_n=3`, a length of 10 gives rows of 8, 9 and 10 elements.
         offsets: Cuts an `x` of one dimension into the rows `x[offsets[i]:offsets[i + 1]]`. `k` may exceed their
             lengths, and indices count from the start of each.
-        begins: With `ends`, cuts it into the rows `x[begins[i]:ends[i]]`, which may overlap.
-        ends: See `begins`. With `starts`, integers of shape `rows`: where each row ends, counted from its front.
-        max_length: No row of `lengths`, `offsets` or `ends` is longer. It helps a GPU to plan.
+        begins: With `ends`, cuts an `x` of one dimension into the rows `x[begins[i]:ends[i]]`, which may overlap.
+        ends: See `begins`. With `starts`, integers of shape `rows`: where each row ends, counted as `starts` are.
+        max_length: An upper bound on the lengths that `lengths`, `offsets` or `ends` give. A GPU chooses its kernel
+            by it, so make it tight.
         ks: Integers of shape `rows`: how many items each row gives, at most `k`. A negative one is a ValueError on
             the CPU, and counts as 0 on a GPU.
         mask: int32 or uint32 of shape `(words,)` or `(*rows, words)`. Element `i` may be selected if bit `i % 32` of
             word `i // 32` is set. Or booleans in the shape of `x`, or of one row; not integers of 0 and 1.
-            Booleans belong to the elements of `x`, wherever a row begins. For ragged rows without `max_length` they
-            make the call wait for a GPU.
-        mask_rows: Integers of shape `rows`: the row of a `mask` of two dimensions that each uses. Negative for none.
+            Words count from where a row begins, but booleans always line up with the elements of `x`. With `offsets`
+            or `begins`, booleans make the call wait for a GPU unless you pass `max_length`.
+        mask_rows: Integers of shape `rows`: which row of a two-dimensional `mask` each row uses. A negative one allows
+            all elements.
         skip_negative_infinity: Treats elements equal to -inf as masked.
         by_magnitude: Compares absolute values. The values keep their signs.
         always_first: So many elements at the front of each row are selected whatever their value, and come first.
-        always_last: The same for its end. They come next.
-        index_offsets: A number, or integers of shape `rows`, added to the indices ahead of a `page_table`.
-        page_table: Integers of shape `(*rows, pages)`. Index `i` becomes `row[i // page_size] * page_size +
-            i % page_size`.
-        page_rows: Integers of shape `rows`: the row of a `page_table` of two dimensions that each uses.
-        page_size: The elements of a page.
-        fill_value: The value behind the items of a row that has fewer than `k`. By default the worst of the dtype,
+        always_last: The same for the end of each row. They follow those of `always_first`.
+        index_offsets: A number, or integers of shape `rows`, added to the indices before `page_table` translates them.
+        page_table: Integers of shape `(*rows, pages)`. With `table` as that row of it, index `i` becomes
+            `table[i // page_size] * page_size + i % page_size`.
+        page_rows: Integers of shape `rows`: which row of a two-dimensional `page_table` each row uses.
+        page_size: The number of elements in a page.
+        fill_value: The value that pads a row with fewer than `k` items. By default the worst of the dtype,
             such as -inf, or 0 for the largest by magnitude.
-        fill_index: The index there. By default -1, or 2**32 - 1 in uint32.
+        fill_index: The index that pads such a row. By default -1, or 2**32 - 1 in uint32.
         index_dtype: The framework's int64 (default), int32 or uint32. With `out`, that of `out[1]`.
         nans: "largest" (default), "smallest", "last" (worst in either direction) or "by_sign_and_payload". NaNs
             with different bits do not tie: their signs and payloads order them.
-        determinism: "gpu_to_gpu" (default), "run_to_run" or "not_guaranteed".
-        tie_break: "prefer_smaller_index" (default with "gpu_to_gpu"), "prefer_larger_index" or "unspecified".
-        order: "stable_sorted" (default), "sorted", "unsorted" or "sorted_by_index".
+        determinism: Where a repeated call selects the same ones of equal elements: "gpu_to_gpu" (default) across
+            devices, "run_to_run" on one device, or "not_guaranteed".
+        tie_break: Which of equal elements are selected: "prefer_smaller_index" (default with "gpu_to_gpu"),
+            "prefer_larger_index" or "unspecified". With the last, only GPUs of one architecture must agree.
+        order: "stable_sorted" (default: best first, equal elements by index), "sorted" (best first), "unsorted" or
+            "sorted_by_index".
 
     Raises:
         TypeError: An argument has the wrong class or dtype.
-        ValueError: A number, shape, device or word is wrong.
+        ValueError: A number, shape, device or string is wrong.
         IndexError: `x` has no dimension `dim`.
         OverflowError: 64 bits cannot hold a number.
         MemoryError: The CPU engine cannot allocate its scratch memory.
@@ -128,14 +135,16 @@ def topk(
         RuntimeError: The GPU or its driver cannot do the work, or the framework is too old.
     """
     if input is not None or axis is not UNSAID:
-        x, dim = _by_other_names(x, dim, input, axis)
-    if (framework := direct("x", x, out)) is None:
+        x, dim = _resolve_aliases(x, dim, input, axis)
+    framework = direct("x", x, out)
+    if framework is None:
         from . import _selection_operators
 
         return TopK(*_selection_operators.topk(x, k, dim, largest, sorted, out, options))
     results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
     if out is not None:
         framework.mark_written(out)
+    # Most programs have nothing to remember or to forget, and the call would show in their time.
     if not largest or SMALLEST or MAGNITUDES or "by_magnitude" in options:
         remember(results[0], largest, options.get("by_magnitude"))
     return _new_tuple(TopK, results)
@@ -160,8 +169,9 @@ def select(
 ) -> Selected:
     """`topk` with a choice of results: each is True, False, or the array to write it to. `k` may exceed the length.
 
-    The last four have the shape `rows`; counts are int32. They leave out what is masked or always selected, except for
-    `item_counts`. A row with fewer than `k` items has the worst of them as its k-th; one without any has `fill_value`.
+    `item_counts`, `kth_values`, `better_counts` and `tie_counts` have one element for each row; counts are int32. The
+    last three ignore elements that are masked or always selected. In a row with fewer than `k` items the worst of them
+    counts as the k-th, and a row without any has `fill_value` there.
 
     >>> import numpy as np
     >>> found = select(np.array([3, 9, 4, 9, 4]), 3, values=False, kth_values=True, tie_counts=True)
@@ -169,17 +179,19 @@ def select(
     ([1, 3, 2], 4, 2)
 
     Args:
-        values: As those of `topk`.
-        indices: As those of `topk`.
+        values: The values that `topk` returns.
+        indices: The indices that `topk` returns.
         raw_indices: The indices without `index_offsets` and `page_table`.
         item_counts: How many items each row has.
         kth_values: The k-th best element of each row. With `by_magnitude` it keeps its sign, too.
         better_counts: How many elements are better than the k-th.
-        tie_counts: How many are equal to it, itself among them.
+        tie_counts: How many elements equal the k-th, which is counted too.
     """
-    x, dim = _by_other_names(x, dim, None, axis)
+    x, dim = _resolve_aliases(x, dim, None, axis)
     wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
-    if (framework := direct("x", x, None if type(values) is bool else wanted)) is None:
+    are_values_given = type(values) is not bool
+    framework = direct("x", x, wanted if are_values_given else None)
+    if framework is None:
         from . import _selection_operators
 
         given = dict(zip(Selected._fields, wanted, strict=True))
@@ -215,12 +227,14 @@ def plan(
 
     With the keyword of any result, such as `values=False`, it is what `select` would run.
     """
-    x, dim = _by_other_names(x, dim, input, axis)
-    given, wanted = (values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts), None
-    if any(one is not None for one in given):
+    x, dim = _resolve_aliases(x, dim, input, axis)
+    keywords = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
+    wanted = None
+    if any(keyword is not None for keyword in keywords):
         if out is not None:
             raise TypeError("out is an argument of topk, and the keywords of results are those of select: give either")
-        wanted = tuple(place < 2 if one is None else one for place, one in enumerate(given))
+        defaults = True, True, False, False, False, False, False
+        wanted = tuple(default if given is None else given for given, default in zip(keywords, defaults, strict=True))
     text = _native.plan(looked_up("x", x), (x, k, dim, largest, sorted, options), out, wanted)
     print(text, file=file)
     return text

@@ -28,7 +28,8 @@ _is_compiling = getattr(getattr(torch, "compiler", None), "is_compiling", lambda
 _is_tracing = getattr(torch._C, "_is_tracing", lambda: False)
 # What the code of torch's compiler allocates with, on the current device. They take half the time of `new_empty`.
 _guards = getattr(getattr(torch._C, "_dynamo", None), "guards", None)
-_empty_on_cpu, _empty_on_gpu = (getattr(_guards, f"_empty_strided_{device}", None) for device in ("cpu", "cuda"))
+_empty_on_cpu = getattr(_guards, "_empty_strided_cpu", None)
+_empty_on_gpu = getattr(_guards, "_empty_strided_cuda", None)
 _current_gpu = getattr(torch._C, "_cuda_getDevice", lambda: None)
 
 
@@ -44,7 +45,8 @@ def _increment_each(out: Any) -> None:
 
 class Torch(Framework):
     def __init__(self) -> None:
-        self.module, self.array = torch, Tensor
+        self.module = torch
+        self.array = Tensor
         self.export = None if hasattr(Tensor, "__dlpack_c_exchange_api__") else to_dlpack
 
     def stream(self, x: Tensor) -> int:
@@ -56,8 +58,10 @@ class Torch(Framework):
         return like.new_full(size=shape, fill_value=value, dtype=getattr(torch, dtype))
 
     def empty(self, like: Any, gpu: int | None, shape: tuple[int, ...], strides: tuple[int, ...], dtype: str) -> Any:
-        if empty := _empty_on_cpu if gpu is None else gpu == _current_gpu() and _empty_on_gpu:
-            return empty(shape, strides, getattr(torch, dtype))
+        if gpu is None and _empty_on_cpu:
+            return _empty_on_cpu(shape, strides, getattr(torch, dtype))
+        if gpu is not None and _empty_on_gpu and gpu == _current_gpu():
+            return _empty_on_gpu(shape, strides, getattr(torch, dtype))
         return like.new_empty(size=shape, dtype=getattr(torch, dtype))
 
     def counting(self, like: Tensor, count: int) -> Tensor:
@@ -80,7 +84,8 @@ class Torch(Framework):
         to.scatter_(-1, places, value)
 
     def packed(self, bits: Tensor) -> Tensor:
-        return (bits.int() << torch.arange(32, dtype=torch.int32, device=bits.device)).sum(-1, dtype=torch.int32)
+        shifts = torch.arange(32, dtype=torch.int32, device=bits.device)
+        return (bits.int() << shifts).sum(-1, dtype=torch.int32)
 
     def dtype_name(self, dtype: Any) -> str:
         if not isinstance(dtype, torch.dtype):
@@ -91,7 +96,7 @@ class Torch(Framework):
         return like.is_cuda and not _is_compiling() and bool(torch.cuda.is_current_stream_capturing())
 
     def moved_first(self, x: Tensor, dim: int) -> Tensor:
-        # `vmap` has no rule for its other name.
+        # `vmap` has no rule for `moveaxis`.
         return x.movedim(dim, 0)
 
     def can_stack(self, parts: Sequence[Any]) -> bool:
@@ -108,13 +113,17 @@ class Torch(Framework):
         return super().refusal(name, x, error)
 
     def needs_operator(self, x: Tensor, out: Any) -> Any:
-        # Bypassed, a trace would lack the call, a gradient would be lost, or a pending negation.
-        if _len_torch_dispatch_stack() or _is_tracing() or type(x) is not Tensor or x.requires_grad or x.is_neg():
+        # Every call passes here, and each check shows in its time. So they are not functions of their own.
+        # A dispatch mode, a tracer or a subclass must see the call.
+        if _len_torch_dispatch_stack() or _is_tracing() or type(x) is not Tensor:
             return True
-        if forward_ad._current_level >= 0 or (_len_torch_function_stack() and _traces_before_dispatch()):
+        if _len_torch_function_stack() and _traces_before_dispatch():
+            return True
+        # A gradient would be lost, in reverse or forward mode, or a negation that torch has not applied yet.
+        if x.requires_grad or forward_ad._current_level >= 0 or x.is_neg():
             return True
         if out is None:
-            # These tensors have no memory, which is an error with `out`. Each check shows in the benchmark.
+            # These tensors have no memory. With `out` that is an error, which the native module raises.
             return x.is_meta or _are_functorch_transforms_active()
         try:
             values = out[0]
