@@ -27,34 +27,55 @@ def register_rule(name: str, rule: Callable[..., Any]) -> None:
         interpreter = functorch.peek_interpreter_stack()
         level = interpreter.level()
         info = SimpleNamespace(batch_size=functorch.CVmapInterpreterPtr(interpreter).batchSize())
-        pairs = [functorch._unwrap_batched(one, level) if isinstance(one, Tensor) else (one, None) for one in arguments]
-        unwrapped, in_dims = zip(*pairs, strict=True)
+        unwrapped = []
+        in_dims = []
+        for argument in arguments:
+            batch_dim = None
+            if isinstance(argument, Tensor):
+                argument, batch_dim = functorch._unwrap_batched(argument, level)
+            unwrapped.append(argument)
+            in_dims.append(batch_dim)
+
         with torch._C._ExcludeDispatchKeyGuard(torch._C.DispatchKeySet(torch._C.DispatchKey.FuncTorchBatched)):
-            if all(at is None for at in in_dims):
+            if all(batch_dim is None for batch_dim in in_dims):
                 return operator(*arguments, **options)
             results, out_dims = rule(info, in_dims, *unwrapped, **options)
+
         if isinstance(results, Tensor):
             return functorch._add_batch_dim(results, out_dims, level)
-        each = zip(results, out_dims if isinstance(out_dims, tuple) else [out_dims] * len(results), strict=True)
-        return type(results)(one if at is None else functorch._add_batch_dim(one, at, level) for one, at in each)
+        if not isinstance(out_dims, tuple):
+            out_dims = [out_dims] * len(results)
+        wrapped = [
+            result if batch_dim is None else functorch._add_batch_dim(result, batch_dim, level)
+            for result, batch_dim in zip(results, out_dims, strict=True)
+        ]
+        return type(results)(wrapped)
 
     _LIBRARY.impl(name, kernel, "FuncTorchBatched")
 
 
-def in_front(size: int, in_dims: InDims, arguments: Sequence[Any]) -> list[Any]:
+def batch_first(size: int, in_dims: InDims, arguments: Sequence[Any]) -> list[Any]:
     """The arguments of an operator, with the batch as the first dimension of every tensor."""
-    return [
-        (one.expand(size, *one.shape) if at is None else one.movedim(at, 0)) if isinstance(one, Tensor) else one
-        for one, at in zip(arguments, in_dims, strict=False)
-    ]
+    batched = []
+    for argument, batch_dim in zip(arguments, in_dims, strict=False):
+        if not isinstance(argument, Tensor):
+            batched.append(argument)
+        elif batch_dim is None:
+            batched.append(argument.expand(size, *argument.shape))
+        else:
+            batched.append(argument.movedim(batch_dim, 0))
+    return batched
 
 
 def one_by_one(operator: Any, size: int, batched: Sequence[Any], options: dict[str, Any]) -> list[Any]:
     """The results of a call for each item of the batch, for arguments without room for a further dimension."""
     if size == 0:
         raise ValueError("the batch of vmap is empty: these arguments take a call for each item, so it must have one")
-    each = [[one[item] if isinstance(one, Tensor) else one for one in batched] for item in range(size)]
-    return [operator(*operands, **options) for operands in each]
+    results = []
+    for item in range(size):
+        operands = [argument[item] if isinstance(argument, Tensor) else argument for argument in batched]
+        results.append(operator(*operands, **options))
+    return results
 
 
 def _stack(items: Sequence[Tensor]) -> Tensor:
@@ -67,26 +88,35 @@ def _stack(items: Sequence[Tensor]) -> Tensor:
 
 
 def stacked(results: list[Any]) -> Any:
-    """Such results as those of the batch."""
+    """The results of `one_by_one` as those of one call for the batch."""
     if isinstance(results[0], Tensor):
         return _stack(results)
-    return type(results[0])(map(_stack, zip(*results, strict=True)))
+    by_output = zip(*results, strict=True)
+    return type(results[0])(_stack(items) for items in by_output)
 
 
 def _rows(x: Tensor, dim: int) -> tuple[int, ...]:
     return (*x.shape[:dim], *x.shape[dim + 1 :])
 
 
+def _ones_for_other_rows(x: Tensor) -> list[int]:
+    """A 1 for each dimension of `x` but those of the batch and of the keys."""
+    return [1] * (x.dim() - 2)
+
+
 def for_each_row(numbers: Any, x: Tensor, dim: int) -> Any:
-    """A number that all rows of one call share may differ within the batch."""
+    """Repeats a number that all rows of an item share for each of its rows, since the items' numbers may differ."""
     if numbers is None or numbers.dim() != 1:
         return numbers
-    return numbers.reshape(x.shape[0], *[1] * (x.dim() - 2)).expand(_rows(x, dim))
+    return numbers.reshape(x.shape[0], *_ones_for_other_rows(x)).expand(_rows(x, dim))
 
 
 def mask_for_each_row(mask: Any, x: Tensor, dim: int) -> Any:
-    """So may such a mask."""
+    """`for_each_row` for a mask that all rows of an item share."""
     if mask is None or mask.dim() != 2:
         return mask
-    mask = mask.reshape(x.shape[0], *[1] * (x.dim() - 2), mask.shape[1])
-    return mask.movedim(-1, dim) if mask.dtype == torch.bool else mask.expand(*_rows(x, dim), -1)
+    mask = mask.reshape(x.shape[0], *_ones_for_other_rows(x), mask.shape[1])
+    if mask.dtype == torch.bool:
+        # Booleans are broadcast by the call, and lie along the same dimension as the keys.
+        return mask.movedim(-1, dim)
+    return mask.expand(*_rows(x, dim), -1)

@@ -9,7 +9,7 @@ from torch import Tensor
 from torch.nn.functional import softplus
 
 from . import _native
-from ._batching import InDims, for_each_row, in_front, mask_for_each_row, one_by_one, register_rule, stacked
+from ._batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, register_rule, stacked
 from ._direction import remember
 from ._gradients import refusing_gradient, register_gradient
 from ._operands import (
@@ -21,6 +21,7 @@ from ._operands import (
     flag,
     integer,
     is_array,
+    is_pair_of_tensors,
     needs_transform,
     number,
     varies,
@@ -29,8 +30,9 @@ from ._operands import (
 )
 from ._torch import TORCH
 
+# The parameters of sampling. An operator takes each either as a number or as an array.
 _INTEGERS = ("seed", "position")
-# With their largest values.
+# With the largest value of each.
 _FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
 
 
@@ -53,7 +55,19 @@ def _sample(
     survivors: bool = False,
     log_probabilities: str | None = None,
 ) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
-    return _native.sample(TORCH, logits, _arrays_first(locals()))
+    arguments = {
+        "k": k,
+        "ks": ks,
+        "mask": mask,
+        "seed": _array_or(seed_array, seed),
+        "position": _array_or(position_array, position),
+        "temperature": _array_or(temperature_array, temperature),
+        "min_p": _array_or(min_p_array, min_p),
+        "top_p": _array_or(top_p_array, top_p),
+        "survivors": survivors,
+        "log_probabilities": log_probabilities,
+    }
+    return _native.sample(TORCH, logits, arguments)
 
 
 def _filter_logits(
@@ -70,13 +84,21 @@ def _filter_logits(
     top_p: float = 1.0,
     keep_ties: bool = False,
 ) -> Tensor:
-    return _native.filter_logits(TORCH, logits, {**_arrays_first(locals()), "out": None})
+    arguments = {
+        "k": k,
+        "ks": ks,
+        "mask": mask,
+        "temperature": _array_or(temperature_array, temperature),
+        "min_p": _array_or(min_p_array, min_p),
+        "top_p": _array_or(top_p_array, top_p),
+        "keep_ties": keep_ties,
+        "out": None,
+    }
+    return _native.filter_logits(TORCH, logits, arguments)
 
 
-def _arrays_first(given: dict[str, Any]) -> dict[str, Any]:
-    """The arguments, with each parameter's array in place of its number."""
-    arrays = {name.removesuffix("_array"): each for name, each in given.items() if name.endswith("_array")}
-    return given | {name: each for name, each in arrays.items() if each is not None}
+def _array_or(numbers: Tensor | None, single_number: float) -> Any:
+    return single_number if numbers is None else numbers
 
 
 def _route(
@@ -93,14 +115,29 @@ def _route(
     weight_factor: float | None = None,
     select_by_logits: bool = False,
 ) -> tuple[Tensor, Tensor]:
-    experts, weights = _native.route(TORCH, logits, {**locals(), "padding": None, "out": None})
-    # `opcheck` can check a gradient only if the first result is of floats.
-    return weights, experts
+    return _route_padded(
+        logits,
+        k,
+        bias,
+        unpadded_tokens,
+        padding=None,
+        activation=activation,
+        groups=groups,
+        best_groups=best_groups,
+        group_score=group_score,
+        weight_sum=weight_sum,
+        weight_factor=weight_factor,
+        select_by_logits=select_by_logits,
+    )
 
 
-def _route_padded(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, padding: Tensor, **rule: Any) -> Any:
+def _route_padded(
+    logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, padding: Tensor | None, **rule: Any
+) -> tuple[Tensor, Tensor]:
     arguments = {"k": k, "bias": bias, "unpadded_tokens": unpadded_tokens, "padding": padding, "out": None}
-    return tuple(_native.route(TORCH, logits, arguments | rule)[::-1])
+    experts, weights = _native.route(TORCH, logits, arguments | rule)
+    # The operators return the weights first: `opcheck` can check a gradient only if the first result is of floats.
+    return weights, experts
 
 
 def _merge(
@@ -113,13 +150,21 @@ def _merge(
     nans: str = "largest",
     by_magnitude: bool = False,
 ) -> tuple[Tensor, Tensor]:
-    best, their_ids = _native.merge(TORCH, values, locals())
+    arguments = {
+        "ids": ids,
+        "k": k,
+        "id_offsets": id_offsets,
+        "largest": largest,
+        "nans": nans,
+        "by_magnitude": by_magnitude,
+    }
+    best, their_ids = _native.merge(TORCH, values, arguments)
     remember(best, largest, by_magnitude)
     return best, their_ids
 
 
-def _items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
-    """`k` numbers of tokens or experts for each row, and as many weights."""
+def _fake_items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
+    """Checks `k`, and returns empty tensors for `k` tokens or experts of each row, and for their weights."""
     if not logits.dim():
         raise ValueError("logits has no dimensions: it must have at least one")
     k = logits.shape[-1] if k is None else k
@@ -129,14 +174,24 @@ def _items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
 
 
 def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = False, **options: Any) -> list[Tensor]:
-    items = _items(logits, k)
-    dtypes = [torch.int32] if options.get("log_probabilities") is None else [torch.int32, torch.float32]
-    return [*(logits.new_empty(logits.shape[:-1], dtype=dtype) for dtype in dtypes), *(items if survivors else ())]
+    items = _fake_items(logits, k)
+    rows = logits.shape[:-1]
+    results = [logits.new_empty(rows, dtype=torch.int32)]
+    if options.get("log_probabilities") is not None:
+        results.append(logits.new_empty(rows, dtype=torch.float32))
+    if survivors:
+        results.extend(items)
+    return results
 
 
 def _fake_filter(logits: Tensor, k: int | None, *arrays: Any, **options: Any) -> Tensor:
-    _items(logits, k)
+    _fake_items(logits, k)
     return logits.new_empty(logits.shape)
+
+
+def _fake_route(logits: Tensor, k: int, *arrays: Any, **rule: Any) -> tuple[Tensor, Tensor]:
+    experts, weights = _fake_items(logits, k)
+    return weights, experts
 
 
 def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: Any) -> tuple[Tensor, Tensor]:
@@ -147,42 +202,57 @@ def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: A
     return values.new_empty(shape), values.new_empty(shape, dtype=torch.int64)
 
 
-def _remember_route(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
-    ctx.rule, ctx.others = keyword_only_inputs, len(inputs) - 1
+def _save_route(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
+    ctx.rule = keyword_only_inputs
+    ctx.other_inputs = len(inputs) - 1
     ctx.save_for_backward(inputs[0], *output)
 
 
-def _route_backward(ctx: Any, of_weights: Tensor, of_experts: Tensor | None) -> tuple[Tensor | None, ...]:
+def _route_backward(ctx: Any, weights_gradient: Tensor, experts_gradient: Tensor | None) -> tuple[Tensor | None, ...]:
     logits, weights, experts = ctx.saved_tensors
-    activation, weight_sum, factor = (ctx.rule[name] for name in ("activation", "weight_sum", "weight_factor"))
-    places, of_weights = experts.long().clamp(min=0), of_weights.where(experts >= 0, 0)
-    selected, gradient = logits.gather(-1, places).float(), weights.new_zeros(logits.shape)
+    activation = ctx.rule["activation"]
+    weight_sum = ctx.rule["weight_sum"]
+    weight_factor = ctx.rule["weight_factor"]
+    is_expert = experts >= 0
+    places = experts.long().clamp(min=0)
+    selected = logits.gather(-1, places).float()
+    weights_gradient = weights_gradient.where(is_expert, 0)
+
     # The gradient of the logarithms of the scores needs no division by their sum, which may be tiny.
-    of_logs = of_weights * weights
-    of_all = of_logs.sum(-1, keepdim=True)
+    logs_gradient = weights_gradient * weights
+    logs_gradient_sum = logs_gradient.sum(-1, keepdim=True)
     if weight_sum:
-        of_logs = of_logs - weights / weight_sum * of_all
+        logs_gradient = logs_gradient - weights / weight_sum * logs_gradient_sum
+
+    # `gradient` is for all logits, and `selected_gradient` is added at the selected ones.
+    gradient = weights.new_zeros(logits.shape)
     if activation == "identity" and weight_sum is None:
-        of_selected = of_weights * (1.0 if factor is None else factor)
+        selected_gradient = weights_gradient * (1.0 if weight_factor is None else weight_factor)
     elif activation == "identity":
         # Scores of the sum 0 are not scaled.
         total = selected.sum(-1, keepdim=True)
-        of_selected = ((of_weights * weight_sum - of_all) / total).where(total != 0, of_weights)
+        if_scaled = (weights_gradient * weight_sum - logs_gradient_sum) / total
+        selected_gradient = if_scaled.where(total != 0, weights_gradient)
     elif activation == "sigmoid":
-        of_selected = of_logs * (-selected).sigmoid().nan_to_num(0)
+        selected_gradient = logs_gradient * (-selected).sigmoid().nan_to_num(0)
     elif activation == "sqrt_softplus":
         # The quotient has reached 1 long before its terms underflow.
         selected = selected.clamp(min=-20)
-        of_selected = of_logs * (selected.sigmoid() / softplus(selected) / 2).nan_to_num(0, 0)
+        selected_gradient = logs_gradient * (selected.sigmoid() / softplus(selected) / 2).nan_to_num(0, 0)
     elif weight_sum:
-        of_selected = of_logs
+        # A softmax that is renormalised: its own denominator cancels.
+        selected_gradient = logs_gradient
     elif ctx.rule["select_by_logits"]:
-        of_selected = of_logs - selected.softmax(-1).nan_to_num(0) * of_all
+        # A softmax over the selected logits.
+        selected_gradient = logs_gradient - selected.softmax(-1).nan_to_num(0) * logs_gradient_sum
     else:
-        of_selected, gradient = of_logs, -logits.float().softmax(-1).nan_to_num(0) * of_all
+        # A softmax over all logits.
+        selected_gradient = logs_gradient
+        gradient = -logits.float().softmax(-1).nan_to_num(0) * logs_gradient_sum
+
     # The logits of padding may be anything.
-    gradient = gradient.scatter_add(-1, places, of_selected.where(experts >= 0, 0)).to(logits.dtype)
-    return gradient, *[None] * ctx.others
+    gradient = gradient.scatter_add(-1, places, selected_gradient.where(is_expert, 0))
+    return gradient.to(logits.dtype), *[None] * ctx.other_inputs
 
 
 def _sample_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> list[Tensor]:
@@ -205,7 +275,7 @@ def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options
 def _batched_logits(name: str, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
     """The rule for `vmap` of `sample` and `filter_logits`."""
     operator = getattr(torch.ops.cluster_topk, name).default
-    batched = in_front(info.batch_size, in_dims, arguments)
+    batched = batch_first(info.batch_size, in_dims, arguments)
     logits = batched[0]
     if logits.dim() < 2:
         return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
@@ -219,23 +289,30 @@ def _batched_logits(name: str, info: Any, in_dims: InDims, *arguments: Any, **op
 
 def _batched_routes(name: str, info: Any, in_dims: InDims, *arguments: Any, **rule: Any) -> Any:
     operator = getattr(torch.ops.cluster_topk, name).default
-    batched = in_front(info.batch_size, in_dims, arguments)
-    # All tokens of a call share the bias and the number of unpadded tokens.
-    is_bias_batched = any(at is not None for at in in_dims[2:3])
-    is_counted = any(count is not None for count in arguments[3:4])
-    if batched[0].dim() < 2 or is_bias_batched or is_counted:
+    batched = batch_first(info.batch_size, in_dims, arguments)
+    logits, k = batched[:2]
+    # All tokens of a call share the bias and the number of unpadded tokens. torch leaves out trailing arguments that
+    # have their default, so these are read by slices, which may be empty.
+    bias_and_count = arguments[2:4]
+    padding = batched[4:]
+    is_bias_batched = any(batch_dim is not None for batch_dim in in_dims[2:3])
+    has_unpadded_tokens = any(count is not None for count in arguments[3:4])
+    if logits.dim() < 2 or is_bias_batched or has_unpadded_tokens:
         return stacked(one_by_one(operator, info.batch_size, batched, rule)), 0
-    return operator(*batched[:2], *arguments[2:4], *batched[4:], **rule), 0
+    return operator(logits, k, *bias_and_count, *padding, **rule), 0
 
 
 def _batched_merge(info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
     operator = torch.ops.cluster_topk.merge.default
-    batched = in_front(info.batch_size, in_dims, arguments)
+    batched = batch_first(info.batch_size, in_dims, arguments)
     values, ids, k = batched[:3]
     # All rows of a call share the offsets.
-    if min(values.dim(), ids.dim()) < 3 or any(at is not None for at in in_dims[3:]):
+    id_offsets = arguments[3:]
+    are_offsets_batched = any(batch_dim is not None for batch_dim in in_dims[3:])
+    if values.dim() < 3 or ids.dim() < 3 or are_offsets_batched:
         return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
-    return operator(values.movedim(0, 1), ids.movedim(0, 1), k, *arguments[3:], **options), 0
+    # The parts stay the first dimension, and the batch becomes one of the rows.
+    return operator(values.movedim(0, 1), ids.movedim(0, 1), k, *id_offsets, **options), 0
 
 
 torch.library.custom_op("cluster_topk::sample", _sample, mutates_args=()).register_fake(_fake_sample)
@@ -251,8 +328,8 @@ for _routing in (
     torch.library.custom_op("cluster_topk::route", _route, mutates_args=()),
     torch.library.custom_op("cluster_topk::route_padded", _route_padded, mutates_args=(), schema=_PADDED),
 ):
-    _routing.register_fake(lambda logits, k, *arrays, **rule: _items(logits, k)[::-1])
-    _routing.register_autograd(_route_backward, setup_context=_remember_route)
+    _routing.register_fake(_fake_route)
+    _routing.register_autograd(_route_backward, setup_context=_save_route)
 register_gradient("sample", _sample_with_gradient)
 register_gradient("merge", _merge_with_gradient)
 register_gradient("filter_logits", _filter_with_gradient)
@@ -264,20 +341,23 @@ register_rule("merge", _batched_merge)
 
 
 def _with_sign(value: Any) -> Any:
-    """An operator has no integers without a sign, and only their bits count."""
+    """The int64 with the same bits, since an operator takes no unsigned integers."""
     return value - 2**64 if type(value) is int and value >= 2**63 else value
 
 
 def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
-    """The array or None for each of these parameters, and the numbers of those without one."""
-    arrays, numbers = [], {}
-    for name in [name for name in (*_INTEGERS, *_FLOATS) if name in given]:
+    """Sorts the parameters of sampling: a list with the array or None of each, and the numbers of the others."""
+    arrays = []
+    numbers = {}
+    for name in (*_INTEGERS, *_FLOATS):
+        if name not in given:
+            continue
         value = given[name]
         if is_array(value):
             arrays.append(array(name, value, logits, "float32" if name in _FLOATS else "int64"))
         elif type(value) not in (int, float) and hasattr(value, "__dlpack__"):
             raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
-        # A wrong number stays one: a GPU does not check a tensor.
+        # A number out of range stays a number, so that it is refused: a GPU does not check a tensor.
         elif name in _FLOATS and varies(value) and 0 <= value <= _FLOATS[name]:
             arrays.append(computed(name, value, logits))
         else:
@@ -289,25 +369,32 @@ def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[
 def sample(
     logits: Tensor, k: int | None, ks: Any, mask: Any, survivors: bool, log_probabilities: str | None, **parameters: Any
 ) -> Any:
-    tables = array("ks", ks, logits), array("mask", mask, logits)
+    ks = array("ks", ks, logits)
+    mask = array("mask", mask, logits)
     arrays, numbers = _parameters(logits, parameters)
-    among = None if log_probabilities is None else word(log_probabilities)
-    wanted = {"survivors": flag("survivors", survivors), "log_probabilities": among}
-    if any(wanted.values()):
+    survivors = flag("survivors", survivors)
+    if log_probabilities is not None:
+        log_probabilities = word(log_probabilities)
+    if survivors or log_probabilities:
         expect_no_gradient("logits", logits, "the probabilities")
     else:
         logits = logits.detach()
-    k = None if k is None else integer("k", k)
-    return torch.ops.cluster_topk.sample.default(logits, k, *tables, *arrays, **wanted, **numbers)
+    if k is not None:
+        k = integer("k", k)
+    operator = torch.ops.cluster_topk.sample.default
+    return operator(logits, k, ks, mask, *arrays, survivors=survivors, log_probabilities=log_probabilities, **numbers)
 
 
 def filter_logits(
     logits: Tensor, k: int | None, ks: Any, mask: Any, keep_ties: bool, out: Any, **parameters: Any
 ) -> Any:
     arrays, numbers = _parameters(logits, parameters)
-    arrays.append(array("mask", mask, logits))
-    operands = logits, None if k is None else integer("k", k), array("ks", ks, logits), *arrays
-    kept = torch.ops.cluster_topk.filter_logits.default(*operands, keep_ties=flag("keep_ties", keep_ties), **numbers)
+    mask = array("mask", mask, logits)
+    if k is not None:
+        k = integer("k", k)
+    ks = array("ks", ks, logits)
+    keep_ties = flag("keep_ties", keep_ties)
+    kept = torch.ops.cluster_topk.filter_logits.default(logits, k, ks, *arrays, mask, keep_ties=keep_ties, **numbers)
     if out is not None and not isinstance(out, Tensor):
         raise TypeError(f"out is of {type(out)}: it must be of {Tensor}")
     return written([kept], {"out": out})[0]
@@ -316,11 +403,13 @@ def filter_logits(
 def route(logits: Tensor, out: Any, **arguments: Any) -> Any:
     if out is None:
         return _routed(logits, **arguments)
-    if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):
+    if not is_pair_of_tensors(out):
         raise TypeError("out must be a tuple of two arrays: experts and weights")
     experts, weights = _routed(logits, **arguments)
-    experts = experts.view(torch.uint32) if out[0].dtype == torch.uint32 else experts
-    experts = experts.long() if out[0].dtype == torch.int64 else experts
+    if out[0].dtype == torch.uint32:
+        experts = experts.view(torch.uint32)
+    elif out[0].dtype == torch.int64:
+        experts = experts.long()
     return written([experts, weights], {"out[0]": out[0], "out[1]": out[1]})
 
 
@@ -335,26 +424,28 @@ def _routed(
         operator = torch.ops.cluster_topk.route_padded.default
         arrays.append(array("padding", padding, logits, "bool"))
     rule["select_by_logits"] = flag("select_by_logits", rule["select_by_logits"])
-    rule["activation"], rule["group_score"] = word(rule["activation"]), word(rule["group_score"])
-    rule["groups"], rule["best_groups"], k = (
-        integer("groups", groups),
-        integer("best_groups", best_groups),
-        integer("k", k),
-    )
+    rule["activation"] = word(rule["activation"])
+    rule["group_score"] = word(rule["group_score"])
+    rule["groups"] = integer("groups", groups)
+    rule["best_groups"] = integer("best_groups", best_groups)
+    k = integer("k", k)
     scales = {name: number(name, rule[name]) for name in ("weight_sum", "weight_factor") if rule[name] is not None}
 
     def routed(**scales: Any) -> Any:
-        return operator(logits, k, *arrays, **{**rule, **scales})[::-1]
+        weights, experts = operator(logits, k, *arrays, **{**rule, **scales})
+        return experts, weights
 
     if len(scales) != 1 or not varies(*scales.values()):
         return routed(**scales)
-    # The scale is the last factor of a weight, so this gives the same bits.
+    # A scale that varies between compiled calls is applied afterwards. It is the last factor of a weight, so this
+    # gives the same bits.
     ((name, scale),) = scales.items()
     experts, weights = routed(**{name: 1.0})
     is_scaled = experts >= 0
     if name == "weight_sum" and rule["activation"] == "identity":
-        # Scores of the sum 0 are not scaled, not even to 0.
-        is_scaled = is_scaled & (routed(**{name: 0.0})[1] == 0).all(-1, keepdim=True)
+        # Scores of the sum 0 are not scaled, not even to 0. So a call with the scale 0 shows which tokens have them.
+        _, zeroed_weights = routed(weight_sum=0.0)
+        is_scaled = is_scaled & (zeroed_weights == 0).all(-1, keepdim=True)
     return experts, (weights * computed(name, scale, logits)).where(is_scaled, weights)
 
 
@@ -362,9 +453,15 @@ def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, largest: bool, nans
     if ids is None:
         raise TypeError(f"ids is of {type(ids)}: it must be of {Tensor}")
     expect_no_gradient("values", values, "merged values")
-    operands = values, array("ids", ids, values), integer("k", k), array("id_offsets", id_offsets, values)
-    order = {"largest": flag("largest", largest), "by_magnitude": flag("by_magnitude", by_magnitude)}
-    return torch.ops.cluster_topk.merge.default(*operands, nans=word(nans), **order)
+    return torch.ops.cluster_topk.merge.default(
+        values,
+        array("ids", ids, values),
+        integer("k", k),
+        array("id_offsets", id_offsets, values),
+        largest=flag("largest", largest),
+        by_magnitude=flag("by_magnitude", by_magnitude),
+        nans=word(nans),
+    )
 
 
 def _accumulator_cannot_be_traced(accumulator: Any, x: Any, ids: Any, mask: Any) -> Any:

@@ -32,7 +32,9 @@ def bits(name: str, value: Any) -> Any:
 
 
 def integer(name: str, value: Any) -> Any:
-    if type(value := bits(name, value)) is int and value >= 2**63:
+    """An integer that int64 can hold."""
+    value = bits(name, value)
+    if type(value) is int and value >= 2**63:
         raise ValueError(f"{name} is {value}: int64 cannot hold it")
     return value
 
@@ -47,9 +49,12 @@ def number(name: str, value: Any) -> Any:
 
 def varies(value: Any) -> bool:
     """Whether `torch.compile` has a symbol for this float. Given to an operator, each value would be compiled anew."""
-    if not (type(value) is float and torch.compiler.is_dynamo_compiling()) or torch._dynamo.config.specialize_float:
+    if type(value) is not float or not torch.compiler.is_dynamo_compiling():
         return False
-    return not (hasattr(symbolic_shapes, "has_static_value") and symbolic_shapes.has_static_value(value))
+    if torch._dynamo.config.specialize_float:
+        return False
+    is_static = hasattr(symbolic_shapes, "has_static_value") and symbolic_shapes.has_static_value(value)
+    return not is_static
 
 
 def computed(name: str, value: Any, like: Tensor, dtype: torch.dtype = torch.float32) -> Tensor:
@@ -60,7 +65,7 @@ def computed(name: str, value: Any, like: Tensor, dtype: torch.dtype = torch.flo
 
 
 def word(value: Any) -> str:
-    """The native module says which it must be."""
+    """A string. The native module checks it, and names the allowed ones."""
     return value if isinstance(value, str) else str(value)
 
 
@@ -107,10 +112,17 @@ def expect_no_gradient(name: str, x: Tensor, results: str) -> None:
 
 
 def from_front(x: Tensor, dim: int, batched: int = 0) -> int:
+    """`dim` as a number that is not negative. The first `batched` dimensions of `x` do not count."""
     dims = max(x.dim() - batched, 1)
     if not -dims <= dim < dims:
         raise IndexError(f"dim is {dim}: it must lie within {-dims}..={dims - 1}")
     return dim % dims
+
+
+def length_along(x: Tensor, dim: int) -> Any:
+    """The length of the rows along `dim`. A tensor without dimensions is one row of one element."""
+    dim = from_front(x, dim)
+    return x.shape[dim] if x.dim() else 1
 
 
 def expect_k(k: int, most: int) -> None:
@@ -132,4 +144,10 @@ def written(results: list[Any], out: dict[str, Any]) -> list[Any]:
             raise ValueError(f"{name} has the shape {list(to.shape)}: it must be {list(result.shape)}")
         if to.numel() and any(to.stride(dim) == 0 and to.size(dim) > 1 for dim in range(to.dim())):
             raise ValueError(f"{name} is read-only or broadcast")
-    return [to.copy_(one) if isinstance(to, Tensor) else one for to, one in zip(out.values(), results, strict=True)]
+    # Only now, so that a refused call has written nothing.
+    pairs = zip(out.values(), results, strict=True)
+    return [to.copy_(result) if isinstance(to, Tensor) else result for to, result in pairs]
+
+
+def is_pair_of_tensors(out: Any) -> bool:
+    return isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)

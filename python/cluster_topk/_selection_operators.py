@@ -5,13 +5,13 @@
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
 
 from . import _native
-from ._batching import InDims, for_each_row, in_front, mask_for_each_row, one_by_one, register_rule, stacked
+from ._batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, register_rule, stacked
 from ._direction import remember
 from ._frameworks import is_compiling
 from ._gradients import refusing_gradient, register_gradient
@@ -25,6 +25,8 @@ from ._operands import (
     from_front,
     integer,
     is_array,
+    is_pair_of_tensors,
+    length_along,
     may_need_gradient,
     needs_backward,
     needs_transform,
@@ -35,96 +37,169 @@ from ._operands import (
 )
 from ._torch import TORCH
 
-_FIRST = ("x", "k", "dim", "largest", "sorted")
-# The options that are tensors, and the types of the others. Each list ends in those that only `select` has.
-_ARRAYS = ("lengths", "ks", "mask", "page_table")
-_ALL_ARRAYS = (*_ARRAYS, "starts", "index_offsets", "mask_rows", "page_rows", "offsets", "begins", "ends")
-_OTHERS = {"page_size": "SymInt", "fill_value": "Scalar", "fill_index": "SymInt", "index_dtype": "ScalarType"}
-_OTHERS |= dict.fromkeys(("nans", "determinism", "tie_break", "order"), "str")
-_ALL_OTHERS = _OTHERS | dict.fromkeys(("max_length", "always_first", "always_last"), "SymInt")
-_ALL_OTHERS |= {"skip_negative_infinity": "bool", "next_n": "SymInt", "by_magnitude": "bool"}
-# The results of `select`, which are flags of its operator. One that is not wanted is an empty tensor.
+# The options that are tensors. They follow the first five parameters of an operator, in this order.
+_TOPK_ARRAYS = ("lengths", "ks", "mask", "page_table")
+_SELECT_ARRAYS = (*_TOPK_ARRAYS, "starts", "index_offsets", "mask_rows", "page_rows", "offsets", "begins", "ends")
+
+# The other options, which are keywords, with their types in a schema.
+_TOPK_KEYWORDS = {
+    "page_size": "SymInt",
+    "fill_value": "Scalar",
+    "fill_index": "SymInt",
+    "index_dtype": "ScalarType",
+    "nans": "str",
+    "determinism": "str",
+    "tie_break": "str",
+    "order": "str",
+}
+_OLDER_SELECT_KEYWORDS = {
+    **_TOPK_KEYWORDS,
+    "max_length": "SymInt",
+    "always_first": "SymInt",
+    "always_last": "SymInt",
+    "skip_negative_infinity": "bool",
+}
+# Exported programs need newer parameters to follow all older ones, so these stand behind the flags of the results.
+_NEWER_SELECT_KEYWORDS = {"next_n": "SymInt", "by_magnitude": "bool"}
+_SELECT_KEYWORDS = _OLDER_SELECT_KEYWORDS | _NEWER_SELECT_KEYWORDS
+
+# The results of `select`. Its operator has a flag for each, and returns an empty tensor for one that is not wanted.
 _RESULTS = ("values", "indices", "raw_indices", "item_counts", "kth_values", "better_counts", "tie_counts")
+_DEFAULT_RESULTS = ("values", "indices")
 
 
-def _schema(arrays: tuple[str, ...], others: dict[str, str], flags: tuple[str, ...]) -> str:
-    parameters = ["Tensor x, SymInt k, SymInt dim=-1, bool largest=True, bool sorted=True"]
-    parameters += [f"Tensor? {name}=None" for name in arrays]
-    parameters += ["*", *(f"{kind}? {name}=None" for name, kind in others.items())]
-    # Exported programs need newer parameters to follow the older ones.
-    newer = [parameters.pop(-2), parameters.pop()] if "next_n" in others else []
-    parameters += [*(f"bool {name}={name in _RESULTS[:2]}" for name in flags), *newer]
-    return f"({', '.join(parameters)}) -> ({', '.join(['Tensor'] * max(len(flags), 2))})"
+def _optional(keywords: dict[str, str]) -> list[str]:
+    return [f"{kind}? {name}=None" for name, kind in keywords.items()]
 
 
-def _named(*arguments: Any, **options: Any) -> tuple[list[Any], list[bool], Any]:
-    """The first five arguments of an operator, the results that are wanted, and the options that are given."""
-    given = {"dim": -1, "largest": True, "sorted": True, "values": True, "indices": True, **options}
-    given |= zip((*_FIRST, *_ALL_ARRAYS), arguments, strict=False)
-    first, wanted = [given.pop(name) for name in _FIRST], [given.pop(name, False) for name in _RESULTS]
-    return first, wanted, {name: value for name, value in given.items() if value is not None}
+def _schema(arrays: tuple[str, ...], keywords: list[str], result_count: int) -> str:
+    parameters = [
+        "Tensor x, SymInt k, SymInt dim=-1, bool largest=True, bool sorted=True",
+        *(f"Tensor? {name}=None" for name in arrays),
+        "*",
+        *keywords,
+    ]
+    results = ["Tensor"] * result_count
+    return f"({', '.join(parameters)}) -> ({', '.join(results)})"
 
 
-def _run_topk(*arguments: Any, **options: Any) -> Any:
-    (x, k, dim, largest, sorted), _, given = _named(*arguments, **options)
-    results = _native.topk(TORCH, (x, k, dim, largest, sorted, given), None)
-    remember(results[0], largest)
+_RESULT_FLAGS = [f"bool {name}={name in _DEFAULT_RESULTS}" for name in _RESULTS]
+_TOPK_SCHEMA = _schema(_TOPK_ARRAYS, _optional(_TOPK_KEYWORDS), len(_DEFAULT_RESULTS))
+_SELECT_SCHEMA = _schema(
+    _SELECT_ARRAYS,
+    [*_optional(_OLDER_SELECT_KEYWORDS), *_RESULT_FLAGS, *_optional(_NEWER_SELECT_KEYWORDS)],
+    len(_RESULTS),
+)
+
+
+class _Call(NamedTuple):
+    """The arguments of either operator, however torch has passed them."""
+
+    x: Tensor
+    k: int
+    dim: int
+    largest: bool
+    sorted: bool
+    # Only the options that are not None.
+    options: dict[str, Any]
+    # A flag for each of `_RESULTS`.
+    wanted: tuple[bool, ...]
+
+    def for_native_module(self) -> tuple[Tensor, int, int, bool, bool, Any]:
+        return self.x, self.k, self.dim, self.largest, self.sorted, self.options
+
+
+def _call_of(
+    x: Tensor, k: int, dim: int = -1, largest: bool = True, sorted: bool = True, *arrays: Any, **keywords: Any
+) -> _Call:
+    wanted = tuple(keywords.pop(name, name in _DEFAULT_RESULTS) for name in _RESULTS)
+    keywords.update(zip(_SELECT_ARRAYS, arrays, strict=False))
+    options = {name: value for name, value in keywords.items() if value is not None}
+    return _Call(x, k, dim, largest, sorted, options, wanted)
+
+
+def _run_topk(*arguments: Any, **keywords: Any) -> Any:
+    call = _call_of(*arguments, **keywords)
+    results = _native.topk(TORCH, call.for_native_module(), None)
+    remember(results[0], call.largest)
     return results
 
 
-def _run_select(*arguments: Any, **options: Any) -> Any:
-    (x, k, dim, largest, sorted), wanted, given = _named(*arguments, **options)
-    results = _native.select(TORCH, (x, k, dim, largest, sorted, given), tuple(wanted))
-    remember(results[0], largest, given.get("by_magnitude"))
-    return tuple(x.new_empty(0) if result is None else result for result in results)
+def _run_select(*arguments: Any, **keywords: Any) -> Any:
+    call = _call_of(*arguments, **keywords)
+    results = _native.select(TORCH, call.for_native_module(), call.wanted)
+    remember(results[0], call.largest, call.options.get("by_magnitude"))
+    return tuple(call.x.new_empty(0) if result is None else result for result in results)
 
 
-def _begins(options: Mapping[str, Any]) -> Any:
-    """Those of ragged rows, or None."""
+def _ragged_begins(options: Mapping[str, Any]) -> Any:
+    """Where ragged rows begin, or None if the rows are not ragged."""
     return options["offsets"][:-1] if "offsets" in options else options.get("begins")
 
 
-def _fake_select(*arguments: Any, **options: Any) -> Any:
-    (x, k, dim, *_), wanted, given = _named(*arguments, **options)
-    dim, begins = from_front(x, dim), _begins(given)
+def _fake_select(*arguments: Any, **keywords: Any) -> Any:
+    x, k, dim, _, _, options, wanted = _call_of(*arguments, **keywords)
+    dim = from_front(x, dim)
+    begins = _ragged_begins(options)
     expect_k(k, 2**31 - 1 if x.dim() else 1)
-    rows = (*x.shape[:dim], *x.shape[dim + 1 :]) if begins is None else begins.shape
-    items = (*x.shape[:dim], k, *x.shape[dim + 1 :])[: x.dim()] if begins is None else (*rows, k)
-    index, count = (items, given.get("index_dtype", torch.int64)), (rows, torch.int32)
-    forms = (items, x.dtype), index, index, count, (rows, x.dtype), count, count
-    return tuple(
-        x.new_empty(shape, dtype=dtype) if is_wanted else x.new_empty(0)
-        for (shape, dtype), is_wanted in zip(forms, wanted, strict=True)
-    )
+    if begins is not None:
+        row_shape = tuple(begins.shape)
+        item_shape = (*row_shape, k)
+    elif x.dim():
+        row_shape = (*x.shape[:dim], *x.shape[dim + 1 :])
+        item_shape = (*x.shape[:dim], k, *x.shape[dim + 1 :])
+    else:
+        row_shape = item_shape = ()
+    index_dtype = options.get("index_dtype", torch.int64)
+    forms = {
+        "values": (item_shape, x.dtype),
+        "indices": (item_shape, index_dtype),
+        "raw_indices": (item_shape, index_dtype),
+        "item_counts": (row_shape, torch.int32),
+        "kth_values": (row_shape, x.dtype),
+        "better_counts": (row_shape, torch.int32),
+        "tie_counts": (row_shape, torch.int32),
+    }
+    results = []
+    for name, is_wanted in zip(_RESULTS, wanted, strict=True):
+        shape, dtype = forms[name]
+        results.append(x.new_empty(shape, dtype=dtype) if is_wanted else x.new_empty(0))
+    return tuple(results)
 
 
-def _fake_topk(x: Tensor, k: int, dim: int = -1, *arguments: Any, **options: Any) -> Any:
-    expect_k(k, (x.shape or [1])[from_front(x, dim)])
-    return _fake_select(x, k, dim, *arguments, **options)[:2]
+def _fake_topk(x: Tensor, k: int, dim: int = -1, *arguments: Any, **keywords: Any) -> Any:
+    expect_k(k, length_along(x, dim))
+    return _fake_select(x, k, dim, *arguments, **keywords)[:2]
 
 
-def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **keywords: Any) -> Any:
     """The rule for `vmap`."""
     operator = getattr(torch.ops.cluster_topk, name).default
-    batched = in_front(info.batch_size, in_dims, arguments)
-    (x, k, dim, largest, sorted), wanted, given = _named(*batched, **options)
-    if not x.dim() > 1 or any(option in given for option in ("mask_rows", "page_rows", "offsets", "begins")):
-        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+    batched = batch_first(info.batch_size, in_dims, arguments)
+    x, k, dim, largest, sorted, options, wanted = _call_of(*batched, **keywords)
+    has_unbatchable_option = any(option in options for option in ("mask_rows", "page_rows", "offsets", "begins"))
+    if x.dim() <= 1 or has_unbatchable_option:
+        return stacked(one_by_one(operator, info.batch_size, batched, keywords)), 0
     dim = from_front(x, dim, batched=1) + 1
-    if "index_offsets" in given:
-        given["index_offsets"] = for_each_row(given["index_offsets"], x, dim)
-    if "mask" in given:
-        given["mask"] = mask_for_each_row(given["mask"], x, dim)
-    results = operator(x, k, dim, largest, sorted, **given | options)
-    return results, tuple(0 if is_wanted else None for is_wanted in wanted[: len(results)])
+    if "index_offsets" in options:
+        options["index_offsets"] = for_each_row(options["index_offsets"], x, dim)
+    if "mask" in options:
+        options["mask"] = mask_for_each_row(options["mask"], x, dim)
+    results = operator(x, k, dim, largest, sorted, **(options | keywords))
+    out_dims = tuple(0 if is_wanted else None for is_wanted in wanted[: len(results)])
+    return results, out_dims
 
 
-def _remember(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
-    x, _, ctx.dim, _, _, *shortening, page_table = inputs
-    ctx.shape, fill_index = x.shape, keyword_only_inputs["fill_index"]
-    ctx.length = x.shape[ctx.dim] if x.dim() else 1
-    may_fill = any(table is not None for table in shortening)
-    if page_table is not None or (may_fill and fill_index is not None and 0 <= fill_index < ctx.length):
+def _save_for_backward(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
+    x, _k, dim, _largest, _sorted, lengths, ks, mask, page_table = inputs
+    ctx.dim = dim
+    ctx.shape = x.shape
+    ctx.length = length_along(x, dim)
+    ctx.other_inputs = len(inputs) - 1
+    fill_index = keyword_only_inputs["fill_index"]
+    rows_may_be_short = lengths is not None or ks is not None or mask is not None
+    fill_looks_like_item = rows_may_be_short and fill_index is not None and 0 <= fill_index < ctx.length
+    if page_table is not None or fill_looks_like_item:
         raise ValueError(
             "with page_table, or a fill_index within the row, the indices do not tell where the gradient belongs: "
             "call cluster_topk.topk, or pass x.detach()"
@@ -132,13 +207,13 @@ def _remember(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, 
     ctx.save_for_backward(output[1])
 
 
-def _backward(ctx: Any, of_values: Tensor, of_indices: Tensor | None) -> tuple[Tensor | None, ...]:
+def _backward(ctx: Any, values_gradient: Tensor, indices_gradient: Tensor | None) -> tuple[Tensor | None, ...]:
     indices = ctx.saved_tensors[0].long()
     is_item = (indices >= 0) & (indices < ctx.length)
-    gradient = of_values.new_zeros(ctx.shape).scatter_add(
-        ctx.dim, indices.where(is_item, 0), of_values.where(is_item, 0)
-    )
-    return gradient, *[None] * 8
+    # The padding adds zeros to the first element.
+    places = indices.where(is_item, 0)
+    gradient = values_gradient.new_zeros(ctx.shape).scatter_add(ctx.dim, places, values_gradient.where(is_item, 0))
+    return gradient, *[None] * ctx.other_inputs
 
 
 class _Eager(torch.autograd.Function):  # type: ignore[misc]
@@ -149,16 +224,18 @@ class _Eager(torch.autograd.Function):  # type: ignore[misc]
     @staticmethod
     def forward(ctx: Any, x: Tensor, arguments: Any) -> Any:
         values, indices = _native.topk(TORCH, arguments, None)
-        ctx.shape, ctx.dim = x.shape, integer("dim", arguments[2])
+        ctx.shape = x.shape
+        ctx.dim = integer("dim", arguments[2])
         ctx.save_for_backward(indices)
         ctx.set_materialize_grads(False)
         return values, indices
 
     @staticmethod
-    def backward(ctx: Any, of_values: Any, of_indices: None) -> tuple[Tensor | None, None]:
-        if of_values is None:
+    def backward(ctx: Any, values_gradient: Any, indices_gradient: None) -> tuple[Tensor | None, None]:
+        if values_gradient is None:
             return None, None
-        return of_values.new_zeros(ctx.shape).scatter_add_(ctx.dim, ctx.saved_tensors[0], of_values), None
+        (indices,) = ctx.saved_tensors
+        return values_gradient.new_zeros(ctx.shape).scatter_add_(ctx.dim, indices, values_gradient), None
 
 
 def _register(name: str, schema: str, run: Any, fake: Any) -> Any:
@@ -168,22 +245,25 @@ def _register(name: str, schema: str, run: Any, fake: Any) -> Any:
     return operator
 
 
-_register("select", _schema(_ALL_ARRAYS, _ALL_OTHERS, _RESULTS), _run_select, _fake_select)
-_register("topk", _schema(_ARRAYS, _OTHERS, ()), _run_topk, _fake_topk).register_autograd(
-    _backward, setup_context=_remember
-)
+_register("select", _SELECT_SCHEMA, _run_select, _fake_select)
+_topk_operator = _register("topk", _TOPK_SCHEMA, _run_topk, _fake_topk)
+_topk_operator.register_autograd(_backward, setup_context=_save_for_backward)
 
 
-def _other(name: str, value: Any, x: Tensor) -> Any:
-    """An option that is no array."""
-    kind = _ALL_OTHERS[name]
+def _keyword(name: str, value: Any, x: Tensor) -> Any:
+    """An option other than an array, in the type that the schema has for it."""
+    kind = _SELECT_KEYWORDS[name]
     if kind == "Scalar":
         return number(name, value) if x.is_floating_point() else bits(name, value)
-    if kind == "ScalarType" and not isinstance(value, torch.dtype):
-        raise TypeError(f"{name} is of {type(value)}: it must be a dtype of the framework of the arrays")
     if kind == "ScalarType":
+        if not isinstance(value, torch.dtype):
+            raise TypeError(f"{name} is of {type(value)}: it must be a dtype of the framework of the arrays")
         return value
-    return word(value) if kind == "str" else flag(name, value) if kind == "bool" else integer(name, value)
+    if kind == "str":
+        return word(value)
+    if kind == "bool":
+        return flag(name, value)
+    return integer(name, value)
 
 
 def _index_dtype(name: str, out: Tensor) -> torch.dtype:
@@ -192,56 +272,76 @@ def _index_dtype(name: str, out: Tensor) -> torch.dtype:
     return out.dtype
 
 
-def _operands(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Mapping[str, Any]) -> Any:
-    given = {}
+def _checked_options(x: Tensor, options: Mapping[str, Any]) -> dict[str, Any]:
+    """The options that are not None, as an operator takes them."""
+    checked = {}
     for name, value in options.items():
-        if name not in _ALL_ARRAYS and name not in _ALL_OTHERS:
+        if name not in _SELECT_ARRAYS and name not in _SELECT_KEYWORDS:
             raise TypeError(f"unexpected keyword argument '{name}'")
         if value is None:
             continue
         if name == "index_offsets" and not is_array(value):
-            given[name] = torch.full((), integer(name, value), dtype=torch.int64, device=x.device)
-        elif name in _ALL_ARRAYS:
-            given[name] = array(name, value, x)
+            checked[name] = torch.full((), integer(name, value), dtype=torch.int64, device=x.device)
+        elif name in _SELECT_ARRAYS:
+            checked[name] = array(name, value, x)
         else:
-            given[name] = _other(name, value, x)
+            checked[name] = _keyword(name, value, x)
+    return checked
+
+
+def _checked_arguments(x: Tensor, k: int, dim: int, largest: bool, sorted: bool) -> tuple[int, int, bool, bool]:
     dim = from_front(x, integer("dim", dim))
-    return (integer("k", k), dim, flag("largest", largest), flag("sorted", sorted)), given
+    return integer("k", k), dim, flag("largest", largest), flag("sorted", sorted)
+
+
+def _items_dim(dim: int, options: dict[str, Any]) -> int:
+    """The dimension of the results along which the items of a row lie."""
+    return dim if _ragged_begins(options) is None else 1
 
 
 def _is_item(dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
-    """Which of the values that were found are no filling."""
-    values, along = found["values"], dim if _begins(options) is None else 1
+    """Which of the values that were found are items, and not padding."""
+    values = found["values"]
     if not values.dim():
         return found["item_counts"] > 0
+    along = _items_dim(dim, options)
     shape = [1] * values.dim()
     shape[along] = values.shape[along]
-    return torch.arange(shape[along], device=values.device).view(shape) < found["item_counts"].unsqueeze(along)
+    ranks = torch.arange(shape[along], device=values.device).view(shape)
+    return ranks < found["item_counts"].unsqueeze(along)
 
 
 def _gathered(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
-    """The values that were found, as a function of `x`."""
-    values, places = found["values"], found["raw_indices"].long()
-    begins, is_item = _begins(options), _is_item(dim, found, options)
-    if not x.dim() or not x.numel():
-        return values + x.sum() if x.dim() else x.where(is_item, values)
-    along, starts = (dim, options.get("starts")) if begins is None else (1, begins)
-    places = (places if starts is None else places + starts.long().unsqueeze(along)).where(is_item, 0)
-    return (x.gather(dim, places) if begins is None else x[places]).where(is_item, values)
+    """The values that were found, read anew from `x`, so that they have a gradient."""
+    values = found["values"]
+    is_item = _is_item(dim, found, options)
+    if not x.dim():
+        return x.where(is_item, values)
+    if not x.numel():
+        # There are no items. The sum of nothing connects the values with `x`.
+        return values + x.sum()
+    places = found["raw_indices"].long()
+    begins = _ragged_begins(options)
+    starts = options.get("starts") if begins is None else begins
+    if starts is not None:
+        places = places + starts.long().unsqueeze(_items_dim(dim, options))
+    places = places.where(is_item, 0)
+    items = x.gather(dim, places) if begins is None else x[places]
+    return items.where(is_item, values)
 
 
-def _select_with_gradient(plain: Any, *arguments: Any, **options: Any) -> Any:
-    (x, k, dim, largest, sorted), wanted, given = _named(*arguments, **options)
+def _select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
+    x, k, dim, largest, sorted, options, wanted = _call_of(*arguments, **keywords)
     flags = dict(zip(_RESULTS, wanted, strict=True))
     if flags["values"]:
         flags |= {"indices": True, "raw_indices": True, "item_counts": True}
-    found = dict(zip(_RESULTS, plain(x.detach(), k, dim, largest, sorted, **given, **flags), strict=True))
+    results = plain(x.detach(), k, dim, largest, sorted, **options, **flags)
+    found = dict(zip(_RESULTS, results, strict=True))
     if flags["values"]:
-        found["values"] = _gathered(x, from_front(x, dim), found, given)
+        found["values"] = _gathered(x, from_front(x, dim), found, options)
     if flags["kth_values"]:
         found["kth_values"] = refusing_gradient("x", x, found["kth_values"], "kth_values")
-    results = zip(_RESULTS, wanted, strict=True)
-    return tuple(found[name] if is_wanted else x.new_empty(0) for name, is_wanted in results)
+    return tuple(found[name] if is_wanted else x.new_empty(0) for name, is_wanted in zip(_RESULTS, wanted, strict=True))
 
 
 register_gradient("select", _select_with_gradient)
@@ -250,51 +350,73 @@ register_gradient("select", _select_with_gradient)
 def select(
     x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: dict[str, Any], options: Mapping[str, Any]
 ) -> list[Any]:
-    numbers, given = _operands(x, k, dim, largest, sorted, options)
+    """`out` has True, False or a tensor for each of `_RESULTS`."""
+    given = _checked_options(x, options)
+    k, dim, largest, sorted = _checked_arguments(x, k, dim, largest, sorted)
     wanted = {name: isinstance(to, Tensor) or flag(name, to) for name, to in out.items()}
     for name in ("indices", "raw_indices"):
         if isinstance(out[name], Tensor):
             given.setdefault("index_dtype", _index_dtype(name, out[name]))
-    flags = wanted
-    fill = given.pop("fill_value") if varies(given.get("fill_value")) else None
-    if fill is not None:
-        flags = {**flags, "item_counts": True, "tie_counts": wanted["tie_counts"] or wanted["kth_values"]}
     if wanted["kth_values"]:
         expect_no_gradient("x", x, "kth_values")
-    found = dict(zip(_RESULTS, torch.ops.cluster_topk.select.default(x, *numbers, **given, **flags), strict=True))
-    if fill is not None:
-        fill = computed("fill_value", fill, x, torch.float64).to(x.dtype)
+
+    # A fill value that varies between compiled calls is applied afterwards, where the counts say that it belongs.
+    varying_fill = None
+    flags = wanted
+    if varies(given.get("fill_value")):
+        varying_fill = given.pop("fill_value")
+        flags = {**wanted, "item_counts": True, "tie_counts": wanted["tie_counts"] or wanted["kth_values"]}
+    results = torch.ops.cluster_topk.select.default(x, k, dim, largest, sorted, **given, **flags)
+    found = dict(zip(_RESULTS, results, strict=True))
+    if varying_fill is not None:
+        fill = computed("fill_value", varying_fill, x, torch.float64).to(x.dtype)
         if wanted["values"]:
-            found["values"] = found["values"].where(_is_item(numbers[1], found, given), fill)
+            found["values"] = found["values"].where(_is_item(dim, found, given), fill)
         if wanted["kth_values"]:
             found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
-    results = written([found[name] if wanted[name] else None for name in _RESULTS], out)
-    remember(results[0], largest, given.get("by_magnitude"))
-    return results
+
+    selected = written([found[name] if wanted[name] else None for name in _RESULTS], out)
+    remember(selected[0], largest, given.get("by_magnitude"))
+    return selected
+
+
+def _needs_select(x: Tensor, options: dict[str, Any]) -> Any:
+    """Whether the operator `topk` lacks an option, or could not give the gradient."""
+    # These hide where a value came from. They count even if `x` needs no gradient: in a later run of a trace it may.
+    if "page_table" in options or "fill_index" in options:
+        return True
+    # `topk` has a gradient only for an ordinary backward pass.
+    if needs_transform(x) or (may_need_gradient(x) and not needs_backward(x)):
+        return True
+    has_other_option = any(name not in _TOPK_ARRAYS and name not in _TOPK_KEYWORDS for name in options)
+    return has_other_option or varies(options.get("fill_value"))
 
 
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
-    is_eager = not is_compiling() and out is None and _Eager.OPTIONS.issuperset(options)
-    if is_eager and not TORCH.needs_operator(keys := x.detach(), None):
-        results = list(_Eager.apply(x, (keys, k, dim, largest, sorted, options)))
-        remember(results[0], largest, options.get("by_magnitude"))
-        return results
-    numbers, given = _operands(x, k, dim, largest, sorted, options)
+    if not is_compiling() and out is None and _Eager.OPTIONS.issuperset(options):
+        keys = x.detach()
+        needs_only_gradient = not TORCH.needs_operator(keys, None)
+        if needs_only_gradient:
+            results = list(_Eager.apply(x, (keys, k, dim, largest, sorted, options)))
+            remember(results[0], largest, options.get("by_magnitude"))
+            return results
+
+    given = _checked_options(x, options)
+    k, dim, largest, sorted = _checked_arguments(x, k, dim, largest, sorted)
     if out is not None:
-        if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):
+        if not is_pair_of_tensors(out):
             raise TypeError("out must be a tuple of two arrays: values and indices")
         given.setdefault("index_dtype", _index_dtype("out[1]", out[1]))
-    # Even if `x` needs no gradient: in a later run of a trace it may.
-    hides_places = "page_table" in given or "fill_index" in given
-    is_transformed = needs_transform(x) or (may_need_gradient(x) and not needs_backward(x))
-    is_plain = all(name in _ARRAYS or name in _OTHERS for name in given) and not varies(given.get("fill_value"))
-    if hides_places or is_transformed or not is_plain:
-        length = x.shape[numbers[1]] if x.dim() else 1
-        if _begins(given) is None and numbers[0] > length:
+    if _needs_select(x, given):
+        # `select` would accept such a `k`.
+        length = length_along(x, dim)
+        if _ragged_begins(given) is None and k > length:
             raise ValueError(f"k is {k}: it must lie within 0..={length}")
-        results = select(x, k, dim, largest, sorted, {name: name in _RESULTS[:2] for name in _RESULTS}, given)[:2]
+        wanted = {name: name in _DEFAULT_RESULTS for name in _RESULTS}
+        results = select(x, k, dim, largest, sorted, wanted, given)[:2]
     else:
-        results = list(torch.ops.cluster_topk.topk.default(x, *numbers, **given))
-    results = results if out is None else written(results, {"out[0]": out[0], "out[1]": out[1]})
+        results = list(torch.ops.cluster_topk.topk.default(x, k, dim, largest, sorted, **given))
+    if out is not None:
+        results = written(results, {"out[0]": out[0], "out[1]": out[1]})
     remember(results[0], largest, given.get("by_magnitude"))
     return results

@@ -6,10 +6,10 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ._batching import InDims, in_front, mask_for_each_row, one_by_one, register_rule, stacked
+from ._batching import InDims, batch_first, mask_for_each_row, one_by_one, register_rule, stacked
 from ._gradients import register_gradient
-from ._operands import array, expect_k, flag, from_front, integer, word, written
-from ._sparse import packed, sparse
+from ._operands import array, expect_k, flag, from_front, integer, length_along, word, written
+from ._sparse import run_sparsify, run_topk_packed
 from ._torch import TORCH
 
 _ORDER = "bool largest, bool by_magnitude, str nans, str tie_break"
@@ -21,21 +21,25 @@ _PACKED = (
 
 
 def _sparsify(x: Tensor, k: int, ks: Any, mask: Any = None, **options: Any) -> Any:
-    return sparse(TORCH, x, {"k": k, "ks": ks, "mask": mask, "out": None, **options})
+    return run_sparsify(TORCH, x, {"k": k, "ks": ks, "mask": mask, "out": None, **options})
 
 
 def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, mask: Any = None, **options: Any) -> Any:
-    return tuple(packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, "mask": mask, **options}))
+    return tuple(run_topk_packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, "mask": mask, **options}))
 
 
 def _fake_sparsify(x: Tensor, k: int, *arrays: Any, dim: Any, flags: bool, **options: Any) -> Tensor:
-    expect_k(k, x.numel() if dim is None else (x.shape or [1])[from_front(x, dim)])
+    expect_k(k, x.numel() if dim is None else length_along(x, dim))
     return x.new_empty(x.shape, dtype=torch.bool if flags else x.dtype)
 
 
 def _fake_packed(x: Tensor, k: int, offsets: Tensor, *arrays: Any, size: Any, **options: Any) -> Any:
-    size, rows = torch.library.get_ctx().new_dynamic_size() if size is None else size, max(offsets.shape[0], 1)
-    return x.new_empty(size), x.new_empty(size, dtype=torch.int64), x.new_empty(rows, dtype=torch.int64)
+    if size is None:
+        size = torch.library.get_ctx().new_dynamic_size()
+    values = x.new_empty(size)
+    indices = x.new_empty(size, dtype=torch.int64)
+    item_offsets = x.new_empty(max(offsets.shape[0], 1), dtype=torch.int64)
+    return values, indices, item_offsets
 
 
 def _sparsify_with_gradient(plain: Any, x: Tensor, *arguments: Any, flags: bool, **options: Any) -> Tensor:
@@ -47,20 +51,22 @@ def _sparsify_with_gradient(plain: Any, x: Tensor, *arguments: Any, flags: bool,
 def _packed_with_gradient(
     plain: Any, x: Tensor, k: int, offsets: Tensor, *arrays: Any, global_indices: bool, **options: Any
 ) -> Any:
-    values, indices, of_rows = plain(x.detach(), k, offsets, *arrays, global_indices=True, **options)
+    values, indices, item_offsets = plain(x.detach(), k, offsets, *arrays, global_indices=True, **options)
     if not x.numel() or not offsets.numel():
-        return values + x[:0].sum(), indices, of_rows
+        # There are no items. The sum of nothing connects the values with `x`.
+        return values + x[:0].sum(), indices, item_offsets
     is_item = indices >= 0
     values = x[indices].where(is_item, values)
     if not global_indices:
         begins = offsets.long().contiguous()
-        indices = (indices - begins[torch.searchsorted(begins, indices, right=True) - 1]).where(is_item, indices)
-    return values, indices, of_rows
+        rows = torch.searchsorted(begins, indices, right=True) - 1
+        indices = (indices - begins[rows]).where(is_item, indices)
+    return values, indices, item_offsets
 
 
 def _batched_sparsify(info: Any, in_dims: InDims, *arguments: Any, dim: int | None, **options: Any) -> Any:
     operator = torch.ops.cluster_topk.sparsify.default
-    x, k, ks, *masks = in_front(info.batch_size, in_dims, arguments)
+    x, k, ks, *masks = batch_first(info.batch_size, in_dims, arguments)
     mask = masks[0] if masks else None
     along = None if dim is None else from_front(x, dim, batched=1) + 1
     if along is not None and x.dim() > 1:
@@ -73,7 +79,7 @@ def _batched_sparsify(info: Any, in_dims: InDims, *arguments: Any, dim: int | No
 
 def _batched_packed(info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
     operator = torch.ops.cluster_topk.topk_packed.default
-    results = one_by_one(operator, info.batch_size, in_front(info.batch_size, in_dims, arguments), options)
+    results = one_by_one(operator, info.batch_size, batch_first(info.batch_size, in_dims, arguments), options)
     if any(values.shape != results[0][0].shape for values, _, _ in results):
         raise ValueError("within vmap the packed results differ in their numbers of items: pass a size")
     return stacked(results), 0
@@ -89,12 +95,14 @@ register_rule("topk_packed", _batched_packed)
 
 
 def _checked(options: dict[str, Any]) -> dict[str, Any]:
-    """The arguments that are no arrays."""
+    """The arguments other than arrays, in the types of the operator."""
 
     def checked(name: str, value: Any) -> Any:
         if name in ("dim", "size", "max_length"):
             return None if value is None else integer(name, value)
-        return word(value) if name in ("nans", "tie_break", "order") else flag(name, value)
+        if name in ("nans", "tie_break", "order"):
+            return word(value)
+        return flag(name, value)
 
     return {name: checked(name, value) for name, value in options.items()}
 
@@ -108,7 +116,8 @@ def sparsify(x: Tensor, k: int, ks: Any, mask: Any, out: Any, **given: Any) -> A
 
 
 def topk_packed(x: Tensor, k: int, offsets: Any, ks: Any, mask: Any, **given: Any) -> Any:
-    if (offsets := array("offsets", offsets, x)) is None:
+    offsets = array("offsets", offsets, x)
+    if offsets is None:
         raise TypeError(f"offsets is of {type(None)}: it must be of {Tensor}")
     options = _checked(given)
     operands = x, integer("k", k), offsets, array("ks", ks, x), array("mask", mask, x)
