@@ -1,4 +1,4 @@
-"""The parameters of sampling and routing that other libraries read otherwise."""
+"""Defaults and checks for the parameters of sampling and routing that other libraries interpret differently."""
 
 from numbers import Integral
 from typing import Any
@@ -8,7 +8,7 @@ from ._frameworks import Framework, is_compiling
 from ._warn import warn
 
 # As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
-_MISREAD = {"top_p": False, "min_p": True, "weight_sum": False, "weight_factor": False}
+_MISLEADING_BOOLS = {"top_p": False, "min_p": True, "weight_sum": False, "weight_factor": False}
 
 
 def _is_bool_array(value: Any) -> bool:
@@ -16,24 +16,27 @@ def _is_bool_array(value: Any) -> bool:
 
 
 def check_for_bools(numbers: dict[str, Any]) -> None:
+    """Warns of a bool in place of a number, and refuses one that would do the opposite of what it suggests."""
     for name, given in numbers.items():
         if type(given) is float or given is None:
             continue
         for value in leaves_of(given):
             if is_bool(value) or (not is_compiling() and _is_bool_array(value)):
                 text = f"{name} is of {type(value)}: it must be a number, not a bool. Leave it out to turn it off"
-                if bool(value) is _MISREAD.get(name):
+                if bool(value) is _MISLEADING_BOOLS.get(name):
                     raise TypeError(text)
                 warn(text, DeprecationWarning)
 
 
 def _is_integer(value: Any) -> bool:
-    # The check for the abstract class is slow.
-    return not isinstance(value, bool) if isinstance(value, int) else value is not None and isinstance(value, Integral)
+    # The usual cases come first, since the check for the abstract class is slow.
+    if isinstance(value, int):
+        return not isinstance(value, bool)
+    return value is not None and isinstance(value, Integral)
 
 
 def _check_for_zero(name: str, given: Any, remedy: str) -> None:
-    """To servers a top-k of 0 means none. An array is not looked into, which would wait for a GPU."""
+    """In LLM servers a top-k of 0 means "off". Arrays are not checked, since that would wait for a GPU."""
     if any(_is_integer(value) and value == 0 for value in leaves_of(given)):
         warn(f"a 0 in {name} leaves no token: pass {remedy} to turn top-k off")
 
@@ -44,8 +47,8 @@ def check_for_zeros(k: Any, ks: Any) -> None:
         _check_for_zero("ks", ks, "-1")
 
 
-def filters(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]:
-    """The arguments, with the number that turns a filter off for None."""
+def filter_arguments(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]:
+    """The arguments by name. In place of None stands the number that turns that filter off."""
     floats = {
         "temperature": 1.0 if temperature is None else temperature,
         "min_p": 0.0 if min_p is None else min_p,
@@ -55,13 +58,13 @@ def filters(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[str, Any]
     return {"ks": ks, **floats}
 
 
-def groups_that_serve(groups: Any, best_groups: Any) -> Any:
+def checked_best_groups(groups: Any, best_groups: Any) -> Any:
     if best_groups is None and _is_integer(groups) and groups > 1:
         warn("groups without best_groups is read as best_groups=1, so that one group serves a token: pass best_groups")
     return 1 if best_groups is None else best_groups
 
 
-def least_survivors(given: Any) -> Any:
+def checked_min_tokens(given: Any) -> Any:
     if given is None:
         return 0
     if not _is_integer(given):
@@ -72,7 +75,7 @@ def least_survivors(given: Any) -> Any:
 
 
 def with_at_least(framework: Framework, least: int, k: Any, ks: Any) -> tuple[Any, Any]:
-    """`k` and `ks` with `least` in place of fewer candidates. What is no count stays, for the call to judge."""
+    """`k` and `ks`, with every count below `least` raised to it. Invalid ones stay, for the call to refuse."""
 
     def raised(count: Any) -> Any:
         return least if _is_integer(count) and 0 <= count < least else count

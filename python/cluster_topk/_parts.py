@@ -10,34 +10,60 @@ _EMPTY_IDS = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}
 
 
 def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
-    """The three arguments, with an array for each list of parts."""
-    are_ids_listed = isinstance(ids, (list, tuple)) and len(ids) > 0 and len(getattr(ids[0], "shape", ())) > 0
+    """The three arguments, with one array in place of each list of parts."""
     if not isinstance(values, (list, tuple)):
-        if are_ids_listed:
+        if _is_list_of_arrays(ids):
             framework = framework_of("values", values)
-            ids = _stacked(framework, ids, max(_lengths(framework, "ids", ids)))
+            ids = _stacked(framework, ids, max(_checked_lengths(framework, "ids", ids)))
         return values, ids, id_offsets
+
     framework = framework_of("values[0]", values[0])
-    lengths = _lengths(framework, "values", values)
+    lengths = _checked_lengths(framework, "values", values)
+    if _is_list_of_arrays(ids):
+        return _joined_lists(framework, values, lengths, ids, id_offsets)
+
+    # One array has the ids of all parts. If the parts differ in length, the shorter ones have surplus ids.
     longest = max(lengths)
-    if not are_ids_listed:
-        if min(lengths) < longest and ids is not None:
-            ids = framework.listed(values[0], "ids", ids, "int64") if isinstance(ids, (list, tuple)) else ids
-            # The native module says what is wrong with any other.
-            if issubclass(type(ids), framework.array) and ids.shape == (len(values), *values[0].shape[:-1], longest):
-                for part, length in enumerate(lengths):
-                    _expect_no_surplus(framework, part, ids[part], length)
-        return _stacked(framework, values, longest), ids, id_offsets
-    lengths = _common_lengths(framework, ids, lengths)
-    values, ids = _cut(values, lengths), _cut(ids, lengths)
-    longest, total = max(lengths), sum(lengths)
+    if min(lengths) < longest:
+        if isinstance(ids, (list, tuple)):
+            ids = framework.listed(values[0], "ids", ids, "int64")
+        shape = (len(values), *values[0].shape[:-1], longest)
+        # The native module says what is wrong with any other `ids`.
+        if issubclass(type(ids), framework.array) and ids.shape == shape:
+            id_parts = [ids[part] for part in range(len(values))]
+            if not _can_read(framework, ids):
+                # This cuts the surplus off, so that the padding of the values is never selected.
+                return _joined_lists(framework, values, lengths, id_parts, id_offsets)
+            _expect_empty_surplus(framework, id_parts, lengths)
+    return _stacked(framework, values, longest), ids, id_offsets
+
+
+def _is_list_of_arrays(ids: Any) -> bool:
+    """Ids may also be a list of numbers, or of lists."""
+    if not isinstance(ids, (list, tuple)) or not ids:
+        return False
+    return len(getattr(ids[0], "shape", ())) > 0
+
+
+def _joined_lists(
+    framework: Framework, values: Sequence[Any], value_lengths: list[int], ids: Sequence[Any], id_offsets: Any
+) -> tuple[Any, Any, Any]:
+    """`joined` for a list of values and a list of ids."""
+    lengths = _common_lengths(framework, ids, value_lengths)
+    values = _cut(values, lengths)
+    ids = _cut(ids, lengths)
+    longest = max(lengths)
+    total = sum(lengths)
     if len(lengths) * longest <= 2 * total:
         return _stacked(framework, values, longest), _stacked(framework, ids, longest), id_offsets
+
     # Padded to the longest, the parts would be mostly empty. Pieces of the mean length are at most half empty.
-    length = (total + len(lengths) - 1) // len(lengths)
-    counts = [(each + length - 1) // length for each in lengths]
-    id_offsets = _repeated(framework, id_offsets, counts)
-    return _in_pieces(framework, values, length, counts), _in_pieces(framework, ids, length, counts), id_offsets
+    piece_length = (total + len(lengths) - 1) // len(lengths)
+    piece_counts = [(length + piece_length - 1) // piece_length for length in lengths]
+    id_offsets = _repeated(framework, id_offsets, piece_counts)
+    value_pieces = _in_pieces(framework, values, piece_length, piece_counts)
+    id_pieces = _in_pieces(framework, ids, piece_length, piece_counts)
+    return value_pieces, id_pieces, id_offsets
 
 
 def with_signed_padding(framework: Framework, ids: Any) -> Any:
@@ -49,8 +75,8 @@ def with_signed_padding(framework: Framework, ids: Any) -> Any:
         return framework.module.where(wide != _EMPTY_IDS["uint32"], wide, -1)
 
 
-def _lengths(framework: Framework, name: str, parts: Sequence[Any]) -> list[int]:
-    """Those of parts that agree in all else."""
+def _checked_lengths(framework: Framework, name: str, parts: Sequence[Any]) -> list[int]:
+    """The length of each part. Refuses parts that differ in anything else."""
     first = parts[0]
     for part in parts:
         if not isinstance(part, framework.array):
@@ -65,32 +91,42 @@ def _lengths(framework: Framework, name: str, parts: Sequence[Any]) -> list[int]
     return [part.shape[-1] for part in parts]
 
 
-def _common_lengths(framework: Framework, ids: Sequence[Any], of_values: list[int]) -> list[int]:
+def _common_lengths(framework: Framework, ids: Sequence[Any], value_lengths: list[int]) -> list[int]:
     """How many places of each part have both a value and an id. The others are empty."""
-    of_ids = _lengths(framework, "ids", ids)
-    if len(of_ids) != len(of_values):
-        raise ValueError(f"ids has {len(of_ids)} parts: it must have {len(of_values)}, as values has")
-    if max(of_ids) < max(of_values):
-        raise ValueError(f"ids has parts of at most {max(of_ids)} items: one must have {max(of_values)}, as in values")
-    for part, length in enumerate(of_values):
-        _expect_no_surplus(framework, part, ids[part], length)
-    return [min(one, other) for one, other in zip(of_ids, of_values, strict=True)]
+    id_lengths = _checked_lengths(framework, "ids", ids)
+    if len(id_lengths) != len(value_lengths):
+        raise ValueError(f"ids has {len(id_lengths)} parts: it must have {len(value_lengths)}, as values has")
+    if max(id_lengths) < max(value_lengths):
+        raise ValueError(
+            f"ids has parts of at most {max(id_lengths)} items: one must have {max(value_lengths)}, as in values"
+        )
+    _expect_empty_surplus(framework, ids, value_lengths)
+    return [min(one, other) for one, other in zip(id_lengths, value_lengths, strict=True)]
 
 
-def _expect_no_surplus(framework: Framework, part: int, ids: Any, length: int) -> None:
-    """Refuses ids behind the `length` values of a part, unless they are empty places. For those a GPU is waited for."""
-    if ids.shape[-1] <= length or not math.prod(ids.shape):
-        return
-    counts = f"part {part} has {ids.shape[-1]} ids and {length} values"
-    if is_compiling() or framework.needs_operator(ids, None) or framework.is_capturing(ids):
-        raise ValueError(f"{counts}: surplus ids cannot be read in a trace, in vmap or in a CUDA graph. Cut them off")
-    empty = _EMPTY_IDS.get(framework.dtype_name(ids.dtype), -1)
-    with framework.working(ids):
-        if (framework.converted(ids[..., length:], "int64") != empty).max():
-            raise ValueError(f"{counts}: an id without a value must be {empty}, an empty place")
+def _can_read(framework: Framework, x: Any) -> bool:
+    """Whether the host can see the elements: not in a trace, in `vmap` or in a CUDA graph."""
+    return not (is_compiling() or framework.needs_operator(x, None) or framework.is_capturing(x))
+
+
+def _expect_empty_surplus(framework: Framework, id_parts: Sequence[Any], value_lengths: list[int]) -> None:
+    """Refuses ids behind the values of a part, unless they are empty places or cannot be read. Waits for a GPU."""
+    for part, length in enumerate(value_lengths):
+        ids = id_parts[part]
+        if ids.shape[-1] <= length or not _can_read(framework, ids):
+            continue
+        if math.prod(ids.shape) == 0:
+            continue
+        empty = _EMPTY_IDS.get(framework.dtype_name(ids.dtype), -1)
+        with framework.working(ids):
+            surplus = framework.converted(ids[..., length:], "int64")
+            if (surplus != empty).max():
+                counts = f"part {part} has {ids.shape[-1]} ids and {length} values"
+                raise ValueError(f"{counts}: an id without a value must be {empty}, an empty place")
 
 
 def _cut(parts: Sequence[Any], lengths: list[int]) -> list[Any]:
+    """Each part without the places behind its length."""
     return [
         part[..., :length] if part.shape[-1] > length else part for part, length in zip(parts, lengths, strict=True)
     ]
@@ -102,7 +138,7 @@ def _empty_places(framework: Framework, like: Any, count: int, length: int) -> A
 
 
 def _stacked(framework: Framework, parts: Sequence[Any], longest: int) -> Any:
-    """Shorter parts end in empty places."""
+    """The parts as one array. Shorter parts end in empty places."""
     with framework.working(parts[0]):
         if all(part.shape[-1] == longest for part in parts) and framework.can_stack(parts):
             return framework.module.stack(list(parts))
@@ -118,12 +154,14 @@ def _in_pieces(framework: Framework, parts: Sequence[Any], length: int, counts: 
         whole = _empty_places(framework, parts[0], sum(counts), length)
         place = 0
         for part, count in zip(parts, counts, strict=True):
-            full = part.shape[-1] // length
-            if full > 0:
-                pieces = part[..., : full * length].reshape((*part.shape[:-1], full, length))
-                whole[place : place + full] = framework.moved_first(pieces, -2)
-            if full < count:
-                whole[place + full, ..., : part.shape[-1] - full * length] = part[..., full * length :]
+            full_pieces = part.shape[-1] // length
+            in_full_pieces = full_pieces * length
+            if full_pieces > 0:
+                pieces = part[..., :in_full_pieces].reshape((*part.shape[:-1], full_pieces, length))
+                whole[place : place + full_pieces] = framework.moved_first(pieces, -2)
+            if full_pieces < count:
+                rest = part[..., in_full_pieces:]
+                whole[place + full_pieces, ..., : rest.shape[-1]] = rest
             place += count
         return whole
 

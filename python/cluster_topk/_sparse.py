@@ -161,7 +161,7 @@ def topk_packed(
         from . import _sparse_operators
 
         found = Packed(*_sparse_operators.topk_packed(x, **arguments))
-        remember(found.values, largest, by_magnitude)
+        remember(found.values, largest, by_magnitude, is_packed=True)
     else:
         found = run_topk_packed(framework, x, arguments)
     if dtype == "int64":
@@ -204,5 +204,5 @@ def run_topk_packed(framework: Framework, x: Any, arguments: dict[str, Any]) -> 
             # Copies, since a slice would keep the spare places alive.
             values = framework.converted(values[:item_count], framework.dtype_name(values.dtype))
             indices = framework.converted(indices[:item_count], "int64")
-    remember(values, arguments["largest"], arguments["by_magnitude"])
+    remember(values, arguments["largest"], arguments["by_magnitude"], is_packed=True)
     return Packed(values, indices, offsets)

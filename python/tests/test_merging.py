@@ -59,10 +59,15 @@ def test_surplus_ids_name_no_items(kind):
 
 
 @pytest.mark.only("emulated")
-def test_a_graph_cannot_read_surplus_ids(kind):
-    values, ids = [kind.put([-5.0, -4.0]), kind.put([-3.0])], kind.put([[0, 1], [2, -1]])
-    with kind.xp.graph(), pytest.raises(ValueError, match="cannot be read"):
-        merge(values, ids, 2)
+@pytest.mark.parametrize("surplus", [-1, 3])
+def test_a_graph_ignores_surplus_ids(kind, surplus):
+    values = [kind.put([-5.0, -4.0]), kind.put([-3.0])]
+    for ids in (kind.put([[0, 1], [2, surplus]]), [kind.put([0, 1]), kind.put([2, surplus])]):
+        merge(values, kind.put([[0, 1], [2, -1]]), 4)  # loads the kernels
+        with kind.xp.graph() as replay:
+            merged = merge(values, ids, 4)
+        replay()
+        assert kind.lists(merged) == [[-3, -4, -5, -np.inf], [2, 1, 0, -1]]
 
 
 def test_magnitudes(kind):
@@ -88,8 +93,17 @@ def test_packed_values_are_recognised(kind):
         values = topk_packed(given, 1, offsets=[0, 2], by_magnitude=True).values
         with pytest.warns(UserWarning, match="results of by_magnitude=True"):
             merge([values.detach_() if kind.is_torch else values], ids, 1)
-    with pytest.raises((ValueError, UserWarning), match="results of largest=False"):
-        merge([topk_packed(x, 1, offsets=[0, 2], largest=False).values], ids, 1)
+
+
+def test_the_largest_of_the_smallest_packed_values_comes_with_a_warning(kind):
+    nearest = topk_packed(kind.put([1.0, -9.0, 5.0]), 2, offsets=[0, 3], largest=False)
+    with pytest.warns(UserWarning, match="results of largest=False"):
+        assert kind.lists(merge([nearest.values], [nearest.indices], 1)) == [[1], [0]]
+
+
+def test_packed_results_of_one_row_are_parts(kind):
+    parts = [topk_packed(kind.put(x), 2, offsets=[0, len(x)]) for x in ([3.0, 1.0, 4.0], [5.0])]
+    assert kind.lists(merge(parts, 2, id_offsets=[0, 3])) == [[5, 4], [3, 2]]
 
 
 def test_packed_results_are_refused(kind):

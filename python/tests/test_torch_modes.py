@@ -268,8 +268,22 @@ def test_traced_parts_with_fewer_or_more_ids(kind):
 
     x, ids = distinct(kind, 2, 3), kind.put([[0, 1, 2], [3, -1, -1]])
     assert_close(compiled(call, None)(x, ids), call(x, ids))
-    with pytest.raises(ValueError, match="cannot be read"):
-        make_fx(lambda x, ids: merge([x[0], x[1, :1]], ids, 1))(x, ids)
+
+
+@pytest.mark.parametrize("surplus", [-1, 9])
+@pytest.mark.parametrize("are_listed", [False, True])
+def test_a_trace_and_vmap_ignore_surplus_ids(kind, surplus, are_listed):
+    def call(x, ids):
+        parts = [ids[0], ids[1]] if are_listed else ids
+        return tuple(merge([x[0], x[1, :1]], parts, 4, largest=True, by_magnitude=False))
+
+    # All values are negative, so that a padding of zeros would win.
+    x, ids = kind.put([[-5.0, -4.0], [-3.0, 7.0]]), kind.put([[0, 1], [2, surplus]])
+    wanted = [[-3, -4, -5, -torch.inf], [2, 1, 0, -1]]
+    assert kind.lists(make_fx(call)(x, ids)(x, ids)) == wanted
+    assert kind.lists(compiled(call, None)(x, ids)) == wanted
+    assert kind.lists(result[0] for result in torch.vmap(call)(x[None], ids[None])) == wanted
+    assert kind.lists(result[0] for result in torch.vmap(call, (0, None))(x[None], ids)) == wanted
 
 
 def test_out_within_vmap_is_named(kind):
