@@ -126,7 +126,8 @@ impl<'py> Described<'py> {
         if self.shape.contains(&0) {
             return Some(1);
         }
-        let (mut step, mut count) = (None, 1);
+        let mut step = None;
+        let mut count = 1;
         // The stride of a dimension of one element means nothing.
         for dim in dims.rev().filter(|&dim| self.shape[dim] != 1) {
             let stride = usize::try_from(self.strides[dim]).ok()?;
@@ -142,7 +143,9 @@ impl<'py> Described<'py> {
 /// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is
 /// contiguous.
 fn memory(address: usize, dtype: KeyType, shape: &[usize], strides: &[i64]) -> Option<(Buffer, bool)> {
-    let (mut len, mut is_contiguous, size) = (1usize, true, dtype::size(dtype));
+    let size = dtype::size(dtype);
+    let mut len = 1usize;
+    let mut is_contiguous = true;
     if shape.contains(&0) {
         return Some((Buffer { address: 0, len: 0, dtype }, true));
     }

@@ -1,4 +1,4 @@
-//! The counters that spare a launch which divides rows its fill.
+//! `Counters` for the calls with lengths, so that a divided launch need not clear its workspace first.
 //!
 //! A stream has its own for eager calls, and each capture gets others, since graphs may run side by side.
 //! They are not the framework's memory: torch refuses a tensor that outlives a recorded function. None is
@@ -13,7 +13,7 @@ use cluster_topk::{Error, Gpu};
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-/// A captured call allocates none, so an eager call leaves so many for later captures.
+/// A capture cannot allocate counters. So each call outside a capture refills a stock of so many.
 const SPARE: usize = 5;
 
 #[derive(Default)]
@@ -31,8 +31,8 @@ pub(crate) fn counting(gpu: &Gpu, framework: &Framework<'_>) -> Result<Gpu, Erro
     keeping_context(|| {
         let Ok(capture) = capture_of(gpu) else { return Ok(gpu.clone()) };
         let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
-        let (OfDevice { used, spare }, place) =
-            (all.entry(framework.device).or_default(), (framework.stream, capture));
+        let OfDevice { used, spare } = all.entry(framework.device).or_default();
+        let place = (framework.stream, capture);
         let is_new = !used.contains_key(&place);
         while capture.is_none() && spare.len() < SPARE + usize::from(is_new) {
             // The framework's cache may hold all memory. Any other failure of the driver recurs in the call,
@@ -43,10 +43,10 @@ pub(crate) fn counting(gpu: &Gpu, framework: &Framework<'_>) -> Result<Gpu, Erro
         if is_new {
             used.extend(spare.pop().map(|counters| (place, counters)));
         }
+        let Some(counters) = used.get(&place) else { return Ok(gpu.clone()) };
         // SAFETY: only the calls of one stream have them, or those of one graph, whose launches follow one
         // another.
-        used.get(&place)
-            .map_or_else(|| Ok(gpu.clone()), |counters| unsafe { gpu.clone().with_counters(counters) })
+        unsafe { gpu.clone().with_counters(counters) }
     })
 }
 
@@ -62,7 +62,9 @@ fn capture_of(gpu: &Gpu) -> Result<Option<u64>, ()> {
         unsafe { driver.get(b"cuStreamGetCaptureInfo") }.ok().map(|ask| *ask)
     });
     gpu.stream().context().bind_to_thread().map_err(drop)?;
-    let (ask, mut status, mut id) = (ASK.ok_or(())?, Status::CU_STREAM_CAPTURE_STATUS_NONE, 0);
+    let ask = ASK.ok_or(())?;
+    let mut status = Status::CU_STREAM_CAPTURE_STATUS_NONE;
+    let mut id = 0;
     // SAFETY: the framework has just named the stream, and the places are there to be written.
     unsafe { ask(gpu.stream().cu_stream(), &raw mut status, &raw mut id) }.result().map_err(drop)?;
     Ok((status != Status::CU_STREAM_CAPTURE_STATUS_NONE).then_some(id))

@@ -24,13 +24,16 @@ pub(crate) fn raised(error: Error) -> PyErr {
         | Error::Overlap { .. } => PyValueError::new_err(error.to_string()),
         Error::OutOfMemory { .. } => PyMemoryError::new_err(error.to_string()),
         Error::NotPrimaryContext => PyRuntimeError::new_err(
-            "the current stream belongs to another context than the primary one of the arrays' device, such as a green context: use a stream of the primary context",
+            "the current stream belongs to another context than the primary one of the arrays' device, such \
+             as a green context: use a stream of the primary context",
         ),
         Error::NotPrepared => PyRuntimeError::new_err(
-            "the stream is being captured and these kernels are not loaded yet: make the same call once before the capture, or call `prepare`",
+            "the stream is being captured and these kernels are not loaded yet: make the same call once \
+             before the capture, or call `prepare`",
         ),
         Error::PerThreadStream { .. } => PyRuntimeError::new_err(
-            "the current stream is the per-thread default stream, which is another stream on each thread: create a stream",
+            "the current stream is the per-thread default stream, which is another stream on each thread: \
+             create a stream",
         ),
         Error::NoDriver => PyRuntimeError::new_err("no CUDA driver was found on this machine"),
         _ => PyRuntimeError::new_err(error.to_string()),

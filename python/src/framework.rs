@@ -105,7 +105,8 @@ impl<'py> Framework<'py> {
         first: &Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<(Self, Array<'py>)> {
-        let (py, import) = (adapter.py(), Import::of(adapter)?);
+        let py = adapter.py();
+        let import = Import::of(adapter)?;
         let array = import.array(name, first, allowed)?;
         let stream = match (array.device, &import.export) {
             (Device::Cpu, _) => 0,
@@ -217,7 +218,8 @@ impl<'py> Framework<'py> {
         dtype: KeyType,
         value: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<Held<'py>> {
-        let (py, lengths) = (self.py(), PyTuple::new(self.py(), shape)?);
+        let py = self.py();
+        let lengths = PyTuple::new(py, shape)?;
         let new = match (value, self.device, &self.import.export) {
             (None, device, Export::Exchange(_)) => {
                 let stride = |dim: usize| {

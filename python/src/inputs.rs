@@ -120,6 +120,11 @@ pub(crate) fn with_last(rows: &[usize], length: usize) -> Dims {
     rows.iter().copied().chain([length]).collect()
 }
 
+/// The number of elements in an array of this shape, or `usize::MAX` if there are more.
+pub(crate) fn element_count(shape: &[usize]) -> usize {
+    shape.iter().fold(1, |count, &length| count.saturating_mul(length))
+}
+
 fn is_list(object: &Object<'_>) -> bool {
     object.is_instance_of::<PyList>() || object.is_instance_of::<PyTuple>()
 }

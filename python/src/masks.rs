@@ -45,16 +45,22 @@ pub(crate) fn token_mask<'py>(
     allowed: bool,
 ) -> PyResult<Object<'py>> {
     mask(adapter, ("tokens", tokens), Some(length), |tokens, count, words| {
-        let (pitch, others) = (length.div_ceil(32), if allowed { 0 } else { u32::MAX });
+        let pitch = length.div_ceil(32);
+        let others = if allowed { 0 } else { u32::MAX };
         for (row, words) in words.chunks_mut(pitch).enumerate() {
             words.fill(others);
             words[pitch - 1] >>= 32 * pitch - length;
             with_type!(tokens.dtype, T in integers => {
                 // SAFETY: as `mask` says; the buffer has chosen the type.
                 let tokens = &unsafe { HostMemory::read::<T>(tokens) }.into_view()[row * count..][..count];
-                for token in tokens.iter().filter_map(|&token| usize::try_from(i128::from(token)).ok()).filter(|&token| token < length) {
-                    let (word, bit) = (&mut words[token / 32], 1 << (token % 32));
-                    *word = *word & !bit | !others & bit;
+                let indices = tokens.iter().filter_map(|&token| usize::try_from(i128::from(token)).ok());
+                for index in indices.filter(|&index| index < length) {
+                    let bit = 1 << (index % 32);
+                    if allowed {
+                        words[index / 32] |= bit;
+                    } else {
+                        words[index / 32] &= !bit;
+                    }
                 }
             });
         }

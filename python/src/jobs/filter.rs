@@ -7,7 +7,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::without_panic;
 use crate::framework::Framework;
-use crate::inputs::{Inputs, Masked, Table};
+use crate::inputs::{Inputs, Masked, Table, element_count};
 use crate::outcome::{Layout, Outcome, Target, common_pitch};
 use cluster_topk::Logit;
 use cluster_topk::half::{bf16, f16};
@@ -23,9 +23,11 @@ pub(crate) fn filter_logits<'py>(
     arguments: Bound<'py, PyDict>,
 ) -> PyResult<Object<'py>> {
     without_panic(|| {
-        let ((framework, logits), arguments) =
-            (Framework::of(adapter, "logits", logits, LOGITS)?, Arguments(arguments));
-        let ((of_rows, length), shape, dtype) = (split(&logits)?, logits.shape.clone(), logits.dtype);
+        let (framework, logits) = Framework::of(adapter, "logits", logits, LOGITS)?;
+        let arguments = Arguments(arguments);
+        let (of_rows, length) = split(&logits)?;
+        let shape = logits.shape.clone();
+        let dtype = logits.dtype;
         let keeps_ties = arguments.get("keep_ties")?.flag()?;
         let inputs = &mut Inputs::new(&framework);
         let filters = Filters::of(inputs, &arguments, &of_rows, length)?;
@@ -36,7 +38,8 @@ pub(crate) fn filter_logits<'py>(
         let run = |source, out, pitch| {
             let call = Call { source, mask, filters: &filters, keeps_ties, out, pitch };
             with_type!(dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
-                // SAFETY: the arrays live until this function returns, in the memory of the engine. The output overlaps no input but logits that are it.
+                // SAFETY: the arrays live until this function returns, in the memory of the engine. The
+                // output overlaps no input, unless it is the logits themselves.
                 run!(&framework, M => unsafe { call.filtering::<K, M>() })
             })
         };
@@ -44,11 +47,11 @@ pub(crate) fn filter_logits<'py>(
             && let Some((buffer, pitch)) =
                 in_place(&logits, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
         {
-            let count = of_rows.iter().fold(1usize, |all, &length| all.saturating_mul(length));
-            run(Source::InPlace([count, length]), buffer, pitch)?;
+            run(Source::InPlace([element_count(&of_rows), length]), buffer, pitch)?;
             return Ok(out.object.clone());
         }
-        let (rows, target) = (MaskedRows::of(inputs, logits, None)?, out.map(Target::Given));
+        let rows = MaskedRows::of(inputs, logits, None)?;
+        let target = out.map(Target::Given);
         let pitch = common_pitch(&[&target], &[], inputs, rows.keys);
         let layout = Layout { shape: &shape, moved: None, pitch };
         let outcome =

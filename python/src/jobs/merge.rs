@@ -6,7 +6,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::without_panic;
 use crate::framework::{Framework, Held};
-use crate::inputs::{Elements, Inputs, with_last};
+use crate::inputs::{Elements, Inputs, element_count, with_last};
 use crate::topk::options::nan_order;
 use cluster_topk::args::DeferredSequence;
 use cluster_topk::merging::{self, Accumulator, Adding, Lists, Merging};
@@ -50,8 +50,9 @@ pub(crate) fn merge<'py>(
     without_panic(|| {
         let arguments = &Arguments(arguments);
         let (framework, values) = Framework::of(adapter, "values", values, &KeyType::ALL)?;
-        let (&[parts, ref rows @ .., length], k) = (&values.shape.clone()[..], arguments.get("k")?.count()?)
-        else {
+        let k = arguments.get("k")?.count()?;
+        let of_values = values.shape.clone();
+        let &[parts, ref rows @ .., length] = &of_values[..] else {
             return Err(PyValueError::new_err("values must have the shape (parts, *rows, length)"));
         };
         let inputs = &mut Inputs::new(&framework);
@@ -60,7 +61,7 @@ pub(crate) fn merge<'py>(
             arguments.optional("id_offsets", |each| inputs.of_shape(each, &[parts], Elements::INT64))?;
         let values = inputs.contiguous(values)?;
         let results = results(&framework, &with_last(rows, k), values.dtype)?;
-        let shape = [parts, rows.iter().fold(1usize, |all, &length| all.saturating_mul(length)), length];
+        let shape = [parts, element_count(rows), length];
         let call = Merge { goal: Goal::new(k, arguments, &results)?, values, ids, offsets, shape };
         with_type!(values.dtype, K => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
@@ -113,7 +114,9 @@ pub(crate) fn accumulate<'py>(
     without_panic(|| {
         let arguments = &Arguments(arguments);
         let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
-        let ((rows, length), k, dtype) = (split(&x)?, arguments.get("k")?.count()?, x.dtype);
+        let (rows, length) = split(&x)?;
+        let k = arguments.get("k")?.count()?;
+        let dtype = x.dtype;
         let inputs = &mut Inputs::new(&framework);
         let ids = arguments.optional("ids", |ids| {
             let ids = inputs.array(ids, Elements::INT64)?;
@@ -122,7 +125,8 @@ pub(crate) fn accumulate<'py>(
             Ok((inputs.contiguous(ids)?, if is_shared { 0 } else { length }))
         })?;
         let chunk = MaskedRows::of(inputs, x, arguments.optional("mask", Ok)?)?;
-        let (shape, resumes) = (with_last(&rows, k), so_far.is_some());
+        let shape = with_last(&rows, k);
+        let resumes = so_far.is_some();
         let held = |name, object, dtype| {
             let array = framework.output(name, object, &shape, &[dtype])?;
             match array.contiguous.filter(|buffer| !inputs.overlaps(*buffer)) {
@@ -146,7 +150,8 @@ pub(crate) fn accumulate<'py>(
         with_type!(dtype, K => {
             run!(
                 &framework,
-                // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results overlap nothing.
+                // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
+                // results overlap nothing.
                 [best = unsafe { call.accumulator::<K, M>() }]
                 // SAFETY: as above.
                 M => unsafe { call.adding(&mut best) },

@@ -22,11 +22,21 @@ macro_rules! attempt {
             Engine::Gpu(gpu) => {
                 type $M = DeviceMemory;
                 let env = Env::gpu(cluster_topk::Gpu::clone(&gpu))$($(.require_contract($contract).map_err(crate::error::raised)?)?)?;
-                attempt!(@workspace $framework, { $(let mut $state = $begun;)? $call.workspace_bytes(&env) }, held, buffer $(, $with_workspace)?);
+                attempt!(
+                    @workspace $framework,
+                    {
+                        $(let mut $state = $begun;)?
+                        $call.workspace_bytes(&env)
+                    },
+                    held,
+                    buffer
+                    $(, $with_workspace)?
+                );
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
                     keeping_context(|| match attempt!(@given $call, buffer $(, $with_workspace)?) {
-                        // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as for the framework's kernels.
+                        // SAFETY: the engine is never dropped. The framework and the user keep the arrays of
+                        // a graph, as for the framework's kernels.
                         call if is_capturing(&gpu) => unsafe { call.capture(&env) },
                         call => call.run(&env),
                     })
@@ -42,7 +52,8 @@ macro_rules! attempt {
     };
     (@given $call:expr, $buffer:ident) => { $call };
     (@given $call:expr, $buffer:ident, with_workspace) => {
-        // SAFETY: a new array. The framework uses and frees its arrays in the order of its current stream, which is the engine's.
+        // SAFETY: a new array. The framework uses and frees its arrays in the order of its current stream,
+        // which is the engine's.
         $call.workspace(unsafe { <DeviceMemory as crate::buffer::Addressed>::written($buffer) })
     };
 }

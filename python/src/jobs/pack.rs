@@ -26,9 +26,10 @@ pub(crate) fn topk_packed<'py>(
     arguments: Bound<'py, PyDict>,
 ) -> PyResult<[Object<'py>; 3]> {
     without_panic(|| {
-        let ((framework, x), arguments) =
-            (Framework::of(adapter, "x", x, &KeyType::ALL)?, Arguments(arguments));
-        let (order, are_global) = (Order::of(&arguments)?, arguments.get("global_indices")?.flag()?);
+        let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
+        let arguments = Arguments(arguments);
+        let order = Order::of(&arguments)?;
+        let are_global = arguments.get("global_indices")?.flag()?;
         let ordering = arguments.get("order")?.choice(&OutputOrdering::ALL, OutputOrdering::word)?;
         let inputs = &mut Inputs::new(&framework);
         let ragged =
@@ -37,8 +38,8 @@ pub(crate) fn topk_packed<'py>(
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &[ragged.count()], Elements::INTEGERS))?;
         let masked = Masked { shape: &x.shape, dim: 0, options: Some(&arguments.0) };
         let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &[ragged.count()], masked))?;
-        let (keys, size) =
-            (MaskedRows::of(inputs, x, None)?, arguments.optional("size", |size| size.count())?);
+        let keys = MaskedRows::of(inputs, x, None)?;
+        let size = arguments.optional("size", |size| size.count())?;
         let room = size.unwrap_or(keys.length.min(k.saturating_mul(ragged.count())));
         let items = |dtype, padding: i8| {
             let padding = size.map(|_| padding.into_bound_py_any(framework.py())).transpose()?;
@@ -48,10 +49,13 @@ pub(crate) fn topk_packed<'py>(
         let results = [items(keys.keys.dtype, 0)?, items(KeyType::I64, -1)?, offsets];
         let outputs = results.each_ref().map(|held| held.buffer);
         let call = Call { keys, ragged, order, k, ks, mask, are_global, outputs };
-        with_type!(keys.keys.dtype, K => {
-            // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
-            attempt!(&framework, M => unsafe { call.packing::<K, M>() }, with_workspace under Contract { ordering, ..order.contract })
-        }).map_err(explained)?;
+        let contract = Contract { ordering, ..order.contract };
+        let outcome = with_type!(keys.keys.dtype, K => {
+            // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
+            // results are new.
+            attempt!(&framework, M => unsafe { call.packing::<K, M>() }, with_workspace under contract)
+        });
+        outcome.map_err(explained)?;
         Ok(results.map(|held| held.array.object))
     })
 }

@@ -6,7 +6,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::dtype::{INDICES, with_type};
 use crate::error::without_panic;
 use crate::framework::Framework;
-use crate::inputs::{Elements, Inputs, with_last};
+use crate::inputs::{Elements, Inputs, element_count, with_last};
 use crate::outcome::{Layout, Outcome, Target, common_pitch, given};
 use cluster_topk::KeyType;
 use cluster_topk::half::{bf16, f16};
@@ -54,7 +54,7 @@ pub(crate) fn route<'py>(
         let (results, pitch) = outcomes(inputs, arguments.optional("out", Ok)?, &of_results, logits)?;
         let call = Call {
             router: GroupedRouter { experts, groups, best_groups, k },
-            tokens: shape.iter().fold(1usize, |all, &length| all.saturating_mul(length)),
+            tokens: element_count(&shape),
             activation,
             group_score,
             is_by_logits,

@@ -7,7 +7,7 @@ use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::error::without_panic;
 use crate::framework::Framework;
-use crate::inputs::{Elements, Inputs, Masked, Table, bounded, with_last};
+use crate::inputs::{Elements, Inputs, Masked, Table, bounded, element_count, with_last};
 use crate::outcome::{Layout, Outcome, Target, common_pitch};
 use crate::topk::keys::checked;
 use cluster_topk::sparsity::{self, Sparsifying};
@@ -23,24 +23,31 @@ pub(crate) fn sparsify<'py>(
     arguments: Bound<'py, PyDict>,
 ) -> PyResult<Object<'py>> {
     without_panic(|| {
-        let ((framework, x), arguments) =
-            (Framework::of(adapter, "x", x, &KeyType::ALL)?, Arguments(arguments));
-        let (order, are_flags, dim) = (
-            Order::of(&arguments)?,
-            arguments.get("flags")?.flag()?,
-            arguments.optional("dim", |dim| dim.integer())?,
-        );
-        let (shape, dtype, is_whole) = (x.shape.clone(), x.dtype, dim.is_none() || x.shape.is_empty());
-        let all = shape.iter().fold(1usize, |all, &length| all.saturating_mul(length));
-        let mut rows = if is_whole { Dims::from_slice(&[all]) } else { shape.clone() };
-        let (dim, k) = checked(&rows, dim.unwrap_or(0), arguments.get("k")?.integer()?, false)?;
-        let of_keys = rows.clone();
-        let (length, inputs) = (rows.remove(dim), &mut Inputs::new(&framework));
+        let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
+        let arguments = Arguments(arguments);
+        let order = Order::of(&arguments)?;
+        let are_flags = arguments.get("flags")?.flag()?;
+        let dim = arguments.optional("dim", |dim| dim.integer())?;
+        let shape = x.shape.clone();
+        let dtype = x.dtype;
+
+        // Without a dimension the whole array is one row.
+        let is_whole = dim.is_none() || shape.is_empty();
+        let all = element_count(&shape);
+        let of_keys = if is_whole { Dims::from_slice(&[all]) } else { shape.clone() };
+        let (dim, k) = checked(&of_keys, dim.unwrap_or(0), arguments.get("k")?.integer()?, false)?;
+        let mut rows = of_keys.clone();
+        let length = rows.remove(dim);
+
+        let inputs = &mut Inputs::new(&framework);
         let masked = Masked { shape: &of_keys, dim, options: None };
         let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &rows, masked))?;
         let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &rows, Elements::INTEGERS))?;
-        let (mut out, mut flags, written) =
-            (arguments.optional("out", Ok)?, None, if are_flags { KeyType::U8 } else { dtype });
+
+        // The engine writes flags as bytes, into the memory of the booleans that are returned.
+        let written = if are_flags { KeyType::U8 } else { dtype };
+        let mut out = arguments.optional("out", Ok)?;
+        let mut flags = None;
         if are_flags {
             let booleans = flags.insert(framework.booleans(out, &shape)?);
             out = Some(Argument::new("out", framework.bytes_of_flags(booleans)?));
@@ -51,13 +58,18 @@ pub(crate) fn sparsify<'py>(
         let run = |source, out, pitch| {
             let call = Call { source, order, k, ks, mask, are_flags, out, pitch };
             with_type!(dtype, K => {
-                // SAFETY: the arrays live until this function returns, in the memory of the engine. The output overlaps no input but keys that are it.
+                // SAFETY: the arrays live until this function returns, in the memory of the engine. The
+                // output overlaps no input, unless it is the keys themselves.
                 run!(&framework, M => unsafe { call.sparsifying::<K, M>() }, with_workspace under order.contract)
             })
         };
+
+        // The engine works along the last dimension. Any other is moved there.
         let is_moved = dim < rows.len();
-        if let Some(out) =
-            out.as_ref().filter(|out| !are_flags && !is_moved && (!is_whole || out.contiguous.is_some()))
+        if !are_flags
+            && !is_moved
+            && let Some(out) = &out
+            && (!is_whole || out.contiguous.is_some())
             && let Some((buffer, pitch)) = in_place(&x, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
         {
             run(Source::InPlace([all / length.max(1), length]), buffer, if is_whole { all } else { pitch })?;
@@ -68,7 +80,8 @@ pub(crate) fn sparsify<'py>(
         } else {
             MaskedRows::of(inputs, if is_moved { framework.moved_last(&x, dim)? } else { x }, None)?
         };
-        let (target, moved) = (out.map(Target::Given), with_last(&rows, length));
+        let target = out.map(Target::Given);
+        let moved = with_last(&rows, length);
         let pitch = common_pitch(&[&target], &[], inputs, keys.keys).filter(|_| !is_whole && !is_moved);
         let layout = Layout { shape: &shape, moved: is_moved.then_some((dim, &moved[..])), pitch };
         let outcome =
@@ -100,8 +113,9 @@ impl Call {
         // SAFETY: the caller's promise, here and below.
         let k = unsafe { bounded::<M>(self.ks, self.k) };
         // SAFETY: as above.
-        let (keys, out) =
-            (|rows: MaskedRows| unsafe { rows.read::<K, M>() }.0, || unsafe { M::written::<K>(self.out) });
+        let keys = |rows: MaskedRows| unsafe { rows.read::<K, M>() }.0;
+        // SAFETY: as above.
+        let out = || unsafe { M::written::<K>(self.out) };
         let call = match self.source {
             Source::Apart(rows) if self.are_flags => {
                 // SAFETY: as above.

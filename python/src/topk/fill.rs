@@ -33,9 +33,10 @@ impl<'py> Filling<'py> {
         let may_lack_kth = has_kth && (keys.may_be_short || keys.k <= first.saturating_add(last));
         let mut fills = None;
         if keys.may_be_short || may_lack_kth {
-            let (given, is_largest) = (options.fill_value.as_ref(), direction == Direction::Largest);
+            let is_largest = direction == Direction::Largest;
             let zero = Argument::new("fill_value", 0.into_bound_py_any(py)?);
-            let given = given.or((keys.tables.by_magnitude && is_largest).then_some(&zero));
+            let is_zero_worst = keys.tables.by_magnitude && is_largest;
+            let given = options.fill_value.as_ref().or(is_zero_worst.then_some(&zero));
             let value = Fill::value(py, given, keys.buffer.dtype, is_largest)?;
             fills = Some([value, Fill::index(py, options.fill_index.as_ref(), index)?]);
         }

@@ -76,8 +76,9 @@ impl<'py> Keys<'py> {
             || tables.skips_negative_infinity
             || ragged.is_some()
             || k > length;
-        let (dim, is_moved) =
-            (dim + usize::from(ragged.is_some()), matches!(rows, Rows::Pitched { .. }) && inner > 1);
+        // The results of ragged rows have one more dimension in front.
+        let dim = if ragged.is_some() { dim + 1 } else { dim };
+        let is_moved = matches!(rows, Rows::Pitched { .. }) && inner > 1;
         Ok(Self { buffer, rows, ragged, tables, copy, dim, k, shape, of_rows, may_be_short, is_moved })
     }
 }

@@ -148,13 +148,15 @@ impl<'py> Options<'py> {
             self.starts.is_some() && self.lengths.is_none(),
             "begins, or starts and no lengths",
         )?;
-        let (are_ends, sizes) = (self.ends.is_some(), self.lengths.take().or(self.ends.take()));
+        let are_ends = self.ends.is_some();
+        let sizes = self.lengths.take().or(self.ends.take());
         needs(&self.starts, sizes.is_some(), "lengths or ends")?;
         needs(&self.next_n, sizes.is_some(), "lengths, or starts and ends")?;
         needs(&self.max_length, sizes.is_some(), "offsets, ends or lengths")?;
         let Some(sizes) = sizes else { return Ok(None) };
         let next_n = read(&mut self.next_n, |rows| rows.count())?.unwrap_or(1);
-        let (mut shape, last) = (Dims::from_slice(rows), rows.last().copied().unwrap_or(1));
+        let mut shape = Dims::from_slice(rows);
+        let last = rows.last().copied().unwrap_or(1);
         if next_n == 0 || !last.is_multiple_of(next_n) {
             let text = format!("next_n is {next_n}: it must divide the last dimension of the rows, {last}");
             return Err(PyValueError::new_err(text));
@@ -186,7 +188,8 @@ impl<'py> Options<'py> {
         needs(&self.page_rows, self.page_table.is_some(), "a page_table")?;
         let lengths = self.lengths(inputs, rows)?;
         let mut numbers = |option| read(option, |each| inputs.of_shape(each, rows, Elements::INTEGERS));
-        let (starts, ks) = (numbers(&mut self.starts)?, numbers(&mut self.ks)?);
+        let starts = numbers(&mut self.starts)?;
+        let ks = numbers(&mut self.ks)?;
         let keys = Masked { shape, dim, options: Some(&given) };
         let mask = read(&mut self.mask, |mask| inputs.mask((mask, self.mask_rows.take()), rows, keys))?;
         let pages = match (self.page_table.take(), read(&mut self.page_size, |size| size.count())?) {
@@ -205,8 +208,8 @@ impl<'py> Options<'py> {
         let count = |option| read(option, |count| count.count()).map(Option::unwrap_or_default);
         let always = [count(&mut self.always_first)?, count(&mut self.always_last)?];
         let flag = |option| read(option, |flag| flag.flag()).map(Option::unwrap_or_default);
-        let (skips_negative_infinity, by_magnitude) =
-            (flag(&mut self.skip_negative_infinity)?, flag(&mut self.by_magnitude)?);
+        let skips_negative_infinity = flag(&mut self.skip_negative_infinity)?;
+        let by_magnitude = flag(&mut self.by_magnitude)?;
         Ok(Tables {
             lengths,
             starts,

@@ -102,7 +102,8 @@ impl<'py> Outputs<Wanted<'py>> {
                 framework.output(name, value, shape, allowed).map(|array| Some(Target::Given(array)))
             }
         };
-        let (mut index, key) = (named, [keys.buffer.dtype]);
+        let mut index = named;
+        let key = [keys.buffer.dtype];
         let mut of_indices = |wanted| {
             let target = import(wanted, &keys.shape, index.as_ref().map_or(INDICES, core::slice::from_ref))?;
             index = given(&target).map(|array| array.dtype).or(index);
@@ -181,7 +182,8 @@ impl Outputs<Option<Buffer>> {
 impl Outputs<Option<Outcome<'_>>> {
     /// What the engine writes. Refuses results that share memory.
     pub(super) fn buffers(&self) -> PyResult<Outputs<Option<Buffer>>> {
-        let (mut buffers, all) = (Outputs::default(), self.each());
+        let mut buffers = Outputs::default();
+        let all = self.each();
         for (place, (to, outcome)) in buffers.each_mut().into_iter().zip(all).enumerate() {
             let Some(outcome) = outcome else { continue };
             all[..place].iter().copied().flatten().try_for_each(|other| other.expect_apart(outcome))?;

@@ -5,6 +5,7 @@ use crate::array::Array;
 use crate::buffer::{Addressed, Buffer};
 use crate::dtype::with_type;
 use crate::framework::{Framework, Held};
+use crate::inputs::element_count;
 use cluster_topk::Error;
 use cluster_topk::memory::{HostMemory, Input};
 use pyo3::PyResult;
@@ -46,7 +47,8 @@ impl Rows {
     }
 
     fn in_place(x: &Array<'_>, dim: usize, reading: Reading) -> Option<(Self, Buffer)> {
-        let (buffer, all) = (x.buffer?, 0..x.shape.len());
+        let buffer = x.buffer?;
+        let all = 0..x.shape.len();
         let shape @ [outer, length, inner] = around(&x.shape, dim);
         // The usual case, without a look at each stride.
         if inner == 1 && x.contiguous.is_some() {
@@ -59,7 +61,8 @@ impl Rows {
             return Some((Self::Axis { shape, stride }, buffer));
         }
         let stride = x.step(all.clone().filter(|&other| other == dim)).filter(forward)?;
-        let (count, row) = (outer.saturating_mul(inner), length.saturating_mul(stride));
+        let count = outer.saturating_mul(inner);
+        let row = length.saturating_mul(stride);
         let pitch = if count > 1 { x.step(all.filter(|&other| other != dim))? } else { row };
         (reading != Reading::FromStarts || pitch >= row)
             .then_some((Self::Pitched { count, length, pitch, stride }, buffer))
@@ -79,7 +82,8 @@ pub(super) unsafe fn check_starts(starts: Buffer, lengths: Lengths, length: usiz
     };
     let Lengths { sizes, are_ends, next_n, .. } = lengths;
     (0..starts.len).try_for_each(|segment| {
-        let (begin, fewer) = (number(starts, segment), next_n - 1 - segment % next_n);
+        let begin = number(starts, segment);
+        let fewer = next_n - 1 - segment % next_n;
         let end = number(sizes, segment / next_n) - fewer as i128 + if are_ends { 0 } else { begin };
         if end > begin && end > length as i128 {
             return Err(Error::WindowOutOfRange { segment, begin, end, limit: length as u64 });
@@ -91,6 +95,8 @@ pub(super) unsafe fn check_starts(starts: Buffer, lengths: Lengths, length: usiz
 /// The number of elements before, along and behind a dimension. An array without dimensions is one row of
 /// one.
 pub(super) fn around(shape: &[usize], dim: usize) -> [usize; 3] {
-    let product = |dims: &[usize]| dims.iter().fold(1usize, |count, &length| count.saturating_mul(length));
-    shape.get(dim).map_or([1; 3], |&length| [product(&shape[..dim]), length, product(&shape[dim + 1..])])
+    match shape.get(dim) {
+        Some(&length) => [element_count(&shape[..dim]), length, element_count(&shape[dim + 1..])],
+        None => [1; 3],
+    }
 }

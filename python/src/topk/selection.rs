@@ -172,8 +172,8 @@ impl Selection<'_> {
         &self,
         request: Request<'a, 'a, K, M, S, O>,
     ) -> Request<'a, 'a, K, M, S, O> {
-        let (&Tables { mask, always: [first, last], skips_negative_infinity, by_magnitude, .. }, outputs) =
-            (self.tables, self.outputs);
+        let &Tables { mask, always: [first, last], skips_negative_infinity, by_magnitude, .. } = self.tables;
+        let outputs = self.outputs;
         let mut request = request.nan_order(self.nans).always_first(first).always_last(last);
         if let Some(pitch) = self.pitch {
             request = request.output_pitch(pitch);
