@@ -54,8 +54,8 @@ macro_rules! composite {
                 self.outline(&env.engine, env.contract)?.prepare(&env.engine)
             }
 
-            /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It has the errors of a job in host memory that the host can
-            /// tell, and writes no output then.
+            /// [`Job::run`](crate::Job::run): enqueues the work on the stream of `env`. It returns the same
+            /// errors as a job in host memory, as far as the host can detect them, and then writes no output.
             pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
                 // SAFETY: nothing is captured.
                 unsafe { self.enqueue(&env.engine, env.contract, Lifetimes::Ordered) }
@@ -72,7 +72,10 @@ macro_rules! composite {
             }
         }
 
-        $crate::job::job!([$($with_workspace)*, R, A, D, B] $named: $w, DeviceMemory, Env<Gpu, R, A, D, B>, workspace_bytes, prepare, capture);
+        $crate::job::job!(
+            [$($with_workspace)*, R, A, D, B] $named: $w, DeviceMemory, Env<Gpu, R, A, D, B>,
+            workspace_bytes, prepare, capture
+        );
     };
 }
 pub(crate) use composite;

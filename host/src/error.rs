@@ -177,7 +177,9 @@ pub enum Error {
     },
     /// An array has gaps, or its rows are reversed or not evenly spaced.
     #[error(
-        "the array of shape {shape:?} has gaps or an unusual order of axes: write `Segments::array_slice(&whole, s![…])` for a part of an array, or `&array.as_standard_layout()` for a copy"
+        "the array of shape {shape:?} has gaps or an unusual order of axes: write \
+         `Segments::array_slice(&whole, s![…])` for a part of an array, or `&array.as_standard_layout()` \
+         for a copy"
     )]
     ArrayLayout {
         /// The array's shape.
@@ -265,7 +267,8 @@ pub enum Error {
     /// A stream that another library made lies on another device, or in a context of its own, which the
     /// engine cannot share.
     #[error(
-        "the stream belongs to another device, or to another context than the device's primary one, which the CUDA runtime, cudarc and `cust::context::Context` use"
+        "the stream belongs to another device, or to another context than the device's primary one, which \
+         the CUDA runtime, cudarc and `cust::context::Context` use"
     )]
     NotPrimaryContext,
     /// The engine's stream, or the stream that a buffer was allocated on, is the per-thread default stream.
@@ -293,7 +296,8 @@ pub enum Error {
     NotCapturing,
     /// The stream is capturing while cudarc tracks the buffers' events, which a capture cannot wait for.
     #[error(
-        "the stream is being captured while its context tracks events: call `CudaContext::disable_event_tracking` before the buffers are made"
+        "the stream is being captured while its context tracks events: call \
+         `CudaContext::disable_event_tracking` before the buffers are made"
     )]
     TrackedUnderCapture,
     /// This build of the library carries no device code.
@@ -342,7 +346,8 @@ pub enum Error {
     },
     /// The driver's compiler for PTX is missing, disabled or too old, or has failed.
     #[error(
-        "the driver cannot compile PTX ({code}): it needs its library `libnvidia-ptxjitcompiler`, and `CUDA_DISABLE_PTX_JIT` and `CUDA_DISABLE_JIT` unset"
+        "the driver cannot compile PTX ({code}): it needs its library `libnvidia-ptxjitcompiler`, and \
+         `CUDA_DISABLE_PTX_JIT` and `CUDA_DISABLE_JIT` unset"
     )]
     Jit {
         /// The driver's error name.

@@ -19,7 +19,8 @@ mod sealed {
     label = "items cannot be selected by this type",
     note = "keys are u8, i8, u16, i16, u32, i32, u64, i64, half::f16, half::bf16, f32 or f64",
     note = "to select by another type, convert it to one of these (`u64::from`, `to_bits`, a rank) and request indices",
-    note = "rows are one buffer, not a vector of vectors: pass `rows.concat()` with `Segments::rows`, or `Segments::ragged` for rows of unequal length"
+    note = "rows are one buffer, not a vector of vectors: pass `rows.concat()` with `Segments::rows`, or \
+            `Segments::ragged` for rows of unequal length"
 )]
 pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// The type as a plain value.

@@ -9,7 +9,8 @@ use crate::memory::{HostMemory, Memory};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a valid payload type",
     label = "not plain old data",
-    note = "payloads are plain old data of 1 to 16 bytes: integers, floats, arrays of them, or a `repr(C)` type that derives `bytemuck::Pod` and `bytemuck::Zeroable`",
+    note = "payloads are plain old data of 1 to 16 bytes: integers, floats, arrays of them, or a `repr(C)` \
+            type that derives `bytemuck::Pod` and `bytemuck::Zeroable`",
     note = "for anything else select indices (`max_indices`, `max_keys_and_indices`) and look the values up"
 )]
 pub trait Payload: bytemuck::Pod {}

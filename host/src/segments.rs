@@ -420,7 +420,8 @@ impl<K: Key, M: Memory, S> core::fmt::Debug for Segments<'_, K, M, S> {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not name segments of keys",
     label = "expected `Segments` or a borrowed buffer of keys",
-    note = "pass `&keys` for one segment, `Segments::rows(&keys, rows, length)` for rows, `Segments::ragged(&keys, &offsets)` for segments of any length"
+    note = "pass `&keys` for one segment, `Segments::rows(&keys, rows, length)` for rows, \
+            `Segments::ragged(&keys, &offsets)` for segments of any length"
 )]
 pub trait IntoSegments<'a> {
     /// The type of the keys.

@@ -17,7 +17,8 @@ pub(crate) enum ReadError {
     #[error("line {line}: a quote is not closed; if the line is not part of the table, pass --skip {line}")]
     OpenQuote { line: u64 },
     #[error(
-        "line {line} has {given} cells, line {first} has {required}; for a title pass --skip, for other separators --delimiter or --decimal-comma"
+        "line {line} has {given} cells, line {first} has {required}; for a title pass --skip, for other \
+         separators --delimiter or --decimal-comma"
     )]
     Width { line: u64, given: usize, first: u64, required: usize },
     #[error(

@@ -32,8 +32,9 @@ macro_rules! deferred {
                 $name { view: self.view, bounds: StaticBounds::new() }
             }
 
-            /// States bounds known at run time, within 0 ≤ upper ≤ 2^31 − 1. The lower bound may be negative, as lengths may be; a negative `k` is an
-            /// error where the host knows it, and counts as 0 otherwise.
+            /// States bounds known at run time, within 0 ≤ upper ≤ 2^31 − 1. The lower bound may be
+            /// negative, as lengths may be; a negative `k` is an error where the host knows it, and counts as
+            /// 0 otherwise.
             #[must_use]
             pub fn bounds<N: Integer>(self, bounds: RangeInclusive<N>) -> $name<'a, T, M, RuntimeBounds>
             where

@@ -152,7 +152,8 @@ macro_rules! int_view {
                 }
             }
 
-            /// The bitwise or of the integers at `positions`, which exist. It bounds them unless it is negative, and unlike their extremes takes vector instructions.
+            /// The bitwise or of the integers at `positions`, which must exist. Unless it is negative, it is
+            /// an upper bound of them. Unlike their maximum, it compiles to vector instructions.
             pub(crate) fn union(&self, positions: core::ops::Range<usize>) -> i128 {
                 match self {
                     $(Self::$variant(view) => view[positions].iter().fold(0, |all, value| all | value) as i128,)*

@@ -104,7 +104,8 @@ pub trait OffsetArg<'a, M: Memory>: sealed::Sealed {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a number of segments",
     label = "not a number of segments",
-    note = "write an integer or `constant::<N>()`: the number of segments shapes the launch, so the host must know it and it cannot be deferred",
+    note = "write an integer or `constant::<N>()`: the number of segments shapes the launch, so the host \
+            must know it and it cannot be deferred",
     note = "a segment that is not wanted has size 0"
 )]
 pub trait SegmentCount: sealed::Sealed {

@@ -71,11 +71,12 @@ pub(crate) fn run_checked<'i, K: Key>(
 
 macro_rules! select_rows {
     ($($($type:ident)|+ => $held:ty),*) => {
-        /// [`rows::run`] for the type of the keys. Signed integers are held as unsigned ones, and all floats of 16 bits as `f16`: their orders
-        /// differ by a mask.
+        /// [`rows::run`] for the type of the keys. Signed integers are held as unsigned ones, and all floats
+        /// of 16 bits as `f16`: their orders differ by a mask.
         ///
-        /// The engine takes long to compile for one type. So it is compiled with the crate that calls it, for that crate's types alone, unless
-        /// the feature `precompiled` has it compiled with this crate for all.
+        /// The engine takes long to compile for one type. So it is compiled with the crate that calls it, for
+        /// that crate's types alone, unless the feature `precompiled` has it compiled with this crate for
+        /// all.
         fn select_rows<'i, K: Key>(
             call: Call<'i, '_, K, HostMemory>,
             shape: &HostShape<'i>,

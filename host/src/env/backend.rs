@@ -18,7 +18,8 @@ mod sealed {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a choice of backend",
     label = "not a choice of backend",
-    note = "write `ForceBaseline`, `ForceCluster` or `ForceGrid` of `cluster_topk::env`, or a `BackendOverride` that is known at run time only"
+    note = "write `ForceBaseline`, `ForceCluster` or `ForceGrid` of `cluster_topk::env`, or a \
+            `BackendOverride` that is known at run time only"
 )]
 pub trait BackendChoice: sealed::Sealed + Copy {
     /// The choice as the compiler knows it: [`Automatic`](BackendOverride::Automatic) for one made at run

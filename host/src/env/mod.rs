@@ -79,8 +79,8 @@ impl Strictness for Lenient {
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 /// 
-/// Make an environment once and keep it. A GPU engine loads a kernel when it is first used, and unloads it when the last engine of the device is
-/// dropped. Clones are cheap, and threads may share an environment.
+/// Make an environment once and keep it. A GPU engine loads a kernel when it is first used, and unloads it
+/// when the last engine of the device is dropped. Clones are cheap, and threads may share an environment.
 #[derive(Debug)]
 pub struct Env<E = BestAvailable, R = (), A = DefaultTargets, S = Strict, B = BackendOverride> {
     pub(crate) engine: E,

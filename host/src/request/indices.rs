@@ -95,7 +95,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// segments.
     #[deprecated(
         since = "0.2.0",
-        note = "it guesses the pitch, and reads wrong rows from a buffer for more segments: write `paged(PageTable::rows(table, pitch), page_size)`"
+        note = "it guesses the pitch, and reads wrong rows from a buffer for more segments: write \
+                `paged(PageTable::rows(table, pitch), page_size)`"
     )]
     pub fn page_table<T: Integer>(self, table: impl Input<'i, Elem = T, Memory = M>, page_size: usize) -> Self
     where

@@ -51,7 +51,8 @@ type Nothing = Given<NoDeterminism, NoTieBreak, NoOrdering>;
     label = "not a tuple of requirement tokens",
     note = "write a tuple of at most three tokens, one per axis, in any order: `require((GpuToGpu, PreferSmallerIndex, Sorted))`",
     note = "a determinism and a tie-break are named together, within one tuple; an ordering may stand alone: `require(Sorted)`",
-    note = "determinism: NotGuaranteed, RunToRun, GpuToGpu; tie-break: Unspecified, PreferSmallerIndex, PreferLargerIndex; ordering: Unsorted, Sorted, StableSorted, SortedByIndex"
+    note = "determinism: NotGuaranteed, RunToRun, GpuToGpu; tie-break: Unspecified, PreferSmallerIndex, \
+            PreferLargerIndex; ordering: Unsorted, Sorted, StableSorted, SortedByIndex"
 )]
 pub trait Requirements: tuples::Sealed + Copy {
     /// What the tuple means.
@@ -62,7 +63,9 @@ pub trait Requirements: tuples::Sealed + Copy {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be added to this requirement: it is no token, or its axis is already named",
     label = "no token, or the second one of its axis",
-    note = "name each axis at most once, the tokens side by side in one tuple: one determinism (NotGuaranteed, RunToRun, GpuToGpu), one tie-break (Unspecified, PreferSmallerIndex, PreferLargerIndex), one ordering (Unsorted, Sorted, StableSorted, SortedByIndex)"
+    note = "name each axis at most once, the tokens side by side in one tuple: one determinism \
+            (NotGuaranteed, RunToRun, GpuToGpu), one tie-break (Unspecified, PreferSmallerIndex, \
+            PreferLargerIndex), one ordering (Unsorted, Sorted, StableSorted, SortedByIndex)"
 )]
 pub trait Insert<State: Sealed>: Sealed {
     /// The slots after the token was put in.
@@ -73,8 +76,10 @@ pub trait Insert<State: Sealed>: Sealed {
 #[diagnostic::on_unimplemented(
     message = "determinism `{Self}` and tie-break `{T}` do not make a request",
     label = "no determinism and tie-break that go together",
-    note = "name both or neither: (NotGuaranteed, Unspecified), (RunToRun, Unspecified), (GpuToGpu, Unspecified), (GpuToGpu, PreferSmallerIndex) or (GpuToGpu, PreferLargerIndex)",
-    note = "PreferSmallerIndex and PreferLargerIndex pin the set on every device: write GpuToGpu beside them, or Unspecified instead of them"
+    note = "name both or neither: (NotGuaranteed, Unspecified), (RunToRun, Unspecified), (GpuToGpu, \
+            Unspecified), (GpuToGpu, PreferSmallerIndex) or (GpuToGpu, PreferLargerIndex)",
+    note = "PreferSmallerIndex and PreferLargerIndex pin the set on every device: write GpuToGpu beside \
+            them, or Unspecified instead of them"
 )]
 pub trait PairsWith<T: Sealed>: Sealed {
     /// The determinism level and tie-break that the pair stands for.

@@ -46,7 +46,8 @@ pub(super) fn hash(bytes: &[u8]) -> String {
 }
 
 const HEADER: &str = "# Written by `cargo xtask device check --bless`.\n\
-                      # module,form,arch,ptxas,hash,kernel,cubin,registers,shared,stack,spill_stores,spill_loads,bulk_copies,abandoned,harmful\n";
+                      # module,form,arch,ptxas,hash,kernel,cubin,\
+                      registers,shared,stack,spill_stores,spill_loads,bulk_copies,abandoned,harmful\n";
 
 pub(super) fn path() -> PathBuf {
     workspace::root().join("device/assembled.csv")

@@ -23,9 +23,15 @@ pub(crate) fn find(toolchain: &Toolchain) -> Result<PathBuf> {
         check(&library, wanted).with_context(|| format!("{OVERRIDE} is {}", library.display()))?;
         return Ok(library);
     }
-    debian::library(wanted).context("the toolchain has no rust-src, and Debian's package could not stand in for it").with_context(
-        || format!("no sources of the standard library: `rustup component add rust-src`, or set {OVERRIDE} to a `library` directory of version {wanted}"),
-    )
+    let advice = || {
+        format!(
+            "no sources of the standard library: `rustup component add rust-src`, or set {OVERRIDE} to a \
+             `library` directory of version {wanted}"
+        )
+    };
+    debian::library(wanted)
+        .context("the toolchain has no rust-src, and Debian's package could not stand in for it")
+        .with_context(advice)
 }
 
 /// Compares the version that the sources state, where they do, with the compiler's.

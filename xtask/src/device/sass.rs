@@ -199,7 +199,8 @@ mod tests {
 
     #[test]
     fn lines_with_instructions_are_numbered() {
-        let text = ".address_size 64\n.visible .entry a(\n\t.param .b64 p\n)\n{\n\t.reg .b32 %r<2>;\n\tmov.u32 %r1, 1;\n$L_1:\n\t@%p1 bra $L_1;\n}\n";
+        let text = ".address_size 64\n.visible .entry a(\n\t.param .b64 p\n)\n\
+                    {\n\t.reg .b32 %r<2>;\n\tmov.u32 %r1, 1;\n$L_1:\n\t@%p1 bra $L_1;\n}\n";
         let numbered = with_line_numbers(text);
         let directives: Vec<&str> = numbered.lines().filter(|line| line.starts_with(".loc")).collect();
         assert_eq!(directives, [".loc 1 7 0", ".loc 1 9 0"]);

@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
-# Everything that a release needs from a GPU, in parts that run one after the other, each with a time limit. `run-gpu.sh` starts this script.
+# Everything that a release needs from a GPU, in parts that run one after the other, each with a time limit.
+# `run-gpu.sh` starts this script.
 # run-gpu.sh --release|--release-2 [--results FOLDER] [--only PART,...] [--seconds PART=N,...] [-- OPTION of gpu-bench...]
 # shellcheck disable=SC2317,SC2329 # the parts are called by their names
 set -uo pipefail
 
-# The parts, by what they decide, and their seconds. A part also gets what those before it have left over, so a hang never costs a later one its time.
+# The parts, by what they decide, and their seconds. A part also gets what those before it have left over,
+# so a hang never costs a later one its time.
 name=${1#--}
 if [[ $name == release ]]; then
-    plan=(warm=30 variants=75 probe=35 indexer=40 tests=170 tune=90 bf16=35 peers=115 jobs=60 dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
+    plan=(warm=30 variants=75 probe=35 indexer=40 tests=170 tune=90 bf16=35 peers=115 jobs=60)
+    plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
     plan+=(first-calls=15 fit=150 fit-options=120)
 else
     plan=(warm=30 sanitizers=330 python=120 candle=40)
@@ -27,7 +30,12 @@ while (($#)); do
     case $1 in
     --results) results=$2 ;;
     --only) only=$2; for part in ${2//,/ }; do [[ -v seconds[$part] ]] || usage; done ;;
-    --seconds) for part in ${2//,/ }; do [[ $part =~ ^(.+)=(0|[1-9][0-9]*)$ && -v seconds[${part%=*}] ]] || usage; seconds[${part%=*}]=${part#*=}; done ;;
+    --seconds)
+        for part in ${2//,/ }; do
+            [[ $part =~ ^(.+)=(0|[1-9][0-9]*)$ && -v seconds[${part%=*}] ]] || usage
+            seconds[${part%=*}]=${part#*=}
+        done
+        ;;
     --) extra=("${@:2}"); break ;;
     *) usage ;;
     esac
@@ -75,8 +83,8 @@ limited() {
     return "$status"
 }
 
-# The parts that `bench` runs, and their options. SGLang and vLLM write no keys, so we are timed without, too. The long segments come last: a peer
-# that fails them may give up.
+# The parts that `bench` runs, and their options. SGLang and vLLM write no keys, so we are timed without, too.
+# The long segments come last: a peer that fails them may give up.
 both="--peers peers --outputs pairs --outputs index"
 paged="--set indexer --outputs index --lengths full-on-device --lengths mixed --options pages+fill"
 indexer="--peers peers --options fill $paged"
@@ -93,8 +101,8 @@ declare -A fitted=([fit]=plain [fit-options]=options) timed=(
     [slowdowns]="--set variants --distribution all"
 )
 
-# Fills the driver's cache with the kernels of the parts that will be timed, and the file cache for torch. It takes processes, since threads do not
-# seem to compile side by side. The tests are processes of their own.
+# Fills the driver's cache with the kernels of the parts that will be timed, and the file cache for torch.
+# It takes processes, since threads do not seem to compile side by side. The tests are processes of their own.
 part_warm() {
     local one options jobs=()
     for one in "${plan[@]%=*}"; do
@@ -119,9 +127,13 @@ part_tests() {
     LOGS=$work/logs/tests limited ./run-gpu.sh --no-sanitizers --jobs "$((cores > 4 ? cores - 2 : 2))"
     status=$?
     { echo "# $machine, commit $(cat commit.txt)"; cat modules.txt; } >"$work/tested.txt"
-    verdict() { echo "$1 $2 $(grep -os 'cluster-topk: compiling [a-z0-9_]* of [a-z0-9_]*' "$3" | sed 's/.* //' | sort -u | paste -s -d ' ')"; }
+    verdict() {
+        echo "$1 $2 $(grep -os 'cluster-topk: compiling [a-z0-9_]* of [a-z0-9_]*' "$3" | sed 's/.* //' | sort -u | paste -s -d ' ')"
+    }
     {
-        for one in $(cat "$groups.txt"); do verdict "$([[ -e $groups/$one.ended ]] && echo ended || echo open)" "$one" "$groups/$one.log"; done
+        for one in $(cat "$groups.txt"); do
+            verdict "$([[ -e $groups/$one.ended ]] && echo ended || echo open)" "$one" "$groups/$one.log"
+        done
         for one in "$groups"/*.failed; do [[ ! -e $one ]] || verdict failed "$(basename "$one" .failed)" "$one"; done
     } >"$work/verdicts.txt"
     return "$status"
@@ -208,7 +220,8 @@ for part in "${plan[@]%=*}"; do
         {
             digest
             # Where each of the processes stood.
-            [[ $verdict != "OUT OF TIME" || ! -d $work/logs/$part ]] || grep -rLE --exclude={{tests,example-*}.log,*.txt,*.ended} '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
+            [[ $verdict != "OUT OF TIME" || ! -d $work/logs/$part ]] ||
+                grep -rLE --exclude={{tests,example-*}.log,*.txt,*.ended} '^test result|SUMMARY' "$work/logs/$part" | head -n 10 |
                 while read -r file; do echo "unfinished: ${file##*/}: $(tail -n 1 "$file" | cut -c 1-150)"; done
         } | sed 's/^/    /'
     } | say
