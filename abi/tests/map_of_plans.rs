@@ -27,7 +27,7 @@ fn launch(planner: &Planner, demand: &Demand) -> String {
     assert!(shape.cluster_width <= widest);
     let sort = choice.sort.map_or(String::new(), |sort| format!("+{}", sort.kernel.entry));
     let warps = choice.warps.map_or(String::new(), |warps| format!("{}+", warps.kernel.entry));
-    let divided = if choice.candidate.form == Form::Divided { " divided" } else { "" };
+    let divided = if choice.variant.form == Form::Divided { " divided" } else { "" };
     let (entry, workspace) = (kernel.entry, choice.workspace_bytes());
     format!(
         "{warps}{entry}{sort} {}x{}/{} {} {workspace}{divided}",

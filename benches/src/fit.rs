@@ -5,7 +5,7 @@ use crate::results::{self, Row};
 use crate::shape::Shape;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
-    Candidate, Choice, CostModel, Demand, DeviceLimits, Family, Planner, ReadCosts, ServingCosts, Time,
+    Choice, CostModel, Demand, DeviceLimits, Family, Planner, ReadCosts, ServingCosts, Time, Variant,
 };
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::selector::BackendOverride;
@@ -36,27 +36,27 @@ pub fn shapes() -> Vec<Shape> {
 /// The policy that leaves only the grid and the clusters that stage chunks.
 const STAGING: ClusterPolicy = ClusterPolicy { read_once_max_k: 0, ..ClusterPolicy::DEFAULT };
 
-/// The candidate in a row's name, such as `ours-pairs-nondet-warp` or
+/// The variant in a row's name, such as `ours-pairs-nondet-warp` or
 /// `ours-index-nondet-cluster-radix-w4-half+fill`.
 #[must_use]
-pub fn candidate_of(name: &str) -> Option<Candidate> {
+pub fn variant_of(name: &str) -> Option<Variant> {
     let rest = name
         .strip_prefix("ours-pairs-nondet-")
         .or(name.strip_prefix("ours-index-nondet-"))?
         .split('+')
         .next()?;
     let of_family = Family::ALL.iter().filter(|family| rest.starts_with(family.words().name));
-    of_family.flat_map(|&family| Candidate::of(family)).find(|candidate| candidate.to_string() == rest)
+    of_family.flat_map(|&family| Variant::of(family)).find(|variant| variant.to_string() == rest)
 }
 
 /// Whether it is the grid or the clusters that stage chunks, and so not a kernel that reads once.
 #[must_use]
-pub fn is_staging(candidate: Candidate) -> bool {
-    is_radix(candidate) || candidate.family == Family::SampledCooperative
+pub fn is_staging(variant: Variant) -> bool {
+    is_radix(variant) || variant.family == Family::SampledCooperative
 }
 
-fn is_radix(candidate: Candidate) -> bool {
-    candidate.family == Family::ClusterRadix
+fn is_radix(variant: Variant) -> bool {
+    variant.family == Family::ClusterRadix
 }
 
 /// A shape, and what was measured of it.
@@ -67,7 +67,7 @@ pub struct Case {
     /// Whether the lengths were mixed, and not all rows full.
     pub is_mixed: bool,
     /// The choices, and how long each took.
-    pub measured: Vec<(Candidate, f64)>,
+    pub measured: Vec<(Variant, f64)>,
 }
 
 impl Case {
@@ -81,7 +81,7 @@ impl Case {
                 (row.name.trim_end_matches("+fill").trim_end_matches("+pages"), row.lengths == "mixed");
             let lengths_vary = is_mixed || row.lengths == "full-on-device";
             let is_fitted = !name.contains('+') && (lengths_vary || row.lengths == "full");
-            let Some(choice) = candidate_of(name).filter(|_| is_fitted) else {
+            let Some(choice) = variant_of(name).filter(|_| is_fitted) else {
                 continue;
             };
             let key_width = match &*row.dtype {
@@ -110,13 +110,13 @@ impl Case {
 
     /// What the planner chooses on an H200.
     #[must_use]
-    pub fn choice(&self, costs: CostModel) -> Candidate {
+    pub fn choice(&self, costs: CostModel) -> Variant {
         self.choice_under(ClusterPolicy::DEFAULT, costs)
     }
 
-    fn choice_under(&self, policy: ClusterPolicy, costs: CostModel) -> Candidate {
+    fn choice_under(&self, policy: ClusterPolicy, costs: CostModel) -> Variant {
         let chosen = h200(policy, costs).choose(&self.demand, BackendOverride::Automatic, u64::MAX);
-        chosen.expect("an H200 has a launch for every demand").candidate
+        chosen.expect("an H200 has a launch for every demand").variant
     }
 
     /// How much longer the planner's choice takes than the fastest: 0.03 is 3 %. Nothing if that choice was
@@ -138,7 +138,7 @@ impl Case {
         [self.regret(costs), self.regret_of_staging(costs)].into_iter().flatten()
     }
 
-    fn regret_of(&self, chosen: Candidate, counts: impl Fn(Candidate) -> bool) -> Option<f64> {
+    fn regret_of(&self, chosen: Variant, counts: impl Fn(Variant) -> bool) -> Option<f64> {
         let (_, time) = self.measured.iter().find(|(choice, _)| *choice == chosen)?;
         let others = self.measured.iter().filter(|(choice, _)| counts(*choice)).map(|(_, time)| time);
         Some(time / others.min_by(|one, other| one.total_cmp(other))? - 1.0)
@@ -151,28 +151,28 @@ impl Case {
         self.ratios_by_choice(costs).map(|(_, ratio)| ratio).collect()
     }
 
-    fn ratios_by_choice(&self, costs: CostModel) -> impl Iterator<Item = (Candidate, f64)> {
+    fn ratios_by_choice(&self, costs: CostModel) -> impl Iterator<Item = (Variant, f64)> {
         let (planner, mut of_families) = (h200(ClusterPolicy::DEFAULT, costs), HashMap::new());
-        self.measured.iter().filter_map(move |&(candidate, time)| {
+        self.measured.iter().filter_map(move |&(variant, time)| {
             let estimate = |offer: Choice| {
-                (offer.candidate, if self.is_mixed { offer.launch.mixed_time } else { offer.time })
+                (offer.variant, if self.is_mixed { offer.launch.mixed_time } else { offer.time })
             };
-            let (own, estimate) = match candidate.family {
-                family if family.is_serving() => self.offer(&planner, candidate).map(estimate),
+            let (own, estimate) = match variant.family {
+                family if family.is_serving() => self.offer(&planner, variant).map(estimate),
                 family => {
                     *of_families.entry(family).or_insert_with(|| self.best(&planner, family).map(estimate))
                 }
             }?;
-            (own == candidate).then_some((candidate, estimate as f64 / 1000.0 / time))
+            (own == variant).then_some((variant, estimate as f64 / 1000.0 / time))
         })
     }
 
-    fn offer(&self, planner: &Planner, candidate: Candidate) -> Option<Choice> {
-        planner.offer(candidate, &self.demand, false)
+    fn offer(&self, planner: &Planner, variant: Variant) -> Option<Choice> {
+        planner.offer(variant, &self.demand, false)
     }
 
     fn best(&self, planner: &Planner, family: Family) -> Option<Choice> {
-        let offers = Candidate::of(family).filter_map(|candidate| self.offer(planner, candidate));
+        let offers = Variant::of(family).filter_map(|variant| self.offer(planner, variant));
         offers.min_by_key(|offer| (!offer.launch.is_trusted, offer.time))
     }
 
@@ -181,13 +181,13 @@ impl Case {
     /// which stands alone or twice in its case, must not be wrong by a fifth.
     fn loss_of_estimates(&self, costs: CostModel) -> f64 {
         let times =
-            |candidate| self.measured.iter().filter(move |(one, _)| *one == candidate).map(|(_, time)| *time);
+            |variant| self.measured.iter().filter(move |(one, _)| *one == variant).map(|(_, time)| *time);
         let fastest =
             self.measured.iter().map(|(_, time)| *time).min_by(f64::total_cmp).unwrap_or(f64::INFINITY);
-        let loss = |(candidate, ratio): (Candidate, f64)| {
-            let is_published = self.measured.len() == 1 || times(candidate).count() > 1;
+        let loss = |(variant, ratio): (Variant, f64)| {
+            let is_published = self.measured.len() == 1 || times(variant).count() > 1;
             let gross = if is_published { ((ratio - 1.0).abs() - 0.17).clamp(0.0, 0.1) } else { 0.0 };
-            let slowest = times(candidate).max_by(f64::total_cmp).unwrap_or(0.0);
+            let slowest = times(variant).max_by(f64::total_cmp).unwrap_or(0.0);
             (ratio.ln() / 3.0 * (fastest / slowest).powi(2)).powi(2) + gross.powi(2) * 10.0
         };
         self.ratios_by_choice(costs).map(loss).sum()
@@ -200,10 +200,10 @@ impl Case {
         }
         let (chosen, staging) = (self.choice(costs), self.choice_under(STAGING, costs));
         let cluster =
-            self.best(&h200(STAGING, costs), Family::ClusterRadix).map_or(staging, |offer| offer.candidate);
+            self.best(&h200(STAGING, costs), Family::ClusterRadix).map_or(staging, |offer| offer.variant);
         // Where a choice was not measured although others of its kind were, it counts as 10 % slower. Of
         // backends, only measured ones count.
-        let unmeasured = |is_of_kind: fn(Candidate) -> bool| {
+        let unmeasured = |is_of_kind: fn(Variant) -> bool| {
             if self.measured.iter().any(|&(choice, _)| is_of_kind(choice)) { 0.1 } else { 0.0 }
         };
         let regrets = [

@@ -2,7 +2,7 @@
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{CostModel, Demand, Family, Planner, ReadCosts};
-use cluster_topk_benches::fit::{Case, candidate_of, fit, is_staging, measurements, shapes};
+use cluster_topk_benches::fit::{Case, fit, is_staging, measurements, shapes, variant_of};
 use cluster_topk_benches::results::Row;
 use cluster_topk_benches::shape::Shape;
 
@@ -120,7 +120,7 @@ fn measurements_can_be_repeated() {
         assert!(shapes.contains(&[num_segments, max_segment_size, max_k, key_width.bits().into()]));
     }
     for &(choice, _) in cases.iter().flat_map(|case| &case.measured) {
-        assert_eq!(candidate_of(&format!("ours-pairs-nondet-{choice}")), Some(choice));
+        assert_eq!(variant_of(&format!("ours-pairs-nondet-{choice}")), Some(choice));
     }
 }
 

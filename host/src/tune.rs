@@ -8,7 +8,7 @@ use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::request::Request;
 use crate::requirement::Requirements;
-use cluster_topk_abi::plan::Candidate;
+use cluster_topk_abi::plan::Variant;
 use std::time::Duration;
 
 impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemory, S, O> {
@@ -68,15 +68,15 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         env.engine().is_tuned(&self.call, &Self::spec(env))
     }
 
-    /// What the tuner would try, for [`Gpu::with_candidate`].
+    /// What the tuner would try, for [`Gpu::with_variant`].
     #[doc(hidden)]
-    pub fn candidates<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Candidate>, Error>
+    pub fn variants<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>
     where
         R: Requirements,
         A: TargetArchitectures,
         D: Strictness,
         B: BackendChoice,
     {
-        env.engine().candidates(&self.call, &Self::spec(env))
+        env.engine().variants(&self.call, &Self::spec(env))
     }
 }

@@ -82,7 +82,7 @@ class _Case:
     def kernels(self, to_load: str | None = None) -> list[str]:
         keys = self.keys()
         arguments = keys, self.k, -1, True, self.is_sorted, next(iter(self.inputs(keys).values()))
-        return _native.candidates(looked_up("x", keys), arguments, (*self.wanted, *[False] * 4), to_load)
+        return _native.variants(looked_up("x", keys), arguments, (*self.wanted, *[False] * 4), to_load)
 
 
 def _begin_worker() -> None:

@@ -76,13 +76,13 @@ def test_the_workspace_follows_the_table(kind, file):
     with tuning(file, seconds=0) as reports:
         topk(x, K)
     with_workspace = re.search(r"(\S*workspace\S*) .* not reached", reports[0])[1]
-    for candidate, allocations in ((entries(file)[0]["candidate"], 2), (with_workspace, 3)):
-        file.write_text(re.sub(r'"candidate":"[^"]*"', f'"candidate":"{candidate}"', file.read_text()))
+    for variant, allocations in ((entries(file)[0]["candidate"], 2), (with_workspace, 3)):
+        file.write_text(re.sub(r'"candidate":"[^"]*"', f'"candidate":"{variant}"', file.read_text()))
         emulated.state.allocations.clear()
         with tuning(file):
             assert_same(kind, topk(x, K), expected(host, K))
         assert len(emulated.state.allocations) == allocations
-        assert f"the tuning table names {candidate}" in planned(x, K)
+        assert f"the tuning table names {variant}" in planned(x, K)
 
 
 def test_a_call_that_needs_a_workspace_on_another_device(kind, file):

@@ -1,7 +1,7 @@
-//! Which candidate serves a call: of those whose estimates hold for such a call, the one of least time.
+//! Which variant serves a call: of those whose estimates hold for such a call, the one of least time.
 
 use super::family::{Trusted, serving, sorts_by_network};
-use super::{Candidate, Choice, Demand, DeviceLimits, Family, Form, NoPlan, ServingVariant};
+use super::{Choice, Demand, DeviceLimits, Family, Form, NoPlan, ServingVariant, Variant};
 use crate::arch::ComputeCapability;
 use crate::params::ServingPlan;
 use crate::policy::{ClusterPolicy, ClusterSizing};
@@ -19,7 +19,7 @@ pub struct Planner {
     /// A family that serves every call that it can: for measurements and tests.
     pub forced: Option<Family>,
     /// For measurements, too.
-    pub variant: ServingVariant,
+    pub serving_variant: ServingVariant,
 }
 
 impl Planner {
@@ -29,17 +29,17 @@ impl Planner {
         limits: DeviceLimits::H200,
         policy: ClusterPolicy::DEFAULT,
         forced: None,
-        variant: ServingVariant::Usual,
+        serving_variant: ServingVariant::Usual,
     };
 
-    /// Every candidate that can serve a call within the caps and the backend. Of two with the same launch
+    /// Every variant that can serve a call within the caps and the backend. Of two with the same launch
     /// only the usual one is listed.
-    pub fn candidates(&self, demand: &Demand, backend: Override) -> impl Iterator<Item = Choice> {
+    pub fn variants(&self, demand: &Demand, backend: Override) -> impl Iterator<Item = Choice> {
         self.listed(demand, backend, |_, _| true)
     }
 
     /// One of them, even if its launch is the usual one's.
-    pub fn candidate(&self, wanted: Candidate, demand: &Demand, backend: Override) -> Option<Choice> {
+    pub fn variant(&self, wanted: Variant, demand: &Demand, backend: Override) -> Option<Choice> {
         self.listed(demand, backend, |one, _| one == wanted).next()
     }
 
@@ -48,13 +48,13 @@ impl Planner {
         &self,
         demand: &Demand,
         backend: Override,
-        wanted: impl Fn(Candidate, bool) -> bool,
+        wanted: impl Fn(Variant, bool) -> bool,
     ) -> impl Iterator<Item = Choice> {
         let selected = select(self.capability, demand.max_segment_size, backend).ok();
         let (is_forced, is_portable) =
             (backend != Override::Automatic, self.policy.sizing == ClusterSizing::Portable);
         let may_be_short = demand.lengths_vary && !is_forced && !is_portable && self.forced.is_none();
-        let is_allowed = move |&Candidate { family, width, form, is_around }: &Candidate| {
+        let is_allowed = move |&Variant { family, width, form, is_around }: &Variant| {
             let own = family.words().backend;
             let is_other = own == Backend::Grid || own == Backend::Baseline && !demand.has_options;
             // Portable clusters are asked for in place of other backends.
@@ -68,18 +68,18 @@ impl Planner {
         let kind = self.kind_of(demand, backend, may_be_short);
         let trusts = trusts(demand, selected, kind);
         let mut usual = None;
-        Candidate::all().filter(is_allowed).filter_map(move |candidate| {
-            let trusts = trusts(candidate);
-            let offer = (selected.is_some() && wanted(candidate, trusts))
-                .then(|| self.offer(candidate, demand, may_be_short))?;
+        Variant::all().filter(is_allowed).filter_map(move |variant| {
+            let trusts = trusts(variant);
+            let offer = (selected.is_some() && wanted(variant, trusts))
+                .then(|| self.offer(variant, demand, may_be_short))?;
             let launch = offer.map(|offer| (offer.launch.shape, offer.launch.params, offer.launch.serving));
-            if candidate.form == Form::Usual {
+            if variant.form == Form::Usual {
                 usual = launch;
             }
-            let offer = offer.filter(|_| candidate.form == Form::Usual || launch != usual)?;
-            let why = why(&offer, selected?, is_forced || self.forced == Some(candidate.family));
+            let offer = offer.filter(|_| variant.form == Form::Usual || launch != usual)?;
+            let why = why(&offer, selected?, is_forced || self.forced == Some(variant.family));
             let is_unsuited = kind.contains(Trusted::USUAL_ROWS)
-                && candidate.family.is_serving()
+                && variant.family.is_serving()
                 && !serving::suits_plain_call(&offer.launch, demand, selected == Some(Backend::Baseline));
             Some(Choice { is_trusted: trusts && offer.launch.is_trusted && !is_unsuited, why, ..offer })
         })
@@ -112,14 +112,14 @@ impl Planner {
         let selected =
             select(self.capability, demand.max_segment_size, backend).map_err(NoPlan::Unsupported)?;
         // A forced family comes first, and serves the options itself if it can.
-        let standing = |choice: &Choice| match choice.candidate {
-            Candidate { family, is_around, .. } if self.forced == Some(family) => {
+        let standing = |choice: &Choice| match choice.variant {
+            Variant { family, is_around, .. } if self.forced == Some(family) => {
                 (0, is_around, !choice.launch.is_trusted)
             }
             _ => (1, !choice.is_trusted, !choice.launch.is_trusted),
         };
-        // The fastest of some candidates, and the fastest for which the workspace suffices.
-        let best_of = |wanted: &dyn Fn(Candidate, bool) -> bool| {
+        // The fastest of some variants, and the fastest for which the workspace suffices.
+        let best_of = |wanted: &dyn Fn(Variant, bool) -> bool| {
             let (mut fastest, mut affordable) = (None::<Choice>, None::<Choice>);
             for offer in self.listed(demand, backend, wanted) {
                 let beats = |best: Choice| (standing(&offer), offer.time) < (standing(&best), best.time);
@@ -149,16 +149,13 @@ impl Planner {
     /// GPU idle, and the call asks for its workspace instead.
     fn lone_block(&self, fastest: &Choice, demand: &Demand, workspace: u64) -> Option<Choice> {
         const MOST_SLOWDOWN: u64 = 2;
-        let family = fastest.candidate.family;
+        let family = fastest.variant.family;
         if self.forced == Some(family) || family.words().backend != Backend::Grid {
             return None;
         }
-        let candidate = Candidate {
-            family: Family::SampledCooperative,
-            is_around: demand.has_options,
-            ..fastest.candidate
-        };
-        let lone = self.offer(candidate, demand, true)?;
+        let variant =
+            Variant { family: Family::SampledCooperative, is_around: demand.has_options, ..fastest.variant };
+        let lone = self.offer(variant, demand, true)?;
         let is_fast_enough = lone.time <= fastest.time.saturating_mul(MOST_SLOWDOWN);
         (is_fast_enough && lone.whole_workspace() <= workspace).then_some(Choice { why: fastest.why, ..lone })
     }
@@ -173,16 +170,16 @@ impl Planner {
     }
 }
 
-/// Whether the table of families says that a candidate's estimate holds for a call of a `kind`, whose length
+/// Whether the table of families says that a variant's estimate holds for a call of a `kind`, whose length
 /// has `selected` a backend.
-fn trusts(demand: &Demand, selected: Option<Backend>, kind: Trusted) -> impl Fn(Candidate) -> bool {
+fn trusts(demand: &Demand, selected: Option<Backend>, kind: Trusted) -> impl Fn(Variant) -> bool {
     let is_long = selected != Some(Backend::Baseline) || demand.is_known && sorts_by_network(demand);
     let needs_block = demand.by_magnitude && demand.len() <= ServingPlan::WARP_LEN;
-    move |candidate| {
-        let (.., trusted) = candidate.family.row();
+    move |variant| {
+        let (.., trusted) = variant.family.row();
         // Options that the serving kernel has are not worth further launches, unless these let a warp replace
         // a block.
-        let lacks_options = candidate.is_around && demand.can_be_listed() && !needs_block;
+        let lacks_options = variant.is_around && demand.can_be_listed() && !needs_block;
         (is_long || !trusted.contains(Trusted::IF_LONG)) && trusted.intersects(kind) && !lacks_options
     }
 }

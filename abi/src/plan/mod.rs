@@ -1,13 +1,12 @@
 //! The planner: which kernel serves a call, and how it is launched. Pure functions; no kernel uses them.
 //!
-//! A [`Family`] is one way to select, and a [`Candidate`] one of its launches. [`Planner::candidates`] lists
+//! A [`Family`] is one way to select, and a [`Variant`] one of its launches. [`Planner::variants`] lists
 //! all that *can* serve a [`Demand`], each with its estimated time. [`Planner::choose`] says which one
 //! *does*. `abi/plans.txt` shows its answers.
 
 #[macro_use]
 mod launch;
 
-mod candidate;
 mod choose;
 mod cost;
 mod demand;
@@ -16,8 +15,8 @@ mod family;
 mod offer;
 mod report;
 mod sort;
+mod variant;
 
-pub use candidate::{Candidate, Form};
 pub use choose::Planner;
 use cost::GUESSED;
 pub use cost::{CostModel, ReadCosts, ServingCosts, Time};
@@ -30,3 +29,4 @@ pub use launch::{KernelName, Launch, LaunchShape};
 pub use offer::Choice;
 pub use report::{GridMethod, NoPlan, Waves, WidthReason};
 pub use sort::SortLaunch;
+pub use variant::{Form, Variant};

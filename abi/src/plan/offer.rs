@@ -1,7 +1,7 @@
-//! All launches with which a candidate would serve a call, and their time.
+//! All launches with which a variant would serve a call, and their time.
 
 use super::family::serving;
-use super::{Around, Candidate, Demand, DeviceLimits, GUESSED, Launch, Planner, SortLaunch, sort};
+use super::{Around, Demand, DeviceLimits, GUESSED, Launch, Planner, SortLaunch, Variant, sort};
 use crate::policy::{ClusterSizing, SortedBy};
 use crate::selector::Backend;
 
@@ -9,7 +9,7 @@ use crate::selector::Backend;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choice {
     /// Its name.
-    pub candidate: Candidate,
+    pub variant: Variant,
     /// What the selecting kernel serves. It does not sort if another one does, and has either options or
     /// launches [around](Demand::around) it.
     pub demand: Demand,
@@ -52,9 +52,9 @@ impl Choice {
 }
 
 impl Planner {
-    /// How a candidate serves a call, whatever the caps and the backend allow. None if it cannot.
-    pub fn offer(&self, candidate: Candidate, call: &Demand, may_be_short: bool) -> Option<Choice> {
-        let (family, serves_options) = (candidate.family, call.has_options && !candidate.is_around);
+    /// How a variant serves a call, whatever the caps and the backend allow. None if it cannot.
+    pub fn offer(&self, variant: Variant, call: &Demand, may_be_short: bool) -> Option<Choice> {
+        let (family, serves_options) = (variant.family, call.has_options && !variant.is_around);
         let mut demand = if serves_options {
             ((family.is_serving() || family.has_options_form() && !call.by_magnitude) && call.can_be_listed())
                 .then_some(Demand { around: Around::Nothing, ..*call })?
@@ -87,7 +87,7 @@ impl Planner {
             cooperative: self.limits.cooperative && !may_be_short,
             ..self.limits
         };
-        let mut launch = candidate.launch(&Self { limits, ..*self }, &demand)?;
+        let mut launch = variant.launch(&Self { limits, ..*self }, &demand)?;
         if has_list {
             launch.params.list = launch.shape.shared_bytes.next_multiple_of(16);
             launch.shape.shared_bytes = launch.params.list + list;
@@ -109,6 +109,6 @@ impl Planner {
             Around::Compaction(_) => GUESSED.compaction,
         });
         let (is_trusted, why, wanted_workspace) = (false, "", None);
-        Some(Choice { candidate, demand, launch, warps, sort, time, is_trusted, why, wanted_workspace })
+        Some(Choice { variant, demand, launch, warps, sort, time, is_trusted, why, wanted_workspace })
     }
 }

@@ -33,7 +33,7 @@ pub use lower as lowering;
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::plan::{Candidate, Family, Planner};
+use cluster_topk_abi::plan::{Family, Planner, Variant};
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;
@@ -64,8 +64,8 @@ pub struct Gpu {
     /// The name of the GPU.
     model: Arc<str>,
     tuned: Option<Arc<Tuned>>,
-    /// A candidate that serves every call that it can.
-    pinned: Option<Candidate>,
+    /// A variant that serves every call that it can.
+    pinned: Option<Variant>,
     counters: Option<Counters>,
     modules: Arc<Modules>,
     /// Whether kernels are launched by programmatic dependent launch.
@@ -217,7 +217,7 @@ impl Gpu {
     #[doc(hidden)]
     #[must_use]
     pub fn with_serving_variant(mut self, variant: cluster_topk_abi::plan::ServingVariant) -> Self {
-        self.planner.variant = variant;
+        self.planner.serving_variant = variant;
         self
     }
 
@@ -230,11 +230,11 @@ impl Gpu {
         self
     }
 
-    /// The same engine, on which a candidate serves every call that it can. For measurements and tests.
+    /// The same engine, on which a variant serves every call that it can. For measurements and tests.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_candidate(self, candidate: Candidate) -> Self {
-        Self { pinned: Some(candidate), ..self }
+    pub fn with_variant(self, variant: Variant) -> Self {
+        Self { pinned: Some(variant), ..self }
     }
 
     #[doc(hidden)]

@@ -17,7 +17,7 @@ use crate::inputs::Inputs;
 use crate::outcome::Outcome;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::{Direction, KeyType, NanOrder};
-use cluster_topk_abi::plan::Candidate;
+use cluster_topk_abi::plan::Variant;
 use fill::Filling;
 use keys::Keys;
 use options::{Options, nan_order, needs, read};
@@ -108,21 +108,21 @@ pub(crate) fn prepare_select<'py>(
 /// Returns the selecting kernel of each launch that the tuner would try for this call of `select`. The
 /// launches of the kernel `to_load` are loaded.
 #[pyfunction]
-pub(crate) fn candidates<'py>(
+pub(crate) fn variants<'py>(
     adapter: &Object<'py>,
     arguments: Arguments<'py>,
     outputs: [Object<'py>; 7],
     to_load: Option<String>,
 ) -> PyResult<Vec<&'static str>> {
     with_call(adapter, arguments, Outputs::of_all(outputs)?, Function::Select, |call| {
-        let (run, mut kernels) = (|goal, candidate| call.run(&call.selection, goal, candidate), Vec::new());
-        let Answer::Candidates(all) = run(Goal::Candidates, None)? else { return Ok(kernels) };
-        for candidate in all {
-            if let Answer::Plan(plan) = run(Goal::Plan, Some(candidate))?
+        let (run, mut kernels) = (|goal, variant| call.run(&call.selection, goal, variant), Vec::new());
+        let Answer::Variants(all) = run(Goal::Variants, None)? else { return Ok(kernels) };
+        for variant in all {
+            if let Answer::Plan(plan) = run(Goal::Plan, Some(variant))?
                 && let EnginePlan::Gpu(plan) = &plan.engine
             {
                 if to_load.as_deref() == Some(plan.kernel) {
-                    run(Goal::Kernels, Some(candidate))?;
+                    run(Goal::Kernels, Some(variant))?;
                 }
                 kernels.push(plan.kernel);
             }
@@ -149,9 +149,9 @@ struct Call<'c, 'py> {
 
 impl<'py> Call<'_, 'py> {
     /// `selection` is that of the call, unless only kernels are loaded.
-    fn run(&self, selection: &Selection<'_>, goal: Goal, candidate: Option<Candidate>) -> PyResult<Answer> {
+    fn run(&self, selection: &Selection<'_>, goal: Goal, variant: Option<Variant>) -> PyResult<Answer> {
         // SAFETY: the arrays outlive the call. An output is new, or has been found to overlap nothing.
-        unsafe { run::run(self.framework, selection, goal, candidate) }
+        unsafe { run::run(self.framework, selection, goal, variant) }
     }
 
     fn result(&self, outcome: &Option<Outcome<'py>>) -> PyResult<Option<Object<'py>>> {

@@ -13,7 +13,7 @@ use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::memory::HostMemory;
 use cluster_topk::tuning::Report;
 use cluster_topk::{Env, Error, Gpu, Key, KeyType, Plan, Request};
-use cluster_topk_abi::plan::Candidate;
+use cluster_topk_abi::plan::Variant;
 use pyo3::prelude::*;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum Goal {
     /// To load those that the call needs on a GPU.
     Kernels,
     /// The launches that the tuner would try.
-    Candidates,
+    Variants,
     /// The results and a report; or neither, if the call is not to be tuned.
     Tuning(Terms),
 }
@@ -32,11 +32,11 @@ pub(super) enum Goal {
 pub(super) enum Answer {
     None,
     Plan(Box<Plan>),
-    Candidates(Vec<Candidate>),
+    Variants(Vec<Variant>),
     Report(Box<Report>),
 }
 
-/// Does the work without the GIL. On a GPU a `candidate` replaces the launch of the table or the planner.
+/// Does the work without the GIL. On a GPU a `variant` replaces the launch of the table or the planner.
 ///
 /// # Safety
 ///
@@ -46,7 +46,7 @@ pub(super) unsafe fn run(
     framework: &Framework<'_>,
     selection: &Selection<'_>,
     goal: Goal,
-    candidate: Option<Candidate>,
+    variant: Option<Variant>,
 ) -> PyResult<Answer> {
     let (py, contract) = (framework.py(), selection.contract);
     let done = match Engine::of(framework)? {
@@ -64,7 +64,7 @@ pub(super) unsafe fn run(
             } else {
                 Gpu::clone(&gpu)
             };
-            let gpu = candidate.into_iter().fold(gpu, Gpu::with_candidate);
+            let gpu = variant.into_iter().fold(gpu, Gpu::with_variant);
             let env = Env::gpu(gpu).require_contract(contract).map_err(raised)?;
             let reach = |goal, buffer: Option<Buffer>| {
                 py.detach(|| {
@@ -106,7 +106,7 @@ impl<'a> Action<'a, HostMemory> for OnCpu {
         match self.1 {
             Goal::Plan => request.plan(&self.0).map(|plan| Answer::Plan(plan.into())),
             Goal::Results => request.run(&self.0).map(|()| Answer::None),
-            Goal::Kernels | Goal::Candidates | Goal::Tuning(_) => Ok(Answer::None),
+            Goal::Kernels | Goal::Variants | Goal::Tuning(_) => Ok(Answer::None),
         }
     }
 }
@@ -138,7 +138,7 @@ impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
         match goal {
             Goal::Plan => request.plan(env).map(|plan| Answer::Plan(plan.into())),
             Goal::Kernels => request.prepare(env).map(|()| Answer::None),
-            Goal::Candidates => request.candidates(env).map(Answer::Candidates),
+            Goal::Variants => request.variants(env).map(Answer::Variants),
             Goal::Tuning(Terms { again, .. })
                 if is_capturing(env.engine()) || !again && request.is_tuned(env)? =>
             {

@@ -241,8 +241,7 @@ impl Recipe {
         let gpu = if self.has_counters { unsafe { gpu.with_counters(counters) }.unwrap() } else { gpu };
         let gpu = if self.has_clusters { gpu } else { gpu.treated_as(8, 0) };
         let gpu = self.forced.into_iter().fold(gpu, Gpu::with_forced_family);
-        let gpu =
-            self.forced.filter(|_| self.divides).map(divided).into_iter().fold(gpu, Gpu::with_candidate);
+        let gpu = self.forced.filter(|_| self.divides).map(divided).into_iter().fold(gpu, Gpu::with_variant);
         let Shape { segments, row, k } = self.shape;
         match (self.job, self.key) {
             (Job::Draw, _) => {

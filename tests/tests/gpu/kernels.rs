@@ -7,7 +7,7 @@ use cluster_topk::requirement::OutputOrdering;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::UsualRows;
-use cluster_topk_abi::plan::{Candidate, Demand, Family, Form, Planner, ServingVariant};
+use cluster_topk_abi::plan::{Demand, Family, Form, Planner, ServingVariant, Variant};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
 use cluster_topk_tests::generators::{Distribution, keys, rng, scores};
 use cluster_topk_tests::key::TestKey;
@@ -76,8 +76,8 @@ impl Call {
 }
 
 /// The divided launch of a family. An engine ignores it if the family has none.
-pub(crate) const fn divided(family: Family) -> Candidate {
-    Candidate { family, width: 1, form: Form::Divided, is_around: false }
+pub(crate) const fn divided(family: Family) -> Variant {
+    Variant { family, width: 1, form: Form::Divided, is_around: false }
 }
 
 /// Those for keys of type `K`.
@@ -139,7 +139,7 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
                         Kind::Ragged,
                     );
                     let split =
-                        forced(family).with_max_multiprocessors(2).unwrap().with_candidate(divided(family));
+                        forced(family).with_max_multiprocessors(2).unwrap().with_variant(divided(family));
                     add(
                         entry,
                         split.clone().with_serving_variant(ServingVariant::Misled),

@@ -102,7 +102,7 @@ fn assert_are_best(row: &[f32], indices: &[u32]) {
 fn changing_lengths() {
     let (rows, pitch, k) = (3, 60_000, 100);
     let stream = &CudaContext::new(0).unwrap().new_stream().unwrap();
-    let gpu = counting(stream).with_candidate(divided(Family::Serving));
+    let gpu = counting(stream).with_variant(divided(Family::Serving));
     let env = Env::gpu(gpu).require((NotGuaranteed, Unspecified, Unsorted));
     let rng = &mut rng(3);
     let scores = Vec::from_iter((0..rows * pitch).map(|_| rng.random::<f32>()));

@@ -40,11 +40,11 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(an_entry_needs_its_workspace, "delegates_workspace_32/1=2 *=10");
     add!(ranks_share_a_file, "*=10");
     // The emulated driver has no times of its own, and a GPU takes none from a test.
-    tests.add_on_emulated("tuning::every_candidate_is_right", &[("EMULATED_TIMES", "*=10")], || {
-        every_candidate_is_right(&gpu());
+    tests.add_on_emulated("tuning::every_variant_is_right", &[("EMULATED_TIMES", "*=10")], || {
+        every_variant_is_right(&gpu());
     });
-    tests.add("quick::the_tuner_finds_every_candidate_right", |device: &'static Device| {
-        every_candidate_is_right(device.runner.gpu());
+    tests.add("quick::the_tuner_finds_every_variant_right", |device: &'static Device| {
+        every_variant_is_right(device.runner.gpu());
     });
     tests.add("few::no_tuning_during_a_capture", not_during_a_capture);
 }
@@ -237,7 +237,7 @@ fn ranks_share_a_file() {
 }
 
 /// So a table changes no result. With lengths on the device and an option the tuner tries other launches.
-fn every_candidate_is_right(gpu: &Gpu) {
+fn every_variant_is_right(gpu: &Gpu) {
     let (mut call, env) = (Call::new(gpu), Env::gpu(gpu.clone()));
     let lengths = gpu.stream().clone_htod(&[LENGTH as i32, 30]).unwrap();
     let plain = call.tune(gpu);

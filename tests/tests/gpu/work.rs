@@ -394,7 +394,7 @@ fn multiprocessors_read_alike() {
         let segments =
             Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=pitch)).pitch(pitch);
         let gpu = Gpu::on(stream.clone()).unwrap();
-        let env = Env::gpu(if is_pinned { gpu.with_candidate(divided(Family::ServingLarge)) } else { gpu });
+        let env = Env::gpu(if is_pinned { gpu.with_variant(divided(Family::ServingLarge)) } else { gpu });
         let env = env.require((NotGuaranteed, Unspecified, Unsorted));
         let request = max_indices(segments, 2048, &mut out);
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
@@ -411,7 +411,7 @@ fn multiprocessors_read_alike() {
 /// barriers.
 fn counters_spare_the_fill() {
     let (stream, len) = (&stream(), 100_000);
-    let gpu = counting(stream).with_candidate(divided(Family::ServingLarge));
+    let gpu = counting(stream).with_variant(divided(Family::ServingLarge));
     for (nth, variant) in
         [ServingVariant::Usual, ServingVariant::Misled, ServingVariant::Usual].into_iter().enumerate()
     {

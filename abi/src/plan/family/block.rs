@@ -1,16 +1,16 @@
 //! A thread block for each segment of up to 16,384 keys, in three forms.
 
-use super::{Candidate, Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile};
+use super::{Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile, Variant};
 use crate::params::LaunchParams;
 use crate::policy::{BlockMemory, StageMemory, word_bytes};
 
 /// Few threads, so that many segments share a multiprocessor, and some load while others select.
-pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     Some(of(Family::Block, [GUESSED.block_wave; 2], planner, demand)?.0)
 }
 
 /// More threads, which finish a segment sooner.
-pub(super) fn of_more_threads(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn of_more_threads(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     Some(of(Family::BlockOfMoreThreads, [GUESSED.more_threads_wave; 2], planner, demand)?.0)
 }
 
@@ -20,7 +20,7 @@ pub(super) fn of_more_threads(_: Candidate, planner: &Planner, demand: &Demand) 
 /// A thread holds 64 keys: for one segment after another that takes less time than twice as many threads.
 /// Segments that fill at most half of the smallest tile have enough plain blocks for some to read while
 /// others select.
-pub(super) fn pipelined(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn pipelined(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let (mut launch, resident) = of(Family::BlockPipelined, GUESSED.pipelined_waves, planner, demand)
         .filter(|(launch, _)| demand.len() > launch.block_keys / 2)?;
     launch.params.selecting_bytes = launch.shape.shared_bytes.next_multiple_of(16);

@@ -1,7 +1,7 @@
 //! Several blocks for each segment, which bound their best keys by delegates while they read. A second launch
 //! selects from their candidates.
 
-use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner};
+use super::{Demand, Family, Launch, LaunchShape, Planner, Variant};
 use crate::params::LaunchParams;
 use crate::policy::{GridMemory, GridPolicy, Prefilter, word_bytes};
 
@@ -15,7 +15,7 @@ const MAX_BLOCKS: u32 = Prefilter::POLICY.threads / 4;
 /// Plans a launch in which all blocks run at once, with at least two for each segment. None if the policy
 /// does not allow it, if the device has too few multiprocessors or too little shared memory, or if k is too
 /// large for the delegates of a block.
-pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
     let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
     let k = demand.items();

@@ -1,14 +1,14 @@
 //! A cluster for each segment, whose blocks hold all keys in registers.
 
-use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner, Tile};
+use super::{Demand, Family, Launch, LaunchShape, Planner, Tile, Variant};
 use crate::params::LaunchParams;
 use crate::plan::CostModel;
 use crate::policy::{ClusterLists, HeldTile, SegmentLines};
 
 /// None unless k is small and the cluster holds a segment. The estimate holds for one width, with which all
 /// clusters run at once.
-pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let (Candidate { family, width, .. }, Planner { policy, limits, .. }) = (candidate, planner);
+pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let (Variant { family, width, .. }, Planner { policy, limits, .. }) = (variant, planner);
     let (Tile { keys_per_thread, .. }, kernel, _) = Tile::of(family, demand, 0)?;
     let tile = HeldTile { keys_per_thread, ..HeldTile::of(demand.key_width) };
     let (k, len) = (demand.items(), demand.len());

@@ -1,13 +1,13 @@
 //! Several blocks for each segment, which hold all keys in registers. A second launch selects from their
 //! candidates.
 
-use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner};
+use super::{Demand, Family, Launch, LaunchShape, Planner, Variant};
 use crate::params::LaunchParams;
 use crate::policy::{GridTileWorkspace, HeldTile, SegmentLines};
 
 /// As few blocks as hold a segment. None if one is enough, if not all run at once, or if k is too large for
 /// the list of a block.
-pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
     let tile = HeldTile::of(demand.key_width);
     let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());

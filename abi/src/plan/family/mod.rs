@@ -1,4 +1,4 @@
-//! The table of families. The file of each says whether a candidate can serve a call, with which launch, and
+//! The table of families. The file of each says whether a variant can serve a call, with which launch, and
 //! in what estimated time.
 
 mod block;
@@ -18,9 +18,7 @@ pub use cluster_radix::{CLUSTER_WIDTHS, ClusterPlan, plan_cluster};
 pub use serving::ServingVariant;
 pub use tiles::{TILES, Tile};
 
-use super::{
-    Candidate, Demand, DeviceLimits, Form, GUESSED, KernelName, Launch, LaunchShape, Loads, Planner,
-};
+use super::{Demand, DeviceLimits, Form, GUESSED, KernelName, Launch, LaunchShape, Loads, Planner, Variant};
 use crate::selector::Backend;
 
 /// What a family is called.
@@ -78,7 +76,7 @@ macro_rules! families {
             }
         }
 
-        impl Candidate {
+        impl Variant {
             /// Its launch, if it can serve the demand.
             pub(super) fn launch(self, planner: &Planner, demand: &Demand) -> Option<Launch> {
                 match self.family {
@@ -130,7 +128,7 @@ impl Family {
 
     /// The launch that it would be chosen with, if it can serve the demand.
     pub fn launch(self, planner: &Planner, demand: &Demand) -> Option<Launch> {
-        let launches = Candidate::of(self).filter_map(|candidate| candidate.launch(planner, demand));
+        let launches = Variant::of(self).filter_map(|variant| variant.launch(planner, demand));
         launches.min_by_key(|launch| (!launch.is_trusted, launch.time))
     }
 }

@@ -1,12 +1,12 @@
 //! A cluster for each segment, whose blocks read the keys once, and keep those within a bound from a sample.
 
-use super::{Candidate, Demand, Family, Launch, LaunchShape, Planner};
+use super::{Demand, Family, Launch, LaunchShape, Planner, Variant};
 use crate::params::LaunchParams;
 use crate::policy::{ClusterFilter, ClusterLists};
 
 /// None if a block cannot sort so many items, or if its shared memory is too small.
-pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let width = candidate.width;
+pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let width = variant.width;
     let (limits, k, len) = (&planner.limits, demand.items(), demand.usual_len().max(demand.items()));
     planner
         .gathering_width(demand)

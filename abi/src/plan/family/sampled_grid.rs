@@ -1,14 +1,14 @@
 //! Blocks that keep the keys within a bound from a sample, without clusters: one for each segment, or a
 //! cooperative group.
 
-use super::{Candidate, Demand, DeviceLimits, Family, Launch, LaunchShape, Planner};
+use super::{Demand, DeviceLimits, Family, Launch, LaunchShape, Planner, Variant};
 use crate::arith;
 use crate::params::LaunchParams;
 use crate::plan::CostModel;
 use crate::policy::{GridMemory, GridPolicy, GridWorkspace, word_bytes};
 
 #[allow(clippy::unnecessary_wraps, reason = "like every family's")]
-pub(super) fn cooperative(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn cooperative(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     Some(launch(demand, &planner.limits))
 }
 

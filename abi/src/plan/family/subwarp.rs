@@ -1,10 +1,10 @@
 //! Several segments in a warp: for up to 8 of up to 256 adjacent keys.
 
-use super::{Candidate, Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile};
+use super::{Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile, Variant};
 use crate::params::LaunchParams;
 use crate::policy::Subwarps;
 
-pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     // There is no tile for 64-bit keys: their sorting network takes three times as many instructions.
     let (tile, kernel, _) = Tile::of(Family::Subwarp, demand, demand.max_segment_size)
         .filter(|_| demand.loads == Loads::Bulk && demand.items() <= Subwarps::MAX_K)?;

@@ -1,13 +1,13 @@
 //! A warp for each segment of up to 1,024 keys.
 
-use super::{Candidate, Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile};
+use super::{Demand, Family, GUESSED, Launch, LaunchShape, Planner, Tile, Variant};
 use crate::params::{LaunchParams, ServingPlan};
 use crate::policy::{WarpMemory, word_bytes};
 
 /// The largest k that a warp selects fast.
 pub(super) const FEW_ITEMS: u32 = 128;
 
-pub(super) fn launch(_: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     let (Tile { keys_per_thread: keys_of_lane, .. }, kernel, _) =
         Tile::of(Family::Warp, demand, demand.max_segment_size)?;
     let (warps, warp_bytes) = (WarpMemory::WARPS_PER_BLOCK, bytes(demand, keys_of_lane));

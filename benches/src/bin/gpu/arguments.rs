@@ -218,7 +218,7 @@ impl Arguments {
                     loads_only: self.warm.is_some(),
                     by_host_clock: self.host_clock,
                     has_one_input: self.tune.is_some(),
-                    candidate: None,
+                    variant: None,
                 }));
             }
         }

@@ -7,7 +7,7 @@ use super::{compare, measure};
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::gpu::ClusterCaps;
-use cluster_topk_abi::plan::{Candidate, Family, Form};
+use cluster_topk_abi::plan::{Family, Form, Variant};
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::results::{self, Row};
 use cluster_topk_benches::shape::Shape;
@@ -23,7 +23,7 @@ fn time<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     setting: Setting,
     skipped: &mut Skipped,
 ) -> Result<Option<f64>, Box<dyn Error>> {
-    let gpu = setting.candidate.into_iter().fold(gpu.clone(), Gpu::with_candidate);
+    let gpu = setting.variant.into_iter().fold(gpu.clone(), Gpu::with_variant);
     let time =
         input.plan(&gpu, setting).and_then(|plan| measure::planned(&gpu, input, (setting, &plan), None));
     skipped.unless_done(input.case(setting), time)
@@ -37,16 +37,16 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     skipped: &mut Skipped,
 ) -> Result<Vec<Row>, Box<dyn Error>> {
     // Options that a family does not serve take further launches, which the fit knows nothing of.
-    let mut all = input.candidates(gpu, unforced)?;
+    let mut all = input.variants(gpu, unforced)?;
     all.retain(|one| !one.is_around && matches!(one.form, Form::Usual | Form::Half | Form::Divided));
     // Cluster radix competes only where candidates cannot be gathered. Elsewhere its best launch will do.
     let best_radix = all.iter().copied().find(|one| one.family == Family::ClusterRadix);
     let gathers = input.shape.k <= ClusterCaps::NONE.read_once_max_k as usize;
     all.retain(|&one| !gathers || one.family != Family::ClusterRadix || Some(one) == best_radix);
     let mut rows = Vec::new();
-    for candidate in all {
-        println!("# choice {candidate}");
-        let named = Setting { candidate: Some(candidate), ..unforced };
+    for variant in all {
+        println!("# choice {variant}");
+        let named = Setting { variant: Some(variant), ..unforced };
         if let Some(time) = time(gpu, input, named, skipped)? {
             let Shape { dtype, segments, length, k } = input.shape;
             rows.push(Row {
@@ -71,9 +71,9 @@ pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     unforced: Setting,
     skipped: &mut Skipped,
 ) -> Result<(), Box<dyn Error>> {
-    let is_timed = |one: &Candidate| one.family.is_serving() && !one.is_around;
-    for candidate in input.candidates(gpu, unforced)?.into_iter().filter(is_timed) {
-        time(gpu, input, Setting { candidate: Some(candidate), ..unforced }, skipped)?;
+    let is_timed = |one: &Variant| one.family.is_serving() && !one.is_around;
+    for variant in input.variants(gpu, unforced)?.into_iter().filter(is_timed) {
+        time(gpu, input, Setting { variant: Some(variant), ..unforced }, skipped)?;
     }
     Ok(())
 }

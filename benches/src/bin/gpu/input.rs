@@ -11,7 +11,7 @@ use cluster_topk::plan::Plan;
 use cluster_topk::prelude::*;
 use cluster_topk::tuning::Report;
 use cluster_topk::{Gpu, Key};
-use cluster_topk_abi::plan::Candidate;
+use cluster_topk_abi::plan::Variant;
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::contract::Outputs;
 use cluster_topk_benches::distribution::Distribution;
@@ -175,13 +175,13 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
     }
 
     /// The launches that can serve a setting, the planner's first.
-    pub(crate) fn candidates(
+    pub(crate) fn variants(
         &mut self,
         gpu: &Gpu,
         setting: Setting,
-    ) -> Result<Vec<Candidate>, cluster_topk::Error> {
+    ) -> Result<Vec<Variant>, cluster_topk::Error> {
         let env = &setting.env(gpu)?;
-        with_request!(self, setting, 0, |request| request.candidates(env))
+        with_request!(self, setting, 0, |request| request.variants(env))
     }
 
     pub(crate) fn tune(

@@ -5,7 +5,7 @@ use cluster_topk::env::{BackendOverride, Env};
 use cluster_topk::gpu::{ClusterCaps, ClusterSizing, Streaming};
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::Candidate;
+use cluster_topk_abi::plan::Variant;
 use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::lengths::Lengths;
 use cluster_topk_benches::options::{Extra, Options};
@@ -78,7 +78,7 @@ pub(crate) struct Setting {
     /// Whether all calls read the same keys.
     pub(crate) has_one_input: bool,
     /// The launch that is forced.
-    pub(crate) candidate: Option<Candidate>,
+    pub(crate) variant: Option<Variant>,
 }
 
 impl Setting {
@@ -118,8 +118,8 @@ impl fmt::Display for Setting {
                 write!(f, "-{letter}{cap}")?;
             }
         }
-        if let Some(candidate) = self.candidate {
-            write!(f, "-{candidate}")?;
+        if let Some(variant) = self.variant {
+            write!(f, "-{variant}")?;
         }
         if self.element_stride > 1 {
             write!(f, "-e{}", self.element_stride)?;

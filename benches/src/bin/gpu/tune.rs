@@ -26,8 +26,8 @@ pub(crate) fn shape<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
             Input::<K>::new(gpu, Distribution::Normal, shape, (settings[0], &arguments.options()))?;
         for setting in settings {
             if setting.loads_only {
-                for candidate in input.candidates(gpu, setting)? {
-                    let gpu = gpu.clone().with_candidate(candidate);
+                for variant in input.variants(gpu, setting)? {
+                    let gpu = gpu.clone().with_variant(variant);
                     input.plan(&gpu, setting)?;
                     input.prepare(&gpu, setting)?;
                 }

@@ -1,8 +1,8 @@
-//! The launch of a call: the table's or the planner's. The latest are kept, since pricing every candidate
+//! The launch of a call: the table's or the planner's. The latest are kept, since pricing every variant
 //! takes longer than all else that a call does on the host.
 
 use crate::gpu::tuning::Tuned;
-use cluster_topk_abi::plan::{Around, Candidate, Choice, Demand, NoPlan, Planner};
+use cluster_topk_abi::plan::{Around, Choice, Demand, NoPlan, Planner, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use std::cell::RefCell;
 
@@ -12,21 +12,21 @@ const KEPT: usize = 32;
 /// What is asked before the planner.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Preference<'t> {
-    pub(super) pinned: Option<Candidate>,
+    pub(super) pinned: Option<Variant>,
     pub(super) table: Option<&'t Tuned>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Chosen {
     pub(super) choice: Choice,
-    /// Whether the selection within a compaction takes this candidate, too, and not the planner's.
+    /// Whether the selection within a compaction takes this variant, too, and not the planner's.
     pub(super) overrules: bool,
     /// If a table has an entry for the call: that it was taken, or why not.
     pub(super) entry: Option<Result<(), &'static str>>,
 }
 
 /// All that a choice depends on.
-type Question = (Demand, BackendOverride, u64, Planner, Option<Candidate>, Option<u64>);
+type Question = (Demand, BackendOverride, u64, Planner, Option<Variant>, Option<u64>);
 /// An array, since a call allocates nothing.
 type Answers = [Option<(Question, Chosen)>; KEPT];
 
@@ -35,7 +35,7 @@ thread_local! {
     static LATEST: RefCell<(Answers, usize)> = const { RefCell::new(([None; KEPT], 0)) };
 }
 
-/// [`Planner::choose`], unless the preference names a candidate that can serve the call.
+/// [`Planner::choose`], unless the preference names a variant that can serve the call.
 pub(super) fn choose(
     planner: &Planner,
     preference: Preference<'_>,
@@ -65,13 +65,13 @@ fn answer(
 ) -> Result<Chosen, NoPlan> {
     let entry = pinned.map(Ok).or_else(|| table?.find(demand, planner, backend));
     let offer = entry
-        .map(|entry| planner.candidate(entry?, demand, backend).ok_or("its launch cannot serve this call"));
+        .map(|entry| planner.variant(entry?, demand, backend).ok_or("its launch cannot serve this call"));
     let told = |entry: Option<_>| entry.filter(|_| pinned.is_none());
     if let Some(Ok(offer)) = offer
         && offer.whole_workspace() <= workspace
     {
         let compacts = matches!(offer.demand.around, Around::Compaction(_));
-        let overrules = compacts && planner.choose(demand, backend, u64::MAX)?.candidate != offer.candidate;
+        let overrules = compacts && planner.choose(demand, backend, u64::MAX)?.variant != offer.variant;
         return Ok(Chosen {
             choice: Choice { why: "the least time by measurement", ..offer },
             overrules,
@@ -80,7 +80,7 @@ fn answer(
     }
     let mut choice = planner.choose(demand, backend, workspace)?;
     let entry = offer.map(|offer| match offer? {
-        same if same.candidate == choice.candidate => Ok(()),
+        same if same.variant == choice.variant => Ok(()),
         other => {
             choice.wanted_workspace = Some(other.whole_workspace());
             Err("its launch needs a larger workspace")

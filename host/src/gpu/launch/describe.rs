@@ -54,7 +54,7 @@ impl Gpu {
             compute_capability: self.planner.capability,
             backend,
             why,
-            worker: if choice.candidate.form == Form::Divided && warps.is_none() {
+            worker: if choice.variant.form == Form::Divided && warps.is_none() {
                 "a wave of thread blocks, divided by the lengths"
             } else {
                 worker
@@ -93,7 +93,7 @@ impl Gpu {
             engine: EnginePlan::Gpu(engine),
             reason: match chosen.entry {
                 None => reason.into(),
-                Some(Ok(())) => format!("{reason}; the tuning table names {}", chosen.choice.candidate),
+                Some(Ok(())) => format!("{reason}; the tuning table names {}", chosen.choice.variant),
                 Some(Err(why)) => format!("{reason}; the entry of the tuning table is passed over: {why}"),
             },
         }

@@ -2,7 +2,7 @@
 //!
 //! [`planned`] asks the planner, by way of [`choices`], and [`steps`] turns its answer into a list of fills
 //! and launches. [`run`] walks that list to prepare and to enqueue, and [`describe`] to report it. [`tune`]
-//! times the candidates. The other files have the launches that do not select.
+//! times the variants. The other files have the launches that do not select.
 
 pub(super) mod beside;
 mod choices;

@@ -10,7 +10,7 @@ use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
-use cluster_topk_abi::plan::{Around, Candidate, Choice, Demand, KernelName, Loads, NoPlan};
+use cluster_topk_abi::plan::{Around, Choice, Demand, KernelName, Loads, NoPlan, Variant};
 use cluster_topk_abi::selector::{BackendOverride, Unsupported};
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ impl Gpu {
             )?;
             Ok::<_, Error>(Selection { shape, choice })
         };
-        let measured = chosen.overrules.then_some(Candidate { is_around: false, ..chosen.choice.candidate });
+        let measured = chosen.overrules.then_some(Variant { is_around: false, ..chosen.choice.variant });
         let items = inner(layout.selection(&numbers, &shape, None), measured, spec.backend)?;
         let places = layout
             .sorting(&numbers, &shape, None)

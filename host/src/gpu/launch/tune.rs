@@ -1,4 +1,4 @@
-//! Checking and timing the candidates of a call.
+//! Checking and timing the variants of a call.
 
 use super::choices::Chosen;
 use super::params::LoweredCall;
@@ -16,7 +16,7 @@ use crate::gpu::tuning::{Class, Outcome, Report, Scope, Trial};
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use cluster_topk_abi::plan::{Candidate, Choice};
+use cluster_topk_abi::plan::{Choice, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use cudarc::driver::CudaSlice;
 use cudarc::driver::sys::CUstream;
@@ -42,26 +42,26 @@ struct Tuner<'t> {
 }
 
 impl Gpu {
-    /// The candidates of a call, the planner's choice first, and then by their estimates.
+    /// The variants of a call, the planner's choice first, and then by their estimates.
     fn ranked(&self, numbers: DeviceCall, spec: &Spec, workspace: u64) -> Result<Vec<Choice>, Error> {
         let Planned { chosen: Chosen { choice: chosen, .. }, demand, .. } =
             Self { tuned: None, pinned: None, ..self.clone() }.plan_kernels(numbers, spec, workspace)?;
-        let is_rival = |one: &Choice| one.candidate != chosen.candidate && one.whole_workspace() <= workspace;
-        let mut all = Vec::from_iter(self.planner.candidates(&demand, spec.backend).filter(is_rival));
+        let is_rival = |one: &Choice| one.variant != chosen.variant && one.whole_workspace() <= workspace;
+        let mut all = Vec::from_iter(self.planner.variants(&demand, spec.backend).filter(is_rival));
         all.sort_by_key(|one| one.time);
         all.insert(0, chosen);
         Ok(all)
     }
 
-    pub(crate) fn candidates<K: Key>(
+    pub(crate) fn variants<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &Spec,
-    ) -> Result<Vec<Candidate>, Error> {
+    ) -> Result<Vec<Variant>, Error> {
         Ok(self
             .ranked(DeviceCall::of(call, spec.contract), spec, u64::MAX)?
             .iter()
-            .map(|one| one.candidate)
+            .map(|one| one.variant)
             .collect())
     }
 
@@ -112,22 +112,22 @@ impl Gpu {
         let calls = (GRAPH_TIME / ranked[0].time.max(1)).clamp(1, MOST_CALLS);
         let mut tuner = Tuner { gpu: self, spec, limit, rehearsal, workspaces: Vec::new(), calls };
         let trial = |one: &Choice| Trial {
-            name: one.candidate.to_string(),
+            name: one.variant.to_string(),
             estimate: one.time as f64 / 1e3,
             outcome: Outcome::NotReached,
         };
         let mut trials = Vec::from_iter(ranked.iter().map(trial));
 
-        let right = tuner.written(ranked[0].candidate)?;
+        let right = tuner.written(ranked[0].variant)?;
         // The second round will take as long as the timing in the first.
         let (mut timed, mut second_round) = (Vec::new(), Duration::ZERO);
-        for (nth, &Choice { candidate, .. }) in ranked.iter().enumerate() {
+        for (nth, &Choice { variant, .. }) in ranked.iter().enumerate() {
             if nth > 0 && started.elapsed() + second_round >= time {
                 break;
             }
-            match if nth == 0 { Ok(true) } else { tuner.written(candidate).map(|written| written == right) } {
+            match if nth == 0 { Ok(true) } else { tuner.written(variant).map(|written| written == right) } {
                 Ok(true) => {
-                    let (graph, begin) = (tuner.graph(candidate)?, Instant::now());
+                    let (graph, begin) = (tuner.graph(variant)?, Instant::now());
                     timed.push((nth, tuner.time(&graph)?, graph));
                     second_round += begin.elapsed();
                 }
@@ -153,7 +153,7 @@ impl Gpu {
         };
         let report = Report { scope: (spec.backend == BackendOverride::Automatic).then_some(scope), trials };
         let winner = report.trials.iter().position(|trial| Some(trial) == report.winner()).unwrap_or(0);
-        let last = tuner.planned(ranked[winner].candidate, planned.numbers)?;
+        let last = tuner.planned(ranked[winner].variant, planned.numbers)?;
         tuner.launch(&last, self.stream.cu_stream())?;
         driver::wait_for(&self.stream)?;
         self.stream.context().check_err().map_err(failed("cuEventRecord"))?;
@@ -162,10 +162,10 @@ impl Gpu {
 }
 
 impl Tuner<'_> {
-    /// The call as a candidate serves it, with its kernels loaded and a workspace.
-    fn planned(&mut self, candidate: Candidate, numbers: DeviceCall) -> Result<Planned, Error> {
+    /// The call as a variant serves it, with its kernels loaded and a workspace.
+    fn planned(&mut self, variant: Variant, numbers: DeviceCall) -> Result<Planned, Error> {
         let mut planned =
-            self.gpu.clone().with_candidate(candidate).plan_kernels(numbers, self.spec, self.limit)?;
+            self.gpu.clone().with_variant(variant).plan_kernels(numbers, self.spec, self.limit)?;
         self.gpu.load(&planned)?;
         let bytes = planned.steps().workspace_bytes() as usize;
         if self.workspaces.last().is_none_or(|(largest, _)| largest.len() < bytes) {
@@ -187,10 +187,10 @@ impl Tuner<'_> {
         unsafe { steps.enqueue(&functions, &lowered, stream) }
     }
 
-    /// What a candidate writes under the strictest contract that takes the same kernels. All right ones then
+    /// What a variant writes under the strictest contract that takes the same kernels. All right ones then
     /// select the same items. And how many slots it leaves unwritten under the caller's contract, which
     /// may take other steps.
-    fn written(&mut self, candidate: Candidate) -> Result<(Written, usize), Error> {
+    fn written(&mut self, variant: Variant) -> Result<(Written, usize), Error> {
         let own = self.rehearsal.numbers;
         let Contract { tie_break, ordering, .. } = own.contract;
         let contract = Contract {
@@ -207,7 +207,7 @@ impl Tuner<'_> {
             },
         };
         let mut under = |numbers| {
-            let (planned, stream) = (self.planned(candidate, numbers)?, &self.gpu.stream);
+            let (planned, stream) = (self.planned(variant, numbers)?, &self.gpu.stream);
             self.rehearsal.written(&planned.shape, stream, || self.launch(&planned, stream.cu_stream()))
         };
         let strict = under(DeviceCall { contract, ..own })?;
@@ -225,8 +225,8 @@ impl Tuner<'_> {
             .try_for_each(|counters| unsafe { counters.clear(self.gpu.stream.cu_stream()) })
     }
 
-    fn graph(&mut self, candidate: Candidate) -> Result<Graph, Error> {
-        let planned = self.planned(candidate, self.rehearsal.numbers)?;
+    fn graph(&mut self, variant: Variant) -> Result<Graph, Error> {
+        let planned = self.planned(variant, self.rehearsal.numbers)?;
         Graph::of(|stream| (0..self.calls).try_for_each(|_| self.launch(&planned, stream)))
     }
 

@@ -99,7 +99,7 @@ impl Table {
 
 /// A line for each entry, so that two tables can be compared.
 fn text(table: &Table) -> String {
-    let line = |Entry { scope: Scope { gpu, multiprocessors, modules, class }, candidate }: &Entry| {
+    let line = |Entry { scope: Scope { gpu, multiprocessors, modules, class }, variant }: &Entry| {
         let [rows, length, k] =
             [&class.rows, &class.length, &class.k].map(|range| [*range.start(), *range.end()]);
         let fields: [(_, &dyn miniserde::Serialize); 11] = [
@@ -113,7 +113,7 @@ fn text(table: &Table) -> String {
             ("order", &class.order),
             ("lengths", &class.lengths),
             ("options", &class.options),
-            ("candidate", candidate),
+            ("candidate", variant),
         ];
         format!("\n  {}", json::to_string(&BTreeMap::from(fields)))
     };
@@ -175,7 +175,7 @@ fn entry(value: &Value) -> Result<Entry, String> {
         modules: field(value, "modules", string)?,
         class,
     };
-    Ok(Entry { scope, candidate: field(value, "candidate", string)? })
+    Ok(Entry { scope, variant: field(value, "candidate", string)? })
 }
 
 #[cfg(test)]
@@ -187,8 +187,8 @@ mod tests {
     #[test]
     fn a_file_of_version_1_opens() {
         let table = parse(FIRST.as_bytes()).unwrap();
-        let seen = |Entry { scope: Scope { gpu, multiprocessors, modules, class }, candidate }: &Entry| {
-            format!("{gpu} {multiprocessors} {modules}: {class}: {candidate}")
+        let seen = |Entry { scope: Scope { gpu, multiprocessors, modules, class }, variant }: &Entry| {
+            format!("{gpu} {multiprocessors} {modules}: {class}: {variant}")
         };
         assert_eq!(
             Vec::from_iter(table.entries.iter().map(seen)),

@@ -2,7 +2,7 @@
 
 use super::{Class, Report, file};
 use crate::gpu::driver::embedded::MODULES_HASH;
-use cluster_topk_abi::plan::{Candidate, Demand, Planner};
+use cluster_topk_abi::plan::{Demand, Planner, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -28,8 +28,8 @@ pub(in crate::gpu) struct Scope {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) scope: Scope,
-    /// A name, since another version of the library may have other candidates.
-    pub(super) candidate: String,
+    /// A name, since another version of the library may have other variants.
+    pub(super) variant: String,
 }
 
 impl Table {
@@ -44,7 +44,7 @@ impl Table {
     /// changes nothing.
     pub fn insert(&mut self, report: &Report) {
         if let Some((scope, winner)) = report.scope.clone().zip(report.winner()) {
-            self.put(Entry { scope, candidate: winner.name.clone() });
+            self.put(Entry { scope, variant: winner.name.clone() });
         }
     }
 
@@ -77,8 +77,8 @@ static SHIPPED: LazyLock<Table> =
 pub(in crate::gpu) struct Tuned {
     /// No other has the same, so a choice that is kept can name its table.
     pub(in crate::gpu) id: u64,
-    /// For so many multiprocessors: the candidate, or why the entry is passed over.
-    entries: Vec<(Class, u64, Result<Candidate, &'static str>)>,
+    /// For so many multiprocessors: the variant, or why the entry is passed over.
+    entries: Vec<(Class, u64, Result<Variant, &'static str>)>,
 }
 
 const OTHER_GPU: &str = "it was measured on another GPU";
@@ -89,35 +89,35 @@ impl Tuned {
     pub(in crate::gpu) fn of(table: &Table, gpu: &str) -> Option<Arc<Self>> {
         static IDS: AtomicU64 = AtomicU64::new(1);
         let names: LazyLock<Vec<_>> =
-            LazyLock::new(|| Candidate::all().map(|one| (one.to_string(), one)).collect());
-        let seen = |Entry { scope, candidate }: &Entry| {
-            let named = names.iter().find(|(name, _)| name == candidate);
-            let candidate = match named {
+            LazyLock::new(|| Variant::all().map(|one| (one.to_string(), one)).collect());
+        let seen = |Entry { scope, variant }: &Entry| {
+            let named = names.iter().find(|(name, _)| name == variant);
+            let variant = match named {
                 _ if scope.gpu != gpu => Err(OTHER_GPU),
-                Some(&(_, candidate)) if scope.modules == MODULES_HASH => Ok(candidate),
+                Some(&(_, variant)) if scope.modules == MODULES_HASH => Ok(variant),
                 _ => Err("it was measured with another build of the kernels"),
             };
-            (scope.class.clone(), scope.multiprocessors, candidate)
+            (scope.class.clone(), scope.multiprocessors, variant)
         };
         let shipped = SHIPPED.entries.iter().filter(|entry| entry.scope.gpu == gpu);
         let entries = Vec::from_iter(table.entries.iter().chain(shipped).map(seen));
         (!entries.is_empty()).then(|| Arc::new(Self { id: IDS.fetch_add(1, Ordering::Relaxed), entries }))
     }
 
-    /// The candidate for a call, or why the entries of its class are passed over. None if there is no such
+    /// The variant for a call, or why the entries of its class are passed over. None if there is no such
     /// entry, or the caller forces a launch.
     pub(in crate::gpu) fn find(
         &self,
         demand: &Demand,
         planner: &Planner,
         backend: BackendOverride,
-    ) -> Option<Result<Candidate, &'static str>> {
+    ) -> Option<Result<Variant, &'static str>> {
         (backend == BackendOverride::Automatic && planner.forced.is_none()).then_some(())?;
         let multiprocessors = planner.limits.multiprocessors;
         let of_class = self.entries.iter().filter(|(class, ..)| class.contains(demand));
         of_class
-            .map(|&(_, measured_with, candidate)| {
-                candidate.and_then(|one| {
+            .map(|&(_, measured_with, variant)| {
+                variant.and_then(|one| {
                     (measured_with == u64::from(multiprocessors)).then_some(one).ok_or(OTHER_GPU)
                 })
             })

@@ -6,7 +6,7 @@
 //! segments are served, and takes the least time by an [estimate](self#the-estimate). Among equals the widest
 //! wins, and of two sizes the larger.
 //!
-//! # The candidates
+//! # The variants
 //!
 //! Widths are powers of two. The slowest block sets the pace, and it owns ceil(chunks / width) chunks:
 //! segments whose length is a power of two, as most are, gain nothing from 9 to 15 blocks over 8. No width is
@@ -38,7 +38,7 @@
 mod estimate;
 mod search;
 
-use super::{Candidate, Demand, DeviceLimits, Family, Form, Launch, LaunchShape, Planner};
+use super::{Demand, DeviceLimits, Family, Form, Launch, LaunchShape, Planner, Variant};
 use crate::layout::TileGeometry;
 use crate::params::LaunchParams;
 use crate::plan::{NoPlan, Waves, WidthReason};
@@ -123,7 +123,7 @@ fn search(
     policy: &ClusterPolicy,
     demand: &Demand,
     limits: &DeviceLimits,
-    only: Option<Candidate>,
+    only: Option<Variant>,
     mut max_active_clusters: impl FnMut(ClusterShape) -> u32,
 ) -> Result<(ClusterPlan, u64), NoPlan> {
     if policy.sizing == ClusterSizing::Portable {
@@ -136,11 +136,11 @@ fn search(
     Ok((plan, time.saturating_mul(limits.costs.unit)))
 }
 
-pub(super) fn launch(candidate: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
     planner.capability.cluster_capable().then_some(())?;
     // A single block for short segments, and a portable launch, have their width whatever is searched for.
-    let launch = planner.radix_launch(demand, Some(candidate)).ok()?;
-    (launch.params.members == candidate.width).then_some(launch)
+    let launch = planner.radix_launch(demand, Some(variant)).ok()?;
+    (launch.params.members == variant.width).then_some(launch)
 }
 
 impl Planner {
@@ -153,7 +153,7 @@ impl Planner {
         self.radix_launch(demand, None)
     }
 
-    fn radix_launch(&self, demand: &Demand, only: Option<Candidate>) -> Result<Launch, NoPlan> {
+    fn radix_launch(&self, demand: &Demand, only: Option<Variant>) -> Result<Launch, NoPlan> {
         let Self { policy, limits, .. } = self;
         let (plan, time) = search(policy, demand, limits, only, |shape| limits.clusters_at_once(shape))?;
         let (width, is_portable) = (plan.shape.cluster_width, policy.sizing == ClusterSizing::Portable);

@@ -1,7 +1,7 @@
 //! The search for a launch, step by step.
 
 use super::estimate::{Blocks, Reads, wave_time};
-use super::{CLUSTER_WIDTHS, Candidate, ClusterPlan, Form};
+use super::{CLUSTER_WIDTHS, ClusterPlan, Form, Variant};
 use crate::MAX_GRID_BLOCKS;
 use crate::arith;
 use crate::layout::{TileGeometry, smem_block_tile_layout};
@@ -9,7 +9,7 @@ use crate::partition::{effective_width, fits_single_block, max_chunks_per_rank};
 use crate::plan::{Demand, DeviceLimits, Loads, NoPlan, SMEM_RESERVED_PER_BLOCK, Waves, WidthReason};
 use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing, Streaming};
 
-/// What all candidates for one demand have in common.
+/// What all variants for one demand have in common.
 pub(super) struct Search<'a> {
     policy: &'a ClusterPolicy,
     demand: &'a Demand,
@@ -45,7 +45,7 @@ impl<'a> Search<'a> {
     pub(super) fn portable(&self) -> Result<ClusterPlan, NoPlan> {
         let width = ClusterShape::PORTABLE.cluster_width;
         if self.fits_the_grid(width) {
-            return Ok(self.candidate(width, self.most_stages, WidthReason::Portable));
+            return Ok(self.plan(width, self.most_stages, WidthReason::Portable));
         }
         let (given, limit) = (self.demand.num_segments, MAX_GRID_BLOCKS / u64::from(width));
         Err(NoPlan::TooManySegments { given, limit, cluster_width: width })
@@ -63,8 +63,8 @@ impl<'a> Search<'a> {
         {
             return None;
         }
-        let candidate = self.candidate(1, self.most_stages, WidthReason::SingleBlock);
-        self.launched(candidate, limits, max_active_clusters)
+        let plan = self.plan(1, self.most_stages, WidthReason::SingleBlock);
+        self.launched(plan, limits, max_active_clusters)
     }
 
     /// The launch of least time by estimate, of all widths with all the shared memory that they need and with
@@ -72,7 +72,7 @@ impl<'a> Search<'a> {
     pub(super) fn least_time(
         &self,
         limits: &DeviceLimits,
-        only: Option<Candidate>,
+        only: Option<Variant>,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
     ) -> Result<(ClusterPlan, u64), NoPlan> {
         let sizes = [(Form::Usual, self.most_stages), (Form::Half, self.stages_for_two_blocks())];
@@ -86,9 +86,9 @@ impl<'a> Search<'a> {
                 .into_iter()
                 .filter(|&(form, _)| only.is_none_or(|only| (only.width, only.form) == (width, form)))
             {
-                let candidate = self.candidate(width, stages, WidthReason::LeastTime);
-                if before.replace(candidate) != Some(candidate)
-                    && let Some((plan, time)) = self.launched(candidate, limits, max_active_clusters)
+                let plan = self.plan(width, stages, WidthReason::LeastTime);
+                if before.replace(plan) != Some(plan)
+                    && let Some((plan, time)) = self.launched(plan, limits, max_active_clusters)
                     && best.is_none_or(|(least, _)| time < least)
                 {
                     best = Some((time, plan));
@@ -127,7 +127,7 @@ impl<'a> Search<'a> {
     }
 
     /// A launch of this width with up to `most_stages` stages, before the driver is asked about it.
-    fn candidate(&self, width: u32, most_stages: u32, reason: WidthReason) -> ClusterPlan {
+    fn plan(&self, width: u32, most_stages: u32, reason: WidthReason) -> ClusterPlan {
         let chunks_per_rank = max_chunks_per_rank(self.chunks, width, self.policy.min_chunks_per_block);
         let stages = chunks_per_rank.clamp(1, most_stages);
         let large_k = self.is_for_large_k(width, stages, reason);
@@ -173,23 +173,23 @@ impl<'a> Search<'a> {
         Reads::of(self.policy, self.demand, &self.geometry, width, stages)
     }
 
-    /// The candidate with its waves, and its estimated time; nothing if the device does not run it.
+    /// The plan with its waves, and its estimated time; nothing if the device does not run it.
     fn launched(
         &self,
-        candidate: ClusterPlan,
+        plan: ClusterPlan,
         limits: &DeviceLimits,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
     ) -> Option<(ClusterPlan, u64)> {
-        let ClusterShape { cluster_width, .. } = candidate.shape;
-        let clusters = max_active_clusters(candidate.shape);
+        let ClusterShape { cluster_width, .. } = plan.shape;
+        let clusters = max_active_clusters(plan.shape);
         if clusters == 0 {
             return None;
         }
         // How many clusters have their multiprocessors to themselves.
-        let alone = if candidate.large_k {
+        let alone = if plan.large_k {
             // Clusters lie within parts of the device that are no multiples of their width, so that two
             // blocks may share a multiprocessor while others have none.
-            max_active_clusters(ClusterShape { dynamic_smem_bytes: self.available, ..candidate.shape })
+            max_active_clusters(ClusterShape { dynamic_smem_bytes: self.available, ..plan.shape })
         } else {
             limits.multiprocessors / cluster_width
         };
@@ -200,16 +200,15 @@ impl<'a> Search<'a> {
         let full_waves = count.saturating_sub(1);
         let first = blocks(segments.min(clusters.into()));
         // Only the estimate for large k tells a last wave of few clusters from a full one.
-        let last =
-            if candidate.large_k { blocks(segments - full_waves * u64::from(clusters)) } else { first };
+        let last = if plan.large_k { blocks(segments - full_waves * u64::from(clusters)) } else { first };
 
-        let reads = self.reads(cluster_width, candidate.stages);
-        let streams = candidate.streams
-            && (candidate.large_k
+        let reads = self.reads(cluster_width, plan.stages);
+        let streams = plan.streams
+            && (plan.large_k
                 || first == Blocks::Sharing
                 || matches!(self.policy.streaming, Streaming::Always)
                 || reads == Reads::EveryPass);
-        let plan = ClusterPlan { waves: Some(Waves { clusters, count }), streams, ..candidate };
+        let plan = ClusterPlan { waves: Some(Waves { clusters, count }), streams, ..plan };
         let wave = |blocks| wave_time(&limits.costs, &plan, reads, self.demand.key_width, blocks);
         let time = full_waves
             .saturating_mul(wave(first))

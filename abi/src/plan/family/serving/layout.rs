@@ -39,7 +39,7 @@ pub(super) fn launch(
 
     // Held keys need no index, and take half a place.
     let (share, are_adjacent) = (len.div_ceil(width), demand.loads == Loads::Bulk && !demand.has_absent_keys);
-    let streams = matches!(planner.variant, ServingVariant::Streams | ServingVariant::Misled);
+    let streams = matches!(planner.serving_variant, ServingVariant::Streams | ServingVariant::Misled);
     let held = if streams { ALWAYS_HELD } else { KEYS_OF_LONE_THREAD * threads };
     let for_held = |keys: u32| (keys + ServingMemory::PADDING).div_ceil(2);
     let buckets = (demand.usual_len() / 4).next_power_of_two().clamp(1024, 4096.min(8 * threads));
@@ -73,7 +73,7 @@ pub(super) fn launch(
         while step > LEAST_STEP && !fits(needs(step)) {
             step -= step / 8;
         }
-        let misleads = planner.variant == ServingVariant::Misled;
+        let misleads = planner.serving_variant == ServingVariant::Misled;
         if misleads { Sample { step, rank: k / step + 1 } } else { sample(step) }
     };
     let shared_sample =
@@ -96,7 +96,7 @@ pub(super) fn launch(
         && (width == 1 || alone_len >= in_registers.min(len));
     // Early loads are in vain for a row that is streamed, and in a later wave they delay those of other rows.
     let loads_early = share <= in_registers && blocks / width <= limits.clusters_of(width, resident);
-    let start = match planner.variant {
+    let start = match planner.serving_variant {
         _ if is_divided || !may_be_usual => Start::General,
         ServingVariant::Usual if loads_early => Start::Early,
         ServingVariant::Usual | ServingVariant::AfterLength => Start::AfterLength,

@@ -4,7 +4,7 @@
 mod estimate;
 mod layout;
 
-use super::{Candidate, Demand, DeviceLimits, Form, Launch, LaunchShape, Planner, warp};
+use super::{Demand, DeviceLimits, Form, Launch, LaunchShape, Planner, Variant, warp};
 use crate::params::{Assignment, LaunchParams, ServingPlan, Start};
 use crate::policy::ServingMemory;
 
@@ -33,8 +33,8 @@ pub enum ServingVariant {
 }
 
 /// With blocks of `T` threads.
-pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let Candidate { family, width, form, .. } = one;
+pub(super) fn launch<const T: u32>(one: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let Variant { family, width, form, .. } = one;
     let kernel = match (T, width) {
         (256, 1) => kernel_for!(demand.key_width, "serving", "_t256"),
         (512, 1) => kernel_for!(demand.key_width, "serving", "_t512"),
@@ -46,13 +46,14 @@ pub(super) fn launch<const T: u32>(one: Candidate, planner: &Planner, demand: &D
     // Unlike the kernels that gather, this one takes more than the portable width.
     let widest = planner.limits.max_cluster_width.min(planner.policy.max_cluster_width.unwrap_or(width));
     (width == 1 || width <= widest && planner.gathering_width(demand).is_some()).then_some(())?;
-    let variant = match form {
+    let serving_variant = match form {
         Form::Late => ServingVariant::AfterLength,
         Form::Streamed => ServingVariant::Streams,
-        _ => planner.variant,
+        _ => planner.serving_variant,
     };
     let (rows, is_usual, is_divided) = (demand.num_segments, form == Form::Usual, form == Form::Divided);
-    let (shape, plan) = layout::launch(T, width, is_divided, &Planner { variant, ..*planner }, demand)?;
+    let (shape, plan) =
+        layout::launch(T, width, is_divided, &Planner { serving_variant, ..*planner }, demand)?;
     // A block lists its rows, and adds up the lengths of all in 32 bits.
     let most_rows = MAX_DIVIDED_ROWS.min(u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1));
     let are_few = rows <= most_rows && rows * u64::from(demand.len()) < 1 << 41;

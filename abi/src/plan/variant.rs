@@ -7,7 +7,7 @@ use core::fmt;
 /// A way to launch a family. It is printed as its name, such as `serving-cluster-t512-w4`. Saved tables hold
 /// these names, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Candidate {
+pub struct Variant {
     /// The family.
     pub family: Family,
     /// The blocks of a cluster; 1 without clusters.
@@ -33,7 +33,7 @@ pub enum Form {
     Divided,
 }
 
-impl Candidate {
+impl Variant {
     /// Those of a family whose kernel serves all options. The usual form of a width comes before its others.
     pub fn of(family: Family) -> impl Iterator<Item = Self> {
         let (widths, forms, _) = family.row();
@@ -45,11 +45,11 @@ impl Candidate {
     /// All that have a name.
     pub fn all() -> impl Iterator<Item = Self> {
         let served = || Family::ALL.iter().copied().flat_map(Self::of);
-        served().chain(served().map(|candidate| Self { is_around: true, ..candidate }))
+        served().chain(served().map(|variant| Self { is_around: true, ..variant }))
     }
 }
 
-impl fmt::Display for Candidate {
+impl fmt::Display for Variant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.family.words().name)?;
         if self.family.words().backend == Backend::Cluster {
