@@ -5,7 +5,8 @@ use crate::results::{self, Row};
 use crate::shape::Shape;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
-    Choice, CostModel, Demand, DeviceLimits, Family, Planner, ReadCosts, ServingCosts, Time, Variant,
+    Choice, CostModel, Demand, DeviceLimits, Family, Planner, ReadCosts, RowLengths, ServingCosts, Time,
+    Variant,
 };
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::selector::BackendOverride;
@@ -168,7 +169,7 @@ impl Case {
     }
 
     fn offer(&self, planner: &Planner, variant: Variant) -> Option<Choice> {
-        planner.offer(variant, &self.demand, false)
+        planner.offer(variant, &self.demand, RowLengths::Full)
     }
 
     fn best(&self, planner: &Planner, family: Family) -> Option<Choice> {

@@ -48,7 +48,7 @@ mod _native {
     #[pymodule_export]
     use crate::masks::{pack_mask, token_mask};
     #[pymodule_export]
-    use crate::topk::{variants, plan, prepare_select, select, topk};
+    use crate::topk::{plan, prepare_select, select, topk, variants};
     #[pymodule_export]
     use crate::trial::{describe, families, trial};
     #[pymodule_export]

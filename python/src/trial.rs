@@ -71,7 +71,7 @@ pub(crate) fn trial(
             .map(|word| Argument::new("family", word).choice(Family::ALL, |family| family.words().name));
         let (family, case) = (family.transpose()?, case.extract::<Case>()?);
         let gpu = ordinal.map(|ordinal| default_gpu(py, ordinal)).transpose()?;
-        let gpu = gpu.map(|gpu| family.into_iter().fold(gpu, Gpu::with_forced_family));
+        let gpu = gpu.map(|gpu| family.into_iter().fold(gpu, Gpu::with_variant));
         let run = || with_type!(dtype, K in [U8 u8, BF16 bf16, F32 f32, I64 i64] => case.run::<K>(gpu.clone(), family.is_some()));
         py.detach(|| if gpu.is_some() { keeping_context(run) } else { run() }).map_err(raised)
     })

@@ -65,7 +65,7 @@ pub struct Demand {
     /// Whether one of these is the order of magnitudes.
     pub by_magnitude: bool,
     /// Whether the call has [`UsualRows`](crate::params::UsualRows), given aligned keys: among other things,
-    /// float keys and unsorted indices of 32 bits.
+    /// float keys and unsorted indices of 32 bits. So it has neither `sorts` nor `by_index`.
     pub has_usual_rows: bool,
     /// What serves the options if the selecting kernel does not.
     pub around: Around,
@@ -134,10 +134,26 @@ impl Demand {
 
     /// The length that launches are sized and estimated for, if they serve longer segments, too.
     pub(super) fn usual_len(&self) -> u32 {
-        self.mean_length
-            .map_or(self.len(), |mean| mean.saturating_mul(4).max(1 << 15).min(self.len().into()) as u32)
+        let Some(mean) = self.mean_length else { return self.len() };
+        let well_above_mean = mean.saturating_mul(4).max(1 << 15);
+        well_above_mean.min(self.len().into()) as u32
     }
 
+    /// Whether all keys are selected in any order, so that a kernel only copies them.
+    pub(super) const fn only_copies(&self) -> bool {
+        self.max_k >= self.max_segment_size && !self.sorts
+    }
+
+    /// The blocks of a launch that gives each segment `width` of them. None if a grid cannot have so many.
+    pub(super) fn blocks(&self, width: u32) -> Option<u32> {
+        let blocks = self.num_segments.checked_mul(width.into())?;
+        if blocks > crate::MAX_GRID_BLOCKS {
+            return None;
+        }
+        Some(blocks as u32)
+    }
+
+    /// The longest segment, in keys.
     pub(super) const fn len(&self) -> u32 {
         arith::min(self.max_segment_size, crate::MAX_SEGMENT_SIZE) as u32
     }

@@ -33,7 +33,12 @@ impl DeviceLimits {
     /// The multiprocessors that clusters of a width can use. A cluster lies within one part of the device, so
     /// wide ones leave some over.
     pub(super) fn usable_by(&self, width: u32) -> u32 {
-        self.multiprocessors - self.multiprocessors / [u32::MAX, u32::MAX, 11, 11, 6][width.ilog2() as usize]
+        let left_over = match width {
+            ..4 => 0,
+            4..16 => self.multiprocessors / 11,
+            16.. => self.multiprocessors / 6,
+        };
+        self.multiprocessors - left_over
     }
 
     /// Those of an H200.
@@ -56,17 +61,26 @@ impl DeviceLimits {
 
     /// How many clusters of a width run at once if a multiprocessor holds so many `blocks`: at least 1.
     pub(super) fn clusters_of(&self, width: u32, blocks: u32) -> u32 {
+        let by_multiprocessors = self.multiprocessors * blocks / width;
+        if width == 1 {
+            return by_multiprocessors.max(1);
+        }
+        by_multiprocessors.min(self.clusters_by_driver(width, blocks)).max(1)
+    }
+
+    /// The same by the driver's answers, which are for one block and for two.
+    fn clusters_by_driver(&self, width: u32, blocks: u32) -> u32 {
         let [alone, of_two] = self.clusters[width.ilog2() as usize];
-        let of_driver = if blocks == 1 { alone } else { of_two * blocks / 2 };
-        (self.multiprocessors * blocks / width).min(if width == 1 { u32::MAX } else { of_driver }).max(1)
+        if blocks == 1 { alone } else { of_two * blocks / 2 }
     }
 
     /// How many clusters of the radix kernels run at once. Their registers allow two blocks on a
     /// multiprocessor.
     pub fn clusters_at_once(&self, shape: ClusterShape) -> u32 {
-        let blocks = 1 + u32::from(self.have_room(2, shape.dynamic_smem_bytes));
-        self.clusters[shape.cluster_width.ilog2() as usize][blocks as usize - 1]
-            .min(self.clusters_of(shape.cluster_width, blocks))
+        let width = shape.cluster_width;
+        let blocks = if self.have_room(2, shape.dynamic_smem_bytes) { 2 } else { 1 };
+        // Unlike `clusters_of`, this is 0 if the driver runs none.
+        self.clusters_by_driver(width, blocks).min(self.clusters_of(width, blocks))
     }
 
     /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic

@@ -123,4 +123,9 @@ impl Launch {
             serving: None,
         }
     }
+
+    /// Whether another launch of the family has this shape, and tells its kernel the same.
+    pub(super) fn is_same_work(&self, other: &Self) -> bool {
+        self.shape == other.shape && self.params == other.params && self.serving == other.serving
+    }
 }

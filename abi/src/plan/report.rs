@@ -96,7 +96,8 @@ impl fmt::Display for NoPlan {
         match *self {
             Self::TooLittleSharedMemory { required, available } => write!(
                 f,
-                "one chunk needs {required} bytes of shared memory, and a block of this device has at most {available}"
+                "one chunk needs {required} bytes of shared memory, and a block of this device has at most \
+                 {available}"
             ),
             Self::TooManySegments { given, limit, cluster_width } => {
                 write!(f, "{given} segments are too many: at most {limit} at cluster width {cluster_width}")

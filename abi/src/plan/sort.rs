@@ -27,9 +27,12 @@ pub struct SortLaunch {
 
 /// Groups of blocks for few segments of many items each, otherwise a block for each segment.
 pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> SortLaunch {
-    let (policy, group, word) = (OrderPolicy::DEFAULT, GridPolicy::DEFAULT, word_bytes(demand.key_width));
+    let policy = OrderPolicy::DEFAULT;
+    let group = GridPolicy::DEFAULT;
+    let word = word_bytes(demand.key_width);
     // More segments than that are refused with the selecting launch.
-    let (segments, items) = (demand.num_segments.min(u32::MAX.into()) as u32, demand.items());
+    let segments = demand.num_segments.min(u32::MAX.into()) as u32;
+    let items = demand.items();
     let rows = Workspace::of(policy, word, items.into());
     let bytes = rows.bytes(demand.num_segments);
     // Each member has four buckets for its words.

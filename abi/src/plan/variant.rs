@@ -14,8 +14,9 @@ pub struct Variant {
     pub width: u32,
     /// How it differs from the usual launch of that width.
     pub form: Form,
-    /// Whether the call has options that the kernel leaves to [further launches](super::Around).
-    pub is_around: bool,
+    /// Whether the call has options, and [launches around](super::Around) a plain kernel serve them. Its
+    /// name then ends in `-around`.
+    pub options_in_other_launches: bool,
 }
 
 /// Which of a family's launches of one width.
@@ -36,23 +37,31 @@ pub enum Form {
 impl Variant {
     /// Those of a family whose kernel serves all options. The usual form of a width comes before its others.
     pub fn of(family: Family) -> impl Iterator<Item = Self> {
-        let (widths, forms, _) = family.row();
-        widths.iter().flat_map(move |&width| {
-            [Form::Usual].iter().chain(forms).map(move |&form| Self { family, width, form, is_around: false })
-        })
+        family.traits().widths.iter().flat_map(move |&width| Self::of_width(family, width))
+    }
+
+    fn of_width(family: Family, width: u32) -> impl Iterator<Item = Self> {
+        let forms = family.traits().forms.iter();
+        forms.map(move |&form| Self { family, width, form, options_in_other_launches: false })
     }
 
     /// All that have a name.
     pub fn all() -> impl Iterator<Item = Self> {
-        let served = || Family::ALL.iter().copied().flat_map(Self::of);
-        served().chain(served().map(|variant| Self { is_around: true, ..variant }))
+        let with_options_in_kernel = Family::ALL.iter().copied().flat_map(Self::of);
+        let with_other_launches =
+            Family::ALL.iter().copied().flat_map(Self::of).map(Self::with_other_launches);
+        with_options_in_kernel.chain(with_other_launches)
+    }
+
+    const fn with_other_launches(self) -> Self {
+        Self { options_in_other_launches: true, ..self }
     }
 }
 
 impl fmt::Display for Variant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.family.words().name)?;
-        if self.family.words().backend == Backend::Cluster {
+        if self.family.backend() == Backend::Cluster {
             write!(f, "-w{}", self.width)?;
         }
         let form = match self.form {
@@ -62,6 +71,10 @@ impl fmt::Display for Variant {
             Form::Streamed => "-streamed",
             Form::Divided => "-divided",
         };
-        write!(f, "{form}{}", if self.is_around { "-around" } else { "" })
+        f.write_str(form)?;
+        if self.options_in_other_launches {
+            f.write_str("-around")?;
+        }
+        Ok(())
     }
 }

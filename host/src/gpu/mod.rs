@@ -10,6 +10,7 @@
 
 mod caps;
 mod driver;
+mod forced;
 mod interop;
 mod launch;
 #[doc(hidden)]
@@ -21,6 +22,8 @@ pub use cluster_topk_abi::policy::{ClusterSizing, PolicyError, Streaming};
 pub use driver::counters::Counters;
 pub use driver::memory::{DeviceMemory, DeviceView, DeviceViewMut};
 pub(crate) use driver::stream_order::Lifetimes;
+#[doc(hidden)]
+pub use forced::Forced;
 #[cfg(feature = "cust")]
 pub use interop::cust;
 pub(crate) use interop::staged::run as run_staged;
@@ -33,7 +36,7 @@ pub use lower as lowering;
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::plan::{Family, Planner, Variant};
+use cluster_topk_abi::plan::{Planner, Variant};
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;
@@ -44,7 +47,8 @@ use std::sync::Arc;
 use tuning::{Table, Tuned};
 
 /// What to do where the device code is missing.
-pub(crate) const REMEDY: &str = "its sources were changed, and the modules not renewed: run `cargo xtask device build` in the workspace, and build again";
+pub(crate) const REMEDY: &str = "its sources were changed, and the modules not renewed: \
+    run `cargo xtask device build` in the workspace, and build again";
 
 /// A GPU, and the stream that calls are enqueued on.
 ///
@@ -167,8 +171,8 @@ impl Gpu {
     /// [`Error::OutOfBounds`] for 0.
     pub fn with_max_multiprocessors(mut self, multiprocessors: u32) -> Result<Self, Error> {
         if multiprocessors == 0 {
-            let (argument, hi) = (ArgumentName::Multiprocessors, u32::MAX.into());
-            return Err(Error::OutOfBounds { argument, segment: None, lo: 1, hi, value: 0 });
+            let argument = ArgumentName::Multiprocessors;
+            return Err(Error::OutOfBounds { argument, segment: None, lo: 1, hi: u32::MAX.into(), value: 0 });
         }
         self.planner.limits.multiprocessors = self.planner.limits.multiprocessors.min(multiprocessors);
         self.planner.limits.max_cluster_width = self.planner.limits.max_cluster_width.min(multiprocessors);
@@ -202,45 +206,6 @@ impl Gpu {
     pub fn treated_as(mut self, major: u8, minor: u8) -> Self {
         self.planner.capability = ComputeCapability::new(major, minor).min(self.planner.capability);
         self
-    }
-
-    /// The same engine, whose clusters have this [width](ClusterPolicy::forced_width). For the measurements
-    /// that the cost model is fitted to.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_forced_width(mut self, width: u32) -> Self {
-        self.planner.policy.forced_width = Some(width);
-        self
-    }
-
-    /// The same engine with a variant of the serving kernel. For measurements.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_serving_variant(mut self, variant: cluster_topk_abi::plan::ServingVariant) -> Self {
-        self.planner.serving_variant = variant;
-        self
-    }
-
-    /// The same engine, on which a family of kernels serves every call that it can. For the same
-    /// measurements, and for tests.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_forced_family(mut self, family: Family) -> Self {
-        self.planner.forced = Some(family);
-        self
-    }
-
-    /// The same engine, on which a variant serves every call that it can. For measurements and tests.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_variant(self, variant: Variant) -> Self {
-        Self { pinned: Some(variant), ..self }
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_forced_prefilter(self) -> Self {
-        self.with_forced_family(Family::DelegatesWorkspace)
     }
 
     /// The same engine with modules of its own, whose PTX passes through `edit` before it is loaded. For the

@@ -6,6 +6,7 @@ use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{ArgumentName, BufferName, Error, Gpu, Key};
+use cluster_topk_abi::plan::BlockSize::T256;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
@@ -16,7 +17,7 @@ pub(crate) fn add(tests: &mut Tests) {
 }
 
 fn in_each_kernel(gpu: &Gpu) {
-    let forced = |family| gpu.clone().with_forced_family(family);
+    let forced = |family| gpu.clone().with_variant(family);
     let few = gpu.clone().with_max_multiprocessors(2).unwrap();
     for (next_n, has_starts, are_ends) in
         [(3, false, false), (1, true, true), (2, true, true), (4, true, false)]
@@ -24,8 +25,8 @@ fn in_each_kernel(gpu: &Gpu) {
         let form = Form { next_n, has_starts, are_ends };
         for (gpu, shape, kernel) in [
             (gpu, [7, 200, 9], "warp_options"),
-            (&forced(Family::ServingSmall), [7, 2000, 100], "serving_32"),
-            (&forced(Family::ServingClusterSmall), [3, 12_000, 100], "serving_cluster"),
+            (&forced(Family::Serving(T256)), [7, 2000, 100], "serving_32"),
+            (&forced(Family::ServingCluster(T256)), [3, 12_000, 100], "serving_cluster"),
             (&forced(Family::SampledCooperative), [2, 20_000, 30], "sampled_cooperative_options"),
             // Clusters take the long rows, which they know by their lengths.
             (&few, [4, 40_000, 30], "serving"),

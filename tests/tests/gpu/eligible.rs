@@ -103,7 +103,7 @@ fn all_keys_by_index(device: &'static Device) {
     let stream = device.stream();
     let mask = stream.clone_htod(&[u32::MAX]).expect("the GPU has room");
     for (&family, len) in Family::ALL.iter().flat_map(|family| [(family, 2u32), (family, 16_385)]) {
-        let gpu = device.runner.gpu().clone().with_forced_family(family);
+        let gpu = device.runner.gpu().clone().with_variant(family);
         let env = Env::gpu(gpu).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
         let (keys, length) =
             (stream.clone_htod(&Vec::from_iter(0..len)).unwrap(), stream.clone_htod(&[len]).unwrap());

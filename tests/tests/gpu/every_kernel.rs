@@ -82,7 +82,7 @@ fn of<K: TestKey>(device: &Device) {
         // With two multiprocessors nine segments are more than run at once.
         let (count, multiprocessors) = if family == Family::BlockPipelined { (9, 2) } else { (1, u32::MAX) };
         let gpu = runner.gpu().clone().with_max_multiprocessors(multiprocessors).expect("there are some");
-        let forced = runner.with(gpu.with_forced_family(family));
+        let forced = runner.with(gpu.with_variant(family));
         for len in (6..15).map(|log| (1 << log) - 1).chain([20_000]) {
             let k = match family {
                 Family::Subwarp => 8,

@@ -12,7 +12,7 @@ use super::sparse;
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::gpu::Counters;
-use cluster_topk_abi::plan::{Family, ServingVariant};
+use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
 use cluster_topk_tests::generators::{case, log_uniform, pick, rng, with_mapped_indices};
 use cluster_topk_tests::harness::run;
@@ -96,7 +96,7 @@ struct Recipe {
     multiprocessors: u32,
     has_clusters: bool,
     forced: Option<Family>,
-    variant: ServingVariant,
+    mode: ServingMode,
     /// Whether a forced family divides the rows by their lengths, if it can.
     divides: bool,
     has_counters: bool,
@@ -136,7 +136,7 @@ impl Recipe {
             shape: Shape { segments, row, k: pick(rng, &[512, 1024, 2048, 2048, any, any]) },
             multiprocessors: pick(rng, &[2, 8, 20, u32::MAX, u32::MAX]),
             forced: rng.random_bool(0.4).then(|| *pick(rng, &Vec::from_iter(serving))),
-            variant: if rng.random_bool(0.2) { ServingVariant::Misled } else { ServingVariant::Usual },
+            mode: if rng.random_bool(0.2) { ServingMode::Misled } else { ServingMode::Usual },
             ..Self::of_any_job(seed, rng)
         }
     }
@@ -154,14 +154,9 @@ impl Recipe {
             shape: Shape { segments, row, k },
             multiprocessors: pick(rng, &[2, 4, 4, 8, 20]),
             forced: rng.random_bool(0.8).then(|| pick(rng, &families)),
-            variant: pick(
+            mode: pick(
                 rng,
-                &[
-                    ServingVariant::Usual,
-                    ServingVariant::Streams,
-                    ServingVariant::Misled,
-                    ServingVariant::Misled,
-                ],
+                &[ServingMode::Usual, ServingMode::Streams, ServingMode::Misled, ServingMode::Misled],
             ),
             ..self
         }
@@ -199,7 +194,7 @@ impl Recipe {
             without,
             multiprocessors,
             has_clusters: rng.random_bool(0.9),
-            variant: ServingVariant::Usual,
+            mode: ServingMode::Usual,
             forced: rng.random_bool(0.3).then(|| pick(rng, Family::ALL)),
             divides: seed % 5 < 3,
             has_counters: seed % 7 < 5,
@@ -236,11 +231,11 @@ impl Recipe {
             .clone()
             .with_max_multiprocessors(self.multiprocessors)
             .unwrap()
-            .with_serving_variant(self.variant);
+            .with_variant(self.mode);
         // SAFETY: all cases run on the device's one stream.
         let gpu = if self.has_counters { unsafe { gpu.with_counters(counters) }.unwrap() } else { gpu };
         let gpu = if self.has_clusters { gpu } else { gpu.treated_as(8, 0) };
-        let gpu = self.forced.into_iter().fold(gpu, Gpu::with_forced_family);
+        let gpu = self.forced.into_iter().fold(gpu, Gpu::with_variant);
         let gpu = self.forced.filter(|_| self.divides).map(divided).into_iter().fold(gpu, Gpu::with_variant);
         let Shape { segments, row, k } = self.shape;
         match (self.job, self.key) {

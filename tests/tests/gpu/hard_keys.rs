@@ -107,7 +107,7 @@ fn work(call @ (family, multiprocessors, len, k, requirement): Call, name: &str)
     let (request, file) =
         (Request { requirement, fill: k > len, ..Request::single(k) }, format!("{FOLDER}/work.csv"));
     fs::write(&file, "").unwrap();
-    if let Err(failure) = try_run(&runner.with(gpu.with_forced_family(family)), &request, &keys) {
+    if let Err(failure) = try_run(&runner.with(gpu.with_variant(family)), &request, &keys) {
         panic!("{call:?}, {name}: {failure}");
     }
     let launches = fs::read_to_string(file).unwrap();

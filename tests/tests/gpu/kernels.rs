@@ -2,12 +2,13 @@
 //! driver.
 
 use cluster_topk::Gpu;
+use cluster_topk::gpu::Forced;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::UsualRows;
-use cluster_topk_abi::plan::{Demand, Family, Form, Planner, ServingVariant, Variant};
+use cluster_topk_abi::plan::{Demand, Family, Form, Planner, ServingMode, Variant};
 use cluster_topk_tests::eligible::{Case, Part, Shape};
 use cluster_topk_tests::generators::{Distribution, keys, rng, scores};
 use cluster_topk_tests::key::TestKey;
@@ -77,7 +78,7 @@ impl Call {
 
 /// The divided launch of a family. An engine ignores it if the family has none.
 pub(crate) const fn divided(family: Family) -> Variant {
-    Variant { family, width: 1, form: Form::Divided, is_around: false }
+    Variant { family, width: 1, form: Form::Divided, options_in_other_launches: false }
 }
 
 /// Those for keys of type `K`.
@@ -87,7 +88,7 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
     let mut add = |entry, gpu: Gpu, (segments, row, k), kind| {
         all.push(Call { gpu, shape: Shape { segments, row, k }, entry, kind })
     };
-    let forced = |family| gpu.clone().with_max_multiprocessors(4).unwrap().with_forced_family(family);
+    let forced = |family| gpu.clone().with_max_multiprocessors(4).unwrap().with_variant(family);
     for (&family, has_options) in Family::ALL.iter().flat_map(|family| [(family, false), (family, true)]) {
         let is_serving = family.is_serving();
         let lengths = match family.words().name.split('-').next() {
@@ -116,18 +117,13 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
             }
             add(entry, forced(family), (1, row, k), if has_options { Kind::Options } else { Kind::Plain });
             if is_serving {
-                add(
-                    entry,
-                    forced(family).with_serving_variant(ServingVariant::Misled),
-                    (1, 36_000, k),
-                    Kind::Options,
-                );
+                add(entry, forced(family).with_variant(ServingMode::Misled), (1, 36_000, k), Kind::Options);
                 // Rows that the registers of one block hold, and of a cluster of two.
                 let in_registers = (launch.shape.threads * UsualRows::KEYS_OF_THREAD) as usize;
                 let width = launch.shape.cluster_width.min(2);
                 add(
                     entry,
-                    forced(family).with_forced_width(2),
+                    forced(family).with_variant(Forced::Width(2)),
                     (3, in_registers * width as usize, k),
                     Kind::Indexer,
                 );
@@ -142,7 +138,7 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
                         forced(family).with_max_multiprocessors(2).unwrap().with_variant(divided(family));
                     add(
                         entry,
-                        split.clone().with_serving_variant(ServingVariant::Misled),
+                        split.clone().with_variant(ServingMode::Misled),
                         (1, 30_000, k),
                         Kind::Options,
                     );

@@ -5,6 +5,7 @@ use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests};
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
+use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_device::KERNELS;
 use cluster_topk_tests::eligible::{Case, Form};
@@ -48,16 +49,16 @@ fn of<K: TestKey + DeviceRepr + ValidAsZeroBits>(
     for (number, (family, lengths)) in (0..).zip([
         (Family::Warp, 40..=256),
         (Family::Warp, 600..=1024),
-        (Family::ServingSmall, 1100..=9000),
-        (Family::Serving, 1100..=20_000),
-        (Family::ServingLarge, 1100..=20_000),
-        (Family::ServingClusterSmall, 9000..=20_000),
-        (Family::ServingCluster, 9000..=20_000),
-        (Family::ServingClusterLarge, 16_500..=20_000),
+        (Family::Serving(T256), 1100..=9000),
+        (Family::Serving(T512), 1100..=20_000),
+        (Family::Serving(T1024), 1100..=20_000),
+        (Family::ServingCluster(T256), 9000..=20_000),
+        (Family::ServingCluster(T512), 9000..=20_000),
+        (Family::ServingCluster(T1024), 16_500..=20_000),
         (Family::DelegatesWorkspace, 16_500..=20_000),
         (Family::SampledCooperative, 16_500..=20_000),
     ]) {
-        let gpu = device.runner.gpu().clone().with_forced_family(family);
+        let gpu = device.runner.gpu().clone().with_variant(family);
         // Only of rows does the planner know how long they are at most.
         let all = (number * 1000..)
             .map(|seed| case::<K>(seed, lengths.clone(), 1))

@@ -6,7 +6,8 @@ use super::harness::Tests;
 use cluster_topk::NanOrder;
 use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk::requirement::Contract;
-use cluster_topk_abi::plan::{Family, ServingVariant};
+use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
+use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::eligible::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::Direction;
@@ -26,16 +27,16 @@ pub(crate) fn add(tests: &mut Tests) {
 /// In each kernel, with keys that are loaded early and late.
 fn usual_rows(device: &Device, seeds: core::ops::Range<u64>) {
     for (first, (family, row, k)) in (0..).step_by(1000).zip([
-        (Family::ServingSmall, 4096, 512),
-        (Family::Serving, 8192, 2048),
-        (Family::ServingLarge, 16_384, 100),
-        (Family::ServingClusterSmall, 16_000, 4096),
-        (Family::ServingCluster, 24_000, 1),
-        (Family::ServingClusterLarge, 20_000, 2048),
+        (Family::Serving(T256), 4096, 512),
+        (Family::Serving(T512), 8192, 2048),
+        (Family::Serving(T1024), 16_384, 100),
+        (Family::ServingCluster(T256), 16_000, 4096),
+        (Family::ServingCluster(T512), 24_000, 1),
+        (Family::ServingCluster(T1024), 20_000, 2048),
     ]) {
         for seed in seeds.clone().map(|seed| first + seed) {
-            let variant = if seed % 4 == 3 { ServingVariant::AfterLength } else { ServingVariant::Usual };
-            let gpu = device.runner.gpu().clone().with_forced_family(family).with_serving_variant(variant);
+            let mode = if seed % 4 == 3 { ServingMode::AfterLength } else { ServingMode::Usual };
+            let gpu = device.runner.gpu().clone().with_variant(family).with_variant(mode);
             let shape = Shape { segments: 2, row, k };
             run_case(&gpu, &Case::<f32>::of_indexer(seed, shape));
             match seed % 2 {

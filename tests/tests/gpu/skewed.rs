@@ -31,8 +31,7 @@ pub(crate) fn add(tests: &mut Tests) {
     // unwritten, in most rounds but not in all. So can a race: racecheck, which runs this test, names its
     // addresses.
     tests.add("quick::all_candidates_are_ties", |device| {
-        let runner =
-            device.runner.with(device.runner.gpu().clone().with_forced_family(Family::SampledCooperative));
+        let runner = device.runner.with(device.runner.gpu().clone().with_variant(Family::SampledCooperative));
         let round = || moving_run(&runner, 8, 1 << 18, 2000 + 300 * PITCH);
         let rounds = if emulated::is_used() { 1 } else { 20 };
         let failed = (0..rounds).filter(|_| catch_unwind(AssertUnwindSafe(&round)).is_err()).count();
@@ -62,7 +61,7 @@ fn by_every_estimate(device: &Device) {
     let long = [HeldCluster, HeldWorkspace, DelegatesWorkspace, SampledCluster];
     let long = long.into_iter().chain([SampledCooperative, ClusterRadix]).map(|family| (family, 20_000));
     for (nth, (family, len)) in (0..).zip(long.chain([(Warp, 1000), (Block, 4000)])) {
-        let runner = device.runner.with(device.runner.gpu().clone().with_forced_family(family));
+        let runner = device.runner.with(device.runner.gpu().clone().with_variant(family));
         for case in (0..some(16)).map(|seed| skewed::<f32>(16 * nth + seed, len)) {
             run(&runner, &case.request, &case.keys);
         }

@@ -9,7 +9,8 @@ use cluster_topk::gpu::{DeviceMemory, DeviceViewMut};
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Error, Gpu};
-use cluster_topk_abi::plan::{Family, ServingVariant};
+use cluster_topk_abi::plan::BlockSize::T512;
+use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::check_sparse_jobs;
 use cluster_topk_tests::eligible::{Case, Form, Part, Shape};
 use cluster_topk_tests::key::TestKey;
@@ -67,8 +68,7 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// By the compaction, and by the serving kernel with keys that it holds and that it streams.
 fn magnitudes<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, first: u64) {
-    let streaming =
-        gpu.clone().with_forced_family(Family::Serving).with_serving_variant(ServingVariant::Streams);
+    let streaming = gpu.clone().with_variant(Family::Serving(T512)).with_variant(ServingMode::Streams);
     for seed in first..first + 8 {
         let (gpu, row) = if seed % 4 == 0 { (&streaming, 9000) } else { (gpu, 300) };
         let mut case =

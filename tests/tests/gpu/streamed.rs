@@ -7,6 +7,7 @@ use super::work::{Work, counted, counting, stream};
 use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, DeviceRepr};
 use cluster_topk::prelude::*;
 use cluster_topk::{Key, NanOrder, PageTable};
+use cluster_topk_abi::plan::BlockSize::T512;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::rng;
 use half::bf16;
@@ -102,7 +103,7 @@ fn assert_are_best(row: &[f32], indices: &[u32]) {
 fn changing_lengths() {
     let (rows, pitch, k) = (3, 60_000, 100);
     let stream = &CudaContext::new(0).unwrap().new_stream().unwrap();
-    let gpu = counting(stream).with_variant(divided(Family::Serving));
+    let gpu = counting(stream).with_variant(divided(Family::Serving(T512)));
     let env = Env::gpu(gpu).require((NotGuaranteed, Unspecified, Unsorted));
     let rng = &mut rng(3);
     let scores = Vec::from_iter((0..rows * pitch).map(|_| rng.random::<f32>()));

@@ -9,7 +9,8 @@ use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::routing::{Activation, GroupedRouter};
 use cluster_topk::sampling::{Draw, sample_all};
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable};
-use cluster_topk_abi::plan::{Family, ServingVariant};
+use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
+use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_abi::policy::SegmentLines;
 use cluster_topk_tests::generators::rng;
 use rand::RngExt;
@@ -55,7 +56,7 @@ struct Call<'a> {
     options: &'a [&'a str],
     /// The family that is forced, and the number of multiprocessors that the planner counts on.
     forced: Option<(Family, u32)>,
-    variant: ServingVariant,
+    mode: ServingMode,
 }
 
 #[derive(Debug, Default)]
@@ -134,13 +135,13 @@ pub(crate) fn counted<K>(stream: &Arc<CudaStream>, keys: &CudaSlice<K>, run: imp
 
 impl Call<'_> {
     const fn plain(rows: usize, pitch: usize, k: usize) -> Self {
-        Self { rows, pitch, k, length: None, options: &[], forced: None, variant: ServingVariant::Usual }
+        Self { rows, pitch, k, length: None, options: &[], forced: None, mode: ServingMode::Usual }
     }
 
     /// Runs it on the keys that `key` gives for each index and a standard normal number. Without options it
     /// checks the result.
     fn work(self, stream: &Arc<CudaStream>, mut key: impl FnMut(usize, f32) -> f32) -> Work {
-        let Self { rows, pitch, k, length, options, forced, variant } = self;
+        let Self { rows, pitch, k, length, options, forced, mode } = self;
         let (rng, len) = (&mut rng(3), length.unwrap_or(pitch));
         let mut normal = || (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0;
         let mut host = vec![0.0; rows * pitch];
@@ -185,8 +186,8 @@ impl Call<'_> {
             contract.ordering = OutputOrdering::SortedByIndex;
         }
         let force =
-            |gpu: Gpu, (family, most)| gpu.with_forced_family(family).with_max_multiprocessors(most).unwrap();
-        let env = Env::gpu(forced.into_iter().fold(counting(stream).with_serving_variant(variant), force))
+            |gpu: Gpu, (family, most)| gpu.with_variant(family).with_max_multiprocessors(most).unwrap();
+        let env = Env::gpu(forced.into_iter().fold(counting(stream).with_variant(mode), force))
             .require_contract(contract)
             .unwrap();
         let bytes = request.workspace_bytes(&env).unwrap();
@@ -246,7 +247,7 @@ fn options_cost_no_launch() {
 fn options_cost_no_launch_of_a_group() {
     Call::plain(1, 40_000, 50).options_cost_nothing("serving_cluster", &OPTIONS);
     // With a workspace the planner expects more blocks than a cluster has to be faster.
-    Call { forced: Some((Family::ServingCluster, 132)), ..Call::plain(1, 300_000, 512) }
+    Call { forced: Some((Family::ServingCluster(T512), 132)), ..Call::plain(1, 300_000, 512) }
         .options_cost_nothing("serving_cluster", &[]);
 }
 
@@ -280,7 +281,7 @@ fn the_order_of_nans_is_free() {
 fn the_usual_path() {
     let stream = &stream();
     for (pitch, k, forced, most, cluster_barriers) in [
-        (4096, 512, Some((Family::ServingSmall, 132)), 7000.0, 0),
+        (4096, 512, Some((Family::Serving(T256), 132)), 7000.0, 0),
         (4096, 512, None, 9000.0, 0),
         (8192, 2048, None, 16_000.0, 0),
         (131_072, 2048, None, 16_000.0, 3),
@@ -336,17 +337,17 @@ fn plain_calls_take_the_usual_path() {
 fn the_longest_path() {
     let stream = &stream();
     for (pitch, k, family, path) in [
-        (4096, 512, Family::ServingLarge, [5, 0, 3]),
-        (4096, 512, Family::ServingSmall, [5, 0, 3]),
-        (8192, 2048, Family::Serving, [5, 0, 3]),
-        (16_384, 2048, Family::ServingLarge, [5, 0, 3]),
-        (131_072, 2048, Family::ServingClusterLarge, [5, 3, 3]),
+        (4096, 512, Family::Serving(T1024), [5, 0, 3]),
+        (4096, 512, Family::Serving(T256), [5, 0, 3]),
+        (8192, 2048, Family::Serving(T512), [5, 0, 3]),
+        (16_384, 2048, Family::Serving(T1024), [5, 0, 3]),
+        (131_072, 2048, Family::ServingCluster(T1024), [5, 3, 3]),
     ] {
         let call = Call {
             length: Some(pitch - 1),
             options: &["pages", "fill"],
             forced: Some((family, 132)),
-            variant: ServingVariant::General,
+            mode: ServingMode::General,
             ..Call::plain(1, pitch, k)
         };
         let work = call.of_normal_keys(stream);
@@ -359,10 +360,10 @@ fn the_longest_path() {
 fn a_stream_is_under_way_and_has_few_barriers() {
     let stream = &stream();
     for (family, multiprocessors, pitch, in_flight, barriers) in [
-        (Family::ServingLarge, 1, 32_768, 128 << 10, [7, 0]),
-        (Family::Serving, 1, 65_536, 64 << 10, [7, 0]),
-        (Family::ServingClusterLarge, 2, 131_072, 128 << 10, [6, 2]),
-        (Family::ServingClusterLarge, 132, 1 << 20, 128 << 10, [6, 2]),
+        (Family::Serving(T1024), 1, 32_768, 128 << 10, [7, 0]),
+        (Family::Serving(T512), 1, 65_536, 64 << 10, [7, 0]),
+        (Family::ServingCluster(T1024), 2, 131_072, 128 << 10, [6, 2]),
+        (Family::ServingCluster(T1024), 132, 1 << 20, 128 << 10, [6, 2]),
     ] {
         let plain = Call::plain(1, pitch, 2048);
         let call = Call {
@@ -394,7 +395,7 @@ fn multiprocessors_read_alike() {
         let segments =
             Segments::rows(&keys, rows, DeferredSequence::new(&lengths).bounds(0..=pitch)).pitch(pitch);
         let gpu = Gpu::on(stream.clone()).unwrap();
-        let env = Env::gpu(if is_pinned { gpu.with_variant(divided(Family::ServingLarge)) } else { gpu });
+        let env = Env::gpu(if is_pinned { gpu.with_variant(divided(Family::Serving(T1024))) } else { gpu });
         let env = env.require((NotGuaranteed, Unspecified, Unsorted));
         let request = max_indices(segments, 2048, &mut out);
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
@@ -411,19 +412,13 @@ fn multiprocessors_read_alike() {
 /// barriers.
 fn counters_spare_the_fill() {
     let (stream, len) = (&stream(), 100_000);
-    let gpu = counting(stream).with_variant(divided(Family::ServingLarge));
-    for (nth, variant) in
-        [ServingVariant::Usual, ServingVariant::Misled, ServingVariant::Usual].into_iter().enumerate()
-    {
+    let gpu = counting(stream).with_variant(divided(Family::Serving(T1024)));
+    for (nth, mode) in [ServingMode::Usual, ServingMode::Misled, ServingMode::Usual].into_iter().enumerate() {
         let mut on_host = stream.clone_dtoh(&logits(stream, 2 * len)).unwrap();
         on_host.rotate_left(1001 * nth);
         let (keys, mut expected) = (stream.clone_htod(&on_host).unwrap(), vec![0u32; 2 * 512]);
         max_indices(Segments::rows(&on_host, 2, len), 512, &mut expected).run(&Env::cpu()).unwrap();
-        let env = Env::gpu(gpu.clone().with_serving_variant(variant)).require((
-            NotGuaranteed,
-            Unspecified,
-            Unsorted,
-        ));
+        let env = Env::gpu(gpu.clone().with_variant(mode)).require((NotGuaranteed, Unspecified, Unsorted));
         let mut out = stream.alloc_zeros::<u32>(2 * 512).unwrap();
         let request = max_indices(Segments::rows(&keys, 2, len), 512, &mut out);
         let mut workspace = stream.clone_htod(&vec![1u8; request.workspace_bytes(&env).unwrap()]).unwrap();
@@ -448,10 +443,10 @@ fn short_rows_in_wide_buffers() {
             if length <= call.k {
                 // The usual path loads before it looks at the length: early loads what a cluster holds, and
                 // others the row.
-                let read = |variant| Call { variant, ..call }.of_normal_keys(stream).read;
+                let read = |mode| Call { mode, ..call }.of_normal_keys(stream).read;
                 assert!(work.read <= 4 * pitch.min(1 << 18), "{call:?}: {work:?}");
-                assert!(read(ServingVariant::AfterLength) <= 4 * length, "{call:?}");
-                assert_eq!(read(ServingVariant::General), 0, "{call:?}");
+                assert!(read(ServingMode::AfterLength) <= 4 * length, "{call:?}");
+                assert_eq!(read(ServingMode::General), 0, "{call:?}");
                 continue;
             }
             // The width of the buffer decides the size of a block, and each of its warps takes some hundred
@@ -495,18 +490,18 @@ fn no_keys_are_slow() {
         forced: Some((family, multiprocessors)),
         ..Call::plain(rows, 131_072, 2048)
     };
-    let general = |call| Call { variant: ServingVariant::General, ..call };
+    let general = |call| Call { mode: ServingMode::General, ..call };
     for (call, most, most_on_plateaus) in [
         (of_batch(Family::HeldCluster, 1, 132), 1.5, 1.5),
         (Call::plain(1, 1 << 20, 1024), 1.5, 1.5),
         // A ramp takes a second pass, and so do ties.
-        (general(of_batch(Family::ServingCluster, 1, 132)), 1.65, 2.0),
-        (of_batch(Family::ServingCluster, 1, 132), 1.6, 2.0),
-        (of_batch(Family::ServingCluster, 1, 2), 1.6, 1.6),
+        (general(of_batch(Family::ServingCluster(T512), 1, 132)), 1.65, 2.0),
+        (of_batch(Family::ServingCluster(T512), 1, 132), 1.6, 2.0),
+        (of_batch(Family::ServingCluster(T512), 1, 2), 1.6, 1.6),
         // One block that streams. Some periods mislead its first sample, and it samples again to find a
         // bound among ties.
-        (Call { pitch: 32_768, ..of_batch(Family::ServingLarge, 1, 132) }, 2.0, 1.7),
-        (of_batch(Family::ServingLarge, 1, 1), 2.2, 1.6),
+        (Call { pitch: 32_768, ..of_batch(Family::Serving(T1024), 1, 132) }, 2.0, 1.7),
+        (of_batch(Family::Serving(T1024), 1, 1), 2.2, 1.6),
         // It takes a second attempt.
         (of_batch(Family::SampledCluster, 3, 7), 1.7, 1.7),
     ] {

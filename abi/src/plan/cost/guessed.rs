@@ -18,8 +18,10 @@ pub(in crate::plan) struct Guessed {
     pub warp_item: u64,
     pub block_wave: u64,
     pub more_threads_wave: u64,
-    /// The first wave of blocks that read ahead, and each further one.
-    pub pipelined_waves: [u64; 2],
+    /// The first wave of blocks that read ahead.
+    pub first_pipelined_wave: u64,
+    /// Each further one, whose keys have been read by then.
+    pub further_pipelined_wave: u64,
     /// What 1,024 items add to a wave if a bitonic network sorts them. It takes 1.5 to 2.8 times the
     /// instructions of the other sorts, all in one block.
     pub network_kilo_item: u64,
@@ -41,7 +43,8 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
     warp_item: 63,
     block_wave: 2000,
     more_threads_wave: 1500,
-    pipelined_waves: [2500, 1200],
+    first_pipelined_wave: 2500,
+    further_pipelined_wave: 1200,
     network_kilo_item: 12_000,
     options_percent: 140,
     short_rows_percent: 200,
@@ -50,22 +53,32 @@ pub(in crate::plan) const GUESSED: Guessed = Guessed {
 
 const WAVE_KEYS: u32 = 4096;
 
-impl Guessed {
-    /// The time of a launch that gives each short segment `threads` threads. Its first wave and each further
-    /// one take `waves`, and `sorting` more.
-    pub(in crate::plan) fn time(
-        &self,
-        demand: &Demand,
-        limits: &DeviceLimits,
-        threads: u32,
-        waves: [u64; 2],
-        sorting: u64,
-    ) -> u64 {
-        let at_once = u64::from(DeviceLimits::THREADS_AT_ONCE / threads) * u64::from(limits.multiprocessors);
-        let [first, further] =
-            waves.map(|wave| wave * u64::from(demand.len().div_ceil(WAVE_KEYS).max(1)) + sorting);
-        (demand.num_segments.saturating_sub(1) / at_once)
-            .saturating_mul(further)
-            .saturating_add(self.launch + first)
+/// What the waves of a launch for short segments take.
+#[derive(Clone, Copy)]
+pub(in crate::plan) struct WaveCosts {
+    /// The first wave, for each [`WAVE_KEYS`] of a segment.
+    pub first: u64,
+    /// Each further one, likewise.
+    pub further: u64,
+    /// What sorting adds to each wave, whatever the length.
+    pub sorting: u64,
+}
+
+impl WaveCosts {
+    /// All waves take the same, and sorting adds nothing.
+    pub(in crate::plan) const fn each(wave: u64) -> Self {
+        Self { first: wave, further: wave, sorting: 0 }
+    }
+
+    /// The time of a launch that gives each segment `threads` threads.
+    pub(in crate::plan) fn time(self, demand: &Demand, limits: &DeviceLimits, threads: u32) -> u64 {
+        let segments_at_once =
+            u64::from(DeviceLimits::THREADS_AT_ONCE / threads) * u64::from(limits.multiprocessors);
+        let further_count = demand.num_segments.saturating_sub(1) / segments_at_once;
+        let length_factor = u64::from(demand.len().div_ceil(WAVE_KEYS).max(1));
+
+        let first_wave = self.first * length_factor + self.sorting;
+        let further_waves = further_count.saturating_mul(self.further * length_factor + self.sorting);
+        (GUESSED.launch + first_wave).saturating_add(further_waves)
     }
 }

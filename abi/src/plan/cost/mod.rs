@@ -8,7 +8,7 @@
 mod guessed;
 mod h200;
 
-pub(super) use guessed::GUESSED;
+pub(super) use guessed::{GUESSED, WaveCosts};
 
 use super::{Demand, DeviceLimits};
 use crate::policy::GridPolicy;
@@ -118,34 +118,45 @@ pub struct ReadCosts {
     pub of_mean: u64,
 }
 
+/// What [`ReadCosts::time`] must know of a launch.
+pub(super) struct ReadLaunch {
+    /// The candidates that a segment leaves.
+    pub(super) candidates: u32,
+    /// The blocks of a segment.
+    pub(super) members: u32,
+    /// The blocks that a multiprocessor runs at once.
+    pub(super) resident_blocks: u32,
+    /// The multiprocessors that the launch can use.
+    pub(super) multiprocessors: u32,
+}
+
 impl ReadCosts {
-    /// The time if each segment leaves `kept` candidates and has `members` blocks. A multiprocessor runs
-    /// `at_once` blocks, and the launch can use `usable` multiprocessors.
-    pub(super) fn time(
-        self,
-        demand: &Demand,
-        limits: &DeviceLimits,
-        kept: u32,
-        [members, at_once, usable]: [u32; 3],
-    ) -> u64 {
-        let [segments, all] = [demand.num_segments.max(1).into(), u128::from(limits.multiprocessors.max(1))];
-        let (blocks, bytes) = (
-            segments * u128::from(members),
-            u128::from(demand.usual_len() / members) * u128::from(demand.key_width.bytes()),
-        );
-        let (busiest, items) =
-            (blocks.div_ceil(usable.max(1).into()), u128::from(demand.items().min(GridPolicy::MAX_LISTED)));
-        let parts = [
-            (self.fixed, 1 << 20),
-            (self.kilo_kept, (u128::from(kept) << 10) * segments.max(all) / all),
-            (self.neighbour, (busiest - 1) << 20),
-            (self.kilo_item, (items << 10) * segments.max(all) / all),
-            (self.of_block, bytes * busiest.div_ceil(at_once.into())),
-            (self.of_busiest, bytes * busiest),
-            (self.of_mean, bytes * blocks / all),
-        ];
-        u64::try_from(parts.map(|(cost, count)| u128::from(cost) * count).iter().sum::<u128>() >> 20)
-            .unwrap_or(u64::MAX)
+    /// The time of a launch, in nanoseconds.
+    pub(super) fn time(self, demand: &Demand, limits: &DeviceLimits, launch: &ReadLaunch) -> u64 {
+        const KIB: u128 = 1 << 10;
+        const MIB: u128 = 1 << 20;
+        let segments = u128::from(demand.num_segments.max(1));
+        let multiprocessors = u128::from(limits.multiprocessors.max(1));
+        let blocks = segments * u128::from(launch.members);
+        let blocks_of_busiest = blocks.div_ceil(launch.multiprocessors.max(1).into());
+        let waves = blocks_of_busiest.div_ceil(launch.resident_blocks.into());
+        let block_bytes =
+            u128::from(demand.usual_len() / launch.members) * u128::from(demand.key_width.bytes());
+        let items = demand.items().min(GridPolicy::MAX_LISTED);
+        // A multiprocessor has at least one segment.
+        let of_multiprocessor =
+            |of_segment: u128| of_segment * segments.max(multiprocessors) / multiprocessors;
+
+        // Each term is in 2^-20 ns, so that only the sum is rounded to nanoseconds.
+        let launching = u128::from(self.fixed) * MIB;
+        let keeping = u128::from(self.kilo_kept) * of_multiprocessor(u128::from(launch.candidates) * KIB);
+        let neighbours = u128::from(self.neighbour) * (blocks_of_busiest - 1) * MIB;
+        let selecting = u128::from(self.kilo_item) * of_multiprocessor(u128::from(items) * KIB);
+        let waiting = u128::from(self.of_block) * block_bytes * waves;
+        let computing = u128::from(self.of_busiest) * block_bytes * blocks_of_busiest;
+        let reading = u128::from(self.of_mean) * (block_bytes * blocks / multiprocessors);
+        let time = launching + keeping + neighbours + selecting + waiting + computing + reading;
+        u64::try_from(time / MIB).unwrap_or(u64::MAX)
     }
 }
 

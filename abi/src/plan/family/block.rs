@@ -1,73 +1,93 @@
-//! A thread block for each segment of up to 16,384 keys, in three forms.
+//! A thread block for each segment of up to 16,384 keys: three families.
 
-use super::{Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile, Variant};
+use super::{Demand, Family, GUESSED, Launch, LaunchShape, Loads, Planner, Tile, WaveCosts};
 use crate::params::LaunchParams;
 use crate::policy::{BlockMemory, StageMemory, word_bytes};
 
 /// Few threads, so that many segments share a multiprocessor, and some load while others select.
-pub(super) fn launch(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    Some(of(Family::Block, [GUESSED.block_wave; 2], planner, demand)?.0)
+pub(super) fn of_few_threads(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    block_for_each_segment(Family::Block, GUESSED.block_wave, planner, demand)
 }
 
 /// More threads, which finish a segment sooner.
-pub(super) fn of_more_threads(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    Some(of(Family::BlockOfMoreThreads, [GUESSED.more_threads_wave; 2], planner, demand)?.0)
+pub(super) fn of_more_threads(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    block_for_each_segment(Family::BlockOfMoreThreads, GUESSED.more_threads_wave, planner, demand)
 }
 
-/// Blocks that read their next segment by a bulk copy while they select. Shared memory must have room for as
-/// many of them as registers allow.
-///
-/// A thread holds 64 keys: for one segment after another that takes less time than twice as many threads.
-/// Segments that fill at most half of the smallest tile have enough plain blocks for some to read while
-/// others select.
-pub(super) fn pipelined(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let (mut launch, resident) = of(Family::BlockPipelined, GUESSED.pipelined_waves, planner, demand)
-        .filter(|(launch, _)| demand.len() > launch.block_keys / 2)?;
-    launch.params.selecting_bytes = launch.shape.shared_bytes.next_multiple_of(16);
-    let shared_bytes =
-        launch.params.selecting_bytes + StageMemory::of(demand.key_width.bytes(), launch.block_keys).bytes;
-    launch.shape =
-        LaunchShape::of(resident * planner.limits.multiprocessors, launch.shape.threads, shared_bytes);
-    // Bulk copies came with clusters. To copy all keys as they are, blocks need not hold them.
-    let copies = planner.capability.cluster_capable() && demand.is_known && demand.loads == Loads::Bulk;
-    let selects = demand.max_k < demand.max_segment_size || demand.sorts;
-    (copies && selects && planner.limits.have_room(resident, shared_bytes)).then_some(launch)
+fn block_for_each_segment(family: Family, wave: u64, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let (tile, kernel) = Tile::smallest(family, demand, demand.max_segment_size)?;
+    let blocks = u32::try_from(demand.num_segments).ok()?;
+    let shape = LaunchShape::of(blocks, tile.threads, shared_bytes(demand, tile));
+    let waves = WaveCosts { sorting: network_time(demand, tile), ..WaveCosts::each(wave) };
+    let time = waves.time(demand, &planner.limits, tile.threads);
+    Some(Launch::of(family, kernel.name, shape, LaunchParams::NONE, tile.capacity(), time))
 }
 
-/// A block for each segment, and how many of them share a multiprocessor.
-fn of(family: Family, waves: [u64; 2], planner: &Planner, demand: &Demand) -> Option<(Launch, u32)> {
-    let (tile, kernel, resident) = Tile::of(family, demand, demand.max_segment_size)?;
-    let (keys, threads) = (tile.capacity(), tile.threads);
-    let shape = LaunchShape::of(demand.num_segments.try_into().ok()?, threads, bytes(demand, keys, threads));
-    let sorted = if overflows_buckets(tile, demand) { demand.items() } else { 0 };
-    let of_network = u64::from(sorted.div_ceil(1024)) * GUESSED.network_kilo_item;
-    // As many blocks that read ahead share a multiprocessor as plain ones do, although they have half the
-    // threads.
-    let taken = if family == Family::BlockPipelined { 2 * threads } else { threads };
-    let time = GUESSED.time(demand, &planner.limits, taken, waves, of_network);
-    Some((Launch::of(family, kernel, shape, LaunchParams::NONE, keys, time), resident))
+/// Blocks that read their next segment by a bulk copy while they select. A thread holds 64 keys: for one
+/// segment after another that takes less time than twice as many threads.
+pub(super) fn pipelined(planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let limits = &planner.limits;
+    // Bulk copies came with clusters.
+    let can_copy_in_bulk =
+        planner.capability.cluster_capable() && demand.is_known && demand.loads == Loads::Bulk;
+    // To copy all keys as they are, blocks need not hold them.
+    if !can_copy_in_bulk || demand.only_copies() || demand.num_segments > u32::MAX.into() {
+        return None;
+    }
+    let (tile, kernel) = Tile::smallest(Family::BlockPipelined, demand, demand.max_segment_size)?;
+    // Such short segments have enough plain blocks for some to read while others select.
+    if demand.len() <= tile.capacity() / 2 {
+        return None;
+    }
+    let selecting_bytes = shared_bytes(demand, tile).next_multiple_of(16);
+    let stage_bytes = StageMemory::of(demand.key_width.bytes(), tile.capacity()).bytes;
+    let shared_bytes = selecting_bytes + stage_bytes;
+    // The launch has as many blocks as the registers allow at once.
+    if !limits.have_room(kernel.resident_blocks, shared_bytes) {
+        return None;
+    }
+
+    let shape = LaunchShape::of(kernel.resident_blocks * limits.multiprocessors, tile.threads, shared_bytes);
+    let params = LaunchParams { selecting_bytes, ..LaunchParams::NONE };
+    let waves = WaveCosts {
+        first: GUESSED.first_pipelined_wave,
+        further: GUESSED.further_pipelined_wave,
+        sorting: network_time(demand, tile),
+    };
+    // As many of these blocks share a multiprocessor as plain ones do, although they have half the threads.
+    let time = waves.time(demand, limits, 2 * tile.threads);
+    Some(Launch::of(Family::BlockPipelined, kernel.name, shape, params, tile.capacity(), time))
 }
 
-/// The shared memory of a block of `threads` threads that holds `keys` keys.
-fn bytes(demand: &Demand, keys: u32, threads: u32) -> u32 {
-    let (memory, items) = (memory(demand, keys, threads), demand.items().min(keys));
+/// The shared memory in which a block selects.
+fn shared_bytes(demand: &Demand, tile: Tile) -> u32 {
+    let memory = memory(demand, tile);
+    let items = demand.items().min(tile.capacity());
     if demand.sorts { memory.sorted_bytes(items) } else { memory.bytes(items) }
 }
 
-const fn memory(demand: &Demand, keys: u32, threads: u32) -> BlockMemory {
-    BlockMemory::of(word_bytes(demand.key_width), threads, keys / threads)
+const fn memory(demand: &Demand, tile: Tile) -> BlockMemory {
+    BlockMemory::of(word_bytes(demand.key_width), tile.threads, tile.keys_per_thread)
+}
+
+/// What a bitonic network adds to a wave, if it sorts the items.
+fn network_time(demand: &Demand, tile: Tile) -> u64 {
+    if !overflows_buckets(demand, tile) {
+        return 0;
+    }
+    u64::from(demand.items().div_ceil(1024)) * GUESSED.network_kilo_item
 }
 
 /// Whether the items do not fit the bucket sort of a tile, so that a bitonic network sorts them.
-fn overflows_buckets(tile: Tile, demand: &Demand) -> bool {
-    demand.len() > 1024 && demand.sorted() > memory(demand, tile.capacity(), tile.threads).sorted_capacity()
+fn overflows_buckets(demand: &Demand, tile: Tile) -> bool {
+    demand.len() > 1024 && demand.sorted() > memory(demand, tile).sorted_capacity()
 }
 
 /// Whether that is so for some block that holds the segments.
 pub(in crate::plan) fn sorts_by_network(demand: &Demand) -> bool {
-    let tile = |family| Tile::of(family, &Demand { has_options: false, ..*demand }, demand.max_segment_size);
+    let plain = Demand { has_options: false, ..*demand };
     [Family::Block, Family::BlockOfMoreThreads, Family::BlockPipelined]
         .into_iter()
-        .filter_map(tile)
-        .any(|(tile, ..)| overflows_buckets(tile, demand))
+        .filter_map(|family| Tile::smallest(family, &plain, demand.max_segment_size))
+        .any(|(tile, _)| overflows_buckets(demand, tile))
 }

@@ -1,7 +1,7 @@
 //! Several blocks for each segment, which bound their best keys by delegates while they read. A second launch
 //! selects from their candidates.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner, Variant};
+use super::{Demand, Family, Launch, LaunchShape, Planner, ReadLaunch};
 use crate::params::LaunchParams;
 use crate::policy::{GridMemory, GridPolicy, Prefilter, word_bytes};
 
@@ -15,36 +15,58 @@ const MAX_BLOCKS: u32 = Prefilter::POLICY.threads / 4;
 /// Plans a launch in which all blocks run at once, with at least two for each segment. None if the policy
 /// does not allow it, if the device has too few multiprocessors or too little shared memory, or if k is too
 /// large for the delegates of a block.
-pub(super) fn launch(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
+pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
-    let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
     let k = demand.items();
-    let (key_bytes, word) = (demand.key_width.bytes(), word_bytes(demand.key_width));
-    let threads = Prefilter::POLICY.threads;
-    let blocks = (limits.multiprocessors / segments).min(MAX_BLOCKS).min(len / (16 / key_bytes) / threads);
+    let key_bytes = demand.key_width.bytes();
     // For narrow keys the form with options would take five times as long to compile as `sampled_cluster_32`.
-    let lacks_form = demand.has_options && key_bytes != 4;
-    if lacks_form || policy.read_once_max_k == 0 || blocks < 2 || k > GridPolicy::MAX_LISTED {
+    let lacks_kernel = demand.has_options && key_bytes != 4;
+    if lacks_kernel || policy.read_once_max_k == 0 || k > GridPolicy::MAX_LISTED {
         return None;
     }
-    // An odd number is what was timed.
-    let blocks = if blocks > 8 { (blocks - 1) | 1 } else { blocks };
-    let prefilter = Prefilter::of(key_bytes, k, blocks);
-    let bytes = |candidates| GridMemory::of(Prefilter::POLICY, word, candidates, k).bytes;
-    let candidates =
-        CANDIDATES.into_iter().find(|&candidates| bytes(candidates) <= limits.smem_per_block_optin_bytes)?;
-    // Otherwise the bound is loose, and many groups have several keys within it.
-    let are_few = prefilter.rank <= threads * Prefilter::DELEGATES / 3;
-    let shape = LaunchShape::of(segments * blocks, threads, bytes(candidates));
-    let params =
-        LaunchParams { groups: segments, members: blocks, candidates, listed: k, ..LaunchParams::NONE };
-    let (kernel, kept) = (kernel_of!(demand, "delegates_workspace"), prefilter.rank * blocks);
-    let time = limits.costs.delegates.time(demand, limits, kept, [blocks, 1, limits.multiprocessors]);
-    are_few.then_some(Launch {
+    let segments = u32::try_from(demand.num_segments).ok()?.max(1);
+    let members = blocks_of_segment(demand, limits.multiprocessors / segments)?;
+    let threads = Prefilter::POLICY.threads;
+    let prefilter = Prefilter::of(key_bytes, k, members);
+    // The bound would be loose, and many groups would have several keys within it.
+    if prefilter.rank > threads * Prefilter::DELEGATES / 3 {
+        return None;
+    }
+    let word = word_bytes(demand.key_width);
+    let shared_bytes = |candidates| GridMemory::of(Prefilter::POLICY, word, candidates, k).bytes;
+    let candidates = CANDIDATES
+        .into_iter()
+        .find(|&candidates| shared_bytes(candidates) <= limits.smem_per_block_optin_bytes)?;
+
+    let kernel = kernel_of!(demand, "delegates_workspace");
+    let shape = LaunchShape::of(segments * members, threads, shared_bytes(candidates));
+    let params = LaunchParams { groups: segments, members, candidates, listed: k, ..LaunchParams::NONE };
+    let reading = ReadLaunch {
+        candidates: prefilter.rank * members,
+        members,
+        resident_blocks: 1,
+        multiprocessors: limits.multiprocessors,
+    };
+    let time = limits.costs.delegates.time(demand, limits, &reading);
+    Some(Launch {
         second_blocks: Some(segments),
-        workspace_bytes: prefilter.segment_bytes(word, blocks) * u64::from(segments),
+        workspace_bytes: prefilter.segment_bytes(word, members) * u64::from(segments),
         ..Launch::of(Family::DelegatesWorkspace, kernel, shape, params, candidates, time)
     })
+}
+
+/// As many blocks as a segment has `multiprocessors`, if each thread gets a vector of 16 bytes. None for
+/// fewer than two.
+fn blocks_of_segment(demand: &Demand, multiprocessors: u32) -> Option<u32> {
+    let vectors = demand.len() / (16 / demand.key_width.bytes());
+    let blocks = multiprocessors.min(MAX_BLOCKS).min(vectors / Prefilter::POLICY.threads);
+    match blocks {
+        ..2 => None,
+        2..=8 => Some(blocks),
+        // An odd number is what was timed.
+        _ if blocks.is_multiple_of(2) => Some(blocks - 1),
+        _ => Some(blocks),
+    }
 }
 
 #[cfg(test)]

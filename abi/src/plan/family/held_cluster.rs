@@ -1,47 +1,91 @@
 //! A cluster for each segment, whose blocks hold all keys in registers.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner, Tile, Variant};
+use super::{Demand, Family, Launch, LaunchShape, Planner, ReadLaunch, Tile};
 use crate::params::LaunchParams;
-use crate::plan::CostModel;
 use crate::policy::{ClusterLists, HeldTile, SegmentLines};
 
-/// None unless k is small and the cluster holds a segment. The estimate holds for one width, with which all
-/// clusters run at once.
-pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let (Variant { family, width, .. }, Planner { policy, limits, .. }) = (variant, planner);
-    let (Tile { keys_per_thread, .. }, kernel, _) = Tile::of(family, demand, 0)?;
+/// With clusters of `width` blocks. None unless k is small and the cluster holds a segment.
+pub(super) fn launch(family: Family, width: u32, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let limits = &planner.limits;
+    // The family has one tile for each width of keys.
+    let (Tile { keys_per_thread, .. }, kernel) = Tile::smallest(family, demand, 0)?;
     let tile = HeldTile { keys_per_thread, ..HeldTile::of(demand.key_width) };
-    let (k, len) = (demand.items(), demand.len());
-    let widest = planner.gathering_width(demand)?;
-    let candidates = |width| ClusterLists::candidates(SegmentLines::of(len, 0, width), k, len);
-    // Whether a cluster holds the segment, and its blocks have at most `most` candidates each.
-    let serves = |width, most| {
-        width <= widest
-            && SegmentLines::of(len, 0, width).keys <= tile.capacity()
-            && candidates(width) <= most
+    let clusters = Clusters { planner, demand, tile, widest: planner.gathering_width(demand)? };
+    if !clusters.serve(width, tile.max_bounded()) {
+        return None;
+    }
+    let blocks = demand.blocks(width)?;
+    let k = demand.items();
+    let candidates = ClusterLists::row_len(clusters.candidates_of_block(width));
+    let lists = ClusterLists::of_tile(tile, width, candidates, k);
+    if lists.bytes > limits.smem_per_block_optin_bytes {
+        return None;
+    }
+
+    let shape =
+        LaunchShape { blocks, threads: tile.threads, shared_bytes: lists.bytes, cluster_width: width };
+    let params = LaunchParams {
+        members: width,
+        candidates,
+        listed: k,
+        selecting_bytes: lists.headers,
+        ..LaunchParams::NONE
     };
-    (serves(width, tile.max_bounded()) && demand.num_segments <= (i32::MAX as u32 / width).into())
-        .then_some(())?;
-    let narrowest = |most| {
-        let width = [1, 2, 4, 8].into_iter().find(|&width| serves(width, most))?;
-        (demand.num_segments * u64::from(width) <= limits.usable_by(width).into()).then_some(width)
+    let costs = if family == Family::HeldCluster {
+        limits.costs.held_cluster
+    } else {
+        limits.costs.held_cluster_long
     };
-    // With a candidate for each thread, a wider cluster is faster than a narrower one with more of them, if
-    // there is room for it.
-    let is_trusted = policy.forced_width.is_none()
-        && narrowest(tile.threads).or_else(|| narrowest(tile.max_bounded())) == Some(width);
-    let candidates = ClusterLists::row_len(candidates(width));
-    let ClusterLists { headers: selecting_bytes, bytes: shared_bytes, .. } =
-        ClusterLists::of_tile(tile, width, candidates, k);
-    let blocks = demand.num_segments as u32 * width;
-    let shape = LaunchShape { blocks, threads: tile.threads, shared_bytes, cluster_width: width };
-    let params =
-        LaunchParams { members: width, candidates, listed: k, selecting_bytes, ..LaunchParams::NONE };
-    let CostModel { held_cluster, held_cluster_long, .. } = limits.costs;
-    let costs = if family == Family::HeldCluster { held_cluster } else { held_cluster_long };
-    let time = costs.time(demand, limits, candidates * width, [width, 1, limits.usable_by(width)]);
-    (shared_bytes <= limits.smem_per_block_optin_bytes)
-        .then_some(Launch { is_trusted, ..Launch::of(family, kernel, shape, params, tile.capacity(), time) })
+    let reading = ReadLaunch {
+        candidates: candidates * width,
+        members: width,
+        resident_blocks: 1,
+        multiprocessors: limits.usable_by(width),
+    };
+    let time = costs.time(demand, limits, &reading);
+    let is_trusted = planner.policy.forced_width.is_none() && clusters.trusted_width() == Some(width);
+    Some(Launch { is_trusted, ..Launch::of(family, kernel.name, shape, params, tile.capacity(), time) })
+}
+
+/// The clusters of all widths for a demand.
+struct Clusters<'a> {
+    planner: &'a Planner,
+    demand: &'a Demand,
+    tile: HeldTile,
+    widest: u32,
+}
+
+impl Clusters<'_> {
+    fn lines(&self, width: u32) -> SegmentLines {
+        SegmentLines::of(self.demand.len(), 0, width)
+    }
+
+    fn candidates_of_block(&self, width: u32) -> u32 {
+        ClusterLists::candidates(self.lines(width), self.demand.items(), self.demand.len())
+    }
+
+    /// Whether a cluster of this width holds a segment, with at most so many candidates in each block.
+    fn serve(&self, width: u32, most_candidates: u32) -> bool {
+        width <= self.widest
+            && self.lines(width).keys <= self.tile.capacity()
+            && self.candidates_of_block(width) <= most_candidates
+    }
+
+    /// The narrowest width that serves, if all its clusters run at once.
+    fn narrowest(&self, most_candidates: u32) -> Option<u32> {
+        let width = [1, 2, 4, 8].into_iter().find(|&width| self.serve(width, most_candidates))?;
+        let blocks = self.demand.num_segments * u64::from(width);
+        if blocks > self.planner.limits.usable_by(width).into() {
+            return None;
+        }
+        Some(width)
+    }
+
+    /// The one width for which the estimate holds. With a candidate for each thread, a wider cluster is
+    /// faster than a narrower one with more of them, if there is room for it.
+    fn trusted_width(&self) -> Option<u32> {
+        self.narrowest(self.tile.threads).or_else(|| self.narrowest(self.tile.max_bounded()))
+    }
 }
 
 #[cfg(test)]

@@ -1,44 +1,62 @@
 //! Several blocks for each segment, which hold all keys in registers. A second launch selects from their
 //! candidates.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner, Variant};
+use super::{Demand, Family, Launch, LaunchShape, Planner};
 use crate::params::LaunchParams;
 use crate::policy::{GridTileWorkspace, HeldTile, SegmentLines};
 
-/// As few blocks as hold a segment. None if one is enough, if not all run at once, or if k is too large for
-/// the list of a block.
-pub(super) fn launch(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
+/// None if one block is enough, if not all run at once, or if k is too large for the list of a block.
+pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let Planner { policy, limits, .. } = planner;
-    let tile = HeldTile::of(demand.key_width);
-    let (segments, len) = (u32::try_from(demand.num_segments).ok()?.max(1), demand.len());
-    let k = demand.items();
-    let most = (limits.multiprocessors / segments).min(GridTileWorkspace::max_blocks(tile.threads));
-    let least = len.div_ceil(tile.capacity());
-    if least <= 1 || policy.read_once_max_k == 0 {
+    if policy.read_once_max_k == 0 {
         return None;
     }
-    let serves = |blocks: &u32| {
-        let lines = SegmentLines::of(len, 0, *blocks);
-        lines.keys <= tile.capacity() && lines.candidates(k, len) <= GridTileWorkspace::MAX_CANDIDATES
-    };
-    // An odd number is what was timed.
-    let blocks = (least | 1..=most).step_by(2).find(serves).or_else(|| (least..=most).find(serves))?;
+    let tile = HeldTile::of(demand.key_width);
+    let segments = u32::try_from(demand.num_segments).ok()?.max(1);
+    let most_blocks = (limits.multiprocessors / segments).min(GridTileWorkspace::max_blocks(tile.threads));
+    let members = blocks_of_segment(demand, tile, most_blocks)?;
+    let k = demand.items();
+    let shared_bytes = GridTileWorkspace::shared_bytes(tile, k);
+    if shared_bytes > limits.smem_per_block_optin_bytes {
+        return None;
+    }
 
-    let shape = LaunchShape::of(segments * blocks, tile.threads, GridTileWorkspace::shared_bytes(tile, k));
+    let kernel = kernel_for!(demand.key_width, "held_workspace");
+    let shape = LaunchShape::of(segments * members, tile.threads, shared_bytes);
     let params = LaunchParams {
         groups: segments,
-        members: blocks,
+        members,
         candidates: GridTileWorkspace::reread(k),
         listed: k,
         ..LaunchParams::NONE
     };
-    let of_segment = GridTileWorkspace::segment_bytes(tile.word_bytes, blocks, GridTileWorkspace::ROW_LEN);
-    let (kernel, time) = (kernel_for!(demand.key_width, "held_workspace"), limits.costs.held_workspace);
-    (shape.shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch {
+    let segment_bytes =
+        GridTileWorkspace::segment_bytes(tile.word_bytes, members, GridTileWorkspace::ROW_LEN);
+    // All blocks run at once and have a tile each, so the time does not depend on the call.
+    let time = limits.costs.held_workspace;
+    Some(Launch {
         second_blocks: Some(segments),
-        workspace_bytes: of_segment * u64::from(segments),
+        workspace_bytes: segment_bytes * u64::from(segments),
         ..Launch::of(Family::HeldWorkspace, kernel, shape, params, tile.capacity(), time)
     })
+}
+
+/// As few blocks as hold a segment and its candidates: from 2 to `most`.
+fn blocks_of_segment(demand: &Demand, tile: HeldTile, most: u32) -> Option<u32> {
+    let len = demand.len();
+    let least = len.div_ceil(tile.capacity());
+    if least <= 1 {
+        return None;
+    }
+    let suffice = |blocks: &u32| {
+        let lines = SegmentLines::of(len, 0, *blocks);
+        lines.keys <= tile.capacity()
+            && lines.candidates(demand.items(), len) <= GridTileWorkspace::MAX_CANDIDATES
+    };
+    // An odd number is what was timed.
+    let least_odd = least | 1;
+    let odd = (least_odd..=most).step_by(2).find(suffice);
+    odd.or_else(|| (least..=most).find(suffice))
 }
 
 #[cfg(test)]

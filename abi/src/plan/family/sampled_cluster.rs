@@ -1,39 +1,46 @@
 //! A cluster for each segment, whose blocks read the keys once, and keep those within a bound from a sample.
 
-use super::{Demand, Family, Launch, LaunchShape, Planner, Variant};
+use super::{Demand, Family, Launch, LaunchShape, Planner, ReadLaunch};
 use crate::params::LaunchParams;
 use crate::policy::{ClusterFilter, ClusterLists};
 
-/// None if a block cannot sort so many items, or if its shared memory is too small.
-pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let width = variant.width;
-    let (limits, k, len) = (&planner.limits, demand.items(), demand.usual_len().max(demand.items()));
-    planner
-        .gathering_width(demand)
-        .filter(|&widest| width <= widest && demand.sorted() <= ClusterFilter::SORTS_UP_TO)?;
-    let candidates = |width| ClusterFilter::row_len(demand.key_width, k, len, width);
-    let ClusterLists { headers: selecting_bytes, bytes: shared_bytes, .. } =
-        ClusterLists::of_filter(ClusterFilter::of(demand.key_width), width, candidates(width), k);
-    let blocks = i32::try_from(demand.num_segments.checked_mul(width.into())?).ok()? as u32;
-    let shape = LaunchShape { blocks, threads: ClusterFilter::THREADS, shared_bytes, cluster_width: width };
+/// With clusters of `width` blocks. None if a block cannot sort so many items, or if its shared memory is too
+/// small.
+pub(super) fn launch(width: u32, planner: &Planner, demand: &Demand) -> Option<Launch> {
+    let limits = &planner.limits;
+    if width > planner.gathering_width(demand)? || demand.sorted() > ClusterFilter::SORTS_UP_TO {
+        return None;
+    }
+    let k = demand.items();
+    let len = demand.usual_len().max(k);
+    let candidates = ClusterFilter::row_len(demand.key_width, k, len, width);
+    let lists = ClusterLists::of_filter(ClusterFilter::of(demand.key_width), width, candidates, k);
+    if lists.bytes > limits.smem_per_block_optin_bytes {
+        return None;
+    }
+
+    let kernel = kernel_for!(demand.key_width, "sampled_cluster");
+    let shape = LaunchShape {
+        blocks: demand.blocks(width)?,
+        threads: ClusterFilter::THREADS,
+        shared_bytes: lists.bytes,
+        cluster_width: width,
+    };
     let params = LaunchParams {
         members: width,
-        candidates: candidates(width),
+        candidates,
         listed: k,
-        selecting_bytes,
+        selecting_bytes: lists.headers,
         ..LaunchParams::NONE
     };
-    let time =
-        limits.costs.sampled_cluster.time(demand, limits, candidates(1), [width, 2, limits.usable_by(width)]);
-    let kernel = kernel_for!(demand.key_width, "sampled_cluster");
-    (shared_bytes <= limits.smem_per_block_optin_bytes).then_some(Launch::of(
-        Family::SampledCluster,
-        kernel,
-        shape,
-        params,
-        len.div_ceil(width),
-        time,
-    ))
+    let reading = ReadLaunch {
+        candidates: ClusterFilter::row_len(demand.key_width, k, len, 1),
+        members: width,
+        resident_blocks: 2,
+        multiprocessors: limits.usable_by(width),
+    };
+    let time = limits.costs.sampled_cluster.time(demand, limits, &reading);
+    Some(Launch::of(Family::SampledCluster, kernel, shape, params, len.div_ceil(width), time))
 }
 
 #[cfg(test)]

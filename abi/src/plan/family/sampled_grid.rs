@@ -1,62 +1,30 @@
 //! Blocks that keep the keys within a bound from a sample, without clusters: one for each segment, or a
 //! cooperative group.
 
-use super::{Demand, DeviceLimits, Family, Launch, LaunchShape, Planner, Variant};
-use crate::arith;
+use super::{Demand, DeviceLimits, Family, Launch, LaunchShape, ReadLaunch};
 use crate::params::LaunchParams;
-use crate::plan::CostModel;
 use crate::policy::{GridMemory, GridPolicy, GridWorkspace, word_bytes};
 
-#[allow(clippy::unnecessary_wraps, reason = "like every family's")]
-pub(super) fn cooperative(_: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    Some(launch(demand, &planner.limits))
-}
+const POLICY: GridPolicy = GridPolicy::DEFAULT;
 
-/// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys.
-///
-/// A block has room for as many candidates as a sample is expected to leave of the longest segment, with a
-/// margin, or for as many as shared memory holds. Then the last block that finishes a segment can take all of
-/// them.
-#[must_use]
-fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
-    let policy = GridPolicy::DEFAULT;
-    let (word, len) = (word_bytes(demand.key_width), demand.usual_len().max(demand.items()));
-    let (k, sorted) = (demand.items(), demand.sorted());
+/// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys. It serves every
+/// demand.
+pub(super) fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
+    let word = word_bytes(demand.key_width);
     // Segments beyond the limit of a launch would have more output than a GPU has memory.
     let groups = demand.num_segments.clamp(1, i32::MAX as u64) as u32;
-    // A row is a vector of 16 bytes for each thread.
-    let rows = arith::div_ceil(len as u64 * demand.key_width.bytes() as u64, 16 * policy.threads as u64);
-    let members = arith::max(arith::min(limits.cooperating_blocks(groups as u64) as u64, rows), 1) as u32;
+    // In a round each thread reads a vector of 16 bytes.
+    let rounds = segment_bytes(demand).div_ceil(16 * u64::from(POLICY.threads));
+    let members = u64::from(limits.cooperating_blocks(groups.into())).min(rounds).max(1) as u32;
+    let buffers = Buffers::of(demand, limits);
+    let Buffers { candidates, listed, .. } = buffers;
 
-    // Items that one block sorts or lists pass through the buffer of the candidates.
-    let least = policy.threads.max(if demand.has_options { k } else { sorted });
-    // Unsorted items need no list. They get one unless it takes shared memory that the candidates need.
-    let kept = policy.candidates(demand.key_width.bytes(), k, len) as u64;
-    let needed = arith::min(kept, 4 * k as u64);
-    let has_list = k <= GridPolicy::MAX_LISTED && room(policy, word, k, limits) >= needed;
-    let listed = if has_list { k } else { sorted };
-    // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the best
-    // key of each thread.
-    let expected = arith::min(3 * kept, len as u64);
-    let expected = arith::min(expected, room(policy, word, listed, limits)) as u32;
-    let candidates = if expected > least { expected } else { least };
     let kernel = kernel_of!(demand, "sampled_cooperative");
-    let bytes = GridMemory::of(policy, word, candidates, listed).bytes;
-    let shape = LaunchShape::of(groups * members, policy.threads, bytes);
-    // Up to half of what a block keeps room for is a margin.
-    let overflows = (kept / 2).max(k.into()) > u64::from(candidates) * u64::from(members);
-    let CostModel { sampled_cooperative, unlisted_kilo_item, overflow_kib, .. } = limits.costs;
-    let overflowing =
-        if overflows { overflow_kib * u64::from(len) * u64::from(demand.key_width.bytes()) } else { 0 };
-    let of_wave = (overflowing + unlisted_kilo_item * u64::from(k - if has_list { k } else { 0 }))
-        / 1024
-        / u64::from(members);
-    let waves = demand.num_segments.div_ceil(limits.multiprocessors.max(1).into());
-    let time = sampled_cooperative
-        .time(demand, limits, candidates / members, [members, 1, limits.multiprocessors])
-        .saturating_add(waves.saturating_mul(of_wave));
-    let workspace = GridWorkspace::of(policy, word, groups, members, candidates);
+    let shared_bytes = GridMemory::of(POLICY, word, candidates, listed).bytes;
+    let shape = LaunchShape::of(groups * members, POLICY.threads, shared_bytes);
     let params = LaunchParams { groups, members, candidates, listed, ..LaunchParams::NONE };
+    let workspace = GridWorkspace::of(POLICY, word, groups, members, candidates);
+    let time = time(demand, limits, members, &buffers);
     Launch {
         is_cooperative: members > 1,
         workspace_bytes: workspace.bytes(),
@@ -65,10 +33,77 @@ fn launch(demand: &Demand, limits: &DeviceLimits) -> Launch {
     }
 }
 
+/// The length of a segment that the launch is sized for.
+fn segment_len(demand: &Demand) -> u32 {
+    demand.usual_len().max(demand.items())
+}
+
+fn segment_bytes(demand: &Demand) -> u64 {
+    u64::from(segment_len(demand)) * u64::from(demand.key_width.bytes())
+}
+
+/// What a block has room for in shared memory.
+struct Buffers {
+    /// As many candidates as a sample is expected to leave of a segment, with a margin, or as many as shared
+    /// memory holds. Then the last block that finishes a segment can take all of them.
+    candidates: u32,
+    /// The items of its list.
+    listed: u32,
+    /// Whether the list is for all items.
+    lists_all: bool,
+    /// The candidates that a sample leaves of a segment. Up to half of this number is a margin.
+    kept: u64,
+}
+
+impl Buffers {
+    fn of(demand: &Demand, limits: &DeviceLimits) -> Self {
+        let k = demand.items();
+        let len = segment_len(demand);
+        let kept = u64::from(POLICY.candidates(demand.key_width.bytes(), k, len));
+
+        // Unsorted items need no list. They get one unless it takes shared memory that the candidates need.
+        let needed = kept.min(4 * u64::from(k));
+        let lists_all = k <= GridPolicy::MAX_LISTED && room(demand, k, limits) >= needed;
+        let listed = if lists_all { k } else { demand.sorted() };
+
+        // Blocks that have a multiprocessor each can afford a margin. With it the sample may count only the
+        // best key of each thread.
+        let wanted = (3 * kept).min(len.into());
+        let granted = wanted.min(room(demand, listed, limits)) as u32;
+        // Items that one block sorts or lists pass through the buffer of the candidates.
+        let passing = if demand.has_options { k } else { demand.sorted() };
+        let candidates = granted.max(passing).max(POLICY.threads);
+        Self { candidates, listed, lists_all, kept }
+    }
+}
+
 /// The most candidates that fit the shared memory of a block beside a list of `listed` items.
-const fn room(policy: GridPolicy, word_bytes: u32, listed: u32, limits: &DeviceLimits) -> u64 {
-    let without = GridMemory::of(policy, word_bytes, 0, listed).bytes + 16;
-    (limits.smem_per_block_optin_bytes.saturating_sub(without) / if word_bytes > 4 { 12 } else { 8 }) as u64
+fn room(demand: &Demand, listed: u32, limits: &DeviceLimits) -> u64 {
+    let word = word_bytes(demand.key_width);
+    let other_bytes = GridMemory::of(POLICY, word, 0, listed).bytes + 16;
+    let candidate_bytes = if word > 4 { 12 } else { 8 };
+    u64::from(limits.smem_per_block_optin_bytes.saturating_sub(other_bytes) / candidate_bytes)
+}
+
+/// The time in nanoseconds, if each segment has `members` blocks.
+fn time(demand: &Demand, limits: &DeviceLimits, members: u32, buffers: &Buffers) -> u64 {
+    let costs = &limits.costs;
+    let k = u64::from(demand.items());
+    let launch = ReadLaunch {
+        candidates: buffers.candidates / members,
+        members,
+        resident_blocks: 1,
+        multiprocessors: limits.multiprocessors,
+    };
+    let reading_once = costs.sampled_cooperative.time(demand, limits, &launch);
+
+    let expected = (buffers.kept / 2).max(k);
+    let overflows = expected > u64::from(buffers.candidates) * u64::from(members);
+    let reading_again = if overflows { costs.overflow_kib * segment_bytes(demand) } else { 0 };
+    let writing_unlisted = if buffers.lists_all { 0 } else { costs.unlisted_kilo_item * k };
+    let added_to_wave = (reading_again + writing_unlisted) / 1024 / u64::from(members);
+    let waves = demand.num_segments.div_ceil(limits.multiprocessors.max(1).into());
+    reading_once.saturating_add(waves.saturating_mul(added_to_wave))
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use super::{Demand, Family, KernelName};
 /// points. A line reads
 ///
 /// ```text
-/// family target "module" "suffix", threads of a block: keys of a thread / their groups x threads, bits of a key => blocks of a multiprocessor, …;
+/// family target "module" "suffix", threads of a block: keys of a thread / their groups x threads,
+///     bits of a key => blocks of a multiprocessor, …;
 /// ```
 ///
 /// The tiles of a family ascend for each width of keys.
@@ -25,9 +26,11 @@ macro_rules! with_tiles {
                 // The keys of a lane.
                 Warp any "warp" "x2", 128: 2 x 32, 8 => 5, 16 => 5, 32 => 5, 64 => 5;
                 Warp any "warp" "x4", 128: 4 x 32, 8 => 7, 16 => 7, 32 => 7, 64 => 6;
-                Warp any "warp" "x8", 128: 8 x 32, 8 => 7, 16 => 7, 32 => 7, 64 => 6 | options: 16 => 7, 32 => 7;
+                Warp any "warp" "x8", 128: 8 x 32, 8 => 7, 16 => 7, 32 => 7, 64 => 6
+                    | options: 16 => 7, 32 => 7;
                 Warp any "warp" "x16", 128: 16 x 32, 8 => 6, 16 => 6, 32 => 6, 64 => 5;
-                Warp any "warp" "x32", 128: 32 x 32, 8 => 5, 16 => 6, 32 => 6, 64 => 3 | options: 16 => 6, 32 => 6;
+                Warp any "warp" "x32", 128: 32 x 32, 8 => 5, 16 => 6, 32 => 6, 64 => 3
+                    | options: 16 => 6, 32 => 6;
 
                 // The longest segment, and the threads of the form for few segments.
                 Block any "block" "x1024", 128: 8 / 1 x 128, 8 => 7, 16 => 7, 32 => 7, 64 => 5;
@@ -62,26 +65,53 @@ pub struct Tile {
     pub keys_per_thread: u32,
     /// The threads that hold a tile.
     pub threads: u32,
-    /// By the bits of a key and by whether it serves options: a kernel, and how many of its blocks the
-    /// registers of a multiprocessor allow.
-    kernels: &'static [(u32, bool, KernelName, u32)],
+    /// Its kernels, for each width of keys, plain and with options.
+    kernels: &'static [TileKernel],
+}
+
+/// A kernel of a tile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TileKernel {
+    key_bits: u32,
+    has_options: bool,
+    pub(super) name: KernelName,
+    /// How many of its blocks the registers of a multiprocessor allow.
+    pub(super) resident_blocks: u32,
+}
+
+/// The kernel of a module that has a `suffix`.
+macro_rules! tile_kernel {
+    ($module:expr, $suffix:literal, $bits:literal => $blocks:literal, has_options: $has_options:literal) => {
+        TileKernel {
+            key_bits: $bits,
+            has_options: $has_options,
+            name: KernelName { module: $module, entry: concat!($module, $suffix) },
+            resident_blocks: $blocks,
+        }
+    };
 }
 
 macro_rules! tiles {
-    ([$($family:ident $target:ident $module:literal $suffix:literal, $block:literal: $keys:literal $(/ $groups:literal)? x $threads:literal,
-        $($bits:literal => $blocks:literal),+ $(| options: $($option_bits:literal => $option_blocks:literal),+)?;)*]) => {
+    ([$(
+        $family:ident $target:ident $module:literal $suffix:literal,
+        $block:literal: $keys:literal $(/ $groups:literal)? x $threads:literal,
+        $($bits:literal => $blocks:literal),+
+        $(| options: $($option_bits:literal => $option_blocks:literal),+)?;
+    )*]) => {
         /// All tiles.
         pub const TILES: &[Tile] = &[$(Tile {
             family: Family::$family,
             keys_per_thread: $keys,
             threads: $threads,
             kernels: &[
-                $(($bits, false, tiles!(concat!($module, "_", $bits), $suffix), $blocks),)+
-                $($(($option_bits, true, tiles!(concat!($module, "_options_", $option_bits), $suffix), $option_blocks),)+)?
+                $(tile_kernel!(concat!($module, "_", $bits), $suffix, $bits => $blocks, has_options: false),)+
+                $($(tile_kernel!(
+                    concat!($module, "_options_", $option_bits), $suffix,
+                    $option_bits => $option_blocks, has_options: true
+                ),)+)?
             ],
         }),*];
     };
-    ($module:expr, $suffix:literal) => { KernelName { module: $module, entry: concat!($module, $suffix) } };
 }
 
 with_tiles!(tiles! {});
@@ -93,13 +123,22 @@ impl Tile {
         self.keys_per_thread * self.threads
     }
 
-    /// The smallest tile of a family that holds `keys` keys of a demand, its kernel, and the kernel's blocks
-    /// on a multiprocessor.
-    pub(super) fn of(family: Family, demand: &Demand, keys: u64) -> Option<(Self, KernelName, u32)> {
-        TILES.iter().filter(|tile| tile.family == family && keys <= tile.capacity().into()).find_map(|tile| {
-            let form = (demand.key_width.bits(), demand.has_options);
-            let &(.., kernel, blocks) = tile.kernels.iter().find(|kernel| (kernel.0, kernel.1) == form)?;
-            Some((*tile, kernel, blocks))
-        })
+    /// The smallest tile of a family that holds `keys` keys of a demand, with its kernel.
+    pub(super) fn smallest(family: Family, demand: &Demand, keys: u64) -> Option<(Self, TileKernel)> {
+        for tile in TILES {
+            if tile.family == family
+                && keys <= tile.capacity().into()
+                && let Some(kernel) = tile.kernel(demand)
+            {
+                return Some((*tile, kernel));
+            }
+        }
+        None
+    }
+
+    fn kernel(&self, demand: &Demand) -> Option<TileKernel> {
+        let key_bits = demand.key_width.bits();
+        let mut kernels = self.kernels.iter().copied();
+        kernels.find(|kernel| kernel.key_bits == key_bits && kernel.has_options == demand.has_options)
     }
 }

@@ -38,7 +38,9 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
 ) -> Result<Vec<Row>, Box<dyn Error>> {
     // Options that a family does not serve take further launches, which the fit knows nothing of.
     let mut all = input.variants(gpu, unforced)?;
-    all.retain(|one| !one.is_around && matches!(one.form, Form::Usual | Form::Half | Form::Divided));
+    all.retain(|one| {
+        !one.options_in_other_launches && matches!(one.form, Form::Usual | Form::Half | Form::Divided)
+    });
     // Cluster radix competes only where candidates cannot be gathered. Elsewhere its best launch will do.
     let best_radix = all.iter().copied().find(|one| one.family == Family::ClusterRadix);
     let gathers = input.shape.k <= ClusterCaps::NONE.read_once_max_k as usize;
@@ -71,7 +73,7 @@ pub(crate) fn serving_variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     unforced: Setting,
     skipped: &mut Skipped,
 ) -> Result<(), Box<dyn Error>> {
-    let is_timed = |one: &Variant| one.family.is_serving() && !one.is_around;
+    let is_timed = |one: &Variant| one.family.is_serving() && !one.options_in_other_launches;
     for variant in input.variants(gpu, unforced)?.into_iter().filter(is_timed) {
         time(gpu, input, Setting { variant: Some(variant), ..unforced }, skipped)?;
     }

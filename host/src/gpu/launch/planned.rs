@@ -53,17 +53,11 @@ impl Gpu {
             None if numbers.maps_indices() => Around::MapIndices,
             None => Around::Nothing,
         };
-        let choose = |preference, demand: &Demand, backend, workspace| {
-            choices::choose(&self.planner, preference, demand, backend, workspace).map_err(refused)
-        };
         let demand = demand_of(&numbers, &shape, around);
-        let chosen = choose(
-            Preference { pinned: self.pinned, table: self.tuned.as_deref() },
-            &demand,
-            spec.backend,
-            workspace,
-        )?;
-        let planned = Planned {
+        let preference = Preference { pinned: self.pinned, table: self.tuned.as_deref() };
+        let chosen =
+            choices::choose(&self.planner, preference, &demand, spec.backend, workspace).map_err(refused)?;
+        let mut planned = Planned {
             numbers,
             shape,
             demand,
@@ -73,26 +67,54 @@ impl Gpu {
             places: None,
             counters: self.counters.as_ref().map(Counters::address),
         };
-        let Some(layout) = layout.filter(|_| chosen.choice.demand.around == around) else {
-            return Ok(planned);
+        // A kernel that serves the options itself needs no compaction.
+        if let Some(layout) = layout
+            && chosen.choice.demand.around == around
+        {
+            self.plan_compaction(&mut planned, layout, spec.backend, workspace)?;
+        }
+        Ok(planned)
+    }
+
+    /// Has the items go through the workspace. The selections there are calls of their own.
+    fn plan_compaction(
+        &self,
+        planned: &mut Planned,
+        layout: WorkspaceLayout,
+        backend: BackendOverride,
+        workspace: u64,
+    ) -> Result<(), Error> {
+        let Planned { numbers, shape, chosen, .. } = planned;
+        let workspace = workspace.saturating_sub(layout.rest_offset);
+        let pinned = if chosen.overrules {
+            Some(Variant { options_in_other_launches: false, ..chosen.choice.variant })
+        } else {
+            None
         };
-        let inner = |call: DeviceCall, pinned, backend| {
-            let (shape, workspace) = (DeviceShape::of(&call)?, workspace.saturating_sub(layout.rest_offset));
-            let Chosen { choice, .. } = choose(
-                Preference { pinned, table: None },
-                &demand_of(&call, &shape, Around::Nothing),
-                backend,
-                workspace,
-            )?;
-            Ok::<_, Error>(Selection { shape, choice })
-        };
-        let measured = chosen.overrules.then_some(Variant { is_around: false, ..chosen.choice.variant });
-        let items = inner(layout.selection(&numbers, &shape, None), measured, spec.backend)?;
-        let places = layout
-            .sorting(&numbers, &shape, None)
-            .map(|call| inner(call, None, BackendOverride::Automatic))
-            .transpose()?;
-        Ok(Planned { items, compact: Some(layout), places, ..planned })
+        let selecting = layout.selection(numbers, shape, None);
+        planned.items = self.plan_selection(&selecting, pinned, backend, workspace)?;
+        if let Some(sorting) = layout.sorting(numbers, shape, None) {
+            planned.places =
+                Some(self.plan_selection(&sorting, None, BackendOverride::Automatic, workspace)?);
+        }
+        planned.compact = Some(layout);
+        Ok(())
+    }
+
+    /// A selection within a compaction. No tuning table is asked, since its entries are for whole calls.
+    fn plan_selection(
+        &self,
+        call: &DeviceCall,
+        pinned: Option<Variant>,
+        backend: BackendOverride,
+        workspace: u64,
+    ) -> Result<Selection, Error> {
+        let shape = DeviceShape::of(call)?;
+        let demand = demand_of(call, &shape, Around::Nothing);
+        let preference = Preference { pinned, table: None };
+        let chosen =
+            choices::choose(&self.planner, preference, &demand, backend, workspace).map_err(refused)?;
+        Ok(Selection { shape, choice: chosen.choice })
     }
 
     /// The kernels of a call with the workspace that it has.
@@ -122,7 +144,8 @@ impl Gpu {
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &Spec,
     ) -> Result<u64, Error> {
-        Ok(self.plan_kernels(DeviceCall::of(call, spec.contract), spec, u64::MAX)?.steps().workspace_bytes())
+        let planned = self.plan_kernels(DeviceCall::of(call, spec.contract), spec, u64::MAX)?;
+        Ok(planned.steps().workspace_bytes())
     }
 
     /// A kernel, loaded on first use. A capture does not allow to load one.
@@ -152,10 +175,16 @@ fn demand_of(call: &DeviceCall, shape: &DeviceShape, around: Around) -> Demand {
         by_magnitude: has_options && call.eligible.by_magnitude,
         has_usual_rows: call.has_usual_rows(shape),
         around,
-        mean_length: matches!(call.segments, SegmentsForm::Ragged { .. })
-            .then(|| (call.keys.len / call.element_stride) as u64 / shape.num_segments.max(1)),
+        mean_length: mean_length(call, shape),
         ..Demand::rows(call.key_type.width(), shape.num_segments, shape.max_size, shape.max_k)
     }
+}
+
+/// Ragged segments lie one behind the other, so the host knows their mean length without their offsets.
+fn mean_length(call: &DeviceCall, shape: &DeviceShape) -> Option<u64> {
+    let SegmentsForm::Ragged { .. } = call.segments else { return None };
+    let keys = (call.keys.len / call.element_stride) as u64;
+    Some(keys / shape.num_segments.max(1))
 }
 
 /// The planner's refusal as the library's error.
@@ -188,16 +217,20 @@ mod tests {
         let error = |size, backend| {
             refused(ampere.choose(&Demand::rows(KeyWidth::W32, 1, size, 1), backend, 0).unwrap_err())
         };
-        let of_device = error(9, BackendOverride::ForceCluster);
-        assert!(
-            matches!(of_device, Error::UnsupportedArchitecture { capability, reason } if capability == "8.0" && reason.contains("forced"))
-        );
+        match error(9, BackendOverride::ForceCluster) {
+            Error::UnsupportedArchitecture { capability, reason } => {
+                assert_eq!(capability, "8.0");
+                assert!(reason.contains("forced"), "{reason}");
+            }
+            other => panic!("{other:?}"),
+        }
         for (size, backend) in
             [(16_385, BackendOverride::ForceBaseline), (1 << 31, BackendOverride::Automatic)]
         {
-            assert!(
-                matches!(error(size, backend), Error::Unsupported { reason } if reason.contains(&size.to_string()))
-            );
+            match error(size, backend) {
+                Error::Unsupported { reason } => assert!(reason.contains(&size.to_string()), "{reason}"),
+                other => panic!("{other:?}"),
+            }
         }
     }
 }

@@ -12,6 +12,7 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{EnginePlan, GpuPlan, Plan};
 use cluster_topk::requirement::{NotGuaranteed, Unsorted, Unspecified};
 use cluster_topk::{Error, Gpu};
+use cluster_topk_abi::plan::Family;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -103,7 +104,7 @@ impl GpuRunner {
     /// can.
     #[must_use]
     pub fn prefiltering(&self) -> Self {
-        self.forcing(self.gpu.clone().with_forced_prefilter(), BackendOverride::ForceGrid)
+        self.forcing(self.gpu.clone().with_variant(Family::DelegatesWorkspace), BackendOverride::ForceGrid)
     }
 
     /// A runner on this one's stream that treats the device as one of compute capability 8.0.

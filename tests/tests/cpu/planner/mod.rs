@@ -127,12 +127,7 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
                 params.candidates >= demand.sorted().max(shape.threads) && params.listed >= demand.sorted(),
             );
         }
-        Family::ServingSmall
-        | Family::Serving
-        | Family::ServingLarge
-        | Family::ServingClusterSmall
-        | Family::ServingCluster
-        | Family::ServingClusterLarge => {
+        Family::Serving(_) | Family::ServingCluster(_) => {
             let plan = launch.serving.unwrap();
             holds(
                 (has_groups || plan.assignment == Assignment::Divided && launch.zeroed_bytes > 0)

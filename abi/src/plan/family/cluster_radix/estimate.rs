@@ -1,7 +1,6 @@
 //! The estimated time of a launch, for comparison with others of the same demand.
 
 use super::ClusterPlan;
-use crate::arith;
 use crate::key_order::KeyWidth;
 use crate::layout::TileGeometry;
 use crate::partition::{Bound, ClusterPartition, KeyGroups, ScanOrder, SegmentSplit};
@@ -39,7 +38,7 @@ impl Reads {
         let partition =
             ClusterPartition::new(&split, width, policy.min_chunks_per_block, ScanOrder::Ascending);
         let key_groups = KeyGroups::of(&split, &partition, demand.key_width, stages, policy.list_capacity);
-        let k = arith::min(demand.max_k, demand.len() as u64) as u32;
+        let k = demand.items();
         match (key_groups.bound(k), key_groups.buffers(k)) {
             (Bound::InSharedMemory, _) => Self::Once,
             (Bound::All, true) => Self::Twice,
@@ -87,14 +86,19 @@ pub(super) const fn wave_time(
             KeyWidth::W16 => w16,
             KeyWidth::W32 | KeyWidth::W64 => wider,
         };
-        return blocks.take(&costs.large_k_wave) + chunks * blocks.take(chunk);
+        let wave = blocks.take(&costs.large_k_wave);
+        let of_chunks = chunks * blocks.take(chunk);
+        return wave + of_chunks;
     }
     let wave = blocks.take(&costs.wave);
     let reads = match reads {
         Reads::Once => 1,
         Reads::Twice => 2,
         Reads::Passes => PASSES,
-        Reads::EveryPass | Reads::LargeK => return wave + chunks * blocks.take(&costs.every_pass_chunk),
+        Reads::EveryPass | Reads::LargeK => {
+            let of_chunks = chunks * blocks.take(&costs.every_pass_chunk);
+            return wave + of_chunks;
+        }
     };
     let resident = plan.resident_chunks_per_rank() as u64 * blocks.take(&costs.resident_chunk);
     let streamed = plan.reread_chunks_per_rank() as u64 * blocks.take(&costs.streamed_chunk) * reads;

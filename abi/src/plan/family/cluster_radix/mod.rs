@@ -127,20 +127,27 @@ fn search(
     mut max_active_clusters: impl FnMut(ClusterShape) -> u32,
 ) -> Result<(ClusterPlan, u64), NoPlan> {
     if policy.sizing == ClusterSizing::Portable {
-        return Ok((Search::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?.portable()?, 0));
+        let search = Search::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?;
+        return Ok((search.portable()?, 0));
     }
     let search = Search::new(policy, demand, limits.smem_per_block_optin_bytes)?;
-    let single = search.single_block(limits, &mut max_active_clusters);
-    let (plan, time) =
-        single.map_or_else(|| search.least_time(limits, only, &mut max_active_clusters), Ok)?;
+    let (plan, time) = match search.single_block(limits, &mut max_active_clusters) {
+        Some(single_block) => single_block,
+        None => search.least_time(limits, only, &mut max_active_clusters)?,
+    };
     Ok((plan, time.saturating_mul(limits.costs.unit)))
 }
 
 pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    planner.capability.cluster_capable().then_some(())?;
-    // A single block for short segments, and a portable launch, have their width whatever is searched for.
+    if !planner.capability.cluster_capable() {
+        return None;
+    }
     let launch = planner.radix_launch(demand, Some(variant)).ok()?;
-    (launch.params.members == variant.width).then_some(launch)
+    // A single block for short segments, and a portable launch, have their width whatever is searched for.
+    if launch.params.members != variant.width {
+        return None;
+    }
+    Some(launch)
 }
 
 impl Planner {
@@ -156,7 +163,8 @@ impl Planner {
     fn radix_launch(&self, demand: &Demand, only: Option<Variant>) -> Result<Launch, NoPlan> {
         let Self { policy, limits, .. } = self;
         let (plan, time) = search(policy, demand, limits, only, |shape| limits.clusters_at_once(shape))?;
-        let (width, is_portable) = (plan.shape.cluster_width, policy.sizing == ClusterSizing::Portable);
+        let width = plan.shape.cluster_width;
+        let is_portable = policy.sizing == ClusterSizing::Portable;
         // A MIG slice may be too small for the portable width.
         if limits.clusters_at_once(plan.shape) == 0 {
             return Err(NoPlan::NothingLaunchable);
@@ -167,10 +175,14 @@ impl Planner {
             ClusterPlan { streams: true, .. } => kernel_for!(demand.key_width, "radix_ring"),
             _ => kernel_for!(demand.key_width, "radix_resident"),
         };
-        // The search has checked that the blocks fit 32 bits. A portable kernel has its width compiled in.
-        let blocks = demand.num_segments as u32 * width;
-        let shape = LaunchShape::of(blocks, policy.threads_per_block, plan.shape.dynamic_smem_bytes);
-        let shape = LaunchShape { cluster_width: if is_portable { 1 } else { width }, ..shape };
+        let shape = LaunchShape {
+            // The search has checked that they fit 32 bits.
+            blocks: demand.num_segments as u32 * width,
+            threads: policy.threads_per_block,
+            shared_bytes: plan.shape.dynamic_smem_bytes,
+            // A portable kernel has its width compiled in.
+            cluster_width: if is_portable { 1 } else { width },
+        };
         let params = LaunchParams {
             members: width,
             listed: demand.sorted(),

@@ -47,7 +47,8 @@ impl<'a> Search<'a> {
         if self.fits_the_grid(width) {
             return Ok(self.plan(width, self.most_stages, WidthReason::Portable));
         }
-        let (given, limit) = (self.demand.num_segments, MAX_GRID_BLOCKS / u64::from(width));
+        let given = self.demand.num_segments;
+        let limit = MAX_GRID_BLOCKS / u64::from(width);
         Err(NoPlan::TooManySegments { given, limit, cluster_width: width })
     }
 
@@ -76,27 +77,30 @@ impl<'a> Search<'a> {
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
     ) -> Result<(ClusterPlan, u64), NoPlan> {
         let sizes = [(Form::Usual, self.most_stages), (Form::Half, self.stages_for_two_blocks())];
-        let mut best: Option<(u64, ClusterPlan)> = None;
-        for width in CLUSTER_WIDTHS
-            .into_iter()
-            .filter(|&width| self.policy.tries_width(width) && self.is_worth_trying(width, limits))
-        {
-            let mut before = None;
-            for (_, stages) in sizes
-                .into_iter()
-                .filter(|&(form, _)| only.is_none_or(|only| (only.width, only.form) == (width, form)))
-            {
+        let mut best: Option<(ClusterPlan, u64)> = None;
+        for width in CLUSTER_WIDTHS {
+            if !self.policy.tries_width(width) || !self.is_worth_trying(width, limits) {
+                continue;
+            }
+            let mut previous = None;
+            for (form, stages) in sizes {
+                if only.is_some_and(|only| only.width != width || only.form != form) {
+                    continue;
+                }
                 let plan = self.plan(width, stages, WidthReason::LeastTime);
-                if before.replace(plan) != Some(plan)
-                    && let Some((plan, time)) = self.launched(plan, limits, max_active_clusters)
-                    && best.is_none_or(|(least, _)| time < least)
-                {
-                    best = Some((time, plan));
+                // Half of the shared memory may be all that the plan takes anyway.
+                if previous == Some(plan) {
+                    continue;
+                }
+                previous = Some(plan);
+                let Some((plan, time)) = self.launched(plan, limits, max_active_clusters) else { continue };
+                if best.is_none_or(|(_, least)| time < least) {
+                    best = Some((plan, time));
                 }
             }
         }
         match best {
-            Some((time, plan)) => Ok((plan, time)),
+            Some(best) => Ok(best),
             None if self.fits_the_grid(1) => Err(NoPlan::NothingLaunchable),
             None => {
                 let given = self.demand.num_segments;
@@ -131,7 +135,7 @@ impl<'a> Search<'a> {
         let chunks_per_rank = max_chunks_per_rank(self.chunks, width, self.policy.min_chunks_per_block);
         let stages = chunks_per_rank.clamp(1, most_stages);
         let large_k = self.is_for_large_k(width, stages, reason);
-        let streams = large_k || chunks_per_rank > stages && self.may_stream(width, stages);
+        let streams = large_k || (chunks_per_rank > stages && self.may_stream(width, stages));
         let stages = if streams { stages.min(self.policy.pipeline_stages) } else { stages };
         // At most `available`, where `most_stages` comes from.
         let dynamic_smem_bytes = self.geometry.bytes_for_stages(stages.into()) as u32 + self.order_bytes;
@@ -210,9 +214,8 @@ impl<'a> Search<'a> {
                 || reads == Reads::EveryPass);
         let plan = ClusterPlan { waves: Some(Waves { clusters, count }), streams, ..plan };
         let wave = |blocks| wave_time(&limits.costs, &plan, reads, self.demand.key_width, blocks);
-        let time = full_waves
-            .saturating_mul(wave(first))
-            .saturating_add((count - full_waves).saturating_mul(wave(last)));
-        Some((plan, time))
+        let of_full_waves = full_waves.saturating_mul(wave(first));
+        let of_last_wave = if count == 0 { 0 } else { wave(last) };
+        Some((plan, of_full_waves.saturating_add(of_last_wave)))
     }
 }

@@ -1,87 +1,245 @@
-//! The time of a launch.
+//! The time of a launch, in nanoseconds.
 
-use super::blocks_at_once;
-use crate::params::{Assignment, ServingPlan, Start, UsualRows};
-use crate::plan::{Demand, DeviceLimits as Limits, LaunchShape};
+use super::resident_blocks;
+use crate::params::{Assignment, Sample, ServingPlan, Start, UsualRows};
+use crate::plan::{Demand, DeviceLimits, LaunchShape, ServingCosts};
 
 /// What a thread loads at once, unless it streams.
 const BATCH_BYTES: u64 = 64;
-/// Of rows with mixed lengths, one in so many is full. The others have up to so many keys.
+/// Of rows with mixed lengths, one in so many is full.
 const ROWS_FOR_FULL_ONE: u64 = 10;
+/// The others have up to so many keys.
 const SHORT_LEN: u32 = 4096;
 
-/// What a launch takes by estimate in nanoseconds: with full rows, and with mixed lengths.
-pub(super) fn times(shape: LaunchShape, plan: &ServingPlan, demand: &Demand, limits: &Limits) -> [u64; 2] {
-    let (rows, costs) = (demand.num_segments.max(1), &limits.costs.serving);
-    let (full, is_divided) = (rows.div_ceil(ROWS_FOR_FULL_ONE), plan.assignment == Assignment::Divided);
-    let time = |rows, len| time(shape, plan, rows, len, demand, limits);
-    let [long, short] = [time(full, demand.usual_len()), time(rows, demand.len().min(SHORT_LEN))];
-    // Short rows are served beside the long ones, as far as these leave blocks over. A few rows often have no
-    // long one.
-    let (with_long, share) =
-        (long.max(short).saturating_add(long.min(short) / 4), rows.min(ROWS_FOR_FULL_ONE));
-    let mixed = short.saturating_add((with_long - short) / ROWS_FOR_FULL_ONE * share);
-    [time(rows, demand.usual_len()), mixed]
-        .map(|time| time.saturating_add(costs.launch + if is_divided { costs.division } else { 0 }))
+/// What an estimate depends on.
+pub(super) struct Estimate<'a> {
+    pub(super) shape: LaunchShape,
+    pub(super) plan: &'a ServingPlan,
+    pub(super) demand: &'a Demand,
+    pub(super) limits: &'a DeviceLimits,
 }
 
-/// That of so many rows of one length, without the launch.
-fn time(
-    shape: LaunchShape,
-    plan: &ServingPlan,
-    rows: u64,
-    len: u32,
-    demand: &Demand,
-    limits: &Limits,
-) -> u64 {
-    let (costs, resident) = (&limits.costs.serving, blocks_at_once(shape, limits));
-    let in_registers = shape.threads * UsualRows::KEYS_OF_THREAD;
-    let is_usual = plan.start != Start::General
-        && len <= shape.cluster_width * in_registers
-        && demand.mean_length.is_none();
-    let (is_shared, is_divided) =
-        (len > if is_usual { in_registers } else { plan.alone_len }, plan.assignment == Assignment::Divided);
-    let [threads, width, len] = [shape.threads, shape.cluster_width, len].map(u64::from);
-    let of_split_row = (u64::from(shape.blocks) / rows.max(1))
-        .min(len / threads / u64::from(ServingPlan::LEAST_KEYS_OF_THREAD));
-    let parts = if is_divided { of_split_row.max(1) } else { width };
-    let parts = if is_shared { parts } else { 1 };
-    let holds =
-        len.div_ceil(parts) <= plan.held.into() && !demand.has_absent_keys && !(is_divided && parts > 1);
-    let (waiting, fixed, of_keys, in_flight) = if is_usual {
-        // The first blocks of a cluster hold all that they can.
-        let keys = len.min(in_registers.into());
-        (0, threads * costs.usual_kilo_thread, keys * costs.kilo_key, BATCH_BYTES * threads)
-    } else if holds {
-        (0, threads * costs.kilo_thread, len * costs.kilo_slot / parts, BATCH_BYTES * threads)
-    } else {
-        let sample = if parts > 1 { plan.shared_sample } else { plan.sample };
-        let (kept, sampled) = (len.min((sample.step * sample.rank).into()), len / u64::from(sample.step));
-        let waiting = costs.sample + if is_divided && parts > 1 { costs.handover } else { 0 };
-        let fixed = threads * costs.streaming_kilo_thread
-            + kept * costs.kilo_candidate / if is_divided { 1 } else { parts };
-        let in_flight = u64::from(2 * plan.readers * ServingPlan::TURN_BYTES).max(16 * threads);
-        (waiting, fixed, (len / parts + 3 * sampled) * costs.streamed_kilo_key, in_flight)
-    };
-    let fixed = (fixed + u64::from(demand.items()) * costs.kilo_item / parts.min(width)) / 1024;
-    // Clusters run in whole waves.
-    let clusters = limits.clusters_of(shape.cluster_width, resident).into();
-    let at_once = if is_divided { u64::from(shape.blocks) / parts } else { clusters };
-    let (waves, of_busiest) = (rows.div_ceil(at_once), (rows * u64::from(resident)).div_ceil(at_once));
-    let exchange = if is_shared && width > 1 { costs.exchange * u64::from(width.ilog2() + 2) } else { 0 };
-    let bytes = len * u64::from(demand.key_width.bytes());
-    let [batch, mebibyte] = if is_usual || holds { [costs.batch, costs.mebibyte] } else { costs.stream };
-    let of_device = (rows.saturating_mul((bytes * mebibyte) >> 10) >> 10)
-        .saturating_mul(Limits::H200.multiprocessors.into())
-        / u64::from(limits.multiprocessors);
-    let reading = of_device.max(waves.saturating_mul(batch * bytes / (in_flight * parts)));
-    // With fewer threads than it can run, a multiprocessor waits for each of their instructions.
-    let idle = u64::from(Limits::THREADS_AT_ONCE) / (threads * of_busiest.clamp(1, resident.into())) - 1;
-    let computing =
-        of_busiest.saturating_mul((fixed + of_keys / 1024) * (100 + idle * costs.idle_percent) / 100);
-    // A block reads nothing for a part of its time. Others on its multiprocessor do meanwhile, unless all
-    // stream in step.
-    let overlapping = if is_usual || waves > 1 { of_busiest.clamp(1, resident.into()) } else { 1 };
-    let apart = computing.min(reading).min(2 * of_busiest * fixed) / (2 * overlapping);
-    (waves * (costs.search + waiting + exchange)).saturating_add(computing.max(reading)).saturating_add(apart)
+impl Estimate<'_> {
+    /// If all rows are as long as they may be.
+    pub(super) fn with_full_rows(&self) -> u64 {
+        let of_rows = Rows::of(self, self.rows(), self.demand.usual_len()).time();
+        self.launching().saturating_add(of_rows)
+    }
+
+    /// If most rows are short.
+    pub(super) fn with_mixed_lengths(&self) -> u64 {
+        let rows = self.rows();
+        let long = Rows::of(self, rows.div_ceil(ROWS_FOR_FULL_ONE), self.demand.usual_len()).time();
+        let short = Rows::of(self, rows, self.demand.len().min(SHORT_LEN)).time();
+        // Short rows are served beside the long ones, as far as these leave blocks over.
+        let both = long.max(short).saturating_add(long.min(short) / 4);
+        // A few rows often have no long one.
+        let added_by_long = (both - short) / ROWS_FOR_FULL_ONE * rows.min(ROWS_FOR_FULL_ONE);
+        self.launching().saturating_add(short).saturating_add(added_by_long)
+    }
+
+    fn launching(&self) -> u64 {
+        let costs = &self.limits.costs.serving;
+        let dividing = if self.is_divided() { costs.division } else { 0 };
+        costs.launch + dividing
+    }
+
+    fn rows(&self) -> u64 {
+        self.demand.num_segments.max(1)
+    }
+
+    fn is_divided(&self) -> bool {
+        self.plan.assignment == Assignment::Divided
+    }
+
+    /// The keys of a block on the usual path.
+    fn keys_in_registers(&self) -> u64 {
+        u64::from(self.shape.threads * UsualRows::KEYS_OF_THREAD)
+    }
+
+    /// The blocks that work on each of so many `rows` of `len` keys, if one block does not take them alone.
+    fn parts_of_shared_row(&self, rows: u64, len: u64) -> u64 {
+        if !self.is_divided() {
+            return self.shape.cluster_width.into();
+        }
+        let available = u64::from(self.shape.blocks) / rows;
+        let useful = len / u64::from(self.shape.threads * ServingPlan::LEAST_KEYS_OF_THREAD);
+        available.min(useful).max(1)
+    }
+}
+
+/// Where a block has its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Path {
+    /// In registers.
+    Usual,
+    /// In shared memory.
+    Held,
+    /// They pass through, and the candidates stay.
+    Streamed,
+}
+
+/// Rows of one length, as a launch serves them.
+struct Rows<'a> {
+    launch: &'a Estimate<'a>,
+    costs: &'a ServingCosts,
+    count: u64,
+    len: u64,
+    path: Path,
+    /// The blocks that work on a row.
+    parts: u64,
+    waves: u64,
+    /// The blocks of the busiest multiprocessor, in all waves.
+    blocks_of_busiest: u64,
+    /// Those of them that run at once.
+    blocks_at_once: u64,
+}
+
+impl<'a> Rows<'a> {
+    fn of(launch: &'a Estimate<'a>, count: u64, len: u32) -> Self {
+        let Estimate { shape, plan, demand, limits } = *launch;
+        let len = u64::from(len);
+        let fits_registers = len <= u64::from(shape.cluster_width) * launch.keys_in_registers();
+        let is_usual = plan.start != Start::General && fits_registers && demand.mean_length.is_none();
+        let alone_len = if is_usual { launch.keys_in_registers() } else { plan.alone_len.into() };
+        let parts = if len > alone_len { launch.parts_of_shared_row(count, len) } else { 1 };
+        let is_split = launch.is_divided() && parts > 1;
+        let path = if is_usual {
+            Path::Usual
+        } else if len.div_ceil(parts) <= plan.held.into() && !demand.has_absent_keys && !is_split {
+            Path::Held
+        } else {
+            Path::Streamed
+        };
+
+        let resident = resident_blocks(shape, limits);
+        let rows_at_once = if launch.is_divided() {
+            u64::from(shape.blocks) / parts
+        } else {
+            // Clusters run in whole waves.
+            limits.clusters_of(shape.cluster_width, resident).into()
+        };
+        let blocks_of_busiest = (count * u64::from(resident)).div_ceil(rows_at_once);
+        Self {
+            launch,
+            costs: &limits.costs.serving,
+            count,
+            len,
+            path,
+            parts,
+            waves: count.div_ceil(rows_at_once),
+            blocks_of_busiest,
+            blocks_at_once: blocks_of_busiest.clamp(1, resident.into()),
+        }
+    }
+
+    /// Their time, without the launch.
+    fn time(&self) -> u64 {
+        let waiting = self.waves * self.waiting_of_wave();
+        let reading = self.reading();
+        let besides_keys = self.instructions_besides_keys();
+        let computing = self.computing(besides_keys + self.instructions_for_keys());
+        // The shorter of the two hides behind the longer, but not all of it.
+        let longer = reading.max(computing);
+        let not_hidden = self.not_hidden(reading.min(computing), besides_keys);
+        waiting.saturating_add(longer).saturating_add(not_hidden)
+    }
+
+    /// What a block waits for memory, for barriers and for other blocks.
+    fn waiting_of_wave(&self) -> u64 {
+        let costs = self.costs;
+        let width = self.launch.shape.cluster_width;
+        let is_shared = self.parts > 1;
+        let for_sample = if self.path == Path::Streamed { costs.sample } else { 0 };
+        let for_handover = if is_shared && self.launch.is_divided() { costs.handover } else { 0 };
+        let for_cluster =
+            if is_shared && width > 1 { costs.exchange * u64::from(width.ilog2() + 2) } else { 0 };
+        costs.search + for_sample + for_handover + for_cluster
+    }
+
+    /// Reading the keys is bound by the device's bandwidth, or by the bytes that a block has in flight.
+    fn reading(&self) -> u64 {
+        let Estimate { plan, demand, limits, .. } = *self.launch;
+        let is_streamed = self.path == Path::Streamed;
+        let [batch, mebibyte] =
+            if is_streamed { self.costs.stream } else { [self.costs.batch, self.costs.mebibyte] };
+        let row_bytes = self.len * u64::from(demand.key_width.bytes());
+
+        let on_h200 = self.count.saturating_mul(row_bytes * mebibyte / 1024) / 1024;
+        let by_bandwidth = on_h200.saturating_mul(DeviceLimits::H200.multiprocessors.into())
+            / u64::from(limits.multiprocessors);
+
+        let in_flight = if is_streamed {
+            u64::from(2 * plan.readers * ServingPlan::TURN_BYTES).max(16 * self.threads())
+        } else {
+            BATCH_BYTES * self.threads()
+        };
+        let by_latency = self.waves.saturating_mul(batch * row_bytes / (in_flight * self.parts));
+        by_bandwidth.max(by_latency)
+    }
+
+    /// The time of a block's instructions for its threads, candidates and items.
+    fn instructions_besides_keys(&self) -> u64 {
+        let costs = self.costs;
+        let kilo_thread = match self.path {
+            Path::Usual => costs.usual_kilo_thread,
+            Path::Held => costs.kilo_thread,
+            Path::Streamed => costs.streaming_kilo_thread,
+        };
+        // The blocks of a cluster share these. The last block of a split row has them all.
+        let selecting_blocks = if self.launch.is_divided() { 1 } else { self.parts };
+        let for_threads = self.threads() * kilo_thread;
+        let for_candidates = self.candidates() * costs.kilo_candidate / selecting_blocks;
+        let for_items = u64::from(self.launch.demand.items()) * costs.kilo_item / selecting_blocks;
+        (for_threads + for_candidates + for_items) / 1024
+    }
+
+    /// The time of a block's instructions for its keys.
+    fn instructions_for_keys(&self) -> u64 {
+        let costs = self.costs;
+        let time = match self.path {
+            // The first blocks of a cluster hold all that they can.
+            Path::Usual => self.len.min(self.launch.keys_in_registers()) * costs.kilo_key,
+            Path::Held => self.len * costs.kilo_slot / self.parts,
+            Path::Streamed => {
+                let streamed = self.len / self.parts;
+                let sampled = self.len / u64::from(self.sample().step);
+                (streamed + 3 * sampled) * costs.streamed_kilo_key
+            }
+        };
+        time / 1024
+    }
+
+    /// What the busiest multiprocessor takes if the instructions of a block take `of_block`.
+    fn computing(&self, of_block: u64) -> u64 {
+        // With fewer threads than it can run, a multiprocessor waits for each of their instructions.
+        let idle = u64::from(DeviceLimits::THREADS_AT_ONCE) / (self.threads() * self.blocks_at_once) - 1;
+        let percent = 100 + idle * self.costs.idle_percent;
+        self.blocks_of_busiest.saturating_mul(of_block * percent / 100)
+    }
+
+    /// The part of the `shorter` of reading and computing that adds to the time. A block reads nothing during
+    /// its instructions `besides_keys`. Others on its multiprocessor do meanwhile, unless all stream in step.
+    fn not_hidden(&self, shorter: u64, besides_keys: u64) -> u64 {
+        let are_in_step = self.path != Path::Usual && self.waves <= 1;
+        let overlapping = if are_in_step { 1 } else { self.blocks_at_once };
+        shorter.min(2 * self.blocks_of_busiest * besides_keys) / (2 * overlapping)
+    }
+
+    /// The keys of a row that its sample leaves.
+    fn candidates(&self) -> u64 {
+        if self.path != Path::Streamed {
+            return 0;
+        }
+        let Sample { step, rank } = self.sample();
+        self.len.min((step * rank).into())
+    }
+
+    const fn sample(&self) -> Sample {
+        if self.parts > 1 { self.launch.plan.shared_sample } else { self.launch.plan.sample }
+    }
+
+    fn threads(&self) -> u64 {
+        self.launch.shape.threads.into()
+    }
 }

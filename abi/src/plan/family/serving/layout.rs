@@ -1,133 +1,241 @@
 //! The shared memory of a block, and what the kernel is told about it.
+//!
+//! Most of it is *slots*. A block either *holds* its share of a row there, or *streams* the row and keeps
+//! only the candidates that a sample leaves.
 
-use super::{ServingVariant, blocks_at_once};
-use crate::params::{Assignment, Sample, ServingPlan, Start, UsualRows};
-use crate::plan::{Demand, DeviceLimits, LaunchShape, Loads, Planner, SMEM_RESERVED_PER_BLOCK as RESERVED};
+use super::{ServingMode, resident_blocks};
+use crate::params::{Assignment, ServingPlan, Start, UsualRows};
+use crate::plan::{Demand, DeviceLimits, LaunchShape, Loads, SMEM_RESERVED_PER_BLOCK};
 use crate::policy::ServingMemory;
 
 /// Up to so many keys for each thread, one block that holds them takes less time than a stream or a cluster.
 const KEYS_OF_LONE_THREAD: u32 = 24;
-/// So many keys are held even by the variants that are to stream.
+/// So many keys are held even in the modes that are to stream.
 const ALWAYS_HELD: u32 = 8192;
-/// The steps of the densest sample that is taken, and of the one that a block must have room for.
-const LEAST_STEP: u32 = 8;
+/// The most items for each thread that a block puts in order.
+const ORDERED_ITEMS_OF_THREAD: u32 = 4;
+/// The step of the sample that a block must have room for.
 const ROOMY_STEP: u32 = 12;
+/// The buckets of a block that streams.
+const STREAMING_BUCKETS: u32 = 1024;
 /// Fewer blocks share a multiprocessor if fewer of its warps would stream. Each has 4 KiB in flight.
 const LEAST_READERS: u32 = 24;
-/// A turn, in words of one half of the slots.
-const TURN: u32 = ServingPlan::TURN_BYTES / 4;
+/// The slots of a turn, which is what a warp reads at a time.
+const SLOTS_OF_TURN: u32 = ServingPlan::TURN_BYTES / 4;
 
-/// A launch with clusters of `width` blocks for each segment, or a divided one. None if a block cannot list
-/// or sort so many items.
-pub(super) fn launch(
-    threads: u32,
-    width: u32,
-    is_divided: bool,
-    planner: &Planner,
-    demand: &Demand,
-) -> Option<(LaunchShape, ServingPlan)> {
-    let (limits, len, k) = (&planner.limits, demand.len(), demand.items());
-    let (most, is_ordered) = (limits.smem_per_block_optin_bytes, demand.sorts || demand.by_index);
-    (demand.can_be_listed() && (!is_ordered || k <= 4 * threads)).then_some(())?;
-    let blocks = i32::try_from(demand.num_segments.checked_mul(width.into())?).ok()? as u32;
-    let sharing = DeviceLimits::THREADS_AT_ONCE / threads;
-    let sharing =
-        if is_divided { sharing } else { sharing.min(blocks.div_ceil(limits.usable_by(width))).max(1) };
-    let memory = |buckets, capacity| ServingMemory::of(buckets, k, capacity, is_ordered.then_some(threads));
-    let of_block = |sharing: u32| ((most + RESERVED) / sharing).saturating_sub(RESERVED);
-    let room = |buckets, sharing| of_block(sharing).saturating_sub(memory(buckets, 0).slots) / 32 * 4;
+/// What a layout depends on.
+pub(super) struct Layout<'a> {
+    /// The threads of a block.
+    pub(super) threads: u32,
+    /// The blocks of a cluster.
+    pub(super) width: u32,
+    pub(super) is_divided: bool,
+    pub(super) mode: ServingMode,
+    pub(super) demand: &'a Demand,
+    pub(super) limits: &'a DeviceLimits,
+}
 
-    // Held keys need no index, and take half a place.
-    let (share, are_adjacent) = (len.div_ceil(width), demand.loads == Loads::Bulk && !demand.has_absent_keys);
-    let streams = matches!(planner.serving_variant, ServingVariant::Streams | ServingVariant::Misled);
-    let held = if streams { ALWAYS_HELD } else { KEYS_OF_LONE_THREAD * threads };
-    let for_held = |keys: u32| (keys + ServingMemory::PADDING).div_ceil(2);
-    let buckets = (demand.usual_len() / 4).next_power_of_two().clamp(1024, 4096.min(8 * threads));
-    let holds = are_adjacent && !is_divided && share <= held && for_held(share) <= room(buckets, 1);
+/// How a block uses its shared memory. [`ServingPlan`] has these fields, too.
+struct Slots {
+    buckets: u32,
+    capacity: u32,
+    readers: u32,
+}
 
-    // The slots that the candidates of a sample need in all blocks together, and in one of a cluster, whose
-    // shares differ.
-    let (turn_keys, sample) = (ServingPlan::TURN_BYTES / demand.key_width.bytes(), |step| sample(k, step));
-    let needs = |step| needs(sample(step), threads, turn_keys).min(len);
-    let of_member = |all: u32, width: u32| if width > 1 { all * 4 / 3 / width + turn_keys } else { all };
-    let (buckets, capacity, readers) = if holds {
-        (buckets, for_held(share).max(for_held(len.min(held)).min(room(buckets, sharing))), 0)
-    } else {
-        let warps = if demand.loads == Loads::Bulk { (threads / 32).min(len.div_ceil(turn_keys)) } else { 0 };
-        let (least, wanted) = (of_member(needs(ROOMY_STEP), width), (4096 + 6 * k).min(len));
-        let readers = |sharing| warps.min(room(1024, sharing).saturating_sub(least) / TURN);
-        let is_enough = |&sharing: &u32| {
-            room(1024, sharing) >= least && readers(sharing) >= warps.min(LEAST_READERS / sharing)
-        };
-        let sharing = (1..=sharing).rfind(is_enough).unwrap_or(1);
-        let useful = (wanted + readers(sharing) * TURN).max(for_held(len.min(held)));
-        (1024, room(1024, sharing).min(useful).max(least), readers(sharing))
-    };
-    // The usual path keeps a page entry for each thread there.
-    let capacity = capacity.max(threads / 2).next_multiple_of(4);
-    let (candidates, held) = (capacity - readers * TURN, held.min(2 * capacity - ServingMemory::PADDING));
-    // A round of a sample takes no longer than a part of one, and four rounds are in flight together.
-    let fitted = |fits: &dyn Fn(u32) -> bool| {
-        let round = demand.usual_len().div_ceil(4 * threads);
-        let mut step = round.min(128).max(round / 4).clamp(LEAST_STEP, 4096);
-        while step > LEAST_STEP && !fits(needs(step)) {
-            step -= step / 8;
+impl Layout<'_> {
+    /// A launch with a block or a cluster for each segment, or a divided one. None if a block cannot list or
+    /// sort so many items.
+    pub(super) fn plan(&self) -> Option<(LaunchShape, ServingPlan)> {
+        let Self { threads, width, is_divided, demand, limits, .. } = *self;
+        let orders_too_many = self.is_ordered() && demand.items() > ORDERED_ITEMS_OF_THREAD * threads;
+        if !demand.can_be_listed() || orders_too_many {
+            return None;
         }
-        let misleads = planner.serving_variant == ServingVariant::Misled;
-        if misleads { Sample { step, rank: k / step + 1 } } else { sample(step) }
-    };
-    let shared_sample =
-        fitted(&|all| of_member(all, width.max(2)) <= candidates && (!is_divided || all <= capacity));
+        let blocks = demand.blocks(width)?;
 
-    let memory = memory(buckets, capacity);
-    let mut shape = LaunchShape { blocks, threads, shared_bytes: memory.bytes, cluster_width: width };
-    let resident = blocks_at_once(shape, limits);
-    if is_divided {
-        shape.blocks = (limits.multiprocessors * resident).min(ServingPlan::MAX_BLOCKS);
+        let Slots { buckets, capacity, readers } = self.slots(blocks);
+        let memory = self.memory(buckets, capacity);
+        if memory.bytes > limits.smem_per_block_optin_bytes {
+            return None;
+        }
+        let candidates = capacity - readers * SLOTS_OF_TURN;
+        let held = self.most_held().min(2 * capacity - ServingMemory::PADDING);
+        let alone_len = if self.are_keys_adjacent() { held } else { held.min(candidates) };
+
+        let sample = self.sparsest_sample(|all| all <= candidates);
+        let shared_sample = self.sparsest_sample(|all| {
+            let fit_each_block = self.candidates_of_member(all, width.max(2)) <= candidates;
+            // The last block of a split row takes the candidates of all.
+            fit_each_block && (!is_divided || all <= capacity)
+        });
+
+        let mut shape = LaunchShape { blocks, threads, shared_bytes: memory.bytes, cluster_width: width };
+        let mut plan = ServingPlan {
+            assignment: Assignment::Own,
+            start: self.start(shape, alone_len),
+            rows_at_once: blocks.div_ceil(threads),
+            least_len: 0,
+            alone_len,
+            held,
+            capacity,
+            readers,
+            slab: 0,
+            buckets,
+            sample,
+            shared_sample,
+            memory,
+        };
+        if is_divided {
+            let one_wave = limits.multiprocessors * resident_blocks(shape, limits);
+            shape.blocks = one_wave.min(ServingPlan::MAX_BLOCKS);
+            plan.assignment = Assignment::Divided;
+            plan.slab = (2 * self.candidates_of_sample(shared_sample.step)).next_multiple_of(4).min(capacity);
+        }
+        Some((shape, plan))
     }
-    // The peers of a row that one block has in its registers leave at once, so the general path must not need
-    // them either.
-    let (in_registers, alone_len) =
-        (threads * UsualRows::KEYS_OF_THREAD, if are_adjacent { held } else { held.min(candidates) });
-    let may_be_usual = demand.has_usual_rows
-        && are_adjacent
-        && !is_ordered
-        && (demand.lengths_vary || share <= in_registers)
-        && (width == 1 || alone_len >= in_registers.min(len));
-    // Early loads are in vain for a row that is streamed, and in a later wave they delay those of other rows.
-    let loads_early = share <= in_registers && blocks / width <= limits.clusters_of(width, resident);
-    let start = match planner.serving_variant {
-        _ if is_divided || !may_be_usual => Start::General,
-        ServingVariant::Usual if loads_early => Start::Early,
-        ServingVariant::Usual | ServingVariant::AfterLength => Start::AfterLength,
-        _ => Start::General,
-    };
-    let plan = ServingPlan {
-        assignment: if is_divided { Assignment::Divided } else { Assignment::Own },
-        start,
-        rows_at_once: blocks.div_ceil(threads),
-        least_len: 0,
-        alone_len,
-        held,
-        capacity,
-        readers,
-        slab: if is_divided { (2 * needs(shared_sample.step)).next_multiple_of(4).min(capacity) } else { 0 },
-        buckets,
-        sample: fitted(&|all| all <= candidates),
-        shared_sample,
-        memory,
-    };
-    (shape.shared_bytes <= most).then_some((shape, plan))
+
+    /// The slots of a launch that would have so many `blocks` if it were not divided.
+    fn slots(&self, blocks: u32) -> Slots {
+        let sharing = self.most_sharing(blocks);
+        let slots = self.slots_to_hold(sharing).unwrap_or_else(|| self.slots_to_stream(sharing));
+        // The usual path keeps a page entry for each thread there.
+        let capacity = slots.capacity.max(self.threads / 2).next_multiple_of(4);
+        Slots { capacity, ..slots }
+    }
+
+    /// The most blocks that may have to share a multiprocessor.
+    fn most_sharing(&self, blocks: u32) -> u32 {
+        let by_threads = DeviceLimits::THREADS_AT_ONCE / self.threads;
+        if self.is_divided {
+            return by_threads;
+        }
+        blocks.div_ceil(self.limits.usable_by(self.width)).clamp(1, by_threads)
+    }
+
+    /// None if a block cannot hold its share of the longest row, even with a multiprocessor to itself.
+    fn slots_to_hold(&self, sharing: u32) -> Option<Slots> {
+        if !self.are_keys_adjacent() || self.is_divided || self.share() > self.most_held() {
+            return None;
+        }
+        let most_buckets = (8 * self.threads).min(4096);
+        let buckets = (self.demand.usual_len() / 4).next_power_of_two().clamp(1024, most_buckets);
+        let needed = slots_for_held(self.share());
+        if needed > self.room(buckets, 1) {
+            return None;
+        }
+        let capacity = self.slots_for_lone_row().min(self.room(buckets, sharing)).max(needed);
+        Some(Slots { buckets, capacity, readers: 0 })
+    }
+
+    /// Up to `most_sharing` blocks share a multiprocessor, as long as each has room for its candidates and
+    /// for enough warps that stream.
+    fn slots_to_stream(&self, most_sharing: u32) -> Slots {
+        let len = self.demand.len();
+        let most_readers = match self.demand.loads {
+            Loads::Bulk => (self.threads / 32).min(len.div_ceil(self.keys_of_turn())),
+            Loads::Plain => 0,
+        };
+        let needed = self.candidates_of_member(self.candidates_of_sample(ROOMY_STEP), self.width);
+        let readers_in = |room: u32| most_readers.min(room.saturating_sub(needed) / SLOTS_OF_TURN);
+
+        let mut room = 0;
+        for sharing in (1..=most_sharing).rev() {
+            room = self.room(STREAMING_BUCKETS, sharing);
+            if room >= needed && readers_in(room) >= most_readers.min(LEAST_READERS / sharing) {
+                break;
+            }
+        }
+        let readers = readers_in(room);
+        let useful_candidates = (4096 + 6 * self.demand.items()).min(len);
+        let useful = (useful_candidates + readers * SLOTS_OF_TURN).max(self.slots_for_lone_row());
+        Slots { buckets: STREAMING_BUCKETS, capacity: useful.min(room).max(needed), readers }
+    }
+
+    /// The most slots of a block if `sharing` blocks share a multiprocessor: a multiple of 4.
+    fn room(&self, buckets: u32, sharing: u32) -> u32 {
+        const SLOT_BYTES: u32 = 8;
+        let of_multiprocessor = self.limits.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;
+        let of_block = (of_multiprocessor / sharing).saturating_sub(SMEM_RESERVED_PER_BLOCK);
+        let before_slots = self.memory(buckets, 0).slots;
+        of_block.saturating_sub(before_slots) / (4 * SLOT_BYTES) * 4
+    }
+
+    fn memory(&self, buckets: u32, capacity: u32) -> ServingMemory {
+        let ordering_threads = if self.is_ordered() { Some(self.threads) } else { None };
+        ServingMemory::of(buckets, self.demand.items(), capacity, ordering_threads)
+    }
+
+    /// Whether the kernel tries the usual path, and when that loads its keys.
+    fn start(&self, shape: LaunchShape, alone_len: u32) -> Start {
+        if !self.may_take_usual_path(alone_len) {
+            return Start::General;
+        }
+        match self.mode {
+            ServingMode::Usual if self.do_early_loads_pay(shape) => Start::Early,
+            ServingMode::Usual | ServingMode::AfterLength => Start::AfterLength,
+            ServingMode::General | ServingMode::Streams | ServingMode::Misled => Start::General,
+        }
+    }
+
+    fn may_take_usual_path(&self, alone_len: u32) -> bool {
+        let demand = self.demand;
+        let some_row_may_fit = demand.lengths_vary || self.share() <= self.keys_in_registers();
+        // The peers of a row that one block has in its registers leave at once, so the general path must not
+        // need them either.
+        let peers_may_leave = self.width == 1 || alone_len >= self.keys_in_registers().min(demand.len());
+        demand.has_usual_rows
+            && self.are_keys_adjacent()
+            && !self.is_divided
+            && some_row_may_fit
+            && peers_may_leave
+    }
+
+    /// Early loads are in vain for a row that is streamed, and in a later wave they delay those of other
+    /// rows.
+    fn do_early_loads_pay(&self, shape: LaunchShape) -> bool {
+        let rows = shape.blocks / self.width;
+        let rows_at_once = self.limits.clusters_of(self.width, resident_blocks(shape, self.limits));
+        self.share() <= self.keys_in_registers() && rows <= rows_at_once
+    }
+
+    /// The keys of the longest row that fall to a block.
+    const fn share(&self) -> u32 {
+        self.demand.len().div_ceil(self.width)
+    }
+
+    /// The keys of a block on the usual path.
+    const fn keys_in_registers(&self) -> u32 {
+        self.threads * UsualRows::KEYS_OF_THREAD
+    }
+
+    /// The most keys that a block is to hold, if it has room for them.
+    const fn most_held(&self) -> u32 {
+        match self.mode {
+            ServingMode::Streams | ServingMode::Misled => ALWAYS_HELD,
+            _ => KEYS_OF_LONE_THREAD * self.threads,
+        }
+    }
+
+    /// The slots with which a block holds every row that it is to serve alone.
+    fn slots_for_lone_row(&self) -> u32 {
+        slots_for_held(self.demand.len().min(self.most_held()))
+    }
+
+    pub(super) const fn keys_of_turn(&self) -> u32 {
+        ServingPlan::TURN_BYTES / self.demand.key_width.bytes()
+    }
+
+    /// Whether the place of a key tells its index: there is no stride, and no key is left out.
+    fn are_keys_adjacent(&self) -> bool {
+        self.demand.loads == Loads::Bulk && !self.demand.has_absent_keys
+    }
+
+    const fn is_ordered(&self) -> bool {
+        self.demand.sorts || self.demand.by_index
+    }
 }
 
-/// The count of the `k` best in a sample is Poisson's. The rank has four standard deviations to spare.
-fn sample(k: u32, step: u32) -> Sample {
-    Sample { step, rank: (k + 4 * (k * step).isqrt()) / step + 4 }
-}
-
-/// The candidates that it leaves, with as much to spare, or a turn of ties. The search for the bound has some
-/// slack, and sampled keys share columns.
-fn needs(Sample { step, rank }: Sample, threads: u32, turn_keys: u32) -> u32 {
-    (rank + Sample::slack(rank) + rank * rank / (6 * threads)) * step
-        + ((4 * rank.isqrt() + 6) * step).max(turn_keys + step)
+/// Held keys need no index, and take half a slot.
+const fn slots_for_held(keys: u32) -> u32 {
+    (keys + ServingMemory::PADDING).div_ceil(2)
 }

@@ -3,10 +3,14 @@
 
 mod estimate;
 mod layout;
+mod sample;
 
-use super::{Demand, DeviceLimits, Form, Launch, LaunchShape, Planner, Variant, warp};
-use crate::params::{Assignment, LaunchParams, ServingPlan, Start};
+use super::{Demand, DeviceLimits, Form, KernelName, Launch, LaunchShape, Planner, Variant, warp};
+use crate::key_order::KeyWidth;
+use crate::params::{Assignment, LaunchParams, ServingPlan};
 use crate::policy::ServingMemory;
+use estimate::Estimate;
+use layout::Layout;
 
 /// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too
 /// long for a warp.
@@ -16,10 +20,31 @@ const SEGMENTS_FOR_WARPS: u64 = 8;
 /// The most rows whose lengths every block adds up.
 const MAX_DIVIDED_ROWS: u64 = 8192;
 
-/// Choices of the serving kernel that only a measurement can judge. All but the first two leave out the usual
-/// path.
+/// The threads of a block of the serving kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum BlockSize {
+    /// 256 threads.
+    T256,
+    /// 512 threads.
+    T512,
+    /// 1,024 threads.
+    T1024,
+}
+
+impl BlockSize {
+    const fn threads(self) -> u32 {
+        match self {
+            Self::T256 => 256,
+            Self::T512 => 512,
+            Self::T1024 => 1024,
+        }
+    }
+}
+
+/// How the serving kernel reads its rows. All but the first are for measurements and tests, and all but the
+/// first two leave out the usual path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServingVariant {
+pub enum ServingMode {
     /// What the library does.
     Usual,
     /// No key is loaded before the length of its row is known.
@@ -32,81 +57,138 @@ pub enum ServingVariant {
     Misled,
 }
 
-/// With blocks of `T` threads.
-pub(super) fn launch<const T: u32>(one: Variant, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let Variant { family, width, form, .. } = one;
-    let kernel = match (T, width) {
-        (256, 1) => kernel_for!(demand.key_width, "serving", "_t256"),
-        (512, 1) => kernel_for!(demand.key_width, "serving", "_t512"),
-        (_, 1) => kernel_for!(demand.key_width, "serving", "_t1024"),
-        (256, _) => kernel_for!(demand.key_width, "serving_cluster", "_t256"),
-        (512, _) => kernel_for!(demand.key_width, "serving_cluster", "_t512"),
-        _ => kernel_for!(demand.key_width, "serving_cluster", "_t1024"),
+pub(super) fn launch(
+    variant: Variant,
+    size: BlockSize,
+    planner: &Planner,
+    demand: &Demand,
+) -> Option<Launch> {
+    let Variant { family, width, form, .. } = variant;
+    if !is_width_available(width, planner, demand) {
+        return None;
+    }
+    let limits = &planner.limits;
+    let is_divided = form == Form::Divided;
+    let mode = match form {
+        Form::Late => ServingMode::AfterLength,
+        Form::Streamed => ServingMode::Streams,
+        _ => planner.serving_mode,
     };
-    // Unlike the kernels that gather, this one takes more than the portable width.
-    let widest = planner.limits.max_cluster_width.min(planner.policy.max_cluster_width.unwrap_or(width));
-    (width == 1 || width <= widest && planner.gathering_width(demand).is_some()).then_some(())?;
-    let serving_variant = match form {
-        Form::Late => ServingVariant::AfterLength,
-        Form::Streamed => ServingVariant::Streams,
-        _ => planner.serving_variant,
-    };
-    let (rows, is_usual, is_divided) = (demand.num_segments, form == Form::Usual, form == Form::Divided);
-    let (shape, plan) =
-        layout::launch(T, width, is_divided, &Planner { serving_variant, ..*planner }, demand)?;
-    // A block lists its rows, and adds up the lengths of all in 32 bits.
-    let most_rows = MAX_DIVIDED_ROWS.min(u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1));
-    let are_few = rows <= most_rows && rows * u64::from(demand.len()) < 1 << 41;
-    (!is_divided || are_few && demand.len() > plan.alone_len && shape.blocks > 1).then_some(())?;
-    let slabs = if is_divided { rows.min((shape.blocks / 2).into()) } else { 0 };
-    let counter_bytes = if is_divided { ServingPlan::counter_bytes(slabs) } else { 0 };
-    let [time, mixed_time] = estimate::times(shape, &plan, demand, &planner.limits);
+    let (shape, plan) = Layout { threads: size.threads(), width, is_divided, mode, demand, limits }.plan()?;
+    if is_divided && !can_divide(shape, &plan, demand) {
+        return None;
+    }
+
+    let kernel = kernel(demand.key_width, size, width);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
-    let divides = is_divided && (demand.lengths_vary || planner.gathering_width(demand).is_none());
-    // Small blocks have too few warps to keep a stream going. And no call was timed that a warp serves fast.
-    let is_small = T < 512
-        && demand.mean_length.unwrap_or(demand.max_segment_size) > (width * plan.held).into()
-        || demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
-    Some(Launch {
+    let estimate = Estimate { shape, plan: &plan, demand, limits };
+    let mut launch = Launch {
         serving: Some(plan),
-        workspace_bytes: counter_bytes + slabs * 8 * u64::from(plan.slab),
-        zeroed_bytes: counter_bytes,
-        mixed_time,
-        is_trusted: if planner.forced.is_some() { is_usual } else { (is_usual || divides) && !is_small },
-        ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), time)
-    })
+        mixed_time: estimate.with_mixed_lengths(),
+        is_trusted: is_trusted(variant, size, &plan, planner, demand),
+        ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), estimate.with_full_rows())
+    };
+    if is_divided {
+        // Each split row has a slab for its candidates, and at least two blocks.
+        let slabs = demand.num_segments.min((shape.blocks / 2).into());
+        let slab_bytes = 8 * u64::from(plan.slab);
+        launch.zeroed_bytes = ServingPlan::counter_bytes(slabs);
+        launch.workspace_bytes = launch.zeroed_bytes + slabs * slab_bytes;
+    }
+    Some(launch)
 }
 
-/// Whether the launch may compete for a plain call: every row takes the usual path, which is the one that was
-/// timed. The estimates of the other kernels for `short` rows are guesses that hold only beside each other,
-/// so there all rows must also run at once.
-pub(crate) fn suits_plain_call(launch: &Launch, demand: &Demand, short: bool) -> bool {
-    match launch.serving.map(|plan| plan.start) {
-        Some(Start::Early) => demand.len() > ServingPlan::WARP_LEN,
-        Some(Start::AfterLength) => !short,
-        Some(Start::General) | None => false,
+const fn kernel(key_width: KeyWidth, size: BlockSize, width: u32) -> KernelName {
+    match (size, width) {
+        (BlockSize::T256, 1) => kernel_for!(key_width, "serving", "_t256"),
+        (BlockSize::T512, 1) => kernel_for!(key_width, "serving", "_t512"),
+        (BlockSize::T1024, 1) => kernel_for!(key_width, "serving", "_t1024"),
+        (BlockSize::T256, _) => kernel_for!(key_width, "serving_cluster", "_t256"),
+        (BlockSize::T512, _) => kernel_for!(key_width, "serving_cluster", "_t512"),
+        (BlockSize::T1024, _) => kernel_for!(key_width, "serving_cluster", "_t1024"),
     }
 }
 
-/// If most rows are short, a launch of warps that takes these from a launch of single `blocks`. Few are left
-/// then, so a block looks at several.
-pub(crate) fn warps_before(blocks: &mut Launch, planner: &Planner, demand: &Demand) -> Option<Launch> {
-    let has_short_rows = demand.mean_length.is_some_and(|mean| mean <= MEAN_OF_WARPS && !demand.by_magnitude)
-        && demand.num_segments / SEGMENTS_FOR_WARPS >= planner.limits.multiprocessors.into();
-    let plan = blocks.serving.as_mut().filter(|_| has_short_rows && blocks.shape.cluster_width == 1)?;
+/// Clusters are available where those that gather are. Unlike these, they may exceed the portable width.
+fn is_width_available(width: u32, planner: &Planner, demand: &Demand) -> bool {
+    if width == 1 {
+        return true;
+    }
+    planner.gathering_width(demand).is_some()
+        && width <= planner.limits.max_cluster_width
+        && planner.policy.max_cluster_width.is_none_or(|cap| width <= cap)
+}
+
+/// Whether a divided launch can serve the rows, and could split one.
+fn can_divide(shape: LaunchShape, plan: &ServingPlan, demand: &Demand) -> bool {
+    let rows = demand.num_segments;
+    // A block lists its rows, and adds up the lengths of all in 32 bits.
+    let listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1);
+    let are_few = rows <= MAX_DIVIDED_ROWS.min(listed_rows) && rows * u64::from(demand.len()) < 1 << 41;
+    let could_split = demand.len() > plan.alone_len && shape.blocks > 1;
+    are_few && could_split
+}
+
+/// Whether the estimate of this launch holds as well as the kernel's others.
+fn is_trusted(
+    variant: Variant,
+    size: BlockSize,
+    plan: &ServingPlan,
+    planner: &Planner,
+    demand: &Demand,
+) -> bool {
+    // A test that forces a family gets the usual form, whatever the rows.
+    if planner.forced.is_some() {
+        return variant.form == Form::Usual;
+    }
+    let is_form_trusted = match variant.form {
+        Form::Usual => true,
+        // Rows of one length are left to clusters, if there are any.
+        Form::Divided => demand.lengths_vary || planner.gathering_width(demand).is_none(),
+        _ => false,
+    };
+    // Small blocks have too few warps to keep a stream going.
+    let mean_length = demand.mean_length.unwrap_or(demand.max_segment_size);
+    let starves_stream = size == BlockSize::T256 && mean_length > (variant.width * plan.held).into();
+    // No call was timed that a warp serves fast.
+    let is_for_warps =
+        demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
+    is_form_trusted && !starves_stream && !is_for_warps
+}
+
+/// If most rows are short, returns a launch of warps that takes these, and changes the launch of the serving
+/// kernel's single `blocks` so that it leaves them out. Any other launch stays as it is.
+pub(in crate::plan) fn hand_short_rows_to_warps(
+    blocks: &mut Launch,
+    planner: &Planner,
+    demand: &Demand,
+) -> Option<Launch> {
+    let plan = blocks.serving.as_mut()?;
+    if blocks.shape.cluster_width > 1 || !are_warps_worth_a_launch(demand, &planner.limits) {
+        return None;
+    }
     let warps = warp::by_length(planner, demand)?;
     plan.least_len = ServingPlan::WARP_LEN + 1;
     if plan.assignment == Assignment::Own {
-        let rows =
-            (blocks.shape.blocks / (4 * planner.limits.multiprocessors)).clamp(1, ServingMemory::MAX_ROWS);
-        (plan.assignment, plan.rows_at_once, blocks.shape.blocks) =
-            (Assignment::ByLength, rows, blocks.shape.blocks.div_ceil(rows));
+        // Few rows are left, so a block looks at several.
+        let rows = blocks.shape.blocks;
+        let rows_at_once = (rows / (4 * planner.limits.multiprocessors)).clamp(1, ServingMemory::MAX_ROWS);
+        plan.assignment = Assignment::ByLength;
+        plan.rows_at_once = rows_at_once;
+        blocks.shape.blocks = rows.div_ceil(rows_at_once);
     }
     Some(warps)
 }
 
-fn blocks_at_once(shape: LaunchShape, limits: &DeviceLimits) -> u32 {
-    (1..=DeviceLimits::THREADS_AT_ONCE / shape.threads)
-        .rfind(|&blocks| limits.have_room(blocks, shape.shared_bytes))
-        .unwrap_or(1)
+fn are_warps_worth_a_launch(demand: &Demand, limits: &DeviceLimits) -> bool {
+    let are_short = demand.mean_length.is_some_and(|mean| mean <= MEAN_OF_WARPS);
+    let are_many = demand.num_segments >= SEGMENTS_FOR_WARPS * u64::from(limits.multiprocessors);
+    // No warp orders by magnitude.
+    are_short && are_many && !demand.by_magnitude
+}
+
+/// How many blocks of a launch a multiprocessor runs at once.
+fn resident_blocks(shape: LaunchShape, limits: &DeviceLimits) -> u32 {
+    let by_threads = DeviceLimits::THREADS_AT_ONCE / shape.threads;
+    (1..=by_threads).rfind(|&blocks| limits.have_room(blocks, shape.shared_bytes)).unwrap_or(1)
 }

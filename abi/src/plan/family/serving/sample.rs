@@ -1,0 +1,48 @@
+//! The sample of a streamed row: how sparse it may be, and how many candidates it leaves.
+
+use super::ServingMode;
+use super::layout::Layout;
+use crate::params::Sample;
+
+/// The step of the densest sample that is taken.
+const LEAST_STEP: u32 = 8;
+
+impl Layout<'_> {
+    /// The sparsest sample that is worth taking and whose candidates `fit`, or else the densest of all.
+    pub(super) fn sparsest_sample(&self, fit: impl Fn(u32) -> bool) -> Sample {
+        // A round of a sample takes no longer than a part of one, and four rounds are in flight together.
+        let for_one_round = self.demand.usual_len().div_ceil(4 * self.threads);
+        let for_four_rounds = for_one_round / 4;
+        let mut step = for_one_round.min(128).max(for_four_rounds).clamp(LEAST_STEP, 4096);
+        while step > LEAST_STEP && !fit(self.candidates_of_sample(step)) {
+            step -= step / 8;
+        }
+        let k = self.demand.items();
+        // Without a margin the bound leaves too few keys about every other time.
+        let rank = if self.mode == ServingMode::Misled { k / step + 1 } else { safe_rank(k, step) };
+        Sample { step, rank }
+    }
+
+    /// The slots that all blocks of a row need together for the candidates of a sample with this step.
+    pub(super) fn candidates_of_sample(&self, step: u32) -> u32 {
+        let rank = safe_rank(self.demand.items(), step);
+        // The search for the bound has some slack, and sampled keys share columns.
+        let lost_in_columns = rank * rank / (6 * self.threads);
+        let expected = (rank + Sample::slack(rank) + lost_in_columns) * step;
+        let four_deviations = (4 * rank.isqrt() + 6) * step;
+        let turn_of_ties = self.keys_of_turn() + step;
+        let to_spare = four_deviations.max(turn_of_ties);
+        (expected + to_spare).min(self.demand.len())
+    }
+
+    /// The slots that one of `members` blocks needs for `all` candidates of a row. Their shares differ.
+    pub(super) fn candidates_of_member(&self, all: u32, members: u32) -> u32 {
+        if members == 1 { all } else { all * 4 / 3 / members + self.keys_of_turn() }
+    }
+}
+
+/// The rank of the sampled key that bounds the `k` best. Their count in a sample is Poisson's, and the rank
+/// has four standard deviations to spare.
+fn safe_rank(k: u32, step: u32) -> u32 {
+    (k + 4 * (k * step).isqrt()) / step + 4
+}

@@ -1,0 +1,40 @@
+//! What a choice depends on, beside the call.
+
+use super::{Demand, DeviceLimits, Family, ServingMode};
+use crate::arch::ComputeCapability;
+use crate::policy::ClusterPolicy;
+
+/// A device and the caller's settings. It [chooses](Self::choose) the kernels of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Planner {
+    /// The device's architecture.
+    pub capability: ComputeCapability,
+    /// What it allows.
+    pub limits: DeviceLimits,
+    /// The caller's caps.
+    pub policy: ClusterPolicy,
+    /// A family that serves every call that it can: for measurements and tests.
+    pub forced: Option<Family>,
+    /// How the serving kernel reads its rows: for measurements and tests, too.
+    pub serving_mode: ServingMode,
+}
+
+impl Planner {
+    /// That of an H200 without caps.
+    pub const H200: Self = Self {
+        capability: ComputeCapability::new(9, 0),
+        limits: DeviceLimits::H200,
+        policy: ClusterPolicy::DEFAULT,
+        forced: None,
+        serving_mode: ServingMode::Usual,
+    };
+
+    /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.
+    pub(super) fn gathering_width(&self, demand: &Demand) -> Option<u32> {
+        if !self.capability.cluster_capable() {
+            return None;
+        }
+        let within_caps = self.policy.read_once_width(demand.items().into())?;
+        Some(within_caps.min(self.limits.max_cluster_width))
+    }
+}

@@ -1,0 +1,30 @@
+//! The words in which a plan says why it has its backend.
+
+use super::call::Call;
+use super::{Choice, Family};
+use crate::selector::Backend;
+
+/// The [`why`](Choice::why) of a choice, should it be taken.
+pub(super) fn reason(call: &Call, choice: &Choice) -> &'static str {
+    let family = choice.variant.family;
+    let has_options = choice.demand.has_options;
+    if call.is_backend_forced || call.forces(family) {
+        "forced"
+    } else if family.is_serving() && choice.demand.is_known && !has_options {
+        "the least time by estimate"
+    } else if family.is_serving() || (has_options && family != Family::Warp) {
+        "the least time by estimate, with options or with lengths on the device"
+    } else {
+        reason_of_plain_call(call.backend, family.backend())
+    }
+}
+
+/// `by_length` is the backend for segments of the call's length.
+const fn reason_of_plain_call(by_length: Backend, chosen: Backend) -> &'static str {
+    match (by_length, chosen) {
+        (_, Backend::Baseline) => "the baseline covers the longest segment",
+        (Backend::Baseline, _) => "more items than the baseline sorts by buckets",
+        (Backend::Cluster, Backend::Grid) => "expected to be faster than clusters",
+        _ => "longer segments than the baseline covers",
+    }
+}

@@ -1,0 +1,46 @@
+//! Which estimates hold for a call.
+//!
+//! An estimate is *trusted* if it was fitted to calls like this one, or was put in order with its rivals by
+//! such calls. Any other may be far off, so the planner takes it only if no trusted variant serves the call.
+
+use super::call::{Call, CallKind};
+use super::{Launch, Variant};
+use crate::params::{ServingPlan, Start};
+use crate::selector::Backend;
+
+/// Whether the estimate of the variant's `launch` holds for the call.
+pub(super) fn is_trusted(call: &Call, variant: Variant, launch: &Launch) -> bool {
+    may_be_trusted(call, variant) && launch.is_trusted && takes_a_timed_path(call, launch)
+}
+
+/// The rules that need no launch, and so can spare the work of making one.
+pub(super) fn may_be_trusted(call: &Call, variant: Variant) -> bool {
+    let traits = variant.family.traits();
+    traits.trusted_for.contains(&call.kind)
+        && (call.has_long_rows || !traits.is_for_long_rows)
+        && !has_needless_launches(call, variant)
+}
+
+/// Options that the serving kernel has are not worth other launches, unless these let a warp replace a block:
+/// no warp orders by magnitude itself.
+fn has_needless_launches(call: &Call, variant: Variant) -> bool {
+    let demand = call.demand;
+    let spares_a_block = demand.by_magnitude && demand.len() <= ServingPlan::WARP_LEN;
+    variant.options_in_other_launches && demand.can_be_listed() && !spares_a_block
+}
+
+/// The serving kernel competes for a plain call only if every row takes the usual path, which is the one that
+/// was timed.
+fn takes_a_timed_path(call: &Call, launch: &Launch) -> bool {
+    let (CallKind::UsualRows, Some(plan)) = (call.kind, &launch.serving) else {
+        return true;
+    };
+    match plan.start {
+        // All rows run at once.
+        Start::Early => call.demand.len() > ServingPlan::WARP_LEN,
+        // They may take several waves. The baseline's estimates are guesses that hold only beside each other,
+        // and cannot be compared with that.
+        Start::AfterLength => call.backend != Backend::Baseline,
+        Start::General => false,
+    }
+}

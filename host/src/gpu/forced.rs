@@ -1,0 +1,70 @@
+//! How a test or a measurement overrules the planner.
+
+use super::Gpu;
+use cluster_topk_abi::plan::{Family, ServingMode, Variant};
+
+/// A variant, named wholly or in part. The planner chooses what the name leaves open.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forced {
+    /// Exactly this one. It takes the place of a tuning table's entry.
+    Variant(Variant),
+    /// The best of this family, also in the selections within a compaction. Tuning tables are ignored.
+    Family(Family),
+    /// Clusters of this width, if there are clusters.
+    Width(u32),
+    /// This mode, if the serving kernel runs.
+    ServingMode(ServingMode),
+}
+
+impl From<Variant> for Forced {
+    fn from(variant: Variant) -> Self {
+        Self::Variant(variant)
+    }
+}
+
+impl From<Family> for Forced {
+    fn from(family: Family) -> Self {
+        Self::Family(family)
+    }
+}
+
+impl From<ServingMode> for Forced {
+    fn from(mode: ServingMode) -> Self {
+        Self::ServingMode(mode)
+    }
+}
+
+impl Gpu {
+    /// The same engine, on which the named variant serves every call that it can. For measurements and tests.
+    ///
+    /// Names of different kinds add up: with a whole variant and a family, the family serves the calls that
+    /// the variant cannot.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_variant(mut self, name: impl Into<Forced>) -> Self {
+        match name.into() {
+            Forced::Variant(variant) => self.pinned = Some(variant),
+            Forced::Family(family) => self.planner.forced = Some(family),
+            Forced::Width(width) => self.planner.policy.forced_width = Some(width),
+            Forced::ServingMode(mode) => self.planner.serving_mode = mode,
+        }
+        self
+    }
+
+    // A program needs no internal type to call the next two, so they stay.
+
+    #[doc(hidden)]
+    #[must_use]
+    #[deprecated = "for this library's own measurements; `with_cluster_caps` restricts the width of clusters"]
+    pub fn with_forced_width(self, width: u32) -> Self {
+        self.with_variant(Forced::Width(width))
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    #[deprecated = "for this library's own measurements; `Request::tune` finds the fastest launch"]
+    pub fn with_forced_prefilter(self) -> Self {
+        self.with_variant(Family::DelegatesWorkspace)
+    }
+}
