@@ -4,9 +4,11 @@ use super::*;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::{Direction, KeyType};
 use crate::requirement::OutputOrdering;
+use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{
     self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
 };
+use cluster_topk_abi::plan::{BlockSize, Demand, Family, Planner};
 
 /// Addresses far apart, aligned to 256 bytes.
 const fn region(nth: u64, len: usize) -> Region {
@@ -363,9 +365,119 @@ fn masks_are_checked_where_the_lengths_are_known() {
 fn filled_items_count_as_written() {
     let written = |fill| {
         let contract = Contract { ordering: OutputOrdering::SortedByIndex, ..Contract::WEAKEST };
-        let (keys_out, payload) = (Some(region(2, 3000)), PayloadRegions::None);
+        let keys_out = Some(region(2, 3000));
+        let payload = PayloadRegions::None;
         let call = DeviceCall { k: known(1000), contract, keys_out, payload, fill, ..CALL };
         DeviceShape::of(&call).unwrap().output_len
     };
     assert_eq!([None, Some(Fill { key: 0, value: [0; 16], index: -1 })].map(written), [5, 1000]);
+}
+
+/// The planner is told that a call has usual rows before any address is known, and the kernel is told by its
+/// parameters. If they disagreed, a call would be planned for a path that it does not take.
+#[test]
+fn planner_and_kernel_agree_on_usual_rows() {
+    let usual = DeviceCall {
+        keys: region(1, 3 * 64),
+        segments: SegmentsForm::Rows { count: 3, size: known(64), pitch: None },
+        ..CALL
+    };
+    let demand = Demand { has_usual_rows: true, ..Demand::rows(KeyWidth::W32, 3, 64, 2) };
+    let launch = Family::Serving(BlockSize::T256).launch(&Planner::H200, &demand).unwrap();
+    let plan = launch.serving.unwrap();
+
+    let changes = changes_of_usual_rows();
+    let mut verdicts = [0; 2];
+    for (first_name, first) in &changes {
+        for (second_name, second) in &changes {
+            let mut call = usual;
+            first(&mut call);
+            second(&mut call);
+            // Some pairs make no valid call.
+            let Ok(params) = lowered(&call) else {
+                assert_ne!(first_name, second_name, "each change alone is valid");
+                continue;
+            };
+            let for_planner = call.has_usual_rows(&DeviceShape::of(&call).unwrap());
+            let for_kernel = abi::UsualRows::of(&params, &plan).k > 0;
+            assert_eq!(for_planner, for_kernel, "{first_name}, then {second_name}");
+            verdicts[usize::from(for_planner)] += 1;
+        }
+    }
+    assert!(verdicts.iter().all(|&calls| calls > 100), "{verdicts:?}");
+}
+
+type Change = (&'static str, fn(&mut DeviceCall));
+
+/// Changes to three rows of 64 floats, on either side of each condition for usual rows.
+fn changes_of_usual_rows() -> Vec<Change> {
+    const fn integers(nth: u64, len: usize, scalar: ScalarType) -> Integers {
+        Integers { region: region(nth, len), scalar }
+    }
+    const fn rows(count: i128, size: Number, pitch: usize) -> SegmentsForm {
+        SegmentsForm::Rows { count, size, pitch: Some(pitch) }
+    }
+    const fn lengths(scalar: ScalarType) -> Number {
+        Number { source: NumberSource::Sequence(integers(4, 3, scalar)), lo: 0, hi: 64 }
+    }
+    const fn indices(kind: ValueKind) -> PayloadRegions {
+        PayloadRegions::Index { kind, output: region(3, 6) }
+    }
+    const fn pages(entries: usize, page_size: usize, scalar: ScalarType) -> PageTable {
+        PageTable { entries: integers(5, entries, scalar), rows: TableRows::Divided, page_size }
+    }
+    vec![
+        ("nothing", |_| {}),
+        ("f16", |call| call.key_type = KeyType::F16),
+        ("bf16", |call| call.key_type = KeyType::BF16),
+        ("integer keys", |call| call.key_type = KeyType::U32),
+        ("smallest", |call| call.direction = Direction::Smallest),
+        ("sorted", |call| call.contract.ordering = OutputOrdering::Sorted),
+        ("by index", |call| call.contract.ordering = OutputOrdering::SortedByIndex),
+        ("no keys written", |call| call.keys_out = None),
+        ("no indices", |call| call.payload = PayloadRegions::None),
+        ("i32 indices", |call| call.payload = indices(ValueKind::IndexI32)),
+        ("i64 indices", |call| call.payload = indices(ValueKind::IndexI64)),
+        ("k-th keys", |call| call.kth.keys = Some(region(6, 3))),
+        ("better counts", |call| call.kth.better = Some(region(7, 3))),
+        ("item counts", |call| call.indexer.item_counts = Some(region(8, 3))),
+        ("mask", |call| call.eligible.mask = Some((integers(9, 2, ScalarType::U32), TableRows::Shared))),
+        ("first keys", |call| call.eligible.first = 1),
+        ("skipped keys", |call| call.eligible.skipped = f32::NEG_INFINITY.to_bits().into()),
+        ("magnitudes", |call| call.eligible.by_magnitude = true),
+        ("a k for each row", |call| call.k = each(10, 3, 2)),
+        ("starts", |call| call.indexer.starts = Some(integers(11, 3, ScalarType::U32))),
+        ("short rows", |call| call.segments = rows(3, known(61), 64)),
+        ("pitch of 60", |call| call.segments = rows(3, known(60), 60)),
+        ("odd pitch", |call| call.segments = rows(3, known(61), 61)),
+        ("one odd row", |call| call.segments = rows(1, known(61), 61)),
+        ("last vector cut", |call| {
+            call.segments = rows(3, known(61), 64);
+            call.keys.len = 2 * 64 + 61;
+        }),
+        ("stride", |call| {
+            call.segments = rows(3, known(32), 64);
+            call.element_stride = 2;
+        }),
+        ("lengths", |call| call.segments = rows(3, lengths(ScalarType::I32), 64)),
+        ("narrow lengths", |call| call.segments = rows(3, lengths(ScalarType::U16), 64)),
+        ("ragged", |call| {
+            let offsets = integers(4, 4, ScalarType::U32);
+            call.segments = SegmentsForm::Ragged { offsets, max_length: None };
+        }),
+        ("offset", |call| call.index_offset = Some(known(16))),
+        ("offset of 0", |call| call.index_offset = Some(known(0))),
+        ("pages", |call| call.page_table = Some(pages(15, 16, ScalarType::I32))),
+        ("wide entries", |call| call.page_table = Some(pages(15, 16, ScalarType::I64))),
+        ("pages of 24", |call| call.page_table = Some(pages(15, 24, ScalarType::I32))),
+        ("too few pages", |call| {
+            call.segments = rows(3, lengths(ScalarType::I32), 64);
+            call.page_table = Some(pages(9, 16, ScalarType::I32));
+        }),
+        ("row map of pages", |call| {
+            call.page_table =
+                Some(PageTable { rows: TableRows::Mapped(5), ..pages(15, 16, ScalarType::I32) });
+            call.indexer.page_rows = Some(integers(12, 3, ScalarType::U32));
+        }),
+    ]
 }
