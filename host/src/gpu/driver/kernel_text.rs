@@ -12,15 +12,17 @@ pub(super) const PORTABLE: &str = "_portable";
 /// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and
 /// share only the module's head.
 pub(super) fn alone(module: &str, entry: &str) -> Option<String> {
-    let (mut parts, stored) = (module.split(ENTRY), entry.trim_end_matches(PORTABLE));
+    let stored = entry.trim_end_matches(PORTABLE);
+    let signature = format!("{stored}(");
+    let mut parts = module.split(ENTRY);
     let head = parts.next()?;
-    let kernel =
-        parts.find(|kernel| kernel.strip_prefix(stored).is_some_and(|rest| rest.starts_with('(')))?;
-    let (text, fixed) = (
-        [head, ENTRY, kernel].concat(),
-        format!("\n.reqnctapercluster {MAX_PORTABLE_CLUSTER_WIDTH}, 1, 1\n{{\n"),
-    );
-    Some(if stored == entry { text } else { text.replace(stored, entry).replacen("\n{\n", &fixed, 1) })
+    let kernel = parts.find(|kernel| kernel.starts_with(&signature))?;
+    let text = [head, ENTRY, kernel].concat();
+    if stored == entry {
+        return Some(text);
+    }
+    let with_fixed_width = format!("\n.reqnctapercluster {MAX_PORTABLE_CLUSTER_WIDTH}, 1, 1\n{{\n");
+    Some(text.replace(stored, entry).replacen("\n{\n", &with_fixed_width, 1))
 }
 
 /// The same kernel for programmatic dependent launch, on sm_90 and newer. It may then start while the one

@@ -63,10 +63,12 @@ fn not_loaded(call: &'static str) -> impl Fn(DriverError) -> Error {
 /// Turns a driver's answer into the library's error.
 pub(in crate::gpu) fn failed(call: &'static str) -> impl Fn(DriverError) -> Error {
     move |error| {
-        let text = |name: Result<&core::ffi::CStr, DriverError>| {
-            name.map_or_else(|_| format!("{:?}", error.0), |name| name.to_string_lossy().into_owned())
+        let text = |answer: Result<&core::ffi::CStr, DriverError>| match answer {
+            Ok(text) => text.to_string_lossy().into_owned(),
+            Err(_) => format!("{:?}", error.0),
         };
-        let (code, message) = (text(error.error_name()), text(error.error_string()));
+        let code = text(error.error_name());
+        let message = text(error.error_string());
         Error::Driver { call, code, message, source: error }
     }
 }
@@ -83,8 +85,9 @@ impl Drop for Module {
         if self.context.bind_to_thread().is_ok() {
             // Unloading waits for the module's kernels. During a capture, even on another thread, only the
             // relaxed mode allows that. In other modes the capture would be invalidated, and the
-            // module would stay loaded. Errors cannot be returned from here. SAFETY: the handle
-            // is this object's own, and no function outlives it.
+            // module would stay loaded. Errors cannot be returned from here.
+            //
+            // SAFETY: the handle is this object's own, and no function outlives it.
             let _ = relaxed(|| unsafe { result::module::unload(self.raw) });
         }
     }
@@ -123,7 +126,8 @@ impl Function {
     ) -> Result<Self, Error> {
         context.bind_to_thread().map_err(failed("cuCtxSetCurrent"))?;
         let text = |text| CString::new(text).map_err(|_| Error::DeviceCodeMissing { remedy: super::REMEDY });
-        let (image, name) = (text(ptx)?, text(entry.to_owned())?);
+        let image = text(ptx)?;
+        let name = text(entry.to_owned())?;
         // SAFETY: the image is a string that ends in a zero byte, as the driver wants PTX.
         let raw = unsafe { result::module::load_data(image.as_ptr().cast()) }
             .map_err(not_loaded("cuModuleLoadData"))?;
@@ -194,7 +198,9 @@ impl Function {
         params: &P,
     ) -> Result<(), Error> {
         let mut attributes = ArrayVec::<_, 2>::new();
-        attributes.extend((shape.cluster_width > 1).then(|| cluster_attribute(shape)));
+        if shape.cluster_width > 1 {
+            attributes.push(cluster_attribute(shape));
+        }
         if is_cooperative {
             attributes.push(CUlaunchAttribute {
                 id: sys::CUlaunchAttributeID::CU_LAUNCH_ATTRIBUTE_COOPERATIVE,

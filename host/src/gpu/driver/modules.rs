@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::num::NonZero;
 use std::panic::{RefUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
-use std::{fmt, iter, thread};
+use std::{fmt, thread};
 
 /// A change to the PTX of every kernel before it is loaded.
 pub(in crate::gpu) struct Edit(pub(in crate::gpu) Box<dyn Fn(&str) -> String + Send + Sync + RefUnwindSafe>);
@@ -104,29 +104,23 @@ impl Modules {
         has_clusters: bool,
         is_dependent: bool,
     ) -> Result<(), Error> {
-        let bits = |module: &Embedded| module.name.rsplit('_').next()?.parse::<u32>().ok();
-        let mut kernels = Vec::new();
-        let serves_all = |module: &Embedded| matches!(module.name, "map_indices_32" | "route_32");
-        for module in MODULES.iter().filter(|module| bits(module) == Some(width.bits()) || serves_all(module))
-        {
-            let text = ptx(module.name)?;
-            if has_clusters || text.contains(".target sm_80") {
-                let entries = text.split(ENTRY).skip(1).filter_map(|kernel| kernel.split('(').next());
-                kernels.extend(entries.map(|entry| (module.name, entry.to_owned())));
-            }
-        }
+        let kernels = kernels_for(width, has_clusters)?;
         let kernels = Mutex::new(kernels.iter());
         let next = || kernels.lock().unwrap_or_else(PoisonError::into_inner).next();
-        let work = || {
-            iter::from_fn(next).try_for_each(|(module, entry)| {
-                self.load(entry, is_dependent, || self.text(module, entry, is_dependent)).map(drop)
-            })
+        let work = || -> Result<(), Error> {
+            while let Some((module, entry)) = next() {
+                self.load(entry, is_dependent, || self.text(module, entry, is_dependent))?;
+            }
+            Ok(())
         };
         thread::scope(|scope| {
-            // If no thread can be started, the caller's does all the work.
-            let others = 1..thread::available_parallelism().map_or(1, NonZero::get);
-            let others: Vec<_> =
-                others.flat_map(|_| thread::Builder::new().spawn_scoped(scope, work)).collect();
+            let mut others = Vec::new();
+            for _ in 1..thread::available_parallelism().map_or(1, NonZero::get) {
+                // If no thread can be started, the caller's does all the work.
+                if let Ok(other) = thread::Builder::new().spawn_scoped(scope, work) {
+                    others.push(other);
+                }
+            }
             work()?;
             others.into_iter().try_for_each(|other| other.join().unwrap_or_else(|panic| resume_unwind(panic)))
         })
@@ -159,4 +153,22 @@ impl Modules {
             Err(error) => Err(error),
         }
     }
+}
+
+/// The modules and entry points of the kernels that can serve keys of `width` on a device.
+fn kernels_for(width: KeyWidth, has_clusters: bool) -> Result<Vec<(&'static str, String)>, Error> {
+    let suffix = format!("_{}", width.bits());
+    let mut kernels = Vec::new();
+    for &Embedded { name, .. } in MODULES {
+        let serves_every_width = matches!(name, "map_indices_32" | "route_32");
+        if !name.ends_with(&suffix) && !serves_every_width {
+            continue;
+        }
+        let text = ptx(name)?;
+        if has_clusters || text.contains(".target sm_80") {
+            let entries = text.split(ENTRY).skip(1).filter_map(|kernel| kernel.split('(').next());
+            kernels.extend(entries.map(|entry| (name, entry.to_owned())));
+        }
+    }
+    Ok(kernels)
 }

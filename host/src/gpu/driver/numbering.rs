@@ -40,15 +40,10 @@ fn each_number<'t>(
     mut text: &'t str,
     convert: impl Fn(&'t str, &Latest, &mut String) -> Option<(usize, i64, &'t str)>,
 ) -> String {
-    let (mut out, mut kinds) = (String::with_capacity(text.len()), Vec::<(&str, Latest)>::new());
+    let mut out = String::with_capacity(text.len());
+    let mut kinds: Vec<(&str, Latest)> = Vec::new();
     while let Some(start) = text.bytes().position(|byte| matches!(byte, b'%' | b'$')) {
-        let is_label = text[start..].starts_with("$L_");
-        let end = start
-            + if is_label {
-                3
-            } else {
-                1 + text[start + 1..].bytes().take_while(u8::is_ascii_lowercase).count()
-            };
+        let end = start + name_len(&text[start..]);
         let name = &text[start..end];
         out.push_str(&text[..end]);
         text = &text[end..];
@@ -60,10 +55,20 @@ fn each_number<'t>(
         if let Some((nearest, number, rest)) = convert(text, latest, &mut out) {
             let replaced = if (number - latest[nearest]).abs() < NEAR { nearest } else { latest.len() - 1 };
             latest.copy_within(..replaced, 1);
-            (latest[0], text) = (number, rest);
+            latest[0] = number;
+            text = rest;
         }
     }
     out + text
+}
+
+/// The bytes of the name that `text` begins with: that of labels, or a sign and small letters.
+fn name_len(text: &str) -> usize {
+    const LABEL: &str = "$L_";
+    if text.starts_with(LABEL) {
+        return LABEL.len();
+    }
+    1 + text[1..].bytes().take_while(u8::is_ascii_lowercase).count()
 }
 
 /// The integer that `text` begins with, and the rest.
@@ -81,7 +86,8 @@ mod tests {
     fn numbers_are_distances_from_earlier_ones() {
         let ptx =
             ".reg .b32 %r<900>; add %r500, %r7, %r499; @%p3 bra $L_12; mov %r8, %tid.x; mov %rd8, %clock64;";
-        let stored = ".reg .b32 %r<900>; add %rA500, %rB7, %rB-1; @%pA3 bra $L_A12; mov %rB1, %tid.x; mov %rdA8, %clockA64;";
+        let stored = ".reg .b32 %r<900>; add %rA500, %rB7, %rB-1; @%pA3 bra $L_A12; \
+                      mov %rB1, %tid.x; mov %rdA8, %clockA64;";
         assert_eq!((relative(ptx).as_str(), absolute(stored).as_str()), (stored, ptx));
     }
 }

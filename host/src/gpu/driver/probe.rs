@@ -2,7 +2,7 @@
 
 use super::modules::Modules;
 use crate::error::Error;
-use crate::gpu::driver::{self, LaunchShape, failed};
+use crate::gpu::driver::{self, Function, LaunchShape, failed};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
 use cluster_topk_abi::plan::{CLUSTER_WIDTHS, CostModel, DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 use cudarc::driver::CudaContext;
@@ -33,7 +33,8 @@ pub(in crate::gpu) fn capability(context: &CudaContext) -> Result<ComputeCapabil
 pub(in crate::gpu) fn empty_kernel(capability: ComputeCapability) -> String {
     let (version, target) = if capability.cluster_capable() { ("8.0", "sm_90") } else { ("7.4", "sm_80") };
     format!(
-        ".version {version}\n.target {target}\n.address_size 64\n\n.visible .entry empty(.param .align 8 .b8 unused[8])\n\
+        ".version {version}\n.target {target}\n.address_size 64\n\n\
+         .visible .entry empty(.param .align 8 .b8 unused[8])\n\
          .maxntid 1024, 1, 1\n{{\n\tret;\n}}\n"
     )
 }
@@ -53,35 +54,40 @@ pub(in crate::gpu) fn limits(
     // An engine may be made while a stream is being captured.
     let empty = driver::relaxed(|| modules.own("empty", || empty_kernel(capability)))??;
 
-    // GPUs of one architecture differ in the clusters that they run, and so do their MIG slices. Blocks that
-    // fill a multiprocessor are the worst case.
-    let unknown = if capability.cluster_capable() { MAX_CLUSTER_WIDTH } else { 1 };
-    let widest = capability.limits().map_or(unknown, |limits| limits.max_cluster_width);
-    let (mut clusters, mut width) = ([[0; 2]; 5], 1);
-    for cluster_width in
-        CLUSTER_WIDTHS.into_iter().filter(|&width| width <= widest && capability.cluster_capable())
-    {
-        let at_once = |threads, shared_bytes| {
-            empty.max_active_clusters(LaunchShape {
-                blocks: cluster_width,
-                threads,
-                shared_bytes,
-                cluster_width,
-            })
-        };
-        let (alone, sharing) = (
-            at_once(1024, shared_bytes)?,
-            at_once(512, shared_bytes.saturating_sub(SMEM_RESERVED_PER_BLOCK) / 2)?,
-        );
-        clusters[cluster_width.ilog2() as usize] = [alone, sharing];
-        width = width.max(if alone > 0 { cluster_width } else { 1 });
-    }
+    let clusters = clusters_at_once(&empty, capability, shared_bytes)?;
+    // Blocks that fill a multiprocessor are the worst case.
+    let is_launched = |&width: &u32| {
+        let [alone, _] = clusters[width.ilog2() as usize];
+        alone > 0
+    };
     Ok(DeviceLimits {
         smem_per_block_optin_bytes: shared_bytes,
-        max_cluster_width: width,
+        max_cluster_width: CLUSTER_WIDTHS.into_iter().filter(is_launched).max().unwrap_or(1),
         clusters,
         multiprocessors,
         cooperative: attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_COOPERATIVE_LAUNCH)? != 0,
         costs: CostModel::H200,
     })
+}
+
+/// The driver's answers for [`DeviceLimits::clusters`], if a block may have `shared_bytes`. GPUs of one
+/// architecture differ in the clusters that they run, and so do their MIG slices.
+fn clusters_at_once(
+    empty: &Function,
+    capability: ComputeCapability,
+    shared_bytes: u32,
+) -> Result<[[u32; 2]; 5], Error> {
+    let mut clusters = [[0; 2]; 5];
+    if !capability.cluster_capable() {
+        return Ok(clusters);
+    }
+    let widest = capability.limits().map_or(MAX_CLUSTER_WIDTH, |limits| limits.max_cluster_width);
+    let half_bytes = shared_bytes.saturating_sub(SMEM_RESERVED_PER_BLOCK) / 2;
+    for width in CLUSTER_WIDTHS.into_iter().filter(|&width| width <= widest) {
+        let alone = LaunchShape { blocks: width, threads: 1024, shared_bytes, cluster_width: width };
+        let sharing = LaunchShape { threads: 512, shared_bytes: half_bytes, ..alone };
+        clusters[width.ilog2() as usize] =
+            [empty.max_active_clusters(alone)?, empty.max_active_clusters(sharing)?];
+    }
+    Ok(clusters)
 }

@@ -49,8 +49,7 @@ pub(in crate::gpu) struct StreamOrder<'s> {
 
 impl<'s> StreamOrder<'s> {
     pub(in crate::gpu) fn new(engine: &'s Arc<CudaStream>, lifetimes: Lifetimes) -> Self {
-        let (owners, accesses, done) = (ArrayVec::new(), ArrayVec::new(), ArrayVec::new());
-        Self { engine, lifetimes, owners, accesses, done }
+        Self { engine, lifetimes, owners: ArrayVec::new(), accesses: ArrayVec::new(), done: ArrayVec::new() }
     }
 
     /// The stream on which the address of a buffer is to be asked for.

@@ -193,7 +193,8 @@ impl<'scope, 'env> Scope<'scope, 'env> {
     }
 
     fn borrow<T: DeviceCopy>(&'scope self, buffer: &DeviceBuffer<T>) -> Borrowed<'scope> {
-        let (address, len) = (buffer.as_device_ptr().as_raw(), buffer.len());
+        let address = buffer.as_device_ptr().as_raw();
+        let len = buffer.len();
         let here = len == 0 || lies_in(address, self.stream.context());
         Borrowed { stream: &self.stream, done: &self.done, address, len, here }
     }

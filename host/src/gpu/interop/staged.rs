@@ -59,7 +59,8 @@ impl<'o> Staging<'_, 'o> {
     /// Outputs are copied in both directions, so that elements which the call does not write keep their
     /// values.
     fn output<T: Pod>(&mut self, data: &'o mut [T]) -> Result<DeviceViewMut<'static, T>, Error> {
-        let (address, len) = (self.copy(data)?, data.len());
+        let address = self.copy(data)?;
+        let len = data.len();
         self.outputs.push((self.buffers.len() - 1, bytemuck::must_cast_slice_mut(data)));
         // SAFETY: as for inputs, and the copy is handed out once.
         Ok(unsafe { DeviceViewMut::from_raw(address, len) })
@@ -196,7 +197,9 @@ pub(crate) fn run<K: Key>(
     // Before the copies, which a capture would record, and the wait, which would end it.
     gpu.check_capture(Lifetimes::Ordered)?;
     if !shape.writes_rows() {
-        call.item_counts.into_iter().flatten().take(shape.num_segments).for_each(|count| *count = 0);
+        if let Some(counts) = call.item_counts {
+            counts.iter_mut().take(shape.num_segments).for_each(|count| *count = 0);
+        }
         return Ok(());
     }
     let mut staging = Staging { gpu, buffers: Vec::new(), outputs: Vec::new() };

@@ -2,7 +2,7 @@
 //! them, and its launch.
 #![allow(unsafe_code, reason = "a launch is unsafe, and parts of a workspace are addresses")]
 
-use super::map_indices::of_items;
+use super::map_indices::{ForItems, of_items};
 use crate::args::{IntView, Lowered, Source};
 use crate::call::{Call, Spec};
 use crate::error::{BufferName, Error};
@@ -213,9 +213,12 @@ impl<'s> Beside<'s> {
     /// is enqueued.
     pub(crate) fn begin(&mut self, scratch: &Scratch) -> Result<(), Error> {
         if scratch.used > 0 {
-            let (name, required) = (BufferName::Workspace, scratch.used as u64);
-            long_enough(name, required.into(), scratch.given.ok_or(Error::WorkspaceMissing { required })?)?;
-            self.written.push((name, aligned(name, scratch.address, Workspace::ALIGN as usize)?, required));
+            let name = BufferName::Workspace;
+            let required = scratch.used as u64;
+            let given = scratch.given.ok_or(Error::WorkspaceMissing { required })?;
+            long_enough(name, required.into(), given)?;
+            let address = aligned(name, scratch.address, Workspace::ALIGN as usize)?;
+            self.written.push((name, address, required));
         }
         no_overlap(&self.written, &self.read)?;
         self.streams.begin()
@@ -251,7 +254,7 @@ impl<'s> Beside<'s> {
         [rows, items]: [usize; 2],
         params: impl Fn(u32) -> P,
     ) -> Result<(), Error> {
-        let (shape, threads_log2) = of_items(rows as u64, items as u64);
+        let ForItems { shape, threads_log2 } = of_items(rows as u64, items as u64);
         // SAFETY: the caller's promise.
         unsafe { self.launch(shape.blocks, [shape.threads, 0], &params(threads_log2)) }
     }

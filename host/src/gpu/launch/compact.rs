@@ -41,36 +41,40 @@ impl Job {
         call: &DeviceCall,
         shape: &DeviceShape,
     ) -> Option<(KernelName, LaunchShape)> {
-        let (is_needed, blocks) = match self {
-            Self::CountEligible => (layout.counts_offset.is_some(), layout.blocks_per_segment),
-            Self::Collect => (layout.collects, layout.blocks_per_segment),
-            Self::FindWorst => (layout.find_kth_blocks > 1, layout.find_kth_blocks),
-            Self::FindKth => (call.kth != KthRegions::NONE, 1),
-            Self::CountKth => (call.kth.counts(), layout.blocks_per_segment),
-            Self::Write => (
-                call.keys_out.is_some()
-                    || call.payload != PayloadRegions::None
-                    || call.indexer.item_counts.is_some(),
-                0,
-            ),
-            Self::WriteKeys => (writes_twice(call, shape), 0),
-        };
+        if !self.is_needed(layout, call, shape) {
+            return None;
+        }
         let threads = CollectMemory::threads(shape.max_size);
-        let of_segments = |bytes| {
-            LaunchShape::of((blocks as u32).saturating_mul(shape.num_segments as u32), threads, bytes)
+        let for_each_segment = |blocks: u64, shared_bytes| {
+            LaunchShape::of((blocks as u32).saturating_mul(shape.num_segments as u32), threads, shared_bytes)
         };
-        is_needed.then(|| {
-            let launch = match self {
-                Self::CountEligible | Self::Collect => of_segments(CollectMemory::of(threads).bytes),
-                Self::FindWorst | Self::FindKth | Self::CountKth => {
-                    of_segments(CollectMemory::of_kth(threads))
-                }
-                Self::Write | Self::WriteKeys => {
-                    map_indices::of_items(shape.num_segments, shape.output_len).0
-                }
-            };
-            (self.kernel(call.key_type.width(), threads), launch)
-        })
+        let launch = match self {
+            Self::CountEligible | Self::Collect => {
+                for_each_segment(layout.blocks_per_segment, CollectMemory::of(threads).bytes)
+            }
+            Self::FindWorst => for_each_segment(layout.find_kth_blocks, CollectMemory::of_kth(threads)),
+            Self::FindKth => for_each_segment(1, CollectMemory::of_kth(threads)),
+            Self::CountKth => for_each_segment(layout.blocks_per_segment, CollectMemory::of_kth(threads)),
+            Self::Write | Self::WriteKeys => {
+                map_indices::of_items(shape.num_segments, shape.output_len).shape
+            }
+        };
+        Some((self.kernel(call.key_type.width(), threads), launch))
+    }
+
+    fn is_needed(self, layout: &WorkspaceLayout, call: &DeviceCall, shape: &DeviceShape) -> bool {
+        match self {
+            Self::CountEligible => layout.counts_offset.is_some(),
+            Self::Collect => layout.collects,
+            Self::FindWorst => layout.find_kth_blocks > 1,
+            Self::FindKth => call.kth != KthRegions::NONE,
+            Self::CountKth => call.kth.counts(),
+            Self::Write => {
+                let writes_items = call.keys_out.is_some() || call.payload != PayloadRegions::None;
+                writes_items || call.indexer.item_counts.is_some()
+            }
+            Self::WriteKeys => writes_twice(call, shape),
+        }
     }
 
     const fn kernel(self, width: cluster_topk_abi::key_order::KeyWidth, threads: u32) -> KernelName {
@@ -92,80 +96,129 @@ impl Job {
         shape: &DeviceShape,
         lowered: &Lowered,
     ) -> Params {
-        let Lowered { params: call, workspace: at } = *lowered;
-        let indices = if numbers.eligible.keeps_indices() { 0 } else { at + layout.indices_offset };
-        let collected = Collected {
-            keys: at + layout.keys_offset,
-            indices,
-            spans: at,
-            ks: at + layout.ks_offset,
-            pitch: layout.collected_pitch,
-        };
-        let from = if layout.collects { collected } else { Collected::NOTHING };
-        let (axis, blocks_per_segment) = (shape.axis, layout.blocks_per_segment as u32);
-        let (selected, selected_pitch) = (at + layout.selected_offset, layout.selected_pitch);
+        let compaction = Compaction { layout, numbers, shape, lowered };
         match self {
-            Self::CountEligible | Self::Collect => Params::Collect(CollectParams {
-                call,
-                axis,
-                to: from,
-                magnitude: if numbers.eligible.by_magnitude {
-                    Magnitude::of(call.key_type)
-                } else {
-                    Magnitude::NONE
-                },
-                counts: layout.counts_offset.map_or(0, |offset| at + offset),
-                blocks_per_segment,
-                only_counts: (self == Self::CountEligible).into(),
-            }),
-            Self::FindWorst | Self::FindKth | Self::CountKth => {
-                let (ordered, worst) = (at + layout.kth_keys_offset, at + layout.worst_items_offset);
-                let all = KthParams {
-                    call,
-                    axis,
-                    from,
-                    selected,
-                    selected_pitch,
-                    ordered,
-                    worst_of_blocks: 0,
-                    blocks_per_segment,
-                    find_blocks: 1,
-                };
-                Params::Kth(match self {
-                    Self::FindWorst => KthParams {
-                        worst_of_blocks: worst,
-                        find_blocks: layout.find_kth_blocks as u32,
-                        ..all
-                    },
-                    Self::FindKth if layout.find_kth_blocks > 1 => {
-                        KthParams { selected: worst, selected_pitch: layout.find_kth_blocks, ..all }
-                    }
-                    _ => all,
-                })
-            }
-            Self::Write | Self::WriteKeys => {
-                let mut call = call;
-                if self == Self::WriteKeys {
-                    call =
-                        KernelParams { output_pitch: shape.keys_pitch, value_kind: ValueKind::None, ..call };
-                    let filled_len = if numbers.indexer.fills_to_pitch { shape.keys_pitch } else { 0 };
-                    call.options = Options { eligible: call.options.eligible, filled_len, ..Options::NONE };
-                } else if writes_twice(numbers, shape) {
-                    call.flags.remove(Flags::WRITE_KEYS);
-                }
-                let by_index = numbers.contract.is_by_index();
-                let selected = if by_index { at + layout.sorted_offset } else { selected };
-                let (_, threads_log2) = map_indices::of_items(shape.num_segments, shape.output_len);
-                Params::Write(WriteParams {
-                    call,
-                    axis,
-                    from,
-                    selected,
-                    selected_pitch,
-                    threads_log2,
-                    reserved: 0,
-                })
-            }
+            Self::CountEligible => Params::Collect(CollectParams { only_counts: 1, ..compaction.collect() }),
+            Self::Collect => Params::Collect(compaction.collect()),
+            Self::FindWorst => Params::Kth(compaction.find_worst()),
+            Self::FindKth => Params::Kth(compaction.find_kth()),
+            Self::CountKth => Params::Kth(compaction.among_all_items()),
+            Self::Write => Params::Write(compaction.write_items()),
+            Self::WriteKeys => Params::Write(compaction.write_keys()),
+        }
+    }
+}
+
+/// What the parameters of all jobs are made of.
+struct Compaction<'a> {
+    layout: &'a WorkspaceLayout,
+    numbers: &'a DeviceCall,
+    shape: &'a DeviceShape,
+    lowered: &'a Lowered,
+}
+
+impl Compaction<'_> {
+    /// The device address of a part of the workspace.
+    const fn address(&self, offset: u64) -> u64 {
+        self.lowered.workspace + offset
+    }
+
+    /// Where the eligible keys are collected, if they are.
+    const fn collected(&self) -> Collected {
+        let layout = self.layout;
+        if !layout.collects {
+            return Collected::NOTHING;
+        }
+        let keeps_indices = self.numbers.eligible.keeps_indices();
+        Collected {
+            keys: self.address(layout.keys_offset),
+            indices: if keeps_indices { 0 } else { self.address(layout.indices_offset) },
+            spans: self.address(0),
+            ks: self.address(layout.ks_offset),
+            pitch: layout.collected_pitch,
+        }
+    }
+
+    fn collect(&self) -> CollectParams {
+        let call = self.lowered.params;
+        let by_magnitude = self.numbers.eligible.by_magnitude;
+        CollectParams {
+            call,
+            axis: self.shape.axis,
+            to: self.collected(),
+            magnitude: if by_magnitude { Magnitude::of(call.key_type) } else { Magnitude::NONE },
+            counts: self.layout.counts_offset.map_or(0, |offset| self.address(offset)),
+            blocks_per_segment: self.layout.blocks_per_segment as u32,
+            only_counts: 0,
+        }
+    }
+
+    /// Those with which one block looks at all selected items of a segment.
+    const fn among_all_items(&self) -> KthParams {
+        let layout = self.layout;
+        KthParams {
+            call: self.lowered.params,
+            axis: self.shape.axis,
+            from: self.collected(),
+            selected: self.address(layout.selected_offset),
+            selected_pitch: layout.selected_pitch,
+            ordered: self.address(layout.kth_keys_offset),
+            worst_of_blocks: 0,
+            blocks_per_segment: layout.blocks_per_segment as u32,
+            find_blocks: 1,
+        }
+    }
+
+    const fn find_worst(&self) -> KthParams {
+        KthParams {
+            worst_of_blocks: self.address(self.layout.worst_items_offset),
+            find_blocks: self.layout.find_kth_blocks as u32,
+            ..self.among_all_items()
+        }
+    }
+
+    /// If several blocks have found their worst items, the k-th is the worst of these.
+    const fn find_kth(&self) -> KthParams {
+        if self.layout.find_kth_blocks <= 1 {
+            return self.among_all_items();
+        }
+        KthParams {
+            selected: self.address(self.layout.worst_items_offset),
+            selected_pitch: self.layout.find_kth_blocks,
+            ..self.among_all_items()
+        }
+    }
+
+    fn write_items(&self) -> WriteParams {
+        let mut call = self.lowered.params;
+        if writes_twice(self.numbers, self.shape) {
+            call.flags.remove(Flags::WRITE_KEYS);
+        }
+        self.write(call)
+    }
+
+    fn write_keys(&self) -> WriteParams {
+        let mut call = self.lowered.params;
+        let filled_len = if self.numbers.indexer.fills_to_pitch { self.shape.keys_pitch } else { 0 };
+        call.output_pitch = self.shape.keys_pitch;
+        call.value_kind = ValueKind::None;
+        call.options = Options { eligible: call.options.eligible, filled_len, ..Options::NONE };
+        self.write(call)
+    }
+
+    /// Those with which the outputs of `call` are written.
+    fn write(&self, call: KernelParams) -> WriteParams {
+        let Self { layout, numbers, shape, .. } = self;
+        let places =
+            if numbers.contract.is_by_index() { layout.sorted_offset } else { layout.selected_offset };
+        WriteParams {
+            call,
+            axis: shape.axis,
+            from: self.collected(),
+            selected: self.address(places),
+            selected_pitch: layout.selected_pitch,
+            threads_log2: map_indices::of_items(shape.num_segments, shape.output_len).threads_log2,
+            reserved: 0,
         }
     }
 }

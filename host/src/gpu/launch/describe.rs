@@ -1,7 +1,7 @@
 //! The plan that a user sees.
 
 use super::planned::Planned;
-use super::steps::{Job, Part};
+use super::steps::{Job, Part, Steps};
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::lower::SegmentsForm;
@@ -10,7 +10,7 @@ use crate::key::Key;
 use crate::plan::{
     Backend, ClusterPlan, EnginePlan, GpuPlan, GridMethod, GridPlan, OrderPlan, Plan, Waves, WidthReason,
 };
-use cluster_topk_abi::plan::{Choice, Family, FamilyWords, Form, Launch};
+use cluster_topk_abi::plan::{Choice, Family, FamilyWords, Form, Launch, SortLaunch};
 use cluster_topk_abi::policy::OrderPolicy;
 
 impl Gpu {
@@ -29,32 +29,17 @@ impl Gpu {
     }
 
     pub(crate) fn describe(&self, planned: &Planned, spec: &Spec, reason: &str) -> Plan {
-        let (Planned { numbers, shape, chosen, items, compact, places, .. }, steps) =
-            (planned, planned.steps());
-        let choice @ Choice { warps, sort, why, .. } = &items.choice;
+        let Planned { numbers, shape, chosen, items, .. } = planned;
+        let steps = planned.steps();
+        let choice = &items.choice;
         // Warps take most rows, if there are any.
-        let launch = &warps.unwrap_or(choice.launch);
+        let launch = choice.warps.unwrap_or(choice.launch);
         let FamilyWords { backend, worker, .. } = launch.family.words();
-        let is_further = |job| match job {
-            Job::Select(Part::Items, _) => warps.is_some(),
-            job => !matches!(job, Job::SelectShort(Part::Items) | Job::Sort(Part::Items)),
-        };
-        let mut further_kernels: Vec<_> = steps
-            .launches()
-            .filter(|&(job, ..)| is_further(job))
-            .map(|(_, kernel, _)| kernel.entry)
-            .collect();
-        further_kernels.dedup();
-        let wanted =
-            choice.wanted_workspace.max(places.as_ref().and_then(|places| places.choice.wanted_workspace));
-        let wanted = wanted.map(|bytes| bytes.saturating_add(compact.map_or(0, |layout| layout.rest_offset)));
-        let wanted =
-            wanted.max(chosen.choice.wanted_workspace.filter(|_| matches!(chosen.entry, Some(Err(_)))));
         let engine = GpuPlan {
             compute_capability: self.planner.capability,
             backend,
-            why,
-            worker: if choice.variant.form == Form::Divided && warps.is_none() {
+            why: choice.why,
+            worker: if choice.variant.form == Form::Divided && choice.warps.is_none() {
                 "a wave of thread blocks, divided by the lengths"
             } else {
                 worker
@@ -67,19 +52,10 @@ impl Gpu {
             shared_bytes_per_block: launch.shape.shared_bytes,
             cluster: (backend == Backend::Cluster).then(|| self.describe_clusters(choice)),
             grid: (backend == Backend::Grid).then(|| self.describe_grid(choice)),
-            order: sort.map(|sort| OrderPlan {
-                kernel: sort.kernel.entry,
-                blocks: sort.shape.blocks,
-                blocks_per_segment: sort.members,
-                threads_per_block: sort.shape.threads,
-                shared_bytes_per_block: sort.shape.shared_bytes,
-                in_shared_memory: sort.rows.items <= OrderPolicy::DEFAULT.capacity(),
-                workspace_bytes: sort.workspace_bytes,
-            }),
-            further_kernels,
+            order: choice.sort.map(describe_sort),
+            further_kernels: further_kernels(&steps, choice),
             workspace_bytes: steps.workspace_bytes(),
-            wanted_workspace: wanted
-                .map(|bytes| if compact.is_some() { bytes.max(steps.workspace_bytes()) } else { bytes }),
+            wanted_workspace: wanted_workspace(planned, &steps),
         };
         Plan {
             contract: spec.contract,
@@ -99,7 +75,8 @@ impl Gpu {
         }
     }
 
-    fn describe_grid(&self, choice @ Choice { launch, demand, .. }: &Choice) -> GridPlan {
+    fn describe_grid(&self, choice: &Choice) -> GridPlan {
+        let Choice { launch, demand, .. } = choice;
         GridPlan {
             blocks_per_segment: launch.params.members,
             segments_at_once: launch.params.groups.min(self.planner.limits.multiprocessors),
@@ -114,7 +91,8 @@ impl Gpu {
     }
 
     #[allow(deprecated, reason = "programs may read `why`")]
-    fn describe_clusters(&self, &Choice { launch, demand, why, .. }: &Choice) -> ClusterPlan {
+    fn describe_clusters(&self, choice: &Choice) -> ClusterPlan {
+        let Choice { launch, demand, why, .. } = *choice;
         let Launch { family, block_keys, .. } = launch;
         // Clusters that hold their keys all run at once.
         let holds = matches!(family, Family::HeldCluster | Family::HeldClusterLong);
@@ -141,4 +119,50 @@ impl Gpu {
             ..gathering
         }
     }
+}
+
+fn describe_sort(sort: SortLaunch) -> OrderPlan {
+    OrderPlan {
+        kernel: sort.kernel.entry,
+        blocks: sort.shape.blocks,
+        blocks_per_segment: sort.members,
+        threads_per_block: sort.shape.threads,
+        shared_bytes_per_block: sort.shape.shared_bytes,
+        in_shared_memory: sort.rows.items <= OrderPolicy::DEFAULT.capacity(),
+        workspace_bytes: sort.workspace_bytes,
+    }
+}
+
+/// The kernels that the other fields of a plan do not name, in the order of their launches.
+fn further_kernels(steps: &Steps, items: &Choice) -> Vec<&'static str> {
+    let mut kernels = Vec::new();
+    for (job, kernel, _) in steps.launches() {
+        let is_named = match job {
+            // If there are warps, the plan describes these.
+            Job::Select(Part::Items, _) => items.warps.is_none(),
+            Job::SelectShort(Part::Items) | Job::Sort(Part::Items) => true,
+            _ => false,
+        };
+        if !is_named {
+            kernels.push(kernel.entry);
+        }
+    }
+    kernels.dedup();
+    kernels
+}
+
+/// Bytes of a workspace with which the call would get faster launches.
+fn wanted_workspace(planned: &Planned, steps: &Steps) -> Option<u64> {
+    let Planned { chosen, items, compact, places, .. } = planned;
+    let by_items = items.choice.wanted_workspace;
+    let by_places = places.as_ref().and_then(|places| places.choice.wanted_workspace);
+    let is_entry_passed_over = matches!(chosen.entry, Some(Err(_)));
+    let by_table = if is_entry_passed_over { chosen.choice.wanted_workspace } else { None };
+    // `None` is less than any number.
+    let by_selections = by_items.max(by_places);
+    let Some(layout) = compact else { return by_selections.max(by_table) };
+    // The selections' part lies behind that of the compaction.
+    let by_selections = by_selections.map(|bytes| bytes.saturating_add(layout.rest_offset));
+    let wanted = by_selections.max(by_table)?;
+    Some(wanted.max(steps.workspace_bytes()))
 }

@@ -6,30 +6,36 @@ use cluster_topk_abi::params::{KernelParams, MapParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
 /// One for all key types, since keys are not read.
-const KERNEL: KernelName = KernelName { module: "map_indices_32", entry: "map_indices_32" };
+pub(super) const KERNEL: KernelName = KernelName { module: "map_indices_32", entry: "map_indices_32" };
 
 const THREADS: u32 = 256;
 
-/// A launch with a thread for each of up to `items` items of every segment, and the binary logarithm of the
-/// threads that share one.
-pub(super) fn of_items(num_segments: u64, items: u64) -> (LaunchShape, u32) {
+/// A launch with a thread for each item.
+pub(super) struct ForItems {
+    pub(super) shape: LaunchShape,
+    /// The binary logarithm of the threads that share a segment.
+    pub(super) threads_log2: u32,
+}
+
+/// For up to `items` items of every segment.
+pub(super) fn of_items(num_segments: u64, items: u64) -> ForItems {
     // More than a million threads for a segment would find little to do.
     let threads_log2 = items.clamp(1, 1 << 20).next_power_of_two().ilog2();
     // There are at most two threads for each item of the output, so the number of blocks fits 32 bits.
     let blocks = (num_segments << threads_log2).div_ceil(THREADS.into());
-    (LaunchShape::of(blocks as u32, THREADS, 0), threads_log2)
+    ForItems { shape: LaunchShape::of(blocks as u32, THREADS, 0), threads_log2 }
 }
 
-fn of_call(shape: &DeviceShape) -> (LaunchShape, u32) {
+fn of_call(shape: &DeviceShape) -> ForItems {
     of_items(shape.num_segments, shape.max_k.min(shape.max_size))
 }
 
-pub(super) fn launch(shape: &DeviceShape) -> (KernelName, LaunchShape) {
-    (KERNEL, of_call(shape).0)
+pub(super) fn shape(shape: &DeviceShape) -> LaunchShape {
+    of_call(shape).shape
 }
 
 pub(super) fn params(shape: &DeviceShape, call: KernelParams) -> MapParams {
-    MapParams { call, threads_log2: of_call(shape).1, reserved: 0 }
+    MapParams { call, threads_log2: of_call(shape).threads_log2, reserved: 0 }
 }
 
 #[cfg(test)]
@@ -47,7 +53,7 @@ mod tests {
             (3, 2049, 12, 48),
             (1, 1 << 30, 20, 4096),
         ] {
-            let (shape, threads_log2) = of_items(num_segments, items);
+            let ForItems { shape, threads_log2 } = of_items(num_segments, items);
             assert_eq!((threads_log2, shape.blocks), (log2, blocks), "{num_segments} x {items}");
         }
     }

@@ -10,6 +10,7 @@ use cluster_topk_abi::params::{
     CollectParams, GroupOrderParams, Handover, KernelParams, KthParams, LaunchParams, MapParams, OrderParams,
     ServingParams, Step, WriteParams,
 };
+use cluster_topk_abi::plan::{Choice, Launch};
 
 /// The parameters of a kernel.
 #[allow(clippy::large_enum_variant, reason = "it lives for one launch, and a call allocates nothing")]
@@ -39,9 +40,11 @@ impl<'p> LoweredCall<'p> {
             return Ok(Self { planned, items: whole.params, whole, places: None });
         };
         let items = lower(&layout.selection(numbers, shape, numbers.workspace), &items.shape, 0)?.params;
-        let places = layout.sorting(numbers, shape, numbers.workspace).zip(places.as_ref());
-        let places = places.map(|(call, places)| lower(&call, &places.shape, 0)).transpose()?;
-        Ok(Self { planned, whole, items, places: places.map(|places| places.params) })
+        let places = match (layout.sorting(numbers, shape, numbers.workspace), places) {
+            (Some(sorting), Some(places)) => Some(lower(&sorting, &places.shape, 0)?.params),
+            _ => None,
+        };
+        Ok(Self { planned, whole, items, places })
     }
 
     /// The address of the workspace.
@@ -60,8 +63,14 @@ impl<'p> LoweredCall<'p> {
     pub(super) fn params(&self, job: Job, address: u64) -> Option<Params> {
         let Planned { numbers, shape, compact, .. } = self.planned;
         Some(match job {
-            Job::Select(part, step) => self.select(part, false, step, address)?,
-            Job::SelectShort(part) => self.select(part, true, Step::Find, address)?,
+            Job::Select(part, step) => {
+                let (Selection { choice, .. }, call) = self.selection(part)?;
+                self.select(call, choice, &choice.launch, step, address)
+            }
+            Job::SelectShort(part) => {
+                let (Selection { choice, .. }, call) = self.selection(part)?;
+                self.select(call, choice, choice.warps.as_ref()?, Step::Find, address)
+            }
             Job::Sort(part) => {
                 let (Selection { choice, shape }, call) = self.selection(part)?;
                 let sort = choice.sort?;
@@ -78,24 +87,38 @@ impl<'p> LoweredCall<'p> {
         })
     }
 
-    /// Those of the selecting kernel, or of the warps in front of it.
-    fn select(&self, part: Part, of_warps: bool, step: Step, workspace: u64) -> Option<Params> {
-        let (Selection { choice, .. }, call) = self.selection(part)?;
-        let start = self.workspace() + self.planned.compact.map_or(0, |layout| layout.rest_offset);
-        let call = choice.sort.map_or(call, |sort| OrderParams::of(call, sort.rows, start).selection());
-        let launch = if of_warps { choice.warps? } else { choice.launch };
-        if let Some(plan) = launch.serving {
-            let slabs = workspace + launch.zeroed_bytes;
-            let handover = match self.planned.counters {
-                Some(counters) => Handover { counters, lasting_slabs: Counters::SLABS, slabs },
-                None => Handover { counters: workspace, lasting_slabs: 0, slabs },
-            };
-            return Some(Params::Serving(ServingParams::of(call, plan, choice.demand.has_options, handover)));
+    /// Those of a `launch` of the choice: its selecting kernel, or the warps in front of that.
+    fn select(
+        &self,
+        mut call: KernelParams,
+        choice: &Choice,
+        launch: &Launch,
+        step: Step,
+        workspace: u64,
+    ) -> Params {
+        if let Some(sort) = choice.sort {
+            // The selection leaves its items to the sort, at the front of their common workspace.
+            let start = self.workspace() + self.planned.compact.map_or(0, |layout| layout.rest_offset);
+            call = OrderParams::of(call, sort.rows, start).selection();
         }
-        let call = if choice.demand.has_options { call.with_options() } else { call };
-        Some(Params::Select(KernelParams {
-            launch: LaunchParams { workspace, step, ..launch.params },
-            ..call
-        }))
+        let has_options = choice.demand.has_options;
+        if let Some(plan) = launch.serving {
+            let handover = self.handover(launch, workspace);
+            return Params::Serving(ServingParams::of(call, plan, has_options, handover));
+        }
+        if has_options {
+            call = call.with_options();
+        }
+        call.launch = LaunchParams { workspace, step, ..launch.params };
+        Params::Select(call)
+    }
+
+    /// Where the blocks of a divided launch meet: at the engine's counters, or at those in the workspace.
+    const fn handover(&self, launch: &Launch, workspace: u64) -> Handover {
+        let slabs = workspace + launch.zeroed_bytes;
+        match self.planned.counters {
+            Some(counters) => Handover { counters, lasting_slabs: Counters::SLABS, slabs },
+            None => Handover { counters: workspace, lasting_slabs: 0, slabs },
+        }
     }
 }

@@ -11,39 +11,47 @@ use crate::plan::GpuPlan;
 use cluster_topk_abi::params::{RouteParams, RouterShape, ScalarSource};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
-/// The kernel for a router, the experts of its lanes, and the logarithm of the lanes of a group.
-fn kernel(shape: RouterShape) -> (KernelName, u32, u32) {
-    let lanes = 32 / shape.groups.next_power_of_two();
-    let (entry, items) = match shape.group_size().div_ceil(lanes) {
-        ..=4 => ("route_32x4", 4),
-        5..=8 => ("route_32x8", 8),
-        9..=12 => ("route_32x12", 12),
-        13..=16 => ("route_32x16", 16),
-        17..=32 => ("route_32x32", 32),
-        // Groups fill more than half of the lanes.
-        _ => ("route_32x64", 64),
-    };
-    (KernelName { module: "route_32", entry }, items, lanes.ilog2())
+/// The kernel for a router, and how a warp holds the experts of a token.
+struct Router {
+    kernel: KernelName,
+    experts_of_lane: u32,
+    lanes_of_group: u32,
 }
 
-/// The blocks for so many tokens, and the shared memory of each if a lane holds `items` experts.
-const fn blocks(tokens: u32, items: u32) -> (u32, u32) {
-    let warps = RouteParams::THREADS / 32;
-    (tokens.div_ceil(warps), warps * RouteParams::warp_bytes(items))
+impl Router {
+    fn of(shape: RouterShape) -> Self {
+        let lanes_of_group = 32 / shape.groups.next_power_of_two();
+        let (entry, experts_of_lane) = match shape.group_size().div_ceil(lanes_of_group) {
+            ..=4 => ("route_32x4", 4),
+            5..=8 => ("route_32x8", 8),
+            9..=12 => ("route_32x12", 12),
+            13..=16 => ("route_32x16", 16),
+            17..=32 => ("route_32x32", 32),
+            // Groups fill more than half of the lanes.
+            _ => ("route_32x64", 64),
+        };
+        Self { kernel: KernelName { module: "route_32", entry }, experts_of_lane, lanes_of_group }
+    }
+
+    /// A warp for each token.
+    const fn launch_shape(&self, tokens: u32) -> LaunchShape {
+        let warps = RouteParams::THREADS / 32;
+        let shared_bytes = warps * RouteParams::warp_bytes(self.experts_of_lane);
+        LaunchShape::of(tokens.div_ceil(warps), RouteParams::THREADS, shared_bytes)
+    }
 }
 
 impl Gpu {
     pub(crate) fn describe_routing(&self, shape: RouterShape, tokens: u32) -> GpuPlan {
-        let (kernel, items, _) = kernel(shape);
-        let (blocks, shared_bytes) = blocks(tokens, items);
-        let shape = LaunchShape::of(blocks, RouteParams::THREADS, shared_bytes);
+        let router = Router::of(shape);
         let words = ["a warp per token", "a warp holds the experts of a token"];
-        self.describe_alone(kernel, shape, words, (32 * items).into())
+        let experts_of_warp = 32 * router.experts_of_lane;
+        self.describe_alone(router.kernel, router.launch_shape(tokens), words, experts_of_warp.into())
     }
 
     /// Loads the kernel, so that calls can be captured.
     pub(crate) fn prepare_routing(&self, shape: RouterShape) -> Result<(), Error> {
-        self.prepare_kernel(kernel(shape).0)
+        self.prepare_kernel(Router::of(shape).kernel)
     }
 
     /// Enqueues the kernel.
@@ -60,10 +68,10 @@ impl Gpu {
         if tokens == 0 || shape.k == 0 {
             return self.check_capture(lifetimes);
         }
-        let (read, written) =
-            (tokens as usize * shape.experts as usize, (tokens as usize - 1) * pitch + shape.k as usize);
-        let (kernel, items, lanes_log2) = kernel(shape);
-        let mut launch = self.beside(kernel, lifetimes)?;
+        let read = tokens as usize * shape.experts as usize;
+        let written = (tokens as usize - 1) * pitch + shape.k as usize;
+        let router = Router::of(shape);
+        let mut launch = self.beside(router.kernel, lifetimes)?;
         let width = score_type.width().bytes() as usize;
         let mut params = RouteParams {
             scores: launch.read_as(BufferName::Scores, &call.scores, [read, width])?,
@@ -90,17 +98,21 @@ impl Gpu {
             rule,
             tokens,
             group_size: shape.group_size(),
-            lanes_log2,
+            lanes_log2: router.lanes_of_group.ilog2(),
             bytes: width as u32,
             is_bf16: (score_type == KeyType::BF16).into(),
             is_aligned: 0,
         };
-        let firsts = (params.scores / width as u64) | (params.bias / 4) | u64::from(params.group_size);
-        params.is_aligned = firsts.is_multiple_of(4).into();
+        let first_score = params.scores / width as u64;
+        let first_bias = params.bias / 4;
+        let is_aligned = first_score.is_multiple_of(4)
+            && first_bias.is_multiple_of(4)
+            && params.group_size.is_multiple_of(4);
+        params.is_aligned = is_aligned.into();
         launch.begin(&Scratch::NONE)?;
-        let (blocks, shared_bytes) = blocks(tokens, items);
+        let LaunchShape { blocks, threads, shared_bytes, .. } = router.launch_shape(tokens);
         // SAFETY: a warp for each token, with the memory that the kernel asks for. A `RouteCall` has buffers
         // that are long enough.
-        unsafe { launch.launch(blocks, [RouteParams::THREADS, shared_bytes], &params) }
+        unsafe { launch.launch(blocks, [threads, shared_bytes], &params) }
     }
 }

@@ -12,6 +12,7 @@ use crate::gpu::lower::lower;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use arrayvec::ArrayVec;
+use cluster_topk_abi::plan::LaunchShape;
 use cudarc::driver::sys::CUstream;
 use std::sync::Arc;
 
@@ -28,7 +29,10 @@ impl Gpu {
     pub(crate) fn load(&self, planned: &Planned) -> Result<(), Error> {
         // If all kernels are loaded already, nothing else does this.
         self.make_current()?;
-        planned.steps().launches().try_for_each(|(_, kernel, shape)| self.function(kernel)?.allow(shape))
+        for (_, kernel, shape) in planned.steps().launches() {
+            self.function(kernel)?.allow(shape)?;
+        }
+        Ok(())
     }
 
     /// Enqueues a call whose buffers live until its work is done.
@@ -146,29 +150,50 @@ impl Steps {
         let mut functions = functions.iter();
         for Step { work, workspace } in &self.0 {
             let address = lowered.workspace() + workspace.start;
-            let (job, launch, function) = match (work, functions.as_slice()) {
-                (&Work::Launch { job, shape, is_cooperative, .. }, [function, ..]) => {
-                    (job, (shape, is_cooperative), function)
-                }
-                (&Work::Fill(word), _) => {
+            match *work {
+                Work::Fill(word) => {
                     // SAFETY: the caller's promise; the parts of a workspace begin at multiples of 16.
                     unsafe { driver::set_words(stream, address, workspace.end - workspace.start, word) }?;
-                    continue;
                 }
-                _ => continue,
-            };
-            functions.next();
-            macro_rules! launch {
-                ($($kind:ident)*) => {
-                    match lowered.params(job, address) {
-                        // SAFETY: the caller's promise; each job has the parameters of its kernel.
-                        $(Some(Params::$kind(params)) => unsafe { function.launch(stream, launch, &params) }?,)*
-                        None => {}
-                    }
-                };
+                Work::Launch { job, shape, is_cooperative, .. } => {
+                    // The steps of a call have a function for each launch, and parameters for each job.
+                    let Some(function) = functions.next() else { continue };
+                    let Some(params) = lowered.params(job, address) else { continue };
+                    // SAFETY: the caller's promise; each job has the parameters and the shape of its kernel.
+                    unsafe { params.launch(function, stream, (shape, is_cooperative)) }?;
+                }
             }
-            launch!(Select Serving Sort Collect Kth Write MapIndices);
         }
         Ok(())
+    }
+}
+
+impl Params {
+    /// # Safety
+    ///
+    /// That of [`Function::launch`], with the parameters that this holds.
+    #[allow(unsafe_code, reason = "a launch is unsafe")]
+    unsafe fn launch(
+        &self,
+        function: &Function,
+        stream: CUstream,
+        how: (LaunchShape, bool),
+    ) -> Result<(), Error> {
+        match self {
+            // SAFETY: the caller's promise.
+            Self::Select(params) => unsafe { function.launch(stream, how, params) },
+            // SAFETY: as above.
+            Self::Serving(params) => unsafe { function.launch(stream, how, params) },
+            // SAFETY: as above.
+            Self::Sort(params) => unsafe { function.launch(stream, how, params) },
+            // SAFETY: as above.
+            Self::Collect(params) => unsafe { function.launch(stream, how, params) },
+            // SAFETY: as above.
+            Self::Kth(params) => unsafe { function.launch(stream, how, params) },
+            // SAFETY: as above.
+            Self::Write(params) => unsafe { function.launch(stream, how, params) },
+            // SAFETY: as above.
+            Self::MapIndices(params) => unsafe { function.launch(stream, how, params) },
+        }
     }
 }

@@ -12,8 +12,7 @@ use crate::requirement::Contract;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{CandidateParams, Samples};
-use cluster_topk_abi::plan::KernelName;
-use cluster_topk_abi::plan::LaunchShape;
+use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
 /// The samples by which candidates are found.
 #[derive(Clone, Copy)]
@@ -40,7 +39,8 @@ fn blocks_per_segment(segments: u32, items: u64) -> u32 {
     /// Each thread copies at least this many items.
     const ITEMS: u64 = 4 * THREADS as u64;
     const BLOCKS: u32 = 1024;
-    items.div_ceil(ITEMS).clamp(1, (BLOCKS / segments.max(1)).max(1).into()) as u32
+    let most = (BLOCKS / segments.max(1)).max(1);
+    items.div_ceil(ITEMS).clamp(1, most.into()) as u32
 }
 
 impl Gpu {

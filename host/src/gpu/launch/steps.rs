@@ -2,9 +2,10 @@
 
 use super::planned::Planned;
 use super::{compact, map_indices};
+use crate::gpu::lower::compact::WorkspaceLayout;
 use arrayvec::ArrayVec;
 use cluster_topk_abi::params;
-use cluster_topk_abi::plan::{Around, Choice, KernelName, LaunchShape};
+use cluster_topk_abi::plan::{Around, Choice, KernelName, Launch, LaunchShape, SortLaunch};
 use cluster_topk_abi::selector::Backend;
 use std::ops::Range;
 
@@ -63,93 +64,99 @@ impl Steps {
         })
     }
 
-    pub(super) fn fill(&mut self, workspace: Range<u64>, word: u32) {
-        self.0.extend((!workspace.is_empty()).then_some(Step { work: Work::Fill(word), workspace }));
+    fn fill(&mut self, workspace: Range<u64>, word: u32) {
+        if !workspace.is_empty() {
+            self.0.push(Step { work: Work::Fill(word), workspace });
+        }
     }
 
-    pub(super) fn launch(
-        &mut self,
-        job: Job,
-        (kernel, shape): (KernelName, LaunchShape),
-        is_cooperative: bool,
-        workspace: Range<u64>,
-    ) {
-        self.0.push(Step { work: Work::Launch { job, kernel, shape, is_cooperative }, workspace });
+    /// Adds a launch that is not cooperative.
+    fn launch(&mut self, job: Job, kernel: KernelName, shape: LaunchShape, workspace: Range<u64>) {
+        self.0.push(Step { work: Work::Launch { job, kernel, shape, is_cooperative: false }, workspace });
     }
+}
 
-    /// Adds the steps of a selection whose workspace starts at `start`. If the engine `has_counters`, a
-    /// divided launch needs none there.
-    fn select(&mut self, part: Part, choice: &Choice, start: u64, has_counters: bool) {
-        let span = |from: u64, bytes: u64| {
-            start.saturating_add(from)..start.saturating_add(from).saturating_add(bytes)
-        };
-        let launch = choice.launch;
-        let from = if launch.workspace_bytes > 0 || launch.family.words().backend == Backend::Grid {
-            choice.selecting_workspace()
-        } else {
-            0
-        };
-        let own = span(from, launch.workspace_bytes);
-        if !has_counters || launch.serving.is_none() {
-            self.fill(span(from, launch.zeroed_bytes), 0);
-        }
-        if let Some(warps) = choice.warps {
-            self.launch(Job::SelectShort(part), (warps.kernel, warps.shape), false, 0..0);
-        }
-        self.launch(
-            Job::Select(part, params::Step::Find),
-            (launch.kernel, launch.shape),
-            launch.is_cooperative,
-            own.clone(),
-        );
-        if let Some(blocks) = launch.second_blocks {
-            self.launch(
-                Job::Select(part, params::Step::Select),
-                (launch.kernel, LaunchShape { blocks, ..launch.shape }),
-                false,
-                own,
-            );
-        }
-        if let Some(sort) = choice.sort {
-            self.fill(span(sort.exchange, sort.workspace_bytes - sort.exchange), 0);
-            self.launch(
-                Job::Sort(part),
-                (sort.kernel, sort.shape),
-                sort.members > 1,
-                span(0, sort.workspace_bytes),
-            );
-        }
-    }
+/// So many bytes from `start` on. Where a sum exceeds 64 bits, it exceeds every device.
+const fn span(start: u64, bytes: u64) -> Range<u64> {
+    start..start.saturating_add(bytes)
 }
 
 impl Planned {
     pub(super) fn steps(&self) -> Steps {
-        let (Self { numbers, shape, items, places, .. }, mut steps) = (self, Steps::default());
-        let Some(layout) = &self.compact else {
-            steps.select(Part::Items, &items.choice, 0, self.counters.is_some());
-            if items.choice.demand.around == Around::MapIndices {
-                steps.launch(Job::MapIndices, map_indices::launch(shape), false, 0..0);
-            }
-            return steps;
-        };
-        let compact = |steps: &mut Steps, jobs: &[compact::Job]| {
-            for (job, launch) in
-                jobs.iter().filter_map(|&job| Some((job, job.launch(layout, numbers, shape)?)))
-            {
-                steps.launch(Job::Compact(job), launch, false, 0..layout.rest_offset);
-            }
-        };
-        compact(&mut steps, &compact::Job::BEFORE);
-        if places.is_some() {
+        let mut steps = Steps::default();
+        match &self.compact {
+            None => self.add_direct_call(&mut steps),
+            Some(layout) => self.add_compaction(&mut steps, layout),
+        }
+        steps
+    }
+
+    /// The steps of a call whose selecting kernel writes the items.
+    fn add_direct_call(&self, steps: &mut Steps) {
+        self.add_selection(steps, Part::Items, &self.items.choice, 0);
+        if self.items.choice.demand.around == Around::MapIndices {
+            steps.launch(Job::MapIndices, map_indices::KERNEL, map_indices::shape(&self.shape), 0..0);
+        }
+    }
+
+    /// The steps of a call whose items go through the workspace.
+    fn add_compaction(&self, steps: &mut Steps, layout: &WorkspaceLayout) {
+        self.add_compacting_jobs(steps, layout, &compact::Job::BEFORE);
+        if self.places.is_some() {
             // What is behind the last item of a shorter row is sorted to its end.
             steps.fill(layout.selected_offset..layout.sorted_offset, u32::MAX);
         }
         // The two selections use the same memory, one after the other.
-        steps.select(Part::Items, &items.choice, layout.rest_offset, self.counters.is_some());
-        places.iter().for_each(|places| {
-            steps.select(Part::Places, &places.choice, layout.rest_offset, self.counters.is_some())
-        });
-        compact(&mut steps, &compact::Job::AFTER);
-        steps
+        self.add_selection(steps, Part::Items, &self.items.choice, layout.rest_offset);
+        if let Some(places) = &self.places {
+            self.add_selection(steps, Part::Places, &places.choice, layout.rest_offset);
+        }
+        self.add_compacting_jobs(steps, layout, &compact::Job::AFTER);
     }
+
+    /// Those of the `jobs` that the call needs.
+    fn add_compacting_jobs(&self, steps: &mut Steps, layout: &WorkspaceLayout, jobs: &[compact::Job]) {
+        for &job in jobs {
+            if let Some((kernel, shape)) = job.launch(layout, &self.numbers, &self.shape) {
+                steps.launch(Job::Compact(job), kernel, shape, 0..layout.rest_offset);
+            }
+        }
+    }
+
+    /// The steps of a selection whose workspace starts at `start`.
+    fn add_selection(&self, steps: &mut Steps, part: Part, choice: &Choice, start: u64) {
+        let Launch { family, kernel, shape, is_cooperative, second_blocks, .. } = choice.launch;
+        let Launch { workspace_bytes, zeroed_bytes, .. } = choice.launch;
+        let has_workspace = workspace_bytes > 0 || family.backend() == Backend::Grid;
+        let own_start =
+            if has_workspace { start.saturating_add(choice.selecting_workspace()) } else { start };
+        let workspace = span(own_start, workspace_bytes);
+
+        // The engine's counters replace those in the workspace of a divided launch, and need no fill.
+        let uses_counters = family.is_serving() && self.counters.is_some();
+        if !uses_counters {
+            steps.fill(span(own_start, zeroed_bytes), 0);
+        }
+        if let Some(warps) = choice.warps {
+            steps.launch(Job::SelectShort(part), warps.kernel, warps.shape, 0..0);
+        }
+        let job = Job::Select(part, params::Step::Find);
+        let work = Work::Launch { job, kernel, shape, is_cooperative };
+        steps.0.push(Step { work, workspace: workspace.clone() });
+        if let Some(blocks) = second_blocks {
+            let job = Job::Select(part, params::Step::Select);
+            steps.launch(job, kernel, LaunchShape { blocks, ..shape }, workspace);
+        }
+        if let Some(sort) = choice.sort {
+            add_sort(steps, part, sort, start);
+        }
+    }
+}
+
+/// The steps of a sort whose workspace starts at `start`.
+fn add_sort(steps: &mut Steps, part: Part, sort: SortLaunch, start: u64) {
+    let SortLaunch { kernel, shape, members, exchange, workspace_bytes, .. } = sort;
+    steps.fill(span(start.saturating_add(exchange), workspace_bytes - exchange), 0);
+    let work = Work::Launch { job: Job::Sort(part), kernel, shape, is_cooperative: members > 1 };
+    steps.0.push(Step { work, workspace: span(start, workspace_bytes) });
 }

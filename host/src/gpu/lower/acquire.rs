@@ -27,26 +27,18 @@ pub(in crate::gpu) fn acquire<'s, K: Key>(
         integers(&pages.table.entries, &mut to.entries, BufferName::PageTable, streams)?;
     }
     let Indexer { starts, mask_rows, page_rows, raw_indices, item_counts, .. } = &mut numbers.indexer;
-    for (from, to, name) in [
-        (
-            if let Form::Rows { starts, .. } = &call.form { starts.as_ref() } else { None },
-            starts,
-            BufferName::Starts,
-        ),
-        (
-            call.eligible.mask.as_ref().and_then(|mask| mask.row_map.as_ref()),
-            mask_rows,
-            BufferName::MaskRowMap,
-        ),
-        (
-            call.index_map.pages.as_ref().and_then(|pages| pages.table.row_map.as_ref()),
-            page_rows,
-            BufferName::PageTableRowMap,
-        ),
-    ] {
-        if let (Some(from), Some(to)) = (from, to) {
-            integers(from, to, name, streams)?;
-        }
+    if let (Form::Rows { starts: Some(from), .. }, Some(to)) = (&call.form, starts) {
+        integers(from, to, BufferName::Starts, streams)?;
+    }
+    if let Some(mask) = &call.eligible.mask
+        && let (Some(from), Some(to)) = (&mask.row_map, mask_rows)
+    {
+        integers(from, to, BufferName::MaskRowMap, streams)?;
+    }
+    if let Some(pages) = &call.index_map.pages
+        && let (Some(from), Some(to)) = (&pages.table.row_map, page_rows)
+    {
+        integers(from, to, BufferName::PageTableRowMap, streams)?;
     }
     if let (Some(out), Some(to)) = (&mut call.raw_indices, raw_indices) {
         to.address = indices(out, BufferName::RawIndices, streams)?;

@@ -38,7 +38,32 @@ fn collecting_blocks(shape: &DeviceShape, all_keys: u64) -> u64 {
     let keys = u64::from(CollectMemory::keys(CollectMemory::threads(shape.max_size)));
     let segments = shape.num_segments.max(1);
     let of_a_mean = (all_keys / segments).div_ceil(keys);
-    shape.max_size.div_ceil(keys).min(of_a_mean.max(IDLE / segments)).clamp(1, MAX_BLOCKS)
+    let of_longest = shape.max_size.div_ceil(keys);
+    let affordable = of_a_mean.max(IDLE / segments);
+    of_longest.min(affordable).clamp(1, MAX_BLOCKS)
+}
+
+/// Lays out the parts of a workspace, one behind the other.
+#[derive(Default)]
+struct Parts {
+    /// Where the next one starts. Where a sum exceeds 64 bits, it exceeds every device.
+    end: u64,
+}
+
+impl Parts {
+    /// Adds `count` elements of so many `bytes`, and returns where they start.
+    const fn add(&mut self, count: u64, bytes: u64) -> u64 {
+        const BELOW_ALIGN: u64 = Workspace::ALIGN - 1;
+        let start = self.end;
+        let end = start.saturating_add(count.saturating_mul(bytes));
+        self.end = end.saturating_add(BELOW_ALIGN) & !BELOW_ALIGN;
+        start
+    }
+
+    /// The same for a part that is empty unless it `is_needed`.
+    const fn add_if(&mut self, is_needed: bool, count: u64, bytes: u64) -> u64 {
+        self.add(if is_needed { count } else { 0 }, bytes)
+    }
 }
 
 /// The workspace of an indirect call: where its parts start, in bytes, and how many elements they have. The
@@ -88,9 +113,8 @@ impl WorkspaceLayout {
             || shape.axis.inner > 1
             || call.indexer.derives_lengths();
         let by_index = call.contract.is_by_index();
-        if shape.output_elements == 0
-            || !(collects || by_index || call.indexer.writes() || writes_twice(call, shape))
-        {
+        let is_indirect = collects || by_index || call.indexer.writes() || writes_twice(call, shape);
+        if shape.output_elements == 0 || !is_indirect {
             return None;
         }
         let segments = shape.num_segments;
@@ -106,31 +130,26 @@ impl WorkspaceLayout {
         let blocks_per_segment = collecting_blocks(shape, max_collected_keys);
         // Each block counts the words before its part, of which there are many in long segments. To find
         // skipped keys it would read all.
-        let counts_first = blocks_per_segment > 1
-            && (call.eligible.skipped != 0 || call.eligible.mask.is_some() && shape.max_size > COUNTED_FIRST);
+        let has_long_mask = call.eligible.mask.is_some() && shape.max_size > COUNTED_FIRST;
+        let counts_first = blocks_per_segment > 1 && (has_long_mask || call.eligible.skipped != 0);
         let selected_pitch = shape.max_k.min(shape.max_size);
         let find_kth_blocks =
             if tells_kth { selected_pitch.div_ceil(ITEMS_PER_FIND_BLOCK).min(MAX_BLOCKS) } else { 1 };
 
-        // Where a sum exceeds 64 bits, it exceeds every device.
-        let after = |start: u64, count: u64, bytes: u64| {
-            start.saturating_add(count.saturating_mul(bytes)).saturating_add(15)
-                & !const { Workspace::ALIGN - 1 }
-        };
-        let count_if = |is_there: bool, count: u64| if is_there { count } else { 0 };
-        let rows = segments.saturating_mul(selected_pitch);
-        let ks_offset = after(0, count_if(collects, segments), 16);
-        let keys_offset = after(ks_offset, count_if(collects, segments), 4);
-        let indices_offset = after(keys_offset, max_collected_keys, call.key_type.width().bytes().into());
-        let indices = count_if(!call.eligible.keeps_indices(), max_collected_keys);
-        let selected_offset = after(indices_offset, indices, 4);
-        let sorted_offset = after(selected_offset, rows, 4);
-        let kth_keys_offset = after(sorted_offset, count_if(by_index, rows), 4);
-        let counts_offset = after(kth_keys_offset, count_if(tells_kth, segments), 8);
-        let counts = count_if(counts_first, segments.saturating_mul(blocks_per_segment));
-        let worst_items_offset = after(counts_offset, counts, 4);
-        let worst_items = count_if(find_kth_blocks > 1, segments.saturating_mul(find_kth_blocks));
-        let rest_offset = after(worst_items_offset, worst_items, 4);
+        let key_bytes = call.key_type.width().bytes().into();
+        let selected = segments.saturating_mul(selected_pitch);
+        let mut parts = Parts::default();
+        // The spans: a begin and an end of 64 bits for each segment.
+        parts.add_if(collects, segments, 16);
+        let ks_offset = parts.add_if(collects, segments, 4);
+        let keys_offset = parts.add(max_collected_keys, key_bytes);
+        let indices_offset = parts.add_if(!call.eligible.keeps_indices(), max_collected_keys, 4);
+        let selected_offset = parts.add(selected, 4);
+        let sorted_offset = parts.add_if(by_index, selected, 4);
+        let kth_keys_offset = parts.add_if(tells_kth, segments, 8);
+        let counts_offset = parts.add_if(counts_first, segments.saturating_mul(blocks_per_segment), 4);
+        let worst_items_offset =
+            parts.add_if(find_kth_blocks > 1, segments.saturating_mul(find_kth_blocks), 4);
         Some(Self {
             collects,
             blocks_per_segment,
@@ -146,7 +165,7 @@ impl WorkspaceLayout {
             counts_offset: counts_first.then_some(counts_offset),
             find_kth_blocks,
             worst_items_offset,
-            rest_offset,
+            rest_offset: parts.end,
         })
     }
 
@@ -217,10 +236,13 @@ impl WorkspaceLayout {
         shape: &DeviceShape,
         workspace: Option<Region>,
     ) -> Option<DeviceCall> {
+        if !call.contract.is_by_index() {
+            return None;
+        }
         let hi = self.selected_pitch.into();
         let items = Number { source: NumberSource::Immediate(hi), lo: 0, hi };
         let rows = shape.num_segments.saturating_mul(self.selected_pitch);
-        call.contract.is_by_index().then(|| DeviceCall {
+        Some(DeviceCall {
             key_type: KeyType::U32,
             direction: Direction::Smallest,
             contract: SORTING,
@@ -252,17 +274,16 @@ impl WorkspaceLayout {
     }
 
     fn rest_of(&self, workspace: Option<Region>) -> Option<Region> {
-        let rest = |workspace: Region| workspace.len.saturating_sub(self.rest_offset as usize) as u64;
-        workspace.map(|given| self.region(workspace, self.rest_offset, rest(given)))
+        let rest = workspace?.len.saturating_sub(self.rest_offset as usize);
+        Some(self.region(workspace, self.rest_offset, rest as u64))
     }
 }
 
 /// Whether the key output has another pitch than the other output. A kernel writes with one pitch.
 pub(in crate::gpu) fn writes_twice(call: &DeviceCall, shape: &DeviceShape) -> bool {
     let has_two = call.keys_out.is_some() && call.payload != PayloadRegions::None;
-    has_two
-        && (shape.num_segments > shape.axis.inner.into() || call.indexer.fills_to_pitch)
-        && shape.keys_pitch != shape.output_pitch
+    let pitch_matters = shape.num_segments > shape.axis.inner.into() || call.indexer.fills_to_pitch;
+    has_two && pitch_matters && shape.keys_pitch != shape.output_pitch
 }
 
 /// Rewritten keys of a width.

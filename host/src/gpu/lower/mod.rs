@@ -224,8 +224,8 @@ impl EligibleKeys {
         }
         let (first, last) = eligible.ends();
         let mask = eligible.mask.as_ref().map(|mask| (integers(&mask.words), mask.rows));
-        let (skipped, by_magnitude) =
-            (eligible.skipped_bits(K::TYPE).unwrap_or(0), eligible.magnitude(K::TYPE).is_some());
+        let skipped = eligible.skipped_bits(K::TYPE).unwrap_or(0);
+        let by_magnitude = eligible.magnitude(K::TYPE).is_some();
         Self { mask, first, last, nans: eligible.nans, skipped, by_magnitude }
     }
 

@@ -77,7 +77,8 @@ pub fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Re
         params.k = k;
     } else if is_padded(call, shape) {
         params.flags.insert(Flags::PADDED);
-        (params.size.max, params.k) = (shape.max_size as i64, k);
+        params.size.max = shape.max_size as i64;
+        params.k = k;
     }
     if let Some(out) = call.keys_out {
         params.keys_out = buffers.written(BufferName::KeysOut, out, key_bytes, key_bytes)?;
@@ -151,8 +152,10 @@ fn table_rows(
     shape: &DeviceShape,
 ) -> Result<abi::TableRows, Error> {
     let segments = shape.num_segments as usize;
-    let map =
-        map.as_ref().map_or(Ok(ScalarSource::immediate(0)), |map| sequence(buffers, name, map, i64::MAX))?;
+    let map = match map {
+        Some(map) => sequence(buffers, name, map, i64::MAX)?,
+        None => ScalarSource::immediate(0),
+    };
     Ok(abi::TableRows {
         map,
         pitch: rows.pitch(elements, segments) as u64,
@@ -271,6 +274,6 @@ fn sequence(
     each: &Integers,
     max: i64,
 ) -> Result<ScalarSource, Error> {
-    let (address, len) = (integers(buffers, name, each)?, each.region.len as u64);
-    Ok(ScalarSource::deferred_sequence(address, len, each.scalar, max))
+    let address = integers(buffers, name, each)?;
+    Ok(ScalarSource::deferred_sequence(address, each.region.len as u64, each.scalar, max))
 }

@@ -1,6 +1,8 @@
 //! What the host can check of a call whose numbers may lie in device memory.
 
-use super::{DeviceCall, Indexer, KthRegions, Number, NumberSource, PageTable, PayloadRegions, SegmentsForm};
+use super::{
+    DeviceCall, Indexer, Integers, KthRegions, Number, NumberSource, PageTable, PayloadRegions, SegmentsForm,
+};
 use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::validate::{
@@ -45,56 +47,7 @@ impl DeviceShape {
     ///
     /// [`Error`] names the argument or the buffer, what was required and what was given.
     pub fn of(call: &DeviceCall) -> Result<Self, Error> {
-        let (stride, keys) = (call.element_stride, call.keys.len);
-        if stride == 0 {
-            return Err(Error::ZeroStride);
-        }
-        let strided_keys = keys.div_ceil(stride) as u64;
-        // The elements that the segments are known to reach. Where sizes or offsets lie in device memory none
-        // are.
-        let mut reached = 0;
-        let mut axis = Axis::NONE;
-        let (num_segments, max_size, row_pitch) = match &call.segments {
-            SegmentsForm::Rows { count, size, pitch } => {
-                let segments = segment_count(*count, 1)?;
-                let rule = call.indexer.sizes;
-                let sizes =
-                    shared_sizes(segments, rule.next_n, matches!(size.source, NumberSource::Sequence(_)))?;
-                let bound = upper_bound(ArgumentName::SegmentSize, rule.buffer(), size, sizes)?;
-                let (is_stated, pitch) = (pitch.is_some(), pitch.map_or(bound, |pitch| pitch as u64));
-                match size.source {
-                    NumberSource::Immediate(_) => {
-                        reached = row_elements(segments, pitch, bound, stride);
-                        long_enough(BufferName::Keys, reached, keys)?;
-                    }
-                    // Without pitch or bounds the pitch is the largest value of the lengths' type. Kernels
-                    // would take rows that begin behind the keys for empty ones.
-                    NumberSource::Deferred(lengths) | NumberSource::Sequence(lengths) => {
-                        if !is_stated && bound == lengths.scalar.max() && bound < LIMIT as u64 {
-                            long_enough(BufferName::Keys, (segments.saturating_sub(1) * pitch).into(), keys)?;
-                        }
-                    }
-                }
-                (segments, size.source.at_most(bound), pitch)
-            }
-            SegmentsForm::Axis { shape, element_stride, max_length } => {
-                let segments;
-                (segments, axis) = along_axis(*shape, *element_stride, *max_length)?;
-                let length = shape[1] as u64;
-                reached = elements_along(axis, segments, length);
-                long_enough(BufferName::Keys, reached, keys)?;
-                (segments, length, 0)
-            }
-            SegmentsForm::Ragged { offsets, max_length } => {
-                let segments = segment_count(offsets.region.len.saturating_sub(1) as i128, 1)?;
-                (segments, declared_length(*max_length)?.min(strided_keys), 0)
-            }
-            SegmentsForm::Windows { begins, ends, max_length } => {
-                let segments = segment_count(begins.region.len as i128, 1)?;
-                long_enough(BufferName::Ends, segments.into(), ends.region.len)?;
-                (segments, declared_length(*max_length)?.min(strided_keys), 0)
-            }
-        };
+        let Extent { num_segments, max_size, row_pitch, axis, reached } = Extent::of(call)?;
         let max_k = upper_bound(ArgumentName::K, BufferName::Ks, &call.k, num_segments)?;
         if let Some(offset) = &call.index_offset {
             one_or_each(BufferName::IndexOffsets, offset, num_segments)?;
@@ -117,10 +70,15 @@ impl DeviceShape {
             None => 0,
         };
         let filled = call.fill.is_some();
-        let rows = |name, pitch| match call.indexer.fills_to_pitch {
-            false => output_along(axis, num_segments, max_k, max_size, name, pitch, filled),
-            true if filled => whole_rows(num_segments, max_k, name, pitch),
-            true => Err(Error::FillMissing),
+        if call.indexer.fills_to_pitch && !filled {
+            return Err(Error::FillMissing);
+        }
+        let rows = |name, pitch| {
+            if call.indexer.fills_to_pitch {
+                whole_rows(num_segments, max_k, name, pitch)
+            } else {
+                output_along(axis, num_segments, max_k, max_size, name, pitch, filled)
+            }
         };
         let OutputRows { len, pitch, elements } = rows(ArgumentName::OutputPitch, call.output_pitch)?;
         let keys_out = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
@@ -142,8 +100,77 @@ impl DeviceShape {
             mask_words,
             output_elements: elements.max(keys_out.elements),
             row_pitch,
-            readable_elements: keys.min(values) as u64,
+            readable_elements: call.keys.len.min(values) as u64,
         })
+    }
+}
+
+/// How the segments of a call lie in its key buffer. [`DeviceShape`] has most of these fields, too.
+struct Extent {
+    num_segments: u64,
+    max_size: u64,
+    row_pitch: u64,
+    axis: Axis,
+    /// The elements that the segments are known to reach: none if sizes or offsets lie in device memory.
+    reached: u128,
+}
+
+impl Extent {
+    fn of(call: &DeviceCall) -> Result<Self, Error> {
+        if call.element_stride == 0 {
+            return Err(Error::ZeroStride);
+        }
+        match &call.segments {
+            SegmentsForm::Rows { count, size, pitch } => Self::of_rows(call, *count, size, *pitch),
+            SegmentsForm::Axis { shape, element_stride, max_length } => {
+                let (num_segments, axis) = along_axis(*shape, *element_stride, *max_length)?;
+                let max_size = shape[1] as u64;
+                let reached = elements_along(axis, num_segments, max_size);
+                long_enough(BufferName::Keys, reached, call.keys.len)?;
+                Ok(Self { num_segments, max_size, row_pitch: 0, axis, reached })
+            }
+            SegmentsForm::Ragged { offsets, max_length } => {
+                let num_segments = segment_count(offsets.region.len.saturating_sub(1) as i128, 1)?;
+                Self::of_delimited(call, num_segments, *max_length)
+            }
+            SegmentsForm::Windows { begins, ends, max_length } => {
+                let num_segments = segment_count(begins.region.len as i128, 1)?;
+                long_enough(BufferName::Ends, num_segments.into(), ends.region.len)?;
+                Self::of_delimited(call, num_segments, *max_length)
+            }
+        }
+    }
+
+    fn of_rows(call: &DeviceCall, count: i128, size: &Number, pitch: Option<usize>) -> Result<Self, Error> {
+        let num_segments = segment_count(count, 1)?;
+        let rule = call.indexer.sizes;
+        let sizes =
+            shared_sizes(num_segments, rule.next_n, matches!(size.source, NumberSource::Sequence(_)))?;
+        let bound = upper_bound(ArgumentName::SegmentSize, rule.buffer(), size, sizes)?;
+        let row_pitch = pitch.map_or(bound, |pitch| pitch as u64);
+        let mut reached = 0;
+        match size.source {
+            NumberSource::Immediate(_) => {
+                reached = row_elements(num_segments, row_pitch, bound, call.element_stride);
+                long_enough(BufferName::Keys, reached, call.keys.len)?;
+            }
+            // Without pitch or bounds the pitch is the largest value of the lengths' type. Kernels would take
+            // rows that begin behind the keys for empty ones.
+            NumberSource::Deferred(lengths) | NumberSource::Sequence(lengths) => {
+                if pitch.is_none() && bound == lengths.scalar.max() && bound < LIMIT as u64 {
+                    let last_row = num_segments.saturating_sub(1) * row_pitch;
+                    long_enough(BufferName::Keys, last_row.into(), call.keys.len)?;
+                }
+            }
+        }
+        Ok(Self { num_segments, max_size: size.source.at_most(bound), row_pitch, axis: Axis::NONE, reached })
+    }
+
+    /// Segments whose ends lie in device memory. None is longer than the key buffer.
+    fn of_delimited(call: &DeviceCall, num_segments: u64, max_length: Option<i128>) -> Result<Self, Error> {
+        let all_keys = call.keys.len.div_ceil(call.element_stride) as u64;
+        let max_size = declared_length(max_length)?.min(all_keys);
+        Ok(Self { num_segments, max_size, row_pitch: 0, axis: Axis::NONE, reached: 0 })
     }
 }
 
@@ -163,7 +190,9 @@ fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -
     };
     if call.eligible.mask.is_some() || call.eligible.skipped != 0 {
         // The mask may leave any key: it is enough if one has an index.
-        return sums.holds(None, (*sums.range.start()).clamp(offset, offset + i128::from(max_size - 1)));
+        let last = offset + i128::from(max_size - 1);
+        let nearest_to_range = (*sums.range.start()).clamp(offset, last);
+        return sums.holds(None, nearest_to_range);
     }
     sums.holds(None, offset)?;
     sums.holds(None, offset + i128::from(known_size.saturating_sub(1)))
@@ -177,19 +206,18 @@ fn check_offset(call: &DeviceCall, pages: u64, known_size: u64, max_size: u64) -
 fn check_buffers(call: &DeviceCall, segments: u64, reached: u128, elements: u128) -> Result<usize, Error> {
     let KthRegions { keys, better, ties } = &call.kth;
     let Indexer { starts, mask_rows, page_rows, raw_indices, item_counts, .. } = &call.indexer;
-    let [starts, mask_rows, page_rows] =
-        &[starts, mask_rows, page_rows].map(|each| each.map(|each| each.region));
+    let region = |integers: &Option<Integers>| integers.map(|integers| integers.region);
     if let Some(out) = raw_indices {
         long_enough(BufferName::RawIndices, elements, out.len)?;
     }
     for (buffer, out) in [
-        (BufferName::Starts, starts),
-        (BufferName::PageTableRowMap, page_rows),
-        (BufferName::MaskRowMap, mask_rows),
-        (BufferName::KthKeys, keys),
-        (BufferName::BetterCounts, better),
-        (BufferName::TieCounts, ties),
-        (BufferName::ItemCounts, item_counts),
+        (BufferName::Starts, region(starts)),
+        (BufferName::PageTableRowMap, region(page_rows)),
+        (BufferName::MaskRowMap, region(mask_rows)),
+        (BufferName::KthKeys, *keys),
+        (BufferName::BetterCounts, *better),
+        (BufferName::TieCounts, *ties),
+        (BufferName::ItemCounts, *item_counts),
     ] {
         if let Some(out) = out {
             long_enough(buffer, segments.into(), out.len)?;

@@ -71,7 +71,8 @@ impl Tally {
 #[test]
 fn the_gpu_path_accepts_what_the_cpu_engine_accepts() {
     let mut tally = Tally::default();
-    let (mut keys_out, mut values_out) = ([0; 64], [0u8; 64]);
+    let mut keys_out = [0; 64];
+    let mut values_out = [0u8; 64];
     let all_values = [7u8; 14];
     macro_rules! check {
         ($segments:expr, $k:expr, $($context:tt)*) => {
@@ -84,7 +85,8 @@ fn the_gpu_path_accepts_what_the_cpu_engine_accepts() {
         };
     }
     // More numbers than there are segments, one of them beyond the last segment out of its bounds.
-    let (ks, sizes) = ([2u8, 0, 1, 3, 99], [3i8, 0, -5, 4, 1]);
+    let ks = [2u8, 0, 1, 3, 99];
+    let sizes = [3i8, 0, -5, 4, 1];
     let numbers = [0u8, 1, 2, 3, 4];
     for stride in 1..=4 {
         check!(Segments::single(&KEYS).element_stride(stride), 2, "single, stride {stride}");
@@ -134,11 +136,12 @@ fn static_bounds_hold_or_are_refused() {
     }
     macro_rules! check {
         ($($segments:expr, $max:literal;)*) => {$({
-            let (segments, mut out) = ($segments, [0; 8]);
+            let segments = $segments;
+            let mut out = [0; 8];
             assert_eq!(static_max(&segments), $max);
             let Request { call, .. } = max_keys(segments, 1, &mut out);
-            let (host, device) = (HostShape::resolve(&call), device_shape(&call));
-            let (host, device) = (host.expect("it is in order"), device.expect("it is in order"));
+            let host = HostShape::resolve(&call).expect("it is in order");
+            let device = device_shape(&call).expect("it is in order");
             assert!(device.max_size <= $max, "{} keys in {}", device.max_size, stringify!($segments));
             assert!(host.max_size <= device.max_size, "{}", stringify!($segments));
         })*};
