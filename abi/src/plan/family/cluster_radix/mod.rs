@@ -23,7 +23,8 @@
 //!
 //! # The estimate
 //!
-//! It is linear in waves and in the chunks that a block reads, with the coefficients of a [`CostModel`]. Keys
+//! It is linear in waves and in the chunks that a block reads, with the coefficients of a
+//! [`CostModel`](crate::plan::CostModel). Keys
 //! beyond the shared memory are read again, mostly once only
 //! ([`Bound::InSharedMemory`](crate::partition::Bound::InSharedMemory)). If more keys are wanted than the
 //! candidate buffers hold, every pass visits all keys, so the estimate counts all chunks, in shared memory or
