@@ -3,7 +3,7 @@
 use crate::check::{Mismatch, check, check_inputs};
 use crate::key::TestKey;
 use crate::layout::Layout;
-use crate::request::{Form, IndexMap, Number, Request};
+use crate::request::{Form, IndexMap, Number, Options, Request};
 use crate::runner::{Inputs, Outputs, Runner, values_for};
 use cluster_topk::Error;
 
@@ -37,7 +37,25 @@ impl core::fmt::Display for Failure {
 /// [`Runner::run`] of some runner, for one key type.
 pub type Run<'r, K> = &'r dyn Fn(&Request, Inputs<'_, K>, &mut Outputs<K>) -> Result<(), Error>;
 
-/// Runs a request with a few slots to spare behind the outputs, and checks the answer.
+/// The outputs of a request over `keys` keys before the call, with a few slots to spare behind them.
+fn canaries_for<K: TestKey>(request: &Request, keys: usize) -> Outputs<K> {
+    let spare = request.seed as usize % 5;
+    Outputs::canaries(request, Layout::of(request, keys).elements + spare)
+}
+
+/// Runs a request and does not look at the answer.
+///
+/// # Panics
+///
+/// When it is refused.
+pub fn run_unchecked<K: TestKey>(runner: &impl Runner, request: &Request, keys: &[K]) -> Outputs<K> {
+    let mut out = canaries_for(request, keys.len());
+    let values = &values_for(request, keys.len());
+    runner.run(request, Inputs { keys, values }, &mut out).expect("the request is in order");
+    out
+}
+
+/// Runs a request and checks the answer.
 ///
 /// # Errors
 ///
@@ -55,9 +73,7 @@ pub(crate) fn try_run_by<K: TestKey>(
     request: &Request,
     keys: &[K],
 ) -> Result<Answer<K>, Failure> {
-    let spare = request.seed as usize % 5;
-    let elements = Layout::of(request, keys.len()).elements + spare;
-    let mut out = Outputs::canaries(request, elements);
+    let mut out = canaries_for(request, keys.len());
     let (read, values) = (keys.to_vec(), values_for(request, keys.len()));
     run(request, Inputs { keys: &read, values: &values }, &mut out).map_err(Failure::Refused)?;
     check_inputs(request, keys, &read).map_err(Failure::Wrong)?;
@@ -65,7 +81,7 @@ pub(crate) fn try_run_by<K: TestKey>(
     Ok(Answer { selected, out })
 }
 
-/// Runs a request and checks the answer.
+/// The same, and [shrinks](shrink) a wrong answer.
 ///
 /// # Panics
 ///
@@ -86,7 +102,7 @@ pub fn run<K: TestKey>(runner: &impl Runner, request: &Request, keys: &[K]) -> A
 
 /// Makes a wrong answer small: its segment alone, and of that as few keys as still go wrong.
 ///
-/// Answers nothing where the fault needs more than its one segment, or was a refusal.
+/// Answers nothing where the fault needs more than its one segment, or a table, or was a refusal.
 pub fn shrink<K: TestKey>(
     runner: &impl Runner,
     request: &Request,
@@ -105,15 +121,16 @@ pub(crate) fn shrink_by<K: TestKey>(
         _ => None,
     };
     let first = wrong(request, keys)?;
-    let segment = *Layout::of(request, keys.len()).segments.get(first.segment)?;
-    let mut small: Vec<K> = (0..segment.len).map(|i| keys[segment.start + i * request.stride]).collect();
-    let (k, fill) = (Number::plain(segment.k), request.fill);
+    let layout = Layout::of(request, keys.len());
+    let segment = layout.segments.get(first.segment)?;
+    let mut small = layout.keys_of(first.segment, keys);
     let mut alone = Request {
         form: Form::Single,
+        row_starts: None,
         stride: 1,
-        k,
+        k: Number::plain(segment.k),
         output_pitch: None,
-        fill,
+        options: Options { keys_pitch: None, mask: None, ..request.options },
         index_map: IndexMap::NONE,
         ..request.clone()
     };

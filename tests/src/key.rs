@@ -83,6 +83,39 @@ pub trait TestKey: cluster_topk::Key + Default {
     ) -> Result<(), Error>;
 }
 
+/// The bits of +∞. For integers they are those of a float of their width.
+#[must_use]
+pub fn infinity<K: TestKey>() -> u64 {
+    match K::BITS {
+        8 => 0x78,
+        16 if K::NAME == "bf16" => 0x7f80,
+        16 => 0x7c00,
+        32 => 0x7f80_0000,
+        _ => 0x7ff0 << 48,
+    }
+}
+
+/// The bits of −∞, likewise.
+#[must_use]
+pub fn negative_infinity<K: TestKey>() -> u64 {
+    infinity::<K>() | 1 << (K::BITS - 1)
+}
+
+/// Whether a key is a NaN.
+pub fn is_nan<K: TestKey>(key: K) -> bool {
+    K::FLOAT && key.bits() & ((1 << (K::BITS - 1)) - 1) > infinity::<K>()
+}
+
+/// A number that grows with the absolute value of a key.
+pub fn magnitude<K: TestKey>(key: K) -> u64 {
+    let unused = 64 - K::BITS;
+    match K::NAME.as_bytes()[0] {
+        b'u' => key.bits(),
+        b'i' => ((key.bits() << unused) as i64 >> unused).unsigned_abs(),
+        _ => key.bits() << unused << 1,
+    }
+}
+
 /// Sign and magnitude of a 16-bit float as one integer: the zeros meet at 0, everything else stays apart.
 fn half_rank(bits: u16) -> i32 {
     let magnitude = i32::from(bits & 0x7FFF);
@@ -98,7 +131,10 @@ fn f64_merged(x: f64) -> f64 {
 }
 
 macro_rules! test_keys {
-    ($($t:ident, $bits:ty, $float:literal, $spelling:ident, |$x:ident| $to_bits:expr, |$b:ident| $from_bits:expr, |$l:ident, $r:ident| $order:expr;)*) => {$(
+    ($(
+        $t:ident, $bits:ty, $float:literal, $spelling:ident,
+        |$x:ident| $to_bits:expr, |$b:ident| $from_bits:expr, |$l:ident, $r:ident| $order:expr;
+    )*) => {$(
         impl TestKey for $t {
             const NAME: &'static str = stringify!($t);
             const BITS: u32 = <$bits>::BITS;

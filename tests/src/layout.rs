@@ -14,53 +14,127 @@ pub struct Segment {
     pub k: usize,
 }
 
+/// One of the two outputs that have a row for each segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// The keys.
+    Keys,
+    /// The indices or values.
+    Payload,
+}
+
 /// The layout of one request over a key buffer.
 #[derive(Clone, Debug)]
 pub struct Layout {
     /// The segments.
     pub segments: Vec<Segment>,
-    /// Distance of output rows.
-    pub pitch: usize,
-    /// Elements every output must hold.
+    /// Distance of neighbouring keys of a segment.
+    pub key_step: usize,
+    /// Elements that are enough for every output.
     pub elements: usize,
+    /// Segments, and output rows, that lie side by side: 1 unless they are along an axis.
+    inner: usize,
+    /// Distance of the rows of indices or values.
+    payload_pitch: usize,
+    /// Distance of the rows of keys.
+    keys_pitch: usize,
 }
 
 impl Layout {
     /// The layout of `request` over `keys` keys.
     #[must_use]
     pub fn of(request: &Request, keys: usize) -> Self {
-        let (stride, k) = (request.stride, &request.k);
+        let stride = request.stride;
         let strided = keys.div_ceil(stride);
-        let (segments, longest): (Vec<Segment>, usize) = match &request.form {
-            Form::Single => (vec![Segment { start: 0, len: strided, k: k.get(0) }], strided),
-            Form::Rows { count, size, pitch } => {
-                let pitch = pitch.unwrap_or(size.upper());
-                let row = |i| Segment { start: i * pitch, len: size.get(i), k: k.get(i) };
-                ((0..*count).map(row).collect(), size.upper())
+        let start_and_len = |i: usize| match &request.form {
+            Form::Single => (0, strided),
+            Form::Rows { size, pitch, .. } => {
+                let start = request.row_starts.as_ref().map_or(0, |starts| starts[i] as usize);
+                (i * pitch.unwrap_or(size.upper()) + start * stride, size.get(i))
             }
-            Form::Ragged { offsets, max_length, .. } => {
-                let segments = offsets.windows(2).enumerate().map(|(i, pair)| {
-                    let (start, end) = (pair[0] as usize, pair[1] as usize);
-                    Segment { start: start * stride, len: end - start, k: k.get(i) }
-                });
-                (segments.collect(), max_length.map_or(strided, |max| strided.min(max as usize)))
+            Form::Ragged { offsets, .. } => {
+                (offsets[i] as usize * stride, (offsets[i + 1] - offsets[i]) as usize)
             }
-            Form::Windows { begins, ends, max_length, .. } => {
-                let segments = begins.iter().zip(ends).enumerate().map(|(i, (&begin, &end))| {
-                    let k = k.get(i);
-                    if end <= begin.max(0) {
-                        Segment { start: 0, len: 0, k }
-                    } else {
-                        Segment { start: begin as usize * stride, len: (end - begin) as usize, k }
-                    }
-                });
-                (segments.collect(), max_length.map_or(strided, |max| strided.min(max as usize)))
+            Form::Windows { begins, ends, .. } if ends[i] <= begins[i].max(0) => (0, 0),
+            Form::Windows { begins, ends, .. } => {
+                (begins[i] as usize * stride, (ends[i] - begins[i]) as usize)
             }
+            &Form::Axis { length, inner, .. } => ((i / inner * length * inner + i % inner) * stride, length),
         };
-        let row = if request.fill { k.upper() } else { k.upper().min(longest) };
-        let pitch = request.output_pitch.unwrap_or(k.upper());
-        let elements = if segments.is_empty() || row == 0 { 0 } else { (segments.len() - 1) * pitch + row };
-        Self { segments, pitch, elements }
+        let segment = |i: usize| {
+            let (start, len) = start_and_len(i);
+            Segment { start, len, k: request.k.get(i) }
+        };
+        let longest = match &request.form {
+            Form::Single => strided,
+            Form::Rows { size, .. } => size.upper(),
+            Form::Ragged { max_length, .. } | Form::Windows { max_length, .. } => {
+                max_length.map_or(strided, |max| strided.min(max as usize))
+            }
+            Form::Axis { length, .. } => *length,
+        };
+        Self::with_segments(request, (0..request.form.count()).map(segment).collect(), longest)
+    }
+
+    /// The layout of `request` if these are its segments, and the host knows `longest` as their bound.
+    #[must_use]
+    pub fn with_segments(request: &Request, segments: Vec<Segment>, longest: usize) -> Self {
+        let inner = if let Form::Axis { inner, .. } = request.form { inner } else { 1 };
+        let max_k = request.k.upper();
+        let payload_pitch = request.output_pitch.unwrap_or(max_k);
+        let keys_pitch = request.options.keys_pitch.unwrap_or(payload_pitch);
+        let pitch = payload_pitch.max(keys_pitch);
+        let row = if request.options.fills_to_pitch {
+            pitch
+        } else if request.fill {
+            max_k
+        } else {
+            max_k.min(longest)
+        };
+        let outer = segments.len() / inner;
+        let elements = if outer == 0 || row == 0 { 0 } else { ((outer - 1) * pitch + row) * inner };
+        Self { segments, key_step: request.stride * inner, elements, inner, payload_pitch, keys_pitch }
+    }
+
+    /// The element of the key buffer that holds key `index` of a segment.
+    #[must_use]
+    #[inline]
+    pub fn element(&self, segment: usize, index: usize) -> usize {
+        self.segments[segment].start + index * self.key_step
+    }
+
+    /// The keys of a segment, out of the key buffer.
+    #[must_use]
+    pub fn keys_of<K: Copy>(&self, segment: usize, all: &[K]) -> Vec<K> {
+        (0..self.segments[segment].len).map(|index| all[self.element(segment, index)]).collect()
+    }
+
+    /// The number of keys of each segment.
+    #[must_use]
+    pub fn lengths(&self) -> Vec<usize> {
+        self.segments.iter().map(|segment| segment.len).collect()
+    }
+
+    /// Distance of an output's rows.
+    #[must_use]
+    pub const fn pitch(&self, output: Output) -> usize {
+        match output {
+            Output::Keys => self.keys_pitch,
+            Output::Payload => self.payload_pitch,
+        }
+    }
+
+    /// The slot of an output for the `nth` item of a segment.
+    #[must_use]
+    pub const fn slot(&self, output: Output, segment: usize, nth: usize) -> usize {
+        (segment / self.inner * self.pitch(output) + nth) * self.inner + segment % self.inner
+    }
+
+    /// The segment whose row a slot is in, or behind; for reports.
+    #[must_use]
+    pub fn segment_near(&self, output: Output, slot: usize) -> usize {
+        let outer = slot / self.inner / self.pitch(output).max(1);
+        (outer * self.inner + slot % self.inner).min(self.segments.len().saturating_sub(1))
     }
 }
 
@@ -113,6 +187,9 @@ pub fn canary<K: TestKey>(seed: u64, slot: usize) -> (K, u128, i64) {
     let value = u128::from(hash) << 64 | u128::from(mix(hash));
     (K::from_bits64(hash), value, i64::from(hash as i32) | 1 << 30)
 }
+
+/// What an output of counts holds before the call.
+pub const UNTOUCHED: u32 = 0xDEAD_BEEF;
 
 /// What short rows are filled with: key, value and index.
 #[must_use]

@@ -1,14 +1,13 @@
 //! Test support: an independent oracle, the checks, generators, and the matrix of requests that every engine
 //! must serve.
 //!
-//! A test describes a [`Request`](request::Request) as plain data and hands it, with host buffers, to a
-//! [`Runner`](runner::Runner). The CPU runner turns it into the typed call a user would write; another engine
-//! plugs into the same matrix by implementing the same trait. What comes back is judged by [`check`], which
-//! knows the request, the inputs and the [`oracle`], and nothing of the library.
+//! A test describes a [`Request`](request::Request) as plain data, or has [`generators`] make one, and hands
+//! it to [`harness::run`]. A [`Runner`](runner::Runner) turns it into the typed call that a user would write,
+//! on the CPU or on a GPU. What comes back is judged by [`check`], which knows the request, the inputs and
+//! the [`oracle`], and nothing of the library.
 
 pub mod check;
 pub mod cover;
-pub mod eligible;
 mod every_job;
 pub mod expected;
 pub mod generators;
@@ -16,12 +15,14 @@ pub mod harness;
 pub mod key;
 pub mod layout;
 pub mod logit_routing;
+pub mod masked_outputs;
 pub mod merging;
 pub mod oracle;
 pub mod request;
 pub mod routing;
 pub mod runner;
 pub mod sampling;
+pub mod sparse;
 pub mod worked_example;
 
 // The Rust code of the pages in `docs/` runs from here, since the package `cluster-topk` does not contain

@@ -1,10 +1,11 @@
 //! The oracle: a full stable sort, and nothing of the library.
 
-use crate::key::TestKey;
-use crate::request::{Direction, Tie};
+use crate::key::{TestKey, is_nan, magnitude, negative_infinity};
+use crate::request::{Direction, Request, Tie};
+use cluster_topk::NanOrder;
 use core::cmp::Ordering;
 
-/// Compares two keys, best first.
+/// Compares two keys in the usual order, best first.
 pub fn best_first<K: TestKey>(direction: Direction, left: K, right: K) -> Ordering {
     match direction {
         Direction::Largest => right.order(left),
@@ -12,18 +13,136 @@ pub fn best_first<K: TestKey>(direction: Direction, left: K, right: K) -> Orderi
     }
 }
 
-/// The indices of the min(k, n) selected items, best first, equal keys by ascending index.
+/// Which keys a request takes for the best.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyOrder {
+    direction: Direction,
+    nans: NanOrder,
+    by_magnitude: bool,
+}
+
+/// Where a key stands in the ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    BelowAll,
+    Usual,
+    AboveAll,
+}
+
+impl KeyOrder {
+    /// That of a request without options.
+    #[must_use]
+    pub const fn usual(direction: Direction) -> Self {
+        Self { direction, nans: NanOrder::BySignAndPayload, by_magnitude: false }
+    }
+
+    /// That of a request.
+    #[must_use]
+    pub const fn of(request: &Request) -> Self {
+        let options = &request.options;
+        Self { direction: request.direction, nans: options.nans, by_magnitude: options.by_magnitude }
+    }
+
+    /// Compares two keys, best first.
+    #[inline]
+    pub fn best_first<K: TestKey>(self, left: K, right: K) -> Ordering {
+        let ascending = match (self.standing(left), self.standing(right)) {
+            (Standing::Usual, Standing::Usual) if self.by_magnitude => magnitude(left).cmp(&magnitude(right)),
+            (Standing::Usual, Standing::Usual) => left.order(right),
+            (left, right) => left.cmp(&right),
+        };
+        match self.direction {
+            Direction::Largest => ascending.reverse(),
+            Direction::Smallest => ascending,
+        }
+    }
+
+    /// Whether a key is a NaN that is moved to one end. Such NaNs are in no particular order there: they
+    /// compare as equal here, but the rules for ties do not hold for them.
+    pub fn is_moved<K: TestKey>(self, key: K) -> bool {
+        self.standing(key) != Standing::Usual
+    }
+
+    fn standing<K: TestKey>(self, key: K) -> Standing {
+        match (self.nans, self.direction) {
+            (NanOrder::BySignAndPayload, _) => Standing::Usual,
+            _ if !is_nan(key) => Standing::Usual,
+            (NanOrder::Largest, _) | (NanOrder::Last, Direction::Smallest) => Standing::AboveAll,
+            (NanOrder::Smallest, _) | (NanOrder::Last, Direction::Largest) => Standing::BelowAll,
+        }
+    }
+
+    /// Sorts indices of `keys`: best first, equal keys by ascending index.
+    pub fn sort<K: TestKey>(self, keys: &[K], indices: &mut [usize]) {
+        indices.sort_by(|&l, &r| self.best_first(keys[l], keys[r]).then(l.cmp(&r)));
+    }
+
+    /// The best `k` of some ascending indices of `keys`, [sorted](Self::sort).
+    fn best<K: TestKey>(self, keys: &[K], mut indices: Vec<usize>, k: usize, tie: Tie) -> Vec<usize> {
+        if tie == Tie::Larger {
+            indices.reverse();
+        }
+        // Stable: equal keys stay in the order that the tie rule prefers.
+        indices.sort_by(|&l, &r| self.best_first(keys[l], keys[r]));
+        indices.truncate(k);
+        self.sort(keys, &mut indices);
+        indices
+    }
+}
+
+/// What a request selects from one segment.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    /// The indices that are selected whatever their keys are, ascending.
+    pub always: Vec<usize>,
+    /// Whether each key competes for the other places.
+    pub competes: Vec<bool>,
+    /// The indices that win these places, best first, equal keys by ascending index. Where the request
+    /// leaves open which tied keys do, those with the smaller index.
+    pub best: Vec<usize>,
+}
+
+impl Selection {
+    /// Up to `k` items from `keys`, which are those of segment `segment`.
+    #[must_use]
+    pub fn of<K: TestKey>(request: &Request, segment: usize, keys: &[K], k: usize) -> Self {
+        let options = &request.options;
+        let len = keys.len();
+        let first = options.always_first.min(len);
+        let last = options.always_last.min(len - first);
+        let at_front = first.min(k);
+        let at_end = last.min(k - at_front);
+        let always: Vec<usize> = (0..at_front).chain(len - at_end..len).collect();
+
+        let is_skipped =
+            |key: K| options.skips_negative_infinity && K::FLOAT && key.bits() == negative_infinity::<K>();
+        let is_allowed = |index| options.mask.as_ref().is_none_or(|mask| mask.allows(segment, index));
+        let mut competes = vec![false; len];
+        // With a `k` of 0 the segment may have no row in the mask.
+        if k > 0 {
+            for index in first..len - last {
+                competes[index] = !is_skipped(keys[index]) && is_allowed(index);
+            }
+        }
+
+        let competing = (0..len).filter(|&index| competes[index]).collect();
+        let tie = request.requirement.tie().unwrap_or(Tie::Smaller);
+        let best = KeyOrder::of(request).best(keys, competing, k - always.len(), tie);
+        Self { always, competes, best }
+    }
+
+    /// The number of items.
+    #[must_use]
+    pub const fn count(&self) -> usize {
+        self.always.len() + self.best.len()
+    }
+}
+
+/// The indices of the min(k, n) items that a request without options selects, best first, equal keys by
+/// ascending index.
 #[must_use]
 pub fn selected<K: TestKey>(keys: &[K], k: usize, direction: Direction, tie: Tie) -> Vec<usize> {
-    let mut all: Vec<usize> = (0..keys.len()).collect();
-    if tie == Tie::Larger {
-        all.reverse();
-    }
-    // Stable: equal keys stay in the order that the tie rule prefers.
-    all.sort_by(|&l, &r| best_first(direction, keys[l], keys[r]));
-    all.truncate(k);
-    all.sort_by(|&l, &r| best_first(direction, keys[l], keys[r]).then(l.cmp(&r)));
-    all
+    KeyOrder::usual(direction).best(keys, (0..keys.len()).collect(), k, tie)
 }
 
 #[cfg(test)]

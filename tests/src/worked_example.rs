@@ -29,7 +29,7 @@ pub fn check(requirement: Requirement, selected: &[usize], by: &str) {
         Order::Unsorted => {}
         Order::Sorted => assert_eq!(selected[0], 0, "{wrong}"),
         // Ten is at index 0, so the whole sequence ascends.
-        Order::StableSorted => assert_eq!(selected, set, "{wrong}"),
+        Order::StableSorted | Order::SortedByIndex => assert_eq!(selected, set, "{wrong}"),
     }
 }
 

@@ -16,12 +16,22 @@ pub enum Fault {
     Duplicate,
     /// A key or value that is not that of its index, or of no item at all.
     Item,
+    /// Other items than those that are always selected, where these must stand.
+    Always,
+    /// An item that the mask, or another option, excludes.
+    Ineligible,
     /// Other keys than the best k.
     Multiset,
     /// The best keys, but other ones of those that tie than the rule says.
     Tie,
     /// The right items in the wrong order.
     Order,
+    /// A k-th key that does not tie with the worst of the best k.
+    KthKey,
+    /// A wrong number of items, of better keys or of ties.
+    Count,
+    /// A raw index that is not that of its item, or one where there is no item.
+    RawIndex,
     /// An input was written.
     InputChanged,
 }
@@ -33,7 +43,7 @@ pub struct Mismatch {
     pub fault: Fault,
     /// The segment.
     pub segment: usize,
-    /// The slot: of the whole output for canaries and fills, within its row otherwise.
+    /// The slot: of the whole output for canaries, fills and raw indices, within its row otherwise.
     pub slot: usize,
     /// What was found.
     pub detail: String,

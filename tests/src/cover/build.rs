@@ -4,7 +4,7 @@ use super::{COUNTS, KForm, KSize, Matrix, PAIRS, STRIDES, Shape, factor};
 use crate::generators::{Distribution, keys, pick, rng};
 use crate::key::TestKey;
 use crate::request::{
-    Bound, Direction, Form, IndexMap, Int, Number, Order, Request, Requirement, StaticBound, Written,
+    Bound, Direction, Form, Int, Number, Order, Request, Requirement, StaticBound, Written,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
@@ -85,7 +85,7 @@ fn request(matrix: &Matrix, row: &[usize], seed: u64) -> (Request, Distribution,
         k,
         output_pitch,
         fill,
-        index_map: IndexMap::NONE,
+        ..Request::single(0)
     };
     (request, Distribution::ALL[row[factor::DISTRIBUTION]], keys)
 }

@@ -63,5 +63,5 @@ fn pages(rng: &mut ChaCha12Rng, segments: usize, longest: usize) -> Pages {
         pages.shuffle(rng);
         pages[..row].to_vec()
     });
-    Pages { entries: entries.collect(), pitch: row, int, page_size }
+    Pages { entries: entries.collect(), pitch: row, int, page_size, row_map: None }
 }

@@ -1,14 +1,30 @@
-//! Seeded generators of keys and of requests.
+//! Seeded generators of keys and of requests. A [`Case`] is a request with its keys.
+//!
+//! | file | cases |
+//! | --- | --- |
+//! | `requests`, `index_map` | every output and every form of the arguments |
+//! | `options` | keys and indices with options |
+//! | `limits` | the same in a given shape, at the limits of the kernels |
+//! | `indexer` | the calls of an indexer of sparse attention |
+//! | `short`, `skewed` | few items of short segments; best keys that lie together |
+//! | `sparse` | those for sparse and packed rows |
+//!
+//! A seed is how a failure is replayed, so the order in which random numbers are drawn must stay.
 
 mod index_map;
+mod indexer;
 mod keys;
+mod limits;
+mod options;
 mod requests;
 mod short;
 mod skewed;
+mod sparse;
 
 pub use index_map::with_mapped_indices;
 pub(crate) use keys::generate;
 pub use keys::{Distribution, keys, scores, specials, spoil};
+pub use options::{FormKind, Shape, deferred_sizes};
 pub use requests::{Case, case};
 pub use short::short_segments;
 pub use skewed::skewed;

@@ -3,8 +3,7 @@
 use super::{Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
 use crate::request::{
-    Bound, Direction, Form, IndexMap, IndexType, Int, Number, Order, Pair, Request, Requirement, StaticBound,
-    Written,
+    Bound, Direction, Form, IndexType, Int, Number, Order, Pair, Request, Requirement, StaticBound, Written,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
@@ -16,8 +15,6 @@ pub struct Case<K> {
     pub request: Request,
     /// The keys.
     pub keys: Vec<K>,
-    /// How they are distributed.
-    pub distribution: Distribution,
 }
 
 /// What a request is about.
@@ -51,7 +48,7 @@ pub fn case<K: TestKey>(seed: u64, max_keys: usize) -> Case<K> {
     let rng = &mut rng(seed);
     let (request, count) = request(rng, seed, max_keys);
     let distribution = Distribution::random(rng);
-    Case { keys: keys(rng, distribution, count), request, distribution }
+    Case { keys: keys(rng, distribution, count), request }
 }
 
 /// A request and the length of its key buffer.
@@ -96,9 +93,18 @@ fn request(rng: &mut ChaCha12Rng, seed: u64, max_keys: usize) -> (Request, usize
     };
     let written = if common { pick(rng, &Written::ALL) } else { Written::KeysAndIndices(IndexType::U32) };
     let direction = pick(rng, &[Direction::Largest, Direction::Smallest]);
-    let index_map = IndexMap::NONE;
-    let request =
-        Request { seed, requirement, direction, written, form, stride, k, output_pitch, fill, index_map };
+    let request = Request {
+        seed,
+        requirement,
+        direction,
+        written,
+        form,
+        stride,
+        k,
+        output_pitch,
+        fill,
+        ..Request::single(0)
+    };
     (request, keys)
 }
 

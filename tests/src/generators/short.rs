@@ -42,5 +42,5 @@ pub fn short_segments<K: TestKey>(seed: u64, count: usize, longest: usize, max_k
         ..Request::single(0)
     };
     let distribution = Distribution::random(rng);
-    Case { keys: keys(rng, distribution, count * pitch), request, distribution }
+    Case { keys: keys(rng, distribution, count * pitch), request }
 }

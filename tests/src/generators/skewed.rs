@@ -39,7 +39,7 @@ pub fn skewed<K: TestKey>(seed: u64, len: usize) -> Case<K> {
     let (mut best, mut others) = (best.iter(), others.iter());
     let keys = is_best.iter().filter_map(|&is_best| if is_best { best.next() } else { others.next() });
     let request = Request { requirement, direction, seed, ..Request::single(k) };
-    Case { keys: keys.copied().collect(), request, distribution }
+    Case { keys: keys.copied().collect(), request }
 }
 
 /// Leaves sorted keys as they are, reverses them, or shuffles them.

@@ -2,6 +2,7 @@
 
 use super::Number;
 use super::number::Int;
+use std::collections::BTreeMap;
 
 /// Nothing, an offset, a page table, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,47 +16,60 @@ pub struct IndexMap {
 /// A page table whose rows hold no page twice, so that an index can be told from what it was mapped to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pages {
-    /// A row for each segment, and maybe more.
-    pub entries: Vec<i128>,
     /// Entries of a row.
     pub pitch: usize,
     /// Their type.
     pub int: Int,
     /// Keys of a page.
     pub page_size: usize,
+    /// The row of each segment, if that is not its number.
+    pub row_map: Option<Vec<i16>>,
+    /// The rows, and maybe more.
+    pub entries: Vec<i128>,
 }
 
 impl IndexMap {
     /// Indices count from the start of their segment.
     pub const NONE: Self = Self { offset: None, pages: None };
 
-    /// Whether indices stay as they are.
-    #[must_use]
-    pub const fn is_none(&self) -> bool {
-        self.offset.is_none() && self.pages.is_none()
-    }
-
-    /// The numbers of offset and page table that lie in memory, with their types.
-    #[must_use]
-    pub fn stored(&self) -> [(Int, Vec<i128>); 2] {
-        let none = || (Int::U8, Vec::new());
-        let pages = self.pages.as_ref().map(|pages| (pages.int, pages.entries.clone()));
-        [self.offset.as_ref().map_or_else(none, Number::stored), pages.unwrap_or_else(none)]
-    }
-
-    /// The index that segment `segment` maps to `mapped`. −1 if there is none.
-    #[must_use]
-    pub fn undone(&self, segment: usize, mapped: i64) -> i64 {
-        let sum = match &self.pages {
-            None => mapped,
-            Some(Pages { entries, pitch, page_size, .. }) => {
-                let (row, size) = (&entries[segment * pitch..][..*pitch], *page_size as i64);
-                let Some(page) = row.iter().position(|page| *page == (mapped / size).into()) else {
-                    return -1;
-                };
-                page as i64 * size + mapped % size
-            }
+    /// Replaces what was written for a segment by the indices that are mapped to it, or by −1 if none is.
+    pub fn undo(&self, segment: usize, written: &mut [i64]) {
+        // A segment without items need not have a row in the page table.
+        if written.is_empty() {
+            return;
+        }
+        let offset = self.offset.as_ref().map_or(0, |offset| offset.value(segment) as i64);
+        let Some(pages) = &self.pages else {
+            written.iter_mut().for_each(|index| *index = index.wrapping_sub(offset));
+            return;
         };
-        sum.wrapping_sub(self.offset.as_ref().map_or(0, |offset| offset.value(segment) as i64))
+        let page_size = pages.page_size as i64;
+        let places = pages.places(segment, written.iter().map(|index| index.div_euclid(page_size)));
+        for index in written {
+            *index = match places[&index.div_euclid(page_size).into()] {
+                Some(place) => place as i64 * page_size + index.rem_euclid(page_size) - offset,
+                None => -1,
+            };
+        }
+    }
+}
+
+impl Pages {
+    /// A table of `len` entries that count down to 0.
+    #[must_use]
+    pub fn descending(len: usize, pitch: usize, page_size: usize) -> Self {
+        Self { pitch, int: Int::I32, page_size, row_map: None, entries: (0..len as i128).rev().collect() }
+    }
+
+    /// Where each of `pages` stands in a segment's row. The row is read once: it may have a million entries.
+    fn places(&self, segment: usize, pages: impl Iterator<Item = i64>) -> BTreeMap<i128, Option<usize>> {
+        let row = self.row_map.as_ref().map_or(segment, |rows| rows[segment] as usize);
+        let mut places: BTreeMap<_, _> = pages.map(|page| (i128::from(page), None)).collect();
+        for (place, page) in self.entries[row * self.pitch..][..self.pitch].iter().enumerate() {
+            if let Some(found) = places.get_mut(page) {
+                *found = Some(place);
+            }
+        }
+        places
     }
 }

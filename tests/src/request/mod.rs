@@ -2,10 +2,12 @@
 
 mod index_map;
 mod number;
+mod options;
 mod requirement;
 
 pub use index_map::{IndexMap, Pages};
 pub use number::{Bound, Int, Number, StaticBound};
+pub use options::{Mask, Options, Part};
 pub use requirement::{Order, Pair, Requirement, Tie};
 
 /// Largest or smallest.
@@ -51,14 +53,35 @@ pub enum Form {
         /// A bound of the longest.
         max_length: Option<i64>,
     },
+    /// The lines of an array along its middle axis.
+    Axis {
+        /// The first dimension.
+        outer: usize,
+        /// The keys of a line.
+        length: usize,
+        /// The last dimension: so many lines lie side by side.
+        inner: usize,
+    },
 }
 
 impl Form {
+    /// The number of segments.
+    #[must_use]
+    pub const fn count(&self) -> usize {
+        match self {
+            Self::Single => 1,
+            Self::Rows { count, .. } => *count,
+            Self::Ragged { offsets, .. } => offsets.len().saturating_sub(1),
+            Self::Windows { begins, .. } => begins.len(),
+            Self::Axis { outer, inner, .. } => *outer * *inner,
+        }
+    }
+
     /// The numbers that lie in memory, with their type: sizes, offsets or begins; and ends.
     #[must_use]
     pub fn stored(&self) -> (Int, Vec<i128>, Vec<i128>) {
         match self {
-            Self::Single => (Int::U8, Vec::new(), Vec::new()),
+            Self::Single | Self::Axis { .. } => (Int::U8, Vec::new(), Vec::new()),
             Self::Rows { size, .. } => {
                 let (int, sizes) = size.stored();
                 (int, sizes, Vec::new())
@@ -142,6 +165,8 @@ pub struct Request {
     pub written: Written,
     /// Where the segments are.
     pub form: Form,
+    /// With which key of its pitch each row begins.
+    pub row_starts: Option<Vec<i64>>,
     /// Distance of neighbouring keys.
     pub stride: usize,
     /// How many items.
@@ -150,6 +175,8 @@ pub struct Request {
     pub output_pitch: Option<usize>,
     /// Whether short rows are filled, with the fill of [`crate::layout`].
     pub fill: bool,
+    /// What a plain call does not have.
+    pub options: Options,
     /// What indices are mapped to.
     pub index_map: IndexMap,
 }
@@ -164,10 +191,12 @@ impl Request {
             direction: Direction::Largest,
             written: Written::KeysAndIndices(IndexType::U32),
             form: Form::Single,
+            row_starts: None,
             stride: 1,
             k: Number::plain(k),
             output_pitch: None,
             fill: false,
+            options: Options::NONE,
             index_map: IndexMap::NONE,
         }
     }

@@ -26,6 +26,8 @@ pub enum Order {
     Sorted,
     /// By key, then by index.
     StableSorted,
+    /// By index.
+    SortedByIndex,
 }
 
 /// The requirement as it is spelled: what is `None` is not named.
@@ -56,7 +58,7 @@ impl Requirement {
         Self { pair: Some(pair), order: Some(order) }
     }
 
-    /// All 24 spellings.
+    /// All 24 spellings but those that sort by index.
     pub fn spellings() -> impl Iterator<Item = Self> {
         use {Order as O, Pair as P};
         let pairs = [
@@ -71,7 +73,7 @@ impl Requirement {
         pairs.into_iter().flat_map(move |pair| orders.into_iter().map(move |order| Self { pair, order }))
     }
 
-    /// The spellings that name both: all 15 meanings.
+    /// Those of them that name both: 15 meanings.
     pub fn meanings() -> impl Iterator<Item = Self> {
         Self::spellings().filter(|requirement| requirement.pair.is_some() && requirement.order.is_some())
     }
@@ -109,6 +111,7 @@ impl Requirement {
             Order::Unsorted => OutputOrdering::Unsorted,
             Order::Sorted => OutputOrdering::Sorted,
             Order::StableSorted => OutputOrdering::StableSorted,
+            Order::SortedByIndex => OutputOrdering::SortedByIndex,
         };
         Contract { determinism, tie_break, ordering }
     }

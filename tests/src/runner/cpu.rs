@@ -1,12 +1,14 @@
 //! The CPU engine in the matrix: from the description to the typed call that a user would write.
 
-use super::numbers::{Ints, Mapped, Typed, lower, windows, with_int};
+use super::arguments::{AnySegments, Arguments, Buffers};
+use super::numbers::Ints;
+use super::options::{assert_instance, with_options};
 use super::requirements::Spelling;
 use super::{Inputs, Outputs, PayloadOut, Runner};
 use crate::key::TestKey;
 use crate::layout::fill;
-use crate::request::{Direction, Form, Int, Request, Written};
-use cluster_topk::args::{Argument, Lowered};
+use crate::request::{Direction, Request, Written};
+use cluster_topk::args::Argument;
 use cluster_topk::env::{Cpu, Env};
 use cluster_topk::memory::HostMemory;
 use cluster_topk::{Error, Segments};
@@ -61,35 +63,12 @@ pub(crate) fn call<K: TestKey, R: Spelling>(
     inputs: Inputs<'_, K>,
     out: &mut Outputs<K>,
 ) -> Result<(), Error> {
-    let (int, values) = request.k.stored();
-    let ks = Ints::new(int, &values);
-    let (int, values, ends) = request.form.stored();
-    let (forms, ends) = (Ints::new(int, &values), Ints::new(int, &ends));
-    let k = lower(&request.k, &ks);
-    let [offsets, pages] = request.index_map.stored().map(|(int, values)| Ints::new(int, &values));
-    let k = (k, Mapped::of(&request.index_map, &offsets, &pages));
-    match &request.form {
-        Form::Single => outputs::<K, R, _>(env, request, Segments::single(inputs.keys), k, inputs, out),
-        Form::Ragged { int, max_length, .. } => {
-            let segments = with_int!(*int, T => Segments::ragged(inputs.keys, T::slice(&forms)));
-            let segments = match max_length {
-                Some(max) => segments.max_length(*max),
-                None => segments,
-            };
-            outputs::<K, R, _>(env, request, segments, k, inputs, out)
-        }
-        Form::Windows { int, max_length, .. } => {
-            let segments = windows(inputs.keys, (&forms, &ends), *int, *max_length);
-            outputs::<K, R, _>(env, request, segments, k, inputs, out)
-        }
-        Form::Rows { count, size, pitch } => {
-            let rows = Segments::rows(inputs.keys, *count, lower(size, &forms));
-            let rows = match pitch {
-                Some(pitch) => rows.pitch(*pitch),
-                None => rows,
-            };
-            outputs::<K, R, _>(env, request, rows, k, inputs, out)
-        }
+    assert_instance(request);
+    let buffers = Buffers::of(request, &|_, int, numbers| Ints::new(int, numbers));
+    let arguments = buffers.arguments(request);
+    match buffers.segments(request, inputs.keys) {
+        AnySegments::Rows(rows) => outputs::<K, R, _>(env, request, rows, arguments, inputs, out),
+        AnySegments::Others(segments) => outputs::<K, R, _>(env, request, segments, arguments, inputs, out),
     }
 }
 
@@ -98,20 +77,21 @@ fn outputs<'a, K: TestKey, R: Spelling, S: Argument<'a, HostMemory>>(
     env: &Env<Cpu>,
     request: &Request,
     segments: Segments<'a, K, HostMemory, S>,
-    (k, mapped): (Lowered<'a, HostMemory>, Mapped<'a, &'a Ints>),
+    arguments: Arguments<'a, HostMemory>,
     inputs: Inputs<'a, K>,
     out: &'a mut Outputs<K>,
 ) -> Result<(), Error> {
-    let segments = segments.element_stride(request.stride);
+    let k = arguments.k;
     let (fill_key, fill_value, fill_index) = fill::<K>(request.seed);
-    let Outputs { keys, payload, .. } = out;
+    let Outputs { keys, payload, extra, .. } = out;
+    // Each `$more` adds to the call what only some outputs can have.
     macro_rules! run {
-        ($largest:ident, $smallest:ident, ($($argument:expr),*), ($($fill:expr),*) $(, $mapped:expr)?) => {{
+        ($largest:ident, $smallest:ident, ($($argument:expr),*), ($($fill:expr),*) $(, $more:expr)*) => {{
             let mut call = match request.direction {
                 Direction::Largest => $largest($($argument),*),
                 Direction::Smallest => $smallest($($argument),*),
             };
-            $(call = $mapped.apply(call);)?
+            $(call = $more(call);)*
             if let Some(pitch) = request.output_pitch {
                 call = call.output_pitch(pitch);
             }
@@ -130,24 +110,32 @@ fn outputs<'a, K: TestKey, R: Spelling, S: Argument<'a, HostMemory>>(
         }};
     }
     macro_rules! indexed {
-        ($out:ident, $i:ty) => {
+        ($out:ident, $i:ty $(, $more:expr)?) => {
             match request.written {
-                Written::Indices(_) => {
-                    run!(max_indices, min_indices, (segments, k, $out), (fill_index as $i), mapped)
-                }
+                Written::Indices(_) => run!(
+                    max_indices,
+                    min_indices,
+                    (segments, k, $out),
+                    (fill_index as $i),
+                    |call| arguments.with_index_map(call)
+                ),
                 _ => run!(
                     max_keys_and_indices,
                     min_keys_and_indices,
                     (segments, k, keys, $out),
                     (fill_key, fill_index as $i),
-                    mapped
+                    |call| arguments.with_index_map(call)
+                    $(, $more)?
                 ),
             }
         };
     }
     match payload {
         PayloadOut::None => run!(max_keys, min_keys, (segments, k, keys), (fill_key)),
-        PayloadOut::U32(out) => indexed!(out, u32),
+        PayloadOut::U32(out) => {
+            let extra = extra.map(|keys| keys, |numbers| numbers);
+            indexed!(out, u32, |call| with_options(call, &request.options, arguments.mask, extra))
+        }
         PayloadOut::I32(out) => indexed!(out, i32),
         PayloadOut::I64(out) => indexed!(out, i64),
         PayloadOut::Values(1, out) => pairs!(out, u8),

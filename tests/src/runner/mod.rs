@@ -1,12 +1,17 @@
 //! The seam between the matrix and an engine.
 
+mod arguments;
 pub mod cpu;
+mod extra;
 pub mod gpu;
 mod numbers;
+mod options;
 pub(crate) mod requirements;
 
+pub use extra::Extra;
+
 use crate::key::TestKey;
-use crate::layout::{canary, value_of};
+use crate::layout::{Output, canary, value_of};
 use crate::request::{IndexType, Request, Written};
 use cluster_topk::Error;
 
@@ -88,6 +93,8 @@ pub struct Outputs<K> {
     pub payload: PayloadOut,
     /// Elements of each output.
     pub len: usize,
+    /// What options add.
+    pub extra: Extra<Vec<K>, Vec<u32>>,
 }
 
 impl<K: TestKey> Outputs<K> {
@@ -108,7 +115,14 @@ impl<K: TestKey> Outputs<K> {
             },
         };
         let keys_len = if request.written.keys() { len } else { 0 };
-        Self { keys: (0..keys_len).map(|slot| canary(seed, slot).0).collect(), payload, len }
+        let keys = (0..keys_len).map(|slot| canary(seed, slot).0).collect();
+        Self { keys, payload, len, extra: Extra::canaries(request, len) }
+    }
+
+    /// What a call has written that a test made itself.
+    #[must_use]
+    pub const fn of_keys_and_indices(keys: Vec<K>, indices: Vec<u32>) -> Self {
+        Self { len: keys.len(), keys, payload: PayloadOut::U32(indices), extra: Extra::NONE }
     }
 
     /// The bits of slot `slot`: key, value and index, 0 for what is not written.
@@ -145,18 +159,6 @@ impl<K: TestKey> Outputs<K> {
         self.len == other.len && (0..self.len).all(|slot| self.slot(slot) == other.slot(slot))
     }
 
-    /// Replaces indices by what `map` makes of them, cut to their type.
-    pub(crate) fn map_indices(&mut self, slots: core::ops::Range<usize>, map: impl Fn(i64) -> i64) {
-        for slot in slots {
-            match &mut self.payload {
-                PayloadOut::None | PayloadOut::Values(..) => {}
-                PayloadOut::U32(out) => out[slot] = map(out[slot].into()) as u32,
-                PayloadOut::I32(out) => out[slot] = map(out[slot].into()) as i32,
-                PayloadOut::I64(out) => out[slot] = map(out[slot]),
-            }
-        }
-    }
-
     /// Overwrites a slot; for tests of the checks.
     pub fn set(&mut self, slot: usize, to: Slot) {
         if let Some(key) = self.keys.get_mut(slot) {
@@ -185,6 +187,17 @@ pub struct Slot {
     pub value: u128,
     /// The index.
     pub index: i64,
+}
+
+impl Slot {
+    /// The part that one output holds.
+    #[must_use]
+    pub const fn only(self, output: Output) -> Self {
+        match output {
+            Output::Keys => Self { key: self.key, value: 0, index: 0 },
+            Output::Payload => Self { key: 0, ..self },
+        }
+    }
 }
 
 /// An engine under test: makes the typed call that a [`Request`] describes.

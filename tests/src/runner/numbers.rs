@@ -1,24 +1,20 @@
 //! From a number as plain data to its typed form, and to what calls make of that.
 
-use crate::key::TestKey;
-use crate::request::{Bound, IndexMap, Int, Number, Pages, StaticBound};
+use crate::request::{Bound, Int, Number, StaticBound};
 use cluster_topk::args::{
     Argument, Deferred, DeferredSequence, Immediate, Integer, Lowered, OffsetArg, constant,
 };
 use cluster_topk::memory::{HostMemory, Input, Memory};
-use cluster_topk::request::WithIndices;
-use cluster_topk::segments::WholeBuffer;
-use cluster_topk::{Key, Segments};
 
-/// Where the numbers that are not immediate lie.
-pub(super) trait Stored<'a>: Copy {
+/// A buffer of integers whose type is known at run time.
+pub(super) trait Stored {
     type Memory: Memory;
-    fn get<T: Typed>(self) -> impl Input<'a, Elem = T, Memory = Self::Memory>;
+    fn get<T: Typed>(&self) -> impl Input<'_, Elem = T, Memory = Self::Memory>;
 }
 
-impl<'a> Stored<'a> for &'a Ints {
+impl Stored for Ints {
     type Memory = HostMemory;
-    fn get<T: Typed>(self) -> impl Input<'a, Elem = T, Memory = HostMemory> {
+    fn get<T: Typed>(&self) -> impl Input<'_, Elem = T, Memory = HostMemory> {
         T::slice(self)
     }
 }
@@ -67,7 +63,8 @@ typed!(i8 I8 i16 I16 i32 I32 i64 I64 isize Isize u8 U8 u16 U16 u32 U32 u64 U64 u
 /// The body once per integer type, `T` naming it.
 macro_rules! with_int {
     ($int:expr, $T:ident => $body:expr) => {
-        with_int!(@ $int, $T => $body; I8 i8, I16 i16, I32 i32, I64 i64, Isize isize, U8 u8, U16 u16, U32 u32, U64 u64, Usize usize)
+        with_int!(@ $int, $T => $body; I8 i8, I16 i16, I32 i32, I64 i64, Isize isize,
+            U8 u8, U16 u16, U32 u32, U64 u64, Usize usize)
     };
     (@ $int:expr, $T:ident => $body:expr; $($variant:ident $t:ident),*) => {
         match $int { $(Int::$variant => { type $T = $t; $body })* }
@@ -112,7 +109,7 @@ macro_rules! stored {
 
 /// The number in the form that is asked for, and then without the form's type: what a call makes of it does
 /// not depend on its keys. `ints` holds the numbers that lie in memory.
-pub(super) fn lower<'a, S: Stored<'a>>(number: &Number, ints: S) -> Lowered<'a, S::Memory> {
+pub(super) fn lower<'a, S: Stored>(number: &Number, ints: &'a S) -> Lowered<'a, S::Memory> {
     match number {
         Number::Constant(1) => constant::<1>().lower(),
         Number::Constant(5) => constant::<5>().lower(),
@@ -132,38 +129,8 @@ pub(super) fn lower<'a, S: Stored<'a>>(number: &Number, ints: S) -> Lowered<'a, 
     }
 }
 
-/// What indices are mapped to, lowered.
-pub(super) struct Mapped<'a, S> {
-    offset: Option<(&'a Number, S)>,
-    pages: Option<(&'a Pages, S)>,
-}
-
-impl<'a, S: Stored<'a>> Mapped<'a, S> {
-    /// The map, whose numbers lie in `offsets` and `pages`.
-    pub(super) fn of(map: &'a IndexMap, offsets: S, pages: S) -> Self {
-        Self {
-            offset: map.offset.as_ref().map(|offset| (offset, offsets)),
-            pages: map.pages.as_ref().map(|table| (table, pages)),
-        }
-    }
-
-    /// The request with the map.
-    pub(super) fn apply<'o, K: Key, B: Argument<'a, S::Memory>, O: WithIndices>(
-        self,
-        mut request: cluster_topk::Request<'a, 'o, K, S::Memory, B, O>,
-    ) -> cluster_topk::Request<'a, 'o, K, S::Memory, B, O> {
-        if let Some((offset, ints)) = self.offset {
-            request = request.index_offsets(lower_offset(offset, ints));
-        }
-        if let Some((Pages { int, page_size, pitch, .. }, ints)) = self.pages {
-            request = with_int!(*int, T => request.paged(cluster_topk::PageTable::rows(ints.get::<T>(), *pitch), *page_size));
-        }
-        request
-    }
-}
-
 /// What is added to indices; `ints` holds the numbers that lie in memory.
-fn lower_offset<'a, S: Stored<'a>>(number: &Number, ints: S) -> Lowered<'a, S::Memory> {
+pub(super) fn lower_offset<'a, S: Stored>(number: &Number, ints: &'a S) -> Lowered<'a, S::Memory> {
     match number {
         Number::Constant(value) => value.lower_offset(),
         &Number::Immediate(value, int, _) => with_int!(int, T => T::of(value).lower_offset()),
@@ -171,20 +138,5 @@ fn lower_offset<'a, S: Stored<'a>>(number: &Number, ints: S) -> Lowered<'a, S::M
         Number::Sequence(_, int, _) => {
             with_int!(*int, T => DeferredSequence::new(ints.get::<T>()).lower_offset())
         }
-    }
-}
-
-/// Segments by begin and end, both of type `int`. They are the same for every output and requirement, so that
-/// they are compiled once for each type of keys.
-pub(super) fn windows<'a, K: TestKey, S: Stored<'a>>(
-    keys: impl Input<'a, Elem = K, Memory = S::Memory>,
-    (begins, ends): (S, S),
-    int: Int,
-    max_length: Option<i64>,
-) -> Segments<'a, K, S::Memory, WholeBuffer> {
-    let segments = with_int!(int, T => Segments::windows(keys, begins.get::<T>(), ends.get::<T>()));
-    match max_length {
-        Some(max) => segments.max_length(max),
-        None => segments,
     }
 }

@@ -38,6 +38,7 @@ macro_rules! run_under {
     ($request:ident, $env:ident, $requirement:expr; $($pair:pat, $order:pat => $tokens:expr;)*) => {
         match ($requirement.pair, $requirement.order) {
             $(($pair, $order) => $request.run(&$env.clone().require($tokens)),)*
+            (_, Some(Order::SortedByIndex)) => Data::run($request, $env, $requirement),
         }
     };
 }

@@ -1,12 +1,13 @@
 //! The checks can fail: each kind of fault, planted in a right answer, is caught under its name.
 
-use cluster_topk::Error;
-use cluster_topk_tests::check::{Fault, Mismatch, check, check_inputs, check_untouched};
+use cluster_topk::{Error, NanOrder};
+use cluster_topk_tests::check::{Fault, Mismatch, check, check_inputs, check_outside_rows, check_untouched};
 use cluster_topk_tests::harness::{run, shrink};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::Layout;
 use cluster_topk_tests::request::{
-    Direction, Form, IndexType, Int, Order, Pair, Request, Requirement, Written,
+    Direction, Form, IndexMap, IndexType, Int, Mask, Number, Options, Order, Pages, Pair, Request,
+    Requirement, Written,
 };
 use cluster_topk_tests::runner::cpu::CpuRunner;
 use cluster_topk_tests::runner::{Inputs, Outputs, Runner, Slot};
@@ -28,7 +29,7 @@ fn caught(written: Written, requirement: Requirement, spoil: impl Fn(&mut Output
     check(&request, &keys, &out).err().map(|Mismatch { fault, .. }| fault)
 }
 
-fn swap(out: &mut Outputs<i32>, a: usize, b: usize) {
+fn swap<K: TestKey>(out: &mut Outputs<K>, a: usize, b: usize) {
     let (left, right) = (out.slot(a), out.slot(b));
     out.set(a, right);
     out.set(b, left);
@@ -170,6 +171,130 @@ fn a_changed_input() {
     let request = Request::single(1);
     let fault = check_inputs(&request, &[f32::NAN, 0.0], &[f32::NAN, -0.0]).map_err(|m| (m.fault, m.slot));
     assert_eq!(fault, Err((Fault::InputChanged, 1)));
+}
+
+/// Two lines of eight keys side by side, with every option. The mask excludes index 2, and index 0 is always
+/// selected.
+///
+/// Line 0 has the items [1@0, 9@1, 7@5, 5@3] in the even slots; 5@6 ties with the last. Line 1 has [0@0, 4@7]
+/// in the odd slots, for its other keys are skipped. Rows of indices have five slots, and those of keys six.
+fn with_options(order: Order) -> (Request, Vec<f32>) {
+    let none = f32::NEG_INFINITY;
+    let lines =
+        [[1.0, 9.0, 8.0, 5.0, 2.0, -7.0, 5.0, f32::NAN], [0.0, none, 3.0, none, none, none, none, 4.0]];
+    let request = Request {
+        requirement: Requirement::of(Pair::Smaller, order),
+        form: Form::Axis { outer: 1, length: 8, inner: 2 },
+        output_pitch: Some(5),
+        fill: true,
+        options: Options {
+            always_first: 1,
+            always_last: 0,
+            skips_negative_infinity: true,
+            nans: NanOrder::Last,
+            by_magnitude: true,
+            keys_pitch: Some(6),
+            fills_to_pitch: true,
+            tells_kth: true,
+            tells_ties: true,
+            tells_raw_indices: true,
+            tells_item_counts: true,
+            mask: Some(Mask::shared(vec![!0b100])),
+        },
+        ..Request::single(4)
+    };
+    (request, (0..16).map(|element| lines[element % 2][element / 2]).collect())
+}
+
+/// What `check` says after `spoil` has had its way with the right answer to that request.
+fn caught_with_options(order: Order, spoil: impl Fn(&mut Outputs<f32>)) -> Option<Fault> {
+    let (request, keys) = with_options(order);
+    let mut out = run(&CpuRunner::default(), &request, &keys).out;
+    spoil(&mut out);
+    check(&request, &keys, &out).err().map(|mismatch| mismatch.fault)
+}
+
+fn item(key: f32, index: i64) -> Slot {
+    Slot { key: key.bits(), value: 0, index }
+}
+
+#[test]
+fn options_change_what_is_selected() {
+    let (request, keys) = with_options(Order::StableSorted);
+    let answer = run(&CpuRunner::default(), &request, &keys);
+    assert_eq!(answer.selected, [vec![0, 1, 5, 3], vec![0, 7]]);
+    assert_eq!(answer.out.extra.kth_keys, Some(vec![5.0, 4.0]));
+    assert_eq!(answer.out.extra.better_counts, Some(vec![2, 0]));
+    assert_eq!(answer.out.extra.tie_counts, Some(vec![2, 1]));
+}
+
+#[test]
+fn an_item_that_options_forbid() {
+    let with = |slot, item| caught_with_options(Order::StableSorted, |out| out.set(slot, item));
+    assert_eq!(with(0, item(2.0, 4)), Some(Fault::Always));
+    assert_eq!(with(4, item(8.0, 2)), Some(Fault::Ineligible));
+    assert_eq!(with(3, item(f32::NEG_INFINITY, 1)), Some(Fault::Ineligible));
+    // In the usual order the NaN would be the best key, and 2 better than −7.
+    assert_eq!(with(2, item(f32::NAN, 7)), Some(Fault::Multiset));
+    assert_eq!(with(4, item(2.0, 4)), Some(Fault::Multiset));
+    assert_eq!(with(6, item(5.0, 6)), Some(Fault::Tie));
+}
+
+#[test]
+fn a_wrong_order_with_options() {
+    let swapped = |order, a, b| caught_with_options(order, |out| swap(out, a, b));
+    assert_eq!(swapped(Order::StableSorted, 4, 6), Some(Fault::Order));
+    assert_eq!(swapped(Order::SortedByIndex, 4, 6), Some(Fault::Order));
+    assert_eq!(swapped(Order::SortedByIndex, 0, 2), Some(Fault::Order));
+    assert_eq!(swapped(Order::Unsorted, 0, 2), Some(Fault::Always));
+    // The raw indices no longer belong to the items, which is all that is wrong.
+    assert_eq!(swapped(Order::Unsorted, 4, 6), Some(Fault::RawIndex));
+}
+
+#[test]
+fn a_wrong_extra_output() {
+    let caught = |spoil: &dyn Fn(&mut Outputs<f32>)| caught_with_options(Order::Sorted, spoil);
+    let raise = |numbers: &mut Option<Vec<u32>>, at: usize| numbers.as_mut().unwrap()[at] += 1;
+    assert_eq!(caught(&|out| out.extra.kth_keys = Some(vec![5.0, 3.0])), Some(Fault::KthKey));
+    assert_eq!(caught(&|out| raise(&mut out.extra.better_counts, 0)), Some(Fault::Count));
+    assert_eq!(caught(&|out| raise(&mut out.extra.tie_counts, 1)), Some(Fault::Count));
+    assert_eq!(caught(&|out| raise(&mut out.extra.item_counts, 1)), Some(Fault::Count));
+    // That of an item, a filled one, and one behind the rows.
+    for slot in [3, 5, 10] {
+        assert_eq!(caught(&|out| raise(&mut out.extra.raw_indices, slot)), Some(Fault::RawIndex), "{slot}");
+    }
+}
+
+#[test]
+fn each_output_is_filled_to_its_own_pitch() {
+    let caught = |spoil: &dyn Fn(&mut Outputs<f32>)| caught_with_options(Order::Sorted, spoil);
+    assert_eq!(caught(&|out| out.set(9, Slot { index: 0, ..out.slot(9) })), Some(Fault::Fill));
+    assert_eq!(caught(&|out| out.set(11, Slot { key: 0, ..out.slot(11) })), Some(Fault::Fill));
+    assert_eq!(caught(&|out| out.set(11, out.slot(9))), Some(Fault::Canary));
+}
+
+#[test]
+fn an_index_from_another_row_of_the_page_table() {
+    let (request, keys) = request(INDEXED, STABLE);
+    let pages = Pages { row_map: Some(vec![1, 0, 1]), ..Pages::descending(6, 3, 4) };
+    let index_map = IndexMap { offset: Some(Number::plain(2)), pages: Some(pages) };
+    let request = Request { index_map, ..request };
+    let mut out = run(&CpuRunner::default(), &request, &keys).out;
+    // 9@1 is key 3 of the first page of row 1, which is page 2. That of row 0 is page 5.
+    assert_eq!(out.slot(0).index, 2 * 4 + 3);
+    out.set(0, Slot { index: 5 * 4 + 3, ..out.slot(0) });
+    assert_eq!(check(&request, &keys, &out).map_err(|m| m.fault), Err(Fault::IndexRange));
+}
+
+#[test]
+fn changing_keys_excuse_only_the_rows() {
+    let (request, keys) = request(INDEXED, STABLE);
+    let layout = Layout::of(&request, keys.len());
+    for (slot, fault) in [(0, None), (18, None), (5, Some(Fault::Canary)), (19, Some(Fault::Canary))] {
+        let mut out = Outputs::<i32>::canaries(&request, 20);
+        out.set(slot, Slot { key: 0, value: 0, index: 0 });
+        assert_eq!(check_outside_rows(&request, &layout, &out).err().map(|m| m.fault), fault, "slot {slot}");
+    }
 }
 
 /// An engine that gives NaNs away: each in the first slot of a row comes out as a zero.

@@ -1,50 +1,41 @@
 //! Masks, items that are always selected, the place of NaNs and the options of an indexer, on the CPU engine.
 
-use cluster_topk::env::Cpu;
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, TieBreak};
 use cluster_topk::{Direction, MaskBits};
-use cluster_topk_tests::eligible::{Case, UNTOUCHED, outputs_agree};
-use cluster_topk_tests::generators::{Distribution, keys, pick, rng};
+use cluster_topk_tests::each_key_type;
+use cluster_topk_tests::generators::{Case, Distribution, keys, pick, rng};
+use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::{each_key_type, eligible_request};
+use cluster_topk_tests::masked_outputs::outputs_agree;
+use cluster_topk_tests::request::Part;
+use cluster_topk_tests::runner::cpu::CpuRunner;
 
-fn check<K: TestKey>(case: &Case<K>, cpu: &Cpu) {
-    let (mut keys, mut indices) = (vec![K::default(); case.slots()], vec![UNTOUCHED; case.slots()]);
-    let segments = case.begins.len();
-    let mut kth = vec![K::default(); segments];
-    let (mut better, mut ties) = (vec![UNTOUCHED; segments], vec![UNTOUCHED; segments]);
-    let env = Env::new(cpu.clone()).require_contract(case.contract).expect("it is legal");
-    let offsets = case.offsets();
-    let mask = case.mask.clone().unwrap_or_default();
-    let buffers = (&case.keys, &offsets, &case.ends, &mask);
-    eligible_request!(case, (buffers.0, buffers.1, buffers.2, &case.ks, buffers.3), (&mut keys, &mut indices), (&mut kth, &mut better, &mut ties), request => {
-        request.run(&env).expect("it is in order");
-    });
-    case.check(&keys, &indices, (&kth, &better, &ties));
+fn run_by_magnitude<K: TestKey>(runner: &CpuRunner, mut case: Case<K>) {
+    case.request.options.by_magnitude = true;
+    run(runner, &case.request, &case.keys);
 }
 
 fn agree<K: TestKey>() {
-    let pools = [1, 3].map(|threads| Cpu::with_threads(threads).expect("threads can be started"));
+    let runners = [1, 3].map(CpuRunner::with_threads);
     for seed in 0..3000 {
-        let case = Case::<K>::of(seed, if seed % 50 == 0 { 0..=20_000 } else { 0..=400 });
-        check(&case, &pools[1]);
+        let case = Case::<K>::with_options(seed, if seed % 50 == 0 { 0..=20_000 } else { 0..=400 }, 4);
+        run(&runners[1], &case.request, &case.keys);
         if seed % 5 == 0 {
-            check(&Case { by_magnitude: true, ..case }, &pools[1]);
+            run_by_magnitude(&runners[1], case);
         }
     }
     // Many segments are selected in batches, and those along an axis are copied together.
     for seed in 0..600 {
         let (lengths, width) = if seed % 20 == 0 { (500..=5000, 40) } else { (0..=300, 150) };
-        let mut case = Case::<K>::with_width(seed, lengths, width);
+        let mut case = Case::<K>::with_options(seed, lengths, width);
         // Then the rows of a batch are written together.
         if seed % 3 == 0 {
-            (case.mask, case.first, case.last, case.tells_kth) = (None, 0, 0, false);
-            case.skips_negative_infinity = false;
+            case.request.remove(&[Part::Mask, Part::Always, Part::Kth, Part::SkipNegativeInfinity]);
         }
-        check(&case, &pools[seed as usize / 20 % 2]);
+        run(&runners[seed as usize / 20 % 2], &case.request, &case.keys);
         if seed % 4 == 0 {
-            check(&Case { by_magnitude: true, ..case }, &pools[1]);
+            run_by_magnitude(&runners[1], case);
         }
     }
 }
@@ -62,16 +53,16 @@ each_key_type!(agrees);
 /// Threads share the copy of a long segment.
 #[test]
 fn long_segments() {
-    let cpu = Cpu::with_threads(3).expect("threads can be started");
-    let cases = (0..60).map(|seed| Case::<f32>::with_width(seed, 270_000..=400_000, 1));
+    let runner = CpuRunner::with_threads(3);
+    let cases = (0..60).map(|seed| Case::<f32>::with_options(seed, 270_000..=400_000, 1));
     for (number, mut case) in cases.enumerate() {
         // Nine of ten words are zero, so the copy is shorter than the segment.
-        if let (Some(words), 0) = (&mut case.mask, number % 4) {
-            words.chunks_mut(10).for_each(|words| words[1..].fill(0));
+        if let (Some(mask), 0) = (&mut case.request.options.mask, number % 4) {
+            mask.words.chunks_mut(10).for_each(|words| words[1..].fill(0));
         }
-        check(&case, &cpu);
+        run(&runner, &case.request, &case.keys);
         if number % 3 == 0 {
-            check(&Case { by_magnitude: true, ..case }, &cpu);
+            run_by_magnitude(&runner, case);
         }
     }
 }

@@ -11,9 +11,7 @@ use cluster_topk_tests::generators::{Distribution, keys, log_uniform, pick, rng}
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::fill;
-use cluster_topk_tests::request::{
-    Direction, Form, IndexMap, IndexType, Number, Order, Request, Requirement, Written,
-};
+use cluster_topk_tests::request::{Direction, Form, IndexType, Number, Order, Request, Requirement, Written};
 use cluster_topk_tests::runner::cpu::CpuRunner;
 use cluster_topk_tests::runner::{Inputs, Outputs, PayloadOut, Runner};
 use rand::RngExt;
@@ -61,6 +59,7 @@ impl Runner for Ranks {
             Form::Ragged { .. } | Form::Windows { .. } => {
                 panic!("shards of segments of any length have no common length")
             }
+            Form::Axis { .. } => panic!("this runner cuts no array"),
         };
         let pitch = pitch.unwrap_or(length);
         // Equal cuts make empty shards.
@@ -166,7 +165,6 @@ fn case<K: TestKey>(seed: u64, max_length: usize) -> (Request, Vec<K>) {
     let (stride, gap) = (random.random_range(1..3), random.random_range(0..4));
     let pitch = length * stride + gap;
     let request = Request {
-        index_map: IndexMap::NONE,
         seed,
         requirement: pick(random, &requirements),
         direction: pick(random, &[Direction::Largest, Direction::Smallest]),
@@ -176,6 +174,7 @@ fn case<K: TestKey>(seed: u64, max_length: usize) -> (Request, Vec<K>) {
         k: Number::plain(k),
         output_pitch: pick(random, &[None, Some(k), Some(k + 3)]),
         fill: random.random(),
+        ..Request::single(0)
     };
     let distribution = Distribution::random(random);
     (request, keys(random, distribution, count * pitch))

@@ -31,6 +31,7 @@ fn longest(request: &Request, keys: usize) -> usize {
     match &request.form {
         Form::Single => strided,
         Form::Rows { size, .. } => size.upper(),
+        Form::Axis { length, .. } => *length,
         Form::Ragged { max_length, .. } | Form::Windows { max_length, .. } => {
             max_length.map_or(strided, |max| max as usize)
         }

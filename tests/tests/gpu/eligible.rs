@@ -7,12 +7,15 @@ use cluster_topk::env::BestAvailable;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, Mask, NanOrder, PageTable, cudarc};
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::eligible::{Case, UNTOUCHED, outputs_agree};
-use cluster_topk_tests::eligible_request;
+use cluster_topk_tests::check::check_outside_rows;
+use cluster_topk_tests::generators::Case;
+use cluster_topk_tests::harness::{Failure, run_unchecked, try_run};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::layout::{Layout, UNTOUCHED};
+use cluster_topk_tests::masked_outputs::outputs_agree;
+use cluster_topk_tests::runner::gpu::GpuRunner;
 use core::ops::RangeInclusive;
-use cudarc::driver::{CudaContext, DeviceRepr, ValidAsZeroBits};
+use cudarc::driver::CudaContext;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("few::outputs_under_a_mask", |device| {
@@ -45,57 +48,36 @@ fn all(device: &'static Device, cases: u64, lengths: RangeInclusive<usize>) {
     }
 }
 
-fn one<K: TestKey + DeviceRepr + ValidAsZeroBits>(
-    device: &'static Device,
-    seed: u64,
-    lengths: RangeInclusive<usize>,
-) {
-    run_case(device.runner.gpu(), &Case::<K>::of(seed, lengths));
+fn one<K: TestKey>(device: &'static Device, seed: u64, lengths: RangeInclusive<usize>) {
+    run_case(device.runner.gpu(), &Case::<K>::with_options(seed, lengths, 4));
 }
 
-/// Runs a case and checks it. Returns the kernel that has selected.
-pub(crate) fn run_case<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, case: &Case<K>) -> &'static str {
-    let stream = gpu.stream();
-    // A buffer of no elements has no address.
-    let copied = |numbers: &[u32]| {
-        stream.clone_htod(if numbers.is_empty() { &[0][..] } else { numbers }).expect("the GPU has room")
+/// Runs a case on aligned buffers, and checks it. Returns the kernel that has selected.
+///
+/// A wrong answer is not shrunk here: that takes thousands of calls, and a smaller case gets another kernel.
+pub(crate) fn run_case<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
+    let request = &case.request;
+    // Without any key the host would see that there is nothing to launch.
+    let one_key = [K::default()];
+    let keys = if case.keys.is_empty() { &one_key[..] } else { &case.keys[..] };
+
+    let mut runner = GpuRunner::on(gpu.clone()).aligned();
+    let checked = if hostile::are_changing() {
+        runner = runner.with_changing_keys(hostile::change_keys);
+        let out = run_unchecked(&runner, request, keys);
+        check_outside_rows(request, &Layout::of(request, keys.len()), &out).map_err(Failure::Wrong)
+    } else {
+        try_run(&runner, request, keys).map(drop)
     };
-    let none = [K::default()];
-    let keys = stream.clone_htod(if case.keys.is_empty() { &none[..] } else { &case.keys[..] });
-    let keys = hostile::changing(keys.expect("the GPU has room"));
-    let (offsets, ends, ks) = (copied(&case.offsets()), copied(&case.ends), copied(&case.ks));
-    let mask = copied(case.mask.as_deref().unwrap_or_default());
-    let mask = mask.slice(..case.mask.as_ref().map_or(0, Vec::len));
-    let mut keys_out = stream.alloc_zeros::<K>(case.slots()).expect("the GPU has room");
-    let mut indices_out = copied(&vec![UNTOUCHED; case.slots()]);
+    if let Err(failure) = checked {
+        panic!("{} keys, {:?}: {failure}", K::NAME, runner.last_call());
+    }
 
-    let segments = case.begins.len();
-    let mut kth = stream.alloc_zeros::<K>(segments).expect("the GPU has room");
-    let [mut better, mut ties] = [(); 2].map(|()| copied(&vec![UNTOUCHED; segments]));
-
-    let env = Env::gpu(gpu.clone()).require_contract(case.contract).expect("it is legal");
-    let (mut workspace, kernel);
-    eligible_request!(case, (&keys, &offsets, &ends, &ks, &mask), (&mut keys_out, &mut indices_out), (&mut kth, &mut better, &mut ties), request => {
-        let bytes = request.workspace_bytes(&env).expect("it is in order");
-        // Ties are counted among collected keys.
-        assert!(bytes > 0 || !(case.tells_kth && case.tells_ties) || case.keys.is_empty() || case.k == 0);
-        workspace = stream.clone_htod(&vec![0xa7u8; bytes.max(1)]).expect("the GPU has room");
-        let request = request.workspace(&mut workspace);
-        kernel = of_gpu(&request.plan(&env).expect("it is in order")).kernel;
-        request.run(&env).expect("it is in order");
-        if hostile::are_changing() {
-            let failed = format!("{kernel} failed");
-            case.check_rest(&stream.clone_dtoh(&keys_out).expect(&failed), &stream.clone_dtoh(&indices_out).expect(&failed));
-            return kernel;
-        }
-    });
-    let keys = stream.clone_dtoh(&keys_out).expect("the GPU failed");
-    let indices = stream.clone_dtoh(&indices_out).expect("the GPU failed");
-    let kth = stream.clone_dtoh(&kth).expect("the GPU failed");
-    let [better, ties] = [better, ties].map(|counts| stream.clone_dtoh(&counts).expect("the GPU failed"));
-    stream.synchronize().expect("the GPU failed");
-    case.check(&keys, &indices, (&kth, &better, &ties));
-    kernel
+    let call = runner.last_call().expect("the call was made");
+    // Ties are counted among collected keys.
+    let counts_ties = request.options.tells_ties && !case.keys.is_empty() && request.k.upper() > 0;
+    assert!(call.workspace_bytes > 0 || !counts_ties, "{request:?}");
+    call.kernel
 }
 
 /// No kernel may take a list of all keys for a sorted one. A mask of one word leaves 32 keys of any row.

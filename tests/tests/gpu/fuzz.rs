@@ -10,14 +10,13 @@ use super::jobs;
 use super::kernels::divided;
 use super::sparse;
 use cluster_topk::Gpu;
-use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
+use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::gpu::Counters;
 use cluster_topk_abi::plan::{Family, ServingVariant};
-use cluster_topk_tests::eligible::{Case, Part, Shape};
-use cluster_topk_tests::generators::{case, log_uniform, pick, rng, with_mapped_indices};
+use cluster_topk_tests::generators::{Case, Shape, case, log_uniform, pick, rng, with_mapped_indices};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Bound, Form, Number};
+use cluster_topk_tests::request::{Bound, Form, Number, Part};
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::{bf16, f16};
 use rand::RngExt;
@@ -260,8 +259,11 @@ impl Recipe {
         }
     }
 
-    fn select<K: TestKey + DeviceRepr + ValidAsZeroBits>(&self, gpu: Gpu) {
-        let run_case = |case| run_case(&gpu, &Case::<K> { by_magnitude: self.by_magnitude, ..case });
+    fn select<K: TestKey + DeviceRepr>(&self, gpu: Gpu) {
+        let run_case = |mut case: Case<K>| {
+            case.request.options.by_magnitude = self.by_magnitude;
+            run_case(&gpu, &case);
+        };
         if let Job::Sparse = self.job {
             sparse::jobs::<K>(&gpu, self.seed, self.shape);
         } else if let Job::Arguments = self.job {
@@ -282,7 +284,7 @@ impl Recipe {
             run_case(Case::of_hard_indexer(self.seed, self.shape, MOST_KEYS));
         } else {
             let mut case = Case::<K>::of_shape(self.seed, self.shape);
-            self.without.iter().for_each(|&part| case.remove(part));
+            case.request.remove(&self.without);
             run_case(case);
         }
     }

@@ -7,7 +7,8 @@ use cluster_topk::gpu::{DeviceView, DeviceViewMut};
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::Contract;
 use cluster_topk::{Gpu, Key, PageTable};
-use cluster_topk_tests::eligible::{Case, Pages, Shape};
+use cluster_topk_tests::generators::{Case, Shape};
+use cluster_topk_tests::request::{Pages, Part};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use emulated_driver::GPUS;
 use half::bf16;
@@ -88,13 +89,10 @@ fn the_indexers_call(multiprocessors: u32) {
     let (gpu, shape) = (Device::get().unwrap().runner.gpu(), Shape { segments: 1, row: 131_072, k: 2048 });
     macro_rules! check {
         ($key:ty) => {
-            let pages = Some(Pages { len: 2048, pitch: 2048, page_size: 64, row_map: None });
-            let case = Case::<$key>::of_full_rows(1, shape);
-            let (tells_raw_indices, tells_item_counts, fills_to_pitch) = (false, false, false);
-            run_case(
-                gpu,
-                &Case { pages, offset: None, tells_raw_indices, tells_item_counts, fills_to_pitch, ..case },
-            );
+            let mut case = Case::<$key>::of_full_rows(1, shape);
+            case.request.remove(&[Part::IndexOffsets, Part::RawIndices, Part::ItemCounts, Part::FillToPitch]);
+            case.request.index_map.pages = Some(Pages::descending(2048, 2048, 64));
+            run_case(gpu, &case);
 
             let stream = gpu.stream();
             let keys = stream.alloc_zeros::<$key>(shape.row).unwrap();

@@ -172,11 +172,10 @@ impl Batch {
 
     /// Waits for the answer and checks it.
     pub(crate) fn check(&self, stream: &Arc<CudaStream>, Filled { request, keys }: &Filled) {
-        let out = Outputs {
-            keys: stream.clone_dtoh(&self.keys_out).expect("the GPU failed"),
-            payload: PayloadOut::U32(stream.clone_dtoh(&self.indices_out).expect("the GPU failed")),
-            len: self.count * self.length,
-        };
+        let out = Outputs::of_keys_and_indices(
+            stream.clone_dtoh(&self.keys_out).expect("the GPU failed"),
+            stream.clone_dtoh(&self.indices_out).expect("the GPU failed"),
+        );
         stream.synchronize().expect("the GPU failed");
         if let Err(mismatch) = check(request, keys, &out) {
             panic!("{mismatch}");

@@ -5,7 +5,7 @@ use super::eligible::run_case;
 use super::harness::{Tests, quietly};
 use super::{jobs, kernels, sparse};
 use cluster_topk::Gpu;
-use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr, DeviceRepr, ValidAsZeroBits};
+use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr};
 use cluster_topk_tests::generators::{Distribution, keys, rng, some};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
@@ -25,7 +25,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change);
 }
 
-fn select<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, seeds: Range<u64>) {
+fn select<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
     for call in kernels::calls::<K>(gpu) {
         seeds.clone().for_each(|seed| _ = run_case(&call.gpu, &call.case::<K>(seed)));
     }
@@ -96,23 +96,27 @@ pub(crate) fn are_changing() -> bool {
     env::var_os(CHANGING).is_some()
 }
 
-/// Returns `buffer`. In that test it changes from now on: to other keys, to a few other keys, and to its
-/// first key throughout.
-pub(crate) fn changing<K: DeviceRepr + Copy>(buffer: CudaSlice<K>) -> CudaSlice<K> {
-    if !are_changing() {
-        return buffer;
+/// Returns `buffer`. In that test its [keys change](change_keys) from now on.
+pub(crate) fn changing<K>(buffer: CudaSlice<K>) -> CudaSlice<K> {
+    if are_changing() {
+        change_keys(&buffer, size_of::<K>());
     }
-    let (stream, width) = (buffer.stream().clone(), size_of::<K>());
+    buffer
+}
+
+/// From now on the keys of `width` bytes in `buffer` change: to other keys, to a few other keys, and to its
+/// first key throughout.
+pub(crate) fn change_keys<T>(buffer: &CudaSlice<T>, width: usize) {
     // SAFETY: keys are plain numbers.
-    let own = stream.clone_dtoh(&unsafe { buffer.transmute::<u8>(buffer.num_bytes()) }.unwrap()).unwrap();
+    let bytes = unsafe { buffer.transmute::<u8>(buffer.num_bytes()) }.unwrap();
+    let own = buffer.stream().clone_dtoh(&bytes).unwrap();
     let rng = &mut rng(own.iter().map(|&byte| u64::from(byte)).sum());
     let distribution = Distribution::random(rng);
     let other: Vec<u8> =
         bytemuck::cast_slice(&keys::<u64>(rng, distribution, own.len() / 8 + 1))[..own.len()].to_vec();
     let mixed = (0..own.len()).map(|at| if at / width % 10 == 3 { other[at] } else { own[at] }).collect();
-    let tied = own[..width].repeat(buffer.len());
-    change(&buffer, &[other, mixed, tied]);
-    buffer
+    let tied = own[..width].repeat(own.len() / width);
+    change(buffer, &[other, mixed, tied]);
 }
 
 /// From now on `buffer` changes while kernels read it: between what it holds and these bytes.

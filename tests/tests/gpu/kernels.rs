@@ -3,14 +3,13 @@
 
 use cluster_topk::Gpu;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
-use cluster_topk::requirement::OutputOrdering;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::UsualRows;
 use cluster_topk_abi::plan::{Demand, Family, Form, Planner, ServingVariant, Variant};
-use cluster_topk_tests::eligible::{Case, Part, Shape};
-use cluster_topk_tests::generators::{Distribution, keys, rng, scores};
+use cluster_topk_tests::generators::{Case, Distribution, Shape, deferred_sizes, keys, rng, scores};
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Int, Mask, Number, Order, Part};
 use std::collections::BTreeSet;
 
 /// An engine that takes a certain kernel for a shape.
@@ -37,42 +36,68 @@ impl Call {
     pub(crate) fn case<K: TestKey>(&self, seed: u64) -> Case<K> {
         let Shape { row, k, .. } = self.shape;
         let k = [k, k, k.div_ceil(8), k, 1, k][seed as usize % 6].min(row - 1);
-        let (shape, has_options) = (Shape { k, ..self.shape }, self.kind == Kind::Options);
+        let shape = Shape { k, ..self.shape };
         match self.kind {
-            Kind::Indexer => {
-                let mut case = Case::of_indexer(seed, shape);
-                // A row that is only copied.
-                case.ends[0] = case.ends[0].min(k as u32);
-                if seed % 6 == 3 {
-                    // A full row whose k-th key is that of most others.
-                    let (last, scores) = (shape.segments - 1, scores::<K>(&mut rng(seed), row));
-                    let score =
-                        |index: usize| scores[if index.is_multiple_of(2 * row / k) { index } else { 0 }];
-                    case.keys.splice(last * row.., (0..row).map(score));
-                    case.ends[last] = case.begins[last] + row as u32;
-                }
-                return Case { states_bound: true, ..case };
-            }
-            Kind::Ragged => return Case::of_one_long_row(seed, shape),
-            Kind::Plain | Kind::Options => {}
+            Kind::Plain => plain(seed, shape),
+            Kind::Options => with_options(seed, shape),
+            Kind::Indexer => of_indexer(seed, shape),
+            Kind::Ragged => Case::of_one_long_row(seed, shape),
         }
-        let mut case = Case::<K>::of_full_rows(seed, shape);
-        if !seed.is_multiple_of(12) {
-            let distribution = Distribution::ALL[seed as usize % Distribution::ALL.len()];
-            case.keys = keys(&mut rng(seed), distribution, case.keys.len());
-        }
-        case.contract.ordering = [OutputOrdering::Unsorted, OutputOrdering::StableSorted][seed as usize % 2];
-        let pages = case.pages.take().filter(|_| has_options && seed % 4 < 2);
-        Part::ALL.into_iter().for_each(|part| case.remove(part));
-        if has_options {
-            (case.offset, case.pages, case.tells_kth) = (pages.is_none().then_some(3), pages, seed % 4 == 2);
-            case.mask = (seed % 3 == 1).then(|| (0..row.div_ceil(32) as u32).map(|word| !word).collect());
-            (case.each, case.mask_pitch) = (false, row.div_ceil(32));
-            case.contract.ordering =
-                if seed % 8 == 5 { OutputOrdering::SortedByIndex } else { case.contract.ordering };
-        }
-        Case { states_bound: false, ..case }
     }
+}
+
+/// Full rows whose length the host knows, with the options of an indexer still on them.
+fn full_rows<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+    let mut case = Case::<K>::of_full_rows(seed, shape);
+    if !seed.is_multiple_of(12) {
+        let distribution = Distribution::ALL[seed as usize % Distribution::ALL.len()];
+        case.keys = keys(&mut rng(seed), distribution, case.keys.len());
+    }
+    case.set_sizes(Number::Immediate(shape.row as i128, Int::U32, None));
+    case.request.requirement.order = Some([Order::Unsorted, Order::StableSorted][seed as usize % 2]);
+    case
+}
+
+fn plain<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+    let mut case = full_rows(seed, shape);
+    case.request.remove(&Part::ALL);
+    case
+}
+
+fn with_options<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+    let mut case = full_rows(seed, shape);
+    let request = &mut case.request;
+    let pages = request.index_map.pages.take().filter(|_| seed % 4 < 2);
+    request.remove(&Part::ALL);
+    request.index_map.offset = pages.is_none().then_some(Number::Immediate(3, Int::U32, None));
+    request.index_map.pages = pages;
+    request.options.tells_kth = seed % 4 == 2;
+    if seed % 3 == 1 {
+        let words = (0..shape.row.div_ceil(32) as u32).map(|word| !word);
+        request.options.mask = Some(Mask::shared(words.collect()));
+    }
+    if seed % 8 == 5 {
+        request.requirement.order = Some(Order::SortedByIndex);
+    }
+    case
+}
+
+fn of_indexer<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
+    let Shape { segments, row, k } = shape;
+    let mut case = Case::of_indexer(seed, shape);
+    let mut lengths = case.layout().lengths();
+    // A row that is only copied.
+    lengths[0] = lengths[0].min(k);
+    if seed % 6 == 3 {
+        // A full row whose k-th key is that of most others.
+        let last = segments - 1;
+        let scores = scores::<K>(&mut rng(seed), row);
+        let score = |index: usize| scores[if index.is_multiple_of(2 * row / k) { index } else { 0 }];
+        case.keys.splice(last * row.., (0..row).map(score));
+        lengths[last] = row;
+    }
+    case.set_sizes(deferred_sizes(&lengths, row));
+    case
 }
 
 /// The divided launch of a family. An engine ignores it if the family has none.

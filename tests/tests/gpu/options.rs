@@ -4,11 +4,11 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests};
-use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_device::KERNELS;
-use cluster_topk_tests::eligible::{Case, Form};
+use cluster_topk_tests::generators::Case;
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Form, Int, Number, Part};
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 
@@ -21,10 +21,14 @@ pub(crate) fn add(tests: &mut Tests) {
 
 /// A case that a selecting kernel serves.
 fn case<K: TestKey>(seed: u64, lengths: RangeInclusive<usize>, width: usize) -> Case<K> {
-    let cases = (seed << 16..).map(|seed| Case::<K>::with_width(seed, lengths.clone(), width));
-    let mut cases = cases.filter(|case| case.form != Form::Axis && (1..=2048).contains(&case.k));
-    let case = cases.next().expect("there are more seeds");
-    Case { keys_pitch: case.pitch, tells_ties: false, offset: case.offset.or(Some(0)), ..case }
+    let is_served = |case: &Case<K>| {
+        !matches!(case.request.form, Form::Axis { .. }) && (1..=2048).contains(&case.request.k.upper())
+    };
+    let mut cases = (seed << 16..).map(|seed| Case::<K>::with_options(seed, lengths.clone(), width));
+    let mut case = cases.find(is_served).expect("there are more seeds");
+    case.request.remove(&[Part::KeysPitch, Part::TieCounts]);
+    case.request.index_map.offset.get_or_insert(Number::Immediate(0, Int::U32, None));
+    case
 }
 
 fn every_kernel(device: &'static Device, cases: u64) -> Outcome {
@@ -40,10 +44,7 @@ fn every_kernel(device: &'static Device, cases: u64) -> Outcome {
     Ok(())
 }
 
-fn of<K: TestKey + DeviceRepr + ValidAsZeroBits>(
-    device: &'static Device,
-    cases: u64,
-) -> BTreeSet<&'static str> {
+fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str> {
     let mut launched = BTreeSet::new();
     for (number, (family, lengths)) in (0..).zip([
         (Family::Warp, 40..=256),
@@ -61,7 +62,7 @@ fn of<K: TestKey + DeviceRepr + ValidAsZeroBits>(
         // Only of rows does the planner know how long they are at most.
         let all = (number * 1000..)
             .map(|seed| case::<K>(seed, lengths.clone(), 1))
-            .filter(|case| case.form == Form::Rows);
+            .filter(|case| matches!(case.request.form, Form::Rows { .. }));
         let serve = all.take(20 * cases as usize).map(|case| run_case(&gpu, &case));
         launched.extend(
             serve
@@ -75,35 +76,34 @@ fn of<K: TestKey + DeviceRepr + ValidAsZeroBits>(
 /// Rows of every length in one call, so that warps, blocks and clusters each take some.
 fn by_length(device: &'static Device, cases: u64) {
     let mut kernels = BTreeSet::new();
-    let mut run = |nth: usize, case: Case<f32>| {
-        kernels.insert(run_case(
-            device.runner.gpu(),
-            &if nth.is_multiple_of(2) {
-                case
-            } else {
-                let mut case = case;
-                cluster_topk_tests::eligible::Part::ALL.into_iter().for_each(|part| case.remove(part));
-                case
-            },
-        ));
+    let mut run = |nth: usize, mut case: Case<f32>| {
+        if nth % 2 == 1 {
+            case.request.remove(&Part::ALL);
+        }
+        kernels.insert(run_case(device.runner.gpu(), &case));
     };
     for (number, (lengths, width)) in (0..).zip([(1100..=4000, 8), (8200..=16_000, 4), (17_000..=80_000, 3)])
     {
         let all = (number * 10_000..).map(|seed| case(seed, lengths.clone(), width));
-        let vary = all.filter(|case| case.form != Form::Rows || case.starts.is_some());
+        let vary = all.filter(|case| {
+            !matches!(case.request.form, Form::Rows { .. }) || case.request.row_starts.is_some()
+        });
         vary.take(cases as usize).enumerate().for_each(|(nth, case)| run(nth, case));
     }
     // So many that each gets a warp first. One of 32 keeps its length.
     let many = 8 * device.multiprocessors();
     let all = (0..).map(|seed| case::<f32>(seed, 9000..=12_000, 2 * many));
-    let ragged = all.filter(|case| case.form == Form::Ragged && case.begins.len() >= many);
+    let ragged = all
+        .filter(|case| matches!(case.request.form, Form::Ragged { .. }) && case.request.form.count() >= many);
     for (nth, mut case) in ragged.take(cases as usize / 20 + 4).enumerate() {
-        let mut next = 0;
-        for (segment, (begin, end)) in case.begins.iter_mut().zip(&mut case.ends).enumerate() {
-            let len = (*end - *begin) / if segment % 32 == 5 { 1 } else { 24 };
-            (*begin, *end, next) = (next, next + len, next + len);
+        let lengths = case.layout().lengths();
+        let Form::Ragged { offsets, .. } = &mut case.request.form else { unreachable!("it was filtered") };
+        let mut end = 0;
+        for (segment, len) in lengths.into_iter().enumerate() {
+            end += if segment % 32 == 5 { len } else { len / 24 };
+            offsets[segment + 1] = end as i128;
         }
-        case.keys.truncate(next as usize * case.stride);
+        case.keys.truncate(end * case.request.stride);
         run(nth, case);
     }
     for name in ["warp_32_by_length", "warp_options_32_by_length"] {

@@ -3,13 +3,10 @@
 use super::device::Device;
 use super::eligible::run_case;
 use super::harness::Tests;
-use cluster_topk::NanOrder;
-use cluster_topk::cudarc::driver::{DeviceRepr, ValidAsZeroBits};
-use cluster_topk::requirement::Contract;
 use cluster_topk_abi::plan::{Family, ServingVariant};
-use cluster_topk_tests::eligible::{Case, Shape};
+use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::Direction;
+use cluster_topk_tests::request::{Direction, Mask, Part, Requirement};
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -47,22 +44,17 @@ fn usual_rows(device: &Device, seeds: core::ops::Range<u64>) {
 }
 
 /// No key is better than these, so a filter that drops their ties must let none pass.
-fn rows_of_the_best_bits<K: TestKey + DeviceRepr + ValidAsZeroBits>(device: &Device) {
+fn rows_of_the_best_bits<K: TestKey>(device: &Device) {
     let gpu = device.runner.gpu().clone().with_max_multiprocessors(2).unwrap();
     for (direction, bits) in [(Direction::Smallest, u64::MAX), (Direction::Largest, (1 << (K::BITS - 1)) - 1)]
     {
         for (row, has_mask) in [(40_000, true), (70_000, false)] {
-            let case = Case {
-                keys: vec![K::from_bits64(bits); 3 * row],
-                mask: has_mask.then(|| vec![u32::MAX; row.div_ceil(32)]),
-                mask_pitch: row.div_ceil(32),
-                each: false,
-                nans: NanOrder::BySignAndPayload,
-                skips_negative_infinity: false,
-                contract: Contract::DEFAULT,
-                direction,
-                ..Case::<K>::of_full_rows(0, Shape { segments: 3, row, k: 2 })
-            };
+            let mut case = Case::<K>::of_full_rows(0, Shape { segments: 3, row, k: 2 });
+            case.keys.fill(K::from_bits64(bits));
+            case.request.remove(&[Part::NanOrder]);
+            case.request.options.mask = has_mask.then(|| Mask::shared(vec![u32::MAX; row.div_ceil(32)]));
+            case.request.requirement = Requirement::DEFAULT;
+            case.request.direction = direction;
             assert!(run_case(&gpu, &case).starts_with("serving"));
         }
     }

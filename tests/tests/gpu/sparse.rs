@@ -4,15 +4,16 @@ use super::eligible::run_case;
 use super::harness::Tests;
 use super::jobs::captured;
 use cluster_topk::Direction::Largest;
-use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr, ValidAsZeroBits};
+use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr};
 use cluster_topk::gpu::{DeviceMemory, DeviceViewMut};
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Error, Gpu};
 use cluster_topk_abi::plan::{Family, ServingVariant};
 use cluster_topk_tests::check_sparse_jobs;
-use cluster_topk_tests::eligible::{Case, Form, Part, Shape};
+use cluster_topk_tests::generators::{Case, FormKind, Shape};
 use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Form, Mask, Number, Part};
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -50,12 +51,12 @@ pub(crate) fn add(tests: &mut Tests) {
         let gpu = device.runner.gpu();
         let shapes = [(3, 40, 7), (12, 300, 200), (2, 0, 3), (5, 9, 0), (6, 70, 70)];
         for (seed, (segments, row, k)) in (0..).step_by(4).zip(shapes) {
-            for form in [Form::Rows, Form::Ragged] {
+            for form in [FormKind::Rows, FormKind::Ragged] {
                 let shape = Shape { segments, row, k };
-                job::<f32>(gpu, &Case::of_jobs(seed, form, shape).masked());
-                job::<f16>(gpu, &Case::of_jobs(seed + 1, form, shape).masked());
-                job::<i8>(gpu, &Case::of_jobs(seed + 2, form, shape).masked());
-                job::<i64>(gpu, &Case::of_jobs(seed + 3, form, shape).masked());
+                job::<f32>(gpu, &Case::of_sparse_jobs(seed, form, shape).masked());
+                job::<f16>(gpu, &Case::of_sparse_jobs(seed + 1, form, shape).masked());
+                job::<i8>(gpu, &Case::of_sparse_jobs(seed + 2, form, shape).masked());
+                job::<i64>(gpu, &Case::of_sparse_jobs(seed + 3, form, shape).masked());
             }
         }
         under_a_long_mask(gpu);
@@ -66,34 +67,43 @@ pub(crate) fn add(tests: &mut Tests) {
 }
 
 /// By the compaction, and by the serving kernel with keys that it holds and that it streams.
-fn magnitudes<K: TestKey + DeviceRepr + ValidAsZeroBits>(gpu: &Gpu, first: u64) {
+fn magnitudes<K: TestKey>(gpu: &Gpu, first: u64) {
     let streaming =
         gpu.clone().with_forced_family(Family::Serving).with_serving_variant(ServingVariant::Streams);
     for seed in first..first + 8 {
         let (gpu, row) = if seed % 4 == 0 { (&streaming, 9000) } else { (gpu, 300) };
-        let mut case =
-            Case::<K> { by_magnitude: true, ..Case::of_shape(seed, Shape { segments: 2, row, k: 50 }) };
-        let is_listed = seed % 4 < 3 && case.inner == 1 && matches!(K::BITS, 16 | 32) && case.k > 0;
-        Part::ALL[..2].iter().filter(|_| is_listed).for_each(|&part| case.remove(part));
+        let mut case = Case::<K>::of_shape(seed, Shape { segments: 2, row, k: 50 });
+        let request = &mut case.request;
+        request.options.by_magnitude = true;
+        let are_side_by_side = matches!(request.form, Form::Axis { inner: 2.., .. });
+        let is_listed =
+            seed % 4 < 3 && !are_side_by_side && matches!(K::BITS, 16 | 32) && request.k.upper() > 0;
+        if is_listed {
+            request.remove(&[Part::TieCounts, Part::KeysPitch]);
+        }
         let kernel = run_case(gpu, &case);
         assert!(!is_listed || kernel.starts_with("serving"), "{kernel}");
     }
 }
 
 pub(crate) fn jobs<K: TestKey + DeviceRepr>(gpu: &Gpu, seed: u64, shape: Shape) {
-    [Form::Rows, Form::Ragged].into_iter().for_each(|form| job::<K>(gpu, &Case::of_jobs(seed, form, shape)));
+    [FormKind::Rows, FormKind::Ragged]
+        .into_iter()
+        .for_each(|form| job::<K>(gpu, &Case::of_sparse_jobs(seed, form, shape)));
 }
 
 /// More segments than the block that lists them has threads.
 pub(crate) fn of_two_tiles(gpu: &Gpu) {
-    job::<f32>(gpu, &Case::of_jobs(4, Form::Ragged, Shape { segments: 1100, row: 3, k: 2 }));
+    job::<f32>(gpu, &Case::of_sparse_jobs(4, FormKind::Ragged, Shape { segments: 1100, row: 3, k: 2 }));
 }
 
 /// More words than the block that counts their bits has threads, and a `k` above that count.
 pub(crate) fn under_a_long_mask(gpu: &Gpu) {
-    let case = Case::of_jobs(0, Form::Ragged, Shape { segments: 1, row: 8300, k: 1000 });
-    let mask = Some(vec![0x0100_0001; 260]);
-    job::<f32>(gpu, &Case { mask, each: false, mask_pitch: 260, ks: Vec::new(), ..case });
+    let mut case =
+        Case::<f32>::of_sparse_jobs(0, FormKind::Ragged, Shape { segments: 1, row: 8300, k: 1000 });
+    case.request.options.mask = Some(Mask::shared(vec![0x0100_0001; 260]));
+    case.request.k = Number::plain(case.request.k.upper());
+    job(gpu, &case);
 }
 
 fn job<K: TestKey + DeviceRepr>(gpu: &Gpu, case: &Case<K>) {

@@ -11,8 +11,8 @@ use cluster_topk_tests::check::check;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::request::{Form, IndexType, Number, Request, Written};
+use cluster_topk_tests::runner::Outputs;
 use cluster_topk_tests::runner::gpu::GpuRunner;
-use cluster_topk_tests::runner::{Outputs, PayloadOut};
 use std::sync::{Arc, Barrier};
 use std::thread;
 
@@ -106,11 +106,10 @@ fn dropped(device: &'static Device) {
             outputs.push((out, indices));
         }
         for (host, (out, indices)) in all.iter().zip(&outputs) {
-            let out = Outputs {
-                keys: stream.clone_dtoh(out).expect("the GPU failed"),
-                payload: PayloadOut::U32(stream.clone_dtoh(indices).expect("the GPU failed")),
-                len: 30,
-            };
+            let out = Outputs::of_keys_and_indices(
+                stream.clone_dtoh(out).expect("the GPU failed"),
+                stream.clone_dtoh(indices).expect("the GPU failed"),
+            );
             stream.synchronize().expect("the GPU failed");
             check(&rows(length), host, &out).unwrap_or_else(|mismatch| panic!("{mismatch}"));
         }
@@ -136,11 +135,10 @@ fn other_stream(_: &'static Device) {
         let segments = Segments::rows(&keys, 3, length);
         max_keys_and_indices(segments, 10, &mut out, &mut indices).run(&env).expect("the call is fine");
         drop(keys);
-        let out = Outputs {
-            keys: after.clone_dtoh(&out).expect("the GPU failed"),
-            payload: PayloadOut::U32(after.clone_dtoh(&indices).expect("the GPU failed")),
-            len: 30,
-        };
+        let out = Outputs::of_keys_and_indices(
+            after.clone_dtoh(&out).expect("the GPU failed"),
+            after.clone_dtoh(&indices).expect("the GPU failed"),
+        );
         after.synchronize().expect("the GPU failed");
         check(&rows(length), &host, &out).unwrap_or_else(|mismatch| panic!("{mismatch}"));
     }

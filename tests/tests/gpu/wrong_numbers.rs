@@ -97,12 +97,11 @@ fn layout(request: &Request, keys: usize) -> Layout {
         }
         other => panic!("{other:?} has no wrong numbers"),
     };
-    let row = if request.fill { request.k.upper() } else { request.k.upper().min(longest) };
     let pitch = request.output_pitch.unwrap_or(request.k.upper());
     for segment in &mut segments {
         segment.k = segment.k.min(pitch);
     }
-    Layout { elements: (segments.len() - 1) * pitch + row, pitch, segments }
+    Layout::with_segments(request, segments, longest)
 }
 
 fn run<K: TestKey>(device: &Device, request: &Request, keys: &[K]) {

@@ -1,6 +1,7 @@
 //! A buffer on the device, with a guard around it.
 
 use cluster_topk::cudarc::driver::{CudaSlice, CudaStream, CudaView, DevicePtr};
+use cluster_topk::gpu::DeviceViewMut;
 use std::sync::Arc;
 
 /// Bytes of the guard behind a guarded buffer.
@@ -26,13 +27,6 @@ pub(super) struct Guard<'g> {
     pub(super) width: usize,
     /// What the guard is filled with, over and over.
     pub(super) fill: &'g [u8],
-}
-
-impl Guard<'_> {
-    /// The guard of an input: by the request's seed, none or a few elements.
-    pub(super) const fn of_input(seed: u64, width: usize, fill: &[u8]) -> Guard<'_> {
-        Guard { lead: [0, 1, 3, 16][seed as usize % 4], width, fill }
-    }
 }
 
 impl Buffer {
@@ -63,9 +57,24 @@ impl Buffer {
         unsafe { view.transmute(self.len / size_of::<T>()) }.expect("the bytes are there")
     }
 
+    /// The whole allocation, with the guard.
+    pub(super) const fn allocation(&self) -> &CudaSlice<u8> {
+        &self.device
+    }
+
     /// The device address of the first byte.
     pub(super) fn address(&self, stream: &CudaStream) -> u64 {
         self.device.device_ptr(stream).0 + self.start as u64
+    }
+
+    /// The elements, for a call to write.
+    ///
+    /// # Safety
+    ///
+    /// Nothing else uses the buffer until the stream of that call is synchronised.
+    pub(super) unsafe fn view_mut<T: bytemuck::Pod>(&self, stream: &CudaStream) -> DeviceViewMut<'_, T> {
+        // SAFETY: the bytes are there, any bytes are a `Pod`, and the caller vouches for the rest.
+        unsafe { DeviceViewMut::from_raw(self.address(stream), self.len / size_of::<T>()) }
     }
 
     /// The bytes as they are now.

@@ -6,10 +6,12 @@ use super::GpuRunner;
 use super::buffer::{Buffer, Guard};
 use crate::key::TestKey;
 use crate::layout::fill;
-use crate::request::{Direction, Form, Int, Request, Written};
-use crate::runner::numbers::{Ints, Mapped, Stored, Typed, lower, windows, with_int};
-use crate::runner::{Inputs, Outputs, PayloadOut};
-use cluster_topk::args::{Argument, Lowered};
+use crate::request::{Direction, Int, Request, Written};
+use crate::runner::arguments::{AnySegments, Arguments, Buffers};
+use crate::runner::numbers::{Ints, Stored, Typed};
+use crate::runner::options::{assert_instance, with_options};
+use crate::runner::{Extra, Inputs, Outputs, PayloadOut};
+use cluster_topk::args::Argument;
 use cluster_topk::cudarc::driver::CudaView;
 use cluster_topk::gpu::{DeviceMemory, DeviceView, DeviceViewMut};
 use cluster_topk::memory::Input;
@@ -19,6 +21,10 @@ use cluster_topk::{
     min_pairs,
 };
 
+/// Elements in front of a buffer, of which the seed chooses.
+const INPUT_LEADS: &[usize] = &[0, 1, 3, 16];
+const OUTPUT_LEADS: &[usize] = &[3, 0, 1, 5];
+
 /// Makes the typed call, and checks that nothing around the buffers and none of the inputs was written.
 pub(crate) fn call<K: TestKey>(
     runner: &GpuRunner,
@@ -26,25 +32,22 @@ pub(crate) fn call<K: TestKey>(
     inputs: Inputs<'_, K>,
     out: &mut Outputs<K>,
 ) -> Result<(), Error> {
+    assert_instance(request);
     let stream = runner.gpu.stream();
     let seed = request.seed;
     // Keys that would win in one direction or the other: a key read from outside spoils the answer.
     let sign = 1u64 << (K::BITS - 1);
     let extremes = [u64::MAX, 0, sign - 1, sign].map(K::from_bits64);
     let fill = bytemuck::cast_slice(&extremes);
-    let guard = Guard::of_input(seed, size_of::<K>(), fill);
+    let guard = Guard { lead: runner.lead(INPUT_LEADS, seed), width: size_of::<K>(), fill };
     let keys = Buffer::input(stream, bytemuck::cast_slice(inputs.keys), guard);
     let values = Buffer::input(stream, inputs.values.as_slice(), Guard { width: 1, ..guard });
+    let buffers = Buffers::of(request, &|seed, int, numbers| Numbers::upload(runner, seed, int, numbers));
+    if let Some(change) = runner.change_keys {
+        change(keys.allocation(), size_of::<K>());
+    }
 
-    let (int, stored) = request.k.stored();
-    let ks = Numbers::upload(runner, seed, int, &stored);
-    let (int, stored, ends) = request.form.stored();
-    let forms = Numbers::upload(runner, seed >> 2, int, &stored);
-    let ends = Numbers::upload(runner, seed >> 3, int, &ends);
-    let [offsets, pages] =
-        request.index_map.stored().map(|(int, stored)| Numbers::upload(runner, seed >> 4, int, &stored));
-
-    let lead = [3, 0, 1, 5][seed as usize % 4];
+    let lead = runner.lead(OUTPUT_LEADS, seed);
     let keys_guard = Guard { lead, width: size_of::<K>(), fill: &[0xA5] };
     let payload_width = match out.payload {
         PayloadOut::U32(_) | PayloadOut::I32(_) => 4,
@@ -54,49 +57,51 @@ pub(crate) fn call<K: TestKey>(
     let payload_guard = Guard { width: payload_width, ..keys_guard };
     let keys_out = Buffer::output(stream, bytemuck::cast_slice(&out.keys), keys_guard);
     let payload_out = Buffer::output(stream, payload_bytes(&mut out.payload), payload_guard);
+    let mut extra = out.extra.map(
+        |keys| Buffer::output(stream, bytemuck::cast_slice(keys), keys_guard),
+        |numbers| Buffer::output(stream, bytemuck::cast_slice(numbers), Guard { width: 4, ..keys_guard }),
+    );
 
     let view = keys.view::<K>();
     let call = Call {
         runner,
         request,
         keys: &view,
-        k: lower(&request.k, &ks),
-        mapped: (&offsets, &pages),
+        arguments: buffers.arguments(request),
+        extra: extra.map(
+            // SAFETY: it is next used by `download`, on the call's stream.
+            |keys| unsafe { keys.view_mut(stream) },
+            // SAFETY: as above.
+            |numbers| unsafe { numbers.view_mut(stream) },
+        ),
         values: values.address(stream),
         keys_out: keys_out.address(stream),
         payload_out: payload_out.address(stream),
         len: out.len,
     };
-    let result = match &request.form {
-        Form::Single => call.outputs(Segments::single(&view)),
-        Form::Ragged { int, max_length, .. } => {
-            let segments = with_int!(*int, T => Segments::ragged(&view, (&forms).get::<T>()));
-            call.outputs(match max_length {
-                Some(max) => segments.max_length(*max),
-                None => segments,
-            })
-        }
-        Form::Windows { int, max_length, .. } => {
-            call.outputs(windows(&view, (&forms, &ends), *int, *max_length))
-        }
-        Form::Rows { count, size, pitch } => {
-            let rows = Segments::rows(&view, *count, lower(size, &forms));
-            call.outputs(match pitch {
-                Some(pitch) => rows.pitch(*pitch),
-                None => rows,
-            })
-        }
+    let result = match buffers.segments(request, &view) {
+        AnySegments::Rows(rows) => call.outputs(rows),
+        AnySegments::Others(segments) => call.outputs(segments),
     };
-    keys.unchanged(stream, "keys");
+
+    if runner.change_keys.is_none() {
+        keys.unchanged(stream, "keys");
+    }
     values.unchanged(stream, "values");
-    ks.buffer.unchanged(stream, "numbers k");
-    forms.buffer.unchanged(stream, "sizes, offsets or begins");
-    ends.buffer.unchanged(stream, "ends");
-    offsets.buffer.unchanged(stream, "offsets of indices");
-    pages.buffer.unchanged(stream, "the page table");
+    for (name, numbers) in buffers.named() {
+        numbers.buffer.unchanged(stream, name);
+    }
     bytemuck::cast_slice_mut(&mut out.keys).copy_from_slice(&keys_out.download(stream, "key output"));
     payload_bytes(&mut out.payload).copy_from_slice(&payload_out.download(stream, "payload output"));
+    out.extra = extra.map(
+        |keys| elements(&keys.download(stream, "k-th keys")),
+        |numbers| elements(&numbers.download(stream, "counts or raw indices")),
+    );
     result
+}
+
+fn elements<T: bytemuck::Pod>(bytes: &[u8]) -> Vec<T> {
+    bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect()
 }
 
 fn payload_bytes(payload: &mut PayloadOut) -> &mut [u8] {
@@ -109,9 +114,9 @@ fn payload_bytes(payload: &mut PayloadOut) -> &mut [u8] {
     }
 }
 
-/// Sizes, offsets or `k` on the device.
+/// A list of numbers on the device.
 #[derive(Debug)]
-pub(crate) struct Numbers {
+struct Numbers {
     buffer: Buffer,
     address: u64,
     int: Int,
@@ -123,29 +128,32 @@ impl Numbers {
         let stream = runner.gpu.stream();
         let ints = Ints::new(int, values);
         let width = ints.bytes().len() / values.len().max(1);
-        let buffer = Buffer::input(stream, ints.bytes(), Guard::of_input(seed, width, &[0x7F]));
+        let buffer = Buffer::input(
+            stream,
+            ints.bytes(),
+            Guard { lead: runner.lead(INPUT_LEADS, seed), width, fill: &[0x7F] },
+        );
         Self { address: buffer.address(stream), buffer, int, len: values.len() }
     }
 }
 
-impl<'a> Stored<'a> for &'a Numbers {
+impl Stored for Numbers {
     type Memory = DeviceMemory;
-    fn get<T: Typed>(self) -> impl Input<'a, Elem = T, Memory = DeviceMemory> {
+    fn get<T: Typed>(&self) -> impl Input<'_, Elem = T, Memory = DeviceMemory> {
         assert_eq!(T::INT, self.int);
-        // SAFETY: `len` numbers of this type were copied to the buffer, which outlives 'a; nothing writes it.
-        unsafe { DeviceView::<'a, T>::from_raw(self.address, self.len) }
+        // SAFETY: `len` numbers of this type were copied to the buffer, which the view borrows; nothing
+        // writes it.
+        unsafe { DeviceView::<'_, T>::from_raw(self.address, self.len) }
     }
 }
 
 /// A call of which the segments are known next, then the outputs.
-#[derive(Clone, Copy)]
-pub(crate) struct Call<'a, K> {
+struct Call<'a, K> {
     runner: &'a GpuRunner,
     request: &'a Request,
     keys: &'a CudaView<'a, K>,
-    k: Lowered<'a, DeviceMemory>,
-    /// What is added to indices, and what translates the sums.
-    mapped: (&'a Numbers, &'a Numbers),
+    arguments: Arguments<'a, DeviceMemory>,
+    extra: Extra<DeviceViewMut<'a, K>, DeviceViewMut<'a, u32>>,
     /// Addresses.
     values: u64,
     keys_out: u64,
@@ -154,22 +162,23 @@ pub(crate) struct Call<'a, K> {
     len: usize,
 }
 
-/// Sets what is optional, and runs; a macro, because the type of a request is of no interest.
+/// Sets what is optional, and runs; a macro, because the type of a request is of no interest. Each `$more`
+/// adds what only some outputs can have.
 macro_rules! run {
-    ($call:ident, $largest:ident, $smallest:ident, ($($argument:expr),*), ($($fill:expr),*) $(, $mapped:expr)?) => {{
+    ($call:ident, $largest:ident, $smallest:ident, ($($argument:expr),*), ($($fill:expr),*) $(, $more:expr)*) => {{
         let entry = match $call.request.direction {
             Direction::Largest => $largest,
             Direction::Smallest => $smallest,
         };
         let mut typed = entry($($argument),*);
-        $(typed = Mapped::of(&$call.request.index_map, $mapped.0, $mapped.1).apply(typed);)?
+        $(typed = $more(typed);)*
         if let Some(pitch) = $call.request.output_pitch {
             typed = typed.output_pitch(pitch);
         }
         if $call.request.fill {
             typed = typed.fill_with($($fill),*);
         }
-        $call.runner.under($call.request.requirement, typed)
+        $call.runner.under($call.request, typed)
     }};
 }
 
@@ -195,7 +204,8 @@ impl<'a, K: TestKey> Call<'a, K> {
         self,
         segments: Segments<'a, K, DeviceMemory, S>,
     ) -> Result<(), Error> {
-        let (segments, k) = (segments.element_stride(self.request.stride), self.k);
+        let arguments = self.arguments;
+        let k = arguments.k;
         let (fill_key, fill_value, fill_index) = fill::<K>(self.request.seed);
         macro_rules! pairs {
             ($width:literal) => {{
@@ -212,28 +222,30 @@ impl<'a, K: TestKey> Call<'a, K> {
             }};
         }
         macro_rules! indexed {
-            ($i:ty) => {{
+            ($i:ty $(, $more:expr)?) => {{
                 let (out, index) = (self.payload_out::<$i>(), fill_index as $i);
                 if self.request.written.keys() {
                     let keys = self.keys_out();
-                    let pair = (fill_key, index);
                     run!(
                         self,
                         max_keys_and_indices,
                         min_keys_and_indices,
                         (segments, k, keys, out),
-                        (pair.0, pair.1),
-                        self.mapped
+                        (fill_key, index),
+                        |call| arguments.with_index_map(call)
+                        $(, $more)?
                     )
                 } else {
-                    run!(self, max_indices, min_indices, (segments, k, out), (index), self.mapped)
+                    run!(self, max_indices, min_indices, (segments, k, out), (index), |call| arguments.with_index_map(call))
                 }
             }};
         }
         use crate::request::IndexType as I;
         match self.request.written {
             Written::Keys => run!(self, max_keys, min_keys, (segments, k, self.keys_out()), (fill_key)),
-            Written::Indices(I::U32) | Written::KeysAndIndices(I::U32) => indexed!(u32),
+            Written::Indices(I::U32) | Written::KeysAndIndices(I::U32) => {
+                indexed!(u32, |call| with_options(call, &self.request.options, arguments.mask, self.extra))
+            }
             Written::Indices(I::I32) | Written::KeysAndIndices(I::I32) => indexed!(i32),
             Written::Indices(I::I64) | Written::KeysAndIndices(I::I64) => indexed!(i64),
             Written::Pairs(1) => pairs!(1),

@@ -6,7 +6,8 @@ mod requirements;
 
 use super::{Inputs, Outputs, Runner};
 use crate::key::TestKey;
-use crate::request::Request;
+use crate::request::{Options, Request};
+use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::env::{BackendOverride, Env};
 use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::plan::{EnginePlan, GpuPlan, Plan};
@@ -33,6 +34,18 @@ pub fn of_gpu(plan: &Plan) -> &GpuPlan {
     }
 }
 
+/// What is known of a call that the engine has planned.
+#[derive(Clone, Copy, Debug)]
+pub struct Planned {
+    /// The kernel that selects.
+    pub kernel: &'static str,
+    /// The workspace that the call asked for.
+    pub workspace_bytes: u64,
+}
+
+/// Gets the allocation with the keys of a call, and the bytes of one key, before the call is made.
+pub type ChangeKeys = fn(&CudaSlice<u8>, usize);
+
 /// Runs requests on a GPU, under any requirement.
 ///
 /// A driver's error panics: after one the context is lost.
@@ -45,6 +58,10 @@ pub struct GpuRunner {
     /// The kernels that were launched so far, each with its cluster width; shared with the runners made from
     /// this one.
     launched: Arc<Mutex<BTreeSet<(&'static str, u32)>>>,
+    last_call: Mutex<Option<Planned>>,
+    /// Whether each buffer starts its allocation. Otherwise the request's seed says where it starts.
+    is_aligned: bool,
+    change_keys: Option<ChangeKeys>,
 }
 
 impl GpuRunner {
@@ -53,7 +70,29 @@ impl GpuRunner {
     pub fn on(gpu: Gpu) -> Self {
         let env = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
         let (backend, caps) = (BackendOverride::Automatic, ClusterCaps::NONE);
-        Self { gpu, env, backend, caps, launched: Arc::default() }
+        Self {
+            gpu,
+            env,
+            backend,
+            caps,
+            launched: Arc::default(),
+            last_call: Mutex::default(),
+            is_aligned: false,
+            change_keys: None,
+        }
+    }
+
+    /// With each buffer at the start of its allocation, as a server has them. Some ways through the kernels
+    /// are for aligned buffers only.
+    #[must_use]
+    pub fn aligned(self) -> Self {
+        Self { is_aligned: true, ..self }
+    }
+
+    /// With keys that `change` causes to change while the kernels run.
+    #[must_use]
+    pub fn with_changing_keys(self, change: ChangeKeys) -> Self {
+        Self { change_keys: Some(change), ..self.aligned() }
     }
 
     /// A runner on `gpu` that notes its kernels with those of this one.
@@ -136,9 +175,21 @@ impl GpuRunner {
         self.launched.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The last call that this runner has made.
+    #[must_use]
+    pub fn last_call(&self) -> Option<Planned> {
+        *self.last_call.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The elements in front of a buffer: one of `leads`, or none.
+    const fn lead(&self, leads: &[usize], seed: u64) -> usize {
+        if self.is_aligned { 0 } else { leads[seed as usize % leads.len()] }
+    }
+
     /// Compares plan and call, and notes the kernel, unless there was nothing to launch it for.
     fn settle(
         &self,
+        request: &Request,
         plan: Result<Plan, Error>,
         workspace_bytes: u64,
         called: Result<(), Error>,
@@ -186,7 +237,10 @@ impl GpuRunner {
         let of_split_rows = if may_split { gpu.workspace_bytes } else { 0 };
         let of_order = gpu.order.as_ref().map_or(of_split_rows, |order| order.workspace_bytes);
         let planned = gpu.grid.as_ref().map_or(of_order, |grid| grid.workspace_bytes);
-        assert_eq!(planned, workspace_bytes, "{plan}");
+        // Options may take further room, which no part of the plan states.
+        assert!(planned == workspace_bytes || request.options != Options::NONE, "{workspace_bytes}: {plan}");
+        let last_call = Planned { kernel: gpu.kernel, workspace_bytes };
+        *self.last_call.lock().unwrap_or_else(PoisonError::into_inner) = Some(last_call);
         if called.is_ok() && plan.num_segments > 0 && plan.max_k > 0 && plan.max_segment_size > 0 {
             let mut launched = self.launched.lock().unwrap_or_else(PoisonError::into_inner);
             launched.insert((gpu.kernel, gpu.cluster_width));

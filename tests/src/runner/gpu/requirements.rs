@@ -2,10 +2,10 @@
 
 use super::GpuRunner;
 use super::buffer::{Buffer, Guard};
-use crate::request::Requirement;
+use crate::request::Request;
 use cluster_topk::args::Argument;
 use cluster_topk::gpu::{DeviceMemory, DeviceViewMut};
-use cluster_topk::{Error, Key, Request};
+use cluster_topk::{Error, Key};
 
 /// The workspace of one call, with a guard around it.
 struct Workspace {
@@ -15,7 +15,7 @@ struct Workspace {
 
 impl Workspace {
     fn of(runner: &GpuRunner, len: usize) -> Self {
-        let guard = Guard { lead: 1, width: 16, fill: &[0x5A] };
+        let guard = Guard { lead: runner.lead(&[1], 0), width: 16, fill: &[0x5A] };
         let buffer = (len > 0).then(|| Buffer::output(runner.gpu.stream(), &vec![0xEE; len], guard));
         Self { buffer, len }
     }
@@ -36,23 +36,23 @@ impl Workspace {
 }
 
 impl GpuRunner {
-    /// Plans and runs a call under a requirement.
+    /// Plans and runs the call of a request under its requirement.
     pub(super) fn under<'i, 'o, K: Key, S: Argument<'i, DeviceMemory>, O>(
         &self,
-        requirement: Requirement,
-        request: Request<'i, 'o, K, DeviceMemory, S, O>,
+        request: &Request,
+        call: cluster_topk::Request<'i, 'o, K, DeviceMemory, S, O>,
     ) -> Result<(), Error> {
-        let env = self.env.clone().require_contract(requirement.contract()).expect("it has a type");
+        let env = self.env.clone().require_contract(request.requirement.contract()).expect("it has a type");
         // Room that holds garbage, where any is needed; whether it should have been is the plan's to say.
-        let bytes = request.workspace_bytes(&env).unwrap_or(0);
+        let bytes = call.workspace_bytes(&env).unwrap_or(0);
         let room = Workspace::of(self, bytes);
-        let request = match room.view(self) {
-            Some(view) => request.workspace(view),
-            None => request,
+        let call = match room.view(self) {
+            Some(view) => call.workspace(view),
+            None => call,
         };
-        let plan = request.plan(&env);
-        let called = request.run(&env);
+        let plan = call.plan(&env);
+        let called = call.run(&env);
         room.check(self);
-        self.settle(plan, bytes as u64, called)
+        self.settle(request, plan, bytes as u64, called)
     }
 }

@@ -4,10 +4,10 @@ use super::*;
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error};
 use cluster_topk_tests::each_key_type;
-use cluster_topk_tests::layout::Layout;
+use cluster_topk_tests::harness::run_unchecked;
 use cluster_topk_tests::oracle;
 use cluster_topk_tests::request::{Bound, Number, Tie};
-use cluster_topk_tests::runner::{Inputs, Outputs, Runner, values_for};
+use cluster_topk_tests::runner::Outputs;
 
 /// Rows side by side.
 pub(super) fn rows(count: usize, len: usize) -> Form {
@@ -16,11 +16,7 @@ pub(super) fn rows(count: usize, len: usize) -> Form {
 
 /// The outputs of a run that another run of the same request was checked for.
 pub(super) fn unchecked<K: TestKey>(request: &Request, keys: &[K]) -> Outputs<K> {
-    let elements = Layout::of(request, keys.len()).elements + request.seed as usize % 5;
-    let mut out = Outputs::canaries(request, elements);
-    let values = values_for(request, keys.len());
-    CpuRunner::default().run(request, Inputs { keys, values: &values }, &mut out).expect("it ran before");
-    out
+    run_unchecked(&CpuRunner::default(), request, keys)
 }
 
 fn odd_ks<K: TestKey>() {

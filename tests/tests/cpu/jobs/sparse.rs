@@ -6,14 +6,13 @@ use cluster_topk::prelude::*;
 use cluster_topk::sparsity::{flag_best, sparsify, sparsify_in_place};
 use cluster_topk::{BufferName, Error, Mask};
 use cluster_topk_tests::check_sparse_jobs;
-use cluster_topk_tests::eligible::{Case, Form, Shape};
-use cluster_topk_tests::generators::{log_uniform, rng};
+use cluster_topk_tests::generators::{Case, FormKind, Shape, log_uniform, rng};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
 
 fn agree<K: TestKey>() {
     let cpu = Cpu::with_threads(3).unwrap();
-    for (seed, form) in (0..400).flat_map(|seed| [(seed, Form::Rows), (seed, Form::Ragged)]) {
+    for (seed, form) in (0..400).flat_map(|seed| [(seed, FormKind::Rows), (seed, FormKind::Ragged)]) {
         let rng = &mut rng(!seed);
         let row = log_uniform(rng, if seed % 20 == 0 { 40_000 } else { 500 });
         let shape = Shape {
@@ -21,7 +20,7 @@ fn agree<K: TestKey>() {
             row,
             k: log_uniform(rng, row + 2),
         };
-        check::<K>(&cpu, Case::of_jobs(seed, form, shape));
+        check::<K>(&cpu, Case::of_sparse_jobs(seed, form, shape));
     }
 }
 
@@ -45,7 +44,7 @@ fn keep_many<K: TestKey>(seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let (segments, row) = [(300, 301), (1, 270_001), (4, 20_000), (2, 1 << 18)][seed as usize % 4];
         let k = [row * 9 / 10, row, row * 5 / 6][seed as usize % 3];
-        check::<K>(&cpu, Case::of_jobs(seed, Form::Rows, Shape { segments, row, k }));
+        check::<K>(&cpu, Case::of_sparse_jobs(seed, FormKind::Rows, Shape { segments, row, k }));
     }
 }
 

@@ -1,0 +1,114 @@
+//! The calls of an indexer of sparse attention.
+
+use super::options::{full_rows, ragged, sizes};
+use super::{Case, FormKind, Shape, deferred_sizes, log_uniform, pick, rng, scores, specials, spoil};
+use crate::key::{TestKey, negative_infinity};
+use crate::request::{Direction, Number, Order, Pages, Part};
+use core::cmp::Ordering;
+use rand::RngExt;
+
+impl<K: TestKey> Case<K> {
+    /// Full rows of adjacent scores with their lengths on the device, unsorted output, and no option that
+    /// changes which keys are selected.
+    #[must_use]
+    pub fn of_full_rows(seed: u64, shape: Shape) -> Self {
+        let Shape { segments, row, k } = shape;
+        let rng = &mut rng(seed);
+        let mut case = Self::with_any_options(seed, rng, FormKind::Rows, Shape { row: 1, ..shape });
+        let page_size = pick(rng, &[1, 8, 16, 64, 64, 1 << 14]);
+        let pitch = k + pick(rng, &[0, 0, 3]);
+
+        let request = &mut case.request;
+        request.remove(&[Part::Mask, Part::Always, Part::SkipNegativeInfinity, Part::Kth, Part::Pages]);
+        if rng.random_bool(0.7) {
+            let pages = row / page_size + 1;
+            request.index_map.pages = Some(Pages::descending(segments * pages, pages, page_size));
+            request.index_map.offset = None;
+        }
+        request.requirement.order = Some(Order::Unsorted);
+        request.form = full_rows(shape, 1);
+        request.row_starts = None;
+        request.stride = 1;
+        request.k = Number::plain(k);
+        request.output_pitch = Some(pitch);
+        request.options.keys_pitch = Some(pitch);
+        case.set_sizes(deferred_sizes(&vec![row; segments], row));
+        case.keys = scores(rng, segments * row);
+        case
+    }
+
+    /// The call of a server's indexer: [such rows](Self::of_full_rows) of any length, behind which lie keys
+    /// that would spoil the answer.
+    #[must_use]
+    pub fn of_indexer(seed: u64, shape: Shape) -> Self {
+        let Shape { segments, row, k } = shape;
+        let mut case = Self::of_full_rows(seed, shape);
+        let rng = &mut rng(!seed);
+        let specials = specials::<K>();
+        let special_keys = pick(rng, &[0, 0, 0, 1, 5]);
+        let masked_share = pick(rng, &[0.0, 0.0, 0.0, 0.1, 0.9]);
+        // A server masks keys by the worst infinity.
+        let sign = u64::from(case.request.direction == Direction::Smallest) << (K::BITS - 1);
+        let masked = K::from_bits64(negative_infinity::<K>() ^ sign);
+
+        let mut lengths = vec![row; segments];
+        for (keys, len) in case.keys.chunks_mut(row.max(1)).zip(&mut lengths) {
+            let choices = [row, rng.random_range(0..=row), k + log_uniform(rng, row)];
+            *len = pick(rng, &choices).min(row);
+            keys.iter_mut().filter(|_| rng.random_bool(masked_share)).for_each(|key| *key = masked);
+            (0..special_keys).for_each(|_| keys[rng.random_range(0..row)] = pick(rng, &specials));
+            keys[*len..].iter_mut().for_each(|key| *key = pick(rng, &specials));
+        }
+        case.set_sizes(if rng.random_bool(0.8) {
+            deferred_sizes(&lengths, row)
+        } else {
+            sizes(&lengths, row)
+        });
+        case
+    }
+
+    /// [Such a call](Self::of_indexer) whose rows have about `most` keys together, each with
+    /// [something](spoil) that misleads a kernel. Behind some lie NaNs.
+    #[must_use]
+    pub fn of_hard_indexer(seed: u64, shape: Shape, most: usize) -> Self {
+        let mut case = Self::of_indexer(seed, shape);
+        let rng = &mut rng(seed ^ 1 << 62);
+        let best =
+            if case.request.direction == Direction::Largest { Ordering::Greater } else { Ordering::Less };
+        let long_row = rng.random_range(0..shape.segments);
+        let mut keys_left = most.saturating_sub(shape.row);
+
+        let mut lengths = case.layout().lengths();
+        for (nth, (keys, len)) in case.keys.chunks_mut(shape.row).zip(&mut lengths).enumerate() {
+            if nth != long_row {
+                if *len > keys_left {
+                    *len = log_uniform(rng, (2 * shape.k).min(*len));
+                }
+                keys_left = keys_left.saturating_sub(*len);
+            } else if seed.is_multiple_of(2) {
+                *len = shape.row;
+            }
+            spoil(rng, &mut keys[..*len], shape.k, best);
+            if rng.random() {
+                keys[*len..].fill(K::from_bits64(pick(rng, &[u64::MAX, (1 << (K::BITS - 1)) - 1])));
+            }
+        }
+        case.set_sizes(deferred_sizes(&lengths, shape.row));
+        case
+    }
+
+    /// Ragged scores: one row is full, one too long for a warp, and the others are short.
+    #[must_use]
+    pub fn of_one_long_row(seed: u64, shape: Shape) -> Self {
+        let mut case = Self::of_full_rows(seed, Shape { row: 1, ..shape });
+        let rng = &mut rng(!seed);
+        let mut lengths: Vec<usize> = (0..shape.segments).map(|_| log_uniform(rng, 50)).collect();
+        for (len, long) in lengths.iter_mut().zip([shape.row, shape.row.min(2000)]) {
+            *len = long;
+        }
+        case.request.form = ragged(0, &lengths, Some(shape.row));
+        case.request.remove(&[Part::Pages]);
+        case.keys = scores(rng, lengths.iter().sum());
+        case
+    }
+}

@@ -1,0 +1,62 @@
+//! From options as plain data to the methods of a call, in any memory.
+
+use super::Extra;
+use crate::request::{IndexType, Options, Request, Written};
+use cluster_topk::args::Argument;
+use cluster_topk::memory::{Memory, Output};
+use cluster_topk::request::KeysAndIndices;
+use cluster_topk::{Key, Mask};
+
+/// The one call that gets options. An instance for each output would take long to compile.
+type Call<'a, K, M, S> = cluster_topk::Request<'a, 'a, K, M, S, KeysAndIndices<u32>>;
+
+/// Fails for a request whose options would be ignored.
+pub(super) fn assert_instance(request: &Request) {
+    let takes_options = request.written == Written::KeysAndIndices(IndexType::U32);
+    assert!(takes_options || request.options == Options::NONE, "no instance has options: {request:?}");
+}
+
+/// The call with `options`, whose mask and outputs are given in its memory.
+pub(super) fn with_options<'a, K: Key, M: Memory, S: Argument<'a, M>>(
+    mut call: Call<'a, K, M, S>,
+    options: &Options,
+    mask: Option<Mask<'a, M>>,
+    extra: Extra<impl Output<'a, Elem = K, Memory = M>, impl Output<'a, Elem = u32, Memory = M>>,
+) -> Call<'a, K, M, S> {
+    // A plain call tests the library's defaults.
+    if *options == Options::NONE {
+        return call;
+    }
+    call = call.always_first(options.always_first).always_last(options.always_last).nan_order(options.nans);
+    if let Some(mask) = mask {
+        call = call.mask(mask);
+    }
+    if options.skips_negative_infinity {
+        call = call.skip_negative_infinity();
+    }
+    if options.by_magnitude {
+        call = call.by_magnitude();
+    }
+    if let Some(pitch) = options.keys_pitch {
+        call = call.keys_pitch(pitch);
+    }
+    if options.fills_to_pitch {
+        call = call.fill_to_pitch();
+    }
+    if let Some(out) = extra.kth_keys {
+        call = call.kth_keys(out);
+    }
+    if let Some(out) = extra.better_counts {
+        call = call.better_counts(out);
+    }
+    if let Some(out) = extra.tie_counts {
+        call = call.tie_counts(out);
+    }
+    if let Some(out) = extra.item_counts {
+        call = call.item_counts(out);
+    }
+    if let Some(out) = extra.raw_indices {
+        call = call.raw_indices(out);
+    }
+    call
+}
