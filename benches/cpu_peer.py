@@ -1,4 +1,6 @@
-"""The CPU engine against ONNX Runtime's TopK on the same f32 keys: keys and indices out, sorted, the fastest of 30 calls, both on all cores.
+"""The CPU engine against ONNX Runtime's TopK on the same f32 keys.
+
+Both write sorted keys and indices, and use all cores. The fastest of 30 calls counts.
 
     pip install onnx onnxruntime
     python3 benches/cpu_peer.py [--columns] [SEGMENTSxKEYSxK ...]
@@ -17,8 +19,9 @@ import onnxruntime
 from onnx import TensorProto, helper
 
 SHAPES = [
-    (65536, 8, 1), (65536, 8, 2), (65536, 16, 4), (65536, 32, 4), (16384, 60, 4), (16384, 64, 8), (4096, 128, 1), (4096, 128, 6), (4096, 128, 32),
-    (16384, 160, 6), (65536, 256, 8), (16384, 512, 10), (4096, 1000, 5), (1024, 1024, 100), (1024, 4096, 16), (1024, 16384, 64), (256, 32000, 1),
+    (65536, 8, 1), (65536, 8, 2), (65536, 16, 4), (65536, 32, 4), (16384, 60, 4), (16384, 64, 8),
+    (4096, 128, 1), (4096, 128, 6), (4096, 128, 32), (16384, 160, 6), (65536, 256, 8), (16384, 512, 10),
+    (4096, 1000, 5), (1024, 1024, 100), (1024, 4096, 16), (1024, 16384, 64), (256, 32000, 1),
     (64, 131072, 64), (1, 151936, 50), (64, 131072, 4096),
 ]
 # Not `uniform-bits`, which has NaNs: ONNX does not define their order.

@@ -54,7 +54,8 @@ fn every_option_is_checked_alone_and_with_the_others() {
     let arguments = "--options each --lengths mixed --distribution uniform-bits f16,5,150,12";
     let text = benchmark(&Vec::from_iter(arguments.split(' ')));
     assert_eq!(text.matches("# checked").count(), 12, "{text}");
-    let arguments = "--options all --options first+last+mask --outputs index --contract larger-stable --distribution few-distinct f32,2,200,9";
+    let arguments = "--options all --options first+last+mask --outputs index --contract larger-stable \
+                     --distribution few-distinct f32,2,200,9";
     let text = benchmark(&Vec::from_iter(arguments.split(' ')));
     for options in ["all", "mask+first+last"] {
         assert!(text.contains(&format!("# checked ours-index-larger-stable+{options} ")), "{text}");

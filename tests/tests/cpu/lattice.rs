@@ -87,7 +87,8 @@ macro_rules! second {
     ($tally:ident: $a:ident: $($b:ident)*) => {
         $(
             probe!($tally: $a $b);
-            third!($tally: $a $b: NotGuaranteed RunToRun GpuToGpu Unspecified PreferSmallerIndex PreferLargerIndex Unsorted Sorted StableSorted SortedByIndex);
+            third!($tally: $a $b: NotGuaranteed RunToRun GpuToGpu
+                Unspecified PreferSmallerIndex PreferLargerIndex Unsorted Sorted StableSorted SortedByIndex);
         )*
     };
 }
@@ -95,7 +96,8 @@ macro_rules! first {
     ($tally:ident: $($a:ident)*) => {
         $(
             probe!($tally: $a);
-            second!($tally: $a: NotGuaranteed RunToRun GpuToGpu Unspecified PreferSmallerIndex PreferLargerIndex Unsorted Sorted StableSorted SortedByIndex);
+            second!($tally: $a: NotGuaranteed RunToRun GpuToGpu
+                Unspecified PreferSmallerIndex PreferLargerIndex Unsorted Sorted StableSorted SortedByIndex);
         )*
     };
 }
@@ -105,7 +107,8 @@ macro_rules! first {
 fn every_tuple() {
     let mut tally = Tally::default();
     probe!(tally: );
-    first!(tally: NotGuaranteed RunToRun GpuToGpu Unspecified PreferSmallerIndex PreferLargerIndex Unsorted Sorted StableSorted SortedByIndex);
+    first!(tally: NotGuaranteed RunToRun GpuToGpu
+        Unspecified PreferSmallerIndex PreferLargerIndex Unsorted Sorted StableSorted SortedByIndex);
     assert_eq!(tally.tuples, 1 + 10 + 100 + 1000);
     assert_eq!(tally.legal, 135);
 }
@@ -118,7 +121,8 @@ fn lone_tokens() {
             [$((stringify!($token), (&Probe::<$token>(PhantomData)).contract())),*]
         };
     }
-    let given = lone!(NotGuaranteed RunToRun GpuToGpu Unspecified PreferSmallerIndex PreferLargerIndex Unsorted Sorted StableSorted SortedByIndex);
+    let given = lone!(NotGuaranteed RunToRun GpuToGpu
+        Unspecified PreferSmallerIndex PreferLargerIndex Unsorted Sorted StableSorted SortedByIndex);
     for (token, contract) in given {
         assert_eq!(contract, expected(&[token]), "{token}");
     }

@@ -21,8 +21,8 @@ const LARGER_SORTED: Requirement = Requirement::of(Pair::Larger, Order::StableSo
 /// The family that is forced, the multiprocessors that it gets, the number of keys, and `k`.
 type Call = (Family, u32, usize, usize, Requirement);
 
-/// A call, its keys, and the most that its last launch may take: instructions of the busiest block, as a multiple of those for random keys; the share
-/// of the keys that one block reads; barriers of the cluster.
+/// A call, its keys, and the most that its last launch may take: instructions of the busiest block, as a
+/// multiple of those for random keys; the share of the keys that one block reads; barriers of the cluster.
 #[rustfmt::skip]
 const CASES: &[(Call, &[&str], [f64; 3])] = &[
     ((Family::Block, 4, 8192, 200, ANY), &["equal", "4 values", "masked"], [1.25, 1.1, 0.0]),

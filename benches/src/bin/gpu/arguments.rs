@@ -116,7 +116,11 @@ pub(crate) struct Arguments {
     fit_only: Option<Calls>,
 
     /// Tune each shape, and add the winners to this table.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["fit", "job", "distribution", "backend", "stage_clock", "peers", "csv", "check"])]
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with_all = ["fit", "job", "distribution", "backend", "stage_clock", "peers", "csv", "check"]
+    )]
     pub(crate) tune: Option<PathBuf>,
     /// With `--tune`: after this time no further launch of a call is begun.
     #[arg(long, default_value_t = 30_000)]

@@ -18,7 +18,8 @@
 /// Evaluates `$body` with `$key` as the type that a `Dtype` names.
 macro_rules! with_key {
     ($dtype:expr, |$key:ident| $body:expr) => {
-        with_key!($dtype, $key, $body, U8 u8, F16 cluster_topk::half::f16, Bf16 cluster_topk::half::bf16, I32 i32, F32 f32, U64 u64, F64 f64)
+        with_key!($dtype, $key, $body,
+            U8 u8, F16 cluster_topk::half::f16, Bf16 cluster_topk::half::bf16, I32 i32, F32 f32, U64 u64, F64 f64)
     };
     ($dtype:expr, $key:ident, $body:expr, $($variant:ident $type:ty),*) => {
         match $dtype {
