@@ -15,7 +15,7 @@ use cluster_topk::half::f16;
 use cluster_topk::prelude::*;
 use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::distribution::Distribution;
-use cluster_topk_benches::ratios::{Case, Ratios, Who};
+use cluster_topk_benches::report::cpu::{Case, Samples, Who};
 use cluster_topk_benches::std_peer::{self, Method};
 use criterion::{Criterion, SamplingMode};
 use rayon::prelude::*;
@@ -42,26 +42,26 @@ fn main() {
         .nresamples(1_000)
         .without_plots()
         .configure_from_args();
-    let mut ratios = Ratios::new(&K_NAMES);
+    let mut samples = Samples::new(&K_NAMES);
 
     let one = Threads::new(1);
     for distribution in Distribution::ALL {
-        one.measure::<u8>(&mut criterion, &mut ratios, distribution);
-        one.measure::<f16>(&mut criterion, &mut ratios, distribution);
-        one.measure::<i32>(&mut criterion, &mut ratios, distribution);
-        one.measure::<f32>(&mut criterion, &mut ratios, distribution);
-        one.measure::<u64>(&mut criterion, &mut ratios, distribution);
-        one.measure::<f64>(&mut criterion, &mut ratios, distribution);
+        one.measure::<u8>(&mut criterion, &mut samples, distribution);
+        one.measure::<f16>(&mut criterion, &mut samples, distribution);
+        one.measure::<i32>(&mut criterion, &mut samples, distribution);
+        one.measure::<f32>(&mut criterion, &mut samples, distribution);
+        one.measure::<u64>(&mut criterion, &mut samples, distribution);
+        one.measure::<f64>(&mut criterion, &mut samples, distribution);
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     if cores > 1 {
         let all = Threads::new(cores);
         for distribution in Distribution::ALL {
-            all.measure::<f32>(&mut criterion, &mut ratios, distribution);
+            all.measure::<f32>(&mut criterion, &mut samples, distribution);
         }
     }
     criterion.final_summary();
-    println!("\n{ratios}");
+    println!("\n{samples}");
 }
 
 /// The threads that both sides share the segments between.
@@ -96,7 +96,7 @@ impl Threads {
     fn measure<K: BenchKey>(
         &self,
         criterion: &mut Criterion,
-        ratios: &mut Ratios,
+        samples: &mut Samples,
         distribution: Distribution,
     ) {
         let threads = if self.count == 1 { "1 thread".into() } else { format!("{} threads", self.count) };
@@ -121,7 +121,7 @@ impl Threads {
                             let start = Instant::now();
                             (0..iterations).for_each(|_| work(&mut batch));
                             let elapsed = start.elapsed();
-                            ratios.sample(&case, who, iterations, elapsed);
+                            samples.add(&case, who, iterations, elapsed);
                             elapsed
                         });
                     });

@@ -8,6 +8,17 @@ use std::io;
 
 /// The name of the rows that need no further words: keys and indices, unsorted, any set of tied keys.
 pub const USUAL: &str = "ours-pairs-nondet";
+/// The same with indices only.
+pub const INDICES: &str = "ours-index-nondet";
+/// Our call that does what the indexers of SGLang and vLLM do.
+pub const INDEXER: &str = "ours-index-nondet+fill";
+/// The same with a page table, as SGLang has it.
+pub const PAGED: &str = "ours-index-nondet+pages+fill";
+
+/// The peers that write keys, too, by the names of [`library`].
+pub const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
+/// The kernels of servers, which do not.
+pub const SERVERS: &[&str] = &["DeepSelect", "SGLang", "vLLM"];
 
 /// What the line of a file begins with that says that a program did not come to its end, or that a call of
 /// ours was left out.
@@ -74,6 +85,23 @@ impl Row {
     pub fn job(&self) -> Option<(&str, &'static str)> {
         let jobs = ["sample", "route", "route-softmax"];
         jobs.into_iter().find_map(|job| Some((self.name.strip_suffix(job)?.strip_suffix('-')?, job)))
+    }
+
+    /// Whose time it is, if it is that of a call or of a [job](Self::job): `ours`, `cub`, …
+    #[must_use]
+    pub fn who(&self) -> Option<&str> {
+        Name::parse(&self.name).map(|name| name.who).or_else(|| Some(self.job()?.0))
+    }
+
+    /// Whether it times the job of `other`, or a call that [does all](Name::includes) that its call does.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        if let (Some((_, job)), Some((_, other_job))) = (self.job(), other.job()) {
+            return job == other_job;
+        }
+        Name::parse(&self.name)
+            .zip(Name::parse(&other.name))
+            .is_some_and(|(name, other)| name.includes(other))
     }
 
     /// Whether its shape is one of a set.

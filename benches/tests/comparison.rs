@@ -1,7 +1,8 @@
 //! A comparison with programs that print what they are told to.
 #![cfg(unix)]
 
-use cluster_topk_benches::comparison::{self, Table};
+use cluster_topk_benches::programs;
+use cluster_topk_benches::report::comparison::Comparison;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -43,10 +44,10 @@ fn programs_are_compared() {
     fs::write(folder.join("library.so"), "").unwrap();
 
     let shapes = ["f32,64,131072,64".to_owned(), "bf16,1,1000,5".to_owned()];
-    let programs = comparison::programs(&folder, &shapes).unwrap();
-    let measured = comparison::measure(programs, Duration::from_secs(60), |_| ());
+    let programs = programs::in_folder(&folder, &shapes).unwrap();
+    let measured = programs::measure(programs, Duration::from_secs(60), |_| ());
     assert_eq!(measured.rows.len(), 10);
-    let table = Table(&measured).to_string();
+    let table = Comparison(&measured).to_string();
     println!("{table}");
 
     assert_eq!(

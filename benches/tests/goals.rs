@@ -1,6 +1,6 @@
 //! Goals are judged by their worst case, and are not met by a part of their cases.
 
-use cluster_topk_benches::goals::goals;
+use cluster_topk_benches::report::goals::goals;
 use cluster_topk_benches::results::Run;
 use cluster_topk_benches::sets::Set;
 

@@ -3,9 +3,9 @@
 #![cfg(target_os = "linux")]
 
 use cluster_topk_benches::fit::Case;
-use cluster_topk_benches::goals::goals;
+use cluster_topk_benches::report::figures::Figures;
+use cluster_topk_benches::report::goals::goals;
 use cluster_topk_benches::results::Run;
-use cluster_topk_benches::tables::Figures;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -118,7 +118,8 @@ fn the_tests_leave_their_verdicts_and_the_modules_that_they_reach() {
     let tests = "case $* in
         *--list*) printf '%s::a: test\\n' hangs limits one;;
         *--exact*) echo 'cluster-topk: compiling b_t1 of b';;
-        *limits::) printf 'cluster-topk: compiling %s of %s\\n' a a b_t1 b; printf 'failures:\\n    limits::a\\ntest result: FAILED\\n'; exit 1;;
+        *limits::) printf 'cluster-topk: compiling %s of %s\\n' a a b_t1 b
+            printf 'failures:\\n    limits::a\\ntest result: FAILED\\n'; exit 1;;
         *) echo 'test hangs::a ... cluster-topk: compiling c of c'; exec sleep 1000;;
     esac";
     let folder = gathered(

@@ -1,7 +1,8 @@
 //! The tables of GPU times in the documentation.
 
+use cluster_topk_benches::report::figures::Figures;
+use cluster_topk_benches::report::pages::{fill, stale_pages};
 use cluster_topk_benches::results::Run;
-use cluster_topk_benches::tables::{Figures, fill, stale_pages};
 use std::path::Path;
 
 const DESCRIPTION: &str = "# machine: a GPU\n# commit: 1234567\n# command: `bench`\n";

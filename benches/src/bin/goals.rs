@@ -1,6 +1,6 @@
 //! Prints each goal beside what was measured: `goals FILE.csv …`, with the files of one release.
 
-use cluster_topk_benches::goals::goals;
+use cluster_topk_benches::report::goals::goals;
 use cluster_topk_benches::results::Run;
 use std::error::Error;
 use std::fs;

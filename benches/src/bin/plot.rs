@@ -11,12 +11,11 @@
 //! call that does all that ours does.
 
 use clap::Parser;
-use cluster_topk_benches::comparison::Line;
 use cluster_topk_benches::contract::{Order, Outputs, Pair};
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::options::Options;
-use cluster_topk_benches::results::{Name, Row, Run, grouped, library};
-use cluster_topk_benches::tables::INDEXER;
+use cluster_topk_benches::report::Line;
+use cluster_topk_benches::results::{INDEXER, Name, Row, Run, grouped, library};
 use plotters::coord::Shift;
 use plotters::coord::combinators::{BindKeyPoints, LogCoord};
 use plotters::prelude::*;
@@ -251,14 +250,16 @@ fn draw_all_calls(run: &Run, out: &Path) -> Result<(), Box<dyn Error>> {
 /// The pictures of the indexer.
 fn draw_indexer(run: &Run, out: &Path) -> Result<(), Box<dyn Error>> {
     let mut pictures: BTreeMap<_, BTreeMap<&str, Points<'_>>> = BTreeMap::new();
-    for Line { ours, peers } in Line::all(&run.rows) {
+    for line in Line::beside_peers(&run.rows) {
+        let ours = line.ours;
         if ours.name != INDEXER || ours.distribution != "normal" {
             continue;
         }
         let charts = pictures.entry((&ours.dtype, ours.segments, ours.k)).or_default();
         let points = charts.entry(&ours.lengths).or_default();
-        for (who, time) in peers.into_iter().chain([("ours", ours.microseconds)]) {
-            points.entry(who).or_default().push((ours.length as f64, time));
+        let peers = line.peers().into_iter().filter_map(|who| Some((who, line.fastest_of_peer(who)?.other)));
+        for (who, row) in peers.chain([("ours", ours)]) {
+            points.entry(who).or_default().push((ours.length as f64, row.microseconds));
         }
     }
     for ((dtype, segments, k), mut charts) in pictures {

@@ -1,7 +1,7 @@
 //! Writes the documentation's tables of GPU times: `cargo xtask tables`.
 
 use clap::Parser;
-use cluster_topk_benches::tables::stale_pages;
+use cluster_topk_benches::report::pages::stale_pages;
 use std::error::Error;
 use std::fs;
 use std::path::Path;

@@ -1,8 +1,9 @@
 //! This program and those of other libraries, one after the other.
 
 use super::Arguments;
-use cluster_topk_benches::comparison::{self, Measured, Program, Table};
 use cluster_topk_benches::contract::Contract;
+use cluster_topk_benches::programs::{self, Measured, Program};
+use cluster_topk_benches::report::comparison::Comparison;
 use cluster_topk_benches::results;
 use cluster_topk_benches::shape::Shape;
 use std::error::Error;
@@ -38,7 +39,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         contracts.iter().for_each(|contract| add("--contract", contract));
     }
     if let Some(peers) = arguments.peers.as_ref().filter(|_| !contracts.is_empty()) {
-        programs.extend(comparison::programs(peers, &words).unwrap_or_else(|error| {
+        programs.extend(programs::in_folder(peers, &words).unwrap_or_else(|error| {
             let why = format!("{}: {error}; `cargo xtask gather --peers` builds them", peers.display());
             vec![Program { name: "peers".into(), command: Err(why) }]
         }));
@@ -69,10 +70,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     };
     // An error shows before the first program, and after the last.
     save(&Measured::default(), false)?;
-    let measured = comparison::measure(programs, Duration::from_secs(arguments.time_limit), |so_far| {
+    let measured = programs::measure(programs, Duration::from_secs(arguments.time_limit), |so_far| {
         drop(save(so_far, false))
     });
-    println!("{}", Table(&measured));
+    println!("{}", Comparison(&measured));
     save(&measured, true)?;
     println!("All {} rows are in {}.", measured.rows.len(), csv.display());
     Ok(())

@@ -4,11 +4,8 @@
 //! [`Figures::table`] lists the names, but for `tested`. With `<!-- table: NAME; HEADING -->` the table gets
 //! that heading, and both are left out as long as nothing was measured.
 
-mod figures;
-mod tested;
-
-pub use figures::{Figures, INDEXER};
-
+use super::figures::Figures;
+use super::tested;
 use crate::results::Run;
 use std::error::Error;
 use std::fs;

@@ -1,21 +1,10 @@
-//! The text of each table.
+//! The text of each table of the documentation.
 
-use crate::comparison::Line;
+use super::slowdown::Slowdown;
+use super::{Line, Pair, Ratio, Summary, Table};
 use crate::options::Options;
-use crate::ratios::geometric_mean;
-use crate::results::{Name, Row, Run, USUAL, library, rounded};
-use crate::slowdown::Slowdown;
+use crate::results::{INDEXER, INDICES, LIBRARIES, PAGED, Row, Run, SERVERS, USUAL, library, rounded};
 use std::collections::BTreeSet;
-
-/// The name of our call that does what the indexers of SGLang and vLLM do.
-pub const INDEXER: &str = "ours-index-nondet+fill";
-/// Our other calls that write indices only: the plain one, and that of SGLang with a page table.
-const INDICES: &str = "ours-index-nondet";
-const PAGED: &str = "ours-index-nondet+pages+fill";
-
-/// The peers that write keys, too, and those that do not.
-const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
-const SERVERS: &[&str] = &["DeepSelect", "SGLang", "vLLM"];
 
 /// The head of a column of shapes.
 const SHAPE: &str = "segments × keys, k";
@@ -81,19 +70,9 @@ fn label(row: &Row) -> String {
     [keys, lengths, job].into_iter().flatten().fold(row.shape(), |label, words| label + ", " + &words)
 }
 
-fn markdown(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    let mut rows = rows.peekable();
-    if rows.peek().is_none() {
-        return String::new();
-    }
-    let start = format!("| {} |\n|{}\n", head.join(" | "), " --- |".repeat(head.len()));
-    rows.fold(start, |text, row| text + &format!("| {} |\n", row.join(" | ")))
-}
-
-/// The least time of these libraries in a line.
-fn least(line: &Line<'_>, libraries: &[&str]) -> Option<f64> {
-    let times = line.peers.iter().filter(|(who, _)| libraries.contains(&library(who)));
-    times.map(|(_, time)| *time).min_by(f64::total_cmp)
+/// A time as a cell, which is empty if there is none.
+fn cell(row: Option<&Row>) -> String {
+    row.map(|row| rounded(row.microseconds)).unwrap_or_default()
 }
 
 /// All measurements, each case once.
@@ -118,7 +97,7 @@ impl<'a> Figures<'a> {
                 return Err(format!("{file} needs a line `# {field}: …`"));
             }
             // A run without peers is for the tables `slowdowns` and `first-calls`.
-            let all = Line::all(&run.rows).into_iter().filter(|_| run.has_peers());
+            let all = Line::beside_peers(&run.rows).into_iter().filter(|_| run.has_peers());
             let new = all.filter(|line| seen.insert((&line.ours.name, line.ours.case())));
             lines.extend(new.map(|line| (line, run)));
         }
@@ -162,74 +141,84 @@ impl<'a> Figures<'a> {
 
     /// Our time and that of each library that serves one of the lines. Then a like call that only the servers
     /// have: its name, and its words.
-    fn times(&self, shows: impl Fn(&Row) -> bool, variant: Option<(&str, &str)>) -> String {
+    fn times(&self, shows: impl Fn(&Row) -> bool, like_call: Option<(&str, &str)>) -> String {
         let lines = Vec::from_iter(self.all().filter(|line| shows(line.ours)));
-        let peers: BTreeSet<&str> =
-            lines.iter().flat_map(|line| line.peers.keys().map(|who| library(who))).collect();
-        let further = variant.map(|(_, words)| [format!("ours, {words}"), format!("best server, {words}")]);
-        let further = further.iter().flatten().map(String::as_str);
-        let head = Vec::from_iter([SHAPE, "ours"].into_iter().chain(peers.clone()).chain(further));
-        let row = |line: &&Line<'_>| {
-            let further = variant.map(|(name, _)| {
+        let libraries: BTreeSet<&str> = lines.iter().flat_map(|line| line.peers()).map(library).collect();
+        let like_heads =
+            like_call.map(|(_, words)| [format!("ours, {words}"), format!("best server, {words}")]);
+        let mut head = vec![SHAPE, "ours"];
+        head.extend(&libraries);
+        head.extend(like_heads.iter().flatten().map(String::as_str));
+
+        let mut table = Table::new(&head);
+        for line in lines {
+            let mut row = vec![label(line.ours), cell(Some(line.ours))];
+            for library in &libraries {
+                row.push(cell(line.fastest_of(&[library]).map(|pair| pair.other)));
+            }
+            if let Some((name, _)) = like_call {
                 let like =
                     self.all().find(|like| like.ours.name == name && like.ours.case() == line.ours.case());
-                [like.map(|like| like.ours.microseconds), like.and_then(|like| least(like, SERVERS))]
-            });
-            let theirs = peers.iter().map(|peer| least(line, &[peer]));
-            let times = [Some(line.ours.microseconds)].into_iter().chain(theirs);
-            let times = times.chain(further.into_iter().flatten());
-            [label(line.ours)]
-                .into_iter()
-                .chain(times.map(|time| time.map(rounded).unwrap_or_default()))
-                .collect()
-        };
-        markdown(&head, lines.iter().map(row))
+                row.push(cell(like.map(|like| like.ours)));
+                row.push(cell(like.and_then(|like| like.fastest_of(SERVERS)).map(|pair| pair.other)));
+            }
+            table.push(row);
+        }
+        table.markdown()
     }
 
-    /// The lines of a kind of call that one of its rivals serves, each with the time of the fastest over
-    /// ours.
-    fn ratios(&self, (_, rivals, counts): Kind) -> Vec<(&Line<'a>, f64)> {
+    /// The time of the fastest rival over ours, in the lines of a kind of call that one of them serves.
+    fn speedups(&self, (_, rivals, counts): Kind) -> Option<Summary<Pair<'a>>> {
         let lines = self.all().filter(|line| counts(line.ours));
-        lines.filter_map(|line| Some((line, least(line, rivals)? / line.ours.microseconds))).collect()
+        Summary::of(lines.filter_map(|line| line.fastest_of(rivals)).map(Pair::speedup))
     }
 
     /// Who is faster in each kind of call, in the geometric mean. It names only the rivals that were timed.
     fn standing(&self) -> String {
-        let row = |kind @ (call, rivals, _): Kind| {
-            let (lines, ratios): (Vec<_>, Vec<_>) = self.ratios(kind).into_iter().unzip();
-            let (mean, lost) = (geometric_mean(&ratios), ratios.iter().filter(|ratio| **ratio < 1.0).count());
+        let mut table = Table::new(&[
+            "call",
+            "compared with the fastest of",
+            "its time ÷ ours, geometric mean",
+            "cases that we lose",
+        ]);
+        for kind @ (call, rivals, counts) in KINDS {
+            let Some(ratios) = self.speedups(kind) else { continue };
+            let is_timed = |rival: &&str| {
+                self.all().any(|line| counts(line.ours) && line.fastest_of(&[rival]).is_some())
+            };
+            let mean = ratios.mean();
             let verdict = match mean {
                 ..0.95 => "behind",
                 1.05.. => "ahead",
                 _ => "level",
             };
-            let is_timed = |rival: &&str| lines.iter().any(|line| least(line, &[rival]).is_some());
-            let (rivals, cases) =
-                (Vec::from_iter(rivals.iter().copied().filter(is_timed)).join(", "), lines.len());
-            (cases > 0).then(|| {
-                vec![call.into(), rivals, format!("**{verdict}**: {mean:.2}"), format!("{lost} of {cases}")]
-            })
-        };
-        let head =
-            ["call", "compared with the fastest of", "its time ÷ ours, geometric mean", "cases that we lose"];
+            table.push(vec![
+                call.into(),
+                Vec::from_iter(rivals.iter().copied().filter(is_timed)).join(", "),
+                format!("**{verdict}**: {mean:.2}"),
+                format!("{} of {}", ratios.below(1.0).count(), ratios.count()),
+            ]);
+        }
         let origins = BTreeSet::from_iter(self.lines.iter().map(|(_, run)| run.origin()));
-        format!(
-            "{}\n({}.)\n",
-            markdown(&head, KINDS.into_iter().filter_map(row)),
-            Vec::from_iter(origins).join("; ")
-        )
+        format!("{}\n({}.)\n", table.markdown(), Vec::from_iter(origins).join("; "))
     }
 
     /// The worst case of each kind of call, if a rival is faster in it.
     fn losses(&self) -> String {
-        let row = |kind @ (call, rivals, _): Kind| {
-            let (line, ratio) = self.ratios(kind).into_iter().min_by(|a, b| a.1.total_cmp(&b.1))?;
-            let rival = rivals.iter().find(|rival| least(line, &[rival]) == least(line, rivals))?;
-            (ratio < 1.0).then(|| {
-                vec![call.into(), label(line.ours), (*rival).into(), format!("{:.2}", ratio.recip())]
-            })
-        };
-        markdown(&["call", SHAPE, "peer", "our time ÷ its time"], KINDS.into_iter().filter_map(row))
+        let mut table = Table::new(&["call", SHAPE, "peer", "our time ÷ its time"]);
+        for kind @ (call, ..) in KINDS {
+            let Some(ratios) = self.speedups(kind) else { continue };
+            let Ratio { value, of: worst } = *ratios.least();
+            if value < 1.0 {
+                table.push(vec![
+                    call.into(),
+                    label(worst.ours),
+                    worst.library().into(),
+                    format!("{:.2}", value.recip()),
+                ]);
+            }
+        }
+        table.markdown()
     }
 
     fn runs(&self) -> String {
@@ -249,30 +238,33 @@ impl<'a> Figures<'a> {
 
     /// What single options cost, and other keys than normal ones.
     fn slowdowns(&self) -> String {
-        let row = |what: &str, of: fn(&'a [Row]) -> Vec<Slowdown<'a>>| {
-            let all = self.alone().flat_map(|run| of(&run.rows));
-            let single = Vec::from_iter(all.filter(|one| one.name.parse() != Ok(Options::ALL)));
-            let means = || single.iter().map(|one| one.mean);
-            let (least, most) = (means().min_by(f64::total_cmp)?, means().max_by(f64::total_cmp)?);
-            let Slowdown { name, greatest, worst, .. } =
-                single.iter().max_by(|a, b| a.greatest.total_cmp(&b.greatest))?;
-            Some(vec![
-                format!("one of {} {what}", single.len()),
-                format!("{least:.2} to {most:.2}"),
-                format!("{greatest:.2}: `{name}`, {}", worst.shape()),
-            ])
-        };
-        let rows = [row("options", Slowdown::of_options), row("distributions", Slowdown::of_distributions)];
-        markdown(&["with", "range of the geometric means", "worst case"], rows.into_iter().flatten())
+        let options = self.alone().flat_map(|run| Slowdown::of_options(&run.rows));
+        let single_options = Vec::from_iter(options.filter(|one| one.name.parse() != Ok(Options::ALL)));
+        let distributions =
+            Vec::from_iter(self.alone().flat_map(|run| Slowdown::of_distributions(&run.rows)));
+
+        let mut table = Table::new(&["with", "range of the geometric means", "worst case"]);
+        for (what, all) in [("options", single_options), ("distributions", distributions)] {
+            let means = Summary::of(all.iter().map(|one| Ratio { value: one.ratios.mean(), of: one.name }));
+            let (Some(means), Some(Slowdown { name, ratios })) = (means, Slowdown::worst(all)) else {
+                continue;
+            };
+            let Ratio { value, of: worst } = ratios.greatest();
+            table.push(vec![
+                format!("one of {} {what}", means.count()),
+                format!("{:.2} to {:.2}", means.least().value, means.greatest().value),
+                format!("{value:.2}: `{name}`, {}", worst.ours.shape()),
+            ]);
+        }
+        table.markdown()
     }
 
+    /// The rows that time neither a call nor a job.
     fn first_calls(&self) -> String {
-        let rows = self
-            .alone()
-            .flat_map(|run| &run.rows)
-            .filter(|row| Name::parse(&row.name).is_none() && row.job().is_none());
-        let rows =
-            rows.map(|row| vec![row.name.trim_start_matches("ours-").into(), rounded(row.microseconds)]);
-        markdown(&["what", "microseconds"], rows)
+        let mut table = Table::new(&["what", "microseconds"]);
+        for row in self.alone().flat_map(|run| &run.rows).filter(|row| row.who().is_none()) {
+            table.push(vec![row.name.trim_start_matches("ours-").into(), rounded(row.microseconds)]);
+        }
+        table.markdown()
     }
 }

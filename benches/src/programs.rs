@@ -5,12 +5,6 @@
 //! are kept. A program that fails or hangs costs its own rows and no others. Another build of our benchmark
 //! can be such a program: its rows get its name instead of `ours`.
 
-mod line;
-mod table;
-
-pub use line::Line;
-pub use table::Table;
-
 use crate::results::Row;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, IsTerminal};
@@ -35,7 +29,7 @@ pub struct Program {
 /// # Errors
 ///
 /// If the folder cannot be read.
-pub fn programs(folder: &Path, arguments: &[String]) -> io::Result<Vec<Program>> {
+pub fn in_folder(folder: &Path, arguments: &[String]) -> io::Result<Vec<Program>> {
     let mut files =
         fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
     files.retain(|file| !file.is_dir());

@@ -1,0 +1,137 @@
+//! The end of the CPU engine's benchmark: the standard library's time over ours.
+
+use super::{Align, Ratio, Summary, Table};
+use core::fmt;
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// What is measured, but for how.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Case {
+    /// `1 thread`, `2 threads`, …
+    pub threads: String,
+    /// The key type.
+    pub key: &'static str,
+    /// The distribution.
+    pub distribution: &'static str,
+    /// `keys` or `keys+indices`.
+    pub outputs: &'static str,
+    /// Keys per segment.
+    pub length: usize,
+}
+
+/// Who was measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Who {
+    /// This library, with the `k` of this position in [`Samples::new`]'s list.
+    Ours(usize),
+    /// `select_nth_unstable` and a sort of the k best, likewise.
+    SelectNth(usize),
+    /// A full sort, whatever the `k`.
+    Sort,
+}
+
+/// The fastest sample of each measurement: what is least disturbed by whatever else the machine does.
+#[derive(Debug)]
+pub struct Samples {
+    ks: &'static [&'static str],
+    order: Vec<Case>,
+    fastest: HashMap<(Case, Who), f64>,
+}
+
+impl Samples {
+    /// No measurement yet; `ks` names the columns.
+    #[must_use]
+    pub fn new(ks: &'static [&'static str]) -> Self {
+        Self { ks, order: Vec::new(), fastest: HashMap::new() }
+    }
+
+    /// Takes down one sample: `elapsed` for `iterations`.
+    pub fn add(&mut self, case: &Case, who: Who, iterations: u64, elapsed: Duration) {
+        if !self.order.contains(case) {
+            self.order.push(case.clone());
+        }
+        let each = elapsed.as_secs_f64() / iterations.max(1) as f64;
+        let fastest = self.fastest.entry((case.clone(), who)).or_insert(each);
+        if each < *fastest {
+            *fastest = each;
+        }
+    }
+
+    fn seconds(&self, case: &Case, who: Who) -> Option<f64> {
+        self.fastest.get(&(case.clone(), who)).copied()
+    }
+
+    /// The time of each peer over ours with the `k` of a column, and in words what that is of.
+    fn ratios(&self, case: &Case, column: usize) -> [Option<Ratio<String>>; 2] {
+        let Case { threads, key, distribution, outputs, length } = case;
+        let k = self.ks[column];
+        [(Who::SelectNth(column), "select_nth_unstable"), (Who::Sort, "sort_unstable")].map(|(peer, name)| {
+            let value = self.seconds(case, peer)? / self.seconds(case, Who::Ours(column))?;
+            Some(Ratio {
+                value,
+                of: format!("{name}: {threads} {key} {distribution} {outputs} n={length} k={k}"),
+            })
+        })
+    }
+
+    /// Our time with the `k` of a column, and the ratios. Those below 1 are marked.
+    fn cell(&self, case: &Case, column: usize) -> String {
+        let ours =
+            self.seconds(case, Who::Ours(column)).map_or("-".into(), |time| format!("{:.1}", time * 1e6));
+        let [select_nth, sort] = self.ratios(case, column).map(|ratio| match ratio {
+            Some(Ratio { value, .. }) if value < 1.0 => format!("!{value:.2}"),
+            Some(Ratio { value, .. }) => format!("{value:.2}"),
+            None => "-".into(),
+        });
+        format!("| {ours:>9} {select_nth:>8} {sort:>8}")
+    }
+
+    fn table(&self) -> String {
+        let k_heads = Vec::from_iter(self.ks.iter().map(|k| format!("| {:>26}", format!("k = {k}"))));
+        let mut head = vec!["threads", "key", "distribution", "outputs", "n"];
+        let mut columns =
+            vec![Align::Left(9), Align::Left(4), Align::Left(12), Align::Left(12), Align::Right(7)];
+        head.extend(k_heads.iter().map(String::as_str));
+        columns.resize(head.len(), Align::Left(0));
+
+        let mut table = Table::new(&head);
+        for case in &self.order {
+            let &Case { ref threads, key, distribution, outputs, length } = case;
+            let mut row =
+                vec![threads.clone(), key.into(), distribution.into(), outputs.into(), length.to_string()];
+            row.extend((0..self.ks.len()).map(|column| self.cell(case, column)));
+            table.push(row);
+        }
+        table.text(&columns)
+    }
+}
+
+impl fmt::Display for Samples {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "Ratios: the time of the standard library over ours, fastest samples; above 1 we are faster."
+        )?;
+        writeln!(
+            f,
+            "For each k: ours in microseconds, select_nth_unstable + sort of the k best, full sort_unstable.\n"
+        )?;
+        write!(f, "{}", self.table())?;
+
+        let of_case = |case| (0..self.ks.len()).flat_map(move |column| self.ratios(case, column));
+        let Some(ratios) = Summary::of(self.order.iter().flat_map(of_case).flatten()) else { return Ok(()) };
+        let mut lost =
+            Vec::from_iter(ratios.below(1.0).map(|ratio| format!("{:.2} {}", ratio.value, ratio.of)));
+        lost.sort();
+        writeln!(
+            f,
+            "\n{} ratios, geometric mean {:.2}, least {:.2}; {} below 1.0",
+            ratios.count(),
+            ratios.mean(),
+            ratios.least().value,
+            lost.len()
+        )?;
+        lost.iter().try_for_each(|line| writeln!(f, "  below 1.0: {line}"))
+    }
+}

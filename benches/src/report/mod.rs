@@ -1,0 +1,30 @@
+//! What the measurements say. Every report takes the same steps:
+//!
+//! | step | by |
+//! | --- | --- |
+//! | read the rows of a run | [`Run`](crate::results::Run) |
+//! | pair each of our rows with the rows that it is held against | [`Line`], and a [`Pair`] for one of these |
+//! | summarise the ratios of their times | [`Summary`] |
+//! | print | [`Table`] |
+//!
+//! | report | for |
+//! | --- | --- |
+//! | [`comparison`] | the end of `gpu-bench --peers` |
+//! | [`goals`] | the program `goals` |
+//! | [`figures`], placed by [`pages`] | the tables of the documentation |
+//! | [`cpu`] | the end of the benchmark `cpu`, which has samples in place of rows |
+
+pub mod comparison;
+pub mod cpu;
+pub mod figures;
+pub mod goals;
+mod line;
+pub mod pages;
+mod slowdown;
+mod summary;
+mod table;
+mod tested;
+
+pub use line::{Line, Pair};
+pub use summary::{Ratio, Summary};
+pub use table::{Align, Table};
