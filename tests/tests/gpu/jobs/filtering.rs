@@ -1,0 +1,129 @@
+//! Filters of logits.
+
+use super::sampling::all_filters;
+use super::{captured, download, env, upload};
+use crate::harness::Tests;
+use crate::hostile::changing;
+use cluster_topk::cudarc::driver::DeviceRepr;
+use cluster_topk::prelude::*;
+use cluster_topk::sampling::{filter_logits, filter_logits_in_place};
+use cluster_topk::{BufferName, Error, Gpu, Logit, Mask};
+use cluster_topk_tests::sampling;
+use half::{bf16, f16};
+
+pub(super) fn add(tests: &mut Tests) {
+    tests.add("few::filters", |device| filters(device.runner.gpu()));
+    tests.add("few::filters_with_a_row_map", |device| filters_with_a_row_map(device.runner.gpu()));
+    tests.add("few::filters_in_a_graph", |device| filters_in_a_graph(device.runner.gpu()));
+}
+
+pub(crate) fn filter(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {
+    let (case, keeps_ties) = (sampling::Case::random(seed, rows, length, k), seed.is_multiple_of(2));
+    match seed % 3 {
+        0 => check_filter(gpu, &case.spread(), |logit| logit, keeps_ties),
+        1 => check_filter(gpu, &case, f16::from_f32, keeps_ties),
+        _ => check_filter(gpu, &case, bf16::from_f32, keeps_ties),
+    }
+}
+
+fn filters(gpu: &Gpu) {
+    // A `k` that the threads' best logits bound, and others; one tile, and several.
+    let shapes = [(4, 40, 40), (4, 1500, 50), (3, 9000, 1023), (3, 5000, 5000), (2, 5, 0)];
+    (0..20).for_each(|seed| filter(gpu, seed, shapes[seed as usize % 5]));
+    // Top-p ends among the ties of the k-th; top-k among logits that are too low to have a weight; exactly
+    // `k` logits are within the bound.
+    let mut case = sampling::Case { ks: vec![300, 300, 300, 4], ..all_filters(4, 4200) };
+    (case.top_ps, case.temperatures[2]) = (vec![0.95, 1.0, 1.0, 1.0], 1e-3);
+    case.logits[3 * 4201..][..4].fill(9.0);
+    for keeps_ties in [false, true] {
+        check_filter(gpu, &case, |logit| logit, keeps_ties);
+    }
+}
+
+/// The same case, whose gaps hold what those of a filter's output do.
+pub(super) fn with_gaps(mut case: sampling::Case) -> sampling::Case {
+    case.logits.iter_mut().skip(case.length).step_by(case.length + 1).for_each(|gap| *gap = 99.0);
+    case
+}
+
+fn check_filter<K: Logit + DeviceRepr + Default + PartialEq>(
+    gpu: &Gpu,
+    case: &sampling::Case,
+    convert: fn(f32) -> K,
+    keeps_ties: bool,
+) {
+    for case in with_gaps(case.clone()).without_and_with_mask() {
+        let expected = case.filtered_on_cpu(convert, keeps_ties);
+        case.check_filtered(&expected, keeps_ties);
+        for is_in_place in [false, true] {
+            assert!(filtered(gpu, &case, convert, keeps_ties, is_in_place) == expected, "other survivors");
+        }
+    }
+}
+
+pub(super) fn filtered<K: Logit + DeviceRepr + Default + PartialEq>(
+    gpu: &Gpu,
+    case: &sampling::Case,
+    convert: fn(f32) -> K,
+    keeps_ties: bool,
+    is_in_place: bool,
+) -> Vec<u32> {
+    let (host, pitch) = (Vec::from_iter(case.logits.iter().copied().map(convert)), case.length + 1);
+    let (mut logits, mut copy) = (upload(gpu, &host), upload(gpu, &vec![convert(99.0); host.len()]));
+    let [temperatures, min_ps, top_ps] =
+        [&case.temperatures, &case.min_ps, &case.top_ps].map(|each| upload(gpu, each));
+    let ks = upload(gpu, &case.ks);
+    let ks = DeferredSequence::new(&ks).bounds(0..=case.max_k);
+    let mask = case.mask().map(|mask| (upload(gpu, mask.words()), mask));
+    let filtering = if is_in_place {
+        filter_logits_in_place(&mut logits, [case.rows, case.length], ks)
+    } else {
+        logits = changing(logits);
+        filter_logits(Segments::rows(&logits, case.rows, case.length).pitch(pitch), ks, &mut copy)
+    };
+    let filtering = if keeps_ties { filtering.keep_ties() } else { filtering }
+        .temperature(DeferredSequence::new(&temperatures))
+        .min_p(DeferredSequence::new(&min_ps))
+        .top_p(DeferredSequence::new(&top_ps));
+    let filtering =
+        if let Some((words, mask)) = &mask { filtering.mask(mask.mask_in(words)) } else { filtering };
+    filtering.output_pitch(pitch).run(&env(gpu)).unwrap();
+    sampling::bits_of(&download(gpu, if is_in_place { &logits } else { &copy }))
+}
+
+/// A row beyond the mask counts as its last. If it has none, no token is left.
+fn filters_with_a_row_map(gpu: &Gpu) {
+    let gone = f32::NEG_INFINITY;
+    let logits = upload(gpu, &[1.0f32, 2.0]);
+    let words = upload(gpu, &[0b10u32, 0b01]);
+    let map = upload(gpu, &[-1, 0, 9]);
+    let mut out = upload(gpu, &[7.0; 6]);
+    for (count, expected) in [(2, [1.0, 2.0, gone, 2.0, 1.0, gone]), (0, [1.0, 2.0, gone, gone, gone, gone])]
+    {
+        let words = words.slice(..count);
+        let rows = Segments::rows(&logits, 3, 2).pitch(0);
+        filter_logits(rows, 2, &mut out).mask(Mask::rows(&words, 1).row_map(&map)).run(&env(gpu)).unwrap();
+        assert_eq!(download(gpu, &out), expected);
+    }
+    let rows = Segments::rows(&logits, 3, 2).pitch(0);
+    let refused = filter_logits(rows, 2, &mut out).mask(Mask::rows(&words, 2)).run(&env(gpu));
+    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Mask, .. })));
+}
+
+/// With starts and a stride, too.
+fn filters_in_a_graph(gpu: &Gpu) {
+    let (env, gone) = (env(gpu), f32::NEG_INFINITY);
+    let logits = upload(gpu, &[9.0f32, 9.0, 1.0, 9.0, 2.0, 9.0, /*  */ 3.0, 9.0, 3.0, 9.0, 9.0]);
+    let (starts, mut k, mut out) = (upload(gpu, &[1, 0]), upload(gpu, &[0]), upload(gpu, &[7.0; 4]));
+    let rows = Segments::rows(&logits, 2, 2).pitch(6).starts(&starts).element_stride(2);
+    let filtering = filter_logits(rows, Deferred::new(&k).bounds(0..=2), &mut out);
+    filtering.prepare(&env).unwrap();
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
+    let graph = captured(gpu, || unsafe { filtering.capture(&env) }.unwrap());
+    for (now, expected) in [(1, [gone, 2.0, 3.0, gone]), (0, [gone; 4]), (-1, [1.0, 2.0, 3.0, 3.0])] {
+        gpu.stream().memcpy_htod(&[now], &mut k).unwrap();
+        graph.launch().unwrap();
+        assert_eq!(download(gpu, &out), expected);
+    }
+}

@@ -1,0 +1,157 @@
+//! Merges of lists, and of chunks.
+
+use super::{captured, download, env, upload, workspace};
+use crate::harness::Tests;
+use cluster_topk::cudarc::driver::{CudaSlice, DeviceRepr};
+use cluster_topk::merging::{Accumulator, Lists, merge};
+use cluster_topk::prelude::*;
+use cluster_topk::{Direction, Error, Gpu, Key, Mask, MaskBits};
+use cluster_topk_tests::merging;
+
+pub(super) fn add(tests: &mut Tests) {
+    tests.add("few::chunks_with_empty_places", |device| {
+        (0..12).for_each(|seed| with_empty_places(device.runner.gpu(), seed));
+    });
+    tests.add("few::merges_by_magnitude", |device| merges_by_magnitude(device.runner.gpu()));
+    tests.add("few::merges_in_a_graph", |device| merges_in_a_graph(device.runner.gpu()));
+}
+
+pub(crate) fn merge_parts(gpu: &Gpu, seed: u64, longest: usize, k: usize) {
+    let case = merging::Case::random(seed, longest, k);
+    // Wider keys in the same order, with the same extremes.
+    match seed % 4 {
+        0 => merged(gpu, &case, |key| key),
+        1 => merged(gpu, &case, |key| u16::from_ne_bytes([key; 2])),
+        2 => merged(gpu, &case, |key| u32::from_ne_bytes([key; 4])),
+        _ => merged(gpu, &case, |key| u64::from_ne_bytes([key; 8])),
+    }
+}
+
+fn merged<K: Key + DeviceRepr + Default + PartialEq>(gpu: &Gpu, case: &merging::Case, widen: fn(u8) -> K) {
+    let env = env(gpu).require_contract(case.contract).unwrap();
+    let widened = |keys: &[u8]| Vec::from_iter(keys.iter().copied().map(widen));
+    let (shape, items) = ([case.parts.len(), case.queries, case.k], case.queries * case.k);
+    let outputs = || (upload(gpu, &vec![widen(1); items]), upload(gpu, &vec![7i64; items]));
+    let check = |best: &(CudaSlice<K>, CudaSlice<i64>), id: &dyn Fn(usize) -> i64| {
+        let (keys, ids) = case.expected(id);
+        assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), (widened(&keys), ids), "{case:?}");
+    };
+
+    let (keys, ids) = case.lists(|column, _| case.ids[column]);
+    let (keys, ids) =
+        (upload(gpu, &widened(&keys)), upload(gpu, &Vec::from_iter(ids.iter().map(|&id| id as u64))));
+    let indices = case.lists(|column, first| (column - first) as i64).1;
+    let indices = upload(gpu, &Vec::from_iter(indices.iter().map(|&index| index as u32)));
+    let firsts = upload(gpu, &Vec::from_iter(case.parts.iter().map(|part| (1 << 40) + part.start as i64)));
+    let by_offsets = Lists::new(&keys, &indices, shape).id_offsets(DeferredSequence::new(&firsts));
+    for (lists, has_ids) in [(Lists::new(&keys, &ids, shape), true), (by_offsets, false)] {
+        let mut best = outputs();
+        let merging = merge(case.direction, lists, case.k, &mut best.0, &mut best.1);
+        let mut workspace = workspace(gpu, merging.workspace_bytes(&env));
+        merging.workspace(&mut workspace).run(&env).unwrap();
+        check(&best, &|column| if has_ids { case.ids[column] } else { (1 << 40) + column as i64 });
+    }
+
+    // Every other chunk has ids.
+    let mut best = outputs();
+    let mut accumulator = Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);
+    for (nth, part) in case.parts.iter().enumerate() {
+        let (keys, mask) = case.chunk(part);
+        let (keys, words) = (upload(gpu, &widened(&keys)), upload(gpu, mask.words()));
+        let ids = upload(gpu, &case.ids[part.clone()]);
+        let adding =
+            accumulator.add(Segments::rows(&keys, case.queries, part.len())).mask(mask.mask_in(&words));
+        let adding = if nth % 2 == 1 { adding.ids(&ids) } else { adding };
+        let mut workspace = workspace(gpu, adding.workspace_bytes(&env));
+        adding.workspace(&mut workspace).run(&env).unwrap();
+    }
+    let has_ids = |column| case.parts.iter().skip(1).step_by(2).any(|part| part.contains(&column));
+    check(&best, &|column| if has_ids(column) { case.ids[column] } else { column as i64 });
+
+    let (mut best, ids) = (outputs(), upload(gpu, &case.id_rows()));
+    let mut accumulator = Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);
+    for part in &case.parts {
+        let (keys, mask) = case.chunk(part);
+        let (keys, words, ids) =
+            (upload(gpu, &widened(&keys)), upload(gpu, mask.words()), ids.slice(part.start..));
+        let adding =
+            accumulator.add(Segments::rows(&keys, case.queries, part.len())).mask(mask.mask_in(&words));
+        let adding = adding.id_rows(&ids, case.ids.len());
+        let mut workspace = workspace(gpu, adding.workspace_bytes(&env));
+        adding.workspace(&mut workspace).run(&env).unwrap();
+    }
+    let (keys, ids) = case.expected_by_id_rows();
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), (widened(&keys), ids), "{case:?}");
+}
+
+/// The columns that do not count have the id −1, or are masked.
+fn with_empty_places(gpu: &Gpu, seed: u64) {
+    let case = merging::Case::random(seed, 100, 9);
+    let env = env(gpu).require_contract(case.contract).unwrap();
+    let (all_ids, allowed) = case.with_empty_places(seed % 3 == 2);
+    let all_ids = upload(gpu, &all_ids.repeat(case.queries));
+    let items = case.queries * case.k;
+    let mut best = (upload(gpu, &vec![1u8; items]), upload(gpu, &vec![7i64; items]));
+    let mut accumulator = Accumulator::new(case.direction, [case.queries, case.k], &mut best.0, &mut best.1);
+    for part in &case.parts {
+        let keys = upload(gpu, &case.chunk(part).0);
+        let ids = all_ids.slice(part.start..);
+        let words = upload(gpu, MaskBits::from_bools(&allowed[part.clone()]).words());
+        let adding = accumulator.add(Segments::rows(&keys, case.queries, part.len()));
+        let adding = match seed % 3 {
+            0 => adding.ids(&ids),
+            1 => adding.id_rows(&ids, case.ids.len()),
+            _ => adding.ids(&ids).mask(Mask::shared(&words)),
+        };
+        let mut workspace = workspace(gpu, adding.workspace_bytes(&env));
+        adding.workspace(&mut workspace).run(&env).unwrap();
+    }
+    let found = (download(gpu, &best.0), download(gpu, &best.1));
+    assert_eq!(found, case.expected(|column| case.ids[column]), "{case:?}");
+}
+
+fn merges_by_magnitude(gpu: &Gpu) {
+    let env = env(gpu);
+    let keys = upload(gpu, &[1.0f32, -9.0, /*  */ 3.0, -3.0]);
+    let ids = upload(gpu, &[10i64, 11, 12, 13]);
+    let expected = (vec![-9.0, 3.0, -3.0, 1.0, 0.0], vec![11, 12, 13, 10, -1]);
+    let mut best = (upload(gpu, &[7.0; 5]), upload(gpu, &[7; 5]));
+    let merging = merge(Direction::Largest, Lists::new(&keys, &ids, [2, 1, 2]), 5, &mut best.0, &mut best.1)
+        .by_magnitude();
+    let mut room = workspace(gpu, merging.workspace_bytes(&env));
+    merging.workspace(&mut room).run(&env).unwrap();
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), expected);
+
+    let mut best = (upload(gpu, &[7.0]), upload(gpu, &[7]));
+    let mut accumulator =
+        Accumulator::new(Direction::Largest, [1, 1], &mut best.0, &mut best.1).by_magnitude();
+    for chunk in [keys.slice(..2), keys.slice(2..4)] {
+        let adding = accumulator.add(&chunk);
+        let mut room = workspace(gpu, adding.workspace_bytes(&env));
+        adding.workspace(&mut room).run(&env).unwrap();
+    }
+    assert_eq!((download(gpu, &best.0), download(gpu, &best.1)), (vec![-9.0], vec![1]));
+}
+
+/// Each launch of the graph adds the chunk that its buffers hold then.
+fn merges_in_a_graph(gpu: &Gpu) {
+    let env = env(gpu);
+    let (mut chunk, mut ids) = (upload(gpu, &[0f32; 2]), upload(gpu, &[0i64; 2]));
+    let (mut keys, mut best) = (upload(gpu, &[0f32; 3]), upload(gpu, &[-1i64; 3]));
+    let mut accumulator = Accumulator::new(Direction::Smallest, [1, 3], &mut keys, &mut best).resume(0);
+    let adding = accumulator.add(Segments::rows(&chunk, 1, 2)).ids(&ids);
+    let mut workspace = workspace(gpu, adding.workspace_bytes(&env));
+    adding.prepare(&env).unwrap();
+    assert!(matches!(adding.run(&env), Err(Error::WorkspaceMissing { .. })));
+    let adding = accumulator.add(Segments::rows(&chunk, 1, 2)).ids(&ids).workspace(&mut workspace);
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
+    let graph = captured(gpu, || unsafe { adding.capture(&env) }.unwrap());
+    for (new, new_ids, expected) in [([0.5, 0.2], [10, 11], [11, 10, -1]), ([0.5, 0.1], [3, 4], [4, 11, 10])]
+    {
+        gpu.stream().memcpy_htod(&new, &mut chunk).unwrap();
+        gpu.stream().memcpy_htod(&new_ids, &mut ids).unwrap();
+        graph.launch().unwrap();
+        assert_eq!(download(gpu, &best), expected);
+    }
+}

@@ -1,0 +1,87 @@
+//! Sampling, filtering, routing from logits and merging on a GPU: against their references, and bit for bit
+//! against the CPU engine.
+
+mod filtering;
+mod merging;
+mod routing;
+mod sampling;
+
+pub(crate) use filtering::filter;
+pub(crate) use merging::merge_parts;
+pub(crate) use routing::route;
+pub(crate) use sampling::draw;
+
+use crate::harness::Tests;
+use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
+use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, DeviceRepr};
+use cluster_topk::prelude::*;
+use cluster_topk::{Error, Gpu, Job, gpu::DeviceMemory};
+
+pub(crate) fn add(tests: &mut Tests) {
+    sampling::add(tests);
+    filtering::add(tests);
+    routing::add(tests);
+    merging::add(tests);
+    tests.add("few::jobs", |device| {
+        let gpu = device.runner.gpu();
+        for seed in 0..12 {
+            // Threads with no candidate, with one, and with several.
+            let shapes = [(6, 40, 40), (6, 300, 50), (4, 900, 700), (2, 4200, 4096), (3, 5, 0)];
+            draw(gpu, seed, shapes[seed as usize % 5]);
+            route(gpu, seed);
+            // Lists with more places than a block has threads, too.
+            let (longest, k) = [(30, 9), (30, 25), (300, 140)][seed as usize % 3];
+            merge_parts(gpu, seed, longest, k);
+        }
+    });
+    tests.add("few::every_job", |device| every_job(device.runner.gpu()));
+    tests.add("few::unsigned_indices", |device| unsigned_indices(device.runner.gpu()));
+}
+
+fn env(gpu: &Gpu) -> Env<Gpu> {
+    Env::gpu(gpu.clone())
+}
+
+fn every_job(gpu: &Gpu) {
+    fn serve<'w>(job: impl Job<'w, Env<Gpu>, Memory = DeviceMemory>, env: &Env<Gpu>) -> [u64; 3] {
+        let (plan, bytes) = (job.plan(env).unwrap(), job.workspace_bytes(env).unwrap());
+        let job = job.workspace(Box::leak(Box::new(upload(env.engine(), &vec![0u8; bytes]))));
+        job.prepare(env).unwrap();
+        job.run(env).unwrap();
+        [plan.num_segments, plan.max_segment_size, plan.max_k]
+    }
+    cluster_topk_tests::every_job!(&env(gpu), serve, |elements| upload(gpu, elements), |buffer| download(
+        gpu, buffer
+    ));
+}
+
+/// There are no empty buffers on a device, so one element follows.
+fn upload<T: DeviceRepr + Default + Copy>(gpu: &Gpu, elements: &[T]) -> CudaSlice<T> {
+    gpu.stream().clone_htod(&[elements, &[T::default()]].concat()).unwrap()
+}
+
+fn download<T: DeviceRepr + Default + Copy + PartialEq>(gpu: &Gpu, buffer: &CudaSlice<T>) -> Vec<T> {
+    let mut elements = gpu.stream().clone_dtoh(buffer).unwrap();
+    assert!(elements.pop() == Some(T::default()), "the element behind an output was written");
+    elements
+}
+
+/// No call may rely on what it holds.
+fn workspace(gpu: &Gpu, bytes: Result<usize, Error>) -> CudaSlice<u8> {
+    gpu.stream().clone_htod(&vec![0x7b; bytes.unwrap().max(1)]).unwrap()
+}
+
+pub(crate) fn captured(gpu: &Gpu, capture: impl FnOnce()) -> CudaGraph {
+    gpu.stream().begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_THREAD_LOCAL).unwrap();
+    capture();
+    gpu.stream().end_capture(CUgraphInstantiate_flags(0)).unwrap().expect("it holds a call")
+}
+
+fn unsigned_indices(gpu: &Gpu) {
+    let (keys, mut indices) = (upload(gpu, &[1, 5]), upload(gpu, &[9usize; 3]));
+    let rows = Segments::rows(&keys, 1, 2);
+    max_indices(rows, 3, &mut indices).fill_with(usize::MAX).run(&env(gpu)).unwrap();
+    let refused = max_indices(rows, 2, &mut indices).index_offsets(-1).run(&env(gpu));
+    assert!(matches!(refused, Err(Error::OutOfBounds { lo: 0, value: -1, .. })));
+    assert_eq!(download(gpu, &indices), [1, 0, usize::MAX]);
+}

@@ -1,0 +1,227 @@
+//! Draws of tokens.
+
+use super::filtering::{filtered, with_gaps};
+use super::{captured, download, env, upload, workspace};
+use crate::harness::Tests;
+use crate::hostile::changing;
+use cluster_topk::cudarc::driver::DeviceRepr;
+use cluster_topk::prelude::*;
+use cluster_topk::sampling::{Among, Draw, sample, sample_all};
+use cluster_topk::{BufferName, Error, Gpu, Logit, Mask};
+use cluster_topk_abi::params::DrawRule;
+use cluster_topk_tests::sampling;
+use half::{bf16, f16};
+
+pub(super) fn add(tests: &mut Tests) {
+    tests.add("few::draws_from_a_long_tail", |device| draws_from_a_long_tail(device.runner.gpu()));
+    tests.add("few::draws_without_a_sort", |device| draws_without_a_sort(device.runner.gpu()));
+    tests.add("few::draws_at_the_edges", |device| draws_at_the_edges(device.runner.gpu()));
+    tests.add("few::draws_from_scattered_rows", |device| draws_from_scattered_rows(device.runner.gpu()));
+    tests.add("few::draws_in_a_graph", |device| draws_in_a_graph(device.runner.gpu()));
+    tests.add("few::draws_with_wrong_numbers", |device| draws_with_wrong_numbers(device.runner.gpu()));
+}
+
+pub(crate) fn draw(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {
+    let case = sampling::Case::random(seed, rows, length, k);
+    match seed % 6 {
+        0 => check_draw(gpu, &case.spread(), |logit| logit),
+        3 => check_draw(gpu, &case, |logit| logit),
+        1 | 4 => check_draw(gpu, &case, f16::from_f32),
+        _ => check_draw(gpu, &case, bf16::from_f32),
+    }
+}
+
+/// More candidates than one block sorts are drawn from without their survivors.
+fn check_draw<K: Logit + DeviceRepr + Default>(gpu: &Gpu, case: &sampling::Case, convert: fn(f32) -> K) {
+    let sorted = case.on_cpu(convert);
+    case.check(&sorted);
+    let (case, expected) =
+        if case.max_k > 4096 { case.without_survivors(sorted) } else { (case.clone(), sorted) };
+    let found = drawn(gpu, &case, convert);
+    assert_eq!((&found.0, &found.3), (&expected.0, &expected.3));
+    assert!(found == expected, "other survivors");
+}
+
+fn draws_without_a_sort(gpu: &Gpu) {
+    for seed in 0..12 {
+        draw(gpu, seed, [(4, 4097, 4097), (3, 9000, 5000)][seed as usize / 6]);
+    }
+    // A thread has more tiles than bits for them, and the mass lies in the last ones.
+    let mut long = all_filters(1, 270_000).spread();
+    long.logits[..262_000].iter_mut().for_each(|logit| *logit -= 30.0);
+    check_draw(gpu, &long, |logit| logit);
+    let sorted = all_filters(1, 4200);
+    assert!(drawn(gpu, &sorted, |logit| logit) == sorted.on_cpu(|logit| logit), "other survivors");
+}
+
+fn draws_from_a_long_tail(gpu: &Gpu) {
+    for (tail, logit) in [(4000, -20.9), (151_936, -20.9), (20_000, -23.0)] {
+        let (case, token) = sampling::Case::with_tail(tail, logit, 0, DrawRule::random);
+        assert_eq!(case.on_cpu(|logit| logit).0, [token]);
+        check_draw(gpu, &case, |logit| logit);
+    }
+}
+
+/// Rows of finite logits, from which top-k and top-p each remove some.
+pub(super) fn all_filters(rows: usize, length: usize) -> sampling::Case {
+    sampling::Case {
+        allowed: None,
+        ks: vec![4100; rows],
+        temperatures: vec![1.0; rows],
+        min_ps: vec![0.0; rows],
+        top_ps: vec![0.8; rows],
+        among: Among::Survivors,
+        logits: (0..rows * (length + 1)).map(|at| (at * 7 % 31) as f32 / 8.0).collect(),
+        ..sampling::Case::random(0, rows, length, length)
+    }
+}
+
+/// Equal logits whose share is top-p, and logits whose difference overflows.
+fn draws_at_the_edges(gpu: &Gpu) {
+    for length in [5, 5000] {
+        let mut case = all_filters(2, length);
+        (case.ks, case.temperatures[1], case.top_ps[1]) = (vec![-1; 2], 1e38, 1.0);
+        case.logits.fill(-2e38);
+        case.logits[length + 1] = 2e38;
+        check_draw(gpu, &case, |logit| logit);
+        let kept = (-case.on_cpu(|logit| logit).3[0]).exp().round();
+        assert_eq!(kept as usize, length / 5 * 4);
+    }
+}
+
+/// The kernels that read whole rows follow starts, a stride and a row map as the selection does.
+fn draws_from_scattered_rows(gpu: &Gpu) {
+    let (length, pitch, starts, map) = (4200, 8500, [3, 0, 40], [1, -1, 0]);
+    let mut case = all_filters(3, length).spread();
+    let words = Vec::from_iter((0..2 * 132u32).map(|word| word.wrapping_mul(0x9E37_79B9)));
+    let mut scattered = vec![99.0; 3 * pitch];
+    let mut allowed = Vec::new();
+    for (row, token) in (0..3).flat_map(|row| (0..length).map(move |token| (row, token))) {
+        scattered[row * pitch + 2 * (starts[row] as usize + token)] = case.logits[row * (length + 1) + token];
+        allowed.push(map[row] < 0 || words[map[row] as usize * 132 + token / 32] >> (token % 32) & 1 == 1);
+    }
+    (case.allowed, case.ks, case.among) = (Some(allowed), vec![-1; 3], Among::Vocabulary);
+    let expected = case.on_cpu(|logit| logit);
+    case.check(&expected);
+    macro_rules! sampling {
+        ($logits:expr, $starts:expr, $words:expr, $map:expr, $seeds:expr, $positions:expr, $out:expr) => {{
+            let rows = Segments::rows($logits, 3, length).pitch(pitch).starts($starts).element_stride(2);
+            let draw =
+                Draw { seed: DeferredSequence::new($seeds), position: DeferredSequence::new($positions) };
+            let sampling = sample_all(rows, draw, &mut $out.0).mask(Mask::rows($words, 132).row_map($map));
+            sampling.top_p(0.8).log_probabilities(Among::Vocabulary, &mut $out.1)
+        }};
+    }
+    let mut out = (vec![-7; 3], vec![7.0; 3]);
+    sampling!(&scattered, &starts, &words, &map, &case.seeds, &case.positions, out).run(&Env::cpu()).unwrap();
+    assert_eq!(out, (expected.0, expected.3));
+
+    let (logits, words) = (upload(gpu, &scattered), gpu.stream().clone_htod(&words).unwrap());
+    let [starts, map] = [starts, map].map(|each| upload(gpu, &each));
+    let [seeds, positions] = [&case.seeds, &case.positions].map(|each| upload(gpu, each));
+    let (env, mut found) = (env(gpu), (upload(gpu, &[-7; 3]), upload(gpu, &[7.0; 3])));
+    let sampling = sampling!(&logits, &starts, &words, &map, &seeds, &positions, found);
+    let mut workspace = workspace(gpu, sampling.workspace_bytes(&env));
+    sampling.prepare(&env).unwrap();
+    // SAFETY: everything lives until the graph has been launched and waited for, and only this stream uses
+    // it.
+    let graph = captured(gpu, || unsafe { sampling.workspace(&mut workspace).capture(&env) }.unwrap());
+    graph.launch().unwrap();
+    assert_eq!((download(gpu, &found.0), download(gpu, &found.1)), out);
+}
+
+fn drawn<K: Logit + DeviceRepr + Default>(
+    gpu: &Gpu,
+    case: &sampling::Case,
+    convert: fn(f32) -> K,
+) -> sampling::Drawn {
+    let logits = changing(upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert))));
+    let [temperatures, min_ps, top_ps] =
+        [&case.temperatures, &case.min_ps, &case.top_ps].map(|each| upload(gpu, each));
+    let (ks, seeds, positions) =
+        (upload(gpu, &case.ks), upload(gpu, &case.seeds), upload(gpu, &case.positions));
+    let mask = case.mask().map(|mask| (upload(gpu, mask.words()), mask));
+    let unwritten = case.unwritten();
+    let mut out = (upload(gpu, &unwritten.0), upload(gpu, &unwritten.1), upload(gpu, &unwritten.2));
+    let mut log_probabilities = upload(gpu, &unwritten.3);
+    let rows = Segments::rows(&logits, case.rows, case.length).pitch(case.length + 1);
+    let draw = Draw { seed: DeferredSequence::new(&seeds), position: DeferredSequence::new(&positions) };
+    let mut sampling = sample(rows, DeferredSequence::new(&ks).bounds(0..=case.max_k), draw, &mut out.0)
+        .temperature(DeferredSequence::new(&temperatures))
+        .min_p(DeferredSequence::new(&min_ps))
+        .top_p(DeferredSequence::new(&top_ps))
+        .log_probabilities(case.among, &mut log_probabilities);
+    if case.wants_survivors {
+        sampling = sampling.survivors(&mut out.1, &mut out.2);
+    }
+    if let Some((words, mask)) = &mask {
+        sampling = sampling.mask(mask.mask_in(words));
+    }
+    let mut workspace = workspace(gpu, sampling.workspace_bytes(&env(gpu)));
+    sampling.workspace(&mut workspace).run(&env(gpu)).unwrap();
+    (download(gpu, &out.0), download(gpu, &out.1), download(gpu, &out.2), download(gpu, &log_probabilities))
+}
+
+fn draws_with_wrong_numbers(gpu: &Gpu) {
+    let valid = sampling::Case {
+        allowed: None,
+        ks: vec![20; 6],
+        temperatures: vec![0.0, 0.0, 1.0, 1.0, 1.0, f32::MAX],
+        min_ps: vec![0.0; 6],
+        top_ps: vec![1.0, 1.0, 1.0, 0.0, 0.0, 1.0],
+        logits: (0..6 * 31).map(|at| (at * 7 % 31 / 2) as f32 / 4.0).collect(),
+        ..sampling::Case::random(0, 6, 30, 20)
+    };
+    let wrong = sampling::Case {
+        ks: vec![20, 20, -1, 21, 20, 20],
+        temperatures: vec![-1.0, f32::NAN, 1.0, 1.0, 1.0, f32::INFINITY],
+        min_ps: vec![0.0, 0.0, f32::NAN, 7.0, -1.0, 0.0],
+        top_ps: vec![1.0, 1.0, f32::NAN, 2.0, -1.0, 1.0],
+        ..valid.clone()
+    };
+    assert_eq!(drawn(gpu, &wrong, |logit| logit), valid.on_cpu(|logit| logit));
+    let [valid, wrong] = [valid, wrong].map(with_gaps);
+    assert_eq!(
+        filtered(gpu, &wrong, |logit| logit, false, false),
+        valid.filtered_on_cpu(|logit| logit, false)
+    );
+}
+
+fn draws_in_a_graph(gpu: &Gpu) {
+    let (env, host) = (env(gpu), Vec::from_iter((0..60).map(|at| (at % 7) as f32 / 4.0)));
+    let (logits, mut position, mut tokens) = (upload(gpu, &host), upload(gpu, &[0u64]), upload(gpu, &[9; 2]));
+    macro_rules! sampling {
+        ($logits:expr, $position:expr, $tokens:expr) => {
+            sample(Segments::rows($logits, 2, 30), 20, Draw { seed: 3, position: $position }, $tokens)
+                .temperature(0.7)
+                .top_p(0.9)
+                .min_p(0.1)
+        };
+        () => {
+            sampling!(&logits, Deferred::new(&position), &mut tokens)
+        };
+    }
+    let required = sampling!().workspace_bytes(&env).unwrap();
+    let mut workspace = workspace(gpu, Ok(required));
+    assert_eq!(sampling!().run(&env), Err(Error::WorkspaceMissing { required: required as u64 }));
+    let refused = sampling!().workspace(&mut workspace.slice_mut(16..)).run(&env);
+    assert!(matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Workspace, .. })));
+    // SAFETY: nothing is captured, so nothing is launched.
+    assert_eq!(unsafe { sampling!().capture(&env) }, Err(Error::NotCapturing));
+    assert_eq!(download(gpu, &tokens), [9; 2]);
+
+    sampling!().prepare(&env).unwrap();
+    let graph = captured(gpu, || {
+        assert_eq!(sampling!().workspace(&mut workspace).run(&env), Err(Error::Capturing));
+        // SAFETY: everything lives until the graph has been launched and waited for, and only this stream
+        // uses it.
+        unsafe { sampling!().workspace(&mut workspace).capture(&env) }.unwrap();
+    });
+    for step in 0..4 {
+        gpu.stream().memcpy_htod(&[step], &mut position).unwrap();
+        graph.launch().unwrap();
+        let mut expected = [0; 2];
+        sampling!(&host, step, &mut expected).run(&Env::cpu()).unwrap();
+        assert_eq!(download(gpu, &tokens), expected);
+    }
+}
