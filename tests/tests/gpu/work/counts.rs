@@ -1,0 +1,76 @@
+//! The counts of the emulated driver.
+
+use cluster_topk::Gpu;
+use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, CudaStream, DevicePtr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{env, fs};
+
+#[derive(Debug, Default)]
+pub(crate) struct Work {
+    /// The kernels, and `memset` for a fill.
+    pub(crate) steps: Vec<String>,
+    pub(super) is_cooperative: bool,
+    pub(super) workspace: usize,
+    /// Bytes of keys.
+    pub(super) read: usize,
+    /// The instructions of the busiest block of each launch, added up.
+    pub(crate) busiest: f64,
+    /// The most bytes that one block has read from one buffer.
+    pub(super) most_read: usize,
+    /// Block barriers, cluster barriers and dependent loads on the longest path of the last launch.
+    pub(crate) path: [u32; 3],
+    /// The most bytes that a block has had on their way at a barrier.
+    pub(super) in_flight: usize,
+}
+
+/// An engine with counters, as that of Python has them.
+pub(crate) fn counting(stream: &Arc<CudaStream>) -> Gpu {
+    let gpu = Gpu::on(stream.clone()).unwrap();
+    let counters = cluster_topk::gpu::Counters::new(&gpu).unwrap();
+    // SAFETY: all calls are on that stream.
+    unsafe { gpu.with_counters(&counters) }.unwrap()
+}
+
+pub(crate) fn stream() -> Arc<CudaStream> {
+    fs::create_dir_all(env::var_os("EMULATED_PROFILE").unwrap()).unwrap();
+    CudaContext::new(0).unwrap().new_stream().unwrap()
+}
+
+/// The work of what `run` enqueues.
+pub(crate) fn counted<K>(stream: &Arc<CudaStream>, keys: &CudaSlice<K>, run: impl FnOnce()) -> Work {
+    let folder = PathBuf::from(env::var_os("EMULATED_PROFILE").unwrap());
+    stream.synchronize().unwrap();
+    fs::write(folder.join("work.csv"), "").unwrap();
+    run();
+    stream.synchronize().unwrap();
+    let (mut work, of_keys) = (Work::default(), format!("{}:", keys.device_ptr(stream).0));
+    for line in fs::read_to_string(folder.join("work.csv")).unwrap().lines() {
+        let fields: Vec<&str> = line.split(',').collect();
+        work.steps.push(fields[0].into());
+        if let [
+            _,
+            cooperative,
+            _,
+            busiest,
+            most_read,
+            barriers,
+            cluster_barriers,
+            loads,
+            in_flight,
+            read @ ..,
+        ] = &fields[..]
+        {
+            work.most_read = work.most_read.max(most_read.parse().unwrap());
+            work.path = [barriers, cluster_barriers, loads].map(|count| count.parse().unwrap());
+            work.in_flight = in_flight.parse().unwrap();
+            work.is_cooperative |= *cooperative == "true";
+            work.busiest += busiest.parse::<f64>().unwrap();
+            work.read += read
+                .iter()
+                .filter_map(|read| read.strip_prefix(&of_keys)?.parse::<usize>().ok())
+                .sum::<usize>();
+        }
+    }
+    work
+}

@@ -1,0 +1,112 @@
+//! Keys that mislead a sample, beside normal ones.
+
+use super::call::Call;
+use super::counts::stream;
+use cluster_topk_abi::plan::BlockSize::{T512, T1024};
+use cluster_topk_abi::plan::{Family, ServingMode};
+use cluster_topk_abi::policy::SegmentLines;
+
+/// One row sets the time of a call, so a few rows stand for a batch, on as many multiprocessors as they would
+/// have there.
+pub(super) fn no_keys_are_slow() {
+    let stream = &stream();
+    let of_batch = |family, rows, multiprocessors| Call {
+        forced: Some((family, multiprocessors)),
+        ..Call::plain(rows, 131_072, 2048)
+    };
+    let general = |call| Call { mode: ServingMode::General, ..call };
+    for (call, most, most_on_plateaus) in [
+        (of_batch(Family::HeldCluster, 1, 132), 1.5, 1.5),
+        (Call::plain(1, 1 << 20, 1024), 1.5, 1.5),
+        // A ramp takes a second pass, and so do ties.
+        (general(of_batch(Family::ServingCluster(T512), 1, 132)), 1.65, 2.0),
+        (of_batch(Family::ServingCluster(T512), 1, 132), 1.6, 2.0),
+        (of_batch(Family::ServingCluster(T512), 1, 2), 1.6, 1.6),
+        // One block that streams. Some periods mislead its first sample, and it samples again to find a
+        // bound among ties.
+        (Call { pitch: 32_768, ..of_batch(Family::Serving(T1024), 1, 132) }, 2.0, 1.7),
+        (of_batch(Family::Serving(T1024), 1, 1), 2.2, 1.6),
+        // It takes a second attempt.
+        (of_batch(Family::SampledCluster, 3, 7), 1.7, 1.7),
+    ] {
+        let (len, mut sum) = (call.pitch, 0.0);
+        type Keys<'k> = &'k mut dyn FnMut(usize, f32) -> f32;
+        let all: [(&str, Keys<'_>); 13] = [
+            ("a running sum", &mut |_, z| {
+                sum += z;
+                sum
+            }),
+            ("a period of 64", &mut |i, z| if i % 64 == 37 { z + 10.0 } else { z }),
+            ("a period of 520", &mut |i, z| if i % 520 < 8 { z + 10.0 } else { z }),
+            ("a period of 1,024", &mut |i, z| if i % 1024 >= 1000 { z + 6.0 } else { z }),
+            ("the front of 4,096", &mut |i, z| if i % 4096 < 32 { z + 6.0 } else { z }),
+            ("the end of 4,096", &mut |i, z| if i % 4096 >= 4000 { z + 6.0 } else { z }),
+            ("a period of 100", &mut |i, z| if i % 100 == 37 { z + 10.0 } else { z }),
+            ("a ramp", &mut |i, z| z + 20.0 * i as f32 / len as f32),
+            ("a window", &mut |i, z| if (40_000..43_000).contains(&i) { z + 8.0 } else { z }),
+            ("one key", &mut |_, _| 1.0),
+            ("zeros", &mut |_, z| if z > 3.0 { z - 3.0 } else { 0.0 }),
+            ("−∞", &mut |i, z| if i < 1000 { z } else { f32::NEG_INFINITY }),
+            ("coarse scores", &mut |_, z| half::bf16::from_f32(z + 40.0).to_f32()),
+        ];
+        let normal = call.of_normal_keys(stream);
+        for (nth, (name, key)) in all.into_iter().enumerate() {
+            let (work, most) = (
+                call.work(stream, key),
+                match nth {
+                    0..9 => most,
+                    9..12 => most_on_plateaus,
+                    _ => 2.0,
+                },
+            );
+            assert!(work.busiest <= most * normal.busiest, "{name}: {work:?}, {normal:?}");
+        }
+    }
+}
+
+/// The best keys are those of one block, whose list cannot hold them.
+pub(super) fn second_attempts() {
+    let stream = &stream();
+    for (call, lines, reads, most) in [
+        (
+            Call { forced: Some((Family::HeldCluster, 132)), ..Call::plain(1, 131_072, 2048) },
+            SegmentLines::shuffled(131_072, 3, 8, 16),
+            3.0..5.1,
+            4.0,
+        ),
+        (
+            Call { forced: Some((Family::HeldWorkspace, 132)), ..Call::plain(1, 300_000, 256) },
+            SegmentLines::short(300_000, 3, 19, 4),
+            1.05..1.1,
+            4.0,
+        ),
+    ] {
+        let mut is_high = vec![false; call.pitch];
+        (0..lines.keys).step_by(5).for_each(|key| is_high[lines.index(key) as usize] = true);
+        let (normal, work) =
+            (call.of_normal_keys(stream), call.work(stream, |i, z| if is_high[i] { z + 2.0 } else { z }));
+        assert!(
+            reads.contains(&(work.read as f64 / normal.read as f64)) && work.busiest <= most * normal.busiest,
+            "{work:?}, {normal:?}"
+        );
+    }
+}
+
+/// A second attempt of these families is the leader's alone, so no period may put the best keys into few
+/// blocks.
+pub(super) fn no_period_is_slow() {
+    let stream = &stream();
+    for (family, multiprocessors, len, k) in
+        [(Family::DelegatesWorkspace, 8, 1 << 20, 1024), (Family::HeldWorkspace, 132, 300_000, 256)]
+    {
+        let call = Call { forced: Some((family, multiprocessors)), ..Call::plain(1, len, k) };
+        let normal = call.of_normal_keys(stream);
+        // Multiples of the keys that all blocks take in one turn and in one load, and their neighbours.
+        let blocks = if family == Family::HeldWorkspace { 19 * 8 } else { 8 * 32 };
+        for period in [64, blocks, 4 * blocks, 8 * blocks + 1, 64 * blocks, 64 * blocks + 8, 64 * blocks + 32]
+        {
+            let work = call.work(stream, |i, z| if i % period < 1 + period / 1000 { z + 10.0 } else { z });
+            assert!(work.busiest <= 2.0 * normal.busiest, "{period}: {work:?}, {normal:?}");
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! What calls cost, as the emulated driver counts it: launches, workspace, bytes read and instructions.
+
+mod call;
+mod counts;
+mod hard_keys;
+mod jobs;
+mod lengths;
+mod options;
+mod paths;
+
+pub(crate) use counts::{Work, counted, counting, stream};
+
+use crate::harness::Tests;
+
+pub(crate) fn add(tests: &mut Tests) {
+    macro_rules! add {
+        ($module:ident::$test:ident, $multiprocessors:literal) => {
+            let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/work/", stringify!($test));
+            let settings = [("EMULATED_PROFILE", folder), ("EMULATED_MULTIPROCESSORS", $multiprocessors)];
+            tests.add_on_emulated(concat!("work::", stringify!($test)), &settings, $module::$test);
+        };
+    }
+    add!(options::options_cost_no_launch, "2");
+    add!(options::options_cost_no_launch_of_a_group, "132");
+    add!(options::magnitudes_are_not_copied, "2");
+    add!(lengths::counters_spare_the_fill, "8");
+    add!(lengths::short_rows_in_wide_buffers, "132");
+    add!(lengths::ragged_segments_by_their_mean, "2");
+    add!(hard_keys::no_keys_are_slow, "132");
+    add!(hard_keys::no_period_is_slow, "132");
+    add!(hard_keys::second_attempts, "132");
+    add!(paths::the_usual_path, "132");
+    add!(paths::plain_calls_take_the_usual_path, "132");
+    add!(paths::the_longest_path, "132");
+    add!(paths::a_stream_is_under_way_and_has_few_barriers, "132");
+    add!(lengths::multiprocessors_read_alike, "132");
+    add!(options::the_order_of_nans_is_free, "132");
+    add!(jobs::a_router_reads_once, "132");
+    add!(jobs::a_draw_without_top_k_sorts_nothing, "132");
+}

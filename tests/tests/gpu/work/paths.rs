@@ -1,0 +1,112 @@
+//! The barriers and loads on the ways through the serving kernel.
+
+use super::call::{Call, logits};
+use super::counts::{counted, counting, stream};
+use cluster_topk::prelude::*;
+use cluster_topk_abi::plan::BlockSize::{T256, T512, T1024};
+use cluster_topk_abi::plan::{Family, ServingMode};
+
+/// The calls of an indexer for one row, as the planner serves them. More warps execute more instructions, so
+/// the smallest block has its own limit.
+pub(super) fn the_usual_path() {
+    let stream = &stream();
+    for (pitch, k, forced, most, cluster_barriers) in [
+        (4096, 512, Some((Family::Serving(T256), 132)), 7000.0, 0),
+        (4096, 512, None, 9000.0, 0),
+        (8192, 2048, None, 16_000.0, 0),
+        (131_072, 2048, None, 16_000.0, 3),
+    ] {
+        let call =
+            Call { length: Some(pitch), options: &["pages", "fill"], forced, ..Call::plain(1, pitch, k) };
+        let work = call.of_normal_keys(stream);
+        assert!(
+            work.steps.len() == 1 && work.busiest <= most && work.path[1..] == [cluster_barriers, 1],
+            "{work:?}"
+        );
+        // Masked keys, and a forced one, do not stretch the range.
+        let masked = call.work(stream, |i, z| {
+            [f32::NEG_INFINITY, -1e9, f32::INFINITY].get(i % 1000).map_or(z, |&key| key)
+        });
+        assert!(masked.path == work.path, "{masked:?}");
+        let shared = Call { options: &["pages", "fill", "next_n"], ..call }.of_normal_keys(stream);
+        assert!(
+            shared.steps == work.steps && shared.path == work.path && shared.busiest <= most,
+            "{shared:?}"
+        );
+    }
+}
+
+/// Where the serving kernel was faster than the plain ones on an H200. Sorted output is not for that path,
+/// and keeps its kernels.
+pub(super) fn plain_calls_take_the_usual_path() {
+    let stream = &stream();
+    for (rows, pitch) in [(1, 8192), (1, 32_768), (8, 32_768), (1, 131_072)] {
+        let work = Call::plain(rows, pitch, 2048).of_normal_keys(stream);
+        assert!(matches!(&work.steps[..], [kernel] if kernel.starts_with("serving")), "{work:?}");
+        assert_eq!(work.path[2], 1, "{rows} x {pitch}: {work:?}");
+    }
+    // A row of whole vectors, whose indices have 64 bits; one that ends within a vector; one of integers.
+    let env = Env::gpu(counting(stream)).require((NotGuaranteed, Unspecified, Unsorted));
+    let floats = logits(stream, 32_768);
+    let odd = logits(stream, 32_767);
+    let integers = stream.clone_htod(&Vec::from_iter(0..32_768u32)).unwrap();
+    let mut wide = stream.alloc_zeros::<i64>(2048).unwrap();
+    let mut narrow = stream.alloc_zeros::<u32>(2048).unwrap();
+    let work = counted(stream, &floats, || {
+        max_indices(Segments::rows(&floats, 1, 32_768), 2048, &mut wide).run(&env).unwrap();
+        max_indices(Segments::rows(&odd, 1, 32_767), 2048, &mut narrow).run(&env).unwrap();
+        max_indices(Segments::rows(&integers, 1, 32_768), 2048, &mut narrow).run(&env).unwrap();
+    });
+    assert!(
+        work.steps.len() == 3 && !work.steps.iter().any(|kernel| kernel.starts_with("serving")),
+        "{work:?}"
+    );
+}
+
+/// On the general path the loads are those of the length, of the keys, and of the page table.
+pub(super) fn the_longest_path() {
+    let stream = &stream();
+    for (pitch, k, family, path) in [
+        (4096, 512, Family::Serving(T1024), [5, 0, 3]),
+        (4096, 512, Family::Serving(T256), [5, 0, 3]),
+        (8192, 2048, Family::Serving(T512), [5, 0, 3]),
+        (16_384, 2048, Family::Serving(T1024), [5, 0, 3]),
+        (131_072, 2048, Family::ServingCluster(T1024), [5, 3, 3]),
+    ] {
+        let call = Call {
+            length: Some(pitch - 1),
+            options: &["pages", "fill"],
+            forced: Some((family, 132)),
+            mode: ServingMode::General,
+            ..Call::plain(1, pitch, k)
+        };
+        let work = call.of_normal_keys(stream);
+        assert_eq!((work.steps.len(), work.path), (1, path), "{call:?}: {work:?}");
+    }
+}
+
+/// A block and a cluster. The only barriers with keys on their way are those that come before the bound is
+/// known.
+pub(super) fn a_stream_is_under_way_and_has_few_barriers() {
+    let stream = &stream();
+    for (family, multiprocessors, pitch, in_flight, barriers) in [
+        (Family::Serving(T1024), 1, 32_768, 128 << 10, [7, 0]),
+        (Family::Serving(T512), 1, 65_536, 64 << 10, [7, 0]),
+        (Family::ServingCluster(T1024), 2, 131_072, 128 << 10, [6, 2]),
+        (Family::ServingCluster(T1024), 132, 1 << 20, 128 << 10, [6, 2]),
+    ] {
+        let plain = Call::plain(1, pitch, 2048);
+        let call = Call {
+            length: Some(pitch),
+            options: &["pages", "fill"],
+            forced: Some((family, multiprocessors)),
+            ..plain
+        };
+        let work = call.of_normal_keys(stream);
+        assert!(
+            work.steps.len() == 1 && work.in_flight == in_flight && work.path[..2] == barriers,
+            "{call:?}: {work:?}"
+        );
+        assert!(work.read < 4 * pitch * 9 / 8 + 16, "{call:?}: {work:?}");
+    }
+}
