@@ -13,8 +13,8 @@ use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::scrambled;
 use core::array::from_fn;
 
-/// The adjacent keys that the first attempt samples together: whole sectors. Runs of 8 keys took an H200 0.7
-/// µs longer.
+/// The adjacent keys that the first attempt samples together: whole sectors. Shorter runs take more requests
+/// to memory for the same sample.
 const RUN: u32 = 32;
 /// The rounds whose loads are in flight together.
 const ROUNDS: usize = 4;
