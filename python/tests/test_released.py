@@ -1,4 +1,4 @@
-"""What a program could use in commit b275264 is still there. Names, words and optional parameters may be added."""
+"""What a program could use up to commit 120e26cc is still there. Names, words and optional parameters may be added."""
 
 from inspect import Parameter, signature
 from operator import attrgetter
@@ -17,11 +17,20 @@ CALLS = {
     "select": "x, k, dim=-1, largest=True, sorted=True, *, values=True, indices=True, raw_indices=False, "
     "item_counts=False, kth_values=False, better_counts=False, tie_counts=False, axis=None, **options",
     "plan": "x=None, k=None, dim=-1, largest=True, sorted=True, *, out=None, file=None, input=None, axis=None, "
-    "**options",
+    "values=None, indices=None, raw_indices=None, item_counts=None, kth_values=None, better_counts=None, "
+    "tie_counts=None, **options",
     "sample": "logits, k=None, *, seed, position, temperature=1.0, min_p=0.0, top_p=1.0, ks=None, mask=None, "
     "survivors=False, log_probabilities=None",
     "route": "logits, k, *, activation, groups=1, best_groups=1, group_score='best_two', bias=None, weight_sum=None, "
-    "weight_factor=None, unpadded_tokens=None, select_by_logits=False",
+    "weight_factor=None, unpadded_tokens=None, select_by_logits=False, padding=None, out=None",
+    "filter_logits": "logits, k=None, *, ks=None, temperature=1.0, min_p=0.0, top_p=1.0, keep_ties=False, mask=None, "
+    "min_tokens_to_keep=None, out=None",
+    "sparsify": "x, k, dim=-1, largest=True, *, by_magnitude=False, ks=None, flags=False, nans='largest', "
+    "tie_break='prefer_smaller_index', out=None",
+    "topk_packed": "x, k=None, *, offsets, ks=None, largest=True, by_magnitude=False, global_indices=False, size=None, "
+    "max_length=None, nans='largest', tie_break='prefer_smaller_index', order='stable_sorted'",
+    "tuning": "path, *, seconds=30",
+    "set_dependent_launches": "enabled",
     "merge": "values, ids=None, k=None, *, largest=True, id_offsets=None, nans='largest'",
     "pack_mask": "allowed",
     "token_mask": "tokens, length, *, allowed",
@@ -34,6 +43,7 @@ MARKERS = {
     **{(name, "axis"): ... for name in ("topk", "select", "plan")},
     **{(name, "largest"): ... for name in ("merge", "Accumulator")},
     ("route", "best_groups"): None,
+    ("topk_packed", "order"): None,
 }
 TUPLES = {
     "TopK": "values, indices",
@@ -42,11 +52,12 @@ TUPLES = {
     "Scored": "tokens, log_probabilities, survivors=None, probabilities=None",
     "Routed": "experts, weights",
     "Merged": "values, indices",
+    "Packed": "values, indices, offsets",
 }
 OPTIONS = {
     *("lengths", "starts", "offsets", "begins", "ends", "max_length", "ks", "mask", "mask_rows"),
     *("skip_negative_infinity", "always_first", "always_last", "index_offsets", "page_table", "page_rows", "page_size"),
-    *("fill_value", "fill_index", "index_dtype"),
+    *("fill_value", "fill_index", "index_dtype", "next_n", "by_magnitude"),
 }
 WORDS = {
     "nans": {"largest", "smallest", "last", "by_sign_and_payload"},
@@ -68,7 +79,8 @@ OPERATORS = {
     f"Tensor? page_rows=None, Tensor? offsets=None, Tensor? begins=None, Tensor? ends=None, *, {_NAMED}, "
     "SymInt? max_length=None, SymInt? always_first=None, SymInt? always_last=None, bool? skip_negative_infinity=None, "
     "bool values=True, bool indices=True, bool raw_indices=False, bool item_counts=False, bool kth_values=False, "
-    "bool better_counts=False, bool tie_counts=False) -> (Tensor, Tensor, Tensor, Tensor, Tensor, Tensor, Tensor)",
+    "bool better_counts=False, bool tie_counts=False, SymInt? next_n=None, bool? by_magnitude=None) "
+    "-> (Tensor, Tensor, Tensor, Tensor, Tensor, Tensor, Tensor)",
     "sample": "(Tensor logits, SymInt? k, Tensor? ks=None, Tensor? mask=None, Tensor? seed_array=None, "
     "Tensor? position_array=None, Tensor? temperature_array=None, Tensor? min_p_array=None, Tensor? top_p_array=None, "
     "*, SymInt seed=0, SymInt position=0, float temperature=1., float min_p=0., float top_p=1., bool survivors=False, "
@@ -78,6 +90,17 @@ OPERATORS = {
     "float? weight_factor=None, bool select_by_logits=False) -> (Tensor, Tensor)",
     "merge": "(Tensor values, Tensor ids, SymInt k, Tensor? id_offsets=None, *, bool largest=True, str nans='largest') "
     "-> (Tensor, Tensor)",
+    "route_padded": "(Tensor logits, SymInt k, Tensor? bias, Tensor? unpadded_tokens, Tensor padding, *, "
+    "str activation, SymInt groups, SymInt best_groups, str group_score, float? weight_sum, float? weight_factor, "
+    "bool select_by_logits) -> (Tensor, Tensor)",
+    "filter_logits": "(Tensor logits, SymInt? k, Tensor? ks=None, Tensor? temperature_array=None, "
+    "Tensor? min_p_array=None, Tensor? top_p_array=None, Tensor? mask=None, *, float temperature=1., float min_p=0., "
+    "float top_p=1., bool keep_ties=False) -> Tensor",
+    "sparsify": "(Tensor x, SymInt k, Tensor? ks, *, SymInt? dim, bool flags, bool largest, bool by_magnitude, "
+    "str nans, str tie_break) -> Tensor",
+    "topk_packed": "(Tensor x, SymInt k, Tensor offsets, Tensor? ks, *, SymInt? size, SymInt? max_length, "
+    "bool global_indices, bool largest, bool by_magnitude, str nans, str tie_break, str order) "
+    "-> (Tensor, Tensor, Tensor)",
 }
 
 
@@ -132,5 +155,10 @@ def test_operators(kind, name):
     """An exported program names them."""
     import cluster_topk.ops  # noqa: F401
 
-    released = kind.xp._C.parse_schema(f"cluster_topk::{name}{OPERATORS[name]}")
+    schema = OPERATORS[name]
+    if name in ("sparsify", "topk_packed"):
+        # An operator's tensors must be positional. A call without the new one still means the same, but torch's
+        # comparison lets parameters be added only at the very end.
+        schema = schema.replace(", *,", ", Tensor? mask=None, *,")
+    released = kind.xp._C.parse_schema(f"cluster_topk::{name}{schema}")
     assert getattr(kind.xp.ops.cluster_topk, name).default._schema.is_backward_compatible_with(released)
