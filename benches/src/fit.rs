@@ -174,7 +174,7 @@ impl Case {
 
     fn best(&self, planner: &Planner, family: Family) -> Option<Choice> {
         let offers = Variant::of(family).filter_map(|variant| self.offer(planner, variant));
-        offers.min_by_key(|offer| (!offer.launch.is_trusted, offer.time))
+        offers.min_by_key(|offer| (!offer.launch.has_sound_estimate, offer.time))
     }
 
     /// The planner does not see lengths on the device, so it is not judged by the fastest launch for one kind

@@ -79,4 +79,16 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     {
         env.engine().variants(&self.call, &Self::spec(env))
     }
+
+    #[doc(hidden)]
+    #[deprecated = "write `variants`"]
+    pub fn candidates<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>
+    where
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        self.variants(env)
+    }
 }

@@ -89,7 +89,7 @@ pub struct Launch {
     pub mixed_time: u64,
     /// Whether that holds as well as the family's other estimates. If not, only the tuner chooses this
     /// launch before them.
-    pub is_trusted: bool,
+    pub has_sound_estimate: bool,
     /// What the search of [`Family::ClusterRadix`] has found.
     pub radix: Option<ClusterPlan>,
     /// What the serving kernel is told.
@@ -118,7 +118,7 @@ impl Launch {
             zeroed_bytes: 0,
             time,
             mixed_time: time,
-            is_trusted: true,
+            has_sound_estimate: true,
             radix: None,
             serving: None,
         }

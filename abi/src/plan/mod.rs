@@ -20,11 +20,15 @@
 //! | does the caller allow a variant | `allowed.rs` |
 //! | can its kernel serve the call, and how fast | its file in `family`, with the numbers in `cost` |
 //! | which further launches does it take | `offer.rs`, `sort.rs` |
-//! | does its estimate hold | `trust.rs` |
+//! | does its estimate hold | `trust.rs`, and `has_sound_estimate` in the family's file |
 //! | which of two is better | `rank.rs` |
 //! | what does a plan give as the reason | `reason.rs` |
 //!
-//! `abi/plans.txt` shows the answers to thousands of calls. Here are three, for keys of 32 bits on an H200.
+//! `abi/plans.txt` shows the answers to thousands of calls, which `abi/tests/map_of_plans.rs` builds. They
+//! have any workspace that they want. In a line with `ragged` the length is the mean, and the bound is the
+//! number of all keys; `Demand::usual_len` then sizes the launch.
+//!
+//! Here are three calls, for keys of 32 bits on an H200.
 //!
 //! # Many short rows
 //!

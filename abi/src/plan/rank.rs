@@ -8,17 +8,17 @@ use super::{Choice, Launch};
 pub(super) enum Rank {
     /// Of the forced family, whose kernel serves the options, if there are any.
     Forced,
-    /// The same, with a launch that the family [does not trust](Launch::is_trusted).
+    /// The same, with a launch that has no [sound estimate](Launch::has_sound_estimate).
     ForcedUntrusted,
     /// Of the forced family, with the options in other launches.
     ForcedWithOtherLaunches,
-    /// The same, with a launch that the family does not trust.
+    /// The same, with a launch that has no sound estimate.
     ForcedWithOtherLaunchesUntrusted,
     /// Its estimate holds for this call.
     Trusted,
     /// Its estimate holds for other calls.
     TrustedElsewhere,
-    /// Its own family does not trust the launch.
+    /// Its launch has no sound estimate for any call.
     Untrusted,
 }
 
@@ -28,7 +28,7 @@ impl Rank {
             Self::of_forced(choice)
         } else if choice.is_trusted {
             Self::Trusted
-        } else if choice.launch.is_trusted {
+        } else if choice.launch.has_sound_estimate {
             Self::TrustedElsewhere
         } else {
             Self::Untrusted
@@ -36,7 +36,7 @@ impl Rank {
     }
 
     const fn of_forced(choice: &Choice) -> Self {
-        match (choice.variant.options_in_other_launches, choice.launch.is_trusted) {
+        match (choice.variant.options_in_other_launches, choice.launch.has_sound_estimate) {
             (false, true) => Self::Forced,
             (false, false) => Self::ForcedUntrusted,
             (true, true) => Self::ForcedWithOtherLaunches,
@@ -60,7 +60,7 @@ impl Score {
 
     /// Among the launches of one family.
     pub(super) const fn within_family(launch: &Launch) -> Self {
-        let rank = if launch.is_trusted { Rank::Trusted } else { Rank::Untrusted };
+        let rank = if launch.has_sound_estimate { Rank::Trusted } else { Rank::Untrusted };
         Self { rank, time: launch.time }
     }
 }

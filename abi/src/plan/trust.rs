@@ -10,7 +10,7 @@ use crate::selector::Backend;
 
 /// Whether the estimate of the variant's `launch` holds for the call.
 pub(super) fn is_trusted(call: &Call, variant: Variant, launch: &Launch) -> bool {
-    may_be_trusted(call, variant) && launch.is_trusted && takes_a_timed_path(call, launch)
+    may_be_trusted(call, variant) && launch.has_sound_estimate && takes_a_timed_path(call, launch)
 }
 
 /// The rules that need no launch, and so can spare the work of making one.
@@ -36,7 +36,8 @@ fn takes_a_timed_path(call: &Call, launch: &Launch) -> bool {
         return true;
     };
     match plan.start {
-        // All rows run at once.
+        // All rows run at once. A rival of the baseline then takes about one wave, whose guess is compared as
+        // it is.
         Start::Early => call.demand.len() > ServingPlan::WARP_LEN,
         // They may take several waves. The baseline's estimates are guesses that hold only beside each other,
         // and cannot be compared with that.

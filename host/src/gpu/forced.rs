@@ -52,7 +52,14 @@ impl Gpu {
         self
     }
 
-    // A program needs no internal type to call the next two, so they stay.
+    // A program needs no internal type to call the next three, so they stay.
+
+    #[doc(hidden)]
+    #[must_use]
+    #[deprecated = "write `with_variant`"]
+    pub fn with_candidate(self, variant: Variant) -> Self {
+        self.with_variant(variant)
+    }
 
     #[doc(hidden)]
     #[must_use]

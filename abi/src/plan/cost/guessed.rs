@@ -4,7 +4,7 @@ use crate::plan::{Demand, DeviceLimits};
 
 /// Times are in nanoseconds. Those of a *wave* are for the segments that the device runs at once, and for
 /// each [`WAVE_KEYS`] of their keys. They put the families for short segments in the order in which they were
-/// timed on an H200; only their ratios count.
+/// timed on an H200; only their ratios count, except against a serving kernel that runs all rows at once.
 pub(in crate::plan) struct Guessed {
     /// A launch that does little.
     pub launch: u64,

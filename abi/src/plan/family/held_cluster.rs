@@ -43,8 +43,11 @@ pub(super) fn launch(family: Family, width: u32, planner: &Planner, demand: &Dem
         multiprocessors: limits.usable_by(width),
     };
     let time = costs.time(demand, limits, &reading);
-    let is_trusted = planner.policy.forced_width.is_none() && clusters.trusted_width() == Some(width);
-    Some(Launch { is_trusted, ..Launch::of(family, kernel.name, shape, params, tile.capacity(), time) })
+    let has_sound_estimate = planner.policy.forced_width.is_none() && clusters.sound_width() == Some(width);
+    Some(Launch {
+        has_sound_estimate,
+        ..Launch::of(family, kernel.name, shape, params, tile.capacity(), time)
+    })
 }
 
 /// The clusters of all widths for a demand.
@@ -83,7 +86,7 @@ impl Clusters<'_> {
 
     /// The one width for which the estimate holds. With a candidate for each thread, a wider cluster is
     /// faster than a narrower one with more of them, if there is room for it.
-    fn trusted_width(&self) -> Option<u32> {
+    fn sound_width(&self) -> Option<u32> {
         self.narrowest(self.tile.threads).or_else(|| self.narrowest(self.tile.max_bounded()))
     }
 }
@@ -101,7 +104,7 @@ mod tests {
         let of = |policy: &ClusterPolicy, family: Family, segments, size, k| {
             let planner = Planner { policy: *policy, ..Planner::H200 };
             let launch = family.launch(&planner, &demand(segments, size, k, true))?;
-            launch.is_trusted.then_some(launch.shape.cluster_width)
+            launch.has_sound_estimate.then_some(launch.shape.cluster_width)
         };
         let width =
             |policy: &ClusterPolicy, segments, size, k| of(policy, Family::HeldCluster, segments, size, k);

@@ -15,11 +15,11 @@ pub(super) fn launch(planner: &Planner, demand: &Demand) -> Option<Launch> {
     let shape = LaunchShape::of(blocks, Subwarps::THREADS, segments_of_block * Subwarps::SEGMENT_BYTES);
     let time = WaveCosts::each(GUESSED.subwarp_wave).time(demand, &planner.limits, tile.threads);
     let launch = Launch::of(Family::Subwarp, kernel.name, shape, LaunchParams::NONE, tile.capacity(), time);
-    Some(Launch { is_trusted: is_trusted(demand, &planner.limits), ..launch })
+    Some(Launch { has_sound_estimate: has_sound_estimate(demand, &planner.limits), ..launch })
 }
 
 /// The estimate holds if the segments are so many that fewer instructions count more than the time of one.
-fn is_trusted(demand: &Demand, limits: &DeviceLimits) -> bool {
+fn has_sound_estimate(demand: &Demand, limits: &DeviceLimits) -> bool {
     let least_segments =
         u64::from(Subwarps::MIN_SEGMENTS_PER_MULTIPROCESSOR) * u64::from(limits.multiprocessors);
     let saves_instructions = demand.max_segment_size <= 128 || demand.max_k >= Subwarps::MIN_K_OF_LONG;

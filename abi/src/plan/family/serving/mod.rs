@@ -85,7 +85,7 @@ pub(super) fn launch(
     let mut launch = Launch {
         serving: Some(plan),
         mixed_time: estimate.with_mixed_lengths(),
-        is_trusted: is_trusted(variant, size, &plan, planner, demand),
+        has_sound_estimate: has_sound_estimate(variant, size, &plan, planner, demand),
         ..Launch::of(family, kernel, shape, params, demand.len().div_ceil(width), estimate.with_full_rows())
     };
     if is_divided {
@@ -130,7 +130,7 @@ fn can_divide(shape: LaunchShape, plan: &ServingPlan, demand: &Demand) -> bool {
 }
 
 /// Whether the estimate of this launch holds as well as the kernel's others.
-fn is_trusted(
+fn has_sound_estimate(
     variant: Variant,
     size: BlockSize,
     plan: &ServingPlan,
@@ -141,7 +141,7 @@ fn is_trusted(
     if planner.forced.is_some() {
         return variant.form == Form::Usual;
     }
-    let is_form_trusted = match variant.form {
+    let is_form_sound = match variant.form {
         Form::Usual => true,
         // Rows of one length are left to clusters, if there are any.
         Form::Divided => demand.lengths_vary || planner.gathering_width(demand).is_none(),
@@ -153,7 +153,7 @@ fn is_trusted(
     // No call was timed that a warp serves fast.
     let is_for_warps =
         demand.len() <= ServingPlan::WARP_LEN && demand.items() <= warp::FEW_ITEMS && !demand.by_magnitude;
-    is_form_trusted && !starves_stream && !is_for_warps
+    is_form_sound && !starves_stream && !is_for_warps
 }
 
 /// If most rows are short, returns a launch of warps that takes these, and changes the launch of the serving
