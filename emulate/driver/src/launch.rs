@@ -132,6 +132,14 @@ impl Launch {
         format!("{}/{}", kernel.name(), self.shape.width)
     }
 
+    pub(crate) const fn blocks(&self) -> u32 {
+        self.shape.blocks
+    }
+
+    pub(crate) fn has_parameter_of(&self, other: &Self) -> bool {
+        self.parameter == other.parameter
+    }
+
     /// Checks a launch and copies its parameter.
     ///
     /// # Safety
