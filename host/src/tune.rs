@@ -3,7 +3,7 @@
 use crate::args::Argument;
 use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
 use crate::error::Error;
-use crate::gpu::tuning::Report;
+use crate::gpu::tuning::{Report, Status};
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::request::Request;
@@ -32,12 +32,18 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     /// have no other work, and the keys must not change meanwhile.
     ///
     /// The planner's choice comes first, and the others in the order of their estimates. None is begun after
-    /// `limit`; most of the time goes into compiling kernels. A launch whose result differs from that of
-    /// the planner's choice is reported and dropped.
+    /// `limit`; most of the time goes into compiling kernels. If the engine's table has an entry for which
+    /// the time ran out, only its winner and the launches that were not reached compete.
     ///
-    /// The tuner allocates a workspace and a copy of the outputs. If the request has a
-    /// [workspace](Self::workspace), only launches that need no more compete. The engine stays as it is:
-    /// give the report to a [`Table`](crate::tuning::Table), and that to [`Gpu::with_tuning`].
+    /// The host checks that each launch writes a valid top-k, and one that does not is reported and dropped.
+    /// Of a request with more than 2^24 keys or 2^18 items it checks evenly spaced segments. The launches
+    /// that are no slower than the planner's choice are then timed at the ends of the request's class,
+    /// whatever the limit.
+    ///
+    /// The tuner allocates a workspace, a copy of the outputs, up to 4 GiB for copies of the keys, and calls
+    /// of up to four times the size for the ends. If the request has a [workspace](Self::workspace), only
+    /// launches that need no more compete. The engine stays as it is: give the report to a
+    /// [`Table`](crate::tuning::Table), and that to [`Gpu::with_tuning`].
     ///
     /// # Errors
     ///
@@ -49,11 +55,30 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         D: Strictness,
         B: BackendChoice,
     {
-        env.engine().tune(self.call, &Self::spec(env), limit)
+        let left_to_try = self.tuning_status(env)?.left_to_try;
+        self.tune_among(env, limit, left_to_try.as_deref())
+    }
+
+    /// [`tune_within`](Self::tune_within), whatever the engine's table has. If there are `rivals`, only the
+    /// launches of these names compete with the planner's choice.
+    #[doc(hidden)]
+    pub fn tune_among<R, A, D, B>(
+        self,
+        env: &Env<Gpu, R, A, D, B>,
+        limit: Duration,
+        rivals: Option<&[String]>,
+    ) -> Result<Report, Error>
+    where
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        env.engine().tune(self.call, &Self::spec(env), limit, rivals)
     }
 
     /// Whether the engine's [table](crate::tuning) has an entry for the class of this request, from this GPU
-    /// and device code.
+    /// and device code, for which the time did not run out.
     ///
     /// # Errors
     ///
@@ -65,7 +90,19 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         D: Strictness,
         B: BackendChoice,
     {
-        env.engine().is_tuned(&self.call, &Self::spec(env))
+        Ok(self.tuning_status(env)?.is_finished)
+    }
+
+    /// Where this request stands with the engine's table.
+    #[doc(hidden)]
+    pub fn tuning_status<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Status, Error>
+    where
+        R: Requirements,
+        A: TargetArchitectures,
+        D: Strictness,
+        B: BackendChoice,
+    {
+        env.engine().tuning_status(&self.call, &Self::spec(env))
     }
 
     /// What the tuner would try, for [`Gpu::with_variant`].

@@ -1,8 +1,8 @@
 //! The times that a test dictates.
 //!
-//! `EMULATED_TIMES` holds words `NAME=A:B:…`. A launch of that name takes `A` microseconds in the first launch
-//! of a graph, `B` in the second, and the last time from then on. The first word that fits counts. Graphs then
-//! only move the clock.
+//! `EMULATED_TIMES` holds words `NAME=A:B:…`. A launch of that name takes `A` microseconds in the first
+//! launch of a graph, `B` in the second, and the last time from then on. The first word that fits counts.
+//! Graphs then only move the clock.
 //!
 //! | name | fits |
 //! | --- | --- |

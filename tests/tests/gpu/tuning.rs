@@ -30,6 +30,8 @@ pub(crate) fn add(tests: &mut Tests) {
     }
     add!(the_fastest_wins, "serving_32_t512/1=5 serving_32_t256/1=7 *=10");
     add!(a_wrong_one_never_wins, "serving_32_t512/1=5 serving_32_t256/1=7 *=10");
+    add!(a_wrong_choice_of_the_planner_is_replaced, "serving_32_t512/1=12 *=13");
+    add!(any_choice_of_ties_is_judged, "*=10");
     // A round has six launches. These gain 2 %; much, but in one round; and much, but in a few launches of
     // each round.
     add!(
@@ -140,22 +142,65 @@ fn the_fastest_wins() {
     call.is_answered(&gpu);
     assert!(hurried.trials()[1..].iter().all(|trial| trial.outcome == Outcome::NotReached), "{hurried}");
     assert_eq!(hurried.winner(), hurried.planned());
+    let unfinished = Env::gpu(gpu.clone().with_tuning(&table_of(&hurried)));
+    assert!(!call.of(K).is_tuned(&unfinished).unwrap(), "a class that ran out of time is not done");
 }
 
-fn a_wrong_one_never_wins() {
-    let returns_at_once = |ptx: &str| {
-        let Some(entry) = ptx.find(".entry serving_32_t512(") else { return ptx.to_owned() };
+/// The same engine, on which a kernel writes nothing.
+fn with_lazy_kernel(gpu: Gpu, kernel: &'static str) -> Gpu {
+    let returns_at_once = move |ptx: &str| {
+        let Some(entry) = ptx.find(&format!(".entry {kernel}(")) else { return ptx.to_owned() };
         let (head, body) = ptx.split_at(entry + ptx[entry..].find("ld.param").unwrap());
         format!("{head}ret;\n{body}")
     };
     // SAFETY: that kernel accesses no memory, and nothing reads what it fails to write.
-    let gpu = unsafe { gpu().with_edited_ptx(returns_at_once) };
+    unsafe { gpu.with_edited_ptx(returns_at_once) }
+}
+
+fn a_wrong_one_never_wins() {
+    let gpu = with_lazy_kernel(gpu(), "serving_32_t512");
     let report = Call::new(&gpu).tune(&gpu);
     for trial in report.trials() {
         assert_eq!(trial.outcome == Outcome::Wrong, trial.name.starts_with("serving-t512"), "{report}");
     }
     assert!(report.winner().unwrap().name.starts_with("serving-t256"), "{report}");
     assert!(report.to_string().contains("WRONG RESULT"), "{report}");
+}
+
+fn a_wrong_choice_of_the_planner_is_replaced() {
+    let gpu = gpu();
+    let mut call = Call::new(&gpu);
+    let planners_kernel = of_gpu(&call.plan(&gpu)).kernel;
+    let gpu = with_lazy_kernel(gpu, planners_kernel);
+    // That also compares the outputs with the CPU's answer.
+    let report = call.tune(&gpu);
+    assert_eq!(report.planned().unwrap().outcome, Outcome::Wrong, "{report}");
+    assert!(report.winner().unwrap().name.starts_with("serving-t512"), "{report}");
+}
+
+/// These kernels write every slot, and all write the same, so only the keys can tell that they are wrong.
+fn any_choice_of_ties_is_judged() {
+    let stores_zeros = |ptx: &str| {
+        if !ptx.contains(".entry serving_32_t") {
+            return ptx.to_owned();
+        }
+        let edited = |line: &str| match line.split_once("],") {
+            Some((store, _)) if store.contains("st.global.b32") => format!("{store}], 0;\n"),
+            _ => format!("{line}\n"),
+        };
+        ptx.lines().map(edited).collect()
+    };
+    // SAFETY: the addresses stay the same. With a block for each row these kernels store only their results.
+    let gpu = unsafe { gpu().with_edited_ptx(stores_zeros) };
+    let mut call = Call::new(&gpu);
+    let lengths = gpu.stream().clone_htod(&[600, 300]).unwrap();
+    let rows =
+        Segments::rows(&call.keys, ROWS, DeferredSequence::new(&lengths).bounds(0..=600)).pitch(LENGTH);
+    let env = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
+    let report = max_indices(rows, K, &mut call.best).tune_within(&env, Duration::MAX).unwrap();
+    for trial in report.trials() {
+        assert_eq!(trial.outcome == Outcome::Wrong, trial.name.starts_with("serving-t"), "{report}");
+    }
 }
 
 fn noise_changes_nothing() {
@@ -200,6 +245,14 @@ fn an_entry_needs_its_workspace() {
     assert!(without.reason.ends_with("needs a larger workspace"), "{without}");
     assert_eq!(of_gpu(&without).wanted_workspace, Some(bytes as u64));
 
+    let mut small = gpu.stream().alloc_zeros::<u8>(16).unwrap();
+    let report = call.of(K).workspace(&mut small).tune_within(&env, Duration::MAX).unwrap();
+    assert!(!report.to_string().contains("workspace"), "{report}");
+    call.is_answered(&gpu);
+
+    // With dictated times a graph would only move the clock.
+    // SAFETY: the test has a process of its own, in which no other thread reads the environment now.
+    unsafe { std::env::remove_var("EMULATED_TIMES") };
     let mut workspace = gpu.stream().alloc_zeros::<u8>(bytes).unwrap();
     let request = call.of(K).workspace(&mut workspace);
     assert_eq!(of_gpu(&request.plan(&env).unwrap()).kernel, "delegates_workspace_32");
@@ -208,13 +261,7 @@ fn an_entry_needs_its_workspace() {
     // SAFETY: engine and buffers outlive the launch of the graph, which is waited for.
     unsafe { request.capture(&env) }.unwrap();
     end(gpu.stream()).unwrap().launch().unwrap();
-    // With dictated times a graph only moves the clock.
-    call.of(K).workspace(&mut workspace).run(&env).unwrap();
     call.is_answered(&gpu);
-
-    let mut small = gpu.stream().alloc_zeros::<u8>(16).unwrap();
-    let report = call.of(K).workspace(&mut small).tune_within(&env, Duration::MAX).unwrap();
-    assert!(!report.to_string().contains("workspace"), "{report}");
 }
 
 fn ranks_share_a_file() {

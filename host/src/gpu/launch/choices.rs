@@ -1,7 +1,7 @@
 //! The launch of a call: the table's or the planner's. The latest are kept, since pricing every variant
 //! takes longer than all else that a call does on the host.
 
-use crate::gpu::tuning::Tuned;
+use crate::gpu::tuning::{Advice, Tuned};
 use cluster_topk_abi::plan::{Around, Choice, Demand, NoPlan, Planner, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use std::cell::RefCell;
@@ -21,18 +21,29 @@ pub(super) struct Chosen {
     pub(super) choice: Choice,
     /// Whether the selection within a compaction takes this variant, too, and not the planner's.
     pub(super) overrules: bool,
-    /// If a table has an entry for the call: that it was taken, or why not.
-    pub(super) entry: Option<Result<(), &'static str>>,
+    /// If a table has an entry for the call: what has become of it.
+    pub(super) entry: Option<Advice>,
 }
 
 /// All that a choice depends on.
-type Question = (Demand, BackendOverride, u64, Planner, Option<Variant>, Option<u64>);
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Question {
+    demand: Demand,
+    backend: BackendOverride,
+    workspace: u64,
+    planner: Planner,
+    pinned: Option<Variant>,
+    table_id: Option<u64>,
+}
+
 /// An array, since a call allocates nothing.
-type Answers = [Option<(Question, Chosen)>; KEPT];
+struct Latest {
+    answers: [Option<(Question, Chosen)>; KEPT],
+    oldest: usize,
+}
 
 thread_local! {
-    /// With the place of the oldest.
-    static LATEST: RefCell<(Answers, usize)> = const { RefCell::new(([None; KEPT], 0)) };
+    static LATEST: RefCell<Latest> = const { RefCell::new(Latest { answers: [None; KEPT], oldest: 0 }) };
 }
 
 /// [`Planner::choose`], unless the preference names a variant that can serve the call.
@@ -43,50 +54,65 @@ pub(super) fn choose(
     backend: BackendOverride,
     workspace: u64,
 ) -> Result<Chosen, NoPlan> {
-    let question =
-        (*demand, backend, workspace, *planner, preference.pinned, preference.table.map(|table| table.id));
-    LATEST.with_borrow_mut(|(latest, oldest)| {
-        if let Some((_, chosen)) = latest.iter().flatten().find(|(asked, _)| *asked == question) {
+    let question = Question {
+        demand: *demand,
+        backend,
+        workspace,
+        planner: *planner,
+        pinned: preference.pinned,
+        table_id: preference.table.map(|table| table.id),
+    };
+    LATEST.with_borrow_mut(|latest| {
+        if let Some((_, chosen)) = latest.answers.iter().flatten().find(|(asked, _)| *asked == question) {
             return Ok(*chosen);
         }
-        let chosen = answer(planner, preference, demand, backend, workspace)?;
-        latest[*oldest] = Some((question, chosen));
-        *oldest = (*oldest + 1) % KEPT;
+        let chosen = question.answer(preference.table)?;
+        latest.answers[latest.oldest] = Some((question, chosen));
+        latest.oldest = (latest.oldest + 1) % KEPT;
         Ok(chosen)
     })
 }
 
-fn answer(
-    planner: &Planner,
-    Preference { pinned, table }: Preference<'_>,
-    demand: &Demand,
-    backend: BackendOverride,
-    workspace: u64,
-) -> Result<Chosen, NoPlan> {
-    let entry = pinned.map(Ok).or_else(|| table?.find(demand, planner, backend));
-    let offer = entry
-        .map(|entry| planner.variant(entry?, demand, backend).ok_or("its launch cannot serve this call"));
-    let told = |entry: Option<_>| entry.filter(|_| pinned.is_none());
-    if let Some(Ok(offer)) = offer
-        && offer.whole_workspace() <= workspace
-    {
-        let compacts = matches!(offer.demand.around, Around::Compaction(_));
-        let overrules = compacts && planner.choose(demand, backend, u64::MAX)?.variant != offer.variant;
-        return Ok(Chosen {
-            choice: Choice { why: "the least time by measurement", ..offer },
-            overrules,
-            entry: told(Some(Ok(()))),
-        });
-    }
-    let mut choice = planner.choose(demand, backend, workspace)?;
-    let entry = offer.map(|offer| match offer? {
-        same if same.variant == choice.variant => Ok(()),
-        other => {
-            choice.wanted_workspace = Some(other.whole_workspace());
-            Err("its launch needs a larger workspace")
+impl Question {
+    fn answer(&self, table: Option<&Tuned>) -> Result<Chosen, NoPlan> {
+        if let Some(variant) = self.pinned {
+            // No table has had a say.
+            return Ok(Chosen { entry: None, ..self.with_variant(variant)? });
         }
-    });
-    Ok(Chosen { choice, overrules: false, entry: told(entry) })
+        match table.and_then(|table| table.advice(&self.demand, &self.planner, self.backend)) {
+            Some(Advice::Take(variant)) => self.with_variant(variant),
+            entry => Ok(Chosen { choice: self.planned(self.workspace)?, overrules: false, entry }),
+        }
+    }
+
+    fn planned(&self, workspace: u64) -> Result<Choice, NoPlan> {
+        self.planner.choose(&self.demand, self.backend, workspace)
+    }
+
+    /// That variant, or the planner's choice and the reason for it.
+    fn with_variant(&self, variant: Variant) -> Result<Chosen, NoPlan> {
+        let taken = Some(Advice::Take(variant));
+        let Some(offer) = self.planner.variant(variant, &self.demand, self.backend) else {
+            let entry = Some(Advice::PassedOver("its launch cannot serve this call"));
+            return Ok(Chosen { choice: self.planned(self.workspace)?, overrules: false, entry });
+        };
+        if offer.whole_workspace() <= self.workspace {
+            let compacts = matches!(offer.demand.around, Around::Compaction(_));
+            let overrules = compacts && self.planned(u64::MAX)?.variant != variant;
+            let choice = Choice { why: "the least time by measurement", ..offer };
+            return Ok(Chosen { choice, overrules, entry: taken });
+        }
+        let planned = self.planned(self.workspace)?;
+        if planned.variant == variant {
+            // The call needs that workspace in any case.
+            return Ok(Chosen { choice: planned, overrules: false, entry: taken });
+        }
+        Ok(Chosen {
+            choice: Choice { wanted_workspace: Some(offer.whole_workspace()), ..planned },
+            overrules: false,
+            entry: Some(Advice::PassedOver("its launch needs a larger workspace")),
+        })
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use super::steps::{Job, Part};
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::lower::SegmentsForm;
+use crate::gpu::tuning::Advice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::plan::{
@@ -48,8 +49,9 @@ impl Gpu {
         let wanted =
             choice.wanted_workspace.max(places.as_ref().and_then(|places| places.choice.wanted_workspace));
         let wanted = wanted.map(|bytes| bytes.saturating_add(compact.map_or(0, |layout| layout.rest_offset)));
-        let wanted =
-            wanted.max(chosen.choice.wanted_workspace.filter(|_| matches!(chosen.entry, Some(Err(_)))));
+        let wanted = wanted.max(
+            chosen.choice.wanted_workspace.filter(|_| matches!(chosen.entry, Some(Advice::PassedOver(_)))),
+        );
         let engine = GpuPlan {
             compute_capability: self.planner.capability,
             backend,
@@ -93,8 +95,7 @@ impl Gpu {
             engine: EnginePlan::Gpu(engine),
             reason: match chosen.entry {
                 None => reason.into(),
-                Some(Ok(())) => format!("{reason}; the tuning table names {}", chosen.choice.variant),
-                Some(Err(why)) => format!("{reason}; the entry of the tuning table is passed over: {why}"),
+                Some(advice) => format!("{reason}; {}", advice.verdict()),
             },
         }
     }

@@ -11,7 +11,6 @@ mod describe;
 mod map_indices;
 mod params;
 pub(super) mod planned;
-mod rehearsal;
 mod route;
 mod run;
 pub(super) mod shard_candidates;

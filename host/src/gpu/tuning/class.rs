@@ -1,8 +1,12 @@
 //! The calls that share an entry of a table.
 
+use cluster_topk_abi::MAX_SEGMENT_SIZE;
 use cluster_topk_abi::plan::{Around, Demand, Loads};
 use core::fmt;
 use core::ops::RangeInclusive;
+
+/// Up to this `k`, rows that cannot have more keys than `k` are one class, whatever their bound.
+const LARGEST_K_OF_SHORT_ROWS: u64 = 4096;
 
 /// A class of calls. The words are those of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,27 +18,131 @@ pub(in crate::gpu) struct Class {
     pub(super) order: String,
     pub(super) lengths: String,
     pub(super) options: Vec<String>,
+    /// Which path of the serving kernel takes the rows.
+    pub(super) path: String,
 }
 
-/// Rows, length and `k`. Ragged segments go by their mean length.
-fn numbers(demand: &Demand) -> [u64; 3] {
-    [demand.num_segments, demand.mean_length.unwrap_or(demand.max_segment_size), demand.items().into()]
+/// The numbers in which the calls of a class differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::gpu) struct Size {
+    pub(in crate::gpu) rows: u64,
+    /// The bound of the lengths. Of ragged segments, their mean.
+    pub(in crate::gpu) length: u64,
+    pub(in crate::gpu) k: u64,
+}
+
+impl Size {
+    pub(in crate::gpu) fn of(demand: &Demand) -> Self {
+        Self {
+            rows: demand.num_segments,
+            length: demand.mean_length.unwrap_or(demand.max_segment_size),
+            k: if has_at_most_k_keys(demand) { demand.max_k } else { demand.items().into() },
+        }
+    }
+}
+
+impl Class {
+    pub(in crate::gpu) fn of(demand: &Demand) -> Self {
+        let size = Size::of(demand);
+        let k = between_powers_of_two(size.k);
+        Self {
+            key_bits: demand.key_width.bits().into(),
+            rows: between_powers_of_two(size.rows),
+            length: if has_at_most_k_keys(demand) {
+                1..=*k.end()
+            } else {
+                between_powers_of_two(size.length)
+            },
+            k,
+            order: order(demand).into(),
+            lengths: lengths(demand).into(),
+            options: options(demand).map(String::from).collect(),
+            path: path(demand).into(),
+        }
+    }
+
+    /// It allocates nothing, since calls ask it.
+    pub(super) fn contains(&self, demand: &Demand) -> bool {
+        let size = Size::of(demand);
+        self.rows.contains(&size.rows)
+            && self.length.contains(&size.length)
+            && self.k.contains(&size.k)
+            && self.key_bits == u64::from(demand.key_width.bits())
+            && self.order == order(demand)
+            && self.lengths == lengths(demand)
+            && self.path == path(demand)
+            && self.options.iter().eq(options(demand))
+    }
+
+    /// The ends of a call's class, except the call's own size: the fewest and the most rows, each with the
+    /// least and the greatest length. The smallest call also has the least `k`, and the largest the greatest.
+    pub(in crate::gpu) fn other_ends(demand: &Demand) -> Vec<Size> {
+        let own = Size::of(demand);
+        let Self { rows, length, k, .. } = Self::of(demand);
+        let corners = [
+            (*rows.start(), *length.start(), *k.start()),
+            (*rows.start(), *length.end(), own.k),
+            (*rows.end(), *length.start(), own.k),
+            (*rows.end(), *length.end(), *k.end()),
+        ];
+        let mut ends = Vec::new();
+        for (rows, length, k) in corners {
+            let mut end =
+                Size { rows, length: length.clamp(1, MAX_SEGMENT_SIZE), k: k.min(MAX_SEGMENT_SIZE) };
+            if has_at_most_k_keys(demand) {
+                end.length = end.length.min(end.k);
+            } else if demand.mean_length.is_none() {
+                end.k = end.k.min(end.length);
+            }
+            if end != own && !ends.contains(&end) {
+                ends.push(end);
+            }
+        }
+        ends
+    }
+}
+
+/// From above the power of two below a number up to the next.
+fn between_powers_of_two(number: u64) -> RangeInclusive<u64> {
+    let most = number.checked_next_power_of_two().unwrap_or(u64::MAX);
+    number.min(most / 2 + 1)..=most
+}
+
+/// Such rows give all their keys. A server has them with every bound from 1 to `k`, while its sequences are
+/// young, and a class for each power of two would more than double those that it needs.
+const fn has_at_most_k_keys(demand: &Demand) -> bool {
+    demand.lengths_vary
+        && demand.mean_length.is_none()
+        && demand.max_segment_size > 0
+        && demand.max_segment_size <= demand.max_k
+        && demand.max_k <= LARGEST_K_OF_SHORT_ROWS
 }
 
 const fn order(demand: &Demand) -> &'static str {
-    match (demand.sorts, demand.by_index) {
-        (true, _) => "sorted",
-        (_, true) => "by_index",
-        _ => "unsorted",
+    if demand.sorts {
+        "sorted"
+    } else if demand.by_index {
+        "by_index"
+    } else {
+        "unsorted"
     }
 }
 
 const fn lengths(demand: &Demand) -> &'static str {
-    match (demand.mean_length, demand.lengths_vary) {
-        (Some(_), _) => "ragged",
-        (_, true) => "on_device",
-        _ => "known",
+    if demand.mean_length.is_some() {
+        "ragged"
+    } else if has_at_most_k_keys(demand) {
+        "at_most_k"
+    } else if demand.lengths_vary {
+        "on_device"
+    } else {
+        "known"
     }
+}
+
+/// The usual path takes only floats and indices of 32 bits, among other things.
+const fn path(demand: &Demand) -> &'static str {
+    if demand.has_usual_rows { "usual" } else { "general" }
 }
 
 /// What makes a difference to the launches.
@@ -52,38 +160,60 @@ fn options(demand: &Demand) -> impl Iterator<Item = &'static str> {
     .filter_map(|(name, has)| has.then_some(name))
 }
 
-impl Class {
-    pub(in crate::gpu) fn of(demand: &Demand) -> Self {
-        let [rows, length, k] = numbers(demand).map(|number| {
-            let most = number.checked_next_power_of_two().unwrap_or(u64::MAX);
-            number.min(most / 2 + 1)..=most
-        });
-        Self {
-            key_bits: demand.key_width.bits().into(),
-            rows,
-            length,
-            k,
-            order: order(demand).into(),
-            lengths: lengths(demand).into(),
-            options: options(demand).map(String::from).collect(),
+impl fmt::Display for Class {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key_bits, rows, length, k, order, lengths, options, path } = self;
+        write!(f, "{key_bits}-bit keys, rows {rows:?}, length {length:?} ({lengths}), k {k:?}, {order}")?;
+        for option in options {
+            write!(f, ", {option}")?;
         }
-    }
-
-    pub(super) fn contains(&self, demand: &Demand) -> bool {
-        [&self.rows, &self.length, &self.k]
-            .iter()
-            .zip(numbers(demand))
-            .all(|(range, number)| range.contains(&number))
-            && self.key_bits == u64::from(demand.key_width.bits())
-            && (&*self.order, &*self.lengths) == (order(demand), lengths(demand))
-            && self.options.iter().eq(options(demand))
+        write!(f, ", {path} path")
     }
 }
 
-impl fmt::Display for Class {
+impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key_bits, rows, length, k, order, lengths, options } = self;
-        write!(f, "{key_bits}-bit keys, rows {rows:?}, length {length:?} ({lengths}), k {k:?}, {order}")?;
-        options.iter().try_for_each(|option| write!(f, ", {option}"))
+        write!(f, "{} x {}, k {}", self.rows, self.length, self.k)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_topk_abi::key_order::KeyWidth;
+
+    fn indexer(rows: u64, bound: u64, k: u64) -> Demand {
+        let known = Demand::rows(KeyWidth::W32, rows, bound, k);
+        Demand { lengths_vary: true, is_known: false, has_usual_rows: true, ..known }
+    }
+
+    fn ends(demand: &Demand) -> Vec<[u64; 3]> {
+        Class::other_ends(demand).iter().map(|end| [end.rows, end.length, end.k]).collect()
+    }
+
+    #[test]
+    fn calls_on_different_paths_share_no_class() {
+        let usual = indexer(64, 131_072, 2048);
+        let general = Demand { has_usual_rows: false, ..usual };
+        assert!(Class::of(&usual).contains(&usual) && Class::of(&general).contains(&general));
+        assert!(!Class::of(&usual).contains(&general) && !Class::of(&general).contains(&usual));
+    }
+
+    #[test]
+    fn rows_of_at_most_k_keys_are_one_class() {
+        let class = Class::of(&indexer(8, 2048, 2048));
+        let is_within = |bound| class.contains(&indexer(8, bound, 2048));
+        assert_eq!([1, 100, 2048, 2049].map(is_within), [true, true, true, false]);
+        assert!(!class.contains(&indexer(8, 2000, 1500)), "this call has to select");
+    }
+
+    #[test]
+    fn the_ends_of_a_class() {
+        assert_eq!(
+            ends(&indexer(64, 262_144, 2048)),
+            [[33, 131_073, 1025], [33, 262_144, 2048], [64, 131_073, 2048]]
+        );
+        assert_eq!(ends(&indexer(1, 30, 50)), [[1, 1, 33], [1, 50, 50], [1, 1, 50], [1, 64, 64]]);
+        assert!(ends(&Demand::rows(KeyWidth::W32, 2, 2, 1)).is_empty());
     }
 }

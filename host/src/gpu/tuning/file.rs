@@ -1,15 +1,10 @@
-//! A table as JSON. `tests/fixtures` has a file of each version, which every later library must open.
+//! A table in a file that several processes share.
 
-use super::table::Entry;
-use super::{Class, Scope, Table};
-use core::ops::RangeInclusive;
-use miniserde::json::{self, Number, Value};
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use super::Table;
+use super::json::{self, Fault};
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-
-const VERSION: u64 = 1;
 
 /// Why a table was not loaded or saved. The file is as it was.
 #[derive(Debug, thiserror::Error)]
@@ -43,139 +38,108 @@ pub enum TableError {
     },
 }
 
-/// A [`TableError`] without its path.
-#[derive(Debug)]
-pub(super) enum Fault {
-    Damaged(String),
-    Version(u64),
-}
-
 impl Table {
-    /// Reads a file that [`save`](Self::save) has written.
+    /// Reads a file that [`save`](Self::save) has written. An empty file is an empty table.
     ///
     /// # Errors
     ///
     /// [`TableError`]; a missing file is [`TableError::Io`].
     pub fn load(path: impl AsRef<Path>) -> Result<Self, TableError> {
         let path = path.as_ref().to_owned();
-        match fs::read(&path).map(|bytes| parse(&bytes)) {
-            Ok(Ok(table)) => Ok(table),
-            Ok(Err(Fault::Damaged(reason))) => Err(TableError::Damaged { path, reason }),
-            Ok(Err(Fault::Version(found))) => {
-                Err(TableError::NewerVersion { path, found, supported: VERSION })
-            }
-            Err(source) => Err(TableError::Io { path, source }),
-        }
+        let bytes = match fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(source) => return Err(TableError::Io { path, source }),
+        };
+        json::parse(&bytes).map_err(|fault| match fault {
+            Fault::Damaged(reason) => TableError::Damaged { path, reason },
+            Fault::NewerVersion(found) => TableError::NewerVersion { path, found, supported: json::VERSION },
+        })
     }
 
     /// Adds the entries to those of a file, which is made if it is missing. Of two for the same class, GPU
-    /// and device code, this table's stays.
+    /// and device code, this table's stays. If the file has them all, nothing is written.
     ///
     /// Several processes may save to one file, and read it meanwhile: writers take turns by a lock on
-    /// `PATH.lock`, and replace the file in one step.
+    /// `PATH.lock`, and replace the file in one step by `PATH.next`. It keeps its permissions.
     ///
     /// # Errors
     ///
-    /// [`TableError`]. A file that cannot be loaded is not replaced.
+    /// [`TableError`], which also names one of those two files if it is in the way. A file that cannot be
+    /// loaded is not replaced.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), TableError> {
         // A link is followed, and not replaced.
         let path = &fs::canonicalize(&path).unwrap_or_else(|_| path.as_ref().to_owned());
-        let failed = |source| TableError::Io { path: path.clone(), source };
-        let lock = File::create(path.with_added_extension("lock")).map_err(failed)?;
-        lock.lock().map_err(failed)?;
-        let mut all = match Self::load(path) {
-            Err(TableError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Self::new(),
-            all => all?,
-        };
-        self.entries.iter().for_each(|entry| all.put(entry.clone()));
+        // Without the lock, which a reader may have no right to make.
+        if Self::load_if_present(path)?.is_some_and(|saved| saved.has_all_of(self)) {
+            return Ok(());
+        }
+        let lock_path = path.with_added_extension("lock");
+        let _lock = lock(&lock_path).map_err(|source| blocked(path, &lock_path, &source))?;
+
+        // Another writer may have come first.
+        let mut all = Self::load_if_present(path)?.unwrap_or_default();
+        for entry in &self.entries {
+            all.put(entry.clone());
+        }
         let next = path.with_added_extension("next");
-        let mut file = File::create(&next).map_err(failed)?;
-        file.write_all(text(&all).as_bytes())
-            .and_then(|()| file.sync_all())
-            .and_then(|()| fs::rename(&next, path))
-            .map_err(failed)
+        let before = fs::metadata(path).ok();
+        write_new(&next, &json::text(&all), before).map_err(|source| blocked(path, &next, &source))?;
+        fs::rename(&next, path).map_err(|source| TableError::Io { path: path.clone(), source })
+    }
+
+    fn load_if_present(path: &Path) -> Result<Option<Self>, TableError> {
+        match Self::load(path) {
+            Err(TableError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
+            loaded => loaded.map(Some),
+        }
+    }
+
+    fn has_all_of(&self, other: &Self) -> bool {
+        other.entries.iter().all(|entry| self.entries.contains(entry))
     }
 }
 
-/// A line for each entry, so that two tables can be compared.
-fn text(table: &Table) -> String {
-    let line = |Entry { scope: Scope { gpu, multiprocessors, modules, class }, variant }: &Entry| {
-        let [rows, length, k] =
-            [&class.rows, &class.length, &class.k].map(|range| [*range.start(), *range.end()]);
-        let fields: [(_, &dyn miniserde::Serialize); 11] = [
-            ("gpu", gpu),
-            ("multiprocessors", multiprocessors),
-            ("modules", modules),
-            ("key_bits", &class.key_bits),
-            ("rows", &rows),
-            ("length", &length),
-            ("k", &k),
-            ("order", &class.order),
-            ("lengths", &class.lengths),
-            ("options", &class.options),
-            ("candidate", variant),
-        ];
-        format!("\n  {}", json::to_string(&BTreeMap::from(fields)))
-    };
-    format!(
-        "{{\"version\": {VERSION}, \"entries\": [{}\n]}}\n",
-        Vec::from_iter(table.entries.iter().map(line)).join(",")
-    )
+/// Waits for the lock, which is held until the file is dropped.
+fn lock(path: &Path) -> io::Result<File> {
+    let file = match File::options().write(true).create(true).truncate(false).open(path) {
+        // It may be another user's. A local file system locks a file that is open for reading, too.
+        Err(refusal) if refusal.kind() == ErrorKind::PermissionDenied => File::open(path).or(Err(refusal)),
+        opened => opened,
+    }?;
+    file.lock()?;
+    Ok(file)
 }
 
-pub(super) fn parse(bytes: &[u8]) -> Result<Table, Fault> {
-    let file = str::from_utf8(bytes).ok().and_then(|text| json::from_str::<Value>(text).ok());
-    let file = file.ok_or_else(|| Fault::Damaged("it is not JSON".into()))?;
-    match field(&file, "version", |version| number(version).filter(|&version| version > 0))
-        .map_err(Fault::Damaged)?
-    {
-        VERSION => {}
-        newer => return Err(Fault::Version(newer)),
+/// Makes a file with the permissions of the one that it is to replace.
+fn write_new(path: &Path, text: &str, replaced: Option<Metadata>) -> io::Result<()> {
+    // A writer that was killed may have left one, which only its user could write.
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        _ => {}
     }
-    let entries = field(&file, "entries", array).map_err(Fault::Damaged)?.iter().zip(1..);
-    let entries = entries.map(|(value, nth)| {
-        entry(value).map_err(|reason| Fault::Damaged(format!("in entry {nth}, {reason}")))
-    });
-    Ok(Table { entries: entries.collect::<Result<_, _>>()? })
-}
-
-fn field<'v, T>(object: &'v Value, name: &str, read: impl Fn(&'v Value) -> Option<T>) -> Result<T, String> {
-    let value = if let Value::Object(fields) = object { fields.get(name) } else { None };
-    value.and_then(read).ok_or_else(|| format!("`{name}` is missing or has a wrong value"))
-}
-
-const fn number(value: &Value) -> Option<u64> {
-    if let Value::Number(Number::U64(number)) = value { Some(*number) } else { None }
-}
-
-fn array(value: &Value) -> Option<&[Value]> {
-    if let Value::Array(values) = value { Some(values) } else { None }
-}
-
-fn entry(value: &Value) -> Result<Entry, String> {
-    fn string(value: &Value) -> Option<String> {
-        if let Value::String(text) = value { Some(text.clone()) } else { None }
+    let mut file = File::create_new(path)?;
+    if let Some(replaced) = replaced {
+        #[cfg(unix)]
+        keep_owners(&file, &replaced);
+        file.set_permissions(replaced.permissions())?;
     }
-    fn range(value: &Value) -> Option<RangeInclusive<u64>> {
-        let [least, most] = array(value)? else { return None };
-        Some(number(least)?..=number(most)?).filter(|range| !range.is_empty())
-    }
-    let class = Class {
-        key_bits: field(value, "key_bits", number)?,
-        rows: field(value, "rows", range)?,
-        length: field(value, "length", range)?,
-        k: field(value, "k", range)?,
-        order: field(value, "order", string)?,
-        lengths: field(value, "lengths", string)?,
-        options: field(value, "options", |options| array(options)?.iter().map(string).collect())?,
-    };
-    let scope = Scope {
-        gpu: field(value, "gpu", string)?,
-        multiprocessors: field(value, "multiprocessors", number)?,
-        modules: field(value, "modules", string)?,
-        class,
-    };
-    Ok(Entry { scope, variant: field(value, "candidate", string)? })
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}
+
+/// Permissions mean the same only for the same owners. The system lets members keep the group, and only root
+/// the user, so a refusal is no error.
+#[cfg(unix)]
+fn keep_owners(file: &File, replaced: &Metadata) {
+    use std::os::unix::fs::{MetadataExt, fchown};
+    let _ = fchown(file, None, Some(replaced.gid()));
+    let _ = fchown(file, Some(replaced.uid()), None);
+}
+
+/// The error for a file beside the table.
+fn blocked(table: &Path, beside: &Path, source: &io::Error) -> TableError {
+    let source = io::Error::new(source.kind(), format!("{}: {source}", beside.display()));
+    TableError::Io { path: table.to_owned(), source }
 }
 
 #[cfg(test)]
@@ -183,42 +147,41 @@ mod tests {
     use super::*;
 
     const FIRST: &str = include_str!("../../../tests/fixtures/tuning-1.json");
+    const SECOND: &str = include_str!("../../../tests/fixtures/tuning-2.json");
 
-    #[test]
-    fn a_file_of_version_1_opens() {
-        let table = parse(FIRST.as_bytes()).unwrap();
-        let seen = |Entry { scope: Scope { gpu, multiprocessors, modules, class }, variant }: &Entry| {
-            format!("{gpu} {multiprocessors} {modules}: {class}: {variant}")
-        };
-        assert_eq!(
-            Vec::from_iter(table.entries.iter().map(seen)),
-            [
-                "NVIDIA H200 132 0123456789abcdef: 32-bit keys, rows 33..=64, length 65537..=131072 (on_device), k 1025..=2048, unsorted, \
-                 mapped_indices: serving-cluster-t1024-w2",
-                "NVIDIA A100-SXM4-80GB 108 0123456789abcdef: 16-bit keys, rows 513..=1024, length 2049..=4096 (known), k 1..=1, sorted: block",
-            ]
-        );
-        assert_eq!(parse(text(&table).as_bytes()).unwrap(), table);
+    /// A folder that is removed when this is dropped.
+    struct Folder(PathBuf);
+
+    impl Folder {
+        fn new(test: &str) -> Self {
+            let path = std::env::temp_dir().join(format!("cluster-topk-{}-{test}", std::process::id()));
+            fs::create_dir_all(&path).unwrap();
+            Self(path)
+        }
     }
 
-    #[test]
-    fn the_table_that_ships_opens() {
-        parse(include_bytes!("../../../tuning/h200.json")).unwrap();
+    impl Drop for Folder {
+        fn drop(&mut self) {
+            let _ = fs::remove_dir_all(&self.0);
+        }
+    }
+
+    fn table(text: &str) -> Table {
+        json::parse(text.as_bytes()).unwrap()
     }
 
     #[test]
     fn a_file_that_is_no_table_is_named_and_kept() {
-        let folder = std::env::temp_dir().join(format!("cluster-topk-{}", std::process::id()));
-        let file = folder.join("table.json");
-        fs::create_dir_all(&folder).unwrap();
+        let folder = Folder::new("damaged");
+        let file = folder.0.join("table.json");
         assert!(matches!(Table::load(&file), Err(TableError::Io { .. })));
         for (damaged, why) in [
-            (String::new(), "is damaged: it is not JSON"),
             (FIRST[..100].into(), "is damaged: it is not JSON"),
             ("[]".into(), "is damaged: `version`"),
             (FIRST.replace("[513,1024]", "[1024,513]"), "is damaged: in entry 2, `rows`"),
             (FIRST.replace(":132", ":-1"), "is damaged: in entry 1, `multiprocessors`"),
-            (FIRST.replace("\"version\": 1", "\"version\": 2"), "has version 2"),
+            (SECOND.replace("null", "0"), "is damaged: in entry 2, `variant`"),
+            (FIRST.replace("\"version\": 1", "\"version\": 3"), "has version 3"),
         ] {
             fs::write(&file, &damaged).unwrap();
             for error in [Table::load(&file).unwrap_err(), Table::new().save(&file).unwrap_err()] {
@@ -226,6 +189,33 @@ mod tests {
             }
             assert_eq!(fs::read_to_string(&file).unwrap(), damaged);
         }
-        fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[test]
+    fn an_empty_file_is_an_empty_table() {
+        let folder = Folder::new("empty");
+        let file = folder.0.join("table.json");
+        for empty in ["", "\n"] {
+            fs::write(&file, empty).unwrap();
+            assert_eq!(Table::load(&file).unwrap(), Table::new());
+            table(SECOND).save(&file).unwrap();
+            assert_eq!(fs::read_to_string(&file).unwrap(), SECOND);
+        }
+    }
+
+    #[test]
+    fn a_file_of_version_1_is_rewritten_only_for_a_new_entry_and_loses_none() {
+        let folder = Folder::new("migration");
+        let file = folder.0.join("table.json");
+        fs::write(&file, FIRST).unwrap();
+        table(FIRST).save(&file).unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), FIRST);
+        assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 1, "there is no lock file");
+
+        table(SECOND).save(&file).unwrap();
+        assert_eq!(
+            Table::load(&file).unwrap().entries,
+            [table(FIRST).entries, table(SECOND).entries].concat()
+        );
     }
 }

@@ -22,19 +22,28 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A class has one width of keys, order of the output and kind of options; and ranges of the rows, their
-//! length and `k`, each from one power of two to the next. An entry counts only on the same model of GPU with
-//! the same device code. Otherwise, or if its launch cannot serve a call or lacks its workspace, the planner
-//! chooses, and [`Plan::reason`](crate::Plan::reason) says so. Every launch keeps the contract, so a table
-//! changes no result that the contract pins.
+//! A class has one width of keys, order of the output, kind of options and path through the serving kernel;
+//! and ranges of the rows, their length and `k`, each from one power of two to the next. A winner has been
+//! no slower than the planner's choice at the ends of these ranges. Where nothing has won, the planner goes
+//! on deciding.
+//!
+//! An entry counts only on the same model of GPU with the same device code. Otherwise, or if its launch
+//! cannot serve a call or lacks its workspace, the planner chooses, and [`Plan::reason`](crate::Plan::reason)
+//! says so. Every launch keeps the contract, so a table changes no result that the contract pins.
 
 mod class;
 mod file;
+mod json;
 mod report;
 mod table;
+mod tuned;
 
-pub(super) use class::Class;
+pub(super) use class::{Class, Size};
 pub use file::TableError;
+pub(super) use report::loses;
 pub use report::{Outcome, Report, Trial};
+pub(super) use table::Scope;
 pub use table::Table;
-pub(super) use table::{Scope, Tuned};
+#[doc(hidden)]
+pub use tuned::Status;
+pub(super) use tuned::{Advice, Tuned};

@@ -5,6 +5,8 @@ use core::fmt;
 
 /// The share of the planner's time that a winner may take at most.
 const MARGIN: f64 = 0.97;
+/// Up to this multiple of the planner's time a launch counts as no slower.
+const NOISE: f64 = 1.01;
 
 /// The launches that can serve a request, and what became of each. It is printed as a table.
 #[derive(Clone, Debug, PartialEq)]
@@ -12,6 +14,8 @@ pub struct Report {
     /// None if the winner is not one for the whole class.
     pub(in crate::gpu) scope: Option<Scope>,
     pub(in crate::gpu) trials: Vec<Trial>,
+    /// The names of the variants that the time limit has kept out.
+    pub(in crate::gpu) untried: Vec<String>,
 }
 
 /// One launch of a [`Report`].
@@ -24,6 +28,9 @@ pub struct Trial {
     pub estimate: f64,
     /// What was found.
     pub outcome: Outcome,
+    /// Why it cannot win in spite of its time: most often it is slower than the planner's choice at an end
+    /// of the class.
+    pub objection: Option<String>,
 }
 
 /// What became of a [`Trial`].
@@ -32,8 +39,7 @@ pub struct Trial {
 pub enum Outcome {
     /// Its result is right. These are the microseconds of a call, in two rounds.
     Timed([f64; 2]),
-    /// Its result differs from that of the planner's choice. One of the two kernels has a fault, unless the
-    /// keys changed meanwhile.
+    /// Its result is no valid top-k. The kernel has a fault, unless the inputs changed meanwhile.
     Wrong,
     /// The driver could not compile it, or had no memory for its workspace.
     Failed(String),
@@ -51,6 +57,12 @@ impl Trial {
     const fn rounds(&self) -> Option<[f64; 2]> {
         if let Outcome::Timed(rounds) = self.outcome { Some(rounds) } else { None }
     }
+
+    /// Whether it was faster by the margin in both rounds.
+    fn beats(&self, planned: [f64; 2]) -> bool {
+        self.rounds()
+            .is_some_and(|[first, second]| first < MARGIN * planned[0] && second < MARGIN * planned[1])
+    }
 }
 
 impl Report {
@@ -67,65 +79,151 @@ impl Report {
         self.trials.first()
     }
 
-    /// The fastest of the launches that took 3 % less time than the planner's choice in both rounds. If there
-    /// is none, the planner's choice.
+    /// The fastest of the launches that took 3 % less time than the planner's choice in both rounds, and have
+    /// no [objection](Trial::objection). If there is none, the planner's choice. If the result of that is
+    /// wrong, the fastest whose result is right.
     #[must_use]
     pub fn winner(&self) -> Option<&Trial> {
         let planned = self.planned()?;
-        let [first, second] = planned.rounds()?;
-        let timed = self.trials.iter().filter_map(|trial| Some((trial, trial.rounds()?)));
-        let faster = timed.filter(|&(_, [one, other])| one < MARGIN * first && other < MARGIN * second);
-        let fastest =
-            faster.min_by(|(_, one), (_, other)| (one[0] + one[1]).total_cmp(&(other[0] + other[1])));
-        Some(fastest.map_or(planned, |(trial, _)| trial))
+        let Some(to_beat) = planned.rounds() else { return fastest(self.contenders()) };
+        fastest(self.contenders().filter(|trial| trial.beats(to_beat))).or(Some(planned))
+    }
+
+    /// The launches that have a time, and have been slower than the planner's choice nowhere. On further
+    /// inputs only they can win.
+    #[doc(hidden)]
+    pub fn contenders(&self) -> impl Iterator<Item = &Trial> {
+        self.trials.iter().filter(|trial| self.is_contender(trial))
+    }
+
+    pub(in crate::gpu) fn is_contender(&self, trial: &Trial) -> bool {
+        trial.rounds().is_some() && self.objection_to(trial).is_none()
+    }
+
+    fn is_slower_than_planned(&self, trial: &Trial) -> bool {
+        match (trial.microseconds(), self.planned().and_then(Trial::microseconds)) {
+            (Some(time), Some(planned)) => loses(time, planned),
+            _ => false,
+        }
     }
 
     /// One report for two inputs of the same request, such as full rows and mixed lengths. Its times are the
-    /// geometric means of theirs, and a launch has one only if it has both. None if the requests differ
-    /// in their class or in the planner's choice.
+    /// geometric means of theirs, and a launch has one only if it has both. A launch that is slower than the
+    /// planner's choice on either cannot win. None if the requests differ in their class or in the planner's
+    /// choice.
     #[must_use]
     pub fn and(&self, other: &Self) -> Option<Self> {
-        (self.scope == other.scope && self.planned()?.name == other.planned()?.name).then_some(())?;
-        let both = |trial: &Trial| {
-            let there = other
-                .trials
-                .iter()
-                .find(|same| same.name == trial.name)
-                .map_or(&Outcome::NotReached, |same| &same.outcome);
-            let outcome = match (&trial.outcome, there) {
-                (Outcome::Timed(these), Outcome::Timed(those)) => {
-                    Outcome::Timed([0, 1].map(|round| (these[round] * those[round]).sqrt()))
-                }
-                (Outcome::Timed(_), outcome) | (_, outcome @ Outcome::Wrong) | (outcome, _) => {
-                    outcome.clone()
-                }
-            };
-            Trial { outcome, ..trial.clone() }
-        };
-        Some(Self { scope: self.scope.clone(), trials: self.trials.iter().map(both).collect() })
+        if self.scope != other.scope || self.planned()?.name != other.planned()?.name {
+            return None;
+        }
+        let mut trials = Vec::new();
+        for here in &self.trials {
+            let there = other.trials.iter().find(|trial| trial.name == here.name);
+            trials.push(Trial {
+                outcome: here.outcome.and(there.map_or(&Outcome::NotReached, |there| &there.outcome)),
+                objection: self.objection_to(here).or_else(|| other.objection_to(there?)),
+                ..here.clone()
+            });
+        }
+        let mut untried = self.untried.clone();
+        untried.extend(other.untried.iter().filter(|name| !self.untried.contains(name)).cloned());
+        Some(Self { scope: self.scope.clone(), trials, untried })
     }
+
+    /// What speaks against one of its trials, whatever another input shows.
+    fn objection_to(&self, trial: &Trial) -> Option<String> {
+        if trial.objection.is_none() && self.is_slower_than_planned(trial) {
+            return Some("slower on one input".into());
+        }
+        trial.objection.clone()
+    }
+}
+
+impl Outcome {
+    /// That of two inputs together.
+    fn and(&self, other: &Self) -> Self {
+        match (self, other) {
+            (Self::Timed(these), Self::Timed(those)) => {
+                Self::Timed([0, 1].map(|round| (these[round] * those[round]).sqrt()))
+            }
+            (Self::Timed(_), _) | (_, Self::Wrong) => other.clone(),
+            _ => self.clone(),
+        }
+    }
+}
+
+/// Whether a time exceeds that of the planner's choice by more than the noise.
+pub(in crate::gpu) fn loses(time: f64, planned: f64) -> bool {
+    time > planned * NOISE
+}
+
+fn fastest<'t>(trials: impl Iterator<Item = &'t Trial>) -> Option<&'t Trial> {
+    let timed = trials.filter_map(|trial| Some((trial, trial.microseconds()?)));
+    timed.min_by(|(_, one), (_, other)| one.total_cmp(other)).map(|(trial, _)| trial)
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(winner) = self.winner() else {
+        if self.trials.is_empty() {
             return f.write_str("the request has no items, so nothing was timed");
-        };
+        }
         if let Some(Scope { gpu, class, .. }) = &self.scope {
             writeln!(f, "{gpu}: {class}")?;
         }
         write!(f, "{:<42} {:>11} {:>11}", "launch", "estimate/µs", "time/µs")?;
-        for (nth, trial @ Trial { name, estimate, outcome }) in self.trials.iter().enumerate() {
-            write!(f, "\n{name:<42} {estimate:>11.1} ")?;
-            match outcome {
+        let winner = self.winner();
+        for trial in &self.trials {
+            write!(f, "\n{:<42} {:>11.1} ", trial.name, trial.estimate)?;
+            match &trial.outcome {
                 Outcome::Timed([first, second]) => write!(f, "{:>11.2}", first.midpoint(*second)),
                 Outcome::Wrong => f.write_str("WRONG RESULT, dropped"),
                 Outcome::Failed(reason) => write!(f, "failed: {reason}"),
                 Outcome::NotReached => f.write_str("not reached"),
             }?;
-            f.write_str(if nth == 0 { "  planned" } else { "" })?;
-            f.write_str(if trial == winner { "  winner" } else { "" })?;
+            if Some(trial) == self.planned() {
+                f.write_str("  planned")?;
+            }
+            if Some(trial) == winner {
+                f.write_str("  winner")?;
+            }
+            if let Some(objection) = &trial.objection {
+                write!(f, "  {objection}")?;
+            }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first is the planner's choice. A time of NaN stands for a wrong result.
+    fn report(times: &[(&str, f64)]) -> Report {
+        let trial = |&(name, time): &(&str, f64)| Trial {
+            name: name.into(),
+            estimate: 0.0,
+            outcome: if time.is_nan() { Outcome::Wrong } else { Outcome::Timed([time; 2]) },
+            objection: None,
+        };
+        Report { scope: None, trials: times.iter().map(trial).collect(), untried: Vec::new() }
+    }
+
+    #[test]
+    fn a_winner_loses_on_no_input() {
+        let full = report(&[("planned", 10.0), ("uneven", 1.0), ("even", 8.0)]);
+        let mixed = report(&[("planned", 10.0), ("uneven", 11.0), ("even", 10.0)]);
+        for both in [full.and(&mixed), mixed.and(&full)] {
+            assert_eq!(both.unwrap().winner().unwrap().name, "even");
+        }
+    }
+
+    #[test]
+    fn a_right_launch_replaces_a_wrong_choice_of_the_planner() {
+        let some_right = report(&[("planned", f64::NAN), ("slow", 20.0), ("fast", 15.0)]);
+        assert_eq!(some_right.winner().unwrap().name, "fast");
+        let none_right = report(&[("planned", f64::NAN)]);
+        assert_eq!(none_right.winner(), None);
+        assert!(none_right.to_string().ends_with("WRONG RESULT, dropped  planned"));
     }
 }

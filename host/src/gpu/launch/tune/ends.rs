@@ -1,0 +1,80 @@
+//! An entry binds all calls of its class, and the planner's choice changes within one. So a variant that is
+//! fast for the caller's size is timed against the planner at the ends of the class, too.
+
+use super::contest::Contest;
+use super::judge::Sample;
+use super::probe::Probe;
+use super::runner::Runner;
+use crate::error::Error;
+use crate::gpu::tuning::{Class, Report, Size, Trial, loses};
+use cluster_topk_abi::plan::Variant;
+
+/// Gives an objection to each contender that loses at an end, or cannot be timed there. The trials of the
+/// report are those of the contest's entrants.
+pub(super) fn object_to_losers(
+    contest: &Contest<'_>,
+    sample: &Sample,
+    report: &mut Report,
+) -> Result<(), Error> {
+    // Any right variant is better than a wrong one, and without a scope the winner binds no other call.
+    if report.planned().and_then(Trial::microseconds).is_none() || report.scope.is_none() {
+        return Ok(());
+    }
+    for end in Class::other_ends(&contest.planned.demand) {
+        let is_contender = |&nth: &usize| report.is_contender(&report.trials[nth]);
+        let contenders = Vec::from_iter((1..report.trials.len()).filter(is_contender));
+        if contenders.is_empty() {
+            break;
+        }
+        let variants = Vec::from_iter(contenders.iter().map(|&nth| contest.entrants[nth].variant));
+        let objections = match objections_at(contest, sample, end, &variants) {
+            Ok(objections) => objections,
+            Err(error) => vec![Some(untimed(error, end)?); variants.len()],
+        };
+        for (nth, objection) in contenders.into_iter().zip(objections) {
+            report.trials[nth].objection = objection;
+        }
+    }
+    Ok(())
+}
+
+/// What speaks against each variant at one end. It fails if the planner's choice cannot be timed there.
+fn objections_at(
+    contest: &Contest<'_>,
+    sample: &Sample,
+    end: Size,
+    variants: &[Variant],
+) -> Result<Vec<Option<String>>, Error> {
+    let &Contest { gpu, spec, .. } = contest;
+    let probe = Probe::of(contest.planned, sample, end, &gpu.stream)?;
+    // With any workspace: other callers of the class may have more than this one.
+    let at_end = gpu.left_to_planner().plan_kernels(*probe.rehearsal().call(), spec, u64::MAX)?;
+    let planned = at_end.chosen.choice;
+    let mut runner = Runner::new(gpu, spec, u64::MAX);
+    let mut time = |variant| {
+        let replay = runner.record(variant, probe.rehearsal(), planned.time)?;
+        Ok::<_, Error>(replay.microseconds()?.midpoint(replay.microseconds()?))
+    };
+    let to_match = time(planned.variant)?;
+    let objection = |&variant: &Variant| {
+        // Where a variant cannot serve a call, the planner chooses.
+        let is_served_by_planner = variant == planned.variant
+            || gpu.planner.variant(variant, &at_end.demand, spec.backend).is_none();
+        if is_served_by_planner {
+            return Ok(None);
+        }
+        match time(variant) {
+            Ok(microseconds) => Ok(loses(microseconds, to_match).then(|| format!("slower at {end}"))),
+            Err(error) => untimed(error, end).map(Some),
+        }
+    };
+    variants.iter().map(objection).collect()
+}
+
+/// The caller's own call does not fail because one of another size does, unless the driver has failed.
+fn untimed(error: Error, end: Size) -> Result<String, Error> {
+    if matches!(error, Error::Driver { .. }) && !error.is_out_of_memory() {
+        return Err(error);
+    }
+    Ok(format!("not timed at {end}: {error}"))
+}

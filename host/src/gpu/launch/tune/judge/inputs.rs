@@ -1,0 +1,167 @@
+//! The inputs of a call, as the host reads them. Numbers that are out of range count as they do in a kernel.
+
+use super::Readable;
+use super::mirror::{Mirror, Numbers};
+use crate::error::Error;
+use crate::gpu::lower::{DeviceCall, DeviceShape, PayloadRegions, Region, SegmentsForm, lower};
+use cluster_topk_abi::key_order::{Direction, Magnitude};
+use cluster_topk_abi::params::{Axis, Flags, KernelParams, PageTable, ScalarForm, SegmentForm, TableRows};
+use cluster_topk_abi::sanitize::{self, SegmentRange};
+
+const NO_BUFFER: Region = Region { address: 0, len: 0 };
+
+pub(super) struct Inputs<'m> {
+    pub(super) params: KernelParams,
+    axis: Option<Axis>,
+    magnitude: Magnitude,
+    keys: Mirror<'m>,
+    values: Mirror<'m>,
+    sizes: Numbers<'m>,
+    offsets: Numbers<'m>,
+    ks: Numbers<'m>,
+    mask: Mirror<'m>,
+    mask_rows: Numbers<'m>,
+    index_offsets: Numbers<'m>,
+    pages: Mirror<'m>,
+    page_rows: Numbers<'m>,
+}
+
+pub(super) struct Segment {
+    pub(super) range: SegmentRange,
+    /// Its `k`.
+    pub(super) slots: u32,
+    /// The first word of its mask, if it has one.
+    mask: Option<u64>,
+    index_offset: i64,
+    /// The first entry of its row of the page table.
+    pages: u64,
+}
+
+impl<'m> Inputs<'m> {
+    pub(super) fn of(
+        call: &DeviceCall,
+        shape: &DeviceShape,
+        memory: &'m dyn Readable,
+    ) -> Result<Self, Error> {
+        let params = lower(call, shape, 0)?.params;
+        let options = &params.options;
+        let values = match call.payload {
+            PayloadRegions::Values { width, input, .. } => {
+                Mirror::new(memory, Region { len: input.len / width, ..input }, width)
+            }
+            _ => Mirror::new(memory, NO_BUFFER, 1),
+        };
+        let mask = call.eligible.mask.map_or(NO_BUFFER, |(words, _)| words.region);
+        let pages = call.page_table.map_or(NO_BUFFER, |table| table.entries.region);
+        Ok(Self {
+            params,
+            axis: matches!(call.segments, SegmentsForm::Axis { .. }).then_some(shape.axis),
+            magnitude: if call.eligible.by_magnitude {
+                Magnitude::of(call.key_type)
+            } else {
+                Magnitude::NONE
+            },
+            keys: Mirror::new(memory, call.keys, call.key_type.width().bytes() as usize),
+            values,
+            sizes: Numbers::new(memory, params.size),
+            offsets: Numbers::new(memory, params.offsets),
+            ks: Numbers::new(memory, params.k),
+            mask: Mirror::new(memory, mask, 4),
+            mask_rows: Numbers::new(memory, options.eligible.rows.map),
+            index_offsets: Numbers::new(memory, options.map.offset),
+            pages: Mirror::new(memory, pages, options.map.pages.scalar.bytes() as usize),
+            page_rows: Numbers::new(memory, options.map.pages.rows.map),
+        })
+    }
+
+    pub(super) fn segment(&mut self, number: u64) -> Result<Segment, Error> {
+        let options = self.params.options;
+        let mask = table_row(&options.eligible.rows, &mut self.mask_rows, number)?;
+        let pages = table_row(&options.map.pages.rows, &mut self.page_rows, number)?;
+        Ok(Segment {
+            range: self.range(number)?,
+            slots: sanitize::row_len(&self.params, self.ks.of(number)?),
+            mask: mask.filter(|_| options.eligible.mask != 0),
+            index_offset: self.index_offsets.of(number)?,
+            pages: pages.unwrap_or(0),
+        })
+    }
+
+    fn range(&mut self, number: u64) -> Result<SegmentRange, Error> {
+        let params = &self.params;
+        if let Some(axis) = self.axis {
+            let stride = u64::from(axis.inner) * axis.inner_stride;
+            return Ok(SegmentRange { first: axis.first(number), stride, len: params.size.immediate as u32 });
+        }
+        let begin = self.offsets.of(number)?;
+        Ok(match params.segment_form {
+            SegmentForm::Offsets => sanitize::offset_segment(params, begin, self.offsets.of(number + 1)?),
+            SegmentForm::Windows => sanitize::offset_segment(params, begin, self.sizes.of(number)?),
+            SegmentForm::Strided => {
+                let next_n = u64::from(params.next_n.max(1));
+                let later_rows = (next_n - 1 - number % next_n) as i64;
+                let size = (self.sizes.of(number / next_n)?.max(0) - later_rows).max(0);
+                let length = if params.flags.contains(Flags::ENDS) { size - begin.max(0) } else { size };
+                sanitize::strided_segment(params, number, length, begin)
+            }
+        })
+    }
+
+    /// The bits of a key.
+    #[inline]
+    pub(super) fn key(&mut self, segment: &Segment, index: u32) -> Result<u64, Error> {
+        Ok(self.keys.get(segment.range.element(index))? as u64)
+    }
+
+    pub(super) fn value(&mut self, segment: &Segment, index: u32) -> Result<u128, Error> {
+        self.values.get(segment.range.element(index))
+    }
+
+    /// Whether a key is neither skipped nor masked.
+    #[inline]
+    pub(super) fn is_eligible(&mut self, segment: &Segment, index: u32, key: u64) -> Result<bool, Error> {
+        let skipped = self.params.options.rewrite.skipped;
+        if skipped != 0 && key == skipped {
+            return Ok(false);
+        }
+        let Some(first_word) = segment.mask else { return Ok(true) };
+        if index / 32 >= self.params.options.eligible.words {
+            return Ok(false);
+        }
+        Ok(self.mask.get(first_word + u64::from(index / 32))? >> (index % 32) & 1 == 1)
+    }
+
+    /// The better of two keys has the lesser rank, and keys that tie have the same.
+    #[inline]
+    pub(super) fn rank(&self, key: u64) -> u64 {
+        let width = self.params.key_type.width();
+        let is_negative = |bits: u64| bits & width.sign_bit() != 0;
+        let Magnitude { flipped, carry } = self.magnitude;
+        let bits = if is_negative(key) { (key ^ flipped).wrapping_add(carry) & width.mask() } else { key };
+
+        let masks = self.params.key_masks;
+        let bits = if bits == masks.negative_zero { 0 } else { bits };
+        let ascending = bits ^ (if is_negative(bits) { masks.m1 | masks.m2 } else { masks.m2 });
+        let directed =
+            if self.params.flags.direction() == Direction::Largest { !ascending } else { ascending };
+        directed.wrapping_add(self.params.key_shift) & width.mask()
+    }
+
+    /// An index after the offset and the page table.
+    pub(super) fn mapped(&mut self, segment: &Segment, index: u32) -> Result<i64, Error> {
+        let table = self.params.options.map.pages;
+        let sum = segment.index_offset.wrapping_add(index.into());
+        if table.page_size == 0 {
+            return Ok(sum);
+        }
+        let (page, within) = PageTable::place(table.rows.pitch, table.page_size, sum);
+        let entry = table.scalar.value(self.pages.get(segment.pages + page)? as u64);
+        Ok(entry.wrapping_mul(table.page_size.into()).wrapping_add(within.into()))
+    }
+}
+
+/// The first element of a segment's row in a table. None if the row map names a negative row.
+fn table_row(rows: &TableRows, map: &mut Numbers<'_>, segment: u64) -> Result<Option<u64>, Error> {
+    let row = if rows.map.form == ScalarForm::Immediate { segment as i64 } else { map.of(segment)? };
+    Ok(u64::try_from(row).ok().map(|row| row.min(rows.count.saturating_sub(1)) * rows.pitch))
+}

@@ -1,0 +1,190 @@
+//! A table as JSON. `tests/fixtures` has a file of each version, which every later library must open.
+//!
+//! | version | what is new in an entry |
+//! | --- | --- |
+//! | 1 | |
+//! | 2 | `path` and `untried`; `variant`, which may be null, in place of `candidate`; the lengths `at_most_k` |
+
+use super::table::Entry;
+use super::{Class, Scope, Table};
+use core::ops::RangeInclusive;
+use miniserde::json::{self, Number, Value};
+use std::collections::BTreeMap;
+
+pub(super) const VERSION: u64 = 2;
+
+/// Why a text is not read.
+#[derive(Debug)]
+pub(super) enum Fault {
+    Damaged(String),
+    NewerVersion(u64),
+}
+
+/// A line for each entry, so that two tables can be compared.
+pub(super) fn text(table: &Table) -> String {
+    let lines = Vec::from_iter(table.entries.iter().map(|entry| format!("\n  {}", entry_text(entry))));
+    format!("{{\"version\": {VERSION}, \"entries\": [{}\n]}}\n", lines.join(","))
+}
+
+fn entry_text(entry: &Entry) -> String {
+    let Scope { gpu, multiprocessors, modules, class } = &entry.scope;
+    let ends = |range: &RangeInclusive<u64>| [*range.start(), *range.end()];
+    let fields: [(_, &dyn miniserde::Serialize); 13] = [
+        ("gpu", gpu),
+        ("multiprocessors", multiprocessors),
+        ("modules", modules),
+        ("key_bits", &class.key_bits),
+        ("rows", &ends(&class.rows)),
+        ("length", &ends(&class.length)),
+        ("k", &ends(&class.k)),
+        ("order", &class.order),
+        ("lengths", &class.lengths),
+        ("options", &class.options),
+        ("path", &class.path),
+        ("variant", &entry.variant),
+        ("untried", &entry.untried),
+    ];
+    json::to_string(&BTreeMap::from(fields))
+}
+
+pub(super) fn parse(bytes: &[u8]) -> Result<Table, Fault> {
+    // As `touch` and `mktemp` leave it.
+    if bytes.trim_ascii().is_empty() {
+        return Ok(Table::new());
+    }
+    let file = str::from_utf8(bytes).ok().and_then(|text| json::from_str::<Value>(text).ok());
+    let file = file.ok_or_else(|| Fault::Damaged("it is not JSON".into()))?;
+    let version = field(&file, "version", |value| number(value).filter(|&version| version > 0));
+    let version = version.map_err(Fault::Damaged)?;
+    let read_entry = match version {
+        1 => entry_of_version_1,
+        VERSION => entry,
+        newer => return Err(Fault::NewerVersion(newer)),
+    };
+    let mut entries = Vec::new();
+    for (value, nth) in field(&file, "entries", array).map_err(Fault::Damaged)?.iter().zip(1..) {
+        entries
+            .push(read_entry(value).map_err(|reason| Fault::Damaged(format!("in entry {nth}, {reason}")))?);
+    }
+    Ok(Table { entries })
+}
+
+fn entry(value: &Value) -> Result<Entry, String> {
+    Ok(Entry {
+        scope: scope(value, field(value, "path", string)?)?,
+        variant: field(value, "variant", string_or_null)?,
+        untried: field(value, "untried", strings)?,
+    })
+}
+
+/// Its class had both paths, and it does not say which was timed. It is given the one that the command of
+/// that version timed: the usual path for an indexer, and the general one for any other call.
+fn entry_of_version_1(value: &Value) -> Result<Entry, String> {
+    let mut scope = scope(value, "general".into())?;
+    let class = &mut scope.class;
+    let has_options_of_indexer =
+        class.options.iter().all(|option| option == "mapped_indices" || option == "in_kernel");
+    if class.lengths == "on_device" && class.order == "unsorted" && has_options_of_indexer {
+        class.path = "usual".into();
+    }
+    Ok(Entry { scope, variant: Some(field(value, "candidate", string)?), untried: Vec::new() })
+}
+
+fn scope(value: &Value, path: String) -> Result<Scope, String> {
+    let class = Class {
+        key_bits: field(value, "key_bits", number)?,
+        rows: field(value, "rows", range)?,
+        length: field(value, "length", range)?,
+        k: field(value, "k", range)?,
+        order: field(value, "order", string)?,
+        lengths: field(value, "lengths", string)?,
+        options: field(value, "options", strings)?,
+        path,
+    };
+    Ok(Scope {
+        gpu: field(value, "gpu", string)?,
+        multiprocessors: field(value, "multiprocessors", number)?,
+        modules: field(value, "modules", string)?,
+        class,
+    })
+}
+
+fn field<'v, T>(object: &'v Value, name: &str, read: impl Fn(&'v Value) -> Option<T>) -> Result<T, String> {
+    let value = if let Value::Object(fields) = object { fields.get(name) } else { None };
+    value.and_then(read).ok_or_else(|| format!("`{name}` is missing or has a wrong value"))
+}
+
+const fn number(value: &Value) -> Option<u64> {
+    if let Value::Number(Number::U64(number)) = value { Some(*number) } else { None }
+}
+
+fn array(value: &Value) -> Option<&[Value]> {
+    if let Value::Array(values) = value { Some(values) } else { None }
+}
+
+fn string(value: &Value) -> Option<String> {
+    if let Value::String(text) = value { Some(text.clone()) } else { None }
+}
+
+fn string_or_null(value: &Value) -> Option<Option<String>> {
+    if let Value::Null = value { Some(None) } else { string(value).map(Some) }
+}
+
+fn strings(value: &Value) -> Option<Vec<String>> {
+    array(value)?.iter().map(string).collect()
+}
+
+fn range(value: &Value) -> Option<RangeInclusive<u64>> {
+    let [least, most] = array(value)? else { return None };
+    Some(number(least)?..=number(most)?).filter(|range| !range.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn in_words(table: &Table) -> Vec<String> {
+        let words = |Entry { scope, variant, untried }: &Entry| {
+            let Scope { gpu, multiprocessors, modules, class } = scope;
+            let variant = variant.as_deref().unwrap_or("the planner");
+            format!("{gpu} {multiprocessors} {modules}: {class}: {variant}, untried {untried:?}")
+        };
+        table.entries.iter().map(words).collect()
+    }
+
+    #[test]
+    fn a_file_of_version_1_opens() {
+        let table = parse(include_bytes!("../../../tests/fixtures/tuning-1.json")).unwrap();
+        assert_eq!(
+            in_words(&table),
+            [
+                "NVIDIA H200 132 0123456789abcdef: 32-bit keys, rows 33..=64, length 65537..=131072 (on_device), \
+                 k 1025..=2048, unsorted, mapped_indices, usual path: serving-cluster-t1024-w2, untried []",
+                "NVIDIA A100-SXM4-80GB 108 0123456789abcdef: 16-bit keys, rows 513..=1024, length 2049..=4096 \
+                 (known), k 1..=1, sorted, general path: block, untried []",
+            ]
+        );
+        assert_eq!(parse(text(&table).as_bytes()).unwrap(), table);
+    }
+
+    #[test]
+    fn a_file_of_version_2_opens() {
+        let file = include_str!("../../../tests/fixtures/tuning-2.json");
+        let table = parse(file.as_bytes()).unwrap();
+        assert_eq!(
+            in_words(&table),
+            [
+                "NVIDIA H200 132 0123456789abcdef: 32-bit keys, rows 33..=64, length 65537..=131072 (on_device), \
+                 k 1025..=2048, unsorted, mapped_indices, general path: serving-cluster-t1024-w2, untried []",
+                "NVIDIA H200 132 0123456789abcdef: 32-bit keys, rows 1..=1, length 1..=2048 (at_most_k), \
+                 k 1025..=2048, unsorted, usual path: the planner, untried [\"block\", \"serving-t256\"]",
+            ]
+        );
+        assert_eq!(text(&table), file);
+    }
+
+    #[test]
+    fn the_table_that_ships_opens() {
+        parse(include_bytes!("../../../tuning/h200.json")).unwrap();
+    }
+}
