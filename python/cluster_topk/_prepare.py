@@ -21,7 +21,9 @@ def _ordinal(device: Any) -> Any:
         return int(number)
     if (torch := sys.modules.get("torch")) and torch.cuda.is_initialized():
         return torch.cuda.current_device()
-    return cupy.cuda.Device().id if (cupy := sys.modules.get("cupy")) else 0
+    if cupy := sys.modules.get("cupy"):
+        return cupy.cuda.Device().id
+    return 0
 
 
 def set_dependent_launches(enabled: bool) -> bool:

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable
 from functools import partial
+from statistics import median
 from typing import Any
 
 from ._topk import topk
@@ -25,7 +26,9 @@ def _on_cpu(call: Callable[[], object]) -> float:
 
 def _on_gpu(torch: Any, call: Callable[[], object]) -> Callable[[], float]:
     """Times the call in a graph, and so without the host."""
-    graph, (start, end) = torch.cuda.CUDAGraph(), (torch.cuda.Event(enable_timing=True) for _ in range(2))
+    graph = torch.cuda.CUDAGraph()
+    start = torch.cuda.Event(enable_timing=True)
+    end = torch.cuda.Event(enable_timing=True)
     with torch.cuda.graph(graph):
         for _ in range(_CALLS):
             call()
@@ -42,7 +45,8 @@ def _on_gpu(torch: Any, call: Callable[[], object]) -> Callable[[], float]:
 
 def _fastest(timers: list[Callable[[], float]], seconds: float) -> list[float]:
     """In turns, so that other work on the machine hits all alike."""
-    end, turns = time.monotonic() + seconds, [[timer() for timer in timers]]
+    end = time.monotonic() + seconds
+    turns = [[timer() for timer in timers]]
     while time.monotonic() < end and len(turns) < 100:
         turns.append([timer() for timer in timers])
     return list(map(min, zip(*turns, strict=True)))
@@ -62,14 +66,15 @@ def beside_torch(torch: Any, gpu: int | None, shape: tuple[int, int, int], secon
         return _fastest(timers, seconds), is_right
 
 
-def of_torch(torch: Any, x: Any, k: int, is_sorted: bool) -> float:
+def of_torch(torch: Any, x: Any, k: int, *, is_sorted: bool) -> float:
     """The seconds of `torch.topk` on a GPU."""
     with torch.cuda.device(x.device):
         call = partial(torch.topk, x, k, sorted=is_sorted)
         call()
         timer = _on_gpu(torch, call)
         # The first launch fills the caches, and the median of the others is what the tuner takes, too.
-        return sorted([timer() for _ in range(6)][1:])[2]
+        timer()
+        return median(timer() for _ in range(5))
 
 
 def alone(numpy: Any, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:

@@ -4,28 +4,45 @@ What is done is saved at once, and a later run goes on from there. Exits with 1 
 """
 
 import argparse
+import math
 import multiprocessing
 import os
 import random
 import signal
+import time
+from collections import Counter
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass
+from enum import Enum, auto
 from functools import cache
 from typing import Any
 
-from . import _native, _timing
+from . import _native, _timing, _tune_cases
 from ._console import imported, progress, say
 from ._frameworks import looked_up
 from ._options import Options
+from ._prepare import set_dependent_launches
 from ._topk import select
-from ._tuning import Tuner
+from ._tune_cases import FORMS, PAGE_SIZE, Case
+from ._tuning import Terms, Tuner
 
-_BATCHES = [2**power for power in range(9)]
-# The forms of an indexer's call, each of which is a class. The last is also that of `next_n` and of `ends`.
-_FORMS = ["plain", "paged", "raw"]
-_PAGE_SIZE = 64
 # Each has a context and keys of its own on the GPU.
 _MOST_PROCESSES = 8
+# An indexer's larger calls add few kernels, and torch.topk would take longer for them than the tuner.
+_MOST_KEYS_OF_SMALL_CASE = 2**24
+# NumPy draws so many keys, which are then repeated. The number is odd, so that rows differ.
+_DRAWN_KEYS = 2**22 + 1
+
+
+class _Result(Enum):
+    """What has become of a case."""
+
+    DONE = auto()
+    OUT_OF_TIME = auto()
+    OUT_OF_MEMORY = auto()
+    WRONG = auto()
 
 
 @cache
@@ -34,55 +51,116 @@ def _torch() -> Any:
     return torch if torch and torch.cuda.is_available() else None
 
 
-@dataclass(frozen=True)
-class _Case:
-    gpu: int
-    dtype: str
-    rows: int
-    length: int
-    k: int
-    is_sorted: bool
-    # That of an indexer, or None for a call of `topk`.
-    form: str | None
+def _keys(shape: tuple[int, int], dtype: str, gpu: int) -> Any:
+    if torch := _torch():
+        return torch.randn(shape, dtype=getattr(torch, dtype), device=f"cuda:{gpu}")
+    cupy = imported("cupy")
+    if not cupy or dtype == "bfloat16":
+        raise RuntimeError("to tune takes torch with CUDA, or for other keys than bfloat16 CuPy")
+    numpy = imported("numpy")
+    drawn = numpy.random.default_rng(0).standard_normal(min(math.prod(shape), _DRAWN_KEYS)).astype(dtype)
+    with cupy.cuda.Device(gpu):
+        return cupy.asarray(numpy.resize(drawn, shape))
 
-    def __str__(self) -> str:
-        return f"{self.rows:,} x {self.length:,}, {self.k:,}" + (f", {self.form}" if self.form else "")
+
+@dataclass(frozen=True)
+class _Call:
+    """A case on a GPU."""
+
+    case: Case
+    dtype: str
+    gpu: int
 
     @property
-    def wanted(self) -> tuple[bool, bool, bool]:
-        """Values, indices and raw indices."""
-        return self.form is None, True, self.form == "raw"
+    def is_small(self) -> bool:
+        return self.case.form is None or self.case.keys <= _MOST_KEYS_OF_SMALL_CASE
+
+    @property
+    def outputs(self) -> dict[str, Any]:
+        return {"values": self.case.form is None, "indices": True, "raw_indices": self.case.form == "raw"}
 
     def keys(self) -> Any:
-        shape = self.rows, self.length
-        if torch := _torch():
-            return torch.randn(shape, dtype=getattr(torch, self.dtype), device=f"cuda:{self.gpu}")
-        if not (cupy := imported("cupy")) or self.dtype == "bfloat16":
-            raise RuntimeError("to tune takes torch with CUDA, or for other keys than bfloat16 CuPy")
-        with cupy.cuda.Device(self.gpu):
-            return cupy.asarray(imported("numpy").random.default_rng(0).standard_normal(shape).astype(self.dtype))
+        width = self.case.length
+        if self.case.form == "unaligned":
+            # An odd number in the same class.
+            width -= 1 - width % 2
+        elif self.case.form is not None:
+            width += -width % 16
+        return _keys((self.case.rows, width), self.dtype, self.gpu)
 
     def inputs(self, keys: Any) -> dict[str, Options]:
         """The options for each kind of lengths."""
-        if self.form is None:
+        if self.case.form is None:
             return {"known": {}}
-        framework, rng = looked_up("x", keys), random.Random(0)
-        options: Options = {"index_dtype": framework.module.int32}
-        if self.form != "plain":
-            pages = framework.allocate(keys, (self.rows, -(-self.length // _PAGE_SIZE)), "int32", 0)
-            options |= {"page_table": pages, "page_size": _PAGE_SIZE}
-        # A few long sequences among many that have just begun.
-        mixed = [self.length if row % 10 == 1 else rng.randint(self.k // 2, 4 * self.k) for row in range(self.rows)]
-        kinds = {"full": [self.length] * self.rows, "mixed": [min(one, self.length) for one in mixed]}
+        bound = min(self.case.length, keys.shape[1])
+        shared: Options = {"index_dtype": looked_up("x", keys).module.int32, "max_length": bound}
+        if self.case.form in ("paged", "raw"):
+            shared |= {"page_table": self._page_table(keys), "page_size": PAGE_SIZE}
         return {
-            name: {**options, "lengths": framework.listed(keys, "lengths", each, "int32")}
-            for name, each in kinds.items()
+            name: shared | self._rows(keys, [min(length, bound) for length in lengths], bound)
+            for name, lengths in self.case.lengths().items()
         }
 
+    def _page_table(self, keys: Any) -> Any:
+        framework = looked_up("x", keys)
+        shape = self.case.rows, math.ceil(self.case.length / PAGE_SIZE)
+        return framework.converted(framework.counting(keys, math.prod(shape)), "int32").reshape(shape)
+
+    def _rows(self, keys: Any, lengths: list[int], bound: int) -> Options:
+        """The options that say which keys each row has."""
+
+        def on_gpu(name: str, numbers: list[int]) -> Any:
+            return looked_up("x", keys).listed(keys, name, numbers, "int32")
+
+        if self.case.form not in ("starts", "ends"):
+            return {"lengths": on_gpu("lengths", lengths)}
+        generator = random.Random(0)
+        starts = [generator.randint(0, bound - length) for length in lengths]
+        if self.case.form == "ends":
+            ends = [start + length for start, length in zip(starts, lengths, strict=True)]
+            return {"starts": on_gpu("starts", starts), "ends": on_gpu("ends", ends)}
+        offsets = on_gpu("starts", starts)
+        return {"starts": offsets, "lengths": on_gpu("lengths", lengths), "index_offsets": offsets}
+
+    @contextmanager
+    def launched_as_by_its_callers(self) -> Iterator[None]:
+        """The plugins turn on dependent launches, whose kernels are compiled apart from the others."""
+        before = set_dependent_launches(self.case.form is not None)
+        try:
+            yield
+        finally:
+            set_dependent_launches(before)
+
     def kernels(self, to_load: str | None = None) -> list[str]:
+        """The selecting kernels of its variants. It loads the variants that have the kernel `to_load`."""
         keys = self.keys()
-        arguments = keys, self.k, -1, True, self.is_sorted, next(iter(self.inputs(keys).values()))
-        return _native.variants(looked_up("x", keys), arguments, (*self.wanted, *[False] * 4), to_load)
+        options = next(iter(self.inputs(keys).values()))
+        arguments = keys, self.case.k, -1, True, self.case.is_sorted, options
+        outputs = *self.outputs.values(), False, False, False, False
+        with self.launched_as_by_its_callers():
+            return _native.variants(looked_up("x", keys), arguments, outputs, to_load)
+
+
+class _TunerOfCase(Tuner):
+    """Gets one call for each input of a case. On the first all variants compete, and then those that have not lost."""
+
+    def __init__(self, given: argparse.Namespace) -> None:
+        super().__init__(given.table)
+        self.given = given
+        self.reports: list[_native.Report] = []
+        # That of all inputs so far. They are of one class, and so get one variant.
+        self.whole: _native.Report | None = None
+
+    def terms(self, status: _native.Status) -> Terms | None:
+        if self.whole is not None:
+            return Terms(math.inf, self.whole.contenders())
+        if self.given.again:
+            return Terms(self.given.seconds, None)
+        return None if status.is_finished else Terms(self.given.seconds, status.left_to_try)
+
+    def keep(self, status: _native.Status, report: _native.Report) -> None:
+        self.reports.append(report)
+        self.whole = report if self.whole is None else self.whole.combined(report) or self.whole
 
 
 def _begin_worker() -> None:
@@ -91,15 +169,19 @@ def _begin_worker() -> None:
     os.environ.pop("CLUSTER_TOPK_TUNING", None)
 
 
-def _compile(cases: list[_Case], processes: int) -> None:
+def _compile(calls: list[_Call], processes: int) -> None:
     """Fills the driver's cache on disk, from which the tuner then loads the kernels."""
-    kernels = {kernel: case for case in cases for kernel in case.kernels()}
-    say(f"Compiling {len(kernels)} kernels in {processes} processes")
+    # For each kernel, and whether it is an indexer's, a call that has it.
+    users: dict[tuple[str, bool], _Call] = {}
+    for call in calls:
+        for kernel in call.kernels() if call.is_small else []:
+            users.setdefault((kernel, call.case.form is not None), call)
+    say(f"Compiling {len(users)} kernels in {processes} processes")
     # CUDA does not survive a fork.
     pool = ProcessPoolExecutor(processes, multiprocessing.get_context("spawn"), _begin_worker)
     try:
-        loads = {kernel: pool.submit(case.kernels, kernel) for kernel, case in kernels.items()}
-        for place, (kernel, load) in enumerate(loads.items()):
+        loads = [(kernel, pool.submit(call.kernels, kernel)) for (kernel, _), call in users.items()]
+        for place, (kernel, load) in enumerate(loads):
             progress(place / len(loads), kernel)
             if error := load.exception():
                 say(f"  {kernel} is left to the tuner: {error}")
@@ -107,76 +189,132 @@ def _compile(cases: list[_Case], processes: int) -> None:
         pool.shutdown(cancel_futures=True)
 
 
-def _tune(case: _Case, path: str, seconds: float, again: bool) -> bool:
-    """Returns whether all launches agree."""
-    keys, reports = case.keys(), list[_native.Report]()
-    inputs, (values, _, raw_indices) = case.inputs(keys), case.wanted
-    with Tuner(path, seconds / len(inputs), again, reports.append).at_work():
+def _tune(call: _Call, given: argparse.Namespace) -> _Result:
+    case = call.case
+    keys = call.keys()
+    inputs = call.inputs(keys)
+    tuner = _TunerOfCase(given)
+    with call.launched_as_by_its_callers(), tuner.at_work():
         for options in inputs.values():
-            select(keys, case.k, sorted=case.is_sorted, values=values, raw_indices=raw_indices, **options)
-    if not reports:
-        say(f"  {case!s:30}has an entry: see --again")
-        return True
-    # Both kinds of lengths are of one class, and so get one launch.
-    whole = reports[0].combined(reports[-1]) or reports[0]
-    _native.follow_table(path, whole)
-    of_torch = f"{1e6 * _timing.of_torch(_torch(), keys, case.k, case.is_sorted):,.1f}" if _torch() else "-"
-    for name, report in zip(inputs, reports, strict=True):
-        planned, tuned = report.times()[0][1], dict(report.times())[whole.winner()]
-        say(f"  {case!s:30}{name:8}{planned:10,.1f}{tuned:10,.1f}{of_torch:>12}  {whole.winner()}")
-    if whole.has_wrong_result():
-        say(str(whole))
-    return not whole.has_wrong_result()
+            select(keys, case.k, sorted=case.is_sorted, **call.outputs, **options)
+            if tuner.whole is None:
+                break
+    if tuner.whole is None:
+        say(f"  {case!s:36}has an entry: see --again")
+        return _Result.DONE
+    _native.follow_table(given.table, tuner.whole)
+
+    of_torch = None
+    if _torch() and call.is_small:
+        rows = keys[:, : case.length]
+        of_torch = 1e6 * _timing.of_torch(_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
+    planned = tuner.whole.planned()
+    winner = tuner.whole.winner()
+    launch = f"{winner}, as planned" if winner == planned else winner or "-"
+    for name, report in zip(inputs, tuner.reports, strict=True):
+        times = [report.microseconds(planned), report.microseconds(winner), of_torch]
+        cells = "".join(f"{'-':>12}" if one is None else f"{one:12,.1f}" for one in times)
+        say(f"  {case!s:36}{name:8}{cells}  {launch}")
+    if tuner.whole.has_wrong_result():
+        say(str(tuner.whole))
+        return _Result.WRONG
+    return _Result.OUT_OF_TIME if tuner.reports[0].ran_out_of_time() else _Result.DONE
 
 
-def _options(arguments: list[str]) -> tuple[argparse.Namespace, list[_Case]]:
+def _tune_if_it_fits(call: _Call, given: argparse.Namespace) -> _Result:
+    """A server on the same GPU would not have the memory for an indexer's call that the tuner has none for."""
+    try:
+        return _tune(call, given)
+    except (MemoryError, RuntimeError) as error:
+        is_of_memory = isinstance(error, MemoryError) or "out of memory" in str(error).lower().replace("_", " ")
+        if call.case.form is None or not is_of_memory:
+            raise
+        say(f"  {call.case!s:36}is left out: the GPU has too little free memory")
+        return _Result.OUT_OF_MEMORY
+    finally:
+        # The tuner does not allocate through the framework, whose cache would keep the keys of all large cases.
+        if not call.is_small:
+            _free_cached_memory()
+
+
+def _free_cached_memory() -> None:
+    if torch := _torch():
+        torch.cuda.empty_cache()
+    elif pool := getattr(imported("cupy"), "get_default_memory_pool", None):
+        pool().free_all_blocks()
+
+
+def _tune_all(calls: list[_Call], given: argparse.Namespace) -> Counter[_Result]:
+    deadline = time.monotonic() + 60 * given.minutes
+    _native.follow_table(given.table, None)
+    say(f"GPU {given.gpu}: {_native.describe(given.gpu)}")
+    if given.processes > 1:
+        _compile(calls, given.processes)
+    say(f"\nMicroseconds for {given.dtype} in a CUDA graph. torch.topk takes no lengths, and gets full rows.")
+    say(f"  {'rows x length, k':36}{'lengths':8}{'planner':>12}{'tuned':>12}{'torch.topk':>12}  launch")
+    results = Counter[_Result]()
+    for place, call in enumerate(calls):
+        if time.monotonic() >= deadline:
+            results[_Result.OUT_OF_TIME] += len(calls) - place
+            break
+        progress(place / len(calls), str(call.case))
+        results[_tune_if_it_fits(call, given)] += 1
+    return results
+
+
+def _parser() -> argparse.ArgumentParser:
     def numbers(text: str) -> list[int]:
         return [int(word) for word in text.split(",")]
 
     parser = argparse.ArgumentParser(prog="python -m cluster_topk tune", description=__doc__)
-    add, many = parser.add_argument, dict[str, Any](type=numbers, action="append", default=[])
+    add = parser.add_argument
+    repeated: dict[str, Any] = {"type": numbers, "action": "append", "default": []}
+    forms = "; ".join(f"{form}: {meaning}" for form, meaning in FORMS.items())
     add("table", help="the file, which is made if it is missing")
-    add("--indexer", **many, metavar="K,LENGTH", help="a server's, with this bound, on full and on mixed rows")
-    add("--batches", type=numbers, default=_BATCHES, metavar="N,...", help="its rows (default: 1,2,4,...,256)")
-    forms = "only this form of its call: plain, with a page table, or with raw indices, next_n or ends (default: all)"
-    add("--form", choices=_FORMS, action="append", help=forms)
-    add("--shape", **many, metavar="ROWS,LENGTH,K", help="a call of topk; this and --indexer may be repeated")
+    add("--indexer", **repeated, metavar="K,LENGTH", help="the calls of a server whose context has this length")
+    add("--batches", type=numbers, metavar="N,...", help="only these rows (default: 1,2,4,...,16384)")
+    add("--form", choices=FORMS, action="append", help=f"only this form (default: all but the last). {forms}")
+    add("--shape", **repeated, metavar="ROWS,LENGTH,K", help="a call of topk; this and --indexer may be repeated")
     add("--unsorted", action="store_true", help="these calls have sorted=False")
     add("--dtype", default="float32", choices=["float16", "bfloat16", "float32", "float64"], help="default: float32")
     add("--gpu", type=int, default=0, metavar="N", help="default: 0")
+    add("--minutes", type=float, default=15, help="after so long no further shape is begun (default: 15)")
     add("--seconds", type=float, default=30, help="after so long a shape tries no further launch (default: 30)")
     add("--processes", type=int, default=min(os.cpu_count() or 1, _MOST_PROCESSES), metavar="N", help="that compile")
     add("--again", action="store_true", help="also tune what has an entry")
+    return parser
+
+
+def _checked(arguments: list[str]) -> argparse.Namespace:
+    parser = _parser()
     given = parser.parse_args(arguments)
     if any(len(one) != 2 for one in given.indexer) or any(len(one) != 3 for one in given.shape):
         parser.error("--indexer takes K,LENGTH, and --shape takes ROWS,LENGTH,K")
-    sizes = [(rows, length, k) for k, length in given.indexer for rows in given.batches]
-    shapes = [(*size, False, form) for size in sizes for form in given.form or _FORMS]
-    shapes += [(rows, length, k, not given.unsorted, None) for rows, length, k in given.shape]
+    shapes = given.shape + [(rows, length, k) for k, length in given.indexer for rows in given.batches or [1]]
     if not shapes:
         parser.error("give --indexer or --shape")
-    if not all(0 < rows < 2**31 and 0 < k <= length < 2**31 for rows, length, k, _, _ in shapes):
+    if not all(0 < rows < 2**31 and 0 < k <= length < 2**31 for rows, length, k in shapes):
         parser.error("rows, length and k must lie within 1..=2147483647, and k must not exceed the length")
-    if given.gpu not in range(2**31) or not given.seconds >= 0 or given.processes < 1:
-        parser.error("--gpu and --seconds must not be negative, and --processes must be at least 1")
-    return given, [_Case(given.gpu, given.dtype, *shape) for shape in shapes]
+    if given.gpu not in range(2**31) or not given.seconds >= 0 or not given.minutes >= 0 or given.processes < 1:
+        parser.error("--gpu, --minutes and --seconds must not be negative, and --processes must be at least 1")
+    return given
+
+
+def _cases(given: argparse.Namespace) -> list[Case]:
+    """The shapes that were named come first, so that the time cannot run out before them."""
+    cases = [Case(rows, length, k, is_sorted=not given.unsorted) for rows, length, k in given.shape]
+    for k, context in given.indexer:
+        cases += _tune_cases.of_indexer(k, context, given.form or _tune_cases.SERVERS_FORMS, given.batches)
+    return cases
 
 
 def main(arguments: list[str]) -> int:
-    given, cases = _options(arguments)
+    given = _checked(arguments)
+    calls = [_Call(case, given.dtype, given.gpu) for case in _cases(given)]
     # Or the processes that compile would be left behind.
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        _native.follow_table(given.table, None)
-        say(f"GPU {given.gpu}: {_native.describe(given.gpu)}")
-        if given.processes > 1:
-            _compile(cases, given.processes)
-        say(f"\nMicroseconds for {given.dtype} in a CUDA graph. torch.topk takes no lengths, and gets full rows.")
-        say(f"  {'rows x length, k':30}{'lengths':8}{'planner':>10}{'tuned':>10}{'torch.topk':>12}  launch")
-        wrong = 0
-        for place, case in enumerate(cases):
-            progress(place / len(cases), str(case))
-            wrong += not _tune(case, given.table, given.seconds, given.again)
+        results = _tune_all(calls, given)
     except KeyboardInterrupt:
         say(f"\nInterrupted. {given.table} has what is done, and the same command goes on from there.")
         return 130
@@ -185,5 +323,10 @@ def main(arguments: list[str]) -> int:
         return 1
     finally:
         signal.signal(signal.SIGTERM, before)
-    say(f"\nFAILED: shapes with a wrong answer: {wrong}" if wrong else f"\nSet CLUSTER_TOPK_TUNING={given.table}")
-    return int(wrong > 0)
+    if unfinished := results[_Result.OUT_OF_TIME]:
+        say(f"\nThe time ran out for {unfinished} of {len(calls)} shapes. The same command goes on from there.")
+    if wrong := results[_Result.WRONG]:
+        say(f"\nFAILED: shapes with a wrong answer: {wrong}")
+        return 1
+    say(f"\nSet CLUSTER_TOPK_TUNING={given.table}")
+    return 0

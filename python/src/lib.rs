@@ -16,6 +16,7 @@
 //! | `exchange` | how torch describes an array, and names its stream |
 //! | `buffer` | its memory, as the library takes it |
 //! | `argument` | numbers, flags and words |
+//! | `environment` | variables that are read in every call |
 //! | `error` | the library's errors as exceptions |
 
 mod argument;
@@ -24,6 +25,7 @@ mod buffer;
 mod counters;
 mod dtype;
 mod engine;
+mod environment;
 mod error;
 mod exchange;
 mod framework;
@@ -42,17 +44,21 @@ mod _native {
     #[pymodule_export]
     use crate::engine::{forget_threads, prepare, set_dependent_launches};
     #[pymodule_export]
+    use crate::environment::is_switched_on;
+    #[pymodule_export]
     use crate::jobs::{filter::filter_logits, merge::accumulate, merge::merge, route::route, sample::sample};
     #[pymodule_export]
     use crate::jobs::{pack::topk_packed, sparsify::sparsify};
     #[pymodule_export]
     use crate::masks::{pack_mask, token_mask};
     #[pymodule_export]
-    use crate::topk::{variants, plan, prepare_select, select, topk};
+    use crate::topk::{plan, prepare_select, select, topk, tuning_status, variants};
     #[pymodule_export]
     use crate::trial::{describe, families, trial};
     #[pymodule_export]
-    use crate::tuning::{Report, follow_table, set_tuner};
+    use crate::tuning::{
+        Report, Status, follow_table, load_table_or_go_without, set_tuner, table_edition, table_path,
+    };
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

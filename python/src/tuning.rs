@@ -1,36 +1,62 @@
 //! The table that the GPU engines follow, and the tuner of a thread. `_tuning.py` has the rest.
 
 use crate::argument::Object;
-use crate::engine;
 use crate::error::without_panic;
+use crate::{engine, topk};
 use cluster_topk::tuning::{self, Outcome, Table, TableError};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use std::cell::RefCell;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{env, io};
 
-/// Locked only under the GIL, as the engines are.
-static TABLE: Mutex<Option<Arc<Table>>> = Mutex::new(None);
+/// None until `CLUSTER_TOPK_TUNING` has been read, or a table has been named in its place.
+static FOLLOWED: Mutex<Option<Followed>> = Mutex::new(None);
+
+#[derive(Default)]
+struct Followed {
+    table: Arc<Table>,
+    /// None if the user has named no table.
+    path: Option<PathBuf>,
+    /// It grows with every change. 0 without a path.
+    edition: u64,
+}
 
 thread_local! {
     /// Not one for the process, since the tuner needs the GPU for itself.
     static TUNER: RefCell<Option<Py<PyAny>>> = const { RefCell::new(None) };
 }
 
+/// Only under the GIL, as the engines are.
+fn followed(_: Python<'_>) -> MutexGuard<'static, Option<Followed>> {
+    FOLLOWED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// The variable is read when a GPU is first used, so that it cannot fail an import.
-pub(crate) fn table(_: Python<'_>) -> PyResult<Arc<Table>> {
-    let mut kept = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
-    let table = match (&*kept, env::var_os("CLUSTER_TOPK_TUNING")) {
-        (Some(table), _) => return Ok(table.clone()),
-        (None, Some(path)) if !path.is_empty() => {
-            Table::load(path).map_err(|error| raised("CLUSTER_TOPK_TUNING: ", &error))?
+pub(crate) fn table(py: Python<'_>) -> PyResult<Arc<Table>> {
+    let mut followed = followed(py);
+    if let Some(followed) = &*followed {
+        return Ok(followed.table.clone());
+    }
+    let first = match env::var_os("CLUSTER_TOPK_TUNING").filter(|path| !path.is_empty()) {
+        Some(path) => {
+            let table = Table::load(&path).map_err(|error| raised("CLUSTER_TOPK_TUNING: ", &error))?;
+            Followed { table: table.into(), path: Some(path.into()), edition: 1 }
         }
-        _ => Table::new(),
+        None => Followed::default(),
     };
-    Ok(kept.insert(table.into()).clone())
+    Ok(followed.insert(first).table.clone())
+}
+
+/// Reads `CLUSTER_TOPK_TUNING` now, if that is still to be done. If its table cannot be loaded, it returns
+/// why, and all calls are left to the planner instead of raising that.
+#[pyfunction]
+pub(crate) fn load_table_or_go_without(py: Python<'_>) -> Option<String> {
+    let error = table(py).err()?;
+    *followed(py) = Some(Followed::default());
+    Some(error.value(py).to_string())
 }
 
 fn raised(origin: &str, error: &TableError) -> PyErr {
@@ -51,11 +77,28 @@ pub(crate) fn follow_table(py: Python<'_>, path: PathBuf, report: Option<&Report
             new.insert(report);
         }
         let all = py.detach(|| new.save(&path).and_then(|()| Table::load(&path)));
-        let all = all.map_err(|error| raised("", &error))?;
-        engine::retune(py, &all);
-        *TABLE.lock().unwrap_or_else(PoisonError::into_inner) = Some(all.into());
+        let table = Arc::new(all.map_err(|error| raised("", &error))?);
+        let before = followed(py).take().unwrap_or_default();
+        *followed(py) =
+            Some(Followed { table: table.clone(), path: Some(path), edition: before.edition + 1 });
+        if table != before.table {
+            engine::retune(py, &table);
+            topk::prepare_again(py);
+        }
         Ok(())
     })
+}
+
+/// A number that changes whenever the engines may follow other entries. 0 if the user has named no table.
+#[pyfunction]
+pub(crate) fn table_edition(py: Python<'_>) -> u64 {
+    followed(py).as_ref().map_or(0, |followed| followed.edition)
+}
+
+/// The file that the engines follow.
+#[pyfunction]
+pub(crate) fn table_path(py: Python<'_>) -> Option<String> {
+    Some(followed(py).as_ref()?.path.as_ref()?.display().to_string())
 }
 
 /// Gives this thread a tuner or none, and returns the one that it had.
@@ -68,11 +111,11 @@ pub(crate) fn set_tuner(tuner: Option<Py<PyAny>>) -> Option<Py<PyAny>> {
 pub(crate) struct Tuner<'py>(Object<'py>);
 
 /// How a call is tuned.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub(crate) struct Terms {
     pub(crate) limit: Duration,
-    /// Even if its class has an entry.
-    pub(crate) again: bool,
+    /// The names of the variants that compete with the planner's choice; None for all.
+    pub(crate) rivals: Option<Vec<String>>,
 }
 
 impl<'py> Tuner<'py> {
@@ -80,17 +123,42 @@ impl<'py> Tuner<'py> {
         TUNER.with_borrow(|tuner| Some(Self(tuner.as_ref()?.bind(py).clone())))
     }
 
-    pub(crate) fn terms(&self) -> PyResult<Terms> {
-        let limit = Duration::try_from_secs_f64(self.0.getattr("seconds")?.extract()?);
-        Ok(Terms { limit: limit.unwrap_or(Duration::MAX), again: self.0.getattr("again")?.extract()? })
+    /// None if the call is not to be tuned.
+    pub(crate) fn terms(&self, status: &Status) -> PyResult<Option<Terms>> {
+        let terms = self.0.call_method1("terms", (status.clone(),))?;
+        let terms = terms.extract::<Option<(f64, Option<Vec<String>>)>>()?;
+        Ok(terms.map(|(seconds, rivals)| Terms {
+            limit: Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX),
+            rivals,
+        }))
     }
 
     /// Hands a report over, unless its call had no items.
-    pub(crate) fn keep(&self, report: tuning::Report) -> PyResult<()> {
-        if report.winner().is_some() {
-            self.0.call_method1("keep", (Report(report),))?;
+    pub(crate) fn keep(&self, status: Status, report: tuning::Report) -> PyResult<()> {
+        if !report.trials().is_empty() {
+            self.0.call_method1("keep", (status, Report(report)))?;
         }
         Ok(())
+    }
+}
+
+/// [`tuning::Status`].
+#[pyclass(frozen, get_all)]
+#[derive(Clone)]
+pub(crate) struct Status {
+    class_name: String,
+    options: Vec<String>,
+    path: String,
+    verdict: String,
+    is_followed: bool,
+    is_finished: bool,
+    left_to_try: Option<Vec<String>>,
+}
+
+impl From<tuning::Status> for Status {
+    fn from(status: tuning::Status) -> Self {
+        let tuning::Status { class, options, path, verdict, is_followed, is_finished, left_to_try } = status;
+        Self { class_name: class, options, path, verdict, is_followed, is_finished, left_to_try }
     }
 }
 
@@ -108,16 +176,29 @@ impl Report {
         self.0.and(&other.0).map(Self)
     }
 
+    fn planned(&self) -> Option<String> {
+        self.0.planned().map(|trial| trial.name.clone())
+    }
+
     fn winner(&self) -> Option<String> {
         self.0.winner().map(|trial| trial.name.clone())
     }
 
-    /// The microseconds of the launches that were timed, the planner's choice first.
-    fn times(&self) -> Vec<(String, f64)> {
-        self.0.trials().iter().filter_map(|trial| Some((trial.name.clone(), trial.microseconds()?))).collect()
+    /// The variants that can still win if there are further inputs.
+    fn contenders(&self) -> Vec<String> {
+        self.0.contenders().map(|trial| trial.name.clone()).collect()
+    }
+
+    /// None if that variant was not timed.
+    fn microseconds(&self, variant: Option<&str>) -> Option<f64> {
+        self.0.trials().iter().find(|trial| Some(&*trial.name) == variant)?.microseconds()
     }
 
     fn has_wrong_result(&self) -> bool {
         self.0.trials().iter().any(|trial| trial.outcome == Outcome::Wrong)
+    }
+
+    fn ran_out_of_time(&self) -> bool {
+        self.0.trials().iter().any(|trial| trial.outcome == Outcome::NotReached)
     }
 }

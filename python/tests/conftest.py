@@ -65,7 +65,7 @@ def pytest_configure(config):
 
 def pytest_ignore_collect(collection_path, config):
     if collection_path.name.startswith("test_"):
-        project = collection_path.stem.removeprefix("test_")
+        project = collection_path.stem.split("_")[1]
         if (project if project in ADAPTERS else None) != config.getoption("adapter"):
             return True
     # These files import what they are named after.

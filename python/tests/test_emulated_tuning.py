@@ -1,7 +1,5 @@
 """`tuning`, `CLUSTER_TOPK_TUNING` and `python -m cluster_topk tune`, with times that the tests dictate."""
 
-import io
-import json
 import os
 import re
 import sys
@@ -12,32 +10,16 @@ import numpy as np
 import pytest
 from oracle import assert_same, expected, keys
 from process import python
+from tables import FOLLOWED, HURRIED, entries, planned, rewrite, table_file  # noqa: F401
 
-from cluster_topk import _native, _tune_command, plan, select, topk, tuning
+from cluster_topk import _native, _tune_cases, _tune_command, select, topk, tuning
 from cluster_topk.__main__ import main
 
 pytestmark = pytest.mark.only("emulated")
-X, K, WINNER = keys((1, 600)), 50, "serving-t512"
+X = keys((1, 600))
+K = 50
+WINNER = "serving-t512"
 NAMED = f"the tuning table names {WINNER}"
-
-
-@pytest.fixture
-def file(tmp_path, monkeypatch):
-    monkeypatch.setenv("EMULATED_TIMES", "serving_32_t512/1=5 *=10")
-    monkeypatch.setitem(sys.modules, "cupy", emulated)
-    monkeypatch.setattr(_tune_command, "_torch", lambda: None)
-    yield tmp_path / "table.json"
-    # The table outlives the block.
-    with tuning(tmp_path / "empty.json"):
-        pass
-
-
-def entries(file):
-    return json.loads(file.read_text())["entries"]
-
-
-def planned(*arguments, **options):
-    return plan(*arguments, **options, file=io.StringIO())
 
 
 def test_a_new_class_is_tuned_once_and_followed(kind, file, monkeypatch):
@@ -50,7 +32,7 @@ def test_a_new_class_is_tuned_once_and_followed(kind, file, monkeypatch):
         topk(X, 5)
     assert [re.search(r"(\S+) .* 5.00  winner", report)[1].startswith(WINNER) for report in reports] == [True]
     topk(x, 5)
-    assert [entry["candidate"].startswith(WINNER) for entry in entries(file)] == [True]
+    assert [entry["variant"].startswith(WINNER) for entry in entries(file)] == [True]
     # With dictated times a graph does no work.
     monkeypatch.delenv("EMULATED_TIMES")
     # On the stream that had an engine before, and on a new one.
@@ -76,8 +58,8 @@ def test_the_workspace_follows_the_table(kind, file):
     with tuning(file, seconds=0) as reports:
         topk(x, K)
     with_workspace = re.search(r"(\S*workspace\S*) .* not reached", reports[0])[1]
-    for variant, allocations in ((entries(file)[0]["candidate"], 2), (with_workspace, 3)):
-        file.write_text(re.sub(r'"candidate":"[^"]*"', f'"candidate":"{variant}"', file.read_text()))
+    for variant, allocations in ((re.search(r"(\S+) .* planned", reports[0])[1], 2), (with_workspace, 3)):
+        rewrite(file, variant=variant, untried=[])
         emulated.state.allocations.clear()
         with tuning(file):
             assert_same(kind, topk(x, K), expected(host, K))
@@ -138,36 +120,35 @@ def test_a_damaged_file_is_named_and_kept(kind, file, capsys):
     assert file.read_text() == "{"
 
 
-def test_an_indexer_gets_the_best_launch_for_full_and_mixed_lengths(file, monkeypatch, capsys):
+def test_an_indexer_gets_the_best_launch_for_all_lengths(file, monkeypatch, capsys):
     def dictating(*arguments, lengths, **options):
-        # The winner is not the first for either.
-        others = "serving_32_t256/1=2 *=50" if (lengths.get() == 600).all() else "serving_32_t256/1=50 *=4"
-        monkeypatch.setenv("EMULATED_TIMES", f"serving_32_t512/1=6 {others}")
+        # The winner is the first for none, and the other is slower than the planner's choice on one.
+        other = {600: 1, 300: 11}.get(int(lengths.get()[0]), 1)
+        monkeypatch.setenv("EMULATED_TIMES", f"serving_32_t512/1=6 serving_32_t1024/1={other} *=10")
         return select(*arguments, lengths=lengths, **options)
 
     monkeypatch.setattr(_tune_command, "select", dictating)
-    assert (
-        main(["tune", str(file), "--indexer", "50,600", "--batches", "1", "--form", "plain", "--processes", "1"]) == 0
-    )
+    monkeypatch.setattr(_tune_command, "_cases", lambda given: [_tune_cases.Case(1, 600, 50, "plain")])
+    assert main(["tune", str(file), "--indexer", "50,600", "--processes", "1"]) == 0
     lines = re.findall(rf"1 x 600, 50, plain +(\w+) +([\d.]+) +([\d.]+) +-  {WINNER}", capsys.readouterr().out)
-    assert [(name, tuned) for name, _, tuned in lines] == [("full", "6.0"), ("mixed", "6.0")]
-    assert [planner for _, planner, _ in lines] in (["2.0", "50.0"], ["50.0", "4.0"], ["6.0", "6.0"])
-    assert [entry["candidate"].startswith(WINNER) for entry in entries(file)] == [True]
+    assert lines == [(name, "10.0", "6.0") for name in ("full", "spread", "mixed")]
+    assert [entry["variant"].startswith(WINNER) for entry in entries(file)] == [True]
 
 
 def test_an_indexer_has_entries_for_the_calls_of_servers(kind, file):
-    assert main(["tune", str(file), "--indexer", "50,600", "--batches", "2", "--processes", "1", "--seconds", "0"]) == 0
+    assert main(["tune", str(file), "--indexer", "50,600", "--batches", "2", *HURRIED]) == 0
     x, out = emulated.empty((2, 600), "float32"), emulated.empty((2, K + 8), "int32")[:, :K]
     pages = {"page_table": emulated.empty((2, 10), "int32"), "page_size": 64}
+    nines, ones = emulated.full((2,), 9, "int32"), emulated.full((2,), 1, "int32")
     for options in (
-        {"lengths": [9, 9], "max_length": 550},
-        {"lengths": [9], "next_n": 2},
-        {"starts": [1, 2], "ends": [9, 9]},
-        {"lengths": [9, 9], **pages},
-        {"lengths": [9, 9], "raw_indices": True, "indices": True, **pages},
-        {"lengths": [9, 9], "starts": [1, 2], "index_offsets": [3, 4]},
+        {"lengths": nines, "max_length": 550},
+        {"lengths": nines[:1], "next_n": 2},
+        {"starts": ones, "ends": nines},
+        {"lengths": nines, **pages},
+        {"lengths": nines, "raw_indices": True, "indices": True, **pages},
+        {"lengths": nines, "starts": ones, "index_offsets": ones},
     ):
-        assert "the tuning table names" in planned(x, K, sorted=False, **{"values": False, "indices": out, **options})
+        assert FOLLOWED in planned(x, K, sorted=False, **{"values": False, "indices": out, **options})
 
 
 def test_an_interrupted_run_keeps_what_it_has(file, monkeypatch, capsys):
@@ -176,11 +157,12 @@ def test_an_interrupted_run_keeps_what_it_has(file, monkeypatch, capsys):
             raise KeyboardInterrupt
         return select(x, k, **options)
 
-    command = ["tune", str(file), "--shape", "1,99,1", "--shape", "1,99,9", "--processes", "1", "--seconds", "0"]
+    command = ["tune", str(file), "--shape", "1,99,1", "--shape", "1,99,9", *HURRIED]
     with monkeypatch.context() as patch:
         patch.setattr(_tune_command, "select", interrupting)
         assert main(command) == 130
     assert [entry["k"] for entry in entries(file)] == [[1, 1]]
+    rewrite(file, untried=[])
     for more, skipped in (([], 1), (["--again"], 0)):
         assert main([*command, *more]) == 0
         assert capsys.readouterr().out.count("has an entry") == skipped
@@ -189,7 +171,7 @@ def test_an_interrupted_run_keeps_what_it_has(file, monkeypatch, capsys):
 
 def test_a_wrong_launch_is_reported(kind, file, monkeypatch, capsys):
     monkeypatch.setattr(_native.Report, "has_wrong_result", lambda report: True)
-    with tuning(file, seconds=0), pytest.warns(RuntimeWarning, match="two launches differ"):
+    with tuning(file, seconds=0), pytest.warns(RuntimeWarning, match="a launch has written a wrong result"):
         topk(kind.put(X), 1)
     assert main(["tune", str(file), "--shape", "1,99,1", "--processes", "1", "--seconds", "0"]) == 1
     assert "FAILED: shapes with a wrong answer: 1" in capsys.readouterr().out

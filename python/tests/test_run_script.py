@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from conftest import ADAPTERS
 
-NOT_FOR_A_GPU = ("emulated", "emulated_tuning", "main", "numpy", "released", "run_script", *ADAPTERS)
+TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules", "vllm_and_sglang_tuning")
+NOT_FOR_A_GPU = ("emulated", "main", "numpy", "released", "run_script", *TUNING, *ADAPTERS)
 
 
 @pytest.mark.only("numpy")

@@ -7,6 +7,7 @@ from torch import Tensor
 
 from .. import _native, select
 from .._frameworks import direct
+from . import _table
 from ._comparison import Keys
 from ._log import compile_once, steps
 from ._replacement import expect
@@ -43,7 +44,8 @@ def select_into(out: Tensor, scores: Tensor, options: dict[str, Any], raw: Any =
 
 def _widened(x: Tensor, width: int) -> Tensor:
     """The rows with the columns that follow them up to `width`, if the storage has these."""
-    (rows, length), strides = x.shape, x.stride()
+    rows, length = x.shape
+    strides = x.stride()
     if not length < width <= strides[0] or strides[1] != 1 or torch.compiler.is_compiling():
         return x
     end = x.storage_offset() + (rows - 1) * strides[0] + width
@@ -58,9 +60,12 @@ def prepared_select(out: Any, scores: Any, options: Any, raw: Any = False) -> No
         return
     # What `select` would pass on, after it had taken as long again to sort its keywords.
     call = framework, (scores, k, -1, True, False, options), (False, out, raw, False, False, False, False)
-    if (kind := (scores.dtype, scores.device, k, raw is False, *options)) not in _prepared and _prepare(*call):
+    kind = scores.dtype, scores.device, k, raw is False, *options
+    if kind not in _prepared and _prepare(*call):
         _prepared.add(kind)
     _native.select(*call)
+    if edition := _native.table_edition():
+        _table.report_class(edition, kind, call)
     framework.mark_written((out,) if raw is False else (out, raw))
 
 
@@ -72,13 +77,15 @@ def _prepare(framework: Any, arguments: Any, outputs: tuple[Any, ...]) -> bool:
         _native.prepare_select(framework, arguments, outputs, shapes)
 
     names = [name for name in options if name not in ("max_length", "page_size")]
-    what = "the indexer", scores.dtype, f"k={k}", *names, *(() if outputs[2] is False else ("raw_indices",))
-    return compile_once(what, scores, prepare)
+    if outputs[2] is not False:
+        names.append("raw_indices")
+    return compile_once(("the indexer", scores.dtype, f"k={k}", *names), scores, prepare)
 
 
 def keys_at(scores: Tensor, out: Tensor, places: Tensor, starts: Tensor | None = None) -> Keys:
     """The number of items in each row of `out`, and their scores. `places` are theirs from the start of the row."""
-    columns, is_item = places.long() if starts is None else places.long() + starts[:, None], out != -1
+    columns = places.long() if starts is None else places.long() + starts[:, None]
+    is_item = out != -1
     is_within = (columns >= 0) & (columns < scores.shape[1])
     keys = scores.gather(1, columns.where(is_within, 0)).double().where(is_within, torch.nan)
     keys = keys.where(is_item, -torch.inf).sort(descending=True).values

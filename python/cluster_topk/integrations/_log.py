@@ -13,11 +13,22 @@ logger = logging.getLogger("cluster_topk")
 _said: set[Hashable] = set()
 
 
+def is_new(subject: Hashable) -> bool:
+    """True the first time that it is asked about a subject."""
+    if subject in _said:
+        return False
+    _said.add(subject)
+    return True
+
+
+def warn(text: str) -> None:
+    logger.warning("cluster_topk: %s", text)
+
+
 def warn_once(text: str) -> None:
     """Texts that differ only in their numbers count as one."""
-    if (kind := re.sub(r"\d+", "", text)) not in _said:
-        _said.add(kind)
-        logger.warning("cluster_topk: %s", text)
+    if is_new(re.sub(r"\d+", "", text)):
+        warn(text)
 
 
 def inform(text: str) -> None:
@@ -26,8 +37,7 @@ def inform(text: str) -> None:
 
 def announce(name: str) -> None:
     """SGLang sets its log up after the plugins are installed, and a model may never reach what they have replaced."""
-    if name not in _said:
-        _said.add(name)
+    if is_new(name):
         inform(f"{name} has served its first call")
 
 
@@ -35,7 +45,8 @@ def compile_once(what: tuple[Any, ...], like: Any, prepare: Callable[[], object]
     """Lets `prepare` load the kernels for `what` on the GPU of `like`, once. False if that cannot be done now."""
     if is_compiling():
         return False
-    if (key := (what, like.device)) in _said or str(like.device) == "cpu":
+    key = what, like.device
+    if key in _said or str(like.device) == "cpu":
         return True
     if looked_up("x", like).is_capturing(like):
         return False
@@ -49,6 +60,7 @@ def compile_once(what: tuple[Any, ...], like: Any, prepare: Callable[[], object]
 
 def steps(most: int) -> list[int]:
     """The sizes to compile for: four numbers in each power of two."""
-    return sorted(
-        {most, *(min(step << shift >> 2, most) for shift in range(most.bit_length()) for step in range(4, 8))}
-    )
+    sizes = {most}
+    for power in range(most.bit_length()):
+        sizes.update(min(2**power * quarters // 4, most) for quarters in (4, 5, 6, 7))
+    return sorted(sizes)

@@ -2,7 +2,6 @@
 
 import functools
 import inspect
-import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -12,8 +11,8 @@ from typing import Any
 
 import torch
 
-from .. import set_dependent_launches
-from . import _log
+from .. import _native, set_dependent_launches
+from . import _log, _table
 from ._comparison import Keys, compare, timed
 
 # With these ours leaves a call to the original. The package has written nothing then.
@@ -21,8 +20,6 @@ REFUSALS = TypeError, ValueError, RuntimeError, BufferError
 # In compiled code the lines are written while the call is traced.
 _warn_once = torch.compiler.assume_constant_result(_log.warn_once)
 _announce = torch.compiler.assume_constant_result(_log.announce)
-# `os.environ.get` raises and catches two exceptions for a missing name, which would show in every call.
-_VARIABLES, _CHECK = vars(os.environ)["_data"], os.environ.encodekey("CLUSTER_TOPK_CHECK")
 # One original may call another that is replaced, too.
 _is_within_original = ContextVar("is_within_original", default=False)
 
@@ -50,7 +47,7 @@ def expect(condition: Any, otherwise: str) -> None:
 
 
 @contextmanager
-def without_fallback(has_overwritten: bool) -> Iterator[None]:
+def without_fallback(*, has_overwritten: bool) -> Iterator[None]:
     """Makes a refusal an error if the original would now give a wrong result."""
     try:
         yield
@@ -61,7 +58,7 @@ def without_fallback(has_overwritten: bool) -> Iterator[None]:
 
 
 def _is_checking() -> bool:
-    return _CHECK in _VARIABLES and os.environ["CLUSTER_TOPK_CHECK"] not in ("", "0")
+    return _native.is_switched_on("CLUSTER_TOPK_CHECK")
 
 
 is_checking: Callable[[], bool] = torch.compiler.assume_constant_result(_is_checking)
@@ -103,13 +100,14 @@ def serve(name: str, ours: Callable[..., Served], original: Callable[..., Any], 
 
 def fits(name: str, ours: Callable[..., Served], original: Callable[..., Any]) -> bool:
     """Whether both have the same parameters. If not, it says so."""
-    one, other = (
-        [(each.name, each.kind, each.default) for each in inspect.signature(function).parameters.values()]
-        for function in (ours, original)
-    )
-    if one != other:
+    if _parameters(ours) != _parameters(original):
         _log.warn_once(f"{name} is left to the original: its parameters are unknown, {inspect.signature(original)}")
-    return one == other
+        return False
+    return True
+
+
+def _parameters(function: Callable[..., Any]) -> list[tuple[Any, ...]]:
+    return [(each.name, each.kind, each.default) for each in inspect.signature(function).parameters.values()]
 
 
 def replaced(name: str, ours: Callable[..., Served], original: Callable[..., Any]) -> Callable[..., Any]:
@@ -134,6 +132,7 @@ def install_parts(server: str, known: str, parts: Sequence[str], installers: Map
     """Installs those that the operator has named. An installer returns whether it has replaced anything."""
     if not is_known(server, metadata.version(server), known):
         return
+    _table.load()
     for part in dict.fromkeys(parts):
         if part not in installers:
             _log.warn_once(f"CLUSTER_TOPK names '{part}': it must list some of {', '.join(installers)}")

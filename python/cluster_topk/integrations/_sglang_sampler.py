@@ -40,7 +40,8 @@ class Sampler(theirs.Sampler):
                 prepare_draw(like)
 
     def forward(self, logits_output: Any, sampling_info: Any, *args: Any, **kwargs: Any) -> Any:
-        original, arguments = theirs.Sampler.forward, (self, logits_output, sampling_info, *args)
+        original = theirs.Sampler.forward
+        arguments = self, logits_output, sampling_info, *args
         if sampling_info.facts.all_greedy or not sampling_info.facts.truncates:
             return original(*arguments, **kwargs)
         return serve("the sampler", _forward, original, *arguments, **kwargs)
@@ -57,13 +58,16 @@ def _forward(
     *,
     logprob_logits: Tensor | None = None,
 ) -> Served:
-    logits, batch, facts = logits_output.next_token_logits, sampling_info, sampling_info.facts
+    logits = logits_output.next_token_logits
+    batch = sampling_info
+    facts = batch.facts
     expect(batch.sampling_seeds is None, "a draw with a seed depends on the rank of each token")
     if return_logprob:
         whole = logits if logprob_logits is None else logprob_logits
         logprobs = (whole if theirs.SGLANG_RETURN_ORIGINAL_LOGPROB else whole / batch.temperatures).log_softmax(-1)
 
-    kept, rule = logits, {"temperature": batch.temperatures.view(-1)}
+    kept = logits
+    rule = {"temperature": batch.temperatures.view(-1)}
     # Their top-p is a share of the whole vocabulary, and ours of what the other filters leave.
     is_top_p_apart = facts.need_top_p and (facts.need_top_k or facts.need_min_p)
     if is_top_p_apart:
@@ -76,7 +80,7 @@ def _forward(
     if facts.need_min_p:
         rule["min_p"] = batch.min_ps
 
-    with without_fallback(is_top_p_apart and kept is logits):
+    with without_fallback(has_overwritten=is_top_p_apart and kept is logits):
         tokens = drawn(kept, facts.max_top_k, **rule)
         if return_logprob:
             wanted = top_logprobs_nums, token_ids_logprobs

@@ -50,11 +50,13 @@ def topk_transform_paged_v2(
     deterministic: bool = False,
     trigger_at_entry: bool = False,
 ) -> Served:
-    out, raw = out_page_indices, out_raw_indices
+    out = out_page_indices
+    raw = out_raw_indices
     expect(not trigger_at_entry, "trigger_at_entry wants the next kernel to run beside it")
     options: dict[str, Any] = {"lengths": seq_lens}
     if page_tables is not None:
-        options["page_table"], options["page_size"] = page_tables, page_size
+        options["page_table"] = page_tables
+        options["page_size"] = page_size
     select_into(out, scores, options, False if raw is None else raw)
     return Served(None, lambda _: _paged_keys(scores, seq_lens, page_tables, page_size, out, raw))
 

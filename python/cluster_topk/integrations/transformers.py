@@ -13,6 +13,7 @@ import transformers
 from torch import Tensor
 
 from .. import select
+from . import _table
 from ._filter import filtered, survivors
 from ._indexer import keys_at
 from ._replacement import Served, expect, fits, is_known, replaced, serve
@@ -20,7 +21,8 @@ from ._replacement import Served, expect, fits, is_known, replaced, serve
 __all__ = ["patch", "unpatch"]
 
 _Model = TypeVar("_Model")
-_PROCESSORS, _SELECT = "_get_logits_processor", "select_topk_indices"
+_PROCESSORS = "_get_logits_processor"
+_SELECT = "select_topk_indices"
 _MARK = "_cluster_topk"
 # For each module of transformers whose `select_topk_indices` is ours: the original, and the models that have asked.
 _selecting: dict[ModuleType, tuple[Callable[..., Any], WeakSet[Any]]] = {}
@@ -33,6 +35,7 @@ def patch(model: _Model) -> _Model:
     """
     if not is_known("transformers", transformers.__version__, "5.27"):
         return model
+    _table.load()
     for part in _parts(model):
         if hasattr(type(part), _PROCESSORS):
             _restore(part)
@@ -80,7 +83,8 @@ class _Mark:
     """Says that a model is patched. Its class looks for it: a bound method in the model would keep it after `del`."""
 
     def __init__(self, model_class: type) -> None:
-        self._class, original = model_class, getattr(model_class, _PROCESSORS)
+        self._class = model_class
+        original = getattr(model_class, _PROCESSORS)
         if hasattr(original, _MARK):
             return
 

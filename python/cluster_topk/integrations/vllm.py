@@ -38,7 +38,8 @@ def install(parts: Sequence[str]) -> None:
 def _replace(path: str, *functions: Callable[..., Served]) -> bool:
     owner = pkgutil.resolve_name(path)
     for ours in functions:
-        original, name = getattr(owner, ours.__name__), ours.__name__
+        name = ours.__name__
+        original = getattr(owner, name)
         label = f"{owner.__name__}.{name}" if isinstance(owner, type) else name
         if ours in _installed or not fits(label, ours, original):
             continue
@@ -86,7 +87,8 @@ def _indices(selector: Any, rows: int, indices: Tensor, k: int) -> Tensor:
 def forward(
     self: Any, logits: Tensor, seq_lens: Tensor, next_n: int, topk_indices: Tensor, topk_tokens: int, max_seq_len: int
 ) -> Served:
-    out = _indices(self, rows := logits.shape[0], topk_indices, topk_tokens)
+    rows = logits.shape[0]
+    out = _indices(self, rows, topk_indices, topk_tokens)
     # A graph will see other lengths than this step has.
     options = {"lengths": seq_lens.ravel(), "max_length": 0 if is_recorded() else max_seq_len or 0}
     # There may be a length for each row whatever `next_n` is.
@@ -123,8 +125,8 @@ def topk_softmax(
     e_score_correction_bias: Tensor | None = None,
     is_padding: Tensor | None = None,
 ) -> Served:
-    outputs, bias = (topk_weights, topk_ids), e_score_correction_bias
-    return _route_into(*outputs, gating_output, bias, "softmax", scale=1.0, to_sum=renormalize, padding=is_padding)
+    rule = {"scale": 1.0, "to_sum": renormalize, "padding": is_padding}
+    return _route_into(topk_weights, topk_ids, gating_output, e_score_correction_bias, "softmax", **rule)
 
 
 def topk_sigmoid(
@@ -137,8 +139,8 @@ def topk_sigmoid(
     routed_scaling_factor: float = 1.0,
     is_padding: Tensor | None = None,
 ) -> Served:
-    outputs, bias, scale = (topk_weights, topk_ids), e_score_correction_bias, routed_scaling_factor
-    return _route_into(*outputs, gating_output, bias, "sigmoid", scale=scale, to_sum=renormalize, padding=is_padding)
+    rule = {"scale": routed_scaling_factor, "to_sum": renormalize, "padding": is_padding}
+    return _route_into(topk_weights, topk_ids, gating_output, e_score_correction_bias, "sigmoid", **rule)
 
 
 def _route_into(

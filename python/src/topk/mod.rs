@@ -3,6 +3,7 @@
 mod fill;
 pub(crate) mod keys;
 pub(crate) mod options;
+mod prepare;
 pub(crate) mod ragged;
 mod results;
 pub(crate) mod rows;
@@ -10,17 +11,22 @@ mod run;
 mod selection;
 
 use crate::argument::{Argument, Object};
+use crate::array::Device;
 use crate::dtype::INDICES;
+use crate::engine::Engine;
 use crate::error::without_panic;
 use crate::framework::Framework;
 use crate::inputs::Inputs;
 use crate::outcome::Outcome;
+use crate::tuning::Status;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::{Direction, KeyType, NanOrder};
 use cluster_topk_abi::plan::Variant;
 use fill::Filling;
 use keys::Keys;
 use options::{Options, nan_order, needs, read};
+use prepare::Preparation;
+pub(crate) use prepare::prepare_again;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -39,7 +45,7 @@ pub(crate) fn topk<'py>(
     out: Option<&Object<'py>>,
 ) -> PyResult<(Option<Object<'py>>, Option<Object<'py>>)> {
     with_call(adapter, arguments, Outputs::of_pair(out)?, Function::TopK, |call| {
-        call.run(&call.selection, Goal::Results, None)?;
+        call.run(Goal::Results, None)?;
         Ok((call.result(&call.outcomes.values)?, call.result(&call.outcomes.indices)?))
     })
 }
@@ -54,7 +60,7 @@ pub(crate) fn select<'py>(
     let wanted = Outputs::of_all(outputs)?;
     let is_wanted = wanted.each().map(|wanted| !wanted.is_no());
     with_call(adapter, arguments, wanted, Function::Select, |call| {
-        call.run(&call.selection, Goal::Results, None)?;
+        call.run(Goal::Results, None)?;
         let result = |(outcome, is_wanted)| if is_wanted { call.result(outcome) } else { Ok(None) };
         call.outcomes.each().into_iter().zip(is_wanted).map(result).collect()
     })
@@ -73,16 +79,14 @@ pub(crate) fn plan<'py>(
         None => (Outputs::of_pair(out)?, Function::TopK),
     };
     with_call(adapter, arguments, wanted, of, |call| {
-        let Answer::Plan(plan) = call.run(&call.selection, Goal::Plan, None)? else {
-            unreachable!("it was the goal")
-        };
+        let Answer::Plan(plan) = call.run(Goal::Plan, None)? else { unreachable!("it was the goal") };
         let note = if call.is_copied { "\nx is copied first, for its layout" } else { "" };
         Ok(format!("{}{note}", plan.to_string().trim_end()))
     })
 }
 
 /// Loads the kernels that this call of `select` would need if `x` had each of the `shapes`: so many rows of
-/// such a length.
+/// such a length. That is done again for every later tuning table.
 #[pyfunction]
 pub(crate) fn prepare_select<'py>(
     adapter: &Object<'py>,
@@ -91,17 +95,25 @@ pub(crate) fn prepare_select<'py>(
     shapes: Vec<[usize; 2]>,
 ) -> PyResult<()> {
     with_call(adapter, arguments, Outputs::of_all(outputs)?, Function::Select, |call| {
-        let (tables, outputs) = (&call.selection.tables.endless(), &call.selection.outputs.endless());
-        let keys = call.selection.keys.endless();
-        shapes.iter().try_for_each(|&[count, length]| {
-            let rows = rows::Rows::Pitched { count, length, pitch: length, stride: 1 };
-            call.run(
-                &Selection { keys, rows, ragged: None, tables, outputs, ..call.selection },
-                Goal::Kernels,
-                None,
-            )
-            .map(drop)
-        })
+        match (Engine::of(call.framework)?, call.framework.device) {
+            (Engine::Gpu(gpu), Device::Gpu(ordinal)) => {
+                Preparation::of(&call.selection, shapes).make(adapter.py(), &gpu, ordinal)
+            }
+            _ => Ok(()),
+        }
+    })
+}
+
+/// Returns where this call of `select` stands with the tuning table; `None` on the CPU.
+#[pyfunction]
+pub(crate) fn tuning_status<'py>(
+    adapter: &Object<'py>,
+    arguments: Arguments<'py>,
+    outputs: [Object<'py>; 7],
+) -> PyResult<Option<Status>> {
+    with_call(adapter, arguments, Outputs::of_all(outputs)?, Function::Select, |call| {
+        let Answer::Status(status) = call.run(Goal::Status, None)? else { return Ok(None) };
+        Ok(Some(*status))
     })
 }
 
@@ -115,14 +127,14 @@ pub(crate) fn variants<'py>(
     to_load: Option<String>,
 ) -> PyResult<Vec<&'static str>> {
     with_call(adapter, arguments, Outputs::of_all(outputs)?, Function::Select, |call| {
-        let (run, mut kernels) = (|goal, variant| call.run(&call.selection, goal, variant), Vec::new());
-        let Answer::Variants(all) = run(Goal::Variants, None)? else { return Ok(kernels) };
+        let mut kernels = Vec::new();
+        let Answer::Variants(all) = call.run(Goal::Variants, None)? else { return Ok(kernels) };
         for variant in all {
-            if let Answer::Plan(plan) = run(Goal::Plan, Some(variant))?
+            if let Answer::Plan(plan) = call.run(Goal::Plan, Some(variant))?
                 && let EnginePlan::Gpu(plan) = &plan.engine
             {
                 if to_load.as_deref() == Some(plan.kernel) {
-                    run(Goal::Kernels, Some(variant))?;
+                    call.run(Goal::Kernels, Some(variant))?;
                 }
                 kernels.push(plan.kernel);
             }
@@ -148,10 +160,9 @@ struct Call<'c, 'py> {
 }
 
 impl<'py> Call<'_, 'py> {
-    /// `selection` is that of the call, unless only kernels are loaded.
-    fn run(&self, selection: &Selection<'_>, goal: Goal, variant: Option<Variant>) -> PyResult<Answer> {
+    fn run(&self, goal: Goal<'_>, variant: Option<Variant>) -> PyResult<Answer> {
         // SAFETY: the arrays outlive the call. An output is new, or has been found to overlap nothing.
-        unsafe { run::run(self.framework, selection, goal, variant) }
+        unsafe { run::run(self.framework, &self.selection, goal, variant) }
     }
 
     fn result(&self, outcome: &Option<Outcome<'py>>) -> PyResult<Option<Object<'py>>> {

@@ -6,7 +6,7 @@ use crate::counters::counting;
 use crate::engine::{Engine, is_capturing, keeping_context};
 use crate::error::raised;
 use crate::framework::Framework;
-use crate::tuning::{Terms, Tuner};
+use crate::tuning::{Status, Terms, Tuner};
 use cluster_topk::args::Argument;
 use cluster_topk::env::Cpu;
 use cluster_topk::gpu::DeviceMemory;
@@ -17,15 +17,17 @@ use cluster_topk_abi::plan::Variant;
 use pyo3::prelude::*;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Goal {
+pub(super) enum Goal<'t> {
     Results,
     Plan,
     /// To load those that the call needs on a GPU.
     Kernels,
     /// The launches that the tuner would try.
     Variants,
-    /// The results and a report; or neither, if the call is not to be tuned.
-    Tuning(Terms),
+    /// Where the call stands with the tuning table.
+    Status,
+    /// The results and a report; or neither, during a capture.
+    Tuning(&'t Terms),
 }
 
 /// Boxed, since most calls have none to move.
@@ -33,6 +35,7 @@ pub(super) enum Answer {
     None,
     Plan(Box<Plan>),
     Variants(Vec<Variant>),
+    Status(Box<Status>),
     Report(Box<Report>),
 }
 
@@ -45,7 +48,7 @@ pub(super) enum Answer {
 pub(super) unsafe fn run(
     framework: &Framework<'_>,
     selection: &Selection<'_>,
-    goal: Goal,
+    goal: Goal<'_>,
     variant: Option<Variant>,
 ) -> PyResult<Answer> {
     let (py, contract) = (framework.py(), selection.contract);
@@ -59,14 +62,14 @@ pub(super) unsafe fn run(
         }
         Engine::Gpu(gpu) => {
             let may_divide = selection.tables.lengths.is_some() || selection.ragged.is_some();
-            let gpu = if may_divide && matches!(goal, Goal::Results | Goal::Tuning(_)) {
+            let gpu = if may_divide && goal == Goal::Results {
                 counting(&gpu, framework).map_err(raised)?
             } else {
                 Gpu::clone(&gpu)
             };
             let gpu = variant.into_iter().fold(gpu, Gpu::with_variant);
             let env = Env::gpu(gpu).require_contract(contract).map_err(raised)?;
-            let reach = |goal, buffer: Option<Buffer>| {
+            let reach = |goal: Goal<'_>, buffer: Option<Buffer>| {
                 py.detach(|| {
                     // SAFETY: a new array, or nothing is accessed. The framework uses and frees its arrays in
                     // the order of its current stream, which is the engine's.
@@ -79,9 +82,11 @@ pub(super) unsafe fn run(
             // Without a workspace of the call's, the tuner allocates what each launch needs.
             if goal == Goal::Results
                 && let Some(tuner) = Tuner::of_thread(py)
-                && let Answer::Report(report) = reach(Goal::Tuning(tuner.terms()?), None).map_err(raised)?
+                && let Answer::Status(status) = reach(Goal::Status, None).map_err(raised)?
+                && let Some(terms) = tuner.terms(&status)?
+                && let Answer::Report(report) = reach(Goal::Tuning(&terms), None).map_err(raised)?
             {
-                return tuner.keep(*report).map(|()| Answer::None);
+                return tuner.keep(*status, *report).map(|()| Answer::None);
             }
             // SAFETY: the caller's promise; nothing is accessed.
             let bytes = unsafe { selection.apply(WorkspaceBytes(&env)) }.map_err(raised)?;
@@ -95,9 +100,21 @@ pub(super) unsafe fn run(
     done.map_err(raised)
 }
 
-struct OnCpu(Env<Cpu>, Goal);
+/// Loads the kernels of a selection, whose buffers may be any.
+pub(super) fn load_kernels(gpu: &Gpu, selection: &Selection<'_>) -> Result<(), Error> {
+    let env = Env::gpu(gpu.clone()).require_contract(selection.contract)?;
+    // SAFETY: nothing is accessed.
+    let bytes = unsafe { selection.apply(WorkspaceBytes(&env)) }?;
+    let unused = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
+    // SAFETY: as above.
+    let workspace = (bytes > 0).then(|| unsafe { DeviceMemory::written(unused) });
+    // SAFETY: as above.
+    keeping_context(|| unsafe { selection.apply(OnGpu(&env, workspace, Goal::Kernels)) }).map(drop)
+}
 
-impl<'a> Action<'a, HostMemory> for OnCpu {
+struct OnCpu<'t>(Env<Cpu>, Goal<'t>);
+
+impl<'a> Action<'a, HostMemory> for OnCpu<'_> {
     type Output = Result<Answer, Error>;
     fn on<K: Key, S: Argument<'a, HostMemory>, O>(
         self,
@@ -106,7 +123,7 @@ impl<'a> Action<'a, HostMemory> for OnCpu {
         match self.1 {
             Goal::Plan => request.plan(&self.0).map(|plan| Answer::Plan(plan.into())),
             Goal::Results => request.run(&self.0).map(|()| Answer::None),
-            Goal::Kernels | Goal::Variants | Goal::Tuning(_) => Ok(Answer::None),
+            Goal::Kernels | Goal::Variants | Goal::Status | Goal::Tuning(_) => Ok(Answer::None),
         }
     }
 }
@@ -123,7 +140,7 @@ impl<'a> Action<'a, DeviceMemory> for WorkspaceBytes<'_> {
     }
 }
 
-struct OnGpu<'a>(&'a Env<Gpu>, Option<Written<'a, u8, DeviceMemory>>, Goal);
+struct OnGpu<'a>(&'a Env<Gpu>, Option<Written<'a, u8, DeviceMemory>>, Goal<'a>);
 
 impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
     type Output = Result<Answer, Error>;
@@ -139,13 +156,10 @@ impl<'a> Action<'a, DeviceMemory> for OnGpu<'a> {
             Goal::Plan => request.plan(env).map(|plan| Answer::Plan(plan.into())),
             Goal::Kernels => request.prepare(env).map(|()| Answer::None),
             Goal::Variants => request.variants(env).map(Answer::Variants),
-            Goal::Tuning(Terms { again, .. })
-                if is_capturing(env.engine()) || !again && request.is_tuned(env)? =>
-            {
-                Ok(Answer::None)
-            }
-            Goal::Tuning(Terms { limit, .. }) => {
-                request.tune_within(env, limit).map(|report| Answer::Report(report.into()))
+            Goal::Status => request.tuning_status(env).map(|status| Answer::Status(Box::new(status.into()))),
+            Goal::Tuning(_) if is_capturing(env.engine()) => Ok(Answer::None),
+            Goal::Tuning(Terms { limit, rivals }) => {
+                request.tune_among(env, *limit, rivals.as_deref()).map(|report| Answer::Report(report.into()))
             }
             Goal::Results if is_capturing(env.engine()) => {
                 // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph,

@@ -1,0 +1,134 @@
+"""The calls that `python -m cluster_topk tune` times: one of each class that the adapters make for a context."""
+
+import itertools
+import random
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from . import _native
+
+# The forms of an indexer's call. Calls of two forms share no class.
+FORMS = {
+    "plain": "lengths alone",
+    "paged": "with a page table or index offsets",
+    "raw": "with raw indices or next_n",
+    "starts": "rows with starts, and a page table or index offsets",
+    "ends": "rows with starts and ends",
+    "unaligned": "plain, with rows that are not whole vectors of 16 bytes",
+}
+# Both servers pad their rows.
+SERVERS_FORMS = [form for form in FORMS if form != "unaligned"]
+PAGE_SIZE = 64
+
+# The rows that the servers capture into graphs, of vLLM's largest batch, and of a chunk of a prefill.
+_MOST_CAPTURED_ROWS = 512
+_MOST_DECODED_ROWS = 1024
+_MOST_ROWS = 16_384
+# DeepSeek-V4 has one score for so many tokens.
+_COMPRESSION = 4
+# A row of SGLang's prefill has the scores of all sequences in the batch side by side.
+_MOST_CONTEXTS_SIDE_BY_SIDE = 8
+# vLLM cuts a prefill into calls of 512 MiB. The largest call of a class has four times the keys of the smallest.
+_MOST_KEYS_OF_VLLM = 4 * 2**27
+# SGLang goes by the GPU's memory. The tuner needs twice as much.
+_MOST_KEYS_OF_SGLANG = 2**32
+_LONGEST_ROW = 2**31 - 1
+
+
+@dataclass(frozen=True)
+class Case:
+    rows: int
+    # Of an indexer: the bound of its lengths.
+    length: int
+    k: int
+    # That of an indexer, or None for a call of `topk`.
+    form: str | None = None
+    is_sorted: bool = False
+    # The most keys that a row has, if it is less than the bound.
+    longest: int | None = None
+
+    def __str__(self) -> str:
+        shape = f"{self.rows:,} x {self.length:,}, {self.k:,}"
+        return f"{shape}, {self.form}" if self.form else shape
+
+    @property
+    def keys(self) -> int:
+        return self.rows * self.length
+
+    def lengths(self) -> dict[str, list[int]]:
+        """The lengths of an indexer's rows in each batch that is timed."""
+        longest = self.longest or self.length
+        generator = random.Random(0)
+        # A few long sequences among many that have just begun.
+        mixed = [longest if row % 10 == 1 else generator.randint(self.k // 2, 4 * self.k) for row in range(self.rows)]
+        # From these short ones up to the bound, with as many rows in each power of two.
+        shortest = min(4 * self.k, longest / 4)
+        spread = [round(shortest * (longest / shortest) ** ((row + 0.5) / self.rows)) for row in range(self.rows)]
+        generator.shuffle(spread)
+        return {"full": [longest] * self.rows, "spread": spread, "mixed": [min(one, longest) for one in mixed]}
+
+
+def of_indexer(k: int, context: int, forms: Sequence[str], batches: Sequence[int] | None) -> list[Case]:
+    """A call of each class, the most common first. Without `batches` they have all rows that the servers give them."""
+    first_of_class: dict[tuple[str, int, int], Case] = {}
+    for form, rows, length in _by_frequency(k, context, batches or _powers_of_two(1, _MOST_ROWS)):
+        case = Case(rows, length, k, form, longest=min(length, context))
+        if form in forms and (batches or _is_made_by_a_server(case)):
+            # Rows of at most `k` keys are one class.
+            length_class = (length - 1).bit_length() if length > k else -1
+            first_of_class.setdefault((form, (rows - 1).bit_length(), length_class), case)
+    return list(first_of_class.values())
+
+
+def _by_frequency(k: int, context: int, batches: Sequence[int]) -> Iterator[tuple[str, int, int]]:
+    """Forms, rows and bounds. A class may come more than once."""
+
+    def cheapest_first(forms: Sequence[str], rows: Sequence[int]) -> list[tuple[str, int, int]]:
+        calls = [(form, count, bound) for form in forms for count in rows for bound in _bounds(form, k, context)]
+        return sorted(calls, key=lambda call: call[1] * call[2])
+
+    # A graph is bound by the whole context. SGLang adds a page to it.
+    captured = [rows for rows in batches if rows <= _MOST_CAPTURED_ROWS]
+    for bound, rows in itertools.product((context, max(context // _COMPRESSION, k)), captured):
+        yield "paged", rows, min(bound + PAGE_SIZE, _LONGEST_ROW)
+        yield "plain", rows, bound
+    # Any other call is bound by the longest sequence of its batch: first those that decode, and then prefills.
+    yield from cheapest_first(["plain", "paged"], [rows for rows in batches if rows <= _MOST_DECODED_ROWS])
+    yield from cheapest_first(["plain", "paged", "starts"], batches)
+    yield from cheapest_first(["raw", "ends", "unaligned"], batches)
+
+
+def _bounds(form: str, k: int, context: int) -> list[int]:
+    """The greatest of each class."""
+    if form == "starts":
+        widest = _MOST_CONTEXTS_SIDE_BY_SIDE * context
+    elif form in ("paged", "raw"):
+        widest = context + PAGE_SIZE
+    else:
+        widest = context
+    widest = min(widest, _LONGEST_ROW)
+    return [k, *_powers_of_two(k + 1, widest), widest]
+
+
+def _is_made_by_a_server(case: Case) -> bool:
+    if case.form in ("plain", "ends") and case.rows > _MOST_DECODED_ROWS:
+        return case.keys < _MOST_KEYS_OF_VLLM
+    return case.keys <= _MOST_KEYS_OF_SGLANG
+
+
+def _powers_of_two(least: int, most: int) -> list[int]:
+    return [2**power for power in range(most.bit_length()) if 2**power >= least]
+
+
+def command_for(status: _native.Status, table: str, dtype: str, rows: int, bound: int, k: int) -> str:
+    """The command that tunes the class of an indexer's call."""
+    is_usual = status.path == "usual"
+    if "in_kernel" in status.options:
+        form = "raw" if is_usual else "ends"
+    elif "mapped_indices" in status.options:
+        form = "paged" if is_usual else "starts"
+    else:
+        form = "plain" if is_usual else "unaligned"
+    call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --dtype {dtype}"
+    return f"python -m cluster_topk tune {shlex.quote(table)} {call}"

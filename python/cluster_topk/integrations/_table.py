@@ -1,0 +1,44 @@
+"""What the operator learns of the tuning table. A server must run without one, and not seem to have one."""
+
+from collections.abc import Hashable
+from typing import Any
+
+from .. import _native
+from .._tune_cases import command_for
+from . import _log
+
+# What has been looked up, for which edition of the table.
+_seen: set[Hashable] = set()
+
+
+def load() -> None:
+    """Reads `CLUSTER_TOPK_TUNING` ahead of the first call, which would raise for a file that cannot be loaded."""
+    if error := _native.load_table_or_go_without():
+        _log.warn_once(f"{error}. The planner chooses all launches")
+
+
+def report_class(edition: int, kind: Hashable, call: tuple[Any, Any, Any]) -> None:
+    """Logs what the table does to the class of an indexer's call, unless that has been said.
+
+    `call` has the arguments of the native `select`, and `kind` all that decides about its class except the shape.
+    """
+    scores, k, *_, options = call[1]
+    rows, width = scores.shape
+    bound = options.get("max_length") or width
+    # To look a call up takes as long as to make it. Calls that agree in all this are of one class.
+    likeness = edition, kind, (rows - 1).bit_length(), (bound - 1).bit_length(), bound <= k, width % 4 == 0
+    if likeness in _seen:
+        return
+    _seen.add(likeness)
+    status = _native.tuning_status(*call)
+    if status is None or not _log.is_new((status.class_name, status.verdict, status.is_finished)):
+        return
+    line = f"{status.class_name}: {status.verdict}"
+    if status.is_followed and status.is_finished:
+        _log.inform(line)
+        return
+    command = command_for(status, _native.table_path() or "", str(scores.dtype).removeprefix("torch."), rows, bound, k)
+    if status.is_followed:
+        _log.inform(f"{line}, but the tuner ran out of time. To go on: {command}")
+    else:
+        _log.warn(f"{line}. To tune it: {command}{' --again' if status.is_finished else ''}")

@@ -1,0 +1,143 @@
+"""What is timed, what may win, and what becomes of the file."""
+
+import os
+import re
+import stat
+
+import emulated
+import numpy as np
+import pytest
+from oracle import keys
+from tables import FOLLOWED, HURRIED, entries, planned, rewrite, table_file  # noqa: F401
+
+from cluster_topk import _tune_command, select, set_dependent_launches, topk, tuning
+from cluster_topk.__main__ import main
+
+pytestmark = pytest.mark.only("emulated")
+K = 50
+INDEXER = {"sorted": False, "values": False, "index_dtype": np.int32}
+
+
+def test_where_nothing_wins_the_planner_goes_on_deciding(kind, file, monkeypatch):
+    monkeypatch.setenv("EMULATED_TIMES", "*=10")
+    ends = [emulated.empty((1, length), "float32") for length in (2052, 4096)]
+    untuned = [planned(x, K, **INDEXER) for x in ends]
+    with tuning(file, seconds=0):
+        select(kind.put(keys((1, 4096))), K, **INDEXER)
+    tuned = [planned(x, K, **INDEXER) for x in ends]
+    assert [plan.replace(f"; {FOLLOWED}", "") for plan in tuned] == untuned
+    assert all(FOLLOWED in plan for plan in tuned)
+
+
+def test_a_winner_must_not_lose_at_the_other_end_of_its_class(kind, file, monkeypatch):
+    # The class has 3 and 4 rows. With a block for each, the fastest launch for 4 is the slowest for 3.
+    times = "serving_32_t512/1/3=11 serving_32_t512/1=5 serving_32_t1024/1=7 *=10"
+    monkeypatch.setenv("EMULATED_TIMES", times)
+    with tuning(file) as reports:
+        topk(kind.put(keys((4, 100))), K)
+    assert "the tuning table names serving-t1024" in planned(emulated.empty((3, 100), "float32"), K)
+    assert re.search(r"serving-t512 .* 5.00  slower at 3 x 65, k 33", reports[0])
+
+
+def test_copies_of_the_keys_take_turns(kind, file, monkeypatch):
+    monkeypatch.setenv("EMULATED_TIMES", "repeated=1 *=10")
+    with tuning(file, seconds=0) as reports:
+        topk(kind.put(keys((1, 100))), K)
+    assert re.search(r" 10.00  planned", reports[0])
+
+
+def test_the_command_times_what_a_server_does(file, monkeypatch):
+    def noting(x, k, **options):
+        is_dependent = set_dependent_launches(False)
+        set_dependent_launches(is_dependent)
+        calls.append((is_dependent, options["lengths"].get().tolist() if "lengths" in options else None))
+        if len(calls) == 1 + 3:
+            raise KeyboardInterrupt
+        # Only as many keys as the emulator has time for.
+        shortened = {"lengths": emulated.full((len(x.view_),), 9, "int32")} if "lengths" in options else {}
+        return select(x, k, **(options | shortened))
+
+    calls = []
+    monkeypatch.setattr(_tune_command, "select", noting)
+    main(["tune", str(file), "--indexer", "2048,131072", "--batches", "4", "--shape", "1,9,1", *HURRIED])
+    lengths = [length for _, each in calls for length in each or []]
+    assert {(length - 1).bit_length() for length in lengths} >= {14, 15, 16, 17}, "one up to each power of two"
+    assert all(is_dependent == (each is not None) for is_dependent, each in calls)
+    assert not set_dependent_launches(False)
+
+
+@pytest.mark.parametrize(("dtype", "index_dtype"), [("int32", np.int32), ("float32", np.int64)])
+def test_calls_on_different_paths_share_no_entry(kind, file, dtype, index_dtype):
+    with tuning(file, seconds=0):
+        select(kind.put(keys((2, 600))), K, **INDEXER)
+    assert "tuning table" in planned(emulated.empty((2, 1000), "float32"), K, **INDEXER)
+    assert "tuning table" not in planned(emulated.empty((2, 600), dtype), K, **INDEXER | {"index_dtype": index_dtype})
+
+
+def test_a_file_is_written_only_for_what_is_new(kind, file):
+    x = kind.put(keys((1, 100)))
+    with tuning(file, seconds=0):
+        topk(x, 1)
+    rewrite(file, untried=[])
+    # Root may write any file, but not a folder.
+    lock = file.with_name("table.json.lock")
+    lock.unlink()
+    lock.mkdir()
+    before = file.stat().st_ino, file.read_text()
+    with tuning(file, seconds=0) as reports:
+        topk(x, 1)
+        assert not reports
+        with pytest.warns(RuntimeWarning, match="no further call is tuned: .*table.json.lock: "):
+            topk(x, 9)
+    assert (file.stat().st_ino, file.read_text()) == before
+
+
+def test_a_file_keeps_its_mode(kind, file):
+    with tuning(file, seconds=0):
+        file.chmod(0o664)
+        umask = os.umask(0o022)
+        try:
+            topk(kind.put(keys((1, 100))), 1)
+        finally:
+            os.umask(umask)
+    assert (len(entries(file)), stat.S_IMODE(file.stat().st_mode)) == (1, 0o664)
+
+
+def test_an_empty_file_is_an_empty_table(kind, file):
+    file.touch()
+    with tuning(file, seconds=0):
+        topk(kind.put(keys((1, 100))), 1)
+    assert len(entries(file)) == 1
+
+
+def test_a_class_that_ran_out_of_time_is_resumed(kind, file):
+    def timed(report):
+        return re.findall(r"^(\S+) +[\d.]+ +[\d.]+", report, re.MULTILINE)
+
+    x = kind.put(keys((1, 100)))
+    with tuning(file, seconds=0) as first:
+        for _ in range(2):
+            topk(x, K)
+    (planners,) = timed(*first)
+    with tuning(file, seconds=0) as second:
+        topk(x, K)
+    assert len(second) == 1
+    # As if a run had got further.
+    assert {"serving-t256", "serving-t512", "serving-t1024"} < set(entries(file)[0]["untried"])
+    rewrite(file, variant="serving-t1024", untried=["serving-t512"])
+    with tuning(file) as third:
+        topk(x, K)
+    assert timed(*third) == [planners, "serving-t1024", "serving-t512"]
+    assert [(entry["variant"], entry["untried"]) for entry in entries(file)] == [("serving-t512", [])]
+
+
+def test_the_command_keeps_to_its_time_and_goes_on(file, capsys):
+    command = ["tune", str(file), "--shape", "1,99,1", "--processes", "1"]
+    for limit, count in ((["--minutes", "0"], 0), (["--seconds", "0"], 1)):
+        assert main([*command, *limit]) == 0
+        assert "The time ran out for 1 of 1 shapes" in capsys.readouterr().out
+        assert len(entries(file)) == count
+    rewrite(file, untried=["serving-t512"])
+    assert main(command) == 0
+    assert "ran out" not in capsys.readouterr().out
+    assert [(entry["variant"], entry["untried"]) for entry in entries(file)] == [("serving-t512", [])]
