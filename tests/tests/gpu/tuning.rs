@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::graphs::{begin, end};
 use super::harness::Tests;
-use cluster_topk::args::Argument;
+use cluster_topk::args::{Argument, Deferred};
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::prelude::*;
@@ -32,6 +32,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(a_wrong_one_never_wins, "serving_32_t512/1=5 serving_32_t256/1=7 *=10");
     add!(a_wrong_choice_of_the_planner_is_replaced, "serving_32_t512/1=12 *=13");
     add!(any_choice_of_ties_is_judged, "*=10");
+    add!(payloads_and_pitches_are_judged_and_timed, "*=10");
     // A round has six launches. These gain 2 %; much, but in one round; and much, but in a few launches of
     // each round.
     add!(
@@ -201,6 +202,22 @@ fn any_choice_of_ties_is_judged() {
     for trial in report.trials() {
         assert_eq!(trial.outcome == Outcome::Wrong, trial.name.starts_with("serving-t"), "{report}");
     }
+}
+
+/// What the tests of the Python package cannot ask for.
+fn payloads_and_pitches_are_judged_and_timed() {
+    let gpu = gpu();
+    let stream = gpu.stream();
+    let call = Call::new(&gpu);
+    let values = stream.clone_htod(&Vec::from_iter(0..(ROWS * LENGTH) as u64)).unwrap();
+    let length = stream.clone_htod(&[7u16]).unwrap();
+    let mut best = stream.alloc_zeros::<f32>(ROWS * 11).unwrap();
+    let mut theirs = stream.alloc_zeros::<u64>(ROWS * 13).unwrap();
+    let rows = Segments::rows(&call.keys, ROWS, Deferred::new(&length).bounds(0..=100)).pitch(LENGTH);
+    let request = max_pairs(rows, &values, 9, &mut best, &mut theirs).output_pitch(13).keys_pitch(11);
+    let request = request.fill_with(-1.0, u64::MAX).fill_to_pitch();
+    let report = request.tune_among(&Env::gpu(gpu.clone()), Duration::MAX, Some(&["block".into()])).unwrap();
+    assert_eq!(report.contenders().count(), 2, "{report}");
 }
 
 fn noise_changes_nothing() {
