@@ -149,15 +149,15 @@ def untimed_command(file, monkeypatch):
 @pytest.mark.parametrize(("k", "compression"), [(2048, 1), (512, 4)], ids=["DeepSeek-V3.2", "DeepSeek-V4"])
 def test_the_documented_command_covers_every_call(file, untimed_command, servers, k, compression):
     made = untimed_command(["tune", str(file), "--indexer", f"{k},{CONTEXT}"])
-    assert len(made) == len({json.dumps(entry) for entry in made}), "no class is timed twice"
-    # First come the graphs: ten classes of rows for each server, with the whole context and with a quarter.
-    assert {entry["length"][1] for entry in made[:40]} == {2 * CONTEXT, CONTEXT, CONTEXT // 2, CONTEXT // 4}
-    assert max(entry["rows"][1] for entry in made[:40]) == 512
     for calls in (calls_of_sglang, calls_of_vllm):
         with logged() as lines:
             calls(k, CONTEXT // compression)
         assert len(lines) > 30
         assert [line for line in lines if not line.endswith("the tuning table names serving-t512")] == []
+    assert len(made) == len({json.dumps(entry) for entry in made}), "no class is timed twice"
+    # First come the graphs: ten classes of rows for each server, with the whole context and with a quarter.
+    assert {entry["length"][1] for entry in made[:40]} == {2 * CONTEXT, CONTEXT, CONTEXT // 2, CONTEXT // 4}
+    assert max(entry["rows"][1] for entry in made[:40]) == 512
 
 
 def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, untimed_command, servers):

@@ -186,7 +186,7 @@ fn any_choice_of_ties_is_judged() {
             return ptx.to_owned();
         }
         let edited = |line: &str| match line.split_once("],") {
-            Some((store, _)) if store.contains("st.global.b32") => format!("{store}], 0;\n"),
+            Some((store, _)) if store.contains("st.global.u32") => format!("{store}], 0;\n"),
             _ => format!("{line}\n"),
         };
         ptx.lines().map(edited).collect()
@@ -194,11 +194,13 @@ fn any_choice_of_ties_is_judged() {
     // SAFETY: the addresses stay the same. With a block for each row these kernels store only their results.
     let gpu = unsafe { gpu().with_edited_ptx(stores_zeros) };
     let mut call = Call::new(&gpu);
-    let lengths = gpu.stream().clone_htod(&[600, 300]).unwrap();
+    let lengths = gpu.stream().clone_htod(&[2048, 300]).unwrap();
     let rows =
-        Segments::rows(&call.keys, ROWS, DeferredSequence::new(&lengths).bounds(0..=600)).pitch(LENGTH);
+        Segments::rows(&call.keys, ROWS, DeferredSequence::new(&lengths).bounds(0..=2048)).pitch(LENGTH);
     let env = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
-    let report = max_indices(rows, K, &mut call.best).tune_within(&env, Duration::MAX).unwrap();
+    let rivals = ["serving-t512".into(), "block".into()];
+    let report = max_indices(rows, K, &mut call.best).tune_among(&env, Duration::MAX, Some(&rivals)).unwrap();
+    assert_eq!(report.winner().unwrap().name, "block", "{report}");
     for trial in report.trials() {
         assert_eq!(trial.outcome == Outcome::Wrong, trial.name.starts_with("serving-t"), "{report}");
     }
