@@ -16,8 +16,8 @@ for option; do
     --oldest) with_oldest=1 ;;
     --newest) with_newest=1 ;;
     --transformers) adapters[0]=transformers ;;
-    --integrations) arrays='' adapters=(transformers sglang vllm) ;;
-    --all) with_oldest=1 with_newest=1 adapters=(transformers sglang vllm) ;;
+    --integrations) arrays='' adapters=(transformers sglang vllm tuned_servers) ;;
+    --all) with_oldest=1 with_newest=1 adapters=(transformers sglang vllm tuned_servers) ;;
     *) echo "usage: $0 [--torch] [--oldest] [--newest] [--transformers] [--integrations] [--all]" >&2; exit 2 ;;
     esac
 done

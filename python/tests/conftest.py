@@ -9,7 +9,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy")
-ADAPTERS = ("transformers", "sglang", "vllm")
+# The last has both servers' adapters with tuning tables, for each of which all earlier calls are compiled again.
+ADAPTERS = ("transformers", "sglang", "vllm", "tuned_servers")
 
 settings.register_profile(
     "tests", deadline=None, derandomize=True, database=None, suppress_health_check=list(HealthCheck)
@@ -65,7 +66,7 @@ def pytest_configure(config):
 
 def pytest_ignore_collect(collection_path, config):
     if collection_path.name.startswith("test_"):
-        project = collection_path.stem.split("_")[1]
+        project = collection_path.stem.removeprefix("test_")
         if (project if project in ADAPTERS else None) != config.getoption("adapter"):
             return True
     # These files import what they are named after.

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from conftest import ADAPTERS
 
-TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules", "vllm_and_sglang_tuning")
+TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules")
 NOT_FOR_A_GPU = ("emulated", "main", "numpy", "released", "run_script", *TUNING, *ADAPTERS)
 
 
