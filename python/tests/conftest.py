@@ -9,7 +9,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy")
-ADAPTERS = ("transformers", "sglang", "vllm")
+# The last has both servers' adapters with tuning tables, for each of which all earlier calls are compiled again.
+ADAPTERS = ("transformers", "sglang", "vllm", "tuned_servers")
 
 settings.register_profile(
     "tests", deadline=None, derandomize=True, database=None, suppress_health_check=list(HealthCheck)

@@ -5,6 +5,7 @@ use super::steps::{Job, Part, Steps};
 use crate::call::{Call, Spec};
 use crate::error::Error;
 use crate::gpu::lower::SegmentsForm;
+use crate::gpu::tuning::Advice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::plan::{
@@ -69,8 +70,7 @@ impl Gpu {
             engine: EnginePlan::Gpu(engine),
             reason: match chosen.entry {
                 None => reason.into(),
-                Some(Ok(())) => format!("{reason}; the tuning table names {}", chosen.choice.variant),
-                Some(Err(why)) => format!("{reason}; the entry of the tuning table is passed over: {why}"),
+                Some(advice) => format!("{reason}; {}", advice.verdict()),
             },
         }
     }
@@ -156,7 +156,7 @@ fn wanted_workspace(planned: &Planned, steps: &Steps) -> Option<u64> {
     let Planned { chosen, items, compact, places, .. } = planned;
     let by_items = items.choice.wanted_workspace;
     let by_places = places.as_ref().and_then(|places| places.choice.wanted_workspace);
-    let is_entry_passed_over = matches!(chosen.entry, Some(Err(_)));
+    let is_entry_passed_over = matches!(chosen.entry, Some(Advice::PassedOver(_)));
     let by_table = if is_entry_passed_over { chosen.choice.wanted_workspace } else { None };
     // `None` is less than any number.
     let by_selections = by_items.max(by_places);
