@@ -30,7 +30,8 @@ impl<'py> Argument<'py> {
 
     /// An integer that counts something.
     pub(crate) fn count(&self) -> PyResult<usize> {
-        let (name, value) = (self.name, self.integer()?);
+        let name = self.name;
+        let value = self.integer()?;
         usize::try_from(value)
             .map_err(|_| PyValueError::new_err(format!("{name} is {value}: it must not be negative")))
     }
@@ -46,7 +47,8 @@ impl<'py> Argument<'py> {
     /// The one of `choices` whose `word` it is.
     pub(crate) fn choice<T: Copy>(&self, choices: &[T], word: fn(T) -> &'static str) -> PyResult<T> {
         let text = self.value.cast::<PyString>().cloned().or_else(|_| self.value.str())?;
-        let (name, given) = (self.name, text.to_str()?);
+        let name = self.name;
+        let given = text.to_str()?;
         choices.iter().copied().find(|&choice| word(choice) == given).ok_or_else(|| {
             let words: Vec<_> = choices.iter().copied().map(word).collect();
             PyValueError::new_err(format!("{name} is '{given}': it must be one of {}", words.join(", ")))

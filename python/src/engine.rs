@@ -90,8 +90,10 @@ const LEGACY: usize = 1;
 /// The default stream is that of the current context, if that is on the same device. And another handle may
 /// have been given to a new stream.
 fn is_of_other_context(gpu: &Gpu) -> bool {
-    let (stream, primary) = (gpu.stream().cu_stream(), gpu.stream().context());
-    let (mut context, mut device) = (ptr::null_mut(), 0);
+    let stream = gpu.stream().cu_stream();
+    let primary = gpu.stream().context();
+    let mut context = ptr::null_mut();
+    let mut device = 0;
     if stream.addr() > LEGACY {
         // SAFETY: the framework has just named the stream, and the place is there to be written.
         let answer = unsafe { sys::cuStreamGetCtx(stream, &raw mut context) };

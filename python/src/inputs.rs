@@ -269,7 +269,9 @@ impl<'f, 'py> Inputs<'f, 'py> {
             None => table.expect_shape(&with_last(rows, width))?,
             Some(_) if table.shape.len() == 2 => {}
             Some(map) => {
-                let (name, shape, map) = (table.name, &table.shape, map.name);
+                let name = table.name;
+                let shape = &table.shape;
+                let map = map.name;
                 let text = format!("{name} has the shape {shape:?}: with {map} it must have two dimensions");
                 return Err(PyValueError::new_err(text));
             }

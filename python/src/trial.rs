@@ -34,7 +34,9 @@ pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
         let mut version = 0;
         // SAFETY: the place is there to be written. The engine has made the same call.
         unsafe { sys::cuDriverGetVersion(&raw mut version) };
-        let (capability, major, minor) = (gpu.compute_capability(), version / 1000, version % 1000 / 10);
+        let capability = gpu.compute_capability();
+        let major = version / 1000;
+        let minor = version % 1000 / 10;
         Ok(format!("{name}, compute capability {capability}, driver for CUDA {major}.{minor}"))
     })
 }
@@ -65,11 +67,12 @@ pub(crate) fn trial(
     family: Option<Object<'_>>,
 ) -> PyResult<Option<Answer>> {
     without_panic(|| {
-        let (py, dtype) =
-            (case.py(), Argument::new("dtype", case.getattr("dtype")?).choice(KEYS, dtype::name)?);
+        let py = case.py();
+        let dtype = Argument::new("dtype", case.getattr("dtype")?).choice(KEYS, dtype::name)?;
         let family = family
             .map(|word| Argument::new("family", word).choice(Family::ALL, |family| family.words().name));
-        let (family, case) = (family.transpose()?, case.extract::<Case>()?);
+        let family = family.transpose()?;
+        let case = case.extract::<Case>()?;
         let gpu = ordinal.map(|ordinal| default_gpu(py, ordinal)).transpose()?;
         let gpu = gpu.map(|gpu| family.into_iter().fold(gpu, Gpu::with_variant));
         let run = || with_type!(dtype, K in [U8 u8, BF16 bf16, F32 f32, I64 i64] => case.run::<K>(gpu.clone(), family.is_some()));
@@ -79,7 +82,8 @@ pub(crate) fn trial(
 
 impl Case {
     fn run<K: Key>(&self, gpu: Option<Gpu>, is_forced: bool) -> Result<Option<Answer>, Error> {
-        let (has_gpu, &Self { rows, length, pitch, k, .. }) = (gpu.is_some(), self);
+        let has_gpu = gpu.is_some();
+        let &Self { rows, length, pitch, k, .. } = self;
         let contract = Contract {
             tie_break: if self.prefers_larger {
                 TieBreak::PreferLargerIndex

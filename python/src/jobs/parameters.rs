@@ -28,7 +28,9 @@ impl Filters {
         let k = arguments.optional("k", |k| k.count())?.unwrap_or(length);
         // Before results of that length are allocated.
         if k > length {
-            let (argument, hi, value) = (ArgumentName::K, length as i128, k as i128);
+            let argument = ArgumentName::K;
+            let hi = length as i128;
+            let value = k as i128;
             return Err(raised(Error::OutOfBounds { argument, segment: None, lo: 0, hi, value }));
         }
         let single = |number: &Argument<'py>| Ok(number.float()? as f32);

@@ -181,7 +181,8 @@ fn with_call<'py, T>(
     without_panic(|| {
         let options = &mut Options::default();
         options.read(&given)?;
-        let (k, dim) = (Argument::new("k", k).integer()?, Argument::new("dim", dim).integer()?);
+        let k = Argument::new("k", k).integer()?;
+        let dim = Argument::new("dim", dim).integer()?;
         let direction =
             if Argument::new("largest", largest).flag()? { Direction::Largest } else { Direction::Smallest };
         let contract = options.contract(Argument::new("sorted", sorted).flag()?)?;
@@ -195,7 +196,8 @@ fn with_call<'py, T>(
         let has_kth = wanted.has_kth();
         let (targets, index) = wanted.imported(framework, keys, named)?;
         let filling = &Filling::of(framework.py(), options, keys, (direction, index), has_kth)?;
-        let (pitch, fill) = (targets.pitch(inputs, keys), filling.bytes());
+        let pitch = targets.pitch(inputs, keys);
+        let fill = filling.bytes();
         let outcomes = targets.prepared(inputs, keys, (index, pitch), filling)?;
 
         let &Keys { buffer, rows, ragged, k, ref tables, ref copy, .. } = keys;

@@ -51,7 +51,8 @@ pub(super) unsafe fn run(
     goal: Goal<'_>,
     variant: Option<Variant>,
 ) -> PyResult<Answer> {
-    let (py, contract) = (framework.py(), selection.contract);
+    let py = framework.py();
+    let contract = selection.contract;
     let done = match Engine::of(framework)? {
         Engine::Cpu(_) if goal == Goal::Kernels => Ok(Answer::None),
         Engine::Cpu(cpu) => {
