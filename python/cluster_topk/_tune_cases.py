@@ -1,6 +1,7 @@
 """The calls that `python -m cluster_topk tune` times: one of each class that the adapters make for a context."""
 
 import itertools
+import os
 import random
 import shlex
 from collections.abc import Iterator, Sequence
@@ -74,7 +75,8 @@ def of_indexer(k: int, context: int, forms: Sequence[str], batches: Sequence[int
     first_of_class: dict[tuple[str, int, int], Case] = {}
     for form, rows, length in _by_frequency(k, context, batches or _powers_of_two(1, _MOST_ROWS)):
         case = Case(rows, length, k, form, longest=min(length, context))
-        if form in forms and (batches or _is_made_by_a_server(case)):
+        is_asked_for = batches is not None and length <= context + PAGE_SIZE
+        if form in forms and (is_asked_for or _is_made_by_a_server(case)):
             # Rows of at most `k` keys are one class.
             length_class = (length - 1).bit_length() if length > k else -1
             first_of_class.setdefault((form, (rows - 1).bit_length(), length_class), case)
@@ -96,14 +98,15 @@ def _by_frequency(k: int, context: int, batches: Sequence[int]) -> Iterator[tupl
     # Any other call is bound by the longest sequence of its batch: first those that decode, and then prefills.
     yield from cheapest_first(["plain", "paged"], [rows for rows in batches if rows <= _MOST_DECODED_ROWS])
     yield from cheapest_first(["plain", "paged", "starts"], batches)
-    yield from cheapest_first(["raw", "ends", "unaligned"], batches)
+    yield from cheapest_first(["raw"], batches)
+    yield from cheapest_first(["ends", "unaligned"], batches)
 
 
 def _bounds(form: str, k: int, context: int) -> list[int]:
     """The greatest of each class."""
     if form == "starts":
         widest = _MOST_CONTEXTS_SIDE_BY_SIDE * context
-    elif form in ("paged", "raw"):
+    elif form in ("plain", "paged", "raw"):
         widest = context + PAGE_SIZE
     else:
         widest = context
@@ -130,5 +133,5 @@ def command_for(status: _native.Status, table: str, dtype: str, rows: int, bound
         form = "paged" if is_usual else "starts"
     else:
         form = "plain" if is_usual else "unaligned"
-    call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --dtype {dtype}"
-    return f"python -m cluster_topk tune {shlex.quote(table)} {call}"
+    call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --dtype {dtype} --exact"
+    return f"python -m cluster_topk tune {shlex.quote(os.path.abspath(table))} {call}"

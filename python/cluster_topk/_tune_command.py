@@ -218,6 +218,9 @@ def _tune(call: _Call, given: argparse.Namespace) -> _Result:
     if tuner.whole.has_wrong_result():
         say(str(tuner.whole))
         return _Result.WRONG
+    if "not timed at" in str(tuner.whole):
+        # Such a launch cannot win. The report names the cause, which may be gone at another time.
+        say(f"{tuner.whole}\nTo try these again: --again")
     return _Result.OUT_OF_TIME if tuner.reports[0].ran_out_of_time() else _Result.DONE
 
 
@@ -274,6 +277,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--indexer", **repeated, metavar="K,LENGTH", help="the calls of a server whose context has this length")
     add("--batches", type=numbers, metavar="N,...", help="only these rows (default: 1,2,4,...,16384)")
     add("--form", choices=FORMS, action="append", help=f"only this form (default: all but the last). {forms}")
+    add("--exact", action="store_true", help="only calls whose bound is LENGTH, with the rows of --batches or one")
     add("--shape", **repeated, metavar="ROWS,LENGTH,K", help="a call of topk; this and --indexer may be repeated")
     add("--unsorted", action="store_true", help="these calls have sorted=False")
     add("--dtype", default="float32", choices=["float16", "bfloat16", "float32", "float64"], help="default: float32")
@@ -303,8 +307,12 @@ def _checked(arguments: list[str]) -> argparse.Namespace:
 def _cases(given: argparse.Namespace) -> list[Case]:
     """The shapes that were named come first, so that the time cannot run out before them."""
     cases = [Case(rows, length, k, is_sorted=not given.unsorted) for rows, length, k in given.shape]
-    for k, context in given.indexer:
-        cases += _tune_cases.of_indexer(k, context, given.form or _tune_cases.SERVERS_FORMS, given.batches)
+    forms = given.form or _tune_cases.SERVERS_FORMS
+    for k, length in given.indexer:
+        if given.exact:
+            cases += [Case(rows, length, k, form) for rows in given.batches or [1] for form in forms]
+        else:
+            cases += _tune_cases.of_indexer(k, length, forms, given.batches)
     return cases
 
 
@@ -328,5 +336,9 @@ def main(arguments: list[str]) -> int:
     if wrong := results[_Result.WRONG]:
         say(f"\nFAILED: shapes with a wrong answer: {wrong}")
         return 1
+    if left_out := results[_Result.OUT_OF_MEMORY]:
+        say(f"\nThe GPU had too little free memory for {left_out} of {len(calls)} shapes.")
+        if left_out == len(calls):
+            return 1
     say(f"\nSet CLUSTER_TOPK_TUNING={given.table}")
     return 0

@@ -15,7 +15,7 @@ import pytest
 import torch
 from adapters import logged
 from process import python
-from tables import entries, rewrite, table_file  # noqa: F401
+from tables import FOLLOWED, HURRIED, entries, rewrite, table_file  # noqa: F401
 
 from cluster_topk import _tune_command, plan, select, set_dependent_launches, tuning
 from cluster_topk.__main__ import main
@@ -81,6 +81,7 @@ def calls_of_sglang(k, context):
     for rows in (1, 2, 3, 8, 12, 24, 40, 72, 160, 256, 264, 512):
         sglang_decode(rows, context + PAGE, k)
         sglang_decode(rows, context + PAGE, k, raw=meta(rows, k))
+        sglang.topk_transform_paged_v2(scores(rows, context + PAGE), meta(rows), None, meta(rows, k), 1, None)
     # Eager batches, and DeepSeek-V4's prefill in chunks of up to 16,384 tokens.
     for rows, longest in ((1, 1), (5, 700), (700, 2049), (33, 30_000), (8192, context), (16_384, 9000)):
         sglang_decode(rows, longest, k)
@@ -160,6 +161,19 @@ def test_the_documented_command_covers_every_call(file, untimed_command, servers
     assert max(entry["rows"][1] for entry in made[:40]) == 512
 
 
+def test_the_adapters_follow_what_the_command_has_timed_and_saved(file, request):
+    """With a context so short that nothing of the command needs to be replaced."""
+    command = "--indexer", "50,192", "--batches", "2", "--form", "plain", "--form", "paged"
+    assert main(["tune", str(file), *command, *HURRIED]) == 0
+    request.getfixturevalue("servers")
+    with logged() as lines:
+        for longest in (100, 192):
+            sglang_decode(2, longest + PAGE, 50)
+            vllm.forward(SELECTOR, scores(2, 192), meta(2, 1), 1, meta(2, 50), 50, longest)
+    assert len(lines) >= 3
+    assert [line for line in lines if FOLLOWED not in line] == []
+
+
 def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, untimed_command, servers):
     def calls():
         for longest in (5000, 6000):
@@ -180,7 +194,8 @@ def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, unti
     )
     assert len(missed) == 6
     for miss in missed:
-        untimed_command(shlex.split(miss[2]))
+        made = untimed_command(shlex.split(miss[2]))
+    assert len(made) == 6, "each command tunes one class"
     with logged() as lines:
         calls()
     assert lines == [f"{miss[1]}: the tuning table names serving-t512" for miss in missed]

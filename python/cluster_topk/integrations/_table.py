@@ -26,7 +26,10 @@ def report_class(edition: int, kind: Hashable, call: tuple[Any, Any, Any]) -> No
     rows, width = scores.shape
     bound = options.get("max_length") or width
     # To look a call up takes as long as to make it. Calls that agree in all this are of one class.
-    likeness = edition, kind, (rows - 1).bit_length(), (bound - 1).bit_length(), bound <= k, width % 4 == 0
+    ranges = (rows - 1).bit_length(), (bound - 1).bit_length(), bound <= k
+    # Whether rows are whole vectors, for keys of 32 and of 16 bits.
+    alignment = width % 4 == 0, width % 8 == 0
+    likeness = edition, kind, ranges, alignment
     if likeness in _seen:
         return
     _seen.add(likeness)

@@ -39,7 +39,8 @@ impl Table {
     }
 
     /// Keeps the [winner](Report::winner) of a report, in place of an earlier one for the same class, GPU and
-    /// device code. If that is the planner's choice, the entry leaves the calls of its class to the planner.
+    /// device code. If that is the planner's choice, the entry leaves the calls of its class to the planner,
+    /// unless the time ran out before the earlier winner was tried.
     ///
     /// A report without a winner, or of an environment with a forced backend, changes nothing.
     pub fn insert(&mut self, report: &Report) {
@@ -52,11 +53,15 @@ impl Table {
         });
     }
 
-    pub(super) fn put(&mut self, new: Entry) {
-        match self.entries.iter_mut().find(|entry| entry.scope == new.scope) {
-            Some(entry) => *entry = new,
-            None => self.entries.push(new),
+    pub(super) fn put(&mut self, mut new: Entry) {
+        let Some(earlier) = self.entries.iter_mut().find(|entry| entry.scope == new.scope) else {
+            return self.entries.push(new);
+        };
+        if new.variant.is_none() {
+            // An earlier winner has not lost if the time ran out before its turn.
+            new.variant = earlier.variant.clone().filter(|name| new.untried.contains(name));
         }
+        *earlier = new;
     }
 
     /// The number of entries.
@@ -69,5 +74,38 @@ impl Table {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gpu::tuning::{Outcome, Trial};
+    use cluster_topk_abi::key_order::KeyWidth;
+    use cluster_topk_abi::plan::Demand;
+
+    /// The planner's choice takes 10 µs, and its one rival has this outcome.
+    fn report(of_rival: Outcome) -> Report {
+        let class = Class::of(&Demand::rows(KeyWidth::W32, 8, 4096, 64));
+        let scope = Scope { gpu: "H200".into(), multiprocessors: 132, modules: "0".into(), class };
+        let untried = if of_rival == Outcome::NotReached { vec!["rival".into()] } else { Vec::new() };
+        let trial =
+            |name: &str, outcome| Trial { name: name.into(), estimate: 0.0, outcome, objection: None };
+        let trials = vec![trial("planned", Outcome::Timed([10.0; 2])), trial("rival", of_rival)];
+        Report { scope: Some(scope), trials, untried }
+    }
+
+    #[test]
+    fn a_winner_stays_until_it_has_lost() {
+        let mut table = Table::new();
+        for (of_rival, kept) in [
+            (Outcome::Timed([5.0; 2]), Some("rival")),
+            (Outcome::NotReached, Some("rival")),
+            (Outcome::Timed([20.0; 2]), None),
+            (Outcome::NotReached, None),
+        ] {
+            table.insert(&report(of_rival));
+            assert_eq!(table.entries[0].variant.as_deref(), kept);
+        }
     }
 }
