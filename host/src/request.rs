@@ -66,8 +66,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// let request = max_indices(Segments::rows(&scores, 8, 100_000), 5000, &mut best);
     /// let bytes = request.workspace_bytes(&env)?.max(1); // a buffer of 0 bytes cannot be allocated
-    /// let mut workspace = stream.alloc_zeros::<u8>(bytes)?; // once, for many calls; ignored if it is not
-    /// needed request.workspace(&mut workspace).run(&env)?;
+    /// let mut workspace = stream.alloc_zeros::<u8>(bytes)?; // once, for many calls
+    /// request.workspace(&mut workspace).run(&env)?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {

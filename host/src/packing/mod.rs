@@ -82,7 +82,7 @@ struct Shape {
     max_k: usize,
 }
 
-impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
+impl<'i, K: Key, M: Memory> Packing<'i, '_, K, M> {
     /// As [`Request::mask`](crate::Request::mask): bits count from the start of each segment. A row has no
     /// more items than bits are set.
     ///
@@ -101,7 +101,9 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
         self.whole.eligible.mask = Some(mask);
         self
     }
+}
 
+impl<'o, K: Key, M: Memory> Packing<'_, 'o, K, M> {
     /// As [`Request::by_magnitude`](crate::Request::by_magnitude).
     pub fn by_magnitude(mut self) -> Self {
         self.whole.eligible.by_magnitude = true;
