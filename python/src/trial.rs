@@ -41,7 +41,7 @@ pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
     })
 }
 
-/// `Case` of `_check.py`.
+/// `Case` of `_commands/check.py`.
 #[derive(FromPyObject)]
 pub(crate) struct Case {
     rows: usize,

@@ -7,7 +7,8 @@ import sys
 import emulated
 import pytest
 
-from cluster_topk import _tune_command, plan, tuning
+from cluster_topk import plan, tuning
+from cluster_topk._commands import tune
 
 # The command then times only the planner's choice.
 HURRIED = "--processes", "1", "--seconds", "0"
@@ -19,7 +20,7 @@ def table_file(tmp_path, monkeypatch):
     """The path of a table that is still missing. The command uses the emulated GPU, which has dictated times."""
     monkeypatch.setenv("EMULATED_TIMES", "serving_32_t512/1=5 *=10")
     monkeypatch.setitem(sys.modules, "cupy", emulated)
-    monkeypatch.setattr(_tune_command, "_torch", lambda: None)
+    monkeypatch.setattr(tune, "_torch", lambda: None)
     yield tmp_path / "table.json"
     # The table outlives the block.
     with tuning(tmp_path / "empty.json"):

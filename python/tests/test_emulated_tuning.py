@@ -12,8 +12,9 @@ from oracle import assert_same, expected, keys
 from process import python
 from tables import FOLLOWED, HURRIED, entries, planned, rewrite, table_file  # noqa: F401
 
-from cluster_topk import _native, _tune_cases, _tune_command, select, topk, tuning
+from cluster_topk import _native, select, topk, tuning
 from cluster_topk.__main__ import main
+from cluster_topk._commands import tune, tune_cases
 
 pytestmark = pytest.mark.only("emulated")
 X = keys((1, 600))
@@ -127,8 +128,8 @@ def test_an_indexer_gets_the_best_launch_for_all_lengths(file, monkeypatch, caps
         monkeypatch.setenv("EMULATED_TIMES", f"serving_32_t512/1=6 serving_32_t1024/1={other} *=10")
         return select(*arguments, lengths=lengths, **options)
 
-    monkeypatch.setattr(_tune_command, "select", dictating)
-    monkeypatch.setattr(_tune_command, "_cases", lambda given: [_tune_cases.Case(1, 600, 50, "plain")])
+    monkeypatch.setattr(tune, "select", dictating)
+    monkeypatch.setattr(tune, "_cases", lambda given: [tune_cases.Case(1, 600, 50, "plain")])
     assert main(["tune", str(file), "--indexer", "50,600", "--processes", "1"]) == 0
     lines = re.findall(rf"1 x 600, 50, plain +(\w+) +([\d.]+) +([\d.]+) +-  {WINNER}", capsys.readouterr().out)
     assert lines == [(name, "10.0", "6.0") for name in ("full", "spread", "mixed")]
@@ -159,7 +160,7 @@ def test_an_interrupted_run_keeps_what_it_has(file, monkeypatch, capsys):
 
     command = ["tune", str(file), "--shape", "1,99,1", "--shape", "1,99,9", *HURRIED]
     with monkeypatch.context() as patch:
-        patch.setattr(_tune_command, "select", interrupting)
+        patch.setattr(tune, "select", interrupting)
         assert main(command) == 130
     assert [entry["k"] for entry in entries(file)] == [[1, 1]]
     rewrite(file, untried=[])

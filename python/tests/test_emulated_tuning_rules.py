@@ -10,8 +10,9 @@ import pytest
 from oracle import keys
 from tables import FOLLOWED, HURRIED, entries, planned, rewrite, table_file  # noqa: F401
 
-from cluster_topk import _tune_command, select, set_dependent_launches, topk, tuning
+from cluster_topk import select, set_dependent_launches, topk, tuning
 from cluster_topk.__main__ import main
+from cluster_topk._commands import tune
 
 pytestmark = pytest.mark.only("emulated")
 K = 50
@@ -58,7 +59,7 @@ def test_the_command_times_what_a_server_does(file, monkeypatch):
         return select(x, k, **(options | shortened))
 
     calls = []
-    monkeypatch.setattr(_tune_command, "select", noting)
+    monkeypatch.setattr(tune, "select", noting)
     main(["tune", str(file), "--indexer", "2048,131072", "--batches", "4", "--shape", "1,9,1", *HURRIED])
     lengths = [length for _, each in calls for length in each or []]
     assert {(length - 1).bit_length() for length in lengths} >= {14, 15, 16, 17}, "one up to each power of two"

@@ -6,20 +6,21 @@ import numpy as np
 import pytest
 from process import python
 
-from cluster_topk import __version__, _check, _native, _timing, prepare
+from cluster_topk import __version__, _native, prepare
 from cluster_topk.__main__ import main
+from cluster_topk._commands import check, timing
 
 
 @pytest.fixture
 def small(monkeypatch):
-    monkeypatch.setattr(_check, "SHAPES", _check.SHAPES[-2:])
-    monkeypatch.setattr(_timing, "SHAPES", [(3, 100, 5)])
+    monkeypatch.setattr(check, "SHAPES", check.SHAPES[-2:])
+    monkeypatch.setattr(timing, "SHAPES", [(3, 100, 5)])
 
 
 @pytest.mark.only("emulated")
 def test_every_family_is_checked():
     # The emulator would take a minute to give the longest rows to each.
-    program = "import cluster_topk.__main__ as m; del m._check.RUNS[0]; raise SystemExit(m.main())"
+    program = "from cluster_topk._commands import check, main; del check.RUNS[0]; raise SystemExit(main.main())"
     done = python("-c", program, "--seconds", "0", "--no-times")
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"cluster-topk {__version__}" in done.stdout
@@ -29,7 +30,7 @@ def test_every_family_is_checked():
         verdicts = dict(line.split()[:2] for line in lines if ("a run of ties" in line) == is_run)
         assert {family: verdicts[family] for family in _native.families()} == dict.fromkeys(_native.families(), "right")
     of_the_fault = "sampled_cooperative_32 for a run of ties in float32, 8 x 262,144, k = 64"
-    assert _check.RunOfTies("sampled-cooperative").run(0) == (of_the_fault, True)
+    assert check.RunOfTies("sampled-cooperative").run(0) == (of_the_fault, True)
 
 
 @pytest.mark.only("emulated")
@@ -58,7 +59,7 @@ def test_a_gpu_that_is_named_and_missing_gives_status_1():
 @pytest.mark.only("numpy", "torch")
 def test_without_a_gpu_it_says_why_and_uses_the_cpu(kind, small, monkeypatch, capsys):
     if kind.name == "numpy":
-        monkeypatch.setattr("cluster_topk.__main__.imported", lambda name: np if name == "numpy" else None)
+        monkeypatch.setattr("cluster_topk._commands.main.imported", lambda name: np if name == "numpy" else None)
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     monkeypatch.setattr(_native, "describe", lambda gpu, describe=_native.describe: describe(99))
     assert main([]) == 0
@@ -88,8 +89,8 @@ def test_a_wrong_answer_gives_status_1(kind, part, small, monkeypatch, capsys):
 
 @pytest.mark.only("numpy", "torch")
 def test_a_wrong_answer_among_the_times_gives_status_1(kind, small, monkeypatch):
-    monkeypatch.setattr("cluster_topk.__main__.imported", lambda name: kind.xp if name == kind.name else None)
-    monkeypatch.setattr(_timing, "topk", lambda x, k, topk=_timing.topk: topk(x, k, largest=False))
+    monkeypatch.setattr("cluster_topk._commands.main.imported", lambda name: kind.xp if name == kind.name else None)
+    monkeypatch.setattr(timing, "topk", lambda x, k, topk=timing.topk: topk(x, k, largest=False))
     assert main(["--cpu", "--seconds", "0"]) == 1
 
 

@@ -17,8 +17,9 @@ from adapters import logged
 from process import python
 from tables import FOLLOWED, HURRIED, entries, rewrite, table_file  # noqa: F401
 
-from cluster_topk import _tune_command, plan, select, set_dependent_launches, tuning
+from cluster_topk import plan, select, set_dependent_launches, tuning
 from cluster_topk.__main__ import main
+from cluster_topk._commands import tune
 from cluster_topk.integrations import _indexer, sglang, vllm
 
 pytestmark = pytest.mark.only("torch")
@@ -129,10 +130,10 @@ def untimed_command(file, monkeypatch):
 
     def run(arguments):
         with monkeypatch.context() as patch:
-            patch.setattr(_tune_command, "select", tuned)
-            patch.setattr(_tune_command, "_keys", lambda shape, dtype, gpu: phantom(shape, dtype))
-            patch.setattr(_tune_command._Call, "_page_table", lambda call, x: pages_of(x))
-            patch.setattr(_tune_command.Case, "lengths", lambda case: {"empty": [0] * case.rows})
+            patch.setattr(tune, "select", tuned)
+            patch.setattr(tune, "_keys", lambda shape, dtype, gpu: phantom(shape, dtype))
+            patch.setattr(tune._Call, "_page_table", lambda call, x: pages_of(x))
+            patch.setattr(tune.Case, "lengths", lambda case: {"empty": [0] * case.rows})
             assert main([*arguments, "--processes", "1"]) == 0
         file.write_text(json.dumps({"version": 2, "entries": made}))
         with tuning(file):

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 
-from . import _native
+from .. import _native
 
 # One of each width, with its bytes.
 DTYPES = {"float32": 4, "bfloat16": 2, "int64": 8, "uint8": 1}
@@ -164,7 +164,7 @@ def _of_every_family(dtype: str, shapes: list[tuple[int, int, int]], has_ties: b
     return [Check(family, dtype, shapes, has_ties, has_options) for family in _native.families()]
 
 
-def rounds(has_gpu: bool) -> Iterator[Round]:
+def rounds_of_checks(has_gpu: bool) -> Iterator[Round]:
     """The first round always runs, and on a GPU it has every family. The others run for as long as there is time."""
     for has_ties in (True, False):
         for dtype in DTYPES:

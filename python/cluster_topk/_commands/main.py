@@ -6,8 +6,10 @@ import sys
 import time
 from typing import Any
 
-from . import _check, _native, _timing, _tune_command
-from ._console import imported, progress, say
+from .. import _native
+from . import timing, tune
+from .check import Check, RunOfTies, rounds_of_checks
+from .console import imported, progress, say
 
 # The share of the time that checks may take.
 _CHECKS_SHARE = 0.6
@@ -16,7 +18,7 @@ _CHECKS_SHARE = 0.6
 def _checks(gpu: int | None, seconds: float) -> int:
     """Returns the number of faults. The first round runs however long it takes, and only its successes are listed."""
     say(f"\nChecks against {'a sort' if gpu is None else 'the CPU engine'}")
-    rounds = list(_check.rounds(gpu is not None))
+    rounds = list(rounds_of_checks(gpu is not None))
     checks = [check for each in rounds for check in each]
     start = time.monotonic()
     ran = 0
@@ -42,7 +44,7 @@ def _checks(gpu: int | None, seconds: float) -> int:
     return wrong
 
 
-def _verdict(check: _check.Check | _check.RunOfTies, gpu: int | None) -> tuple[str, str]:
+def _verdict(check: Check | RunOfTies, gpu: int | None) -> tuple[str, str]:
     """Runs a check. Returns "right", "WRONG" or "-" if it cannot run, and what has happened."""
     try:
         outcome = check.run(gpu)
@@ -68,11 +70,11 @@ def _times(torch: Any, numpy: Any, gpu: int | None, seconds: float) -> int:
         heading += f"{'torch.topk':>12}{'ratio':>8}"
     say(heading)
 
-    seconds_per_shape = seconds / len(_timing.SHAPES)
+    seconds_per_shape = seconds / len(timing.SHAPES)
     wrong = 0
-    for place, shape in enumerate(_timing.SHAPES):
+    for place, shape in enumerate(timing.SHAPES):
         name = "{:,} x {:,}, {:,}".format(*shape)
-        progress(_CHECKS_SHARE + (1 - _CHECKS_SHARE) * place / len(_timing.SHAPES), name)
+        progress(_CHECKS_SHARE + (1 - _CHECKS_SHARE) * place / len(timing.SHAPES), name)
         cells, is_right = _timed_cells(torch, numpy, gpu, shape, seconds_per_shape)
         if not is_right:
             cells += "  WRONG"
@@ -87,9 +89,9 @@ def _timed_cells(
     """The times of a shape, or its error, as the cells of a line; and whether the answer was right."""
     try:
         if torch:
-            times, is_right = _timing.beside_torch(torch, gpu, shape, seconds)
+            times, is_right = timing.beside_torch(torch, gpu, shape, seconds)
         else:
-            times, is_right = _timing.alone(numpy, shape, seconds)
+            times, is_right = timing.alone(numpy, shape, seconds)
     except RuntimeError as error:
         return f"  {error}", False
     cells = "".join(f"{1e6 * each:12,.1f}" for each in times)
@@ -102,7 +104,7 @@ def _timed_cells(
 def main(arguments: list[str] | None = None) -> int:
     arguments = sys.argv[1:] if arguments is None else arguments
     if arguments[:1] == ["tune"]:
-        return _tune_command.main(arguments[1:])
+        return tune.main(arguments[1:])
     epilog = "To make a tuning table, see: python -m cluster_topk tune --help"
     parser = argparse.ArgumentParser(prog="python -m cluster_topk", description=__doc__, epilog=epilog)
     parser.add_argument(
@@ -140,7 +142,3 @@ def main(arguments: list[str] | None = None) -> int:
         return 1
     say("\nAll answers are right." + (" No GPU was checked." if gpu is None else ""))
     return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -19,14 +19,12 @@ from enum import Enum, auto
 from functools import cache
 from typing import Any
 
-from . import _native, _timing, _tune_cases
-from ._console import imported, progress, say
-from ._frameworks import looked_up
-from ._options import Options
-from ._prepare import set_dependent_launches
-from ._topk import select
-from ._tune_cases import FORMS, PAGE_SIZE, Case
-from ._tuning import Terms, Tuner
+from .. import Options, _native, select, set_dependent_launches
+from .._frameworks import looked_up
+from .._tuning import Terms, Tuner
+from . import timing, tune_cases
+from .console import imported, progress, say
+from .tune_cases import FORMS, PAGE_SIZE, Case
 
 # Each has a context and keys of its own on the GPU.
 _MOST_PROCESSES = 8
@@ -207,7 +205,7 @@ def _tune(call: _Call, given: argparse.Namespace) -> _Result:
     of_torch = None
     if _torch() and call.is_small:
         rows = keys[:, : case.length]
-        of_torch = 1e6 * _timing.of_torch(_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
+        of_torch = 1e6 * timing.of_torch(_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
     planned = tuner.whole.planned()
     winner = tuner.whole.winner()
     launch = f"{winner}, as planned" if winner == planned else winner or "-"
@@ -307,12 +305,12 @@ def _checked(arguments: list[str]) -> argparse.Namespace:
 def _cases(given: argparse.Namespace) -> list[Case]:
     """The shapes that were named come first, so that the time cannot run out before them."""
     cases = [Case(rows, length, k, is_sorted=not given.unsorted) for rows, length, k in given.shape]
-    forms = given.form or _tune_cases.SERVERS_FORMS
+    forms = given.form or tune_cases.SERVERS_FORMS
     for k, length in given.indexer:
         if given.exact:
             cases += [Case(rows, length, k, form) for rows in given.batches or [1] for form in forms]
         else:
-            cases += _tune_cases.of_indexer(k, length, forms, given.batches)
+            cases += tune_cases.of_indexer(k, length, forms, given.batches)
     return cases
 
 

@@ -1,13 +1,9 @@
 """The calls that `python -m cluster_topk tune` times: one of each class that the adapters make for a context."""
 
 import itertools
-import os
 import random
-import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-
-from . import _native
 
 # The forms of an indexer's call. Calls of two forms share no class.
 FORMS = {
@@ -122,16 +118,3 @@ def _is_made_by_a_server(case: Case) -> bool:
 
 def _powers_of_two(least: int, most: int) -> list[int]:
     return [2**power for power in range(most.bit_length()) if 2**power >= least]
-
-
-def command_for(status: _native.Status, table: str, dtype: str, rows: int, bound: int, k: int) -> str:
-    """The command that tunes the class of an indexer's call."""
-    is_usual = status.path == "usual"
-    if "in_kernel" in status.options:
-        form = "raw" if is_usual else "ends"
-    elif "mapped_indices" in status.options:
-        form = "paged" if is_usual else "starts"
-    else:
-        form = "plain" if is_usual else "unaligned"
-    call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --dtype {dtype} --exact"
-    return f"python -m cluster_topk tune {shlex.quote(os.path.abspath(table))} {call}"

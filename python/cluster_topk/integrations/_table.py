@@ -1,10 +1,11 @@
 """What the operator learns of the tuning table. A server must run without one, and not seem to have one."""
 
+import os
+import shlex
 from collections.abc import Hashable
 from typing import Any
 
 from .. import _native
-from .._tune_cases import command_for
 from . import _log
 
 # What has been looked up, for which edition of the table.
@@ -40,8 +41,21 @@ def report_class(edition: int, kind: Hashable, call: tuple[Any, Any, Any]) -> No
     if status.is_followed and status.is_finished:
         _log.inform(line)
         return
-    command = command_for(status, _native.table_path() or "", str(scores.dtype).removeprefix("torch."), rows, bound, k)
+    command = _command_for(status, str(scores.dtype).removeprefix("torch."), rows, bound, k)
     if status.is_followed:
         _log.inform(f"{line}, but the tuner ran out of time. To go on: {command}")
     else:
         _log.warn(f"{line}. To tune it: {command}{' --again' if status.is_finished else ''}")
+
+
+def _command_for(status: _native.Status, dtype: str, rows: int, bound: int, k: int) -> str:
+    """The command that tunes the class of an indexer's call."""
+    is_usual = status.path == "usual"
+    if "in_kernel" in status.options:
+        form = "raw" if is_usual else "ends"
+    elif "mapped_indices" in status.options:
+        form = "paged" if is_usual else "starts"
+    else:
+        form = "plain" if is_usual else "unaligned"
+    call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --dtype {dtype} --exact"
+    return f"python -m cluster_topk tune {shlex.quote(os.path.abspath(_native.table_path() or ''))} {call}"
