@@ -2,13 +2,18 @@
 
 import os
 
-from . import _native
-from ._jobs import Accumulator, Merged, Routed, Sampled, Scored, filter_logits, merge, route, sample
-from ._masks import pack_mask, token_mask
-from ._options import Options
-from ._prepare import prepare, set_dependent_launches
-from ._sparse import Packed, sparsify, topk_packed
-from ._topk import Selected, TopK, plan, select, topk
+from . import _native, _pickles
+from ._functions.accumulator import Accumulator
+from ._functions.filter_logits import filter_logits
+from ._functions.masks import pack_mask, token_mask
+from ._functions.merge import Merged, merge
+from ._functions.options import Options
+from ._functions.prepare import prepare, set_dependent_launches
+from ._functions.route import Routed, route
+from ._functions.sample import Sampled, Scored, sample
+from ._functions.sparsify import sparsify
+from ._functions.topk import Selected, TopK, plan, select, topk
+from ._functions.topk_packed import Packed, topk_packed
 from ._tuning import tuning
 
 __all__ = [
@@ -37,6 +42,8 @@ __all__ = [
     "tuning",
 ]
 __version__ = _native.VERSION
+
+_pickles.keep_names()
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_native.forget_threads)

@@ -2,7 +2,7 @@ from typing import Any, TypeAlias
 
 from ._check import Case
 from ._frameworks import Framework
-from ._options import Options
+from ._functions.options import Options
 from ._tuning import Tuner
 
 VERSION: str

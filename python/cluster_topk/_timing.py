@@ -6,7 +6,7 @@ from functools import partial
 from statistics import median
 from typing import Any
 
-from ._topk import topk
+from ._functions.topk import topk
 
 # Rows, length and k: routers, vocabularies, indexers of attention, and searches.
 SHAPES = [

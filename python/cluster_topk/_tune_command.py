@@ -22,9 +22,9 @@ from typing import Any
 from . import _native, _timing, _tune_cases
 from ._console import imported, progress, say
 from ._frameworks import looked_up
-from ._options import Options
-from ._prepare import set_dependent_launches
-from ._topk import select
+from ._functions.options import Options
+from ._functions.prepare import set_dependent_launches
+from ._functions.topk import select
 from ._tune_cases import FORMS, PAGE_SIZE, Case
 from ._tuning import Terms, Tuner
 

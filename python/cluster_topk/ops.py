@@ -4,4 +4,4 @@ The package's functions register them when they need to. Import this module to l
 them.
 """
 
-from . import _job_operators, _selection_operators, _sparse_operators  # noqa: F401
+from ._operators import jobs, selection, sparse  # noqa: F401

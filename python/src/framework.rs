@@ -1,5 +1,5 @@
-//! The arrays of one call. They are of one framework and on one device; `_frameworks.py` has the methods that
-//! are called here.
+//! The arrays of one call. They are of one framework and on one device; `_frameworks/base.py` has the methods
+//! that are called here.
 
 use crate::argument::{Argument, Object};
 use crate::array::{Array, Described, Device};

@@ -129,8 +129,11 @@ def test_no_framework_is_imported():
 
 
 def test_docstrings():
-    assert tuple(doctest.testmod(cluster_topk._topk)) == (0, 5)
-    assert tuple(doctest.testmod(cluster_topk._jobs)) == (0, 13)
+    runner = doctest.DocTestRunner()
+    for name in cluster_topk.__all__:
+        documented = getattr(cluster_topk, name)
+        runner.run(doctest.DocTestParser().get_doctest(documented.__doc__, {name: documented}, name, None, 0))
+    assert tuple(runner.summarize()) == (0, 23)
 
 
 def test_a_masked_array_is_refused():

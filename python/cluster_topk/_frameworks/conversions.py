@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from ._warn import warn
+from .._warn import warn
 
 if TYPE_CHECKING:
-    from ._frameworks import Framework
+    from .base import Framework
 
 
 def leaves_of(numbers: Any) -> list[Any]:

@@ -8,8 +8,8 @@ from torch import Tensor
 from torch.autograd import forward_ad
 from torch.utils.dlpack import to_dlpack
 
-from ._frameworks import Framework
-from ._versions import is_before, require
+from .._versions import is_before, require
+from .base import Framework
 
 try:
     from torch._C import (

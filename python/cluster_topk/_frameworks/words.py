@@ -6,11 +6,11 @@ import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from . import _native
-from ._conversions import leaves_of
+from .. import _native
+from .conversions import leaves_of
 
 if TYPE_CHECKING:
-    from ._frameworks import Framework
+    from .base import Framework
 
 
 def words(framework: Framework, allowed: Any) -> Any:

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from . import _native
-from ._frameworks import framework_of
-from ._words import words
+from .. import _native
+from .._frameworks import framework_of
+from .._frameworks.words import words
 
 
 def pack_mask(allowed: Any) -> Any:

@@ -3,9 +3,9 @@
 from numbers import Integral
 from typing import Any
 
-from ._conversions import is_bool, leaves_of
-from ._frameworks import Framework, is_compiling
-from ._warn import warn
+from .._frameworks import Framework, is_compiling
+from .._frameworks.conversions import is_bool, leaves_of
+from .._warn import warn
 
 # As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
 _MISLEADING_BOOLS = {"top_p": False, "min_p": True, "weight_sum": False, "weight_factor": False}

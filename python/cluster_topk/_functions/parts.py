@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from ._frameworks import Framework, framework_of, is_compiling, looked_up
+from .._frameworks import Framework, framework_of, is_compiling, looked_up
 
 _EMPTY_IDS = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}
 

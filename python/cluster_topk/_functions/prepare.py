@@ -3,7 +3,7 @@
 import sys
 from typing import Any
 
-from . import _native
+from .. import _native
 
 
 def _ordinal(device: Any) -> Any:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
-from . import _native
-from ._direction import MAGNITUDES, SMALLEST, remember
-from ._frameworks import direct, looked_up
-from ._options import REQUIRED, UNSAID, Options
-from ._warn import warn
+from .. import _native
+from .._direction import MAGNITUDES, SMALLEST, remember
+from .._frameworks import direct, looked_up
+from .._warn import warn
+from .options import REQUIRED, UNSAID, Options
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -138,9 +138,9 @@ def topk(
         x, dim = _resolve_aliases(x, dim, input, axis)
     framework = direct("x", x, out)
     if framework is None:
-        from . import _selection_operators
+        from .._operators import selection
 
-        return TopK(*_selection_operators.topk(x, k, dim, largest, sorted, out, options))
+        return TopK(*selection.topk(x, k, dim, largest, sorted, out, options))
     results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
     if out is not None:
         framework.mark_written(out)
@@ -192,10 +192,10 @@ def select(
     are_values_given = type(values) is not bool
     framework = direct("x", x, wanted if are_values_given else None)
     if framework is None:
-        from . import _selection_operators
+        from .._operators import selection
 
         given = dict(zip(Selected._fields, wanted, strict=True))
-        return Selected(*_selection_operators.select(x, k, dim, largest, sorted, given, options))
+        return Selected(*selection.select(x, k, dim, largest, sorted, given, options))
     results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
     framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
     if not largest or SMALLEST or MAGNITUDES or "by_magnitude" in options:

@@ -7,8 +7,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ._torch import TORCH
-from ._versions import is_before
+from .._frameworks.torch import TORCH
+from .._versions import is_before
 
 InDims = Sequence[int | None]
 _LIBRARY = torch.library.Library("cluster_topk", "IMPL")

@@ -7,7 +7,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ._operands import needs_backward, needs_transform
+from .operands import needs_backward, needs_transform
 
 _LIBRARY = torch.library.Library("cluster_topk", "IMPL")
 

@@ -8,11 +8,12 @@ import torch
 from torch import Tensor
 from torch.nn.functional import softplus
 
-from . import _native
-from ._batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, register_rule, stacked
-from ._direction import remember
-from ._gradients import refusing_gradient, register_gradient
-from ._operands import (
+from .. import _native
+from .._direction import remember
+from .._frameworks.torch import TORCH
+from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, register_rule, stacked
+from .gradients import refusing_gradient, register_gradient
+from .operands import (
     array,
     bits,
     computed,
@@ -28,7 +29,6 @@ from ._operands import (
     word,
     written,
 )
-from ._torch import TORCH
 
 # The parameters of sampling. An operator takes each either as a number or as an array.
 _INTEGERS = ("seed", "position")

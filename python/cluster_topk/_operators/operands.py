@@ -9,9 +9,9 @@ from torch import Tensor
 from torch.autograd import forward_ad
 from torch.fx.experimental import symbolic_shapes
 
-from ._conversions import is_bool, leaves_of
-from ._torch import TORCH
-from ._versions import require
+from .._frameworks.conversions import is_bool, leaves_of
+from .._frameworks.torch import TORCH
+from .._versions import require
 
 require(torch, "a gradient, a trace or an operator")
 

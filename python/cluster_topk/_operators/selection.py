@@ -10,12 +10,13 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
-from . import _native
-from ._batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, register_rule, stacked
-from ._direction import remember
-from ._frameworks import is_compiling
-from ._gradients import refusing_gradient, register_gradient
-from ._operands import (
+from .. import _native
+from .._direction import remember
+from .._frameworks import is_compiling
+from .._frameworks.torch import TORCH
+from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, register_rule, stacked
+from .gradients import refusing_gradient, register_gradient
+from .operands import (
     array,
     bits,
     computed,
@@ -35,7 +36,6 @@ from ._operands import (
     word,
     written,
 )
-from ._torch import TORCH
 
 # The options that are tensors. They follow the first five parameters of an operator, in this order.
 _TOPK_ARRAYS = ("lengths", "ks", "mask", "page_table")

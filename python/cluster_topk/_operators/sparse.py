@@ -6,11 +6,11 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ._batching import InDims, batch_first, mask_for_each_row, one_by_one, register_rule, stacked
-from ._gradients import register_gradient
-from ._operands import array, expect_k, flag, from_front, integer, length_along, word, written
-from ._sparse import run_sparsify, run_topk_packed
-from ._torch import TORCH
+from .._frameworks.torch import TORCH
+from .._sparse_calls import run_sparsify, run_topk_packed
+from .batching import InDims, batch_first, mask_for_each_row, one_by_one, register_rule, stacked
+from .gradients import register_gradient
+from .operands import array, expect_k, flag, from_front, integer, length_along, word, written
 
 _ORDER = "bool largest, bool by_magnitude, str nans, str tie_break"
 _SPARSIFY = f"(Tensor x, SymInt k, Tensor? ks, Tensor? mask=None, *, SymInt? dim, bool flags, {_ORDER}) -> Tensor"
@@ -25,7 +25,7 @@ def _sparsify(x: Tensor, k: int, ks: Any, mask: Any = None, **options: Any) -> A
 
 
 def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, mask: Any = None, **options: Any) -> Any:
-    return tuple(run_topk_packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, "mask": mask, **options}))
+    return run_topk_packed(TORCH, x, {"k": k, "offsets": offsets, "ks": ks, "mask": mask, **options})
 
 
 def _fake_sparsify(x: Tensor, k: int, *arrays: Any, dim: Any, flags: bool, **options: Any) -> Tensor:

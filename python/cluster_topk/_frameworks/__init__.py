@@ -1,0 +1,7 @@
+"""torch, NumPy and CuPy behind one interface. None is imported before one of its arrays arrives."""
+
+from .base import Framework
+from .cupy import CuPy
+from .lookup import FRAMEWORKS, direct, framework_of, is_compiling, looked_up
+
+__all__ = ["FRAMEWORKS", "CuPy", "Framework", "direct", "framework_of", "is_compiling", "looked_up"]

@@ -1,0 +1,58 @@
+"""Finds the framework of an array."""
+
+import sys
+from typing import Any
+
+from .base import Framework
+from .cupy import CuPy
+from .numpy import NumPy
+
+
+def _adapter(name: str, array: type) -> Framework:
+    if (torch := sys.modules.get("torch")) and issubclass(array, torch.Tensor):
+        from .torch import TORCH
+
+        return FRAMEWORKS.setdefault(array, TORCH)
+    if (masked := sys.modules.get("numpy.ma")) and issubclass(array, masked.MaskedArray):
+        raise TypeError(f"{name} is a masked array, whose mask DLPack would drop: pass its filled(…), or its data")
+    for package, adapter in (("numpy", NumPy), ("cupy", CuPy)):
+        if (module := sys.modules.get(package)) and issubclass(array, module.ndarray):
+            return FRAMEWORKS.setdefault(array, adapter(module))
+    raise TypeError(f"{name} is of {array}: it must be an array of torch, NumPy or CuPy")
+
+
+# By the class of an array. `torch.compile` must not see this table, or it would compile again when that changes.
+FRAMEWORKS: dict[type, Framework] = {}
+
+
+def is_compiling() -> bool:
+    """Whether `torch.compile` traces this call."""
+    compiler = getattr(sys.modules.get("torch"), "compiler", None)
+    # Before torch 2.3 nothing tells.
+    return bool(compiler and hasattr(compiler, "is_dynamo_compiling") and compiler.is_dynamo_compiling())
+
+
+def looked_up(name: str, x: Any) -> Framework:
+    """The framework of an argument, for a call that `torch.compile` does not trace."""
+    return FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
+
+
+def framework_of(name: str, x: Any) -> Framework:
+    """The framework of an argument, whether or not the call is traced."""
+    if is_compiling() and isinstance(x, sys.modules["torch"].Tensor):
+        from .torch import TORCH
+
+        return TORCH
+    return looked_up(name, x)
+
+
+def direct(name: str, x: Any, out: Any = None) -> Framework | None:
+    """The framework of an argument, if the native module may be called directly.
+
+    None if the call must go through torch's operator, which takes much more of the host's time.
+    """
+    # Every call passes here, so it calls as little as it can.
+    if "torch" in sys.modules and is_compiling() and isinstance(x, sys.modules["torch"].Tensor):
+        return None
+    framework = FRAMEWORKS.get(type(x)) or _adapter(name, type(x))
+    return None if framework.needs_operator(x, out) else framework

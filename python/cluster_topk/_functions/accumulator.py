@@ -1,0 +1,81 @@
+"""The best items of chunks that arrive one after another."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from .. import _native
+from .._direction import ADVICE, check_for_magnitudes, check_for_smallest, remember
+from .._frameworks import is_compiling, looked_up
+from .._warn import warn
+from .merge import Merged
+from .options import UNSAID
+from .parts import with_signed_padding
+
+
+def _expect_like(best: Any, x: Any) -> None:
+    """Refuses a chunk `x` that differs from the earlier ones. `best` are the best values of those."""
+    if looked_up("x", x).array is not looked_up("best.values", best).array:
+        raise TypeError(f"x is of {type(x)}: it must be of {type(best)}, as the earlier chunks")
+    if x.dtype != best.dtype:
+        raise TypeError(f"x has the dtype {x.dtype}: it must be {best.dtype}, as in the earlier chunks")
+    if x.shape[:-1] != best.shape[:-1]:
+        rows = list(best.shape[:-1])
+        raise ValueError(f"x has the shape {list(x.shape)}: its rows must be {rows}, as in the earlier chunks")
+    if getattr(x, "device", None) != getattr(best, "device", None):
+        raise ValueError(f"x is on {x.device}: it must be on {best.device}, as the earlier chunks")
+
+
+class Accumulator:
+    """Holds the `k` best items of each row while chunks are added, as one `topk` over all chunks would give.
+
+    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults.
+
+    >>> import numpy as np
+    >>> nearest = Accumulator(2, largest=False)
+    >>> _ = nearest.add(np.array([5, 3, 9]))
+    >>> nearest.add(np.array([3, 1]))
+    Merged(values=array([1, 3]), indices=array([4, 1]))
+
+    Attributes:
+        best: The results so far, as `merge` gives them; None before the first chunk. `add` overwrites these arrays.
+    """
+
+    def __init__(self, k: int, *, largest: bool = UNSAID, nans: str = "largest", by_magnitude: bool = UNSAID) -> None:
+        self.best: Merged | None = None
+        self._is_largest_unsaid = largest is UNSAID
+        self._is_magnitude_unsaid = by_magnitude is UNSAID
+        self._largest = True if largest is UNSAID else largest
+        self._by_magnitude = False if by_magnitude is UNSAID else by_magnitude
+        self._arguments = {"k": k, "largest": self._largest, "nans": nans, "by_magnitude": self._by_magnitude}
+        self._columns_so_far = 0
+
+    def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
+        """Adds a chunk of shape `(*rows, length)`, and returns `best`.
+
+        Args:
+            x: The chunk. All have the same rows, dtype and device.
+            ids: Integers in the shape of `x`, or `(length,)` for all rows. By default an id is the column that
+                the element would have with all chunks side by side. The id -1, or 2**32 - 1 in uint32, marks an empty
+                place, whose value is ignored.
+            mask: As for `topk`.
+        """
+        if is_compiling():
+            from .._operators.jobs import add_outside_the_graph
+
+            return Merged(*add_outside_the_graph(self, x, ids, mask))
+        framework = looked_up("x", x)
+        if framework.needs_operator(x, None):
+            raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
+        if self._is_largest_unsaid and check_for_smallest([x]):
+            warn(f"x is a result of largest=False, but an Accumulator takes the largest by default: {ADVICE}")
+        if self._is_magnitude_unsaid:
+            check_for_magnitudes([x])
+        if self.best is not None:
+            _expect_like(self.best[0], x)
+        arguments = {"ids": with_signed_padding(framework, ids), "mask": mask, **self._arguments}
+        self.best = Merged(*_native.accumulate(framework, x, arguments, self.best, self._columns_so_far))
+        framework.mark_written(self.best)
+        remember(self.best.values, self._largest, self._by_magnitude)
+        self._columns_so_far += x.shape[-1]
+        return self.best

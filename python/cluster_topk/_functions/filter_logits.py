@@ -1,0 +1,79 @@
+"""The filters of sampling, without the draw."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from .._frameworks import framework_of
+from .dispatch import run
+from .parameters import (
+    check_for_zeros,
+    checked_min_tokens,
+    filter_arguments,
+    with_at_least,
+)
+
+
+def filter_logits(
+    logits: Any,
+    k: int | None = None,
+    *,
+    ks: Any = None,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    keep_ties: bool = False,
+    mask: Any = None,
+    min_tokens_to_keep: int | None = None,
+    out: Any = None,
+) -> Any:
+    """The logits, with -inf for the tokens that `sample` would leave out, for a program that has its own draw.
+
+    The other logits stay as they are: the temperature counts for `min_p` and `top_p` only. NaNs become -inf. No
+    vocabulary is sorted. With torch the result has a gradient.
+
+    >>> import numpy as np
+    >>> filter_logits(np.array([1, 4, 3, 3], "float32"), 2).tolist()
+    [-inf, 4.0, 3.0, -inf]
+
+    Args:
+        logits: As for `sample`.
+        k: How many of the best tokens are candidates. None turns top-k off. A 0 keeps only `min_tokens_to_keep`
+            tokens, and warns if that leaves none.
+        ks: A separate `k` for each row. One that is negative or above `k` means `k`.
+        temperature: As for `sample`. With 0 a row keeps one token.
+        min_p: As for `sample`. It applies before `top_p`.
+        top_p: As for `sample`. If it ends among equal logits, it keeps the tokens with the smaller indices.
+        keep_ties: Whether top-k also keeps every token whose logit equals the k-th.
+        mask: As for `topk`. It applies first.
+        min_tokens_to_keep: So many of the best tokens survive every filter, unless they are masked, -inf or NaN. A
+            smaller `k` counts as this number, also for `keep_ties`. It takes further passes over the logits.
+        out: The array to write to. It may be `logits`.
+    """
+    arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filter_arguments(ks, temperature, min_p, top_p)}
+    min_tokens = checked_min_tokens(min_tokens_to_keep)
+    if min_tokens == 0:
+        check_for_zeros(k, ks)
+    # Only a 0 in `k` or `ks` removes the best token.
+    filters_keep_enough = min_tokens == 0 or (min_tokens == 1 and ks is None and k != 0)
+    if filters_keep_enough:
+        written = None if out is None else (out,)
+        return run("filter_logits", "logits", logits, {"out": out, **arguments}, written)
+
+    # The result is the union of what the filters keep and the best `min_tokens` tokens.
+    framework = framework_of("logits", logits)
+    if logits.shape:
+        min_tokens = min(min_tokens, logits.shape[-1])
+    if keep_ties:
+        arguments["k"], arguments["ks"] = with_at_least(framework, min_tokens, k, ks)
+    kept = run("filter_logits", "logits", logits, {"out": None, **arguments})
+    # Top-p may end among equal logits, so these come without their ties.
+    no_filters = filter_arguments(ks=None, temperature=None, min_p=None, top_p=None)
+    only_top_k = {"k": min_tokens, "mask": mask, "keep_ties": False, "out": None, **no_filters}
+    best = run("filter_logits", "logits", logits, only_top_k)
+    with framework.working(logits):
+        union = framework.module.where(best < kept, kept, best)
+    if out is None:
+        return union
+    # Without a filter this checks `out`, and copies to it.
+    return filter_logits(union, out=out)

@@ -1,0 +1,96 @@
+"""Merges the results of several selections."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from .._direction import ADVICE, check_for_magnitudes, check_for_smallest, remember
+from .dispatch import run
+from .options import REQUIRED, UNSAID
+from .parts import joined
+from .topk_packed import Packed
+
+
+class Merged(NamedTuple):
+    """The best values of each row, best first, and their ids."""
+
+    values: Any
+    indices: Any
+
+
+def merge(
+    values: Any,
+    ids: Any = REQUIRED,
+    k: int = REQUIRED,
+    *,
+    largest: bool = UNSAID,
+    id_offsets: Any = None,
+    nans: str = "largest",
+    by_magnitude: bool = UNSAID,
+) -> Merged:
+    """The `k` best items of each row among the results of several parts, as one `topk` over all parts would give.
+
+    Ids are returned as int64. A row with fewer than `k` items is padded with the dtype's worst number and the id -1.
+
+    >>> import numpy as np
+    >>> from cluster_topk import topk
+    >>> merge([topk(np.array([5, 3, 9]), 2), topk(np.array([7]), 1)], 2, id_offsets=[0, 3])
+    Merged(values=array([9, 7]), indices=array([2, 3]))
+
+    Args:
+        values: Of shape `(parts, *rows, length)`, or a list of parts, whose lengths may differ. Or a list of the
+            results of a `topk` for each part; `ids` is then left out.
+        ids: int64, int32 or uint32, in the same form as `values`. The id -1, or 2**32 - 1 in uint32, marks an empty
+            place, whose value is ignored. Values without an id are ignored too, but some part must have as many ids
+            as the longest has values. Ids without a value must be empty places; a trace, `vmap` or a CUDA graph
+            cannot check that, and ignores them.
+        k: The length of the results.
+        largest: As for `topk`, and True by default. Leaving it out for arrays that a call with `largest=False` has
+            returned is a ValueError. It is only a warning for the values of `topk_packed`, and for arrays that may
+            have been written since. Copies are not recognised.
+        id_offsets: Integers of shape `(parts,)`, added to the ids of each part.
+        nans: As for `topk`.
+        by_magnitude: As for `topk`, and False by default. Leaving it out for arrays that a call with
+            `by_magnitude=True` has returned gives a warning. Short rows of the largest magnitudes are padded with 0.
+    """
+    if isinstance(values, (list, tuple)):
+        _expect_parts(values)
+        are_results = all(isinstance(part, tuple) and len(part) >= 2 for part in values)
+        if are_results:
+            if ids is not None and k is not None:
+                raise TypeError("values is a list of results, which have their ids: leave ids out")
+            if k is None:
+                # In `merge(results, k)` the second argument is `k`.
+                k = ids
+            ids = [result[1] for result in values]
+            values = [result[0] for result in values]
+    parts = values if isinstance(values, (list, tuple)) else [values]
+    if largest is UNSAID:
+        if check_for_smallest(parts):
+            raise ValueError(f"values are results of largest=False, but merge takes the largest by default: {ADVICE}")
+        largest = True
+    if by_magnitude is UNSAID:
+        check_for_magnitudes(parts)
+        by_magnitude = False
+    values, ids, id_offsets = joined(values, ids, id_offsets)
+    arguments = {
+        "ids": ids,
+        "k": k,
+        "id_offsets": id_offsets,
+        "largest": largest,
+        "nans": nans,
+        "by_magnitude": by_magnitude,
+    }
+    merged = Merged(*run("merge", "values", values, arguments))
+    remember(merged.values, largest, by_magnitude)
+    return merged
+
+
+def _expect_parts(values: Sequence[Any]) -> None:
+    """Refuses a list that `merge` cannot take for parts. A packed result of a single row is one like any other."""
+    if not values:
+        raise ValueError("values is an empty list: it must have at least one part")
+    has_packed_rows = any(isinstance(part, Packed) and part.offsets.shape[0] > 2 for part in values)
+    if has_packed_rows or isinstance(values, Packed):
+        raise TypeError("values has packed results, whose rows merge cannot tell apart: use topk with offsets")

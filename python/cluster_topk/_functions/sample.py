@@ -1,0 +1,119 @@
+"""Draws tokens from logits."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple, overload
+
+from .dispatch import run
+from .parameters import (
+    check_for_zeros,
+    filter_arguments,
+)
+
+
+class Sampled(NamedTuple):
+    """The drawn tokens. With `survivors=True` also the tokens that passed the filters, and their probabilities."""
+
+    tokens: Any
+    survivors: Any = None
+    probabilities: Any = None
+
+
+class Scored(NamedTuple):
+    """What `Sampled` holds, and the log-probability of each token."""
+
+    tokens: Any
+    log_probabilities: Any
+    survivors: Any = None
+    probabilities: Any = None
+
+
+@overload
+def sample(
+    logits: Any,
+    k: int | None = None,
+    *,
+    seed: Any,
+    position: Any,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    ks: Any = None,
+    mask: Any = None,
+    survivors: bool = False,
+    log_probabilities: None = None,
+) -> Sampled: ...
+@overload
+def sample(
+    logits: Any,
+    k: int | None = None,
+    *,
+    seed: Any,
+    position: Any,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    ks: Any = None,
+    mask: Any = None,
+    survivors: bool = False,
+    log_probabilities: str,
+) -> Scored: ...
+def sample(
+    logits: Any,
+    k: int | None = None,
+    *,
+    seed: Any,
+    position: Any,
+    temperature: Any = 1.0,
+    min_p: Any = 0.0,
+    top_p: Any = 1.0,
+    ks: Any = None,
+    mask: Any = None,
+    survivors: bool = False,
+    log_probabilities: str | None = None,
+) -> Sampled | Scored:
+    """Draws a token from each row of logits, after applying mask, top-k, temperature, min-p and top-p in this order.
+
+    Tokens are int32, and the same on every device. Logits of -inf and NaNs are never drawn; a row without any other
+    allowed token gives -1. Below, `rows` is the shape of `logits` without its last dimension.
+
+    `seed`, `position`, `temperature`, `min_p` and `top_p` are each a number or an array without dimensions, for all
+    rows, or an array or list of shape `rows`. Seed and position are read as int64 or uint64, the others as float32;
+    other dtypes are converted. None turns temperature, min-p or top-p off.
+
+    >>> import numpy as np
+    >>> sample(np.array([[1, 9, 2]], "float32"), 2, seed=7, position=0, top_p=0.9).tokens
+    array([1], dtype=int32)
+    >>> three_times = np.broadcast_to(np.zeros(1000, "float32"), (3, 1000))
+    >>> [len(set(sample(three_times, seed=seed, position=0).tokens)) for seed in (7, 7 + np.arange(3))]
+    [1, 3]
+
+    Args:
+        logits: float32, float16 or bfloat16 of shape `(*rows, vocabulary)`.
+        k: How many of the best tokens are candidates, at most the vocabulary. None turns top-k off.
+        seed: The random number of a row depends only on its seed and position. With one seed for all rows, equal
+            rows draw the same token. So give each sequence its own, as in the example.
+        position: Which token of the sequence is drawn. Advance it with each token.
+        temperature: What the logits are divided by. With 0 a row gives its best token.
+        min_p: Removes the candidates that are less than `min_p` times as likely as the best.
+        top_p: Keeps the fewest candidates that have this share of the remaining probability.
+        ks: Integers of shape `rows`: a separate `k` for each row. One that is negative or above `k` means `k`.
+            A 0 does not turn top-k off: it gives the token -1.
+        mask: As for `topk`.
+        survivors: Whether to return the tokens that have passed all filters, and their probabilities. Both have the
+            shape `(*rows, k)`, padded with -1 and 0. For this all candidates are sorted, which is slow without a `k`.
+        log_probabilities: Returns a `Scored`, with the natural logarithm of each token's probability as float32:
+            among the "survivors", or over the "vocabulary" without mask, temperature and filters.
+    """
+    check_for_zeros(k, ks)
+    arguments = {
+        "k": k,
+        "mask": mask,
+        "seed": seed,
+        "position": position,
+        "survivors": survivors,
+        "log_probabilities": log_probabilities,
+        **filter_arguments(ks, temperature, min_p, top_p),
+    }
+    results = run("sample", "logits", logits, arguments)
+    return Sampled(*results) if log_probabilities is None else Scored(*results)

@@ -1,0 +1,66 @@
+"""Zeros in place of all but the selected elements."""
+
+from typing import Any
+
+from .._frameworks import direct
+from .._sparse_calls import run_sparsify
+from .options import UNSAID
+
+
+def sparsify(
+    x: Any,
+    k: int,
+    dim: int | None = -1,
+    largest: bool = True,
+    *,
+    by_magnitude: bool = False,
+    ks: Any = None,
+    flags: bool = False,
+    nans: str = "largest",
+    tie_break: str = "prefer_smaller_index",
+    out: Any = None,
+    mask: Any = None,
+    axis: int | None = UNSAID,
+) -> Any:
+    """`x` with zeros in place of all but the `k` elements of each row that `topk` selects.
+
+    With torch the gradient flows to the elements that are kept. Arguments that are not listed here are as for `topk`.
+
+    >>> import numpy as np
+    >>> sparsify(np.array([[1, -7, 3], [3, 3, 3]]), 2).tolist()
+    [[1, 0, 3], [3, 3, 0]]
+    >>> sparsify(np.array([[1, -7, 3], [3, 3, 3]]), 2, dim=None, by_magnitude=True).tolist()
+    [[0, -7, 3], [0, 0, 0]]
+
+    Args:
+        dim: The dimension to select along. With None the whole array is one row.
+        axis: Another name of `dim`.
+        flags: Returns booleans instead, which are true for the elements that are kept.
+        out: The array to write to. It may be `x`.
+    """
+    if axis is not UNSAID:
+        if dim != -1:
+            raise TypeError("dim and axis are the same argument: give one of them")
+        dim = axis
+    arguments = {
+        "k": k,
+        "ks": ks,
+        "mask": mask,
+        "dim": dim,
+        "flags": flags,
+        "out": out,
+        "largest": largest,
+        "by_magnitude": by_magnitude,
+        "nans": nans,
+        "tie_break": tie_break,
+    }
+    written = None if out is None else (out,)
+    framework = direct("x", x, written)
+    if framework is None:
+        from .._operators import sparse
+
+        return sparse.sparsify(x, **arguments)
+    result = run_sparsify(framework, x, arguments)
+    if written is not None:
+        framework.mark_written(written)
+    return result

@@ -1,0 +1,108 @@
+"""The items of ragged rows, one after another."""
+
+from typing import Any, NamedTuple
+
+from .._direction import remember
+from .._frameworks import direct, framework_of
+from .._frameworks.conversions import is_bool
+from .._sparse_calls import run_topk_packed
+
+# With the largest index that each holds.
+_INDEX_DTYPES = {"int64": 2**63 - 1, "int32": 2**31 - 1, "uint32": 2**32 - 2}
+
+
+class Packed(NamedTuple):
+    """The items of all rows. Those of row `i` lie in `offsets[i]:offsets[i + 1]`."""
+
+    values: Any
+    indices: Any
+    offsets: Any
+
+
+def topk_packed(
+    x: Any,
+    k: int | None = None,
+    *,
+    offsets: Any,
+    ks: Any = None,
+    largest: bool = True,
+    by_magnitude: bool = False,
+    global_indices: bool = False,
+    size: int | None = None,
+    max_length: int | None = None,
+    nans: str = "largest",
+    tie_break: str = "prefer_smaller_index",
+    order: str | None = None,
+    sorted: bool = True,
+    mask: Any = None,
+    index_dtype: Any = None,
+) -> Packed:
+    """`topk` of the rows `x[offsets[i]:offsets[i + 1]]`, with the items of all rows one after another.
+
+    The result's own offsets, which are int64, say where each row's items begin. With torch the values have a gradient.
+    Arguments that are not listed here are as for `topk`.
+
+    >>> import numpy as np
+    >>> topk_packed(np.array([3, 1, 4, 1, 5, 9]), offsets=[0, 4, 4, 6], ks=[2, 7, 1], global_indices=True)
+    Packed(values=array([4, 3, 9]), indices=array([2, 0, 5]), offsets=array([0, 2, 2, 3]))
+
+    Args:
+        k: The most items of a row. It may be left out if there are `ks`.
+        global_indices: Whether indices count from the start of `x`, and not of their row.
+        index_dtype: The dtype of the indices. Any other than int64 costs a conversion.
+        size: The length of values and indices; behind the last row they are padded with 0 and -1. Without it the call
+            waits for the GPU, to learn the number of items. If it is too small, the CPU raises ValueError, and a GPU
+            cuts the items and the offsets off at `size`.
+    """
+    if k is None and ks is None:
+        raise TypeError("neither k nor ks is given: pass the number of items, or one for each row")
+    arguments: dict[str, Any] = {
+        "k": 2**31 - 1 if k is None else k,
+        "offsets": offsets,
+        "ks": ks,
+        "mask": mask,
+        "size": size,
+        "max_length": max_length,
+        "largest": largest,
+        "by_magnitude": by_magnitude,
+        "nans": nans,
+        "tie_break": tie_break,
+        "order": _order(order, sorted),
+        "global_indices": global_indices,
+    }
+    dtype = "int64" if index_dtype is None else _index_dtype(index_dtype, x, global_indices)
+    framework = direct("x", x)
+    if framework is None:
+        from .._operators import sparse
+
+        found = Packed(*sparse.topk_packed(x, **arguments))
+        remember(found.values, largest, by_magnitude, is_packed=True)
+    else:
+        found = Packed(*run_topk_packed(framework, x, arguments))
+    if dtype == "int64":
+        return found
+    return Packed(found.values, framework_of("x", x).converted(found.indices, dtype), found.offsets)
+
+
+def _order(order: str | None, is_sorted: bool) -> str:
+    if not is_bool(is_sorted):
+        raise TypeError(f"sorted is of {type(is_sorted)}: it must be a bool")
+    if order is None:
+        return "stable_sorted" if is_sorted else "unsorted"
+    if not is_sorted and order != "unsorted":
+        raise ValueError(f"order is '{order}', but sorted is False")
+    return order
+
+
+def _index_dtype(given: Any, x: Any, are_global: bool) -> str:
+    framework = framework_of("x", x)
+    try:
+        name = framework.dtype_name(given)
+    except TypeError:
+        required = "a dtype of the framework of the arrays"
+        raise TypeError(f"index_dtype is of {type(given)}: it must be {required}") from None
+    if name not in _INDEX_DTYPES:
+        raise ValueError(f"index_dtype is '{name}': it must be one of {', '.join(_INDEX_DTYPES)}")
+    if are_global and x.shape and x.shape[0] - 1 > _INDEX_DTYPES[name]:
+        raise ValueError(f"index_dtype is {name}: it cannot hold the global indices of {x.shape[0]} elements")
+    return name
