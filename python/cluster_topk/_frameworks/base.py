@@ -1,0 +1,111 @@
+"""What the package needs of a framework."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any
+
+from .._versions import require
+from . import conversions, words
+
+
+class Framework(ABC):
+    """Everything works on the framework's current stream, and nothing waits."""
+
+    module: Any
+    # The class of its arrays.
+    array: type
+    # Makes a DLPack capsule of an array. None if the class has DLPack's C exchange API.
+    export: Callable[[Any], object] | None
+
+    listed = conversions.listed
+    bytes_of_flags = conversions.bytes_of_flags
+    mask_words = words.mask_words
+    refuse_flags = words.refuse_flags
+
+    @abstractmethod
+    def stream(self, x: Any) -> int:
+        """The handle of the current stream on the GPU of `x`."""
+
+    @abstractmethod
+    def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
+        """A contiguous array on the device of `like`, full of `value` if there is one."""
+
+    @abstractmethod
+    def counting(self, like: Any, count: int) -> Any:
+        """So many int64 from 0 on, on the device of `like`."""
+
+    @abstractmethod
+    def converted(self, x: Any, dtype: str) -> Any:
+        """A contiguous copy with elements of this type."""
+
+    @abstractmethod
+    def on_host(self, numbers: Any, dtype: str) -> Any:
+        """An array in host memory."""
+
+    @abstractmethod
+    def moved(self, host: Any, like: Any) -> Any:
+        """That array on the device of `like`."""
+
+    @abstractmethod
+    def assign(self, to: Any, source: Any) -> None:
+        """Copies the elements of an array of the same shape."""
+
+    @abstractmethod
+    def put(self, to: Any, places: Any, value: bool) -> None:
+        """Sets the elements of each row that the same row of `places` names."""
+
+    @abstractmethod
+    def packed(self, bits: Any) -> Any:
+        """An int32 for the 32 booleans along the last dimension, the first as the lowest bit."""
+
+    @abstractmethod
+    def dtype_name(self, dtype: Any) -> str:
+        """The name of a dtype, such as "int32"."""
+
+    def empty(self, like: Any, gpu: int | None, shape: tuple[int, ...], strides: tuple[int, ...], dtype: str) -> Any:
+        """`allocate` without a value, for a framework with the exchange API that is faster if it is told more."""
+        return self.allocate(like, shape, dtype, None)
+
+    def working(self, like: Any) -> AbstractContextManager[None]:
+        """In this context the framework's own functions may work on arrays of the device of `like`."""
+        return nullcontext()
+
+    def is_capturing(self, like: Any) -> bool:
+        """Whether work on this array goes into a CUDA graph."""
+        return False
+
+    def moved_last(self, x: Any, dim: int) -> Any:
+        """A view in which `dim` is the last dimension."""
+        return self.module.moveaxis(x, dim, -1)
+
+    def moved_first(self, x: Any, dim: int) -> Any:
+        """A view in which `dim` is the first dimension."""
+        return self.module.moveaxis(x, dim, 0)
+
+    def can_stack(self, parts: Sequence[Any]) -> bool:
+        """Whether the framework's `stack` may join these arrays."""
+        return True
+
+    def export_read_only(self, x: Any) -> object | None:
+        """A capsule for an array that `export` has refused only because it must not be written."""
+        return None
+
+    def refusal(self, name: str, x: Any, error: Exception) -> Exception:
+        """What is raised for the framework's `error` in the export of an argument."""
+        if isinstance(error, AttributeError):
+            require(self.module, f"the export of {name} by DLPack")
+        cause = str(error).partition("\n")[0]
+        return type(error)(f"{name} cannot be exported by DLPack: {cause}")
+
+    def needs_operator(self, x: Any, out: Any) -> bool:
+        """Whether the framework has to know of a call, for a gradient or a trace."""
+        return False
+
+    def is_plain_on_cpu(self, x: Any) -> bool:
+        """Whether the native module may work on this array in place of the framework's own functions."""
+        return False
+
+    def mark_written(self, out: Any) -> None:
+        """Tells it that these arrays were written without its knowledge."""
+        return
