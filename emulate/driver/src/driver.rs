@@ -122,6 +122,12 @@ impl Driver {
         Ok(address)
     }
 
+    /// Begins a call that frees memory or unloads a module.
+    pub(crate) fn before_release(&mut self) -> Refused {
+        self.may_wait()?;
+        if setting("EMULATED_RELEASES_WAIT", 1) == 0 { Ok(()) } else { self.finish_all(None) }
+    }
+
     pub(crate) fn free(&mut self, address: u64) -> Refused {
         let freed = self.buffers.remove(&address).ok_or(CUresult::CUDA_ERROR_INVALID_VALUE)?;
         self.memory.free(freed.buffer);

@@ -18,6 +18,7 @@
 //! | `EMULATED_FREE_MULTIPROCESSORS` | all | those that no other kernel holds for ever |
 //! | `EMULATED_COOPERATIVE_LAUNCH` | 1 | whether they have cooperative launches |
 //! | `EMULATED_RUNS_KERNELS` | 1 | with 0 launches and fills are only checked, so their buffers need not exist |
+//! | `EMULATED_RELEASES_WAIT` | 1 | with 0 `cuMemFree` and `cuModuleUnload` wait for nothing, as CUDA allows |
 //! | `EMULATED_MUTATIONS` | | a file: launches run again without each barrier, as `mutation.rs` says |
 //! | `EMULATED_MUTATED` | all | a text that names the kernels whose launches do |
 //! | `EMULATED_DRIVER_VERSION` | 13000 | the driver's version |

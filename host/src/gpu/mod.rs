@@ -40,6 +40,7 @@ use cluster_topk_abi::plan::{Planner, Variant};
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;
+use driver::launchers::Launcher;
 use driver::modules::{Edit, Modules};
 use driver::{default_stream, probe};
 use std::panic::RefUnwindSafe;
@@ -64,6 +65,8 @@ pub(crate) const REMEDY: &str = "its sources were changed, and the modules not r
 #[derive(Clone, Debug)]
 pub struct Gpu {
     stream: Arc<CudaStream>,
+    /// By this its counters and modules wait for the stream, before they are released.
+    launcher: Arc<Launcher>,
     planner: Planner,
     /// The name of the GPU.
     model: Arc<str>,
@@ -127,8 +130,11 @@ impl Gpu {
         let limits = probe::limits(context, capability, &modules)?;
         let model: Arc<str> = context.name().map_err(driver::failed("cuDeviceGetName"))?.into();
         default_stream::guard(&stream)?;
+        let launcher = Arc::new(Launcher::on(&stream));
+        modules.launchers.add(&launcher);
         Ok(Self {
             stream,
+            launcher,
             planner: Planner { capability, limits, ..Planner::H200 },
             tuned: Tuned::of(&Table::new(), &model),
             model,
@@ -221,7 +227,9 @@ impl Gpu {
         self,
         edit: impl Fn(&str) -> String + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
-        Self { modules: Modules::new(self.stream.context(), Some(Edit(Box::new(edit)))), ..self }
+        let modules = Modules::new(self.stream.context(), Some(Edit(Box::new(edit))));
+        modules.launchers.add(&self.launcher);
+        Self { modules, ..self }
     }
 
     /// Loads all kernels for keys of the size of `K`. For a server that warms up before it knows its calls;

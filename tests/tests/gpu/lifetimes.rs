@@ -4,11 +4,15 @@
 use super::emulated;
 use super::harness::Tests;
 use super::slow::slow;
+use crate::kernels::divided;
 use cluster_topk::cudarc::driver::sys::{self, CUstreamCaptureMode};
 use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, CudaStream, result};
 use cluster_topk::env::BestAvailable;
+use cluster_topk::gpu::Counters;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
+use cluster_topk_abi::plan::BlockSize::T256;
+use cluster_topk_abi::plan::Family;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +39,9 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("lifetimes::a_call_that_does_not_fit_has_waited", |_| staged());
     tests.add("lifetimes::keys_written_in_a_graph", |_| written_in_a_graph(true));
     tests.add("lifetimes::keys_written_in_a_capture", |_| written_in_a_graph(false));
+    let hasty = &[("EMULATED_RELEASES_WAIT", "0")];
+    tests.add_on_emulated("lifetimes::counters_outlast_their_launches", hasty, counters_dropped);
+    tests.add_on_emulated("lifetimes::kernels_outlast_their_launches", hasty, kernels_dropped);
 }
 
 fn context() -> Arc<CudaContext> {
@@ -160,6 +167,73 @@ fn dropped_during_a_capture() {
     drop(env);
     let graph = captured.end_capture(sys::CUgraphInstantiate_flags(0));
     assert!(graph.is_ok(), "the capture was spoilt");
+    check(&out);
+}
+
+/// When the last holder of counters is dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dropped {
+    WithTheirEngine,
+    AfterTheirEngine,
+    BeforeAClone,
+    InACaptureOfTheirStream,
+}
+
+/// The emulated driver starts the launch only when something waits, and it fails on memory that is freed.
+fn counters_dropped() {
+    const LENGTH: usize = 40_000;
+    let context = context();
+    // It keeps the kernels loaded.
+    let other = engine(&stream(&context));
+    for when in [
+        Dropped::WithTheirEngine,
+        Dropped::AfterTheirEngine,
+        Dropped::BeforeAClone,
+        Dropped::InACaptureOfTheirStream,
+    ] {
+        let stream = stream(&context);
+        let keys = stream.clone_htod(&Vec::from_iter((0..LENGTH).map(|key| key as f32))).unwrap();
+        let mut out = stream.alloc_zeros::<u32>(K).unwrap();
+        let plain = Gpu::on(stream.clone()).unwrap().with_variant(divided(Family::Serving(T256)));
+        let counters = Counters::new(&plain).unwrap();
+        // SAFETY: there is only one call.
+        let gpu = unsafe { plain.clone().with_counters(&counters) }.unwrap();
+        let env = Env::gpu(gpu).require((NotGuaranteed, Unspecified, Unsorted));
+        let request = max_indices(&keys, K, &mut out);
+        let mut workspace = stream.alloc_zeros::<u8>(request.workspace_bytes(&env).unwrap()).unwrap();
+        request.workspace(&mut workspace).run(&env).unwrap();
+        match when {
+            Dropped::WithTheirEngine => drop((counters, plain, env)),
+            Dropped::AfterTheirEngine => drop((plain, env, counters)),
+            Dropped::BeforeAClone => drop((env, counters)),
+            Dropped::InACaptureOfTheirStream => {
+                begin(&stream);
+                drop((counters, plain, env));
+                assert!(
+                    stream.end_capture(sys::CUgraphInstantiate_flags(0)).is_ok(),
+                    "the capture was spoilt"
+                );
+            }
+        }
+        let mut indices = stream.clone_dtoh(&out).unwrap_or_else(|error| panic!("{when:?}: {error}"));
+        indices.sort_unstable();
+        assert_eq!(indices, Vec::from_iter((LENGTH - K) as u32..LENGTH as u32), "{when:?}");
+    }
+    drop(other);
+}
+
+/// The engine that is dropped last is not the one that has launched.
+fn kernels_dropped() {
+    let context = context();
+    let [busy, idle] = [0; 2].map(|_| stream(&context));
+    let keys = busy.clone_htod(&ascending()).unwrap();
+    let mut out = busy.alloc_zeros::<u32>(K).unwrap();
+    let engines = [&busy, &idle].map(engine);
+    max_indices(&keys, K, &mut out).run(&engines[0]).unwrap();
+    drop(engines);
+    // SAFETY: the stream is live.
+    let state = unsafe { sys::cuStreamQuery(busy.cu_stream()) };
+    assert_eq!(state, sys::CUresult::CUDA_SUCCESS, "the kernel was unloaded before it had run");
     check(&out);
 }
 

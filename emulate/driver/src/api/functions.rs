@@ -39,8 +39,7 @@ pub unsafe extern "C" fn cuModuleLoadData(module: *mut CUmodule, image: *const c
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuModuleUnload(module: CUmodule) -> CUresult {
     answer(|driver| {
-        driver.may_wait()?;
-        driver.finish_all(None)?;
+        driver.before_release()?;
         driver.functions.retain(|_, function| function.module != module as usize);
         driver.modules.remove(&(module as usize)).map(|_| ()).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)
     })

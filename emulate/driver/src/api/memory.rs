@@ -48,8 +48,7 @@ pub unsafe extern "C" fn cuMemAllocAsync(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuMemFree_v2(address: CUdeviceptr) -> CUresult {
     answer(|driver| {
-        driver.may_wait()?;
-        driver.finish_all(None)?;
+        driver.before_release()?;
         driver.free(address)
     })
 }

@@ -1,5 +1,6 @@
 //! The counters of divided launches, if the caller keeps them.
 
+use super::launchers::Launchers;
 use super::{failed, relaxed, set_words};
 use crate::error::{BufferName, Error};
 use crate::gpu::Gpu;
@@ -16,7 +17,8 @@ const BYTES: u64 = ServingPlan::counter_bytes(Counters::SLABS);
 /// front of it. An engine [with these counters](Gpu::with_counters) needs no fill. Clones share the memory.
 ///
 /// They may be made and dropped while any thread captures a graph, and the capture stays valid. The drop of
-/// the last clone waits for the device. A graph does not keep them alive: keep the engine that it was
+/// the last clone waits for the streams of the engines that have had them. If a capture of such a stream
+/// prevents that, the memory is never freed. A graph does not keep them alive: keep the engine that it was
 /// captured with, which holds a clone, until its last launch has completed.
 #[derive(Clone, Debug)]
 pub struct Counters(Arc<Allocation>);
@@ -25,6 +27,7 @@ pub struct Counters(Arc<Allocation>);
 struct Allocation {
     address: u64,
     context: Arc<CudaContext>,
+    launchers: Launchers,
 }
 
 impl Counters {
@@ -46,7 +49,8 @@ impl Counters {
     fn zeroed(gpu: &Gpu) -> Result<Self, Error> {
         // SAFETY: the memory is zeroed before anything reads it.
         let address = unsafe { result::malloc_sync(BYTES as usize) }.map_err(failed("cuMemAlloc"))?;
-        let counters = Self(Arc::new(Allocation { address, context: gpu.stream.context().clone() }));
+        let context = gpu.stream.context().clone();
+        let counters = Self(Arc::new(Allocation { address, context, launchers: Launchers::default() }));
         let stream = result::stream::create(result::stream::StreamKind::NonBlocking)
             .map_err(failed("cuStreamCreate"))?;
         // SAFETY: the stream and the memory are this function's own, here and below.
@@ -86,17 +90,17 @@ impl Gpu {
         if counters.0.context.cu_ctx() != self.stream.context().cu_ctx() {
             return Err(Error::WrongDevice { buffer: BufferName::Workspace });
         }
+        counters.0.launchers.add(&self.launcher);
         Ok(Self { counters: Some(counters.clone()), ..self })
     }
 }
 
 impl Drop for Allocation {
     fn drop(&mut self) {
-        // Launches may still use it, but no mode allows `cuCtxSynchronize` while a stream of the context is
-        // being captured. Errors cannot be returned from here.
-        if self.context.bind_to_thread().is_ok() {
-            // SAFETY: the memory is this object's own, and comes from `cuMemAlloc`, so that `cuMemFree` waits
-            // for the launches.
+        // Errors cannot be returned from here.
+        if self.context.bind_to_thread().is_ok() && self.launchers.wait() {
+            // SAFETY: the memory is this object's own. Only engines that had it have launched with it, and
+            // their streams have done that work. Of graphs the caller of `capture` promises the same.
             let _ = relaxed(|| unsafe { result::free_sync(self.address) });
         }
     }

@@ -8,6 +8,7 @@ pub(super) mod default_stream;
 pub(super) mod embedded;
 pub(super) mod graph;
 mod kernel_text;
+pub(super) mod launchers;
 pub(super) mod memory;
 pub(super) mod modules;
 mod numbering;
@@ -83,11 +84,12 @@ struct Module {
 impl Drop for Module {
     fn drop(&mut self) {
         if self.context.bind_to_thread().is_ok() {
-            // Unloading waits for the module's kernels. During a capture, even on another thread, only the
+            // Unloading may wait for the device. During a capture, even on another thread, only the
             // relaxed mode allows that. In other modes the capture would be invalidated, and the
             // module would stay loaded. Errors cannot be returned from here.
             //
-            // SAFETY: the handle is this object's own, and no function outlives it.
+            // SAFETY: the handle is this object's own, and no function outlives it. `Modules` has waited for
+            // its launches.
             let _ = relaxed(|| unsafe { result::module::unload(self.raw) });
         }
     }

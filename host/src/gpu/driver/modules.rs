@@ -3,6 +3,7 @@
 use super::Function;
 use super::embedded::{Embedded, MISSING, MODULES, ptx};
 use super::kernel_text::{ENTRY, alone, dependent};
+use super::launchers::Launchers;
 use crate::error::Error;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::KernelName;
@@ -11,7 +12,7 @@ use std::collections::HashMap;
 use std::num::NonZero;
 use std::panic::{RefUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
-use std::{fmt, thread};
+use std::{fmt, mem, thread};
 
 /// A change to the PTX of every kernel before it is loaded.
 pub(in crate::gpu) struct Edit(pub(in crate::gpu) Box<dyn Fn(&str) -> String + Send + Sync + RefUnwindSafe>);
@@ -39,6 +40,16 @@ pub(in crate::gpu) struct Modules {
     edit: Option<Edit>,
     /// By entry point: the plain kernels, and the [`dependent`] ones.
     slots: Mutex<[HashMap<String, Arc<Slot>>; 2]>,
+    /// Every engine that has them adds its own.
+    pub(in crate::gpu) launchers: Launchers,
+}
+
+impl Drop for Modules {
+    fn drop(&mut self) {
+        if !self.launchers.wait() {
+            mem::forget(mem::take(&mut self.slots));
+        }
+    }
 }
 
 impl Modules {
@@ -62,7 +73,12 @@ impl Modules {
 
     /// Modules that no other engine has.
     pub(in crate::gpu) fn new(context: &Arc<CudaContext>, edit: Option<Edit>) -> Arc<Self> {
-        Arc::new(Self { context: context.clone(), edit, slots: Mutex::default() })
+        Arc::new(Self {
+            context: context.clone(),
+            edit,
+            slots: Mutex::default(),
+            launchers: Launchers::default(),
+        })
     }
 
     fn slot(&self, entry: &str, is_dependent: bool) -> Arc<Slot> {
