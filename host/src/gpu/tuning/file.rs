@@ -74,7 +74,7 @@ impl Table {
             return Ok(());
         }
         let lock_path = path.with_added_extension("lock");
-        let _lock = lock(&lock_path).map_err(|source| blocked(path, &lock_path, &source))?;
+        let _lock = lock(&lock_path, path).map_err(|source| blocked(path, &lock_path, &source))?;
 
         // Another writer may have come first.
         let mut all = Self::load_if_present(path)?.unwrap_or_default();
@@ -83,8 +83,14 @@ impl Table {
         }
         let next = path.with_added_extension("next");
         let before = fs::metadata(path).ok();
-        write_new(&next, &json::text(&all), before).map_err(|source| blocked(path, &next, &source))?;
-        fs::rename(&next, path).map_err(|source| TableError::Io { path: path.clone(), source })
+        let written =
+            write_new(&next, &json::text(&all), before).map_err(|source| blocked(path, &next, &source));
+        let renamed =
+            || fs::rename(&next, path).map_err(|source| TableError::Io { path: path.clone(), source });
+        written.and_then(|()| renamed()).inspect_err(|_| {
+            // In a folder such as `/tmp` no other user could remove it, not even the table's owner.
+            let _ = fs::remove_file(&next);
+        })
     }
 
     fn load_if_present(path: &Path) -> Result<Option<Self>, TableError> {
@@ -100,14 +106,26 @@ impl Table {
 }
 
 /// Waits for the lock, which is held until the file is dropped.
-fn lock(path: &Path) -> io::Result<File> {
-    let file = match File::options().write(true).create(true).truncate(false).open(path) {
+fn lock(path: &Path, table: &Path) -> io::Result<File> {
+    let file = match File::create_new(path) {
+        Ok(new) => {
+            // The file stays, so whoever may use the table must be able to open it. It locks in any case.
+            let _ = fs::metadata(table).and_then(|table| share_as(&new, &table));
+            new
+        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => open_lock(path)?,
+        Err(error) => return Err(error),
+    };
+    file.lock()?;
+    Ok(file)
+}
+
+fn open_lock(path: &Path) -> io::Result<File> {
+    match File::options().write(true).open(path) {
         // It may be another user's. A local file system locks a file that is open for reading, too.
         Err(refusal) if refusal.kind() == ErrorKind::PermissionDenied => File::open(path).or(Err(refusal)),
         opened => opened,
-    }?;
-    file.lock()?;
-    Ok(file)
+    }
 }
 
 /// Makes a file with the permissions of the one that it is to replace.
@@ -119,12 +137,17 @@ fn write_new(path: &Path, text: &str, replaced: Option<Metadata>) -> io::Result<
     }
     let mut file = File::create_new(path)?;
     if let Some(replaced) = replaced {
-        #[cfg(unix)]
-        keep_owners(&file, &replaced);
-        file.set_permissions(replaced.permissions())?;
+        share_as(&file, &replaced)?;
     }
     file.write_all(text.as_bytes())?;
     file.sync_all()
+}
+
+/// Gives a file the permissions of a table.
+fn share_as(file: &File, table: &Metadata) -> io::Result<()> {
+    #[cfg(unix)]
+    keep_owners(file, table);
+    file.set_permissions(table.permissions())
 }
 
 /// Permissions mean the same only for the same owners. The system lets members keep the group, and only root
@@ -188,6 +211,32 @@ mod tests {
                 assert!(error.to_string().contains(&format!("table.json {why}")), "{error}");
             }
             assert_eq!(fs::read_to_string(&file).unwrap(), damaged);
+        }
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn a_save_whose_rename_fails_leaves_only_the_lock() {
+        let folder = Folder::new("rename");
+        // No file can get a name that ends in a slash, not even by root.
+        let error = table(SECOND).save(folder.0.join("table.json/")).unwrap_err();
+        assert!(matches!(&error, TableError::Io { source, .. } if source.kind() == ErrorKind::NotADirectory));
+        let left = Vec::from_iter(fs::read_dir(&folder.0).unwrap().map(|entry| entry.unwrap().file_name()));
+        assert_eq!(left, ["table.json.lock"]);
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn the_lock_is_open_to_all_who_may_use_the_table() {
+        use std::os::unix::fs::PermissionsExt;
+        // No mask gives a new file both modes.
+        for mode in [0o666, 0o640] {
+            let folder = Folder::new("lock");
+            let file = folder.0.join("table.json");
+            File::create(&file).unwrap().set_permissions(fs::Permissions::from_mode(mode)).unwrap();
+            table(SECOND).save(&file).unwrap();
+            let lock = fs::metadata(folder.0.join("table.json.lock")).unwrap();
+            assert_eq!(lock.permissions().mode() & 0o777, mode);
         }
     }
 
