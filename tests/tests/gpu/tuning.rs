@@ -8,7 +8,7 @@ use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::prelude::*;
 use cluster_topk::tuning::{Outcome, Report, Table};
-use cluster_topk::{Error, Gpu, Plan, Request};
+use cluster_topk::{Error, Gpu, Key, PageTable, Plan, Request};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::runner::gpu::of_gpu;
 use std::fs;
@@ -41,6 +41,8 @@ pub(crate) fn add(tests: &mut Tests) {
     );
     add!(an_entry_counts_where_it_was_measured, "serving_32_t512/1=5 *=10");
     add!(an_entry_needs_its_workspace, "delegates_workspace_32/1=2 *=10");
+    add!(the_ascending_order_has_its_own_entries, "*=10");
+    add!(a_winner_that_was_not_reached_again_competes_once, "serving_32_t512/1=5 *=10");
     add!(ranks_share_a_file, "*=10");
     // The emulated driver has no times of its own, and a GPU takes none from a test.
     tests.add_on_emulated("tuning::every_variant_is_right", &[("EMULATED_TIMES", "*=10")], || {
@@ -281,6 +283,67 @@ fn an_entry_needs_its_workspace() {
     unsafe { request.capture(&env) }.unwrap();
     end(gpu.stream()).unwrap().launch().unwrap();
     call.is_answered(&gpu);
+}
+
+/// An indexer's call, whose pages lie in the opposite order.
+fn the_ascending_order_has_its_own_entries() {
+    const BOUND: usize = 1024;
+    const PAGE: usize = 64;
+    const LENGTHS: [usize; ROWS] = [1000, 70];
+    let (gpu, folder) = (gpu(), tempfile::tempdir().unwrap());
+    let (stream, mut call) = (gpu.stream(), Call::new(&gpu));
+    let pages = Vec::from_iter((0..(ROWS * BOUND / PAGE) as u32).rev());
+    let on_host = stream.clone_dtoh(&call.keys).unwrap();
+    call.expected.clear();
+    for (row, length) in LENGTHS.into_iter().enumerate() {
+        let mut best = Vec::from_iter(0..length);
+        let key = |index: usize| on_host[row * LENGTH + index];
+        best.sort_by(|&one, &other| key(other).key_cmp(key(one)));
+        best[..K].sort_unstable();
+        let slot = |&index: &usize| pages[(row * BOUND + index) / PAGE] * PAGE as u32 + (index % PAGE) as u32;
+        call.expected.extend(best[..K].iter().map(slot));
+    }
+    let lengths = stream.clone_htod(&LENGTHS.map(|length| length as i32)).unwrap();
+    let pages = stream.clone_htod(&pages).unwrap();
+    macro_rules! request {
+        () => {{
+            let lengths = DeferredSequence::new(&lengths).bounds(0..=BOUND);
+            let rows = Segments::rows(&call.keys, ROWS, lengths).pitch(LENGTH);
+            max_indices(rows, K, &mut call.best)
+                .paged(PageTable::rows(&pages, BOUND / PAGE), PAGE)
+                .fill_with(u32::MAX)
+        }};
+    }
+    let ascending = |gpu: &Gpu| Env::gpu(gpu.clone()).require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
+
+    let rivals = ["serving-t256", "serving-t512", "serving-t1024"].map(String::from);
+    let report = request!().tune_among(&ascending(&gpu), Duration::MAX, Some(&rivals)).unwrap();
+    call.is_answered(&gpu);
+    assert!(report.trials().len() >= 3 && report.contenders().count() == report.trials().len(), "{report}");
+
+    // As if the last had won.
+    let (winner, file) = (&report.trials().last().unwrap().name, folder.path().join("table.json"));
+    table_of(&report).save(&file).unwrap();
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("null", &format!("{winner:?}"))).unwrap();
+    let tuned = gpu.clone().with_tuning(&Table::load(&file).unwrap());
+    let plan = request!().plan(&ascending(&tuned)).unwrap();
+    assert!(plan.reason.contains(&format!("the tuning table names {winner}")), "{plan}");
+    request!().run(&ascending(&tuned)).unwrap();
+    call.is_answered(&gpu);
+    let any_order = Env::gpu(tuned).require((GpuToGpu, PreferSmallerIndex, Unsorted));
+    assert!(!request!().is_tuned(&any_order).unwrap());
+}
+
+fn a_winner_that_was_not_reached_again_competes_once() {
+    let gpu = gpu();
+    let (mut call, env) = (Call::new(&gpu), Env::gpu(gpu.clone()));
+    let rivals = ["serving-t512".to_owned()];
+    let mut table = Table::new();
+    for limit in [Duration::MAX, Duration::ZERO] {
+        table.insert(&call.of(K).tune_among(&env, limit, Some(&rivals)).unwrap());
+    }
+    let status = call.of(K).tuning_status(&Env::gpu(gpu.with_tuning(&table))).unwrap();
+    assert_eq!(status.left_to_try.unwrap(), rivals);
 }
 
 fn ranks_share_a_file() {

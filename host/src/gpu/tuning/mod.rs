@@ -25,7 +25,12 @@
 //! A class has one width of keys, order of the output, kind of options and path through the serving kernel;
 //! and ranges of the rows, their length and `k`, each from one power of two to the next. A winner has been
 //! no slower than the planner's choice at the ends of these ranges. Where nothing has won, the planner goes
-//! on deciding.
+//! on deciding. [`SortedByIndex`](crate::requirement::SortedByIndex) is an order of its own: tune with the
+//! environment that will make the calls.
+//!
+//! A winner binds its class whatever the lengths on the device are. A graph for long contexts mostly gets
+//! short rows, so tune such a call with long and with short rows, and insert [both reports](Report::and) as
+//! one.
 //!
 //! An entry counts only on the same model of GPU with the same device code. Otherwise, or if its launch
 //! cannot serve a call or lacks its workspace, the planner chooses, and [`Plan::reason`](crate::Plan::reason)

@@ -134,7 +134,9 @@ impl ResolvedEntry {
         if let Advice::Take(winner) = self.advice {
             names.push(winner.to_string());
         }
-        names.extend_from_slice(&self.untried);
+        // A run that started over may not have reached the earlier winner.
+        let others = Vec::from_iter(self.untried.iter().filter(|name| !names.contains(name)).cloned());
+        names.extend(others);
         names
     }
 }
