@@ -1,9 +1,11 @@
 """`tuning`, `CLUSTER_TOPK_TUNING` and `python -m cluster_topk tune`, with times that the tests dictate."""
 
+import json
 import os
 import re
 import sys
 import threading
+from types import SimpleNamespace
 
 import emulated
 import numpy as np
@@ -130,14 +132,14 @@ def test_an_indexer_gets_the_best_launch_for_all_lengths(file, monkeypatch, caps
 
     monkeypatch.setattr(tune, "select", dictating)
     monkeypatch.setattr(tune, "_cases", lambda given: [tune_cases.Case(1, 600, 50, "plain")])
-    assert main(["tune", str(file), "--indexer", "50,600", "--processes", "1"]) == 0
+    assert main(["tune", str(file), "--indexer", "50,600", "--order", "any", "--processes", "1"]) == 0
     lines = re.findall(rf"1 x 600, 50, plain +(\w+) +([\d.]+) +([\d.]+) +-  {WINNER}", capsys.readouterr().out)
     assert lines == [(name, "10.0", "6.0") for name in ("full", "spread", "mixed")]
     assert [entry["variant"].startswith(WINNER) for entry in entries(file)] == [True]
 
 
 def test_an_indexer_has_entries_for_the_calls_of_servers(kind, file):
-    assert main(["tune", str(file), "--indexer", "50,600", "--batches", "2", *HURRIED]) == 0
+    assert main(["tune", str(file), "--indexer", "50,600", "--batches", "2", "--order", "any", *HURRIED]) == 0
     x, out = emulated.empty((2, 600), "float32"), emulated.empty((2, K + 8), "int32")[:, :K]
     pages = {"page_table": emulated.empty((2, 10), "int32"), "page_size": 64}
     nines, ones = emulated.full((2,), 9, "int32"), emulated.full((2,), 1, "int32")
@@ -168,6 +170,52 @@ def test_an_interrupted_run_keeps_what_it_has(file, monkeypatch, capsys):
         assert main([*command, *more]) == 0
         assert capsys.readouterr().out.count("has an entry") == skipped
         assert [entry["k"] for entry in entries(file)] == [[1, 1], [9, 16]]
+
+
+def test_a_run_of_again_goes_on_from_where_it_was(file, monkeypatch, capsys):
+    def timed(*more):
+        """The `k` of each shape that is timed, and how many launches each entry has yet to try."""
+        assert main([*command, "--processes", "1", *more]) == 0
+        ks = re.findall(r"1 x 99, (\d) +known", capsys.readouterr().out)
+        return ks, [len(entry["untried"]) for entry in entries(file)]
+
+    def taking_an_hour(x, k, **options):
+        clock.append(clock[-1] + 3600)
+        return select(x, k, **options)
+
+    command, clock = ["tune", str(file), "--shape", "1,99,1", "--shape", "1,99,9"], [0]
+    _, (all_of_first, all_of_second) = timed("--seconds", "0")
+    rewrite(file, untried=[])
+    monkeypatch.setattr(tune, "time", SimpleNamespace(monotonic=lambda: clock[-1]))
+    monkeypatch.setattr(tune, "select", taking_an_hour)
+    # Both limits end the run: the first shape is begun, and the second is not.
+    assert timed("--again", "--seconds", "0") == (["1"], [all_of_first, 0])
+    # As if it had got further.
+    table = json.loads(file.read_text())
+    table["entries"][0]["untried"] = ["serving-t512"]
+    file.write_text(json.dumps(table))
+    assert timed("--again", "--seconds", "0", "--minutes", "999") == (["1", "9"], [1, all_of_second])
+    rewrite(file, untried=[])
+    assert timed("--again", "--minutes", "999") == ([], [0, 0])
+    # That run is complete, so the next starts over.
+    assert not list(file.parent.glob("*again*"))
+    assert timed("--again", "--seconds", "0")[0] == ["1"]
+
+
+def test_the_ascending_order_is_tuned_apart_and_no_class_twice(file, monkeypatch, capsys):
+    def verdicts():
+        x, lengths = emulated.empty((2, 208), "float32"), emulated.full((2,), 9, "int32")
+        shared = {"values": False, "index_dtype": np.int32, "lengths": lengths}
+        return [FOLLOWED in planned(x, K, **shared, order=order) for order in ("unsorted", "sorted_by_index")]
+
+    command = ["tune", str(file), "--indexer", "50,208", "--batches", "2,2", "--form", "plain", "--exact", *HURRIED]
+    monkeypatch.setenv("CLUSTER_TOPK_ORDER", "ascending")
+    assert (main(command), verdicts()) == (0, [False, True])
+    assert re.findall(r"plain +(full|is in the class)", capsys.readouterr().out) == ["full", "is in the class"]
+    assert (main([*command, "--order", "any"]), verdicts()) == (0, [True, True])
+    monkeypatch.setenv("CLUSTER_TOPK_ORDER", "ascendng")
+    with pytest.raises(SystemExit, match="2"):
+        main(command)
 
 
 def test_a_wrong_launch_is_reported(kind, file, monkeypatch, capsys):

@@ -12,7 +12,7 @@ from tables import FOLLOWED, HURRIED, entries, planned, rewrite, table_file  # n
 
 from cluster_topk import select, set_dependent_launches, topk, tuning
 from cluster_topk.__main__ import main
-from cluster_topk._commands import tune
+from cluster_topk._commands import tune, tune_cases
 
 pytestmark = pytest.mark.only("emulated")
 K = 50
@@ -65,6 +65,30 @@ def test_the_command_times_what_a_server_does(file, monkeypatch):
     assert {(length - 1).bit_length() for length in lengths} >= {14, 15, 16, 17}, "one up to each power of two"
     assert all(is_dependent == (each is not None) for is_dependent, each in calls)
     assert not set_dependent_launches(False)
+
+
+def test_a_winner_must_not_lose_on_the_short_rows_of_a_graph(file, monkeypatch, capsys):
+    def dictating(*arguments, lengths, **options):
+        is_short = lengths.get().max() <= 6 * 8
+        monkeypatch.setenv("EMULATED_TIMES", f"serving_32_t1024/1={11 if is_short else 1} serving_32_t512/1=7 *=10")
+        return select(*arguments, lengths=lengths, **options)
+
+    monkeypatch.setattr(tune, "select", dictating)
+    command = ["tune", str(file), "--indexer", "8,256", "--batches", "2", "--form", "plain", "--exact"]
+    assert main([*command, "--order", "any", *HURRIED]) == 0
+    rewrite(file, untried=["serving-t1024", "serving-t512"])
+    assert main([*command, "--order", "any", "--processes", "1"]) == 0
+    assert [entry["variant"] for entry in entries(file)] == ["serving-t512"]
+    assert re.search(r"plain +short +10.0 +7.0", capsys.readouterr().out)
+
+
+def test_only_the_classes_of_graphs_are_timed_with_short_rows():
+    cases = tune_cases.of_indexer(2048, 131_072, ["plain", "ends"], [8, 1024])
+    short = {(case.form, case.rows, case.length): case.lengths().get("short") for case in cases}
+    assert all(short[form, 8, bound] for form in ("plain", "ends") for bound in (32_768, 131_072))
+    assert max(short["plain", 8, 131_072]) <= 6 * 2048
+    # An eager call is bound by its longest row.
+    assert short["plain", 8, 16_384] is short["plain", 1024, 131_072] is None
 
 
 @pytest.mark.parametrize(("dtype", "index_dtype"), [("int32", np.int32), ("float32", np.int64)])

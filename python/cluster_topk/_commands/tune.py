@@ -21,8 +21,10 @@ from typing import Any
 
 from .. import Options, _native, select, set_dependent_launches
 from .._frameworks import looked_up
+from .._indexer_orders import DEFAULT_ORDER, ORDERS, named_order
 from .._tuning import Terms, Tuner
 from . import timing, tune_cases
+from .again import Bookmark
 from .console import imported, progress, say
 from .tune_cases import FORMS, PAGE_SIZE, Case
 
@@ -68,6 +70,12 @@ class _Call:
     case: Case
     dtype: str
     gpu: int
+    # Of an indexer's indices.
+    order: str
+
+    @property
+    def is_sorted(self) -> bool:
+        return self.case.is_sorted if self.case.form is None else bool(ORDERS[self.order])
 
     @property
     def is_small(self) -> bool:
@@ -92,6 +100,7 @@ class _Call:
             return {"known": {}}
         bound = min(self.case.length, keys.shape[1])
         shared: Options = {"index_dtype": looked_up("x", keys).module.int32, "max_length": bound}
+        shared |= ORDERS[self.order]
         if self.case.form in ("paged", "raw"):
             shared |= {"page_table": self._page_table(keys), "page_size": PAGE_SIZE}
         return {
@@ -133,7 +142,7 @@ class _Call:
         """The selecting kernels of its variants. It loads the variants that have the kernel `to_load`."""
         keys = self.keys()
         options = next(iter(self.inputs(keys).values()))
-        arguments = keys, self.case.k, -1, True, self.case.is_sorted, options
+        arguments = keys, self.case.k, -1, True, self.is_sorted, options
         outputs = *self.outputs.values(), False, False, False, False
         with self.launched_as_by_its_callers():
             return _native.variants(looked_up("x", keys), arguments, outputs, to_load)
@@ -142,9 +151,13 @@ class _Call:
 class _TunerOfCase(Tuner):
     """Gets one call for each input of a case. On the first all variants compete, and then those that have not lost."""
 
-    def __init__(self, given: argparse.Namespace) -> None:
+    def __init__(self, given: argparse.Namespace, met_classes: set[str], starts_over: bool) -> None:
         super().__init__(given.table)
         self.given = given
+        # Those of the run's earlier cases. Several forms of the ascending order have one class.
+        self.met_classes = met_classes
+        self.starts_over = starts_over
+        self.shares_its_class = False
         self.reports: list[_native.Report] = []
         # That of all inputs so far. They are of one class, and so get one variant.
         self.whole: _native.Report | None = None
@@ -152,7 +165,11 @@ class _TunerOfCase(Tuner):
     def terms(self, status: _native.Status) -> Terms | None:
         if self.whole is not None:
             return Terms(math.inf, self.whole.contenders())
-        if self.given.again:
+        self.shares_its_class = status.class_name in self.met_classes
+        self.met_classes.add(status.class_name)
+        if self.shares_its_class:
+            return None
+        if self.starts_over:
             return Terms(self.given.seconds, None)
         return None if status.is_finished else Terms(self.given.seconds, status.left_to_try)
 
@@ -187,20 +204,20 @@ def _compile(calls: list[_Call], processes: int) -> None:
         pool.shutdown(cancel_futures=True)
 
 
-def _tune(call: _Call, given: argparse.Namespace) -> _Result:
+def _tune(call: _Call, tuner: _TunerOfCase) -> _Result:
     case = call.case
     keys = call.keys()
     inputs = call.inputs(keys)
-    tuner = _TunerOfCase(given)
     with call.launched_as_by_its_callers(), tuner.at_work():
         for options in inputs.values():
-            select(keys, case.k, sorted=case.is_sorted, **call.outputs, **options)
+            select(keys, case.k, sorted=call.is_sorted, **call.outputs, **options)
             if tuner.whole is None:
                 break
     if tuner.whole is None:
-        say(f"  {case!s:36}has an entry: see --again")
+        why = "has an entry" if tuner.given.again else "has an entry: see --again"
+        say(f"  {case!s:36}{'is in the class of an earlier shape' if tuner.shares_its_class else why}")
         return _Result.DONE
-    _native.follow_table(given.table, tuner.whole)
+    _native.follow_table(tuner.path, tuner.whole)
 
     of_torch = None
     if _torch() and call.is_small:
@@ -222,10 +239,10 @@ def _tune(call: _Call, given: argparse.Namespace) -> _Result:
     return _Result.OUT_OF_TIME if tuner.reports[0].ran_out_of_time() else _Result.DONE
 
 
-def _tune_if_it_fits(call: _Call, given: argparse.Namespace) -> _Result:
+def _tune_if_it_fits(call: _Call, tuner: _TunerOfCase) -> _Result:
     """A server on the same GPU would not have the memory for an indexer's call that the tuner has none for."""
     try:
-        return _tune(call, given)
+        return _tune(call, tuner)
     except (MemoryError, RuntimeError) as error:
         is_of_memory = isinstance(error, MemoryError) or "out of memory" in str(error).lower().replace("_", " ")
         if call.case.form is None or not is_of_memory:
@@ -249,17 +266,28 @@ def _tune_all(calls: list[_Call], given: argparse.Namespace) -> Counter[_Result]
     deadline = time.monotonic() + 60 * given.minutes
     _native.follow_table(given.table, None)
     say(f"GPU {given.gpu}: {_native.describe(given.gpu)}")
+    if given.indexer:
+        say(f"The order of an indexer's indices: {given.order}")
+    bookmark = Bookmark(given.table, calls) if given.again else None
+    if bookmark and bookmark.begun:
+        say(f"This goes on with an earlier run of --again. To start over, delete {bookmark.path}")
     if given.processes > 1:
         _compile(calls, given.processes)
     say(f"\nMicroseconds for {given.dtype} in a CUDA graph. torch.topk takes no lengths, and gets full rows.")
     say(f"  {'rows x length, k':36}{'lengths':8}{'planner':>12}{'tuned':>12}{'torch.topk':>12}  launch")
     results = Counter[_Result]()
+    met_classes: set[str] = set()
     for place, call in enumerate(calls):
         if time.monotonic() >= deadline:
             results[_Result.OUT_OF_TIME] += len(calls) - place
             break
         progress(place / len(calls), str(call.case))
-        results[_tune_if_it_fits(call, given)] += 1
+        starts_over = bookmark is not None and place >= bookmark.begun
+        results[_tune_if_it_fits(call, _TunerOfCase(given, met_classes, starts_over))] += 1
+        if bookmark:
+            bookmark.advance(place + 1)
+    if bookmark and not results[_Result.OUT_OF_TIME]:
+        bookmark.remove()
     return results
 
 
@@ -275,6 +303,8 @@ def _parser() -> argparse.ArgumentParser:
     add("--indexer", **repeated, metavar="K,LENGTH", help="the calls of a server whose context has this length")
     add("--batches", type=numbers, metavar="N,...", help="only these rows (default: 1,2,4,...,16384)")
     add("--form", choices=FORMS, action="append", help=f"only this form (default: all but the last). {forms}")
+    order_help = f"of an indexer's indices (default: CLUSTER_TOPK_ORDER, or {DEFAULT_ORDER})"
+    add("--order", choices=ORDERS, default=named_order() or DEFAULT_ORDER, help=order_help)
     add("--exact", action="store_true", help="only calls whose bound is LENGTH, with the rows of --batches or one")
     add("--shape", **repeated, metavar="ROWS,LENGTH,K", help="a call of topk; this and --indexer may be repeated")
     add("--unsorted", action="store_true", help="these calls have sorted=False")
@@ -292,6 +322,9 @@ def _checked(arguments: list[str]) -> argparse.Namespace:
     given = parser.parse_args(arguments)
     if any(len(one) != 2 for one in given.indexer) or any(len(one) != 3 for one in given.shape):
         parser.error("--indexer takes K,LENGTH, and --shape takes ROWS,LENGTH,K")
+    # argparse does not check a default.
+    if given.order not in ORDERS:
+        parser.error(f"CLUSTER_TOPK_ORDER is '{given.order}': it must be {' or '.join(ORDERS)}")
     shapes = given.shape + [(rows, length, k) for k, length in given.indexer for rows in given.batches or [1]]
     if not shapes:
         parser.error("give --indexer or --shape")
@@ -308,7 +341,7 @@ def _cases(given: argparse.Namespace) -> list[Case]:
     forms = given.form or tune_cases.SERVERS_FORMS
     for k, length in given.indexer:
         if given.exact:
-            cases += [Case(rows, length, k, form) for rows in given.batches or [1] for form in forms]
+            cases += tune_cases.of_exact_bound(k, length, forms, given.batches or [1])
         else:
             cases += tune_cases.of_indexer(k, length, forms, given.batches)
     return cases
@@ -316,7 +349,7 @@ def _cases(given: argparse.Namespace) -> list[Case]:
 
 def main(arguments: list[str]) -> int:
     given = _checked(arguments)
-    calls = [_Call(case, given.dtype, given.gpu) for case in _cases(given)]
+    calls = [_Call(case, given.dtype, given.gpu, given.order) for case in _cases(given)]
     # Or the processes that compile would be left behind.
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

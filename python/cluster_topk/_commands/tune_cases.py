@@ -5,7 +5,7 @@ import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-# The forms of an indexer's call. Calls of two forms share no class.
+# The forms of an indexer's call. In any order, calls of two forms share no class.
 FORMS = {
     "plain": "lengths alone",
     "paged": "with a page table or index offsets",
@@ -22,7 +22,7 @@ PAGE_SIZE = 64
 _MOST_CAPTURED_ROWS = 512
 _MOST_DECODED_ROWS = 1024
 _MOST_ROWS = 16_384
-# DeepSeek-V4 has one score for so many tokens.
+# DeepSeek-V4 and Qwen3.8-Flash-Next have one score for so many tokens.
 _COMPRESSION = 4
 # A row of SGLang's prefill has the scores of all sequences in the batch side by side.
 _MOST_CONTEXTS_SIDE_BY_SIDE = 8
@@ -44,6 +44,8 @@ class Case:
     is_sorted: bool = False
     # The most keys that a row has, if it is less than the bound.
     longest: int | None = None
+    # Whether a CUDA graph may have its class. The bound of a graph says nothing about the lengths of a step.
+    is_of_graph: bool = False
 
     def __str__(self) -> str:
         shape = f"{self.rows:,} x {self.length:,}, {self.k:,}"
@@ -63,20 +65,40 @@ class Case:
         shortest = min(4 * self.k, longest / 4)
         spread = [round(shortest * (longest / shortest) ** ((row + 0.5) / self.rows)) for row in range(self.rows)]
         generator.shuffle(spread)
-        return {"full": [longest] * self.rows, "spread": spread, "mixed": [min(one, longest) for one in mixed]}
+        batches = {"full": [longest] * self.rows, "spread": spread, "mixed": mixed}
+        if self.is_of_graph and longest > 2 * self.k:
+            # A server's commonest step.
+            batches["short"] = [generator.randint(2 * self.k, 6 * self.k) for _ in range(self.rows)]
+        return {name: [min(one, longest) for one in lengths] for name, lengths in batches.items()}
+
+
+def of_exact_bound(k: int, bound: int, forms: Sequence[str], batches: Sequence[int]) -> list[Case]:
+    """The bound may be that of a graph, since the context is not known."""
+    return [Case(rows, bound, k, form, is_of_graph=rows <= _MOST_CAPTURED_ROWS) for rows in batches for form in forms]
 
 
 def of_indexer(k: int, context: int, forms: Sequence[str], batches: Sequence[int] | None) -> list[Case]:
     """A call of each class, the most common first. Without `batches` they have all rows that the servers give them."""
     first_of_class: dict[tuple[str, int, int], Case] = {}
+    of_graphs = {_length_class(bound + page, k) for bound in _contexts(k, context) for page in (0, PAGE_SIZE)}
     for form, rows, length in _by_frequency(k, context, batches or _powers_of_two(1, _MOST_ROWS)):
-        case = Case(rows, length, k, form, longest=min(length, context))
+        length_class = _length_class(length, k)
+        is_of_graph = rows <= _MOST_CAPTURED_ROWS and length_class in of_graphs
+        case = Case(rows, length, k, form, longest=min(length, context), is_of_graph=is_of_graph)
         is_asked_for = batches is not None and length <= context + PAGE_SIZE
         if form in forms and (is_asked_for or _is_made_by_a_server(case)):
-            # Rows of at most `k` keys are one class.
-            length_class = (length - 1).bit_length() if length > k else -1
             first_of_class.setdefault((form, (rows - 1).bit_length(), length_class), case)
     return list(first_of_class.values())
+
+
+def _length_class(bound: int, k: int) -> int:
+    # Rows of at most `k` keys are one class.
+    return (bound - 1).bit_length() if bound > k else -1
+
+
+def _contexts(k: int, context: int) -> tuple[int, int]:
+    """The scores of a whole context, without and with compression."""
+    return context, max(context // _COMPRESSION, k)
 
 
 def _by_frequency(k: int, context: int, batches: Sequence[int]) -> Iterator[tuple[str, int, int]]:
@@ -88,7 +110,7 @@ def _by_frequency(k: int, context: int, batches: Sequence[int]) -> Iterator[tupl
 
     # A graph is bound by the whole context. SGLang adds a page to it.
     captured = [rows for rows in batches if rows <= _MOST_CAPTURED_ROWS]
-    for bound, rows in itertools.product((context, max(context // _COMPRESSION, k)), captured):
+    for bound, rows in itertools.product(_contexts(k, context), captured):
         yield "paged", rows, min(bound + PAGE_SIZE, _LONGEST_ROW)
         yield "plain", rows, bound
     # Any other call is bound by the longest sequence of its batch: first those that decode, and then prefills.
