@@ -9,7 +9,9 @@ from contextlib import contextmanager
 import numpy as np
 import torch
 
-from cluster_topk.integrations import _comparison, _indexer, _log
+from cluster_topk.integrations import _comparison, _indexer, _log, _order
+
+MAY_NOT_REPEAT = ". The order of its indices, and its choice among equal scores, may then not repeat"
 
 
 @contextmanager
@@ -25,6 +27,12 @@ def logged():
         yield lines
     finally:
         logger.removeHandler(handler)
+
+
+def ask_for_order(monkeypatch, order):
+    """As in a new process, whose `CLUSTER_TOPK_ORDER` is that. An empty one counts as unset."""
+    monkeypatch.setenv("CLUSTER_TOPK_ORDER", order)
+    monkeypatch.setattr(_order, "_chosen", None)
 
 
 def complaints(lines):
@@ -64,6 +72,20 @@ def scores(rows, length, pitch=None, seed=0):
     pitch, generator = pitch or length, torch.Generator().manual_seed(seed)
     ranks = torch.randperm(rows * pitch, generator=generator).view(rows, pitch)
     return torch.special.ndtri((ranks + 0.5) / ranks.numel()).float()[:, :length]
+
+
+def tied_scores(rows, length):
+    """So coarse that the k-th of a row has ties."""
+    return (2 * scores(rows, length)).round()
+
+
+def ascending(x, lengths, k, starts=None):
+    """The places of each row's best scores, and of equal ones the first, by a stable sort. -1 fills the rest."""
+    rows = []
+    for row, length, start in zip(x.tolist(), lengths, starts or [0] * len(x), strict=True):
+        best = sorted(range(length), key=lambda place: -row[start + place])[:k]
+        rows.append(sorted(best) + [-1] * (k - len(best)))
+    return rows
 
 
 def ints(*numbers):

@@ -18,7 +18,10 @@ import sglang_server
 import torch
 import transformers
 from adapters import (
+    MAY_NOT_REPEAT,
     as_sets,
+    ascending,
+    ask_for_order,
     by_expert,
     calls_in,
     complaints,
@@ -27,11 +30,14 @@ from adapters import (
     logged,
     on_emulated_gpu,
     scores,
+    tied_scores,
     torch_events,
 )
-from sglang.srt import plugins
+from sglang.srt import plugins, runtime_context
 from sglang.srt.layers import sampler
 from sglang.srt.layers.attention.dsv4 import indexer
+from sglang.srt.layers.attention.qsa import glue, qsa_indexer
+from sglang.srt.layers.attention.qsa import kernel as qsa
 from sglang.srt.layers.logits_processor import LogitsProcessorOutput
 from sglang.srt.layers.moe import topk as moe
 from sglang.srt.sampling.sampling_batch_info import SamplingBatchInfo, SamplingFacts
@@ -39,13 +45,14 @@ from sglang.srt.sampling.sampling_params import TOP_K_ALL
 from torch.testing import assert_close
 
 from cluster_topk import _native, sample, select
-from cluster_topk.integrations import _draw, _replacement
+from cluster_topk.integrations import _draw, _indexer, _order, _replacement
 
 pytestmark = pytest.mark.only("torch")
 kernels = importlib.import_module("sglang.kernels.ops.attention.dsv4.topk")
+fast = importlib.import_module("sglang.kernels.ops.attention.fast_topk")
 gate = importlib.import_module("sglang.kernels.ops.moe.moe_fused_gate")
 # SGLang would replace them in the globals of this module, too.
-THEIR = SimpleNamespace(gate=gate.moe_fused_gate, paged=kernels.topk_transform_paged_v2)
+THEIR = SimpleNamespace(gate=gate.moe_fused_gate, paged=kernels.topk_transform_paged_v2, qsa=qsa.qsa_fast_topk)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -69,6 +76,8 @@ def loaded():
         "installed as the indexer of sglang",
         "installed as the sampler of sglang",
     ]
+    # Or the first test of the indexer would have one more line in its log.
+    _order.order()
 
 
 def reference(x, lengths, table, k, page_size, starts=None):
@@ -149,15 +158,106 @@ def test_deterministic_means_the_smaller_index(module):
     assert (as_sets(out), module.calls) == ([[0, 1]], [])
 
 
-def test_an_unknown_indexer_call_goes_to_the_original(module):
+def test_an_unknown_indexer_call_goes_to_the_original(module, monkeypatch):
+    monkeypatch.setattr(_order, "_chosen", "any")
     out = torch.empty(4, 16).int()
     with logged() as lines:
         for _ in range(2):
             kernels.topk_transform_paged_v2(X, LENGTHS, TABLE, out, 32, None, trigger_at_entry=True)
-    assert lines == [
-        "topk_transform_paged_v2 is left to the original: trigger_at_entry wants the next kernel to run beside it"
-    ]
+    why = "trigger_at_entry wants the next kernel to run beside it"
+    assert lines == [f"topk_transform_paged_v2 is left to the original: {why}{MAY_NOT_REPEAT}"]
     assert len(module.calls) == 2
+
+
+@pytest.mark.parametrize("starts", [STARTS, None])
+def test_qwen(quiet, monkeypatch, starts):
+    def kernel(x, starts, out, lengths):
+        calls.append(out.copy_(THEIR.qsa(x, first, first + lengths, out.shape[1])))
+
+    first, calls = 0 * STARTS if starts is None else starts, []
+    monkeypatch.setattr(fast, "_jit_fast_topk_module", lambda k: SimpleNamespace(fast_topk=kernel))
+    expected = as_sets(THEIR.qsa(X, first, first + LENGTHS, 16))
+    with logged() as lines:
+        # By the name under which their indexer has imported it, which may give it 64 bits.
+        prefilled = qsa_indexer.qsa_fast_topk(X, first.long(), (first + LENGTHS).long(), topk=16)
+        decoded = fast.fast_topk(X, LENGTHS, topk=16, row_starts=starts)
+    assert (as_sets(prefilled), as_sets(decoded), len(calls)) == (expected, expected, quiet)
+    assert prefilled.dtype == decoded.dtype == torch.int32
+    names = "qsa_fast_topk", "fast_topk"
+    assert lines == (
+        [f"{name}: 0 of 1 checked calls have differed" for name in names] if quiet else first_calls(*names)
+    )
+
+
+@pytest.fixture
+def unprepared(monkeypatch):
+    """To load the kernels of all shapes takes seconds, and has its own test."""
+    monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)
+
+
+def test_a_short_row_of_qwen_needs_no_scores(monkeypatch, unprepared):
+    x = torch.tensor([torch.nan, -torch.inf, -torch.nan, 1]).repeat(2, 256)
+    with on_emulated_gpu(monkeypatch):
+        found = fast.fast_topk(x, ints(512, 7), 512)
+    assert as_sets(found) == [list(range(512)), [-1] * 505 + list(range(7))]
+
+
+def test_qwen_decodes_on_the_usual_path_also_by_the_function_of_its_prefills(monkeypatch, unprepared):
+    """Their indexer takes that function in the deterministic mode, and as here without a GPU."""
+    monkeypatch.setattr(_order, "_chosen", "any")
+    monkeypatch.setattr(glue, "parse_qsa_profile", lambda config: config)
+    monkeypatch.setattr(qsa_indexer.QSAIndexer, "__init__", lambda self, **_: torch.nn.Module.__init__(self))
+    built, x, lengths = glue.build_qsa_indexer("any", layer_id=0), scores(2, 4096), ints(4000, 700)
+    built.block_topk, built.index_n_heads = 512, 1
+    monkeypatch.setattr(qsa_indexer, "qsa_mqa_decode", lambda *_, **__: x)
+    with on_emulated_gpu(monkeypatch) as launches:
+        found = built.select_decode_tokens(x, None, None, lengths, 4096, None, None, defer_expansion=True)
+    assert [(kernel[:7], loads) for kernel, loads in launches] == [("serving", 1)]
+    assert as_sets(found) == as_sets(THEIR.qsa(x, 0 * lengths, lengths, 512))
+    # A later prefill has its starts again.
+    assert as_sets(qsa.qsa_fast_topk(x, ints(9, 5), lengths, 512)) == as_sets(THEIR.qsa(x, ints(9, 5), lengths, 512))
+
+
+@pytest.fixture
+def deterministic_server(monkeypatch):
+    ask_for_order(monkeypatch, "")
+    with runtime_context.get_context().override_server_args(enable_deterministic_inference=True):
+        yield
+
+
+def paged(places, table, page_size):
+    return [
+        [place if place < 0 else pages[place // page_size] * page_size + place % page_size for place in row]
+        for row, pages in zip(places, table.tolist(), strict=True)
+    ]
+
+
+def test_in_the_deterministic_mode_every_function_writes_ascending_indices(deterministic_server, module):
+    x, (out, raw), offsets = tied_scores(4, 256), torch.empty(2, 4, 16).int(), ints(0, 1000, 2000, 3000)
+    whole, windows = (ascending(x, LENGTHS.tolist(), 16, starts) for starts in (None, STARTS.tolist()))
+    with logged() as lines:
+        for trigger in (False, True):
+            kernels.topk_transform_paged_v2(x, LENGTHS, TABLE, out.fill_(7), 32, None, raw, trigger_at_entry=trigger)
+            assert (out.tolist(), raw.tolist()) == (paged(whole, TABLE, 32), whole)
+        kernels.topk_transform_packed_v2(x, LENGTHS, TABLE, out, 32, row_starts=STARTS)
+        assert out.tolist() == paged(windows, TABLE, 32)
+        kernels.topk_transform_ragged_v2(x, LENGTHS, out_offsets=offsets, out_indices=out, row_starts=STARTS)
+        assert out.where(out < 0, out - offsets[:, None]).tolist() == windows
+        assert qsa.qsa_fast_topk(x, STARTS, STARTS + LENGTHS, 16).tolist() == windows
+        assert fast.fast_topk(x, LENGTHS, 16).tolist() == whole
+    (line,) = [line for line in lines if "first call" not in line]
+    assert line.startswith("because of --enable-deterministic-inference, the indexer writes ascending indices")
+    assert not module.calls
+
+
+def test_on_a_gpu_a_row_gets_one_order_in_any_batch_and_with_any_pages(deterministic_server, monkeypatch, unprepared):
+    x, lengths, generator = tied_scores(3, 4096), [4000, 100, 2100], torch.Generator().manual_seed(0)
+    for rows in ([0], [1, 0, 2, 0]):
+        table = torch.randperm(len(rows) * 64, generator=generator).int().view(-1, 64)
+        out, own = torch.empty(len(rows), 512).int(), [lengths[row] for row in rows]
+        with on_emulated_gpu(monkeypatch) as launches:
+            kernels.topk_transform_paged_v2(x[rows], ints(*own), table, out, 64, None)
+        assert (out.tolist(), len(launches)) == (paged(ascending(x[rows], own, 512), table, 64), 1)
 
 
 def test_the_check_finds_a_wrong_slot(module, monkeypatch):

@@ -20,7 +20,8 @@ from tables import FOLLOWED, HURRIED, entries, rewrite, table_file  # noqa: F401
 from cluster_topk import plan, select, set_dependent_launches, tuning
 from cluster_topk.__main__ import main
 from cluster_topk._commands import tune
-from cluster_topk.integrations import _indexer, sglang, vllm
+from cluster_topk._indexer_orders import DEFAULT_ORDER
+from cluster_topk.integrations import _indexer, _order, sglang, vllm
 
 pytestmark = pytest.mark.only("torch")
 CONTEXT, PAGE = 131_072, 64
@@ -58,6 +59,7 @@ def servers(monkeypatch):
     # That takes most of the time, and has its own test.
     monkeypatch.setattr(_indexer, "_prepare", lambda *call: True)
     monkeypatch.setattr(_indexer, "_prepared", set())
+    monkeypatch.setattr(_order, "_chosen", DEFAULT_ORDER)
 
 
 def meta(*shape):
@@ -100,6 +102,16 @@ def calls_of_sglang(k, context):
         sglang.topk_transform_packed_v2(x, each, table, out, PAGE, row_starts=each, row_to_batch=each)
 
 
+def calls_of_qwen(k, context):
+    """Both servers pad the rows of a prefill, unless its sequences lie side by side."""
+    for rows, width in ((1, context), (48, context + 16), (512, context), (3000, 768), (1024, context)):
+        x, each = torch.empty((rows, width), device="meta"), meta(rows)
+        vllm._topk(x, each, 4 * k, 4, meta(rows, k), None, "auto", False)
+        sglang.fast_topk(x, each, k)
+        sglang.qsa_fast_topk(x, each, each, k)
+    sglang.qsa_fast_topk(torch.empty((700, 9001), device="meta"), meta(700), meta(700), k)
+
+
 def calls_of_vllm(k, context):
     # The scores are as wide as the context. A graph is bound by that, and an eager call by its longest sequence.
     for rows in (1, 2, 4, 8, 16, 24, 56, 120, 248, 512, 1000):
@@ -126,7 +138,9 @@ def untimed_command(file, monkeypatch):
         numbers = re.findall(r"(rows|length|k) (\d+)\.\.=(\d+)", status.class_name)
         ranges = {name: [int(least), int(most)] for name, least, most in numbers}
         lengths = re.search(r"\((\w+)\)", status.class_name)[1]
-        made.append({**template, **ranges, "lengths": lengths, "options": status.options, "path": status.path})
+        order = "by_index" if "by_index" in status.class_name else "unsorted"
+        words = {"lengths": lengths, "order": order, "options": status.options, "path": status.path}
+        made.append({**template, **ranges, **words})
 
     def run(arguments):
         with monkeypatch.context() as patch:
@@ -148,34 +162,47 @@ def untimed_command(file, monkeypatch):
     return run
 
 
-@pytest.mark.parametrize(("k", "compression"), [(2048, 1), (512, 4)], ids=["DeepSeek-V3.2", "DeepSeek-V4"])
-def test_the_documented_command_covers_every_call(file, untimed_command, servers, k, compression):
-    made = untimed_command(["tune", str(file), "--indexer", f"{k},{CONTEXT}"])
-    for calls in (calls_of_sglang, calls_of_vllm):
+@pytest.mark.parametrize(
+    ("k", "compression", "order"),
+    [(2048, 1, "any"), (512, 4, "any"), (512, 4, "ascending")],
+    ids=["DeepSeek-V3.2", "DeepSeek-V4 and Qwen", "ascending"],
+)
+def test_the_documented_command_covers_every_call(file, untimed_command, servers, monkeypatch, k, compression, order):
+    monkeypatch.setattr(_order, "_chosen", order)
+    made = untimed_command(["tune", str(file), "--indexer", f"{k},{CONTEXT}", "--order", order])
+    fewest_classes = {calls_of_sglang: 30 if order == "any" else 15, calls_of_vllm: 30}
+    if compression > 1:
+        fewest_classes[calls_of_qwen] = 4
+    for calls, fewest in fewest_classes.items():
         with logged() as lines:
             calls(k, CONTEXT // compression)
-        assert len(lines) > 30
+        assert len(lines) > fewest
         assert [line for line in lines if not line.endswith("the tuning table names serving-t512")] == []
-    assert len(made) == len({json.dumps(entry) for entry in made}), "no class is timed twice"
+    # Forms of the ascending order share classes, which the tuner that is replaced here passes over.
+    assert order == "ascending" or len(made) == len({json.dumps(entry) for entry in made}), "no class is timed twice"
     # First come the graphs: ten classes of rows for each server, with the whole context and with a quarter.
     assert {entry["length"][1] for entry in made[:40]} == {2 * CONTEXT, CONTEXT, CONTEXT // 2, CONTEXT // 4}
     assert max(entry["rows"][1] for entry in made[:40]) == 512
 
 
-def test_the_adapters_follow_what_the_command_has_timed_and_saved(file, request):
+@pytest.mark.parametrize("order", ["any", "ascending"])
+def test_the_adapters_follow_what_the_command_has_timed_and_saved(file, request, monkeypatch, order):
     """With a context so short that nothing of the command needs to be replaced."""
     command = "--indexer", "50,192", "--batches", "2", "--form", "plain", "--form", "paged"
-    assert main(["tune", str(file), *command, *HURRIED]) == 0
+    assert main(["tune", str(file), *command, "--order", order, *HURRIED]) == 0
     request.getfixturevalue("servers")
+    monkeypatch.setattr(_order, "_chosen", order)
     with logged() as lines:
         for longest in (100, 192):
             sglang_decode(2, longest + PAGE, 50)
             vllm.forward(SELECTOR, scores(2, 192), meta(2, 1), 1, meta(2, 50), 50, longest)
-    assert len(lines) >= 3
+    assert len(lines) >= (3 if order == "any" else 2)
     assert [line for line in lines if FOLLOWED not in line] == []
 
 
-def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, untimed_command, servers):
+def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, untimed_command, servers, monkeypatch):
+    monkeypatch.setattr(_order, "_chosen", "any")
+
     def calls():
         for longest in (5000, 6000):
             sglang_decode(3, longest, 2048)
@@ -213,11 +240,26 @@ def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, unti
         assert [words in line for line in lines] == [True] * 6
 
 
+def test_the_logged_command_tunes_the_ascending_order(file, untimed_command, servers, monkeypatch):
+    monkeypatch.setattr(_order, "_chosen", "ascending")
+
+    def said():
+        with logged() as lines:
+            sglang_decode(3, 5000, 2048)
+            sglang.qsa_fast_topk(scores(7, 9001), meta(7), meta(7), 512)
+        return lines
+
+    for line in said():
+        untimed_command(shlex.split(line.partition("python -m cluster_topk ")[2]))
+    assert [("by_index" in line, line.endswith("names serving-t512")) for line in said()] == [(True, True)] * 2
+
+
 WITHOUT_TABLE = """
-import emulated, logging, sys
+import emulated, logging, sys, types
 from cluster_topk.integrations import _indexer, _replacement
 logging.basicConfig(stream=sys.stdout, format="%(levelname)s %(message)s")
 _indexer._prepare = lambda *call: True
+sys.modules["vllm"] = types.SimpleNamespace(__version__="0.36.0")
 x, out = emulated.full((1, 8), 0, "float32"), emulated.empty((1, 2), "int32")
 for _ in range(2):
     _replacement.install_parts("vllm", "0.36", ["indexer"], {"indexer": lambda: True})

@@ -3,16 +3,22 @@
 The tests stand in for its compiled operators, where a call is to reach the original.
 """
 
+import pkgutil
 import sys
 from functools import partial
+from importlib import metadata
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
 import numpy as np
 import pytest
 import torch
+import vllm
 from adapters import (
+    MAY_NOT_REPEAT,
     as_sets,
+    ascending,
+    ask_for_order,
     by_expert,
     calls_in,
     complaints,
@@ -21,6 +27,7 @@ from adapters import (
     logged,
     on_emulated_gpu,
     scores,
+    tied_scores,
     torch_events,
 )
 from torch.testing import assert_close
@@ -34,13 +41,15 @@ from vllm.model_executor.layers.fused_moe.router import (
     grouped_topk_router,
 )
 from vllm.model_executor.layers.indexer_topk import SparseIndexerTopk, get_indexer_topk
+from vllm.models.qwen4_exp.nvidia.ops import qsa_indexer
 from vllm.v1.sample.ops import topk_topp_sampler as sampler
 from vllm.v1.sample.ops.topk_topp_sampler import apply_top_k_top_p_pytorch
 from vllm.v1.worker.gpu import model_runner
 from vllm.v1.worker.gpu.sample import states
 
 from cluster_topk import select
-from cluster_topk.integrations import _filter, _indexer, _log, _replacement
+from cluster_topk._indexer_orders import DEFAULT_ORDER
+from cluster_topk.integrations import _filter, _indexer, _log, _order
 
 pytestmark = pytest.mark.only("torch")
 THEIR_FORWARD, THEIR_FILTER = SparseIndexerTopk.forward, sampler.apply_top_k_top_p
@@ -66,6 +75,8 @@ def loaded():
             load()
     assert lines == [f"installed as the {part} of vllm" for part in ("indexer", "sampler", "router")]
     assert (sampler.apply_top_k_top_p.__wrapped__, _log.logger.parent.name) == (THEIR_FILTER, "vllm")
+    # Or the first test of the indexer would have one more line in its log.
+    _order.order()
 
 
 def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
@@ -78,12 +89,49 @@ def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
     monkeypatch.setattr(sampler, "apply_top_k_top_p", changed)
     with logged() as lines:
         load()
-        monkeypatch.setattr(_replacement.metadata, "version", lambda name: "0.37.0")
+        monkeypatch.setattr(vllm, "__version__", "0.37.0")
         load()
     assert sampler.apply_top_k_top_p is changed
     assert lines == [
         "apply_top_k_top_p is left to the original: its parameters are unknown, (logits, k, p, min_p=None)",
         "vllm 0.37.0 is left as it is: the adapter knows 0.36",
+    ]
+
+
+def test_the_name_of_the_distribution_does_not_matter(monkeypatch):
+    def discovered(cls, name=None, discover=metadata.Distribution.discover, **more):
+        return iter([]) if name == "vllm" else discover(name=name, **more)
+
+    monkeypatch.setattr(metadata.Distribution, "discover", classmethod(discovered))
+    with pytest.raises(metadata.PackageNotFoundError):
+        metadata.version("vllm")
+    monkeypatch.setenv("CLUSTER_TOPK", "indexer")
+    with logged() as lines:
+        load()
+        # So it calls itself in a checkout that was not built.
+        monkeypatch.setattr(vllm, "__version__", "dev")
+        load()
+    left = f"vllm dev is left as it is: the adapter knows 0.36{MAY_NOT_REPEAT}"
+    assert lines == ["installed as the indexer of vllm", left]
+
+
+def test_a_module_that_cannot_be_imported_ends_neither_the_server_nor_the_other_functions(monkeypatch):
+    from cluster_topk.integrations import vllm as adapter
+
+    def resolved(name, resolve=pkgutil.resolve_name):
+        if "qsa_indexer" in name or "topk_topp_sampler" in name:
+            raise OSError("no such library")
+        return resolve(name)
+
+    monkeypatch.setattr(pkgutil, "resolve_name", resolved)
+    monkeypatch.setattr(adapter, "_installed", {adapter.forward, adapter.forward_prefill})
+    monkeypatch.setenv("CLUSTER_TOPK", "sampler,indexer")
+    with logged() as lines:
+        load()
+    assert lines == [
+        "the sampler is left to vllm: no such library",
+        f"_topk is left to the original: {qsa_indexer.__name__} cannot be used: no such library{MAY_NOT_REPEAT}",
+        "installed as the indexer of vllm",
     ]
 
 
@@ -153,13 +201,101 @@ def test_a_graph_is_not_bound_to_the_lengths_of_its_capture(operators, monkeypat
     with logged() as lines:
         get_indexer_topk("auto")(X, lengths, 1, out, 16, 1)
     assert (len(operators), "CLUSTER_TOPK_CHECK cannot compare in a CUDA graph" in lines[0]) == (1, True)
+    assert lines[0].endswith(MAY_NOT_REPEAT)
 
 
 def test_a_chosen_kernel_is_respected(operators):
     with logged() as lines:
         get_indexer_topk("per_row")(X, ints(*[9] * 6), 1, torch.empty(6, 16).int(), 16, 250)
-    assert lines == ["SparseIndexerTopk.forward is left to the original: sparse_indexer_topk_backend names a kernel"]
+    why = "sparse_indexer_topk_backend names a kernel"
+    assert lines == [f"SparseIndexerTopk.forward is left to the original: {why}{MAY_NOT_REPEAT}"]
     assert len(operators) == 1
+
+
+@pytest.fixture
+def qwen(monkeypatch):
+    """Their selection of a prefill's blocks, for given scores. Also the calls that reach their compiled operator."""
+
+    def operator(x, lengths, out, workspace, k, width):
+        calls.append(out.copy_(reference(x, lengths, 1, k)))
+
+    def selected(x, lengths, k, backend="auto"):
+        monkeypatch.setattr(qsa_indexer, "_prefill_logits", lambda *_, **__: x)
+        out, q, pages = torch.full((len(x), k), 7).int(), torch.empty(len(x), 1, 1), torch.empty(1, x.shape[1] // 16)
+        arguments = q, torch.empty(1, 16), pages, None, lengths, 4 * k, 4, len(x), out, 4 * x.shape[1], backend
+        qsa_indexer.qsa_select_paged_prefill(*arguments)
+        return out
+
+    calls = []
+    monkeypatch.setenv("VLLM_SPARSE_INDEXER_MAX_LOGITS_MB", "1")
+    monkeypatch.setattr(qsa_indexer, "triton", SimpleNamespace(cdiv=lambda one, other: -(-one // other)))
+    monkeypatch.setattr(torch.ops._C, "persistent_topk", operator, raising=False)
+    return selected, calls
+
+
+def test_qwen(quiet, qwen):
+    (selected, calls), x, lengths = qwen, scores(4, 256), ints(256, 0, 9, 130)
+    with logged() as lines:
+        assert (as_sets(selected(x, lengths, 16)), len(calls)) == (as_sets(reference(x, lengths, 1, 16)), quiet)
+    name = "qsa_indexer._topk"
+    assert lines == ([f"{name}: 0 of 1 checked calls have differed"] if quiet else first_calls(name))
+
+
+def test_a_kernel_that_is_chosen_for_qwen_is_respected(qwen):
+    selected, calls = qwen
+    with logged() as lines:
+        selected(scores(1, 64), ints(60), 16, "persistent")
+    why = "sparse_indexer_topk_backend names a kernel"
+    assert (len(calls), lines) == (1, [f"qsa_indexer._topk is left to the original: {why}{MAY_NOT_REPEAT}"])
+
+
+@pytest.mark.parametrize(
+    ("is_invariant", "named", "said"),
+    [
+        ("1", "", "because of VLLM_BATCH_INVARIANT"),
+        ("1", "any", "because of VLLM_BATCH_INVARIANT"),
+        ("0", "ascending", "because of CLUSTER_TOPK_ORDER"),
+    ],
+)
+def test_every_function_writes_ascending_indices(monkeypatch, qwen, is_invariant, named, said):
+    monkeypatch.setenv("VLLM_BATCH_INVARIANT", is_invariant)
+    ask_for_order(monkeypatch, named)
+    x, out, selector = tied_scores(4, 256), torch.empty(4, 16).int(), get_indexer_topk("auto")
+    lengths, starts = [250, 0, 9, 130], [6, 7, 241, 3]
+    with logged() as lines:
+        selector(x, ints(*lengths), 1, out, 16, 250)
+        assert out.tolist() == qwen[0](x, ints(*lengths), 16).tolist() == ascending(x, lengths, 16)
+        selector(x, ints(200, 17), 2, out, 16, 200)
+        assert out.tolist() == ascending(x, [199, 200, 16, 17], 16)
+        selector.forward_prefill(x, ints(*starts), ints(*starts) + ints(*lengths), out, 16)
+        assert out.tolist() == ascending(x, lengths, 16, starts)
+    (line,) = [line for line in lines if "first call" not in line]
+    assert line.startswith(f"{said}, the indexer writes ascending indices. A row gets the same items in the same order")
+
+
+def test_the_log_says_what_does_not_repeat(monkeypatch, operators):
+    def said(named):
+        ask_for_order(monkeypatch, named)
+        with logged() as lines:
+            get_indexer_topk("auto")(X, ints(*[99] * 6), 1, torch.empty(6, 16).int(), 16, 250)
+        return lines[:-1]
+
+    (of_any,) = said("any")
+    assert of_any.startswith("because of CLUSTER_TOPK_ORDER, the indexer writes indices in any order.")
+    assert "their order may change" in of_any
+    ignored, default = said("ascendng")
+    assert ignored == "CLUSTER_TOPK_ORDER is 'ascendng', and is ignored: it must be any or ascending"
+    assert (default.startswith("by default, "), _order.order()) == (True, DEFAULT_ORDER)
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    assert said("ascending")[1] == f"with CLUSTER_TOPK_CHECK the server gets the original's result{MAY_NOT_REPEAT}"
+
+
+def test_compiled_code_writes_ascending_indices(monkeypatch):
+    ask_for_order(monkeypatch, "ascending")
+    x, lengths, out = tied_scores(2, 256), [250, 9], torch.empty(2, 16).int()
+    compiled = torch.compile(qsa_indexer._topk, fullgraph=True, backend="aot_eager")
+    compiled(x, ints(*lengths), 64, 4, out, None, "auto", False)
+    assert out.tolist() == ascending(x, lengths, 16)
 
 
 @pytest.mark.parametrize(("seq_lens", "next_n"), [(ints(8190, 4000), 1), (ints([8190]), 2), (ints([7001], [3]), 3)])
@@ -172,7 +308,7 @@ def test_a_decode_call_takes_the_usual_path(monkeypatch, seq_lens, next_n):
     assert as_sets(out) == as_sets(reference(x, seq_lens, next_n, 2048))
 
 
-@pytest.mark.parametrize("options", [{}, {"next_n": 2}])
+@pytest.mark.parametrize("options", [{}, {"next_n": 2}, {"order": "sorted_by_index"}])
 def test_the_first_call_compiles_what_any_capture_needs(options):
     import emulated
 

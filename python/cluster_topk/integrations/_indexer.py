@@ -1,4 +1,4 @@
-"""The top-k of sparse attention: indices of each row's best scores, in any order, and -1 behind them."""
+"""The top-k of sparse attention: indices of each row's best scores, and -1 behind them."""
 
 from typing import Any
 
@@ -7,9 +7,11 @@ from torch import Tensor
 
 from .. import _native, select
 from .._frameworks import direct
+from .._indexer_orders import ORDERS
 from . import _table
 from ._comparison import Keys
 from ._log import compile_once, steps
+from ._order import order
 from ._replacement import expect
 
 # The rows whose page tables a check searches at once.
@@ -20,6 +22,8 @@ _prepared: set[tuple[Any, ...]] = set()
 
 def select_into(out: Tensor, scores: Tensor, options: dict[str, Any], raw: Any = False) -> None:
     """`select` with as many items as `out` has columns, in the form that a GPU serves with one launch.
+
+    In either order the default tie-break holds, so the items of a row depend on nothing but its scores.
 
     This runs in every layer of every step, and each question to a tensor shows in the time of the host.
     """
@@ -39,6 +43,7 @@ def select_into(out: Tensor, scores: Tensor, options: dict[str, Any], raw: Any =
     # The fastest path reads 16 bytes at a time, also at the end of the last row.
     if width % 16 and "starts" not in options:
         scores = _widened(scores, width + -width % (16 // scores.element_size()))
+    options.update(ORDERS[order()])
     prepared_select(out, scores, options, raw)
 
 
@@ -55,11 +60,12 @@ def _widened(x: Tensor, width: int) -> Tensor:
 def prepared_select(out: Any, scores: Any, options: Any, raw: Any = False) -> None:
     """The first call of a kind loads the kernels for all shapes: a server meets new ones while it answers."""
     k = out.shape[1]
+    is_sorted = "order" in options
     if (framework := direct("scores", scores)) is None:
-        select(scores, k, sorted=False, values=False, indices=out, raw_indices=raw, **options)
+        select(scores, k, sorted=is_sorted, values=False, indices=out, raw_indices=raw, **options)
         return
     # What `select` would pass on, after it had taken as long again to sort its keywords.
-    call = framework, (scores, k, -1, True, False, options), (False, out, raw, False, False, False, False)
+    call = framework, (scores, k, -1, True, is_sorted, options), (False, out, raw, False, False, False, False)
     kind = scores.dtype, scores.device, k, raw is False, *options
     if kind not in _prepared and _prepare(*call):
         _prepared.add(kind)
@@ -76,7 +82,9 @@ def _prepare(framework: Any, arguments: Any, outputs: tuple[Any, ...]) -> bool:
         shapes = [(rows, length) for rows in steps(2**16) for length in steps(max(scores.shape[1], 2**20))]
         _native.prepare_select(framework, arguments, outputs, shapes)
 
-    names = [name for name in options if name not in ("max_length", "page_size")]
+    names = [name for name in options if name not in ("max_length", "page_size", "order")]
+    if "order" in options:
+        names.append("ascending")
     if outputs[2] is not False:
         names.append("raw_indices")
     return compile_once(("the indexer", scores.dtype, f"k={k}", *names), scores, prepare)

@@ -41,14 +41,15 @@ def report_class(edition: int, kind: Hashable, call: tuple[Any, Any, Any]) -> No
     if status.is_followed and status.is_finished:
         _log.inform(line)
         return
-    command = _command_for(status, str(scores.dtype).removeprefix("torch."), rows, bound, k)
+    order = "ascending" if "order" in options else "any"
+    command = _command_for(status, str(scores.dtype).removeprefix("torch."), order, rows, bound, k)
     if status.is_followed:
         _log.inform(f"{line}, but the tuner ran out of time. To go on: {command}")
     else:
         _log.warn(f"{line}. To tune it: {command}{' --again' if status.is_finished else ''}")
 
 
-def _command_for(status: _native.Status, dtype: str, rows: int, bound: int, k: int) -> str:
+def _command_for(status: _native.Status, dtype: str, order: str, rows: int, bound: int, k: int) -> str:
     """The command that tunes the class of an indexer's call."""
     is_usual = status.path == "usual"
     if "in_kernel" in status.options:
@@ -57,5 +58,5 @@ def _command_for(status: _native.Status, dtype: str, rows: int, bound: int, k: i
         form = "paged" if is_usual else "starts"
     else:
         form = "plain" if is_usual else "unaligned"
-    call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --dtype {dtype} --exact"
+    call = f"--indexer {k},{max(bound, k)} --batches {rows} --form {form} --order {order} --dtype {dtype} --exact"
     return f"python -m cluster_topk tune {shlex.quote(os.path.abspath(_native.table_path() or ''))} {call}"

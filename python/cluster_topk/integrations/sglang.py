@@ -2,42 +2,93 @@
 
 import functools
 import importlib
-import pkgutil
 from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from typing import Any
 
 import torch
 from torch import Tensor
 
+from . import _order
 from ._comparison import Keys
 from ._indexer import keys_at, select_into, unpaged
-from ._replacement import Served, expect, fits, install_parts, serve
+from ._replacement import Served, expect, fits, indexer, install_parts, owner_of, serve
 from ._router import keys_of, routed
+
+_QSA = "sglang.srt.layers.attention.qsa"
+_is_qwen_decoding = ContextVar("is_qwen_decoding", default=False)
 
 
 def install(parts: Sequence[str]) -> None:
     """Replaces some of "indexer", "sampler" and "router". SGLang applies the hooks once its plugins have run."""
-    indexer = topk_transform_paged_v2, topk_transform_ragged_v2, topk_transform_packed_v2
     routers: list[Callable[..., Served]] = [moe_fused_gate, moe_route_warp]
     installers = {
-        "indexer": lambda: _hook("sglang.kernels.ops.attention.dsv4.topk", *indexer),
+        "indexer": _hook_indexer,
         "sampler": lambda: importlib.import_module("._sglang_sampler", __package__).register(),
         "router": lambda: any([_hook(f"sglang.kernels.ops.moe.{ours.__name__}", ours) for ours in routers]),
     }
     install_parts("sglang", "1.0", parts, installers)
 
 
+def _hook_indexer() -> bool:
+    _order.follow("--enable-deterministic-inference", _is_deterministic)
+    of_deepseek = topk_transform_paged_v2, topk_transform_ragged_v2, topk_transform_packed_v2
+    return (
+        _hook("sglang.kernels.ops.attention.dsv4.topk", *of_deepseek)
+        | _hook("sglang.kernels.ops.attention.fast_topk", fast_topk)
+        | _hook_qsa()
+    )
+
+
+def _hook_qsa() -> bool:
+    from sglang.srt.plugins.hook_registry import HookRegistry, HookType
+
+    if is_hooked := _hook(f"{_QSA}.kernel", qsa_fast_topk):
+        # A hook on the class would import TileLang and FlashInfer into every process, for any model.
+        HookRegistry.register(f"{_QSA}.glue.build_qsa_indexer", _watch_decoding, HookType.AFTER)
+    return is_hooked
+
+
+def _watch_decoding(built: Any, /, *args: Any, **kwargs: Any) -> None:
+    if decode := getattr(built, "select_decode_tokens", None):
+        built.select_decode_tokens = functools.partial(_as_decoding, decode)
+
+
+def _as_decoding(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Tells `qsa_fast_topk` that all its starts are zero. Rows with starts would leave the kernel's usual path."""
+    if torch.compiler.is_compiling():
+        return original(*args, **kwargs)
+    before = _is_qwen_decoding.set(True)
+    try:
+        return original(*args, **kwargs)
+    finally:
+        _is_qwen_decoding.reset(before)
+
+
+def _is_deterministic() -> bool:
+    from sglang.srt.runtime_context import get_exec
+
+    try:
+        return bool(get_exec().deterministic.enable_deterministic_inference)
+    except ValueError:
+        # A program that calls SGLang's kernels without a server has no settings.
+        return False
+
+
 def _hook(module: str, *functions: Callable[..., Served]) -> bool:
     from sglang.srt.plugins.hook_registry import HookRegistry, HookType
 
-    known = [ours for ours in functions if fits(ours.__name__, ours, pkgutil.resolve_name(f"{module}:{ours.__name__}"))]
-    for ours in known:
-        around = functools.partial(serve, ours.__name__, ours)
-        HookRegistry.register(f"{module}.{ours.__name__}", around, HookType.AROUND)
-    return bool(known)
+    has_hooked = False
+    for ours in functions:
+        name = ours.__name__
+        if (owner := owner_of(f"{module}:", ours)) and fits(name, ours, getattr(owner, name)):
+            HookRegistry.register(f"{module}.{name}", functools.partial(serve, name, ours), HookType.AROUND)
+            has_hooked = True
+    return has_hooked
 
 
 # Ties always go to the smaller index, which is what `deterministic` asks for. The plan in `metadata` is not needed.
+@indexer
 def topk_transform_paged_v2(
     scores: Tensor,
     seq_lens: Tensor,
@@ -52,7 +103,9 @@ def topk_transform_paged_v2(
 ) -> Served:
     out = out_page_indices
     raw = out_raw_indices
-    expect(not trigger_at_entry, "trigger_at_entry wants the next kernel to run beside it")
+    # That only saves time, which counts for less than an order that repeats.
+    if trigger_at_entry:
+        expect(_order.order() == "ascending", "trigger_at_entry wants the next kernel to run beside it")
     options: dict[str, Any] = {"lengths": seq_lens}
     if page_tables is not None:
         options["page_table"] = page_tables
@@ -68,6 +121,7 @@ def _paged_keys(
     return found if raw is None else Keys(torch.cat([found.exact, keys_at(scores, raw, raw).exact], 1))
 
 
+@indexer
 def topk_transform_ragged_v2(
     scores: Tensor,
     seq_lens: Tensor,
@@ -84,6 +138,7 @@ def topk_transform_ragged_v2(
     return Served(None, lambda _: keys_at(scores, out_indices, out_indices - out_offsets[:, None], row_starts))
 
 
+@indexer
 def topk_transform_packed_v2(
     scores: Tensor,
     seq_lens: Tensor,
@@ -103,6 +158,28 @@ def topk_transform_packed_v2(
     return Served(
         None, lambda _: keys_at(scores, out, unpaged(out, page_tables, page_size, seq_lens, row_to_batch), row_starts)
     )
+
+
+# Qwen3.8-Flash-Next decodes by this. The scores of a row with at most `topk` keys are not written, and may be NaN.
+@indexer
+def fast_topk(score: Tensor, lengths: Tensor, topk: int, row_starts: Tensor | None = None) -> Served:
+    options = {"lengths": lengths} if row_starts is None else {"lengths": lengths, "starts": row_starts}
+    return _new_indices(score, topk, options)
+
+
+# Its prefills; and in the deterministic mode all its calls, which the original gives to FlashInfer.
+@indexer
+def qsa_fast_topk(logits: Tensor, row_starts: Tensor, row_ends: Tensor, topk: int) -> Served:
+    ends = row_ends.to(logits.device)
+    if not torch.compiler.is_compiling() and _is_qwen_decoding.get():
+        return _new_indices(logits, topk, {"lengths": ends})
+    return _new_indices(logits, topk, {"starts": row_starts.to(logits.device), "ends": ends})
+
+
+def _new_indices(scores: Tensor, k: int, options: dict[str, Any]) -> Served:
+    out = scores.new_empty((scores.shape[0], k), dtype=torch.int32)
+    select_into(out, scores, options)
+    return Served(out, lambda found: keys_at(scores, found, found, options.get("starts")))
 
 
 _ACTIVATIONS = {"sigmoid": "sigmoid", "sqrtsoftplus": "sqrt_softplus", "softmax": "softmax"}

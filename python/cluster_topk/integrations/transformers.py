@@ -16,7 +16,7 @@ from .. import select
 from . import _table
 from ._filter import filtered, survivors
 from ._indexer import keys_at
-from ._replacement import Served, expect, fits, is_known, replaced, serve
+from ._replacement import Served, expect, fits, indexer, is_known, replaced, serve
 
 __all__ = ["patch", "unpatch"]
 
@@ -101,6 +101,8 @@ class _Mark:
         return _Mark, (self._class,)
 
 
+# Best first, as the original writes them. That order repeats, too.
+@indexer
 def _select_topk_indices(scores: Tensor, budget: int, deterministic: bool = False) -> Served:
     k = min(budget, scores.shape[-1])
     indices = select(scores.detach(), k, values=False, skip_negative_infinity=True).indices

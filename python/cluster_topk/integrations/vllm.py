@@ -11,24 +11,36 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from . import _log
+from . import _log, _order
 from ._filter import filtered, prepare_filter, survivors
 from ._indexer import keys_at, select_into
-from ._replacement import REFUSALS, Served, expect, fits, install_parts, is_checking, is_recorded, replaced
+from ._replacement import (
+    REFUSALS,
+    Served,
+    expect,
+    fits,
+    indexer,
+    install_parts,
+    is_checking,
+    is_recorded,
+    owner_of,
+    replaced,
+)
 from ._router import keys_of, routed
 
 _SAMPLER = "vllm.v1.sample.ops.topk_topp_sampler"
 _DSV4 = "vllm.model_executor.layers.fused_moe.router.dsv4_topk"
+_INDEXER = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
+_QSA = "vllm.models.qwen4_exp.nvidia.ops.qsa_indexer"
 _installed: set[Callable[..., Served]] = set()
 
 
 def install(parts: Sequence[str]) -> None:
     """Replaces some of "indexer", "sampler" and "router". vLLM may ask for that more than once."""
     _log.logger = logging.getLogger("vllm.cluster_topk")
-    indexer = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
     operators = topk_softmax, topk_sigmoid, grouped_topk
     installers = {
-        "indexer": lambda: _replace(indexer, forward, forward_prefill),
+        "indexer": _replace_indexer,
         "sampler": _replace_sampler,
         "router": lambda: _replace(_DSV4, dsv4_topk) | _replace("vllm._custom_ops", *operators),
     }
@@ -36,12 +48,15 @@ def install(parts: Sequence[str]) -> None:
 
 
 def _replace(path: str, *functions: Callable[..., Served]) -> bool:
-    owner = pkgutil.resolve_name(path)
     for ours in functions:
+        if ours in _installed or not (owner := owner_of(path, ours)):
+            continue
         name = ours.__name__
         original = getattr(owner, name)
-        label = f"{owner.__name__}.{name}" if isinstance(owner, type) else name
-        if ours in _installed or not fits(label, ours, original):
+        # The name of a method or of a private function alone would not tell the operator what it is.
+        is_vague = isinstance(owner, type) or name.startswith("_")
+        label = f"{owner.__name__.rpartition('.')[2]}.{name}" if is_vague else name
+        if not fits(label, ours, original):
             continue
         _installed.add(ours)
         _rebind(owner, name, replaced(label, ours, original))
@@ -54,6 +69,11 @@ def _rebind(owner: Any, name: str, function: Callable[..., Any]) -> None:
     for place in [owner, *(module for key, module in list(sys.modules.items()) if key.startswith("vllm."))]:
         if getattr(place, "__dict__", {}).get(name) is original:
             setattr(place, name, function)
+
+
+def _replace_indexer() -> bool:
+    _order.follow("VLLM_BATCH_INVARIANT", lambda: bool(pkgutil.resolve_name("vllm.envs:VLLM_BATCH_INVARIANT")))
+    return _replace(_INDEXER, forward, forward_prefill) | _replace(_QSA, _topk)
 
 
 def _replace_sampler() -> bool:
@@ -75,20 +95,21 @@ def _replace_sampler() -> bool:
     return is_replaced
 
 
-def _indices(selector: Any, rows: int, indices: Tensor, k: int) -> Tensor:
+def _indices(backend: str, rows: int, indices: Tensor, k: int) -> Tensor:
     """The rows of the buffer that a call writes."""
-    expect(selector._backend == "auto", "sparse_indexer_topk_backend names a kernel")
+    expect(backend == "auto", "sparse_indexer_topk_backend names a kernel")
     if indices.shape == (rows, k):
         return indices
     expect(indices.shape[1:] == (k,), "topk_indices must have topk_tokens columns")
     return indices[:rows]
 
 
+@indexer
 def forward(
     self: Any, logits: Tensor, seq_lens: Tensor, next_n: int, topk_indices: Tensor, topk_tokens: int, max_seq_len: int
 ) -> Served:
     rows = logits.shape[0]
-    out = _indices(self, rows, topk_indices, topk_tokens)
+    out = _indices(self._backend, rows, topk_indices, topk_tokens)
     # A graph will see other lengths than this step has.
     options = {"lengths": seq_lens.ravel(), "max_length": 0 if is_recorded() else max_seq_len or 0}
     # There may be a length for each row whatever `next_n` is.
@@ -98,12 +119,30 @@ def forward(
     return Served(None, lambda _: keys_at(logits, out, out))
 
 
+@indexer
 def forward_prefill(
     self: Any, logits: Tensor, row_starts: Tensor | None, row_ends: Tensor, topk_indices: Tensor, topk_tokens: int
 ) -> Served:
-    out = _indices(self, logits.shape[0], topk_indices, topk_tokens)
+    out = _indices(self._backend, logits.shape[0], topk_indices, topk_tokens)
     select_into(out, logits, {"lengths": row_ends} if row_starts is None else {"starts": row_starts, "ends": row_ends})
     return Served(None, lambda _: keys_at(logits, out, out, row_starts))
+
+
+# That of Qwen3.8-Flash-Next, which has one score for each block of `compress_ratio` tokens.
+@indexer
+def _topk(
+    logits: Tensor,
+    visible_blocks: Tensor,
+    token_topk: int,
+    compress_ratio: int,
+    block_indices: Tensor,
+    topk_workspace: Tensor,
+    topk_backend: str,
+    prefill: bool,
+) -> Served:
+    out = _indices(topk_backend, logits.shape[0], block_indices, token_topk // compress_ratio)
+    select_into(out, logits, {"lengths": visible_blocks})
+    return Served(None, lambda _: keys_at(logits, out, out))
 
 
 def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> Served:
