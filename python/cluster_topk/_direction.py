@@ -1,4 +1,4 @@
-"""Notices if results of `largest=False` or `by_magnitude=True` are merged without that keyword.
+"""Notices if results of `largest=False`, `by_magnitude=True` or `nans` are merged without that keyword.
 
 A result cannot carry this itself: programs unpack it, and torch traces no subclass of a named tuple. So this module
 keeps a record of each such array of values. Compiled code has no real arrays to record. There it only notes that the
@@ -15,6 +15,7 @@ from ._warn import run_by_tracer, warn
 
 ADVICE = "pass largest=False, or largest=True for the largest among them"
 _ADVICE_ON_MAGNITUDES = "pass by_magnitude=True, or by_magnitude=False to compare them with their signs"
+_ADVICE_ON_NANS = 'pass the same nans, or nans="largest" to take NaNs for the largest'
 
 
 class _Record(NamedTuple):
@@ -23,12 +24,14 @@ class _Record(NamedTuple):
     # The `_state` of the array when it was returned.
     state: object
     is_packed: bool
+    # Those of the three keywords that the call had.
+    keywords: list[str]
 
 
+_SMALLEST, _MAGNITUDES, _NANS = "largest=False", "by_magnitude=True", "another order of NaNs"
 # By the `id` of an array of values.
-SMALLEST: dict[int, _Record] = {}
-MAGNITUDES: dict[int, _Record] = {}
-# Which of "largest=False" and "by_magnitude=True" any call of this process has had.
+RECORDS: dict[int, _Record] = {}
+# Which of the keywords any call of this process has had.
 _used_keywords: set[str] = set()
 
 
@@ -52,36 +55,37 @@ def _state(values: Any) -> object:
     return None
 
 
-def _add_record(records: dict[int, _Record], values: Any, is_packed: bool) -> None:
-    remove_record = partial(records.pop, id(values))
-    records[id(values)] = _Record(ref(values, remove_record), _state(values), is_packed)
-
-
-def remember(values: Any, largest: bool, by_magnitude: bool | None = False, *, is_packed: bool = False) -> None:
+def remember(
+    values: Any, largest: bool, by_magnitude: bool | None = False, nans: str | None = None, *, is_packed: bool = False
+) -> None:
     """Records how the `values` that a call returns were selected."""
+    keywords = []
     if not largest:
-        _note_use("largest=False")
+        keywords.append(_SMALLEST)
     if by_magnitude:
-        _note_use("by_magnitude=True")
+        keywords.append(_MAGNITUDES)
+    # Among the smallest, NaNs are last by default.
+    has_default_nans = nans is None or nans == "largest" or (nans == "last" and not largest)
+    if not has_default_nans and values is not None and "float" in str(values.dtype):
+        keywords.append(_NANS)
+    for keyword in keywords:
+        _note_use(keyword)
     if values is None or is_compiling():
         return
-    # As `out`, the array may have a record of an earlier call.
-    if largest:
-        SMALLEST.pop(id(values), None)
+    if keywords:
+        remove_record = partial(RECORDS.pop, id(values))
+        RECORDS[id(values)] = _Record(ref(values, remove_record), _state(values), is_packed, keywords)
     else:
-        _add_record(SMALLEST, values, is_packed)
-    if by_magnitude:
-        _add_record(MAGNITUDES, values, is_packed)
-    else:
-        MAGNITUDES.pop(id(values), None)
+        # As `out`, the array may have a record of an earlier call.
+        RECORDS.pop(id(values), None)
 
 
-def _current_records(records: dict[int, _Record], parts: Sequence[Any]) -> list[_Record]:
-    """The records of these arrays, except of those that are known to have been written since."""
+def _current_records(keyword: str, parts: Sequence[Any]) -> list[_Record]:
+    """The records of these arrays with that keyword, except of those that are known to have been written since."""
     current = []
     for part in parts:
-        record = records.get(id(part))
-        if record is not None and record.state == _state(part):
+        record = RECORDS.get(id(part))
+        if record is not None and keyword in record.keywords and record.state == _state(part):
             current.append(record)
     return current
 
@@ -89,9 +93,9 @@ def _current_records(records: dict[int, _Record], parts: Sequence[Any]) -> list[
 def check_for_smallest(parts: Sequence[Any]) -> bool:
     """Whether any of these arrays is certain to hold rows of a call with `largest=False`. Warns of weaker signs."""
     if is_compiling():
-        _warn_if_ever_used("largest=False", ADVICE)
+        _warn_if_ever_used(_SMALLEST, ADVICE)
         return False
-    records = _current_records(SMALLEST, parts)
+    records = _current_records(_SMALLEST, parts)
     if not records:
         return False
     unchanged = [record for record in records if record.state is not None]
@@ -105,9 +109,18 @@ def check_for_smallest(parts: Sequence[Any]) -> bool:
     return True
 
 
+def _warn_of(keyword: str, advice: str, parts: Sequence[Any]) -> None:
+    if is_compiling():
+        _warn_if_ever_used(keyword, advice)
+    elif _current_records(keyword, parts):
+        warn(f"these are results of {keyword}: {advice}")
+
+
 def check_for_magnitudes(parts: Sequence[Any]) -> None:
     """Warns if any of these arrays, which are to be compared with their signs, was selected by magnitude."""
-    if is_compiling():
-        _warn_if_ever_used("by_magnitude=True", _ADVICE_ON_MAGNITUDES)
-    elif _current_records(MAGNITUDES, parts):
-        warn(f"these are results of by_magnitude=True: {_ADVICE_ON_MAGNITUDES}")
+    _warn_of(_MAGNITUDES, _ADVICE_ON_MAGNITUDES, parts)
+
+
+def check_for_nans(parts: Sequence[Any]) -> None:
+    """Warns if any of these arrays, whose NaNs are to be the largest, was selected with another order of them."""
+    _warn_of(_NANS, _ADVICE_ON_NANS, parts)

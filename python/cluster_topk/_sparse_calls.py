@@ -41,5 +41,5 @@ def run_topk_packed(framework: Framework, x: Any, arguments: dict[str, Any]) -> 
             # Copies, since a slice would keep the spare places alive.
             values = framework.converted(values[:item_count], framework.dtype_name(values.dtype))
             indices = framework.converted(indices[:item_count], "int64")
-    remember(values, arguments["largest"], arguments["by_magnitude"], is_packed=True)
+    remember(values, arguments["largest"], arguments["by_magnitude"], arguments["nans"], is_packed=True)
     return values, indices, offsets

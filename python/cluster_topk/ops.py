@@ -4,4 +4,4 @@ The package's functions register them when they need to. Import this module to l
 them.
 """
 
-from ._operators import jobs, selection, sparse  # noqa: F401
+from . import _operators  # noqa: F401

@@ -71,7 +71,7 @@ impl<'py> Argument<'py> {
     }
 }
 
-/// The arguments of a function of `_jobs.py`, by name.
+/// The arguments of a function of `_functions`, by name.
 pub(crate) struct Arguments<'py>(pub(crate) Bound<'py, PyDict>);
 
 impl<'py> Arguments<'py> {

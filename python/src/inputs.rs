@@ -132,8 +132,11 @@ fn is_list(object: &Object<'_>) -> bool {
 /// Whether an argument that may be a number is none. An array of one element is a number to Python, too, by a
 /// copy from its device.
 pub(crate) fn is_array(argument: &Argument<'_>) -> PyResult<bool> {
-    Ok(is_list(&argument.value)
-        || argument.value.hasattr(pyo3::intern!(argument.value.py(), "__dlpack__"))?)
+    let value = &argument.value;
+    // From NumPy 2.6 on its numbers have `__dlpack__`, too. Only arrays have `__len__`.
+    Ok(is_list(value)
+        || value.hasattr(pyo3::intern!(value.py(), "__dlpack__"))?
+            && value.hasattr(pyo3::intern!(value.py(), "__len__"))?)
 }
 
 pub(crate) struct Inputs<'f, 'py> {

@@ -1,5 +1,5 @@
 //! Masks from booleans and from ids on the CPU, where a framework's own functions take many times as long.
-//! `_masks.py` has checked the arguments.
+//! `_functions/masks.py` has checked the arguments.
 
 use crate::argument::Object;
 use crate::array::Device;

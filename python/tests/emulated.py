@@ -209,6 +209,9 @@ class ndarray:
             byte_offset=view.ctypes.data - memory.mirror.ctypes.data if view.size else 0,
         )
 
+    def __len__(self):
+        return len(self.view_)
+
     def __dlpack__(self, *, stream):
         assert stream == -1, "the package asks for no synchronisation"
         return capsule(ctypes.addressof(self.tensor), TENSOR, None)

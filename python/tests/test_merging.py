@@ -1,6 +1,12 @@
 """What `merge` and `Accumulator` make of empty places, magnitudes, and parts of any length."""
 
+import copy
+import itertools
+import sys
+import threading
 import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import numpy as np
 import pytest
@@ -85,6 +91,82 @@ def test_magnitudes(kind):
             Accumulator(1).add(part.values)
     # Written again, the same arrays hold the largest.
     merge([topk(chunks[0], 1, out=parts[0])], 1)
+
+
+@pytest.mark.parametrize("nans", ["last", "smallest", "by_sign_and_payload"])
+def test_another_order_of_nans(kind, nans):
+    x = kind.put([1.0, -np.nan])
+    part = topk(x, 2, nans=nans)
+    merged, accumulated = merge([part], 2, nans=nans), Accumulator(2, nans=nans).add(x)
+    assert kind.lists([merged.indices, accumulated.indices]) == [[0, 1]] * 2
+    assert kind.get(merge([part], 1, nans="largest").indices).tolist() == [1]
+    for each in (part, select(x, 2, nans=nans), topk_packed(x, 2, offsets=[0, 2], nans=nans), merged, accumulated):
+        with pytest.warns(UserWarning, match="results of another order of NaNs"):
+            merge([each], 1)
+        with pytest.warns(UserWarning, match="results of another order of NaNs"):
+            Accumulator(1).add(each.values)
+    # These are in the default order.
+    merge([topk(x, 2, out=part)], 1)
+    merge([topk(x, 2, largest=False, nans="last")], 1, largest=False)
+    merge([topk(kind.put([1, 2]), 2, nans=nans)], 1)
+
+
+def test_threads_take_turns_at_an_accumulator(kind):
+    # Long enough on the CPU for the calls to overlap.
+    length = 100_000 if kind.device == "cpu" else 100
+    accumulator, chunk, start = Accumulator(20), kind.put(np.arange(length), "float32"), threading.Barrier(4)
+
+    def add():
+        start.wait()
+        for _ in range(5):
+            accumulator.add(chunk)
+
+    with ThreadPoolExecutor(4) as pool:
+        for done in [pool.submit(add) for _ in range(4)]:
+            done.result()
+    assert kind.lists(accumulator.best) == [[length - 1] * 20, list(range(length - 1, 20 * length, length))]
+
+
+def is_interrupted(call, step):
+    """Raises KeyboardInterrupt where a signal could: at that one of the starts and ends of functions in the call."""
+    steps = itertools.count()
+
+    def interrupt(frame, event, function):
+        if event in ("call", "return", "c_return") and next(steps) == step:
+            raise KeyboardInterrupt
+
+    try:
+        sys.setprofile(interrupt)
+        call()
+    except KeyboardInterrupt:
+        return True
+    finally:
+        sys.setprofile(None)
+    return False
+
+
+@pytest.mark.only("numpy", "torch")
+@pytest.mark.parametrize("earlier", [0, 1])
+def test_an_interrupted_chunk_is_added_wholly_or_not_at_all(kind, earlier):
+    chunk, last, outcomes = kind.put([5.0, 0.0]), kind.put([9.0]), set()
+    for step in itertools.count():
+        accumulator = Accumulator(3)
+        for _ in range(earlier):
+            accumulator.add(chunk)
+        if not is_interrupted(partial(accumulator.add, chunk), step):
+            break
+        values, ids = kind.lists(accumulator.add(last))
+        chunks = values.count(5)
+        assert ids[: 1 + chunks] == [2 * chunks, *range(0, 2 * chunks, 2)]
+        outcomes.add(chunks - earlier)
+    assert outcomes == {0, 1}
+
+
+def test_a_used_accumulator_can_be_copied(kind):
+    accumulator = Accumulator(2)
+    accumulator.add(kind.put([5.0, 0.0]))
+    duplicate = copy.copy if kind.name == "emulated" else copy.deepcopy
+    assert kind.lists(duplicate(accumulator).add(kind.put([9.0]))) == [[9, 5], [2, 0]]
 
 
 def test_packed_values_are_recognised(kind):

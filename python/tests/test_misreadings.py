@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from oracle import expected, keys
 
-from cluster_topk import Accumulator, _direction, filter_logits, merge, plan, route, sample, select, topk
+from cluster_topk import Accumulator, _direction, filter_logits, merge, plan, route, sample, select, token_mask, topk
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 DRAW = {"seed": 0, "position": 0}
@@ -58,7 +58,7 @@ def test_booleans_of_ragged_rows_in_a_graph(kind):
 
 def test_the_smallest_are_not_merged_as_the_largest(kind):
     x = kind.put([[5, 3, 9], [7, 1, 8]], "float32")
-    near, known = topk(x, 2, largest=False), len(_direction.SMALLEST)
+    near, known = topk(x, 2, largest=False), len(_direction.RECORDS)
     others = select(x, 2, largest=False), merge([near], 2, largest=False), Accumulator(2, largest=False).add(x)
     # CuPy does not tell whether an array has been written, so there it is a warning.
     refusal = ValueError if _direction._state(near.values) is not None else UserWarning
@@ -67,7 +67,7 @@ def test_the_smallest_are_not_merged_as_the_largest(kind):
             with pytest.raises(refusal, match="results of largest=False"):
                 merge(*arguments, 1)
     del others, part, arguments
-    assert len(_direction.SMALLEST) <= known
+    assert len(_direction.RECORDS) <= known
     merged = [merge([near], 1, largest=largest).values for largest in (False, True)]
     assert kind.lists(merged) == [[[3], [1]], [[5], [7]]]
     with pytest.warns(UserWarning, match="results? of largest=False"):
@@ -122,6 +122,40 @@ def test_the_other_functions_warn_too(kind):
             call()
     with pytest.raises(TypeError, match="token_mask"):
         topk(x, 1, mask=kind.put([3, 7]))
+
+
+class Index:
+    """An integer that is nothing else."""
+
+    def __init__(self, value):
+        self.value = value
+
+    def __index__(self):
+        return self.value
+
+
+@pytest.mark.parametrize("form", ["NumPy's number", "array", "index"])
+def test_every_form_of_a_number_acts_alike(kind, form):
+    array = kind.put if kind.is_torch else np.array
+    number = {"NumPy's number": np.int8, "array": array, "index": Index}[form]
+    x = kind.put([9, 2, 2], "float32")
+    for k in (0, 1):
+        assert kind.get(filter_logits(x, number(k), min_tokens_to_keep=2, keep_ties=True)).tolist() == [9, 2, 2]
+    assert kind.get(filter_logits(x, number(0), min_tokens_to_keep=1)).tolist() == [9, -np.inf, -np.inf]
+    assert kind.get(filter_logits(x, 1, min_tokens_to_keep=number(2))).tolist() == [9, 2, -np.inf]
+    if form != "index":  # no framework makes an array of these
+        kept = filter_logits(x[None], ks=[number(1)], min_tokens_to_keep=2, keep_ties=True)
+        assert kind.get(kept).tolist() == [[9, 2, 2]]
+    if form != "array":  # that is one on the device of the logits
+        assert kind.get(filter_logits(x, top_p=number(0))).tolist() == [9, -np.inf, -np.inf]
+    assert kind.get(token_mask(kind.put([1]), number(3), allowed=True)).tolist() == [2]
+    for call, message in [
+        (lambda: sample(x, number(0), **DRAW), "a 0 in k"),
+        (lambda: filter_logits(x, number(0)), "a 0 in k"),
+        (lambda: route(x, 1, activation="identity", groups=number(3), group_score="best"), "best_groups"),
+    ]:
+        with pytest.warns(UserWarning, match=message):
+            call()
 
 
 def test_what_has_one_meaning_gives_no_warning(kind):

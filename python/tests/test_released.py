@@ -42,6 +42,7 @@ CALLS = {
 MARKERS = {
     **{(name, "axis"): ... for name in ("topk", "select", "plan")},
     **{(name, "largest"): ... for name in ("merge", "Accumulator")},
+    **{(name, "nans"): ... for name in ("merge", "Accumulator")},
     ("route", "best_groups"): None,
     ("topk_packed", "order"): None,
 }

@@ -7,7 +7,7 @@ from torch.autograd import forward_ad
 from torch.fx.experimental.proxy_tensor import make_fx
 from torch.testing import assert_close
 
-from cluster_topk import topk
+from cluster_topk import Accumulator, sparsify, topk
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
 
@@ -54,8 +54,9 @@ def test_gradient_of_short_rows(kind):
     assert torch.autograd.gradgradcheck(values, x)
     for options in ({"lengths": lengths, "fill_index": 0}, {"page_table": lengths[:, None], "page_size": 8}):
         assert torch.autograd.gradcheck(lambda x, given=options: topk(x, 3, fill_value=0, **given).values, x)
-        with pytest.raises(ValueError, match=r"pass x.detach\(\)"):
-            torch.ops.cluster_topk.topk(x, 3, **options)
+        assert torch.autograd.gradcheck(
+            lambda x, given=options: torch.ops.cluster_topk.topk(x, 3, fill_value=0, **given)[0], x
+        )
 
 
 @pytest.mark.parametrize(("shape", "k", "dim"), [((4, 5, 3), 2, 1), ((), 1, 0)])
@@ -88,8 +89,12 @@ def test_autograd_sees_that_out_is_written(kind):
         product.backward()
 
 
+class Subclass(torch.Tensor):
+    """Calls with it go through the operators."""
+
+
 def test_out_through_the_operator(kind):
-    x, out = torch.nn.Parameter(distinct(kind, 2, 9)), (distinct(kind, 2, 3), distinct(kind, 2, 3).int())
+    x, out = distinct(kind, 2, 9).as_subclass(Subclass), (distinct(kind, 2, 3), distinct(kind, 2, 3).int())
     with torch.no_grad():
         with pytest.raises(ValueError, match=r"out\[1\] has the shape \[3\]: it must be \[2, 3\]"):
             topk(x, 3, out=(out[0], out[1][0]))
@@ -102,6 +107,46 @@ def test_out_through_the_operator(kind):
         assert_close(out[0], distinct(kind, 2, 3))
         topk(x, 3, out=out)
         assert_equal((out[0], out[1].long()), torch.topk(x, 3))
+
+
+class Weight(torch.nn.Parameter):
+    """As servers have them."""
+
+
+@pytest.mark.parametrize("cls", [torch.nn.Parameter, Weight])
+def test_a_parameter_that_needs_no_gradient_is_a_plain_tensor(kind, cls):
+    def allocated(call):
+        """The most bytes of one allocation on the CPU, and the operators of the package."""
+        with torch.autograd.profiler.profile(profile_memory=True) as profile:
+            call()
+        events = profile.function_events
+        return max([0, *(event.cpu_memory_usage for event in events)]), [e.name for e in events if "topk::" in e.name]
+
+    x = distinct(kind, 8, 500)
+    w, same = cls(x.clone()), x.clone()
+    product = (w * w).sum()
+    with torch.no_grad():
+        assert_equal(Accumulator(2).add(w), torch.topk(x, 2))
+        sparsify(x.clone(), 9, dim=None)
+        assert allocated(lambda: sparsify(w, 9, dim=None, out=w)) == allocated(
+            lambda: sparsify(same, 9, None, out=same)
+        )
+    assert_equal([w.detach()], [x.where(x >= 4000 - 9, 0)])
+    with pytest.raises(RuntimeError, match="modified by an inplace operation"):
+        product.backward()
+    assert_equal(Accumulator(2).add(cls(x, requires_grad=False)), torch.topk(x, 2))
+    with pytest.raises(RuntimeError, match="leaf Variable"):
+        sparsify(w, 9, out=w)
+
+
+def test_the_gradient_does_not_keep_x(kind):
+    """`torch.topk` does not either, and `x` may be the logits of a whole batch."""
+    x = distinct(kind, 3, 50).requires_grad_()
+    for options in ({}, {"lengths": [1, 9, 50]}, {"always_first": 1}):
+        saved = []
+        with torch.autograd.graph.saved_tensors_hooks(saved.append, lambda _: None):
+            topk(x, 2, **options)
+        assert 0 < max(each.numel() for each in saved) <= 3 * 2
 
 
 def test_inference_mode(kind):
@@ -153,6 +198,7 @@ def test_opcheck(kind, case):
     assert set(torch.library.opcheck(torch.ops.cluster_topk.topk.default, arguments, options).values()) == {"SUCCESS"}
 
 
+@pytest.mark.real_gpu("the compiler makes kernels of Triton")
 @pytest.mark.parametrize("dynamic", [False, True])
 def test_compile_with_gradient(kind, dynamic):
     def loss(select, x, k):

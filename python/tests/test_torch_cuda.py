@@ -46,6 +46,7 @@ def test_graph(kind, shape, k, nans):
         assert_equal(results, torch.topk(x, k))
 
 
+@pytest.mark.real_gpu("the graph holds a kernel of torch")
 def test_graph_with_copies_and_options(kind):
     x, ks, graph = distinct(kind, 3, 4, 100)[:, :2], kind.put([[1, 2]] * 3), torch.cuda.CUDAGraph()
     out = topk(x, 2, ks=ks)
@@ -59,6 +60,7 @@ def test_graph_with_copies_and_options(kind):
     assert_equal(out, (values, indices))
 
 
+@pytest.mark.real_gpu("the compiler makes kernels of Triton")
 def test_compile_into_graphs(kind):
     compiled = torch.compile(lambda x: topk(x + 1, 10), fullgraph=True, mode="reduce-overhead")
     for factor in (1, -1, 2, -2):  # warm-up, capture, replays
@@ -89,3 +91,23 @@ def test_host_tensors_beside_a_gpu(kind):
     assert_equal(topk(x.cpu().pin_memory(), 3), torch.topk(x.cpu(), 3))
     with pytest.raises(ValueError, match="lengths is on the CPU: it must be on GPU 0"):
         topk(x, 3, lengths=torch.tensor([1, 1]))
+
+
+@pytest.mark.skipif(torch.cuda.device_count() < 2, reason="it needs two GPUs")
+def test_the_gpu_of_the_tensor_tells_whether_a_graph_is_captured(kind):
+    x = distinct(kind, 2, 9)
+    other, ks = x.to("cuda:1"), [3, 3]
+    topk(x, 3, ks=ks)
+    topk(other, 3, ks=ks)
+    out = topk(-other, 3)
+    stream, graph = torch.cuda.Stream(1), torch.cuda.CUDAGraph()
+    with torch.cuda.device(1), torch.cuda.graph(graph, stream=stream, capture_error_mode="relaxed"):
+        # GPU 0 is not being captured, so it may read a list.
+        beside = topk(x, 3, ks=ks)
+        with torch.cuda.device(0):
+            topk(other, 3, out=out)
+            with pytest.raises(RuntimeError, match="ks is a list, which a CUDA graph cannot read"):
+                topk(other, 3, ks=ks)
+    graph.replay()
+    assert_equal(beside, torch.topk(x, 3))
+    assert_equal(out, torch.topk(other, 3))

@@ -1,11 +1,15 @@
 """Every function in every way in which torch runs it: values and gradients are torch's own, or the error says why."""
 
+import re
 from contextlib import contextmanager
 
 import pytest
 import torch
 from test_torch import distinct
+from torch.autograd import forward_ad
+from torch.func import jacfwd, jacrev
 from torch.fx.experimental.proxy_tensor import make_fx
+from torch.nn.functional import normalize
 from torch.testing import assert_close
 
 import cluster_topk.ops  # noqa: F401
@@ -45,7 +49,7 @@ def merged(x):
     """Of parts that are cut into pieces."""
     parts = x[:, :6], x[:, 6:7], x[:, 7:]
     ids = [torch.ones_like(part, dtype=torch.int64) for part in parts]
-    return merge(parts, ids, 3, largest=True, by_magnitude=False).values
+    return merge(parts, ids, 3, largest=True, by_magnitude=False, nans="largest").values
 
 
 # For `x` of the shape (3, 8): a call, and the same by torch's own functions.
@@ -77,6 +81,10 @@ WITH_GRADIENT = {
         lambda x: only(x, best_odd(x, 2), GONE),
     ),
     "route": (lambda x: route(x, 2, activation="identity").weights, lambda x: x.topk(2).values.float()),
+    "route with padding": (
+        lambda x: route(x, 2, activation="sigmoid", weight_sum=2.0, padding=odd(x.T)).weights,
+        lambda x: (2 * normalize(x.topk(2).values.float().sigmoid(), 1)).masked_fill(odd(x.T)[:, None], 0),
+    ),
     "tokens": (lambda x: x * sample(x, 1, **DRAW).tokens[:, None], lambda x: x * x.argmax(-1, keepdim=True)),
 }
 WITHOUT_GRADIENT = {
@@ -87,7 +95,9 @@ WITHOUT_GRADIENT = {
     ),
     "merge": (merged, lambda x: x.topk(3).values),
     "merge of results": (
-        lambda x: merge([topk(x[:, :4], 2), topk(x[:, 4:], 2)], 2, largest=True, by_magnitude=False).values,
+        lambda x: (
+            merge([topk(x[:, :4], 2), topk(x[:, 4:], 2)], 2, largest=True, by_magnitude=False, nans="largest").values
+        ),
         lambda x: x.topk(2).values,
     ),
     "Accumulator": (lambda x: Accumulator(2).add(x).values, lambda x: x.topk(2).values),
@@ -182,7 +192,7 @@ def test_every_function_in_every_mode(kind, name, mode):
     # No two have the same magnitude. float16 is not the dtype of the autocast.
     x = ((distinct(kind, 3, 8) - 11.25) / 4).to(torch.float16 if mode == "autocast" else torch.float32)
     example = x.flip(0, 1).contiguous()
-    has_gradient = name in WITH_GRADIENT and (name, mode) != ("route", "func.grad")
+    has_gradient = name in WITH_GRADIENT
     is_traced = mode not in ("eager", "func.grad", "autocast")
     if (name == "Accumulator" and is_traced) or (not has_gradient and mode == "exported with a gradient"):
         with refused("cannot.be.traced" if name == "Accumulator" else "no gradient"):
@@ -196,6 +206,106 @@ def test_every_function_in_every_mode(kind, name, mode):
         else:
             with refused():
                 gradient(mode, call, x)
+
+
+def backward(call):
+    return lambda x: torch.autograd.functional.jacobian(call, x)
+
+
+def forward(call):
+    def tangent(x):
+        with forward_ad.dual_level():
+            return forward_ad.unpack_dual(call(forward_ad.make_dual(x, x.cos()))).tangent
+
+    return tangent
+
+
+TRANSFORMS = {
+    "backward": backward,
+    "forward": forward,
+    "jacrev": jacrev,
+    "jacfwd": jacfwd,
+    "hessian": lambda call: jacfwd(jacrev(call)),
+    "vmap of jacrev": lambda call: lambda x: torch.vmap(jacrev(call))(torch.stack([-x, x]))[1],
+}
+PROGRAMS = {
+    **{
+        name: MODES[name] for name in ("eager", "compiled", "exported", "make_fx", "jit.trace", "vmap") if name in MODES
+    },
+    # These record the differentiable forms.
+    "make_fx with a gradient": lambda call, example: MODES["make_fx"](call, example.requires_grad_()),
+    "exported and decomposed": lambda call, example: (
+        torch.export.export(Calling(call), (example.requires_grad_(),)).run_decompositions().module()
+    ),
+}
+COMPOSITIONS = [
+    *(f"{transform} around {program}" for transform in TRANSFORMS for program in PROGRAMS),
+    *(f"{transform} within {program}" for transform in TRANSFORMS for program in ("compiled", "make_fx")),
+]
+# A call for each operator. They make one function, since a trace takes its time whatever it holds.
+OF_EACH_OPERATOR = (
+    "topk",
+    "select",
+    "sparsify",
+    "topk_packed",
+    "filter_logits",
+    "route",
+    "route with padding",
+    "tokens",
+)
+
+
+def losses(calls):
+    """With a path around the calls, a lost derivative is a wrong one, and no error."""
+    return lambda x: torch.stack([x.sum() + call(x).square().sum() for call in calls])
+
+
+def composed(composition, call, x):
+    example = x.flip(0, 1).contiguous()
+    if " around " in composition:
+        transform, program = composition.split(" around ")
+        return TRANSFORMS[transform](PROGRAMS[program](call, example))(x)
+    transform, program = composition.split(" within ")
+    return PROGRAMS[program](TRANSFORMS[transform](call), example)(x)
+
+
+def eagerly(composition, call, x):
+    return TRANSFORMS[re.split(" around | within ", composition)[0]](call)(x)
+
+
+def skip_unless_torch_has(composition, x):
+    """That depends on its version."""
+    own = losses([lambda x: x.topk(2).values])
+    try:
+        assert_close(composed(composition, own, x), eagerly(composition, own, x))
+    except Exception as error:
+        pytest.skip(f"torch cannot do this with its own topk: {type(error).__name__}")
+
+
+@pytest.mark.parametrize("composition", COMPOSITIONS)
+def test_every_transform_of_every_program(kind, composition):
+    x = (distinct(kind, 3, 8) - 11.25) / 4
+    skip_unless_torch_has(composition, x)
+    ours, theirs = zip(*(WITH_GRADIENT[name] for name in OF_EACH_OPERATOR), strict=True)
+    found, wanted = composed(composition, losses(ours), x), eagerly(composition, losses(theirs), x)
+    assert_close(*(dict(zip(OF_EACH_OPERATOR, each, strict=True)) for each in (found, wanted)), rtol=1e-4, atol=1e-4)
+
+
+@pytest.mark.parametrize(
+    "composition", ["jacfwd within compiled", "jacfwd around exported", "jacrev around exported", "forward around vmap"]
+)
+@pytest.mark.parametrize("name", ["kth_values", "probabilities", "merge"])
+def test_no_transform_loses_a_refusal(kind, name, composition):
+    x = distinct(kind, 3, 8)
+    skip_unless_torch_has(composition, x)
+    with refused():
+        composed(composition, losses([WITHOUT_GRADIENT[name][0]]), x)
+
+
+def test_forward_mode_needs_no_derivative_of_a_detached_tensor(kind):
+    x = distinct(kind, 3, 8)
+    ours, theirs = WITHOUT_GRADIENT["merge"]
+    assert_close(*(jacfwd(lambda x, call=call: x[:, :3] * call(x.detach()))(x) for call in (ours, theirs)))
 
 
 def test_a_traced_program_without_a_gradient_runs_forward_for_any_input(kind):
@@ -264,7 +374,7 @@ def test_an_empty_batch_is_named(kind):
 
 def test_traced_parts_with_fewer_or_more_ids(kind):
     def call(x, ids):
-        return merge([x[0], x[1, :2]], [ids[0], ids[1, :1]], 4, largest=True, by_magnitude=False)
+        return merge([x[0], x[1, :2]], [ids[0], ids[1, :1]], 4, largest=True, by_magnitude=False, nans="largest")
 
     x, ids = distinct(kind, 2, 3), kind.put([[0, 1, 2], [3, -1, -1]])
     assert_close(compiled(call, None)(x, ids), call(x, ids))
@@ -275,7 +385,7 @@ def test_traced_parts_with_fewer_or_more_ids(kind):
 def test_a_trace_and_vmap_ignore_surplus_ids(kind, surplus, are_listed):
     def call(x, ids):
         parts = [ids[0], ids[1]] if are_listed else ids
-        return tuple(merge([x[0], x[1, :1]], parts, 4, largest=True, by_magnitude=False))
+        return tuple(merge([x[0], x[1, :1]], parts, 4, largest=True, by_magnitude=False, nans="largest"))
 
     # All values are negative, so that a padding of zeros would win.
     x, ids = kind.put([[-5.0, -4.0], [-3.0, 7.0]]), kind.put([[0, 1], [2, surplus]])
@@ -302,3 +412,61 @@ def test_compiled_code_does_not_merge_magnitudes_silently(kind):
 
     with pytest.warns(UserWarning, match="cannot tell whether it merges results of by_magnitude=True"):
         compiled(call, None)(distinct(kind, 3, 8))
+
+
+class Positive(Calling):
+    """The length of the call's argument depends on data."""
+
+    def forward(self, x):
+        return self.call(x[x > 0])
+
+
+OF_ANY_LENGTH = {
+    "topk": lambda x: topk(x, 2).values,
+    "by_magnitude": lambda x: topk(x, 2, by_magnitude=True).values,
+    "always_first": lambda x: topk(x, 2, always_first=1).values,
+    "fill_index": lambda x: topk(x, 2, fill_index=0).values,
+    "select": lambda x: select(x, 5, fill_value=0).values,
+    "sparsify": lambda x: sparsify(x, 2),
+    "topk_packed": lambda x: topk_packed(x, 2, offsets=x.new_tensor([0, 2]).long(), size=2).values,
+    "filter_logits": lambda x: filter_logits(x, 1, min_tokens_to_keep=2, keep_ties=True).clamp(min=GONE),
+}
+
+
+@pytest.mark.parametrize("requires_grad", [False, True])
+@pytest.mark.parametrize("name", OF_ANY_LENGTH)
+def test_exported_with_a_length_that_depends_on_data(kind, name, requires_grad):
+    module, x = Positive(OF_ANY_LENGTH[name]), kind.put([1.0, -4, 3, 2, -5], "float32")
+    program = torch.export.export(module, (x.clone().requires_grad_(requires_grad),)).module()
+    for given in (x, -x):
+        assert_close(program(given), module(given))
+        assert_close(gradient("eager", program, given), gradient("eager", module, given))
+    if name == "by_magnitude":
+        with pytest.raises((RuntimeError, ValueError), match=r"k is 2|Runtime assertion failed"):
+            program(x - 2)
+
+
+@pytest.mark.skipif("jit.trace" not in MODES, reason="this torch has none")
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda x, n: topk(x, n).values,
+        lambda x, n: select(x, 3, always_first=n).values,
+        lambda x, n: sparsify(x, n),
+        lambda x, n: sample(x, n, **DRAW).tokens,
+        lambda x, n: route(x, n, activation="sigmoid").weights,
+        lambda x, n: filter_logits(x, n),
+    ],
+)
+def test_jit_trace_warns_of_a_size_that_it_freezes(kind, call):
+    x = distinct(kind, 4)
+    with pytest.warns(torch.jit.TracerWarning, match="Converting a tensor to a Python integer"):
+        traced = torch.jit.trace(lambda x: call(x, x.shape[0] // 2), x, check_trace=False)
+    assert_close(traced(-x), call(-x, 2))
+
+
+def test_an_exported_k_that_varies_is_raised_to_min_tokens(kind):
+    module = Calling(lambda x: filter_logits(x, x.shape[0] - 2, min_tokens_to_keep=2, keep_ties=True))
+    lengths = ({0: torch.export.Dim.AUTO},)
+    program = torch.export.export(module, (distinct(kind, 8),), dynamic_shapes=lengths).module()
+    assert program(kind.put([9, 2, 2], "float32")).tolist() == [9, 2, 2]

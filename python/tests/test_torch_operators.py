@@ -10,7 +10,7 @@ import test_slices
 import torch
 from test_errors import CASES, assert_refused
 from test_jobs import LOGITS, wrong_calls
-from test_torch import assert_equal, distinct
+from test_torch import Subclass, assert_equal, distinct
 from torch._dynamo.testing import CompileCounterWithBackend
 from torch.autograd import forward_ad
 from torch.testing import assert_close
@@ -38,8 +38,9 @@ def everything(x, position, offsets):
     found = select(x[0], 4, offsets=offsets, index_offsets=3, values=False, raw_indices=True, tie_counts=True)
     tokens = sample(x, 9, seed=offsets, position=3, top_p=0.9).tokens
     scored = tuple(sample(x, seed=offsets, position=3, ks=[-1, 5, 99], log_probabilities="vocabulary"))[:2]
-    scored += route(x, 2, activation="sqrt_softplus", select_by_logits=True)
-    scored += topk(x[0], 2, offsets=offsets, mask=x[1] > 0.5)
+    # The compiler of torch 2.11 cannot add a named tuple to a tuple.
+    scored += tuple(route(x, 2, activation="sqrt_softplus", select_by_logits=True))
+    scored += tuple(topk(x[0], 2, offsets=offsets, mask=x[1] > 0.5))
     scored += (filter_logits(x, top_p=0.01, min_p=None, mask=x < 0.9, min_tokens_to_keep=3),)
     return *drawn, *routed, *merged, found.indices, found.raw_indices, found.tie_counts, tokens, *scored
 
@@ -165,6 +166,9 @@ def test_the_gradient_of_weights(kind, by_logits, activation, scale):
         scale["weight_sum"] / plain.sum(-1, keepdim=True) if "weight_sum" in scale else scale.get("weight_factor", 1)
     )
     assert_close(weights[:3], plain * factor)
+    assert_equal(
+        [weights], [route(x.detach(), 3, activation=activation, select_by_logits=by_logits, **scale, **options).weights]
+    )
     assert_close(torch.autograd.grad(weights, x, factors), torch.autograd.grad(plain * factor, x, factors[:3]))
 
 
@@ -176,6 +180,17 @@ def test_the_gradient_of_scores_that_underflow(kind, activation):
     assert_close(*(torch.autograd.grad(one[:, 0].sum(), x) for one in (weights, plain / plain.sum(1, keepdim=True))))
 
 
+@pytest.mark.parametrize("scale", [{}, {"weight_sum": 1.0}], ids=str)
+@pytest.mark.parametrize("activation", ["softmax", "sigmoid", "sqrt_softplus"])
+def test_the_gradient_beside_logits_that_are_no_numbers(kind, activation, scale):
+    """They have the score 0, so the other logits get the gradient that they have without them."""
+    x = kind.put([[1, 2, -np.inf, np.nan], [-np.inf] * 4], "float32").requires_grad_()
+    plain = ACTIVATIONS[activation](x[0, :2])
+    plain = plain / plain.sum() if scale else plain
+    weights = route(x, 3, activation=activation, **scale).weights
+    assert_close(*(torch.autograd.grad(one.square().sum(), x) for one in (weights, plain)))
+
+
 def test_a_gradient_is_not_dropped_silently(kind):
     x, draw = distinct(kind, 2, 9).requires_grad_(), {"seed": 0, "position": 0}
     assert_equal([sample(x, 1, **draw).tokens.long()], [x.argmax(-1)])
@@ -185,12 +200,11 @@ def test_a_gradient_is_not_dropped_silently(kind):
         lambda: merge(x, x.long(), 2),
         lambda: select(x, 2, kth_values=True),
         lambda: cluster_topk.Accumulator(2).add(x),
-        lambda: torch.func.grad(lambda x: route(x, 2, activation="softmax").weights.sum())(x),
     ):
         with pytest.raises(TypeError, match="no gradient"):
             call()
     with forward_ad.dual_level(), pytest.raises(TypeError, match="no gradient"):
-        route(forward_ad.make_dual(x.detach(), x.detach()), 2, activation="softmax")
+        merge(forward_ad.make_dual(x.detach(), x.detach()), x.long(), 2)
 
 
 @pytest.mark.parametrize("form", ["starts", "ragged", "windows"])
@@ -249,15 +263,14 @@ def test_errors_name_their_argument_through_an_operator_too(kind):
 def test_the_operators_refuse_as_a_direct_call_does(kind, arguments, error, message):
     x = arguments.get("x", np.ones((2, 40), np.float32))
     if isinstance(x, np.ndarray):
-        x = torch.nn.Parameter(kind.put(x), requires_grad=x.dtype == np.float32)
+        x = kind.put(x).requires_grad_() if x.dtype == np.float32 else kind.put(x).as_subclass(Subclass)
     assert_refused(kind, {**arguments, "x": x}, error, message)
 
 
 def test_the_operators_of_jobs_refuse_as_a_direct_call_does(kind):
-    with torch.no_grad():
-        for call, error, message in wrong_calls(kind, kind.put(LOGITS).requires_grad_()):
-            with pytest.raises(error, match=message):
-                call()
+    for call, error, message in wrong_calls(kind, kind.put(LOGITS).as_subclass(Subclass)):
+        with pytest.raises(error, match=message):
+            call()
 
 
 def test_the_operators_take_the_numbers_that_a_direct_call_takes(kind):

@@ -83,6 +83,14 @@ class Framework(ABC):
         """A view in which `dim` is the first dimension."""
         return self.module.moveaxis(x, dim, 0)
 
+    def smaller(self, one: int, other: int) -> int:
+        """`min` of two integers, which in a trace may be symbols."""
+        return min(one, other)
+
+    def larger(self, one: int, other: int) -> int:
+        """`max` of two integers, which in a trace may be symbols."""
+        return max(one, other)
+
     def can_stack(self, parts: Sequence[Any]) -> bool:
         """Whether the framework's `stack` may join these arrays."""
         return True

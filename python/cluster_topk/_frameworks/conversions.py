@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
+from operator import index
 from typing import TYPE_CHECKING, Any
 
 from .._warn import warn
@@ -24,6 +26,24 @@ def is_bool(value: Any) -> bool:
     if isinstance(value, (int, float)):
         return isinstance(value, bool)
     return type(value).__name__ in ("bool", "bool_")
+
+
+def is_symbol(value: Any) -> bool:
+    """Whether it is an integer whose value a trace of torch leaves open."""
+    torch = sys.modules.get("torch")
+    return torch is not None and isinstance(value, torch.SymInt)
+
+
+def plain_integer(value: Any) -> Any:
+    """The int for an integer in any other form, such as an array without dimensions. All else stays as it is."""
+    if value is None or isinstance(value, (int, float)) or is_symbol(value) or is_bool(value):
+        return value
+    try:
+        index(value)
+    except TypeError:
+        return value
+    # Unlike `index`, this has `jit.trace` warn that it records a constant.
+    return int(value)
 
 
 def _is_bool_or_bool_array(leaf: Any) -> bool:

@@ -6,10 +6,12 @@ from typing import Any
 import torch
 from torch import Tensor
 from torch.autograd import forward_ad
+from torch.nn import Parameter
 from torch.utils.dlpack import to_dlpack
 
 from .._versions import is_before, require
 from .base import Framework
+from .conversions import is_symbol
 
 try:
     from torch._C import (
@@ -41,6 +43,19 @@ def _increment_each(out: Any) -> None:
     for tensor in out:
         if not tensor.is_inference():
             _increment_version(tensor)
+
+
+def _is_plain_parameter(cls: type[Tensor]) -> bool:
+    """Whether the class is that of parameters, or a subclass that leaves torch's functions as they are."""
+    return (
+        issubclass(cls, Parameter)
+        and cls.__torch_function__ is Parameter.__torch_function__
+        and cls.__torch_dispatch__ is Parameter.__torch_dispatch__
+    )
+
+
+def _records_gradients() -> Any:
+    return torch.is_grad_enabled() or _are_functorch_transforms_active()
 
 
 class Torch(Framework):
@@ -93,11 +108,21 @@ class Torch(Framework):
         return str(dtype).removeprefix("torch.")
 
     def is_capturing(self, like: Tensor) -> bool:
-        return like.is_cuda and not _is_compiling() and bool(torch.cuda.is_current_stream_capturing())
+        if not like.is_cuda or _is_compiling():
+            return False
+        # Each GPU has its own current stream.
+        with torch.cuda.device(like.device):
+            return bool(torch.cuda.is_current_stream_capturing())
 
     def moved_first(self, x: Tensor, dim: int) -> Tensor:
         # `vmap` has no rule for `moveaxis`.
         return x.movedim(dim, 0)
+
+    def smaller(self, one: int, other: int) -> Any:
+        return torch.sym_min(one, other) if is_symbol(one) or is_symbol(other) else min(one, other)
+
+    def larger(self, one: int, other: int) -> Any:
+        return torch.sym_max(one, other) if is_symbol(one) or is_symbol(other) else max(one, other)
 
     def can_stack(self, parts: Sequence[Any]) -> bool:
         # Under autocast `stack` refuses floats of 16 bits unless they are of autocast's own dtype.
@@ -115,19 +140,19 @@ class Torch(Framework):
     def needs_operator(self, x: Tensor, out: Any) -> Any:
         # Every call passes here, and each check shows in its time. So they are not functions of their own.
         # A dispatch mode, a tracer or a subclass must see the call.
-        if _len_torch_dispatch_stack() or _is_tracing() or type(x) is not Tensor:
+        if _len_torch_dispatch_stack() or _is_tracing() or (type(x) is not Tensor and not _is_plain_parameter(type(x))):
             return True
         if _len_torch_function_stack() and _traces_before_dispatch():
             return True
         # A gradient would be lost, in reverse or forward mode, or a negation that torch has not applied yet.
-        if x.requires_grad or forward_ad._current_level >= 0 or x.is_neg():
+        if (x.requires_grad and _records_gradients()) or forward_ad._current_level >= 0 or x.is_neg():
             return True
         if out is None:
             # These tensors have no memory. With `out` that is an error, which the native module raises.
             return x.is_meta or _are_functorch_transforms_active()
         try:
             values = out[0]
-            return values.requires_grad or values.is_neg()
+            return (values.requires_grad and _records_gradients()) or values.is_neg()
         except (AttributeError, LookupError, TypeError):
             return False  # the native module says what is wrong with it
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from threading import RLock
 from typing import Any
 
 from .. import _native
-from .._direction import ADVICE, check_for_magnitudes, check_for_smallest, remember
+from .._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
 from .._frameworks import is_compiling, looked_up
 from .._warn import warn
 from .merge import Merged
@@ -29,7 +30,8 @@ def _expect_like(best: Any, x: Any) -> None:
 class Accumulator:
     """Holds the `k` best items of each row while chunks are added, as one `topk` over all chunks would give.
 
-    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults.
+    `largest`, `nans` and `by_magnitude` are as for `topk`, with the same defaults. Calls of `add` from several threads
+    take turns. One that is interrupted has added all of its chunk, or nothing.
 
     >>> import numpy as np
     >>> nearest = Accumulator(2, largest=False)
@@ -41,14 +43,22 @@ class Accumulator:
         best: The results so far, as `merge` gives them; None before the first chunk. `add` overwrites these arrays.
     """
 
-    def __init__(self, k: int, *, largest: bool = UNSAID, nans: str = "largest", by_magnitude: bool = UNSAID) -> None:
+    # For pickles that lack it.
+    _is_nans_unsaid = False
+
+    def __init__(self, k: int, *, largest: bool = UNSAID, nans: str = UNSAID, by_magnitude: bool = UNSAID) -> None:
         self.best: Merged | None = None
         self._is_largest_unsaid = largest is UNSAID
         self._is_magnitude_unsaid = by_magnitude is UNSAID
+        self._is_nans_unsaid = nans is UNSAID
+        nans = "largest" if nans is UNSAID else nans
         self._largest = True if largest is UNSAID else largest
         self._by_magnitude = False if by_magnitude is UNSAID else by_magnitude
         self._arguments = {"k": k, "largest": self._largest, "nans": nans, "by_magnitude": self._by_magnitude}
         self._columns_so_far = 0
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {name: value for name, value in vars(self).items() if name != "_lock"}
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
         """Adds a chunk of shape `(*rows, length)`, and returns `best`.
@@ -61,7 +71,7 @@ class Accumulator:
             mask: As for `topk`.
         """
         if is_compiling():
-            from .._operators.jobs import add_outside_the_graph
+            from .._operators.merging import add_outside_the_graph
 
             return Merged(*add_outside_the_graph(self, x, ids, mask))
         framework = looked_up("x", x)
@@ -71,11 +81,15 @@ class Accumulator:
             warn(f"x is a result of largest=False, but an Accumulator takes the largest by default: {ADVICE}")
         if self._is_magnitude_unsaid:
             check_for_magnitudes([x])
-        if self.best is not None:
-            _expect_like(self.best[0], x)
+        if self._is_nans_unsaid:
+            check_for_nans([x])
         arguments = {"ids": with_signed_padding(framework, ids), "mask": mask, **self._arguments}
-        self.best = Merged(*_native.accumulate(framework, x, arguments, self.best, self._columns_so_far))
-        framework.mark_written(self.best)
-        remember(self.best.values, self._largest, self._by_magnitude)
-        self._columns_so_far += x.shape[-1]
-        return self.best
+        # The lock is made here, since a copy has none, and `torch.compile` cannot trace a constructor that makes one.
+        with vars(self).setdefault("_lock", RLock()):
+            if self.best is not None:
+                _expect_like(self.best[0], x)
+            # The native module also counts the chunk. Here, a KeyboardInterrupt could come between the two steps.
+            self.best = best = Merged(*_native.accumulate(framework, x, arguments, self))
+            framework.mark_written(best)
+            remember(best.values, self._largest, self._by_magnitude, arguments["nans"])
+        return best

@@ -16,7 +16,7 @@ def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], writte
     """
     framework = direct(first_name, first, written)
     if framework is None:
-        from .._operators.jobs import JOBS
+        from .._operators import JOBS
 
         return JOBS[job](first, **arguments)
     results = getattr(_native, job)(framework, first, arguments)

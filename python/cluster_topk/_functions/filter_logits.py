@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from .._frameworks import framework_of
+from .._frameworks.conversions import plain_integer
 from .dispatch import run
 from .parameters import (
     check_for_zeros,
@@ -50,6 +51,7 @@ def filter_logits(
             smaller `k` counts as this number, also for `keep_ties`. It takes further passes over the logits.
         out: The array to write to. It may be `logits`.
     """
+    k = plain_integer(k)
     arguments = {"k": k, "mask": mask, "keep_ties": keep_ties, **filter_arguments(ks, temperature, min_p, top_p)}
     min_tokens = checked_min_tokens(min_tokens_to_keep)
     if min_tokens == 0:
@@ -63,9 +65,9 @@ def filter_logits(
     # The result is the union of what the filters keep and the best `min_tokens` tokens.
     framework = framework_of("logits", logits)
     if logits.shape:
-        min_tokens = min(min_tokens, logits.shape[-1])
+        min_tokens = framework.smaller(min_tokens, logits.shape[-1])
     if keep_ties:
-        arguments["k"], arguments["ks"] = with_at_least(framework, min_tokens, k, ks)
+        arguments["k"], arguments["ks"] = with_at_least(framework, logits, min_tokens, k, ks)
     kept = run("filter_logits", "logits", logits, {"out": None, **arguments})
     # Top-p may end among equal logits, so these come without their ties.
     no_filters = filter_arguments(ks=None, temperature=None, min_p=None, top_p=None)

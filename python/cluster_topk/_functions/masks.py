@@ -4,6 +4,7 @@ from typing import Any
 
 from .. import _native
 from .._frameworks import framework_of
+from .._frameworks.conversions import plain_integer
 from .._frameworks.words import words
 
 
@@ -30,6 +31,7 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     framework = framework_of("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
         raise TypeError(f"tokens has the dtype {tokens.dtype}: it must be one of integers")
+    length = plain_integer(length)
     if isinstance(length, bool) or not hasattr(length, "__index__"):
         raise TypeError(f"length is of {type(length)}: it must be an integer")
     if not tokens.shape or not 0 <= length < 2**31:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from .._direction import ADVICE, check_for_magnitudes, check_for_smallest, remember
+from .._direction import ADVICE, check_for_magnitudes, check_for_nans, check_for_smallest, remember
 from .dispatch import run
 from .options import REQUIRED, UNSAID
 from .parts import joined
@@ -26,7 +26,7 @@ def merge(
     *,
     largest: bool = UNSAID,
     id_offsets: Any = None,
-    nans: str = "largest",
+    nans: str = UNSAID,
     by_magnitude: bool = UNSAID,
 ) -> Merged:
     """The `k` best items of each row among the results of several parts, as one `topk` over all parts would give.
@@ -50,7 +50,8 @@ def merge(
             returned is a ValueError. It is only a warning for the values of `topk_packed`, and for arrays that may
             have been written since. Copies are not recognised.
         id_offsets: Integers of shape `(parts,)`, added to the ids of each part.
-        nans: As for `topk`.
+        nans: As for `topk`, and "largest" by default. Leaving it out for arrays that a call with another order of
+            NaNs has returned gives a warning.
         by_magnitude: As for `topk`, and False by default. Leaving it out for arrays that a call with
             `by_magnitude=True` has returned gives a warning. Short rows of the largest magnitudes are padded with 0.
     """
@@ -73,6 +74,9 @@ def merge(
     if by_magnitude is UNSAID:
         check_for_magnitudes(parts)
         by_magnitude = False
+    if nans is UNSAID:
+        check_for_nans(parts)
+        nans = "largest"
     values, ids, id_offsets = joined(values, ids, id_offsets)
     arguments = {
         "ids": ids,
@@ -83,7 +87,7 @@ def merge(
         "by_magnitude": by_magnitude,
     }
     merged = Merged(*run("merge", "values", values, arguments))
-    remember(merged.values, largest, by_magnitude)
+    remember(merged.values, largest, by_magnitude, nans)
     return merged
 
 

@@ -1,10 +1,9 @@
 """Defaults and checks for the parameters of sampling and routing that other libraries interpret differently."""
 
-from numbers import Integral
 from typing import Any
 
 from .._frameworks import Framework, is_compiling
-from .._frameworks.conversions import is_bool, leaves_of
+from .._frameworks.conversions import is_bool, is_symbol, leaves_of, plain_integer
 from .._warn import warn
 
 # As numbers these would leave one token, or no weight: the opposite of turning an option off, or on.
@@ -28,16 +27,16 @@ def check_for_bools(numbers: dict[str, Any]) -> None:
                 warn(text, DeprecationWarning)
 
 
-def _is_integer(value: Any) -> bool:
-    # The usual cases come first, since the check for the abstract class is slow.
-    if isinstance(value, int):
-        return not isinstance(value, bool)
-    return value is not None and isinstance(value, Integral)
+def _known_integer(value: Any) -> int | None:
+    """The value of an integer in any form. None for all else, and for a tensor whose value the compiler lacks."""
+    if not isinstance(value, int) and not is_compiling():
+        value = plain_integer(value)
+    return value if isinstance(value, int) and not isinstance(value, bool) else None
 
 
 def _check_for_zero(name: str, given: Any, remedy: str) -> None:
-    """In LLM servers a top-k of 0 means "off". Arrays are not checked, since that would wait for a GPU."""
-    if any(_is_integer(value) and value == 0 for value in leaves_of(given)):
+    """In LLM servers a top-k of 0 means "off". An array of `ks` is not checked, since that would wait for a GPU."""
+    if any(_known_integer(value) == 0 for value in leaves_of(given)):
         warn(f"a 0 in {name} leaves no token: pass {remedy} to turn top-k off")
 
 
@@ -59,14 +58,19 @@ def filter_arguments(ks: Any, temperature: Any, min_p: Any, top_p: Any) -> dict[
 
 
 def checked_best_groups(groups: Any, best_groups: Any) -> Any:
-    if best_groups is None and _is_integer(groups) and groups > 1:
+    if best_groups is None and (_known_integer(groups) or 1) > 1:
         warn("groups without best_groups is read as best_groups=1, so that one group serves a token: pass best_groups")
     return 1 if best_groups is None else best_groups
+
+
+def _is_integer(value: Any) -> bool:
+    return (isinstance(value, int) and not isinstance(value, bool)) or is_symbol(value)
 
 
 def checked_min_tokens(given: Any) -> Any:
     if given is None:
         return 0
+    given = plain_integer(given)
     if not _is_integer(given):
         raise TypeError(f"min_tokens_to_keep is of {type(given)}: it must be an integer")
     if given < 0:
@@ -74,19 +78,14 @@ def checked_min_tokens(given: Any) -> Any:
     return given
 
 
-def with_at_least(framework: Framework, least: int, k: Any, ks: Any) -> tuple[Any, Any]:
+def with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any) -> tuple[Any, Any]:
     """`k` and `ks`, with every count below `least` raised to it. Invalid ones stay, for the call to refuse."""
-
-    def raised(count: Any) -> Any:
-        return least if _is_integer(count) and 0 <= count < least else count
-
-    def each_raised(counts: Any) -> Any:
-        return [each_raised(each) for each in counts] if isinstance(counts, (list, tuple)) else raised(counts)
-
+    if _is_integer(k) and k >= 0:
+        k = framework.larger(k, least)
     if isinstance(ks, (list, tuple)):
-        ks = each_raised(ks)
-    elif issubclass(type(ks), framework.array) and "int" in framework.dtype_name(ks.dtype):
+        ks = framework.listed(logits, "ks", ks, "int64")
+    if issubclass(type(ks), framework.array) and "int" in framework.dtype_name(ks.dtype):
         with framework.working(ks):
             wide = framework.converted(ks, "int64")
             ks = framework.module.where((wide < 0) | (wide >= least), wide, least)
-    return raised(k), ks
+    return k, ks

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from .. import _native
-from .._direction import MAGNITUDES, SMALLEST, remember
+from .._direction import RECORDS, remember
 from .._frameworks import direct, looked_up
 from .._warn import warn
 from .options import REQUIRED, UNSAID, Options
@@ -145,8 +145,8 @@ def topk(
     if out is not None:
         framework.mark_written(out)
     # Most programs have nothing to remember or to forget, and the call would show in their time.
-    if not largest or SMALLEST or MAGNITUDES or "by_magnitude" in options:
-        remember(results[0], largest, options.get("by_magnitude"))
+    if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
+        remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
     return _new_tuple(TopK, results)
 
 
@@ -198,8 +198,8 @@ def select(
         return Selected(*selection.select(x, k, dim, largest, sorted, given, options))
     results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
     framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
-    if not largest or SMALLEST or MAGNITUDES or "by_magnitude" in options:
-        remember(results[0], largest, options.get("by_magnitude"))
+    if not largest or RECORDS or "by_magnitude" in options or "nans" in options:
+        remember(results[0], largest, options.get("by_magnitude"), options.get("nans"))
     return _new_tuple(Selected, results)
 
 

@@ -76,7 +76,7 @@ def topk_packed(
         from .._operators import sparse
 
         found = Packed(*sparse.topk_packed(x, **arguments))
-        remember(found.values, largest, by_magnitude, is_packed=True)
+        remember(found.values, largest, by_magnitude, nans, is_packed=True)
     else:
         found = Packed(*run_topk_packed(framework, x, arguments))
     if dtype == "int64":

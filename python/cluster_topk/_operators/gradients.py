@@ -1,39 +1,82 @@
-"""Gradients that belong to the operators, so that a traced program has them even if its example needed none."""
+"""The one way in which the operators get their derivatives.
 
+An operator selects without any derivative. If its first argument has one, the operator's *differentiable form* then
+computes the results again from that argument, by torch's own functions. So they have derivatives of any order and in
+every mode, which `register_autograd` could not give them. And since this happens within the operator, a traced program
+has them even if its example needed none.
+"""
+
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 import torch
 from torch import Tensor
-
-from .operands import needs_backward, needs_transform
+from torch.fx.experimental.symbolic_shapes import statically_known_true
 
 _LIBRARY = torch.library.Library("cluster_topk", "IMPL")
 
 
-def _below_autograd(operator: Any, x: Tensor, *arguments: Any, **options: Any) -> Any:
+def _needs_backward(x: Tensor) -> Any:
+    return x.requires_grad and torch.is_grad_enabled()
+
+
+def _has_tangent(x: Tensor) -> bool:
+    # Compiled code enters forward mode without the knowledge of `forward_ad`, so only the tensor can tell. torch has no
+    # other level than 0.
+    return x.is_floating_point() and not x.is_inference() and torch._unpack_dual(x, 0).tangent is not None
+
+
+def below_autograd(operator: Any, x: Tensor, *arguments: Any, **options: Any) -> Any:
+    """The results of an operator without any derivative."""
+    # A tracer may record this call, and run it again above autograd.
+    x = x.detach()
     with torch._C._AutoDispatchBelowAutograd():
         return operator(x, *arguments, **options)
 
 
 def register_gradient(name: str, differentiable: Callable[..., Any]) -> None:
-    """Has an operator call `differentiable` if its first argument needs a derivative.
+    """Has an operator call `differentiable` if its first argument has a derivative.
 
-    The first argument of `differentiable` is the operator without any derivative, and the operator's own follow. It
-    builds the results from torch's own functions, whose derivatives work in every mode. `register_autograd` would
-    serve neither forward mode nor `torch.func`.
+    The first argument of `differentiable` is the operator without any derivative, and the operator's own follow.
     """
-    plain = partial(_below_autograd, getattr(torch.ops.cluster_topk, name).default)
+    operator = getattr(torch.ops.cluster_topk, name).default
 
+    # torch calls it once for each transform, and `x` then shows what that one needs. Outside, `vmap` may hide it.
     def kernel(x: Tensor, *arguments: Any, **options: Any) -> Any:
-        if needs_backward(x) or needs_transform(x):
-            return differentiable(plain, x, *arguments, **options)
-        return plain(x, *arguments, **options)
+        if _needs_backward(x) or _has_tangent(x):
+            return differentiable(partial(below_autograd, operator), x, *arguments, **options)
+        with torch._C._AutoDispatchBelowAutograd():
+            return operator(x, *arguments, **options)
 
     # These go before the kernel that `custom_op` has registered for all devices.
     for key in ("AutogradCPU", "AutogradCUDA", "AutogradMeta"):
         _LIBRARY.impl(name, torch._disable_dynamo(kernel), key)
+
+
+def gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
+    """`x.gather(dim, places)`, except that empty rows give 0 for the place 0.
+
+    `gather` itself would keep `x` until the backward pass, and fail there if `x` has been written. `torch.topk` does
+    neither.
+    """
+    rows = x.movedim(dim, -1)
+    *row_shape, length = rows.shape
+    elements = rows.reshape(-1)
+    if not statically_known_true(length > 0):
+        elements = torch.cat([elements, x.new_zeros(1)])
+    places = places.movedim(dim, -1).long()
+    if row_shape:
+        places = places + torch.arange(math.prod(row_shape), device=x.device).view(*row_shape, 1) * length
+    items = elements.index_select(0, places.reshape(-1)).view(places.shape)
+    return items.movedim(-1, dim).clone(memory_format=torch.contiguous_format)
+
+
+def with_derivatives_of(formula: Tensor, result: Tensor) -> Tensor:
+    """`result`, bit for bit, with the derivatives of a `formula` that is equal to it but for rounding."""
+    zeros = (formula.detach() - formula).nan_to_num(0)
+    return result - zeros
 
 
 class _Refusal(torch.autograd.Function):  # type: ignore[misc]
@@ -47,9 +90,18 @@ class _Refusal(torch.autograd.Function):  # type: ignore[misc]
         raise TypeError(ctx.text)
 
 
+def _no_gradient(name: str, results: str) -> str:
+    return f"{results} have no gradient: pass {name}.detach()"
+
+
 def refusing_gradient(name: str, x: Tensor, result: Tensor, results: str) -> Tensor:
-    """A result that has no gradient for `x`. A traced program may never ask for one, so only `backward` raises."""
-    text = f"{results} have no gradient: pass {name}.detach()"
-    if needs_transform(x):
-        raise TypeError(text)
-    return _Refusal.apply(x, result, text)
+    """A result that has no derivative for `x`. A traced program may never ask for a gradient, so `backward` raises."""
+    if _has_tangent(x) or torch._C._are_functorch_transforms_active():
+        raise TypeError(_no_gradient(name, results))
+    return _Refusal.apply(x, result, _no_gradient(name, results))
+
+
+def expect_no_gradient(name: str, x: Tensor, results: str) -> None:
+    """Refuses at the call, and not only in `backward`, where the caller's tensor shows that it needs a gradient."""
+    if _needs_backward(x):
+        raise TypeError(_no_gradient(name, results))

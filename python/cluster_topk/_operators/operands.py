@@ -1,15 +1,12 @@
 """Arguments as torch's operators take them. Errors are those of a call without an operator."""
 
-from contextlib import suppress
-from operator import index
 from typing import Any
 
 import torch
 from torch import Tensor
-from torch.autograd import forward_ad
 from torch.fx.experimental import symbolic_shapes
 
-from .._frameworks.conversions import is_bool, leaves_of
+from .._frameworks.conversions import is_bool, leaves_of, plain_integer
 from .._frameworks.torch import TORCH
 from .._versions import require
 
@@ -21,9 +18,7 @@ def bits(name: str, value: Any) -> Any:
     # A comparison would put a condition on a symbol.
     if isinstance(value, torch.SymInt):
         return value
-    if not isinstance(value, int):
-        with suppress(TypeError):
-            value = index(value)
+    value = plain_integer(value)
     if not isinstance(value, int) or isinstance(value, bool):
         raise TypeError(f"{name} is of {type(value)}: it must be an integer")
     if type(value) is int and not -(2**63) <= value < 2**64:
@@ -90,27 +85,6 @@ def is_array(value: Any) -> bool:
     return isinstance(value, (Tensor, list, tuple))
 
 
-def needs_backward(x: Tensor) -> Any:
-    return x.requires_grad and torch.is_grad_enabled()
-
-
-def needs_transform(x: Tensor) -> Any:
-    """Whether `x` may have a derivative that an operator would drop: in forward mode, or in `torch.func`."""
-    may_have_tangent = forward_ad._current_level >= 0 and x.is_floating_point()
-    return may_have_tangent or (x.requires_grad and torch._C._are_functorch_transforms_active())
-
-
-def may_need_gradient(x: Tensor) -> Any:
-    """In any mode. Within `vmap` a tensor does not show whether it requires one."""
-    is_hidden = torch._C._are_functorch_transforms_active() and torch.is_grad_enabled() and x.is_floating_point()
-    return needs_backward(x) or needs_transform(x) or is_hidden
-
-
-def expect_no_gradient(name: str, x: Tensor, results: str) -> None:
-    if needs_backward(x) or needs_transform(x):
-        raise TypeError(f"{results} have no gradient: pass {name}.detach()")
-
-
 def from_front(x: Tensor, dim: int, batched: int = 0) -> int:
     """`dim` as a number that is not negative. The first `batched` dimensions of `x` do not count."""
     dims = max(x.dim() - batched, 1)
@@ -128,6 +102,16 @@ def length_along(x: Tensor, dim: int) -> Any:
 def expect_k(k: int, most: int) -> None:
     torch._check_value(k >= 0, lambda: f"k is {k}: it must not be negative")
     torch._check_value(k <= most, lambda: f"k is {k}: it must lie within 0..={most}")
+
+
+def fake_items(logits: Tensor, k: int | None) -> tuple[Tensor, Tensor]:
+    """Checks `k`, and returns empty tensors for `k` tokens or experts of each row, and for their weights."""
+    if not logits.dim():
+        raise ValueError("logits has no dimensions: it must have at least one")
+    k = logits.shape[-1] if k is None else k
+    expect_k(k, logits.shape[-1])
+    shape = (*logits.shape[:-1], k)
+    return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
 
 
 def written(results: list[Any], out: dict[str, Any]) -> list[Any]:

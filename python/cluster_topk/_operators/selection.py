@@ -1,6 +1,6 @@
 """The operators `topk` and `select`, and the calls that go through them.
 
-`topk` has a gradient, but not every option. `select` has them all, and its values get their gradient from a `gather`.
+`topk` is the older one, and lacks some options. `select` has them all.
 """
 
 from collections.abc import Mapping
@@ -14,23 +14,20 @@ from .. import _native
 from .._direction import remember
 from .._frameworks import is_compiling
 from .._frameworks.torch import TORCH
-from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, register_rule, stacked
-from .gradients import refusing_gradient, register_gradient
+from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
+from .definition import define
+from .gradients import below_autograd, expect_no_gradient, gathered, refusing_gradient
 from .operands import (
     array,
     bits,
     computed,
     expect_k,
-    expect_no_gradient,
     flag,
     from_front,
     integer,
     is_array,
     is_pair_of_tensors,
     length_along,
-    may_need_gradient,
-    needs_backward,
-    needs_transform,
     number,
     varies,
     word,
@@ -62,6 +59,8 @@ _OLDER_SELECT_KEYWORDS = {
 # Exported programs need newer parameters to follow all older ones, so these stand behind the flags of the results.
 _NEWER_SELECT_KEYWORDS = {"next_n": "SymInt", "by_magnitude": "bool"}
 _SELECT_KEYWORDS = _OLDER_SELECT_KEYWORDS | _NEWER_SELECT_KEYWORDS
+# With only these options, a row that has `k` elements gives `k` items, whose indices are their places.
+_WHOLE_ROW_OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype"))
 
 # The results of `select`. Its operator has a flag for each, and returns an empty tensor for one that is not wanted.
 _RESULTS = ("values", "indices", "raw_indices", "item_counts", "kth_values", "better_counts", "tie_counts")
@@ -87,7 +86,7 @@ _RESULT_FLAGS = [f"bool {name}={name in _DEFAULT_RESULTS}" for name in _RESULTS]
 _TOPK_SCHEMA = _schema(_TOPK_ARRAYS, _optional(_TOPK_KEYWORDS), len(_DEFAULT_RESULTS))
 _SELECT_SCHEMA = _schema(
     _SELECT_ARRAYS,
-    [*_optional(_OLDER_SELECT_KEYWORDS), *_RESULT_FLAGS, *_optional(_NEWER_SELECT_KEYWORDS)],
+    [*_optional(_OLDER_SELECT_KEYWORDS), *_RESULT_FLAGS, *_optional(_NEWER_SELECT_KEYWORDS), "bool as_topk=False"],
     len(_RESULTS),
 )
 
@@ -104,6 +103,9 @@ class _Call(NamedTuple):
     options: dict[str, Any]
     # A flag for each of `_RESULTS`.
     wanted: tuple[bool, ...]
+    # Whether `select` stands in for `topk`, and so refuses a `k` above the length. A check before the operator would be
+    # missing from a trace, or fail there for a length that depends on data.
+    as_topk: bool
 
     def for_native_module(self) -> tuple[Tensor, int, int, bool, bool, Any]:
         return self.x, self.k, self.dim, self.largest, self.sorted, self.options
@@ -113,22 +115,25 @@ def _call_of(
     x: Tensor, k: int, dim: int = -1, largest: bool = True, sorted: bool = True, *arrays: Any, **keywords: Any
 ) -> _Call:
     wanted = tuple(keywords.pop(name, name in _DEFAULT_RESULTS) for name in _RESULTS)
+    as_topk = keywords.pop("as_topk", False)
     keywords.update(zip(_SELECT_ARRAYS, arrays, strict=False))
     options = {name: value for name, value in keywords.items() if value is not None}
-    return _Call(x, k, dim, largest, sorted, options, wanted)
+    return _Call(x, k, dim, largest, sorted, options, wanted, as_topk)
 
 
 def _run_topk(*arguments: Any, **keywords: Any) -> Any:
     call = _call_of(*arguments, **keywords)
     results = _native.topk(TORCH, call.for_native_module(), None)
-    remember(results[0], call.largest)
+    remember(results[0], call.largest, nans=call.options.get("nans"))
     return results
 
 
 def _run_select(*arguments: Any, **keywords: Any) -> Any:
     call = _call_of(*arguments, **keywords)
+    if call.as_topk:
+        expect_k(call.k, length_along(call.x, call.dim))
     results = _native.select(TORCH, call.for_native_module(), call.wanted)
-    remember(results[0], call.largest, call.options.get("by_magnitude"))
+    remember(results[0], call.largest, call.options.get("by_magnitude"), call.options.get("nans"))
     return tuple(call.x.new_empty(0) if result is None else result for result in results)
 
 
@@ -138,10 +143,10 @@ def _ragged_begins(options: Mapping[str, Any]) -> Any:
 
 
 def _fake_select(*arguments: Any, **keywords: Any) -> Any:
-    x, k, dim, _, _, options, wanted = _call_of(*arguments, **keywords)
+    x, k, dim, _, _, options, wanted, as_topk = _call_of(*arguments, **keywords)
     dim = from_front(x, dim)
     begins = _ragged_begins(options)
-    expect_k(k, 2**31 - 1 if x.dim() else 1)
+    expect_k(k, length_along(x, dim) if as_topk or not x.dim() else 2**31 - 1)
     if begins is not None:
         row_shape = tuple(begins.shape)
         item_shape = (*row_shape, k)
@@ -167,16 +172,15 @@ def _fake_select(*arguments: Any, **keywords: Any) -> Any:
     return tuple(results)
 
 
-def _fake_topk(x: Tensor, k: int, dim: int = -1, *arguments: Any, **keywords: Any) -> Any:
-    expect_k(k, length_along(x, dim))
-    return _fake_select(x, k, dim, *arguments, **keywords)[:2]
+def _fake_topk(*arguments: Any, **keywords: Any) -> Any:
+    return _fake_select(*arguments, **keywords, as_topk=True)[:2]
 
 
 def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **keywords: Any) -> Any:
     """The rule for `vmap`."""
     operator = getattr(torch.ops.cluster_topk, name).default
     batched = batch_first(info.batch_size, in_dims, arguments)
-    x, k, dim, largest, sorted, options, wanted = _call_of(*batched, **keywords)
+    x, k, dim, largest, sorted, options, wanted, _ = _call_of(*batched, **keywords)
     has_unbatchable_option = any(option in options for option in ("mask_rows", "page_rows", "offsets", "begins"))
     if x.dim() <= 1 or has_unbatchable_option:
         return stacked(one_by_one(operator, info.batch_size, batched, keywords)), 0
@@ -190,64 +194,85 @@ def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **keywords:
     return results, out_dims
 
 
-def _save_for_backward(ctx: Any, inputs: tuple[Any, ...], keyword_only_inputs: dict[str, Any], output: Any) -> None:
-    x, _k, dim, _largest, _sorted, lengths, ks, mask, page_table = inputs
-    ctx.dim = dim
-    ctx.shape = x.shape
-    ctx.length = length_along(x, dim)
-    ctx.other_inputs = len(inputs) - 1
-    fill_index = keyword_only_inputs["fill_index"]
-    rows_may_be_short = lengths is not None or ks is not None or mask is not None
-    fill_looks_like_item = rows_may_be_short and fill_index is not None and 0 <= fill_index < ctx.length
-    if page_table is not None or fill_looks_like_item:
-        raise ValueError(
-            "with page_table, or a fill_index within the row, the indices do not tell where the gradient belongs: "
-            "call cluster_topk.topk, or pass x.detach()"
+def _items_dim(dim: int, options: dict[str, Any]) -> int:
+    """The dimension of the results along which the items of a row lie."""
+    return dim if _ragged_begins(options) is None else 1
+
+
+def _is_item(dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
+    """Which of the values that were found are items, and not padding."""
+    values = found["values"]
+    if not values.dim():
+        return found["item_counts"] > 0
+    along = _items_dim(dim, options)
+    shape = [1] * values.dim()
+    shape[along] = values.shape[along]
+    ranks = torch.arange(shape[along], device=values.device).view(shape)
+    return ranks < found["item_counts"].unsqueeze(along)
+
+
+def _padded_values(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
+    """The values that were found, with the items among them read anew from `x`."""
+    values = found["values"]
+    is_item = _is_item(dim, found, options)
+    if not x.dim():
+        return x.where(is_item, values)
+    places = found["raw_indices"].long()
+    begins = _ragged_begins(options)
+    starts = options.get("starts") if begins is None else begins
+    if starts is not None:
+        places = places + starts.long().unsqueeze(_items_dim(dim, options))
+    places = places.where(is_item, 0)
+    items = gathered(x, dim, places) if begins is None else gathered(x, 0, places.flatten()).view(places.shape)
+    return items.where(is_item, values)
+
+
+def _has_whole_rows(x: Tensor, options: Mapping[str, Any]) -> bool:
+    return x.dim() > 0 and _WHOLE_ROW_OPTIONS.issuperset(options)
+
+
+def _select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
+    x, k, dim, largest, sorted, options, wanted, as_topk = _call_of(*arguments, **keywords)
+    dim = from_front(x, dim)
+    may_be_padded = not (as_topk and _has_whole_rows(x, options))
+    flags = dict(zip(_RESULTS, wanted, strict=True))
+    if flags["values"]:
+        flags["indices"] = True
+        if may_be_padded:
+            flags |= {"raw_indices": True, "item_counts": True}
+    results = plain(x, k, dim, largest, sorted, **options, **flags, as_topk=as_topk)
+    found = dict(zip(_RESULTS, results, strict=True))
+    if flags["values"]:
+        found["values"] = (
+            _padded_values(x, dim, found, options) if may_be_padded else gathered(x, dim, found["indices"])
         )
-    ctx.save_for_backward(output[1])
+    if flags["kth_values"]:
+        found["kth_values"] = refusing_gradient("x", x, found["kth_values"], "kth_values")
+    return tuple(found[name] if is_wanted else x.new_empty(0) for name, is_wanted in zip(_RESULTS, wanted, strict=True))
 
 
-def _backward(ctx: Any, values_gradient: Tensor, indices_gradient: Tensor | None) -> tuple[Tensor | None, ...]:
-    indices = ctx.saved_tensors[0].long()
-    is_item = (indices >= 0) & (indices < ctx.length)
-    # The padding adds zeros to the first element.
-    places = indices.where(is_item, 0)
-    gradient = values_gradient.new_zeros(ctx.shape).scatter_add(ctx.dim, places, values_gradient.where(is_item, 0))
-    return gradient, *[None] * ctx.other_inputs
+def _topk_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
+    # Only `select` can tell where the values came from if a page table or a fill index hides that.
+    plain_select = partial(below_autograd, torch.ops.cluster_topk.select.default)
+    return _select_with_gradient(plain_select, *arguments, **keywords, as_topk=True)[:2]
 
 
-class _Eager(torch.autograd.Function):  # type: ignore[misc]
-    """`topk` of whole rows where only a gradient is needed. An operator takes the host several times as long."""
-
-    OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_break", "order"))
-
-    @staticmethod
-    def forward(ctx: Any, x: Tensor, arguments: Any) -> Any:
-        values, indices = _native.topk(TORCH, arguments, None)
-        ctx.shape = x.shape
-        ctx.dim = integer("dim", arguments[2])
-        ctx.save_for_backward(indices)
-        ctx.set_materialize_grads(False)
-        return values, indices
-
-    @staticmethod
-    def backward(ctx: Any, values_gradient: Any, indices_gradient: None) -> tuple[Tensor | None, None]:
-        if values_gradient is None:
-            return None, None
-        (indices,) = ctx.saved_tensors
-        return values_gradient.new_zeros(ctx.shape).scatter_add_(ctx.dim, indices, values_gradient), None
-
-
-def _register(name: str, schema: str, run: Any, fake: Any) -> Any:
-    operator = torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema)
-    operator.register_fake(fake)
-    register_rule(name, partial(_batched, name))
-    return operator
-
-
-_register("select", _SELECT_SCHEMA, _run_select, _fake_select)
-_topk_operator = _register("topk", _TOPK_SCHEMA, _run_topk, _fake_topk)
-_topk_operator.register_autograd(_backward, setup_context=_save_for_backward)
+define(
+    "select",
+    _run_select,
+    schema=_SELECT_SCHEMA,
+    fake=_fake_select,
+    batched=partial(_batched, "select"),
+    differentiable=_select_with_gradient,
+)
+define(
+    "topk",
+    _run_topk,
+    schema=_TOPK_SCHEMA,
+    fake=_fake_topk,
+    batched=partial(_batched, "topk"),
+    differentiable=_topk_with_gradient,
+)
 
 
 def _keyword(name: str, value: Any, x: Tensor) -> Any:
@@ -294,61 +319,15 @@ def _checked_arguments(x: Tensor, k: int, dim: int, largest: bool, sorted: bool)
     return integer("k", k), dim, flag("largest", largest), flag("sorted", sorted)
 
 
-def _items_dim(dim: int, options: dict[str, Any]) -> int:
-    """The dimension of the results along which the items of a row lie."""
-    return dim if _ragged_begins(options) is None else 1
-
-
-def _is_item(dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
-    """Which of the values that were found are items, and not padding."""
-    values = found["values"]
-    if not values.dim():
-        return found["item_counts"] > 0
-    along = _items_dim(dim, options)
-    shape = [1] * values.dim()
-    shape[along] = values.shape[along]
-    ranks = torch.arange(shape[along], device=values.device).view(shape)
-    return ranks < found["item_counts"].unsqueeze(along)
-
-
-def _gathered(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
-    """The values that were found, read anew from `x`, so that they have a gradient."""
-    values = found["values"]
-    is_item = _is_item(dim, found, options)
-    if not x.dim():
-        return x.where(is_item, values)
-    if not x.numel():
-        # There are no items. The sum of nothing connects the values with `x`.
-        return values + x.sum()
-    places = found["raw_indices"].long()
-    begins = _ragged_begins(options)
-    starts = options.get("starts") if begins is None else begins
-    if starts is not None:
-        places = places + starts.long().unsqueeze(_items_dim(dim, options))
-    places = places.where(is_item, 0)
-    items = x.gather(dim, places) if begins is None else x[places]
-    return items.where(is_item, values)
-
-
-def _select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
-    x, k, dim, largest, sorted, options, wanted = _call_of(*arguments, **keywords)
-    flags = dict(zip(_RESULTS, wanted, strict=True))
-    if flags["values"]:
-        flags |= {"indices": True, "raw_indices": True, "item_counts": True}
-    results = plain(x.detach(), k, dim, largest, sorted, **options, **flags)
-    found = dict(zip(_RESULTS, results, strict=True))
-    if flags["values"]:
-        found["values"] = _gathered(x, from_front(x, dim), found, options)
-    if flags["kth_values"]:
-        found["kth_values"] = refusing_gradient("x", x, found["kth_values"], "kth_values")
-    return tuple(found[name] if is_wanted else x.new_empty(0) for name, is_wanted in zip(_RESULTS, wanted, strict=True))
-
-
-register_gradient("select", _select_with_gradient)
-
-
 def select(
-    x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: dict[str, Any], options: Mapping[str, Any]
+    x: Tensor,
+    k: int,
+    dim: int,
+    largest: bool,
+    sorted: bool,
+    out: dict[str, Any],
+    options: Mapping[str, Any],
+    as_topk: bool = False,
 ) -> list[Any]:
     """`out` has True, False or a tensor for each of `_RESULTS`."""
     given = _checked_options(x, options)
@@ -366,7 +345,7 @@ def select(
     if varies(given.get("fill_value")):
         varying_fill = given.pop("fill_value")
         flags = {**wanted, "item_counts": True, "tie_counts": wanted["tie_counts"] or wanted["kth_values"]}
-    results = torch.ops.cluster_topk.select.default(x, k, dim, largest, sorted, **given, **flags)
+    results = torch.ops.cluster_topk.select.default(x, k, dim, largest, sorted, **given, **flags, as_topk=as_topk)
     found = dict(zip(_RESULTS, results, strict=True))
     if varying_fill is not None:
         fill = computed("fill_value", varying_fill, x, torch.float64).to(x.dtype)
@@ -376,30 +355,27 @@ def select(
             found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
 
     selected = written([found[name] if wanted[name] else None for name in _RESULTS], out)
-    remember(selected[0], largest, given.get("by_magnitude"))
+    remember(selected[0], largest, given.get("by_magnitude"), given.get("nans"))
     return selected
 
 
-def _needs_select(x: Tensor, options: dict[str, Any]) -> Any:
-    """Whether the operator `topk` lacks an option, or could not give the gradient."""
-    # These hide where a value came from. They count even if `x` needs no gradient: in a later run of a trace it may.
-    if "page_table" in options or "fill_index" in options:
-        return True
-    # `topk` has a gradient only for an ordinary backward pass.
-    if needs_transform(x) or (may_need_gradient(x) and not needs_backward(x)):
-        return True
+def _needs_select(options: dict[str, Any]) -> bool:
+    """Whether the operator `topk` lacks an option."""
     has_other_option = any(name not in _TOPK_ARRAYS and name not in _TOPK_KEYWORDS for name in options)
     return has_other_option or varies(options.get("fill_value"))
 
 
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
-    if not is_compiling() and out is None and _Eager.OPTIONS.issuperset(options):
+    if not is_compiling() and out is None and _has_whole_rows(x, options):
+        # The usual call of training. If it needs nothing but a derivative, it takes the operator's differentiable form
+        # without the dispatcher, which takes the host several times as long.
         keys = x.detach()
-        needs_only_gradient = not TORCH.needs_operator(keys, None)
-        if needs_only_gradient:
-            results = list(_Eager.apply(x, (keys, k, dim, largest, sorted, options)))
-            remember(results[0], largest, options.get("by_magnitude"))
-            return results
+        if not TORCH.needs_operator(keys, None):
+            arguments: Any = keys, k, dim, largest, sorted, options
+            _, indices = _native.topk(TORCH, arguments, None)
+            values = gathered(x, integer("dim", dim), indices)
+            remember(values, largest, options.get("by_magnitude"), options.get("nans"))
+            return [values, indices]
 
     given = _checked_options(x, options)
     k, dim, largest, sorted = _checked_arguments(x, k, dim, largest, sorted)
@@ -407,16 +383,12 @@ def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, opt
         if not is_pair_of_tensors(out):
             raise TypeError("out must be a tuple of two arrays: values and indices")
         given.setdefault("index_dtype", _index_dtype("out[1]", out[1]))
-    if _needs_select(x, given):
-        # `select` would accept such a `k`.
-        length = length_along(x, dim)
-        if _ragged_begins(given) is None and k > length:
-            raise ValueError(f"k is {k}: it must lie within 0..={length}")
+    if _needs_select(given):
         wanted = {name: name in _DEFAULT_RESULTS for name in _RESULTS}
-        results = select(x, k, dim, largest, sorted, wanted, given)[:2]
+        results = select(x, k, dim, largest, sorted, wanted, given, as_topk=_ragged_begins(given) is None)[:2]
     else:
         results = list(torch.ops.cluster_topk.topk.default(x, k, dim, largest, sorted, **given))
     if out is not None:
         results = written(results, {"out[0]": out[0], "out[1]": out[1]})
-    remember(results[0], largest, given.get("by_magnitude"))
+    remember(results[0], largest, given.get("by_magnitude"), given.get("nans"))
     return results

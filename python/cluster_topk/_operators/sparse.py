@@ -1,6 +1,5 @@
 """The operators `sparsify` and `topk_packed`, and the calls that go through them."""
 
-from functools import partial
 from typing import Any
 
 import torch
@@ -8,8 +7,9 @@ from torch import Tensor
 
 from .._frameworks.torch import TORCH
 from .._sparse_calls import run_sparsify, run_topk_packed
-from .batching import InDims, batch_first, mask_for_each_row, one_by_one, register_rule, stacked
-from .gradients import register_gradient
+from .batching import InDims, batch_first, mask_for_each_row, one_by_one, stacked
+from .definition import define
+from .gradients import gathered
 from .operands import array, expect_k, flag, from_front, integer, length_along, word, written
 
 _ORDER = "bool largest, bool by_magnitude, str nans, str tie_break"
@@ -44,20 +44,17 @@ def _fake_packed(x: Tensor, k: int, offsets: Tensor, *arrays: Any, size: Any, **
 
 def _sparsify_with_gradient(plain: Any, x: Tensor, *arguments: Any, flags: bool, **options: Any) -> Tensor:
     # The result alone would not tell a zero that is kept.
-    is_kept = plain(x.detach(), *arguments, flags=True, **options)
+    is_kept = plain(x, *arguments, flags=True, **options)
     return is_kept if flags else x.where(is_kept, 0).contiguous()
 
 
 def _packed_with_gradient(
     plain: Any, x: Tensor, k: int, offsets: Tensor, *arrays: Any, global_indices: bool, **options: Any
 ) -> Any:
-    values, indices, item_offsets = plain(x.detach(), k, offsets, *arrays, global_indices=True, **options)
-    if not x.numel() or not offsets.numel():
-        # There are no items. The sum of nothing connects the values with `x`.
-        return values + x[:0].sum(), indices, item_offsets
+    values, indices, item_offsets = plain(x, k, offsets, *arrays, global_indices=True, **options)
     is_item = indices >= 0
-    values = x[indices].where(is_item, values)
-    if not global_indices:
+    values = gathered(x, 0, indices.clamp(min=0)).where(is_item, values)
+    if not global_indices and offsets.numel():
         begins = offsets.long().contiguous()
         rows = torch.searchsorted(begins, indices, right=True) - 1
         indices = (indices - begins[rows]).where(is_item, indices)
@@ -85,13 +82,22 @@ def _batched_packed(info: Any, in_dims: InDims, *arguments: Any, **options: Any)
     return stacked(results), 0
 
 
-_operator = partial(torch.library.custom_op, mutates_args=())
-_operator("cluster_topk::sparsify", _sparsify, schema=_SPARSIFY).register_fake(_fake_sparsify)
-_operator("cluster_topk::topk_packed", _topk_packed, schema=_PACKED).register_fake(_fake_packed)
-register_gradient("sparsify", _sparsify_with_gradient)
-register_gradient("topk_packed", _packed_with_gradient)
-register_rule("sparsify", _batched_sparsify)
-register_rule("topk_packed", _batched_packed)
+define(
+    "sparsify",
+    _sparsify,
+    schema=_SPARSIFY,
+    fake=_fake_sparsify,
+    batched=_batched_sparsify,
+    differentiable=_sparsify_with_gradient,
+)
+define(
+    "topk_packed",
+    _topk_packed,
+    schema=_PACKED,
+    fake=_fake_packed,
+    batched=_batched_packed,
+    differentiable=_packed_with_gradient,
+)
 
 
 def _checked(options: dict[str, Any]) -> dict[str, Any]:

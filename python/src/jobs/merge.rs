@@ -102,17 +102,21 @@ impl Merge {
     }
 }
 
-/// Adds a chunk to the results so far, which are made if there are none, and returns them.
+/// Adds a chunk to the accumulator's `best`, which are made if there are none, and returns them. No Python
+/// code runs between that and the update of its `_columns_so_far`, so no interrupt can part the two.
 #[pyfunction]
 pub(crate) fn accumulate<'py>(
     adapter: &Object<'py>,
     x: &Object<'py>,
     arguments: Bound<'py, PyDict>,
-    so_far: Option<[Object<'py>; 2]>,
-    next_id: u64,
+    accumulator: &Object<'py>,
 ) -> PyResult<[Object<'py>; 2]> {
     without_panic(|| {
         let arguments = &Arguments(arguments);
+        let so_far: Option<[Object<'py>; 2]> = accumulator.getattr("best")?.extract()?;
+        // A first chunk may have been counted, and its results lost to an interrupt.
+        let next_id: u64 =
+            if so_far.is_some() { accumulator.getattr("_columns_so_far")?.extract()? } else { 0 };
         let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
         let (rows, length) = split(&x)?;
         let k = arguments.get("k")?.count()?;
@@ -158,6 +162,7 @@ pub(crate) fn accumulate<'py>(
                 with_workspace
             )
         })?;
+        accumulator.setattr("_columns_so_far", next_id.saturating_add(length as u64))?;
         Ok(results.map(|held| held.array.object))
     })
 }

@@ -1,5 +1,5 @@
 //! What is built on the selection: sampling, filtering, routing, merging, and sparse and packed rows.
-//! `_jobs.py` and `_sparse.py` describe the arguments.
+//! The files in `_functions` describe the arguments.
 
 /// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call
 /// `with_workspace` gets one on a GPU, and may run `under` a contract.

@@ -1,0 +1,35 @@
+"""What every operator has."""
+
+from collections.abc import Callable
+from typing import Any
+
+import torch
+
+from .batching import register_rule
+from .gradients import register_gradient
+
+_Function = Callable[..., Any]
+
+
+def define(
+    name: str,
+    run: _Function,
+    *,
+    schema: str | None = None,
+    fake: _Function,
+    batched: _Function,
+    differentiable: _Function,
+) -> None:
+    """Defines `torch.ops.cluster_topk.<name>`. Exported programs name it, so its parameters can only be added to.
+
+    Args:
+        name: Its name.
+        run: Calls the native module.
+        schema: The parameters and results, unless the annotations of `run` give them.
+        fake: Makes results without memory, for a trace.
+        batched: The rule for `vmap`.
+        differentiable: The form with derivatives, which `gradients.py` describes.
+    """
+    torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema).register_fake(fake)
+    register_rule(name, batched)
+    register_gradient(name, differentiable)

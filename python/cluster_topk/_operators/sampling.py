@@ -1,0 +1,207 @@
+"""The operators `sample` and `filter_logits`, and the calls that go through them."""
+
+from functools import partial
+from typing import Any, List  # noqa: UP035
+
+import torch
+from torch import Tensor
+
+from .. import _native
+from .._frameworks.torch import TORCH
+from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
+from .definition import define
+from .gradients import expect_no_gradient, refusing_gradient
+from .operands import (
+    array,
+    bits,
+    computed,
+    fake_items,
+    flag,
+    integer,
+    is_array,
+    number,
+    varies,
+    word,
+    written,
+)
+
+# The parameters of sampling. An operator takes each either as a number or as an array.
+_INTEGERS = ("seed", "position")
+# With the largest value of each.
+_FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
+
+
+def _sample(
+    logits: Tensor,
+    k: int | None,
+    ks: Tensor | None = None,
+    mask: Tensor | None = None,
+    seed_array: Tensor | None = None,
+    position_array: Tensor | None = None,
+    temperature_array: Tensor | None = None,
+    min_p_array: Tensor | None = None,
+    top_p_array: Tensor | None = None,
+    *,
+    seed: int = 0,
+    position: int = 0,
+    temperature: float = 1.0,
+    min_p: float = 0.0,
+    top_p: float = 1.0,
+    survivors: bool = False,
+    log_probabilities: str | None = None,
+) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
+    arguments = {
+        "k": k,
+        "ks": ks,
+        "mask": mask,
+        "seed": _array_or(seed_array, seed),
+        "position": _array_or(position_array, position),
+        "temperature": _array_or(temperature_array, temperature),
+        "min_p": _array_or(min_p_array, min_p),
+        "top_p": _array_or(top_p_array, top_p),
+        "survivors": survivors,
+        "log_probabilities": log_probabilities,
+    }
+    return _native.sample(TORCH, logits, arguments)
+
+
+def _filter_logits(
+    logits: Tensor,
+    k: int | None,
+    ks: Tensor | None = None,
+    temperature_array: Tensor | None = None,
+    min_p_array: Tensor | None = None,
+    top_p_array: Tensor | None = None,
+    mask: Tensor | None = None,
+    *,
+    temperature: float = 1.0,
+    min_p: float = 0.0,
+    top_p: float = 1.0,
+    keep_ties: bool = False,
+) -> Tensor:
+    arguments = {
+        "k": k,
+        "ks": ks,
+        "mask": mask,
+        "temperature": _array_or(temperature_array, temperature),
+        "min_p": _array_or(min_p_array, min_p),
+        "top_p": _array_or(top_p_array, top_p),
+        "keep_ties": keep_ties,
+        "out": None,
+    }
+    return _native.filter_logits(TORCH, logits, arguments)
+
+
+def _array_or(numbers: Tensor | None, single_number: float) -> Any:
+    return single_number if numbers is None else numbers
+
+
+def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = False, **options: Any) -> list[Tensor]:
+    items = fake_items(logits, k)
+    rows = logits.shape[:-1]
+    results = [logits.new_empty(rows, dtype=torch.int32)]
+    if options.get("log_probabilities") is not None:
+        results.append(logits.new_empty(rows, dtype=torch.float32))
+    if survivors:
+        results.extend(items)
+    return results
+
+
+def _fake_filter(logits: Tensor, k: int | None, *arrays: Any, **options: Any) -> Tensor:
+    fake_items(logits, k)
+    return logits.new_empty(logits.shape)
+
+
+def _sample_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> list[Tensor]:
+    return [
+        refusing_gradient("logits", logits, result, "the probabilities") if result.is_floating_point() else result
+        for result in plain(logits, *arguments, **options)
+    ]
+
+
+def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> Tensor:
+    kept = plain(logits, *arguments, **options)
+    return logits.where(kept > -torch.inf, kept).contiguous()
+
+
+def _batched(name: str, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+    operator = getattr(torch.ops.cluster_topk, name).default
+    batched = batch_first(info.batch_size, in_dims, arguments)
+    logits = batched[0]
+    if logits.dim() < 2:
+        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+    for place, parameter in enumerate(operator._schema.arguments[: len(batched)]):
+        if parameter.name == "mask":
+            batched[place] = mask_for_each_row(batched[place], logits, logits.dim() - 1)
+        elif parameter.name.endswith("_array"):
+            batched[place] = for_each_row(batched[place], logits, logits.dim() - 1)
+    return operator(*batched, **options), 0
+
+
+define("sample", _sample, fake=_fake_sample, batched=partial(_batched, "sample"), differentiable=_sample_with_gradient)
+define(
+    "filter_logits",
+    _filter_logits,
+    fake=_fake_filter,
+    batched=partial(_batched, "filter_logits"),
+    differentiable=_filter_with_gradient,
+)
+
+
+def _with_sign(value: Any) -> Any:
+    """The int64 with the same bits, since an operator takes no unsigned integers."""
+    return value - 2**64 if type(value) is int and value >= 2**63 else value
+
+
+def _parameters(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    """Sorts the parameters of sampling: a list with the array or None of each, and the numbers of the others."""
+    arrays = []
+    numbers = {}
+    for name in (*_INTEGERS, *_FLOATS):
+        if name not in given:
+            continue
+        value = given[name]
+        if is_array(value):
+            arrays.append(array(name, value, logits, "float32" if name in _FLOATS else "int64"))
+        # An array of another framework. The numbers of NumPy have `__dlpack__`, too.
+        elif type(value) not in (int, float) and hasattr(value, "__dlpack__") and hasattr(value, "__len__"):
+            raise TypeError(f"{name} is of {type(value)}: it must be of {Tensor}")
+        # A number out of range stays a number, so that it is refused: a GPU does not check a tensor.
+        elif name in _FLOATS and varies(value) and 0 <= value <= _FLOATS[name]:
+            arrays.append(computed(name, value, logits))
+        else:
+            arrays.append(None)
+            numbers[name] = number(name, value) if name in _FLOATS else _with_sign(bits(name, value))
+    return arrays, numbers
+
+
+def sample(
+    logits: Tensor, k: int | None, ks: Any, mask: Any, survivors: bool, log_probabilities: str | None, **parameters: Any
+) -> Any:
+    ks = array("ks", ks, logits)
+    mask = array("mask", mask, logits)
+    arrays, numbers = _parameters(logits, parameters)
+    survivors = flag("survivors", survivors)
+    if log_probabilities is not None:
+        log_probabilities = word(log_probabilities)
+    if survivors or log_probabilities:
+        expect_no_gradient("logits", logits, "the probabilities")
+    if k is not None:
+        k = integer("k", k)
+    operator = torch.ops.cluster_topk.sample.default
+    return operator(logits, k, ks, mask, *arrays, survivors=survivors, log_probabilities=log_probabilities, **numbers)
+
+
+def filter_logits(
+    logits: Tensor, k: int | None, ks: Any, mask: Any, keep_ties: bool, out: Any, **parameters: Any
+) -> Any:
+    arrays, numbers = _parameters(logits, parameters)
+    mask = array("mask", mask, logits)
+    if k is not None:
+        k = integer("k", k)
+    ks = array("ks", ks, logits)
+    keep_ties = flag("keep_ties", keep_ties)
+    kept = torch.ops.cluster_topk.filter_logits.default(logits, k, ks, *arrays, mask, keep_ties=keep_ties, **numbers)
+    if out is not None and not isinstance(out, Tensor):
+        raise TypeError(f"out is of {type(out)}: it must be of {Tensor}")
+    return written([kept], {"out": out})[0]
