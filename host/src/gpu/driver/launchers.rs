@@ -123,9 +123,9 @@ impl Launches {
 
     fn are_known_to_be_done(&self) -> bool {
         match self {
-            // SAFETY: the handle is the event's own.
             Self::Before(event) => {
-                matches!(relaxed(|| unsafe { result::event::query(event.raw) }), Ok(Ok(())))
+                // SAFETY: the handle is the event's own.
+                relaxed(|| unsafe { result::event::query(event.raw) }) == Ok(Ok(()))
             }
             Self::Done => true,
             Self::On(_) | Self::OutOfReach => false,
