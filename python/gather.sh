@@ -8,9 +8,9 @@ cd "$(dirname "$0")"
 # Set by a cargo that runs this script; rust-toolchain.toml is to decide.
 unset RUSTUP_TOOLCHAIN CARGO
 
-rm -f "$out"/cluster_topk-*.whl "$out"/tests/*.py
+rm -rf "$out"/cluster_topk-*.whl "$out"/tests/{*.py,stored,emulated_cuda}
 python3 -m venv target/maturin
 target/maturin/bin/pip install --quiet --disable-pip-version-check maturin
 target/maturin/bin/maturin build --release --out "$out"
-cp tests/*.py ../host/src/manual/options.md "$out/tests"
+cp -r tests/{*.py,stored,emulated_cuda} ../host/src/manual/options.md "$out/tests"
 cp tests/run.sh "$out"

@@ -7,7 +7,7 @@ import pytest
 from conftest import ADAPTERS
 
 TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules")
-NOT_FOR_A_GPU = ("emulated", "main", "numpy", "released", "run_script", *TUNING, *ADAPTERS)
+NOT_FOR_A_GPU = ("emulated", "main", "numpy", "layers", "released", "run_script", "stored", *TUNING, *ADAPTERS)
 
 
 @pytest.mark.only("numpy")

@@ -1,0 +1,68 @@
+"""Writes a fixture for `test_stored.py` with the installed package: `write.py FILE.pickle` or `write.py FILE.pt2`.
+
+A fixture is named after the commit that wrote it, and is never written again.
+"""
+
+import pickle
+import sys
+from pathlib import Path
+
+import numpy as np
+
+import cluster_topk as ct
+
+X = [[1.0, 3.0, 2.0]]
+DRAW = {"seed": 0, "position": 0}
+
+
+def results():
+    x = np.float32(X)
+    accumulator = ct.Accumulator(2, largest=False)
+    accumulator.add(x)
+    return {
+        "TopK": ct.topk(x, 1),
+        "Selected": ct.select(x, 1, tie_counts=True),
+        "Sampled": ct.sample(x, 1, **DRAW),
+        "Scored": ct.sample(x, 1, log_probabilities="survivors", **DRAW),
+        "Routed": ct.route(x, 1, activation="identity"),
+        "Merged": ct.merge([ct.topk(x, 2)], 1),
+        "Packed": ct.topk_packed(x[0], 1, offsets=[0, 3]),
+        "Accumulator": accumulator,
+        # A pickled model may hold them.
+        "functions": {name: getattr(ct, name) for name in ct.__all__ if name.islower()},
+    }
+
+
+def program():
+    """It has every operator."""
+    import torch
+
+    class Calls(torch.nn.Module):
+        def forward(self, x):
+            first = torch.zeros(1, dtype=torch.int64)
+            return {
+                "topk": ct.topk(x, 1).values,
+                "select": ct.topk(-x, 1, by_magnitude=True).values,
+                "sample": ct.sample(x, 1, **DRAW).tokens,
+                "filter_logits": ct.filter_logits(x, 2),
+                "route": ct.route(x, 1, activation="identity", weight_factor=2.0).weights,
+                "route_padded": ct.route(x, 1, activation="identity", padding=first > 0).weights,
+                "merge": ct.merge(x.detach(), x.long(), 1, largest=True, by_magnitude=False).indices,
+                "sparsify": ct.sparsify(x, 2),
+                "topk_packed": ct.topk_packed(x[0], 1, offsets=torch.arange(2) * 3, size=1).values,
+            }
+
+    exported = torch.export.export(Calls(), (torch.tensor(X),))
+    for node in exported.graph.nodes:
+        node.meta.pop("stack_trace", None)  # it has the paths of the machine
+    return exported
+
+
+if __name__ == "__main__":
+    path = Path(sys.argv[1])
+    if path.suffix == ".pickle":
+        path.write_bytes(pickle.dumps(results(), protocol=2))
+    else:
+        import torch
+
+        torch.export.save(program(), path)

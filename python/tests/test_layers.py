@@ -1,0 +1,77 @@
+"""The package's imports run one way."""
+
+import ast
+from graphlib import TopologicalSorter
+from importlib.util import resolve_name
+from pathlib import Path
+
+import pytest
+
+import cluster_topk
+
+pytestmark = pytest.mark.only("numpy")
+ROOT = Path(cluster_topk.__file__).parent
+# A part imports only from itself and from those in later rows. The table in ARCHITECTURE.md says what they are.
+LAYERS = [
+    ("__main__", "integrations"),
+    ("_commands",),
+    ("__init__", "ops"),
+    ("_pickles",),
+    ("_functions", "_tuning"),
+    ("_operators",),
+    ("_sparse_calls",),
+    ("_direction",),
+    ("_frameworks",),
+    ("_native", "_versions", "_warn"),
+]
+
+
+def name_of(path):
+    return ".".join(path.relative_to(ROOT.parent).with_suffix("").parts).removesuffix(".__init__")
+
+
+MODULES = {name_of(path): path for path in ROOT.rglob("*.py")}
+
+
+def statements(node):
+    """Also those within functions, but not those that only a type checker reads."""
+    yield node
+    if not (isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"):
+        for child in ast.iter_child_nodes(node):
+            yield from statements(child)
+
+
+def imports(path):
+    """The modules of the package that a file imports."""
+    package, found = name_of(path.with_name("__init__.py")), set()
+    for node in statements(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            found |= {alias.name for alias in node.names}
+        elif isinstance(node, ast.ImportFrom):
+            source = resolve_name("." * node.level + (node.module or ""), package)
+            for alias in node.names:
+                member = f"{source}.{alias.name}"
+                found.add(member if member in MODULES or alias.name == "_native" else source)
+    return {name for name in found if name.partition(".")[0] == "cluster_topk"}
+
+
+def part_of(module):
+    return (*module.split("."), "__init__")[1]
+
+
+def test_no_part_imports_from_above_or_beside_it():
+    rows = {part: row for row, parts in enumerate(LAYERS) for part in parts}
+    assert {*map(part_of, MODULES), "_native"} == set(rows)
+    wrong = [
+        (module, imported)
+        for module, path in MODULES.items()
+        for imported in imports(path)
+        if part_of(imported) != part_of(module) and rows[part_of(imported)] <= rows[part_of(module)]
+    ]
+    assert not wrong
+
+
+def test_no_modules_import_each_other():
+    graph = {module: imports(path) for module, path in MODULES.items()}
+    assert "cluster_topk._operators" in graph["cluster_topk._functions.dispatch"], "imports within functions count"
+    TopologicalSorter(graph).prepare()

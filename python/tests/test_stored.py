@@ -1,0 +1,73 @@
+"""What earlier versions have stored still opens. `stored/write.py` has the calls, with `x = [[1, 3, 2]]`."""
+
+import pickle
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import cluster_topk
+
+STORED = Path(__file__).with_name("stored")
+PICKLE = STORED / "e91814b1.pickle"
+RESULTS = {
+    "TopK": [[[3]], [[1]]],
+    "Selected": [[[3]], [[1]], None, None, None, None, [1]],
+    "Sampled": [[1], None, None],
+    "Scored": [[1], [0], None, None],
+    "Routed": [[[1]], [[3]]],
+    "Merged": [[[3]], [[1]]],
+    "Packed": [[3], [1], [0, 1]],
+}
+
+
+@pytest.mark.only("numpy")
+@pytest.mark.parametrize("name", RESULTS)
+def test_pickled_results(name):
+    result, cls = pickle.loads(PICKLE.read_bytes())[name], getattr(cluster_topk, name)
+    assert type(result) is cls
+    assert [None if array is None else array.tolist() for array in result] == RESULTS[name]
+    # `torch.load` compares the classes that it may make by this name.
+    assert f"{cls.__module__}\n{name}\n".encode() in PICKLE.read_bytes()
+
+
+@pytest.mark.only("numpy")
+def test_a_pickled_accumulator_goes_on(kind):
+    accumulator = pickle.loads(PICKLE.read_bytes())["Accumulator"]
+    assert kind.lists(accumulator.add(np.float32([[0]]))) == [[[0, 1]], [[3, 0]]]
+    accumulator = pickle.loads(pickle.dumps(accumulator))
+    assert kind.lists(accumulator.add(np.float32([[-1]]))) == [[[-1, 0]], [[4, 3]]]
+
+
+@pytest.mark.only("numpy")
+def test_pickled_functions():
+    functions = pickle.loads(PICKLE.read_bytes())["functions"]
+    assert len(functions) == 14
+    assert all(function is getattr(cluster_topk, name) for name, function in functions.items())
+
+
+@pytest.mark.only("torch")
+def test_an_exported_program(kind):
+    import cluster_topk.ops  # noqa: F401
+
+    torch = kind.xp
+    # Newer versions of torch open nothing of 2.5.
+    if "2.6" <= torch.__version__ < "2.11":
+        pytest.skip("there is no fixture for this version of torch")
+    version = "2.5" if torch.__version__ < "2.6" else "2.11"
+    program = torch.export.load(STORED / f"e91814b1-torch-{version}.pt2")
+    x = torch.tensor([[5.0, 1.0, 4.0]])
+    found = {name: result.tolist() for name, result in program.module()(x).items()}
+    assert found == {
+        "topk": [[5]],
+        "select": [[-5]],
+        "sample": [0],
+        "filter_logits": [[5, -np.inf, 4]],
+        "route": [[10]],
+        "route_padded": [[5]],
+        "merge": [5],
+        "sparsify": [[5, 0, 4]],
+        "topk_packed": [5],
+    }
+    assert {f"cluster_topk.{name}.default" for name in found} <= {str(node.target) for node in program.graph.nodes}
+    assert torch.func.jacfwd(lambda x: program.module()(x)["topk"])(x).flatten().tolist() == [1, 0, 0]
