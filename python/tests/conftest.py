@@ -1,6 +1,7 @@
 """`--arrays` names the kinds of array to test, and `--adapter` a project. One that is not available fails."""
 
 import importlib
+import os
 from dataclasses import dataclass
 from typing import Any
 
@@ -11,6 +12,8 @@ from hypothesis import HealthCheck, settings
 KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy")
 # The last has both servers' adapters with tuning tables, for each of which all earlier calls are compiled again.
 ADAPTERS = ("transformers", "sglang", "vllm", "tuned_servers")
+# Whether `emulated_cuda/run.sh` has given torch the emulated driver for a GPU.
+IS_CUDA_EMULATED = "EMULATED_CUDA" in os.environ
 
 settings.register_profile(
     "tests", deadline=None, derandomize=True, database=None, suppress_health_check=list(HealthCheck)
@@ -60,8 +63,13 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "only(*kinds): the test is for these kinds of array")
+    config.addinivalue_line("markers", "real_gpu(reason): with the kind torch-cuda, the emulated driver will not do")
     if unknown := set(config.getoption("arrays").split(",")) - set(KINDS):
         raise pytest.UsageError(f"--arrays: {unknown} is not among {KINDS}")
+    if IS_CUDA_EMULATED and "torch-cuda" in config.getoption("arrays"):
+        from emulated_cuda import kernels_on_cpu
+
+        kernels_on_cpu.install()
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -86,6 +94,9 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.fixture(params=KINDS, autouse=True)
 def kind(request):
+    real_gpu = request.node.get_closest_marker("real_gpu")
+    if real_gpu and IS_CUDA_EMULATED and request.param == "torch-cuda":
+        pytest.skip(f"it needs a real GPU: {real_gpu.args[0]}")
     return Kind(request.param, importlib.import_module(request.param.removesuffix("-cuda")))
 
 

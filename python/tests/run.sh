@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Installs the wheel beside this script into a temporary folder, and runs the tests with CUDA arrays, in under two minutes.
 # Needs python3 with torch, CuPy, NumPy, pytest, pytest-timeout and hypothesis. An argument replaces the kinds of array.
+# SLOWDOWN multiplies the time limits, as the emulated driver needs it.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
-export DEADLINE=$(($(date +%s) + 110))
+export SLOWDOWN=${SLOWDOWN:-1}
+export DEADLINE=$(($(date +%s) + 110 * SLOWDOWN))
 export PYTHONPATH=$work/site PYTHONUNBUFFERED=1
 export OMP_NUM_THREADS=1 TORCHINDUCTOR_COMPILE_THREADS=1
 python3 -m pip install --quiet --no-index --no-deps --no-cache-dir --target site "$here"/cluster_topk-*.whl
@@ -16,13 +18,15 @@ cp -r "$here/tests" .
 jobs=()
 IFS=, read -ra kinds <<<"${1:-torch-cuda,cupy}"
 for kind in "${kinds[@]}"; do
+    # It compiles 42 kernels.
+    jobs=("$kind test_sparse.py" "${jobs[@]}")
     case $kind in
     torch-cuda) jobs+=("$kind "{"test_torch_cuda.py compile","test_torch_cuda.py graph and not compile","test_torch_cuda.py not graph"}) ;;&
     torch*) jobs+=("$kind test_torch.py "{compile,"opcheck or tracers","not compile and not opcheck and not tracers"} "$kind test_torch_operators.py "{compile,"not compile"}) ;;&
-    torch*) jobs+=("$kind test_torch_modes.py "{compiled,exported,"not compiled and not exported"} "$kind test_torch_sparse.py") ;;
+    torch*) jobs+=("$kind test_torch_modes.py "{"compiled and transform","compiled and not transform","exported and not compiled","not compiled and not exported"} "$kind test_torch_sparse.py") ;;
     cupy) jobs+=("$kind test_cupy.py") ;;
     esac
-    jobs+=("$kind "{"test_topk.py key_types","test_topk.py not key_types",test_options.py,test_errors.py,test_jobs.py,test_filter.py,test_slices.py,test_select.py,test_servers.py,test_conversions.py,test_misreadings.py,test_merging.py,test_sparse.py,test_option_table.py})
+    jobs+=("$kind "{"test_topk.py key_types","test_topk.py not key_types",test_options.py,test_errors.py,test_jobs.py,test_filter.py,test_slices.py,test_select.py,test_servers.py,test_conversions.py,test_misreadings.py,test_merging.py,test_option_table.py})
 done
 
 job() { # job "KIND FILE [KEYWORDS]"
@@ -30,9 +34,10 @@ job() { # job "KIND FILE [KEYWORDS]"
     read -r kind file keywords <<<"$1"
     log=$(mktemp -p .)
     timeout --kill-after 3 $((left > 1 ? left : 1)) \
-        python3 -m pytest -v --tb=short -W ignore -p no:cacheprovider -p pytest_timeout -p _hypothesis_pytestplugin --timeout 90 \
+        python3 -m pytest -v -rfEs --tb=short -W ignore -p no:cacheprovider -p pytest_timeout -p _hypothesis_pytestplugin --timeout $((90 * SLOWDOWN)) \
         "tests/$file" --arrays="$kind" -k "$keywords" >"$log" 2>&1 || status=$?
     echo "$1: status $status: $(tail -n 1 "$log" | tr -d =)" >>summary
+    grep '^SKIPPED' "$log" >>summary || true
     if ((status != 0)); then
         printf '\n### %s\n%s\n' "$1" "$(grep -v PASSED "$log")" >>failures
         return 1
