@@ -1,6 +1,6 @@
 //! Rows of measurements, as the programs print them and as CSV files hold them.
 
-use crate::contract::{Contract, Outputs};
+use crate::contract::{Contract, Outputs, Pair};
 use crate::options::{Extra, Options};
 use crate::sets::Set;
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,8 @@ pub const INDICES: &str = "ours-index-nondet";
 pub const INDEXER: &str = "ours-index-nondet+fill";
 /// The same with a page table, as SGLang has it.
 pub const PAGED: &str = "ours-index-nondet+pages+fill";
+/// What follows the name of one of these two if its indices are ascending.
+pub const ASCENDING: &str = "+by-index";
 
 /// The peers that write keys, too, by the names of [`library`].
 pub const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
@@ -264,13 +266,23 @@ impl<'a> Name<'a> {
     }
 
     /// Whether a call of this name does all that one of the name `other` does, and is launched in the same
-    /// way. It need not fill short rows: so more peers count.
+    /// way. It need not fill short rows: so more peers count. For the same reason an order that repeats
+    /// counts as the ascending one.
     #[must_use]
     pub fn includes(self, other: Name<'_>) -> bool {
+        let mut options = self.options.with(Extra::Fill);
+        if other.options.has(Extra::ByIndex) && self.has_repeating_order() {
+            options = options.with(Extra::ByIndex);
+        }
         (self.outputs == Outputs::Pairs || self.outputs == other.outputs)
             && self.contract.includes(other.contract)
             && self.is_dependent == other.is_dependent
-            && self.options.with(Extra::Fill) == other.options.with(Extra::Fill)
+            && options == other.options.with(Extra::Fill)
+    }
+
+    /// FlashInfer's deterministic mode fixes the order of the items. That of CUB fixes only their set.
+    fn has_repeating_order(self) -> bool {
+        self.who == "flashinfer" && self.contract.pair >= Pair::Det
     }
 }
 
@@ -343,6 +355,9 @@ mod tests {
             "sglang-index-nondet-dependent+pages+fill",
             "ours-index-nondet-dependent+pages+fill"
         ));
+        assert!(includes("flashinfer-index-det", "ours-index-nondet+fill+by-index"));
+        assert!(!includes("flashinfer-index-nondet", "ours-index-nondet+fill+by-index"));
+        assert!(!includes("cub-pairs-det", "ours-index-nondet+fill+by-index"));
         assert!(!includes("vllm-index-nondet+fill", "ours-index-nondet+pages+fill"));
         assert!(!includes("sglang-index-nondet-dependent+fill", "ours-index-nondet+fill"));
         assert!(!includes("sglang-index-nondet+fill", "ours-index-nondet-dependent+fill"));

@@ -72,3 +72,19 @@ fn each_rival_of_the_indexer_is_judged_on_its_own_key_type() {
     assert_eq!(judged(&all, "`indexer`, raw indices, against"), "met: 1.20 in 60 of 60 cases, beside GVR V2");
     assert_eq!(judged(&all, "`indexer`, bf16, raw"), "missed: 1.05 in 60 of 60 cases, beside DeepSelect");
 }
+
+#[test]
+fn the_ascending_order_is_held_against_any_order() {
+    let of = |options: &str| {
+        let ours = format!("ours-index-nondet+{options}");
+        let (ascending, peer) = (format!("{ours}+by-index"), format!("sglang-index-nondet+{options}"));
+        rows(Set::Indexer, &[(&ours, "normal", 10.0), (&ascending, "normal", 12.0), (&peer, "normal", 15.0)])
+    };
+    let full = of("fill") + &of("pages+fill");
+    let all = full.replace("full", "mixed") + &full;
+    let own = "`indexer`, ascending: at most 1.1 ";
+    let peers = "`indexer`, ascending: at most 1 ";
+    assert_eq!(judged(&all, own), "missed: 1.20 in 120 of 120 cases, at worst 1.20");
+    assert_eq!(judged(&all, peers), "met: 0.80 in 120 of 120 cases, at worst 0.80");
+    assert!(judged(&full, peers).starts_with("incomplete: 0.80 in 60"));
+}

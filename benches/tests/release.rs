@@ -93,6 +93,9 @@ fn the_parts_survive_each_other_and_give_tables_and_goals() {
     };
     assert!(!unpacked("fit.csv").1.rows.is_empty());
     let runs = [unpacked("indexer.csv"), unpacked("options.csv")];
+    for name in ["ours-index-nondet+fill+by-index", "ours-index-nondet+pages+fill+by-index"] {
+        assert!(runs[0].1.rows.iter().any(|row| row.name == name), "{name}");
+    }
     let figures = Figures::of(&runs).unwrap();
     let table = |name| figures.table(name).unwrap();
     assert!(

@@ -31,45 +31,52 @@ pub struct Kernel {
     pub has_options: bool,
     /// Whether it is a serving kernel. It is then compiled with the feature `serving`.
     pub is_serving: bool,
+    /// Whether it is the ascending form of one. It is then compiled with the feature `ascending`, too.
+    pub is_ascending: bool,
 }
 
 /// Defines entry points, and [`KERNELS`]. A line reads
 ///
 /// ```text
 /// target "family" "suffix", threads: function[parameter type],
-///     bits of a key => blocks of a multiprocessor, … | options: bits => blocks, …;
+///     bits of a key => blocks of a multiprocessor, … | form: bits => blocks, …;
 /// ```
 ///
 /// The target is `any` GPU, or one with a `cluster`. In the function, `K` is the key. The last part adds the
-/// kernels of the family `family_options`.
+/// kernels `family_options` or `family_ascending`, which are compiled with the feature of the form's name.
 macro_rules! kernels {
     ($($target:ident $family:literal $suffix:literal, $threads:tt: $run:path[$params:ident], $($bits:tt => $blocks:tt),+
-        $(| options: $($option_bits:tt => $option_blocks:tt),+)?;)*) => {
+        $(| $form:ident: $($form_bits:tt => $form_blocks:tt),+)?;)*) => {
         /// Every entry point.
         pub const KERNELS: &[Kernel] = &[$(
-            $(kernels!(@row $target concat!($family, "_", $bits), $suffix, $threads, $blocks, false, $params),)+
-            $($(kernels!(@row $target concat!($family, "_options_", $option_bits), $suffix, $threads, $option_blocks, true, $params),)+)?
+            $(kernels!(@row $target concat!($family, "_", $bits), $suffix, $threads, $blocks, plain, $params),)+
+            $($(kernels!(@row $target concat!($family, "_", stringify!($form), "_", $form_bits), $suffix, $threads, $form_blocks, $form, $params),)+)?
         )*];
         $(
-            $(#[cfg(not(feature = "options"))] kernels! {
+            $(#[cfg(not(any(feature = "options", feature = "ascending")))] kernels! {
                 @entry $params $target concat!($family, "_", $bits, $suffix), $bits, $run, $params
             })+
-            $($(#[cfg(feature = "options")] kernels! {
-                @entry $params $target concat!($family, "_options_", $option_bits, $suffix), $option_bits, $run, $params
+            $($(kernels! {
+                @form $form $params $target concat!($family, "_", stringify!($form), "_", $form_bits, $suffix), $form_bits, $run, $params
             })+)?
         )*
     };
-    (@row $target:ident $module:expr, $suffix:literal, $threads:tt, $blocks:tt, $has_options:literal, $params:ident) => {
+    (@row $target:ident $module:expr, $suffix:literal, $threads:tt, $blocks:tt, $form:ident, $params:ident) => {
         Kernel {
             entry: concat!($module, $suffix),
             module: $module,
             max_threads: $threads,
             min_blocks: $blocks,
             needs_cluster: kernels!(@is_cluster $target),
-            has_options: $has_options,
+            has_options: kernels!(@has_options $form),
             is_serving: kernels!(@is_serving $params),
+            is_ascending: kernels!(@is_ascending $form),
         }
     };
+    (@has_options options) => { true };
+    (@has_options $form:ident) => { false };
+    (@is_ascending ascending) => { true };
+    (@is_ascending $form:ident) => { false };
     (@is_serving ServingParams) => { true };
     (@is_serving $params:ident) => { false };
     (@is_cluster any) => { false };
@@ -80,6 +87,8 @@ macro_rules! kernels {
     (@key 16) => { u16 };
     (@key 32) => { u32 };
     (@key 64) => { u64 };
+    (@form options $($rest:tt)*) => { #[cfg(feature = "options")] kernels! { @entry $($rest)* } };
+    (@form ascending $($rest:tt)*) => { #[cfg(feature = "ascending")] kernels! { @entry $($rest)* } };
     (@entry ServingParams $($rest:tt)*) => { #[cfg(feature = "serving")] kernels! { @for $($rest)* } };
     (@entry $params:ident $($rest:tt)*) => { #[cfg(not(feature = "serving"))] kernels! { @for $($rest)* } };
     (@for any $($rest:tt)*) => { #[cfg(not(feature = "cluster"))] kernels! { @define $($rest)* } };
@@ -143,12 +152,12 @@ cluster_topk_abi::with_tiles!(tiles_and! {
         8 => RADIX_BLOCKS, 16 => RADIX_BLOCKS, 32 => RADIX_BLOCKS, 64 => RADIX_BLOCKS;
 
     // The threads of a block.
-    any "serving" "_t256", 256: serving::run::<K, 256, false>[ServingParams], 16 => 4, 32 => 4;
-    any "serving" "_t512", 512: serving::run::<K, 512, false>[ServingParams], 16 => 2, 32 => 2;
-    any "serving" "_t1024", 1024: serving::run::<K, 1024, false>[ServingParams], 16 => 1, 32 => 1;
-    cluster "serving_cluster" "_t256", 256: serving::run::<K, 256, true>[ServingParams], 16 => 4, 32 => 4;
-    cluster "serving_cluster" "_t512", 512: serving::run::<K, 512, true>[ServingParams], 16 => 2, 32 => 2;
-    cluster "serving_cluster" "_t1024", 1024: serving::run::<K, 1024, true>[ServingParams], 16 => 1, 32 => 1;
+    any "serving" "_t256", 256: serving::run::<K, 256, false>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;
+    any "serving" "_t512", 512: serving::run::<K, 512, false>[ServingParams], 16 => 2, 32 => 2 | ascending: 16 => 2, 32 => 2;
+    any "serving" "_t1024", 1024: serving::run::<K, 1024, false>[ServingParams], 16 => 1, 32 => 1 | ascending: 16 => 1, 32 => 1;
+    cluster "serving_cluster" "_t256", 256: serving::run::<K, 256, true>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;
+    cluster "serving_cluster" "_t512", 512: serving::run::<K, 512, true>[ServingParams], 16 => 2, 32 => 2 | ascending: 16 => 2, 32 => 2;
+    cluster "serving_cluster" "_t1024", 1024: serving::run::<K, 1024, true>[ServingParams], 16 => 1, 32 => 1 | ascending: 16 => 1, 32 => 1;
 
     any "sort_block" "", 1024: sort::block::run::<K, 1024, 4>[OrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, GRID_THREADS, 2048>[GroupOrderParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;

@@ -9,6 +9,9 @@
 //! scores, lengths and results are in device memory: the kernel reads the lengths there, and the host never
 //! waits for them. Without a GPU the same request runs on the CPU, on buffers in host memory. The data is
 //! random; each query resembles some of the keys.
+//!
+//! Attention adds up floats in the order of the indices, so another order would give other bits. These
+//! indices are ascending, and a query gets the same sum alone as in the batch.
 
 use cluster_topk::env::Engine;
 use cluster_topk::memory::{Input, Memory, Output};
@@ -39,19 +42,34 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let indices = best_positions(&scores, &lengths)?;
 
+    let row_of = |query: usize| &scores[query * POSITIONS..][..lengths[query] as usize];
+    let chosen_by = |query: usize| &indices[query * K..][..K];
     for query in [0, 1, QUERIES - 1] {
-        let (row, length) = (&scores[query * POSITIONS..][..POSITIONS], lengths[query] as usize);
-        let weight = |score: f32| score.exp();
-        let chosen = indices[query * K..][..K].iter().filter(|&&index| index >= 0);
-        let (count, part) =
-            (chosen.clone().count(), chosen.map(|&index| weight(row[index as usize])).sum::<f32>());
-        let all: f32 = row[..length].iter().copied().map(weight).sum();
+        let row = row_of(query);
+        let count = chosen_by(query).iter().filter(|&&index| index >= 0).count();
+        let share = attention(row, chosen_by(query)) / row.iter().map(|score| score.exp()).sum::<f32>();
         println!(
-            "query {query}: {count} of {length} positions, with {:.0} % of the attention",
-            100.0 * part / all
+            "query {query}: {count} of {} positions, with {:.0} % of the attention",
+            row.len(),
+            100.0 * share
         );
     }
+
+    let query = QUERIES / 3;
+    let row = row_of(query);
+    println!("\nquery {query} alone");
+    let alone = attention(row, &best_positions(row, &[lengths[query]])?).to_bits();
+    let in_batch = attention(row, chosen_by(query)).to_bits();
+    if alone != in_batch {
+        return Err(format!("the sum is {alone:#010x} alone, but {in_batch:#010x} in the batch").into());
+    }
+    println!("the same bits alone and in the batch: {alone:#010x}");
     Ok(())
+}
+
+/// The sum of the weights of some positions, in their order. It skips the −1 behind a short row.
+fn attention(scores: &[f32], positions: &[i32]) -> f32 {
+    positions.iter().filter(|&&index| index >= 0).map(|&index| scores[index as usize].exp()).sum()
 }
 
 /// The best positions of each query, by the GPU where there is one.
@@ -66,10 +84,12 @@ fn best_positions(scores: &[f32], lengths: &[u32]) -> Result<Vec<i32>, Box<dyn E
     };
     // A server has them there already: its own kernels write them.
     let stream = gpu.stream().clone();
-    let (scores, lengths) = (stream.clone_htod(scores)?, stream.clone_htod(lengths)?);
-    let mut indices = stream.alloc_zeros::<i32>(QUERIES * K)?;
+    let shape = Shape::of(scores, lengths);
+    let scores = stream.clone_htod(scores)?;
+    let lengths = stream.clone_htod(lengths)?;
+    let mut indices = stream.alloc_zeros::<i32>(shape.queries * K)?;
     stream.synchronize()?;
-    select_by(Env::gpu(gpu), &scores, &lengths, &mut indices, || Ok(stream.synchronize()?))?;
+    select_by(Env::gpu(gpu), shape, &scores, &lengths, &mut indices, || Ok(stream.synchronize()?))?;
     Ok(stream.clone_dtoh(&indices)?)
 }
 
@@ -77,24 +97,39 @@ fn best_positions(scores: &[f32], lengths: &[u32]) -> Result<Vec<i32>, Box<dyn E
 use select_on_cpu as best_positions;
 
 fn select_on_cpu(scores: &[f32], lengths: &[u32]) -> Result<Vec<i32>, Box<dyn Error>> {
-    let mut indices = vec![0; QUERIES * K];
-    select_by(Env::cpu(), scores, lengths, &mut indices, || Ok(()))?;
+    let mut indices = vec![0; lengths.len() * K];
+    select_by(Env::cpu(), Shape::of(scores, lengths), scores, lengths, &mut indices, || Ok(()))?;
     Ok(indices)
+}
+
+/// What the host knows of a batch.
+#[derive(Clone, Copy)]
+struct Shape {
+    queries: usize,
+    /// The scores from a row to the next.
+    pitch: usize,
+}
+
+impl Shape {
+    fn of(scores: &[f32], lengths: &[u32]) -> Self {
+        Self { queries: lengths.len(), pitch: scores.len() / lengths.len() }
+    }
 }
 
 /// The request is the same for every engine. `wait` returns when the engine is done.
 fn select_by<'a, M: Memory, E: Engine<M>>(
     env: Env<E>,
+    Shape { queries, pitch }: Shape,
     scores: impl Input<'a, Elem = f32, Memory = M>,
     lengths: impl Input<'a, Elem = u32, Memory = M>,
     indices: impl Output<'a, Elem = i32, Memory = M>,
     wait: impl FnOnce() -> Result<(), Box<dyn Error>>,
 ) -> Result<(), Box<dyn Error>> {
-    // Attention needs no order, and what it adds up should be the same every time.
-    let env = env.require((GpuToGpu, PreferSmallerIndex, Unsorted));
+    // The tie-break fixes which positions are selected, and the ordering their sequence.
+    let env = env.require((GpuToGpu, PreferSmallerIndex, SortedByIndex));
     // The host does not know the lengths of a GPU's rows, only that none is longer than the pitch.
-    let lengths = DeferredSequence::new(lengths).bounds(0..=POSITIONS);
-    let rows = Segments::rows(scores, QUERIES, lengths).pitch(POSITIONS);
+    let lengths = DeferredSequence::new(lengths).bounds(0..=pitch);
+    let rows = Segments::rows(scores, queries, lengths).pitch(pitch);
     // Short rows are filled with −1.
     let request = select(Largest, rows, K).indices(indices).fill_with(-1);
     println!("{}", request.plan(&env)?);

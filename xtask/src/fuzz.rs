@@ -17,18 +17,27 @@ pub(crate) struct Fuzz {
     /// mislead.
     #[arg(long)]
     indexer: bool,
+    /// Only calls for indices in ascending order, most of them an indexer's.
+    #[arg(long, conflicts_with = "indexer")]
+    ascending: bool,
 }
 
 /// Seeds of one process. The emulated driver never reuses an address, so a process does not run for ever.
 const BATCH: u64 = 100;
 
-pub(crate) fn run(&Fuzz { cases, from, indexer }: &Fuzz) -> Result<()> {
+pub(crate) fn run(&Fuzz { cases, from, indexer, ascending }: &Fuzz) -> Result<()> {
     let tests = || {
         let mut cargo = process::cargo();
         cargo.args(["test", "--quiet", "--package", "cluster-topk-tests", "--test", "gpu"]);
         cargo
     };
-    let names = if indexer { "fuzz::indexer_on_" } else { "fuzz::on_" };
+    let names = if indexer {
+        "fuzz::indexer_on_"
+    } else if ascending {
+        "fuzz::ascending_on_"
+    } else {
+        "fuzz::on_"
+    };
     let listed = process::stdout(tests().args(["--", "--emulated", "--list", names]))?;
     let gpus: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
     ensure!(!gpus.is_empty(), "the GPU tests list no fuzzer");

@@ -6,7 +6,7 @@ use super::{
 use crate::key_order::{KeyKind, KeyType};
 
 /// Rows of adjacent floats that begin at multiples of 16 bytes, all of which may be selected, with one `k`
-/// and unsorted indices of 32 bits. The indices may get an offset or pass a page table.
+/// and indices of 32 bits, in any order or ascending. The indices may get an offset or pass a page table.
 ///
 /// It repeats some of the call's parameters, so that the path reads two lines of the constant cache instead
 /// of eight.
@@ -87,7 +87,7 @@ impl UsualRows {
             && options.eligible == Eligibility::ALL
             && options.rewrite.skipped == 0;
         let writes_indices = matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32)
-            && !call.flags.intersects(Flags::SORTED.union(Flags::BY_INDEX))
+            && !call.flags.contains(Flags::SORTED)
             && options.kth_keys | options.better_counts == 0;
         let divides_exactly = u64::from(call.num_segments) * u64::from(call.next_n) <= 1 << 31;
         if !(is_planned

@@ -65,7 +65,7 @@ pub struct Demand {
     /// Whether one of these is the order of magnitudes.
     pub by_magnitude: bool,
     /// Whether the call has [`UsualRows`](crate::params::UsualRows), given aligned keys: among other things,
-    /// float keys and unsorted indices of 32 bits. So it has neither `sorts` nor `by_index`.
+    /// float keys, indices of 32 bits, and no `sorts`.
     pub has_usual_rows: bool,
     /// What serves the options if the selecting kernel does not.
     pub around: Around,

@@ -21,6 +21,6 @@ pub use compact::CollectMemory;
 pub use gather::*;
 pub use pipelined::StageMemory;
 pub use select::SelectMemory;
-pub use serving::ServingMemory;
+pub use serving::{ServingMemory, ServingOrder};
 pub use sort::{CLUSTER_SORTS_UP_TO, OrderMemory, OrderPolicy, SortedBy, Workspace};
 pub use subwarp::Subwarps;

@@ -8,13 +8,27 @@ use super::{OrderMemory, OrderPolicy};
 pub struct ServingMemory {
     /// The selected items.
     pub list: u32,
-    /// The keys, and later the memory of a sort.
+    /// The keys, and later the memory in which the items are put in order.
     pub slots: u32,
     /// All of it.
     pub bytes: u32,
 }
 
+/// How a block of so many threads puts its items in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServingOrder {
+    /// It does not.
+    Any,
+    /// It sorts them by key.
+    Sorted(u32),
+    /// It is of the ascending form.
+    Ascending(u32),
+}
+
 impl ServingMemory {
+    /// The slots begin at a multiple of so many bytes, and so do the rings in them: `cp.async` is fastest
+    /// then.
+    pub const SLOTS_ALIGN: u32 = 128;
     /// The most blocks of a cluster.
     pub const MAX_MEMBERS: u32 = 16;
     /// The most rows that are assigned to a block by their length.
@@ -47,7 +61,8 @@ impl ServingMemory {
     /// Four arrays of `FINE` sums over the blocks of a cluster. Before that, the sums of the lengths, and the
     /// histogram of a sample.
     pub const SUMS: u32 = Self::EDGES + 64;
-    /// The rows that are assigned by length. The usual path has the translated indices of its splitter here.
+    /// The rows that are assigned by length. The usual path has the translated indices of its splitter here,
+    /// and its ascending form which of these items are selected.
     pub const ROWS: u32 = Self::SUMS + 16 * Self::FINE;
     /// The items of the splitter.
     pub const UNDECIDED: u32 = Self::ROWS + 4 * Self::MAX_ROWS;
@@ -74,15 +89,31 @@ impl ServingMemory {
         if threads < 1024 { 128 } else { 256 }
     }
 
-    /// The memory for so many `buckets`, selected `items` and kept keys. `sorting` is the number of threads
-    /// if the items are sorted.
+    /// The buckets of indices in a block of the ascending form.
     #[must_use]
-    pub fn of(buckets: u32, items: u32, capacity: u32, sorting: Option<u32>) -> Self {
+    pub const fn ascending_buckets(threads: u32) -> u32 {
+        4 * threads
+    }
+
+    /// The bytes in which such a block orders so many `items`: a count for each warp and for each bucket, and
+    /// two words for each item.
+    #[must_use]
+    pub const fn ascending_bytes(threads: u32, items: u32) -> u32 {
+        4 * (32 + Self::ascending_buckets(threads) + 2 * items.next_multiple_of(4))
+    }
+
+    /// The memory for so many `buckets`, selected `items` and kept keys.
+    #[must_use]
+    pub fn of(buckets: u32, items: u32, capacity: u32, order: ServingOrder) -> Self {
         let list = Self::HISTOGRAM + 4 * buckets;
-        let slots = list + 4 * items.next_multiple_of(4);
-        let sort = sorting.map_or(0, |threads| {
-            OrderMemory::of(OrderPolicy { threads, items_per_thread: 4 }, 4, items).bytes
-        });
-        Self { list, slots, bytes: slots + sort.max(8 * capacity) }
+        let slots = (list + 4 * items).next_multiple_of(Self::SLOTS_ALIGN);
+        let ordering = match order {
+            ServingOrder::Any => 0,
+            ServingOrder::Sorted(threads) => {
+                OrderMemory::of(OrderPolicy { threads, items_per_thread: 4 }, 4, items).bytes
+            }
+            ServingOrder::Ascending(threads) => Self::ascending_bytes(threads, items),
+        };
+        Self { list, slots, bytes: slots + ordering.max(8 * capacity) }
     }
 }

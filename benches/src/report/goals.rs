@@ -4,7 +4,7 @@ use super::slowdown::Slowdown;
 use super::{Line, Pair, Ratio, Summary};
 use crate::distribution::Distribution;
 use crate::options::{Extra, Options};
-use crate::results::{INDEXER, LIBRARIES, Name, PAGED, Row, Run, USUAL, library};
+use crate::results::{ASCENDING, INDEXER, LIBRARIES, Name, PAGED, Row, Run, USUAL, library};
 use crate::sets::Set;
 use std::collections::BTreeSet;
 
@@ -104,6 +104,7 @@ pub fn goals(runs: &[Run]) -> Vec<Goal> {
 
     let mut goals = vec![no_peer_is_faster(runs, &lines)];
     goals.extend(INDEXER_GOALS.iter().map(|goal| indexer(&lines, goal)));
+    goals.extend(ascending(runs));
     goals.push(planned_call(runs, "ours-index-nondet-serving", "launch of the serving kernel"));
     goals.push(planned_call(runs, "probe-lean", "probe"));
     goals.push(peers(&lines));
@@ -152,6 +153,39 @@ fn indexer(lines: &[Line<'_>], goal: &IndexerGoal) -> Goal {
     // Each shape has full and mixed lengths.
     let cases = 2 * Set::Indexer.shapes().len();
     mean_speedup(&format!("`indexer`, {}", goal.call), &lines, cases, goal.rivals, goal.speedup)
+}
+
+/// The indexer's ascending order beside the same calls in any order: ours, and those of the fastest peer.
+fn ascending(runs: &[Run]) -> [Goal; 2] {
+    // With and without a page table, each shape has full and mixed lengths.
+    let cases = 4 * Set::Indexer.shapes().len();
+    let slowdowns = |is_rival: fn(&Row, &Row) -> bool| {
+        let counts = |row: &Row| row.name.ends_with(ASCENDING) && row.is_in(Set::Indexer);
+        let belongs = move |ours: &Row, other: &Row| {
+            other.case() == ours.case() && {
+                let name = ours.name.trim_end_matches(ASCENDING).into();
+                is_rival(&Row { name, ..ours.clone() }, other)
+            }
+        };
+        let lines = runs.iter().flat_map(|run| Line::all(&run.rows, counts, belongs));
+        Summary::of(lines.filter_map(|line| line.fastest()).map(Pair::slowdown))
+    };
+    let goal = |rival: &str, most: f64, ratios: Option<Summary<Pair<'_>>>| Goal {
+        wanted: format!("`indexer`, ascending: at most {most} times the time of {rival}"),
+        is_complete: ratios.as_ref().is_some_and(|ratios| ratios.count() >= cases),
+        measured: ratios.map(|ratios| {
+            let (mean, worst) = (ratios.mean(), ratios.greatest().value);
+            (format!("{mean:.2} in {} of {cases} cases, at worst {worst:.2}", ratios.count()), mean <= most)
+        }),
+    };
+    [
+        goal("any order", 1.1, slowdowns(|any, other| other.name == any.name)),
+        goal(
+            "the fastest peer in any order",
+            1.0,
+            slowdowns(|any, other| !other.is_ours() && other.includes(any)),
+        ),
+    ]
 }
 
 fn peers(lines: &[Line<'_>]) -> Goal {

@@ -3,18 +3,19 @@
 
 use super::device::{Device, SERVED};
 use super::harness::{Outcome, Tests};
-use cluster_topk::gpu::{ClusterCaps, Streaming};
+use super::kernels::{KernelForm, Reached, THROUGH_RING, beyond_the_ring, reached};
+use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::kth_largest;
 use cluster_topk::prelude::*;
-use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::TILES;
-use cluster_topk_abi::plan::{Demand, Family, Planner};
+use cluster_topk_abi::plan::{Family, TILES};
 use cluster_topk_abi::policy::Subwarps;
 use cluster_topk_device::KERNELS;
 use cluster_topk_tests::generators::{Distribution, keys, rng, short_segments};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Direction, Form, IndexType, Number, Request, Requirement, Written};
+use cluster_topk_tests::request::{
+    Direction, Form, IndexType, Number, Order, Pair, Request, Requirement, Written,
+};
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::f16;
 use std::collections::BTreeSet;
@@ -76,34 +77,23 @@ fn every_kernel(device: &'static Device) -> Outcome {
 
 fn of<K: TestKey>(device: &Device) {
     let runner = &device.runner;
-    let width = KeyWidth::ALL.into_iter().find(|width| width.bits() == K::BITS).expect("a key has one");
-    let mut planned = BTreeSet::new();
     for &family in Family::ALL {
         // With two multiprocessors nine segments are more than run at once.
         let (count, multiprocessors) = if family == Family::BlockPipelined { (9, 2) } else { (1, u32::MAX) };
         let gpu = runner.gpu().clone().with_max_multiprocessors(multiprocessors).expect("there are some");
         let forced = runner.with(gpu.with_variant(family));
-        for len in (6..15).map(|log| (1 << log) - 1).chain([20_000]) {
-            let k = match family {
-                Family::Subwarp => 8,
-                // More items take more blocks than a small GPU has.
-                Family::HeldWorkspace => 50,
-                _ => (len / 9).min(200),
-            };
-            let launch =
-                family.launch(&Planner::H200, &Demand::rows(width, count as u64, len as u64, k as u64));
-            if launch.is_some_and(|launch| planned.insert(launch.kernel.entry)) {
-                select::<K>(&forced, (count, len), k, SERVED);
-                select::<K>(&forced, (count, len), k, Requirement::DEFAULT);
-            }
+        for Reached { row, k, .. } in reached::<K>(family, KernelForm::Plain) {
+            select::<K>(&forced, (count, row), k, SERVED);
+            select::<K>(&forced, (count, row), k, Requirement::DEFAULT);
+        }
+        for Reached { row, k, .. } in reached::<K>(family, KernelForm::Ascending) {
+            select::<K>(&forced, (count, row), k, Requirement::of(Pair::Smaller, Order::SortedByIndex));
         }
     }
     let capped = |caps| runner.on_clusters(ClusterCaps { max_cluster_width: Some(2), ..caps });
-    let through_ring =
-        ClusterCaps { streaming: Streaming::Always, max_resident_chunks: Some(2), ..ClusterCaps::NONE };
     for (runner, count, k, requirement) in [
         (&capped(ClusterCaps { read_once_max_k: 0, ..ClusterCaps::NONE }), 1, 50, SERVED),
-        (&capped(through_ring), 1, 50, SERVED),
+        (&capped(THROUGH_RING), 1, 50, SERVED),
         (&capped(ClusterCaps::NONE), 1, 15_000, SERVED),
         (&runner.on_clusters(ClusterCaps::PORTABLE), 1, 50, SERVED),
         // More items than the selecting kernel sorts, whichever it is, and more than one block does.
@@ -112,8 +102,7 @@ fn of<K: TestKey>(device: &Device) {
         (&capped(ClusterCaps::NONE), 1, 2100, Requirement::DEFAULT),
         (&capped(ClusterCaps::NONE), 1, 5000, Requirement::DEFAULT),
     ] {
-        // More bytes than the ring holds at once.
-        select::<K>(runner, (count, (80_000 / size_of::<K>()).max(20_000)), k, requirement);
+        select::<K>(runner, (count, beyond_the_ring::<K>()), k, requirement);
     }
 }
 

@@ -16,7 +16,7 @@ use cluster_topk_abi::plan::{Family, ServingMode};
 use cluster_topk_tests::generators::{Case, Shape, case, log_uniform, pick, rng, with_mapped_indices};
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::request::{Bound, Form, Number, Part};
+use cluster_topk_tests::request::{Bound, Form, Number, Order, Part};
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use half::{bf16, f16};
 use rand::RngExt;
@@ -26,6 +26,7 @@ use std::ops::Range;
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("fuzz::cases", |device| fuzz(device, Recipe::of, 0..3000));
     tests.add("fuzz::indexer", |device| fuzz(device, Recipe::of_indexer, 0..300));
+    tests.add("fuzz::ascending", |device| fuzz(device, Recipe::of_ascending, 0..1000));
     tests.add("few::a_failure_is_short", |_| {
         let failure = quietly(|| panic!("seed 7: {:?}, k 3", [[5; 1000]; 2])).unwrap_err();
         let list = format!("[{}… 1000 in all]", "5, ".repeat(16));
@@ -41,6 +42,10 @@ pub(crate) fn add(tests: &mut Tests) {
     for (first, name) in (0..).step_by(100).zip(["H200", "A100", "RTX-5090", "L4"]) {
         let test = move || fuzz(Device::get().unwrap(), Recipe::of_indexer, first..first + 4);
         tests.add_on_emulated(&format!("fuzz::indexer_on_{name}"), &[("EMULATED_GPU", name)], test);
+    }
+    for (first, name) in (1..).step_by(100).zip(["H200", "A100", "GB10", "L4"]) {
+        let test = move || fuzz(Device::get().unwrap(), Recipe::of_ascending, first..first + 6);
+        tests.add_on_emulated(&format!("fuzz::ascending_on_{name}"), &[("EMULATED_GPU", name)], test);
     }
 }
 
@@ -100,6 +105,8 @@ struct Recipe {
     divides: bool,
     has_counters: bool,
     by_magnitude: bool,
+    /// Whether the call asks for `SortedByIndex`, whatever order its seed gives.
+    is_ascending: bool,
 }
 
 /// A power of two of at most `most`, or its neighbour: kernels and methods change there. Now and then any
@@ -137,6 +144,25 @@ impl Recipe {
             forced: rng.random_bool(0.4).then(|| *pick(rng, &Vec::from_iter(serving))),
             mode: if rng.random_bool(0.2) { ServingMode::Misled } else { ServingMode::Usual },
             ..Self::of_any_job(seed, rng)
+        }
+    }
+
+    /// A call for the ascending form of the serving kernel. One in ten has the sizes of a server's.
+    fn of_ascending(seed: u64) -> Self {
+        let any = Self { is_ascending: true, ..Self::of_indexer(seed) };
+        if seed.is_multiple_of(10) {
+            return any;
+        }
+        let rng = &mut rng(seed << 1 | 3 << 62);
+        let row = pick(rng, &[2048, 4096, 8192, 16_384, 20_000, 32_768, 40_000, 65_536, 140_000]);
+        let segments = pick(rng, &[1, 1, 2, 3, 9]).min(1 + 70_000 / row);
+        let serving = Vec::from_iter(Family::ALL.iter().copied().filter(|family| family.is_serving()));
+        Self {
+            job: pick(rng, &[Job::HardIndexer, Job::HardIndexer, Job::Indexer, Job::Options]),
+            shape: Shape { segments, row, ..any.shape },
+            multiprocessors: pick(rng, &[2, 4, 8, 20]),
+            forced: rng.random_bool(0.8).then(|| pick(rng, &serving)),
+            ..any
         }
     }
 
@@ -198,6 +224,7 @@ impl Recipe {
             divides: seed % 5 < 3,
             has_counters: seed % 7 < 5,
             by_magnitude: seed % 11 > 8,
+            is_ascending: false,
         }
     }
 
@@ -257,6 +284,9 @@ impl Recipe {
     fn select<K: TestKey + DeviceRepr>(&self, gpu: Gpu) {
         let run_case = |mut case: Case<K>| {
             case.request.options.by_magnitude = self.by_magnitude;
+            if self.is_ascending {
+                case.request.requirement.order = Some(Order::SortedByIndex);
+            }
             run_case(&gpu, &case);
         };
         if let Job::Sparse = self.job {

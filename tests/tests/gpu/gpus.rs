@@ -5,7 +5,7 @@ use super::eligible::run_case;
 use super::harness::Tests;
 use cluster_topk::gpu::{DeviceView, DeviceViewMut};
 use cluster_topk::prelude::*;
-use cluster_topk::requirement::Contract;
+use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Gpu, Key, PageTable};
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::request::{Pages, Part};
@@ -64,6 +64,7 @@ fn launch<K: Key>(gpu: &Gpu, shape @ Shape { segments, row, k }: Shape) {
         (Contract::DEFAULT, false, false),
         (Contract::WEAKEST, true, false),
         (Contract::DEFAULT, false, true),
+        (Contract { ordering: OutputOrdering::SortedByIndex, ..Contract::DEFAULT }, true, false),
     ] {
         let env = Env::gpu(gpu.clone()).require_contract(contract).unwrap();
         macro_rules! launch {

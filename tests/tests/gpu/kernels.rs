@@ -7,11 +7,11 @@ use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::UsualRows;
-use cluster_topk_abi::plan::{Demand, Family, Form, Planner, ServingMode, Variant};
+use cluster_topk_abi::plan::{Demand, Family, Form, KernelName, Launch, Planner, ServingMode, Variant};
+use cluster_topk_abi::selector::Backend;
 use cluster_topk_tests::generators::{Case, Distribution, Shape, deferred_sizes, keys, rng, scores};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Int, Mask, Number, Order, Part};
-use std::collections::BTreeSet;
 
 /// An engine that takes a certain kernel for a shape.
 pub(crate) struct Call {
@@ -20,6 +20,7 @@ pub(crate) struct Call {
     /// The kernel that selects.
     pub(crate) entry: &'static str,
     kind: Kind,
+    pub(crate) is_ascending: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,12 +39,16 @@ impl Call {
         let Shape { row, k, .. } = self.shape;
         let k = [k, k, k.div_ceil(8), k, 1, k][seed as usize % 6].min(row - 1);
         let shape = Shape { k, ..self.shape };
-        match self.kind {
+        let mut case = match self.kind {
             Kind::Plain => plain(seed, shape),
             Kind::Options => with_options(seed, shape),
             Kind::Indexer => of_indexer(seed, shape),
             Kind::Ragged => Case::of_one_long_row(seed, shape),
+        };
+        if self.is_ascending {
+            case.request.requirement.order = Some(Order::SortedByIndex);
         }
+        case
     }
 }
 
@@ -106,90 +111,144 @@ pub(crate) const fn divided(family: Family) -> Variant {
     Variant { family, width: 1, form: Form::Divided, options_in_other_launches: false }
 }
 
+/// Which of a family's kernels are meant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KernelForm {
+    Plain,
+    Options,
+    Ascending,
+}
+
+/// A kernel, with a row and a `k` for which its family launches it.
+#[derive(Clone, Copy)]
+pub(crate) struct Reached {
+    pub(crate) launch: Launch,
+    pub(crate) row: usize,
+    pub(crate) k: usize,
+}
+
+fn width_of<K: TestKey>() -> KeyWidth {
+    KeyWidth::ALL.into_iter().find(|width| width.bits() == K::BITS).expect("a key has one")
+}
+
+/// The kernels of a family for keys of type `K`, each once.
+pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reached> {
+    let has_form = match form {
+        KernelForm::Plain => true,
+        KernelForm::Options => family.has_options_form() && matches!(K::BITS, 16 | 32),
+        KernelForm::Ascending => family.is_serving(),
+    };
+    if !has_form {
+        return Vec::new();
+    }
+    let rows = if family.is_serving() {
+        vec![5000]
+    } else if family.words().backend == Backend::Baseline {
+        // These have a kernel for each of several lengths.
+        Vec::from_iter((6..15).map(|log| (1 << log) - 1))
+    } else {
+        vec![20_000]
+    };
+    let of_row = |row: usize| {
+        let k = match family {
+            Family::Subwarp => 8,
+            // More items take more blocks than a small GPU has.
+            Family::HeldWorkspace => 50,
+            _ => (row / 9).min(200),
+        };
+        let demand = Demand {
+            has_options: form != KernelForm::Plain,
+            by_index: form == KernelForm::Ascending,
+            ..Demand::rows(width_of::<K>(), 1, row as u64, k as u64)
+        };
+        Some(Reached { launch: family.launch(&Planner::H200, &demand)?, row, k })
+    };
+    let mut all = Vec::from_iter(rows.into_iter().filter_map(of_row));
+    all.dedup_by_key(|kernel| kernel.launch.kernel.entry);
+    all
+}
+
 /// Those for keys of type `K`.
 pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
-    let width = KeyWidth::ALL.into_iter().find(|width| width.bits() == K::BITS).expect("a key has one");
-    let (mut all, mut planned) = (Vec::new(), BTreeSet::new());
-    let mut add = |entry, gpu: Gpu, (segments, row, k), kind| {
-        all.push(Call { gpu, shape: Shape { segments, row, k }, entry, kind })
-    };
     let forced = |family| gpu.clone().with_max_multiprocessors(4).unwrap().with_variant(family);
-    for (&family, has_options) in Family::ALL.iter().flat_map(|family| [(family, false), (family, true)]) {
-        let is_serving = family.is_serving();
-        let lengths = match family.words().name.split('-').next() {
-            Some("subwarp" | "warp" | "block") => Vec::from_iter((6..15).map(|log| (1 << log) - 1)),
-            _ if is_serving => vec![5000],
-            _ => vec![20_000],
-        };
-        for row in
-            lengths.into_iter().filter(|_| if has_options { family.has_options_form() } else { !is_serving })
-        {
-            let k = match family {
-                Family::Subwarp => 8,
-                // More items take more blocks than a small GPU has.
-                Family::HeldWorkspace => 50,
-                _ => (row / 9).min(200),
-            };
-            let demand = Demand { has_options, ..Demand::rows(width, 1, row as u64, k as u64) };
-            let launch =
-                family.launch(&Planner::H200, &demand).filter(|_| matches!(K::BITS, 16 | 32) || !has_options);
-            let Some(launch) = launch.filter(|launch| planned.insert(launch.kernel.entry)) else { continue };
-            let entry = launch.kernel.entry;
-            if family == Family::BlockPipelined {
-                // More segments than run at once.
-                add(entry, forced(family).with_max_multiprocessors(1).unwrap(), (5, row, k), Kind::Plain);
-                continue;
-            }
-            add(entry, forced(family), (1, row, k), if has_options { Kind::Options } else { Kind::Plain });
-            if is_serving {
-                add(entry, forced(family).with_variant(ServingMode::Misled), (1, 36_000, k), Kind::Options);
-                // Rows that the registers of one block hold, and of a cluster of two.
-                let in_registers = (launch.shape.threads * UsualRows::KEYS_OF_THREAD) as usize;
-                let width = launch.shape.cluster_width.min(2);
-                add(
-                    entry,
-                    forced(family).with_variant(Forced::Width(2)),
-                    (3, in_registers * width as usize, k),
-                    Kind::Indexer,
-                );
-                if width == 1 {
-                    add(
-                        entry,
-                        forced(family).with_max_multiprocessors(2).unwrap(),
-                        (100, 40_000, k),
-                        Kind::Ragged,
-                    );
-                    let split =
-                        forced(family).with_max_multiprocessors(2).unwrap().with_variant(divided(family));
-                    add(
-                        entry,
-                        split.clone().with_variant(ServingMode::Misled),
-                        (1, 30_000, k),
-                        Kind::Options,
-                    );
-                    add(entry, split.with_max_multiprocessors(1).unwrap(), (12, 40_000, k), Kind::Ragged);
+    let mut all: Vec<Call> = Vec::new();
+    for &family in Family::ALL {
+        for form in [KernelForm::Plain, KernelForm::Options, KernelForm::Ascending] {
+            for kernel in reached::<K>(family, form) {
+                // Two families of blocks share some kernels.
+                if all.iter().all(|call| call.entry != kernel.launch.kernel.entry) {
+                    all.extend(calls_of_kernel(forced(family), kernel, form));
                 }
             }
         }
     }
-    let capped = |caps| {
-        forced(Family::ClusterRadix)
-            .with_cluster_caps(ClusterCaps { max_cluster_width: Some(2), ..caps })
-            .unwrap()
-    };
-    let through_ring =
-        ClusterCaps { streaming: Streaming::Always, max_resident_chunks: Some(2), ..ClusterCaps::NONE };
-    // More bytes than the ring holds at once.
-    let row = (80_000 / size_of::<K>()).max(20_000);
-    let [ring, large_k] = [kernel_for!(width, "radix_ring"), kernel_for!(width, "radix_large_k")];
-    add(ring.entry, capped(through_ring), (1, row, 50), Kind::Plain);
-    // Too many items for delegates. More than one block sorts them.
-    add(large_k.entry, capped(ClusterCaps::NONE), (1, row, 15_000), Kind::Plain);
-    add(
-        large_k.entry,
-        capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(),
-        (1, row, 3000),
-        Kind::Plain,
-    );
+    all.extend(further_radix_calls::<K>(&forced(Family::ClusterRadix)));
     all
+}
+
+/// `gpu` forces the kernel's family.
+fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelForm) -> Vec<Call> {
+    let call = |gpu: Gpu, segments, row, kind| Call {
+        gpu,
+        shape: Shape { segments, row, k },
+        entry: launch.kernel.entry,
+        kind,
+        is_ascending: form == KernelForm::Ascending,
+    };
+    let with_multiprocessors = |count| gpu.clone().with_max_multiprocessors(count).unwrap();
+    match (launch.family, form) {
+        // More segments than run at once.
+        (Family::BlockPipelined, _) => vec![call(with_multiprocessors(1), 5, row, Kind::Plain)],
+        // One kernel serves calls with and without options.
+        (Family::Serving(_) | Family::ServingCluster(_), KernelForm::Plain) => Vec::new(),
+        (Family::Serving(_) | Family::ServingCluster(_), _) => {
+            let width = launch.shape.cluster_width.min(2);
+            let in_registers = (width * launch.shape.threads * UsualRows::KEYS_OF_THREAD) as usize;
+            let mut calls = vec![
+                call(gpu.clone(), 1, row, Kind::Options),
+                call(gpu.clone().with_variant(ServingMode::Misled), 1, 36_000, Kind::Options),
+                call(gpu.clone().with_variant(Forced::Width(2)), 3, in_registers, Kind::Indexer),
+            ];
+            if width == 1 {
+                let dividing = |count| with_multiprocessors(count).with_variant(divided(launch.family));
+                calls.extend([
+                    call(with_multiprocessors(2), 100, 40_000, Kind::Ragged),
+                    call(dividing(2).with_variant(ServingMode::Misled), 1, 30_000, Kind::Options),
+                    call(dividing(1), 12, 40_000, Kind::Ragged),
+                ]);
+            }
+            calls
+        }
+        (_, KernelForm::Plain) => vec![call(gpu, 1, row, Kind::Plain)],
+        _ => vec![call(gpu, 1, row, Kind::Options)],
+    }
+}
+
+/// A row of more bytes than the ring of cluster radix holds at once.
+pub(crate) fn beyond_the_ring<K>() -> usize {
+    (80_000 / size_of::<K>()).max(20_000)
+}
+
+/// Caps with which cluster radix streams such a row.
+pub(crate) const THROUGH_RING: ClusterCaps =
+    ClusterCaps { streaming: Streaming::Always, max_resident_chunks: Some(2), ..ClusterCaps::NONE };
+
+/// The kernels of cluster radix that only caps or a large `k` reach. `gpu` forces that family.
+fn further_radix_calls<K: TestKey>(gpu: &Gpu) -> [Call; 3] {
+    let capped =
+        |caps| gpu.clone().with_cluster_caps(ClusterCaps { max_cluster_width: Some(2), ..caps }).unwrap();
+    let call = |kernel: KernelName, gpu, k| Call {
+        gpu,
+        shape: Shape { segments: 1, row: beyond_the_ring::<K>(), k },
+        entry: kernel.entry,
+        kind: Kind::Plain,
+        is_ascending: false,
+    };
+    let large_k = kernel_for!(width_of::<K>(), "radix_large_k");
+    [
+        call(kernel_for!(width_of::<K>(), "radix_ring"), capped(THROUGH_RING), 50),
+        // Too many items for delegates. More than one block sorts them.
+        call(large_k, capped(ClusterCaps::NONE), 15_000),
+        call(large_k, capped(ClusterCaps::NONE).with_max_multiprocessors(1).unwrap(), 3000),
+    ]
 }

@@ -12,6 +12,7 @@
 //!
 //! The arguments of Rust's own test programs are understood, too.
 
+mod ascending;
 mod beyond;
 mod clusters;
 mod contracts;
@@ -91,6 +92,7 @@ fn main() -> ExitCode {
     options::add(&mut tests);
     derived_lengths::add(&mut tests);
     serving::add(&mut tests);
+    ascending::add(&mut tests);
     fuzz::add(&mut tests);
     hostile::add(&mut tests);
     hard_keys::add(&mut tests);

@@ -39,6 +39,8 @@ fn every_kernel(device: &'static Device, cases: u64) -> Outcome {
     let with_options = KERNELS
         .iter()
         .filter(|kernel| kernel.is_serving || kernel.has_options && !kernel.entry.ends_with("_by_length"))
+        // The tests `ascending::` run these.
+        .filter(|kernel| !kernel.is_ascending)
         .map(|kernel| kernel.entry);
     let missing: Vec<_> = with_options.filter(|entry| !launched.contains(entry)).collect();
     assert!(missing.is_empty(), "{missing:?} were not launched");
@@ -68,6 +70,7 @@ fn of<K: TestKey>(device: &'static Device, cases: u64) -> BTreeSet<&'static str>
         launched.extend(
             serve
                 .filter(|kernel| kernel.contains(&family.words().name.replace('-', "_")[..4]))
+                .filter(|kernel| !kernel.contains("_ascending_"))
                 .take(cases as usize),
         );
     }

@@ -3,10 +3,11 @@
 use super::harness::Tests;
 use super::hostile::change;
 use super::kernels::divided;
-use super::work::{Work, counted, counting, stream};
+use super::work::counting;
+use super::work::indexer::{Indexer, assert_are_best};
 use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, DeviceRepr};
 use cluster_topk::prelude::*;
-use cluster_topk::{Key, NanOrder, PageTable};
+use cluster_topk::{Key, NanOrder};
 use cluster_topk_abi::plan::BlockSize::T512;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::generators::rng;
@@ -14,7 +15,6 @@ use half::bf16;
 use rand::RngExt;
 
 const K: usize = 2048;
-const PAGE: usize = 64;
 
 pub(crate) fn add(tests: &mut Tests) {
     macro_rules! add {
@@ -48,56 +48,12 @@ fn instructions<T: Key + DeviceRepr + Into<f32>>(key_of: fn(f32) -> T, nans: Nan
         let is_long = |row: usize| row % period == 5 % period;
         let length =
             |row: usize| if is_long(row) { pitch - 1 - row % 3 } else { K / 2 + row * 2731 % (7 * K / 2) };
-        let work = indexer(&Vec::from_iter((0..rows).map(length)), pitch, key_of, nans);
+        let lengths = &Vec::from_iter((0..rows).map(length));
+        let work = Indexer { nans, ..Indexer::of(lengths, pitch, K) }.work(|_, score| key_of(score));
         assert!(work.steps.len() == 1 && work.busiest <= most, "{rows} x {pitch}: {work:?}");
         let [block_barriers, cluster_barriers, loads] = work.path;
         assert!(block_barriers + cluster_barriers <= 12 && loads <= most_loads, "{rows} x {pitch}: {work:?}");
     }
-}
-
-/// Runs and checks an indexer's call on normally distributed scores, with a page table that changes no index.
-fn indexer<T: Key + DeviceRepr + Into<f32>>(
-    lengths: &[usize],
-    pitch: usize,
-    key_of: fn(f32) -> T,
-    nans: NanOrder,
-) -> Work {
-    let (stream, rng) = (&stream(), &mut rng(3));
-    let rows = lengths.len();
-    let mut normal = || {
-        (-2.0 * (1.0 - rng.random::<f32>()).ln()).sqrt() * rng.random_range(0.0..std::f32::consts::TAU).cos()
-    };
-    let mut scores = vec![key_of(0.0); rows * pitch];
-    for (row, &len) in scores.chunks_mut(pitch).zip(lengths) {
-        row[..len].fill_with(|| key_of(normal()));
-    }
-    let pages = pitch / PAGE;
-    let keys = stream.clone_htod(&scores).unwrap();
-    let sizes = stream.clone_htod(&Vec::from_iter(lengths.iter().map(|&len| len as i32))).unwrap();
-    let table = stream.clone_htod(&Vec::from_iter((0..rows * pages).map(|at| (at % pages) as u32))).unwrap();
-    let mut out = stream.alloc_zeros::<u32>(rows * K).unwrap();
-
-    let env = Env::gpu(counting(stream)).require((NotGuaranteed, Unspecified, Unsorted));
-    let segments = Segments::rows(&keys, rows, DeferredSequence::new(&sizes).bounds(0..=pitch)).pitch(pitch);
-    let request = max_indices(segments, K, &mut out).paged(PageTable::rows(&table, pages), PAGE);
-    let request = request.fill_with(u32::MAX).nan_order(nans);
-    let mut workspace = stream.alloc_zeros::<u8>(request.workspace_bytes(&env).unwrap().max(16)).unwrap();
-    let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
-
-    let out = stream.clone_dtoh(&out).unwrap();
-    for ((row, &len), indices) in scores.chunks(pitch).zip(lengths).zip(out.chunks(K)) {
-        assert_are_best(&Vec::from_iter(row[..len].iter().map(|&key| key.into())), &indices[..K.min(len)]);
-    }
-    work
-}
-
-fn assert_are_best(row: &[f32], indices: &[u32]) {
-    let mut is_selected = vec![false; row.len()];
-    for &index in indices {
-        assert!(!std::mem::replace(&mut is_selected[index as usize], true), "{index} is there twice");
-    }
-    let worst = indices.iter().map(|&index| row[index as usize]).min_by(f32::total_cmp).unwrap();
-    assert!(row.iter().zip(is_selected).all(|(&key, is_selected)| is_selected || key <= worst));
 }
 
 /// The blocks of a divided launch then disagree about who reads which row. Its result is arbitrary, but the

@@ -175,8 +175,8 @@ fn split(target: &Target, text: &str) -> Result<Vec<Module>> {
     let ptx = Ptx::parse(text)?;
     let mut by_module: BTreeMap<&str, Vec<&Kernel>> = BTreeMap::new();
     for kernel in KERNELS.iter().filter(|kernel| {
-        (target.cluster, target.options, target.serving)
-            == (kernel.needs_cluster, kernel.has_options, kernel.is_serving)
+        (target.cluster, target.options, target.serving, target.ascending)
+            == (kernel.needs_cluster, kernel.has_options, kernel.is_serving, kernel.is_ascending)
     }) {
         by_module.entry(kernel.module).or_default().push(kernel);
     }

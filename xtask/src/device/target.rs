@@ -1,7 +1,7 @@
 //! What is compiled for.
 
 /// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain ones, their
-/// options forms, or the serving kernels.
+/// options forms, the serving kernels, or their ascending form.
 #[derive(Debug)]
 pub(crate) struct Target {
     /// The name of its folder.
@@ -16,6 +16,8 @@ pub(crate) struct Target {
     pub(crate) options: bool,
     /// Whether they are the serving kernels.
     pub(crate) serving: bool,
+    /// Whether they are the ascending form of these.
+    pub(crate) ascending: bool,
     /// The architectures that the check assembles the modules for.
     pub(crate) assembled_for: &'static [&'static str],
 }
@@ -27,6 +29,7 @@ impl Target {
             self.cluster.then_some("cluster"),
             self.options.then_some("options"),
             self.serving.then_some("serving"),
+            self.ascending.then_some("ascending"),
         ];
         own.iter().flatten().chain(more).map(|feature| (*feature).to_owned()).collect()
     }
@@ -40,6 +43,7 @@ const ANY: Target = Target {
     cluster: false,
     options: false,
     serving: false,
+    ascending: false,
     assembled_for: &["sm_80", "sm_90", "sm_100", "sm_120"],
 };
 /// PTX 8.0 has bulk copies, and acquire and release on cluster barriers.
@@ -50,6 +54,7 @@ const CLUSTER: Target = Target {
     cluster: true,
     options: false,
     serving: false,
+    ascending: false,
     assembled_for: &["sm_90", "sm_100", "sm_120"],
 };
 
@@ -59,4 +64,6 @@ pub(crate) const TARGETS: &[Target] = &[
     Target { name: "sm_80-options", options: true, ..ANY },
     Target { name: "sm_80-serving", serving: true, ..ANY },
     Target { name: "sm_90-serving", serving: true, ..CLUSTER },
+    Target { name: "sm_80-ascending", serving: true, ascending: true, ..ANY },
+    Target { name: "sm_90-ascending", serving: true, ascending: true, ..CLUSTER },
 ];

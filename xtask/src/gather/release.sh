@@ -9,7 +9,7 @@ set -uo pipefail
 # so a hang never costs a later one its time.
 name=${1#--}
 if [[ $name == release ]]; then
-    plan=(warm=30 variants=75 probe=35 indexer=40 tests=170 tune=90 bf16=35 peers=115 jobs=60)
+    plan=(warm=30 variants=75 probe=35 indexer=75 tests=170 tune=90 bf16=35 peers=115 jobs=60)
     plan+=(dependent=25 lengths=25 options=10 distributions=15 slowdowns=25)
     plan+=(first-calls=15 fit=150 fit-options=120)
 else
@@ -93,7 +93,7 @@ declare -A fitted=([fit]=plain [fit-options]=options) timed=(
     [probe]="$paged --peers peers/probe"
     [bf16]="$indexer --dtype bf16"
     [peers]="$both $(echo --set={peers,attention,routing,sampling,k,quick,long,streaming})"
-    [indexer]=$indexer
+    [indexer]="$indexer --options fill+by-index --options pages+fill+by-index"
     [dependent]="$indexer --dependent-launches"
     [lengths]="$both --set ragged --lengths uniform --lengths short --lengths mixed"
     [options]="--set variants --options each"

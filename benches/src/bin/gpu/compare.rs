@@ -2,6 +2,7 @@
 
 use super::Arguments;
 use cluster_topk_benches::contract::Contract;
+use cluster_topk_benches::options::Extra;
 use cluster_topk_benches::programs::{self, Measured, Program};
 use cluster_topk_benches::report::comparison::Comparison;
 use cluster_topk_benches::results;
@@ -24,7 +25,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     let mut ours = Command::new(std::env::current_exe()?);
     ours.args(std::env::args_os().skip(1)).arg("--alone");
     let mut programs = vec![Program { name: "ours".into(), command: Ok(ours) }];
-    let contracts = peer_contracts(&arguments.contract);
+    let mut contracts = peer_contracts(&arguments.contract);
+    // The rival of the ascending order is FlashInfer's deterministic mode.
+    let has_ascending = arguments.options().iter().any(|options| options.has(Extra::ByIndex));
+    if has_ascending && !contracts.contains(&"det") {
+        contracts.push("det");
+    }
     let texts = |shapes: Vec<Shape>| shapes.into_iter().map(|shape| shape.to_string());
     let mut words = Vec::from_iter(texts(arguments.shapes()).filter(|_| arguments.job.is_empty()));
     for &job in &arguments.job {

@@ -119,6 +119,20 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
         array.store(at, value);
     }
 
+    /// Sets an element of every block's array.
+    ///
+    /// # Safety
+    ///
+    /// As for [`send`](Self::send), with every block in the leader's place.
+    #[inline(always)]
+    pub(super) unsafe fn send_to_all<T: Scalar>(self, array: Shared<T>, at: u32, value: T) {
+        #[cfg(feature = "cluster")]
+        if self.has_peers() {
+            return (0..self.size).for_each(|rank| array.at(rank).store(at, value));
+        }
+        array.store(at, value);
+    }
+
     /// Four words of the array of block `rank`.
     ///
     /// # Safety

@@ -17,6 +17,9 @@
 //!     write them, while the leader ranks the splitter's     write
 //! ```
 //!
+//! The *ascending form* writes the items in the order of their indices. It differs only in the last step of
+//! each path: see [`ascending`], and the module of that name in [`usual`].
+//!
 //! A *group* is one block or a cluster. A *slot* holds an ordered key in shared memory. Items are ordered by
 //! key and then by [preference](crate::primitives::ties), so no contract changes the steps.
 //!
@@ -26,6 +29,7 @@
 //! If keys change while the kernel runs, or the lengths of a divided launch, the result is arbitrary, but
 //! every loop ends and no access is out of bounds.
 
+mod ascending;
 mod assign;
 mod bound;
 mod buckets;
@@ -58,6 +62,9 @@ use group::Group;
 use list::Listed;
 use place::Method;
 use search::Splitter;
+
+/// Whether this build is of the ascending form.
+const IS_ASCENDING: bool = cfg!(feature = "ascending");
 
 /// Selects from the rows that the launch assigns to this block, or to its cluster.
 ///
@@ -94,7 +101,11 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
             _ => row.select_streamed(),
         };
         if listed.has_work() {
-            row.afresh().write(listed);
+            if IS_ASCENDING {
+                row.afresh().write_ascending(listed);
+            } else {
+                row.afresh().write(listed);
+            }
         }
         if IN_CLUSTER || parameter.get().plan.assignment == Assignment::Own {
             return;

@@ -2,7 +2,7 @@
 
 use super::fill::load_key;
 use super::list::{Listed, rank_undecided};
-use super::{Memory, Row, lane, shared, thread_index};
+use super::{IS_ASCENDING, Memory, Row, lane, shared, thread_index};
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
@@ -39,6 +39,16 @@ impl Ranked {
     }
 }
 
+/// Where the indices of a row go, as [`Row::prepare_write`] has found.
+pub(super) struct Destination<'p> {
+    /// None unless the indices have 32 bits, and become what servers ask for.
+    pub(super) map: Option<NarrowMap<'p>>,
+    /// The output row, if there is such a map.
+    pub(super) indices: Global<u32>,
+    /// A row of fewer items must be [finished](Row::finish).
+    pub(super) finished_from: u32,
+}
+
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUSTER> {
     #[inline(always)]
     fn is_ordered(&self) -> bool {
@@ -53,7 +63,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     /// Whether the leader needs all items, and writes alone.
     #[inline(always)]
     pub(super) fn is_gathered(&self) -> bool {
-        self.is_ordered() | self.tells_kth()
+        IS_ASCENDING || self.is_ordered() | self.tells_kth()
     }
 
     #[inline(always)]
@@ -92,6 +102,23 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         }
     }
 
+    /// That of a row of `all` items.
+    ///
+    /// # Safety
+    ///
+    /// A barrier has followed [`prepare_write`](Self::prepare_write), and the row has room for the items.
+    #[inline(always)]
+    pub(super) unsafe fn destination(&self, all: u32) -> Destination<'_> {
+        let words = self.output_words();
+        let Vec16([low, high, finished_from, _]) = words.load16(OUTPUT);
+        let map = NarrowMap::of_words(&self.params.call.options.map.pages, words.load16(MAP).0);
+        Destination {
+            map,
+            indices: Global::new(u64::from(high) << 32 | u64::from(low), all.into()),
+            finished_from,
+        }
+    }
+
     /// Writes this block's part of the row.
     ///
     /// # Safety
@@ -123,15 +150,25 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 self.write_narrow::<2>(part, ranked, map, indices);
             }
         } else {
-            let row = self.afresh();
-            let always_first = row.params.call.options.eligible.first;
-            let index = |at| row.listed_index(at).wrapping_add(always_first);
-            row.whole().write_row::<1>(row.output_row(), thread_index(), THREADS, part, index);
+            self.afresh().write_any(part);
         }
         if part.first == 0 && part.all < finished_from {
-            let row = self.afresh();
-            row.whole().finish_row(row.output_row(), thread_index(), THREADS, part.all);
+            self.afresh().finish(part.all);
         }
+    }
+
+    /// Writes the listed `part` of the row, whatever the outputs and options are.
+    #[inline(always)]
+    pub(super) fn write_any(&self, part: Part) {
+        let always_first = self.params.call.options.eligible.first;
+        let index = |at| self.listed_index(at).wrapping_add(always_first);
+        self.whole().write_row::<1>(self.output_row(), thread_index(), THREADS, part, index);
+    }
+
+    /// Fills the row behind `all` its items, and writes their number.
+    #[inline(always)]
+    pub(super) fn finish(&self, all: u32) {
+        self.whole().finish_row(self.output_row(), thread_index(), THREADS, all);
     }
 
     #[inline(always)]
@@ -141,9 +178,29 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// The index in the window of item `at` of the list.
     #[inline(always)]
-    fn listed_index(&self, at: u32) -> u32 {
+    pub(super) fn listed_index(&self, at: u32) -> u32 {
         let preference = self.preference();
         preference.index_of(self.listed().load(at).min(preference.greatest()))
+    }
+
+    /// The ordered key of an index in the window.
+    #[inline(always)]
+    fn ordered_at(&self, index: u32) -> u32 {
+        self.params.order.ordered(load_key(&self.window(), index))
+    }
+
+    /// Writes the k-th key of the `all` items in the list, if the call asks for it.
+    ///
+    /// # Safety
+    ///
+    /// All threads of the block call it together, behind a barrier.
+    #[inline(always)]
+    pub(super) unsafe fn write_kth(&self, all: u32) {
+        if self.tells_kth() && all > 0 {
+            let index = |at| self.listed_index(at);
+            Team::<THREADS, false>::new()
+                .write_kth(&self.window(), all, index, |index| self.ordered_at(index));
+        }
     }
 
     /// Writes the k-th key of the `all` items in the list and sorts them, as far as the call asks for that.
@@ -156,10 +213,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let list = self.listed();
         let preference = self.preference();
         let index = |at| self.listed_index(at);
-        let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
-        if self.tells_kth() && all > 0 {
-            Team::<THREADS, false>::new().write_kth(&self.window(), all, index, ordered);
-        }
+        let ordered = |index| self.ordered_at(index);
+        self.write_kth(all);
         if self.is_ordered() && all > 1 {
             let buffer = SortBuffer::<u32, THREADS, ITEMS>::carve(self.params.plan.memory.slots, all);
             // Equal keys are sorted by index.
@@ -223,7 +278,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// The keys of these indices in the window, and the row of the output for keys.
     #[inline(always)]
-    fn keys_and_output<const N: usize>(&self, indices: [u32; N]) -> ([K; N], Global<K>) {
+    pub(super) fn keys_and_output<const N: usize>(&self, indices: [u32; N]) -> ([K; N], Global<K>) {
         let window = self.window();
         let keys = indices.map(|index| window.keys.load(window.range.element(index)));
         (keys, window.keys_out().slice(window.row(), window.row_len().into()))

@@ -17,10 +17,9 @@ impl DeviceCall {
             self.payload,
             PayloadRegions::Index { kind: ValueKind::IndexU32 | ValueKind::IndexI32, .. }
         );
-        let is_ordered = self.contract.is_sorted() || self.contract.is_by_index();
         takes_any_float
             && writes_narrow_indices
-            && !is_ordered
+            && !self.contract.is_sorted()
             && self.kth == KthRegions::NONE
             && self.has_rows_of_vectors(shape)
             && self.has_simple_pages(shape)

@@ -46,6 +46,7 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
                     (8, false, false),
                     (200, false, false),
                     (200, true, true),
+                    (4096, false, true),
                     (2048, true, false),
                     (100_000, false, false),
                     (size, true, false),
@@ -53,6 +54,7 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
                     let demand = Demand {
                         sorts,
                         has_options,
+                        by_index: has_options && !sorts,
                         has_usual_rows: has_options && !sorts,
                         ..Demand::rows(width, segments, size, k)
                     };
@@ -75,6 +77,36 @@ fn launches_fit_the_kernels_and_no_kernel_is_left_over() {
         !others.iter().any(|other| entry.starts_with(other)) && !entry.ends_with("_by_length")
     });
     assert_eq!(selecting.filter(|entry| !used.contains(entry)).collect::<Vec<_>>(), [""; 0]);
+}
+
+/// An indexer's call has the same variants in both orders, and the planner chooses the same.
+#[test]
+fn the_ascending_order_has_the_launches_of_any_order() {
+    let work = |choice: Choice| {
+        let Launch { shape, serving, .. } = choice.launch;
+        (choice.variant, shape.blocks, serving.map(|plan| (plan.start, plan.capacity, plan.readers)))
+    };
+    for width in [KeyWidth::W16, KeyWidth::W32] {
+        for segments in [1, 2, 8, 32, 64, 128, 256, 1024, 4096] {
+            for size in (12..=20).map(|log| 1 << log) {
+                for k in [512, 1024, 2048] {
+                    let any = Demand {
+                        is_known: false,
+                        lengths_vary: true,
+                        has_options: true,
+                        has_usual_rows: true,
+                        ..Demand::rows(width, segments, size, k)
+                    };
+                    let [any, ascending] = [any, Demand { by_index: true, ..any }].map(|demand| {
+                        let all = Planner::H200.variants(&demand, BackendOverride::Automatic);
+                        let serving = all.map(|one| one.variant).filter(|one| one.family.is_serving());
+                        (work(choice(&Planner::H200, &demand)), Vec::from_iter(serving))
+                    });
+                    assert_eq!(any, ascending, "{segments} x {size}, k {k}");
+                }
+            }
+        }
+    }
 }
 
 fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
@@ -136,9 +168,11 @@ fn check(planner: &Planner, demand: &Demand, launch: &Launch) {
                     && plan.readers * 512 <= plan.capacity
                     && plan.memory.bytes == shape.shared_bytes,
             );
-            holds(
-                plan.capacity.is_multiple_of(4) && plan.memory.slots - plan.memory.list >= 4 * demand.items(),
-            );
+            holds(plan.memory.slots - plan.memory.list >= 4 * demand.items());
+            // Where the rings begin, in both halves of the slots.
+            let rings = [0, plan.capacity].map(|half| plan.memory.slots + 4 * (half + plan.candidates()));
+            holds(rings.iter().all(|ring| ring.is_multiple_of(128)));
+            holds(kernel.is_ascending == demand.by_index);
         }
         Family::ClusterRadix => holds(has_groups && kernel.min_blocks == planner.policy.min_blocks_per_sm),
     }

@@ -3,12 +3,13 @@
 mod call;
 mod counts;
 mod hard_keys;
+pub(crate) mod indexer;
 mod jobs;
 mod lengths;
 mod options;
 mod paths;
 
-pub(crate) use counts::{Work, counted, counting, stream};
+pub(crate) use counts::counting;
 
 use crate::harness::Tests;
 

@@ -6,14 +6,14 @@
 use super::{ServingMode, resident_blocks};
 use crate::params::{Assignment, ServingPlan, Start, UsualRows};
 use crate::plan::{Demand, DeviceLimits, LaunchShape, Loads, SMEM_RESERVED_PER_BLOCK};
-use crate::policy::ServingMemory;
+use crate::policy::{ServingMemory, ServingOrder};
 
 /// Up to so many keys for each thread, one block that holds them takes less time than a stream or a cluster.
 const KEYS_OF_LONE_THREAD: u32 = 24;
 /// So many keys are held even in the modes that are to stream.
 const ALWAYS_HELD: u32 = 8192;
-/// The most items for each thread that a block puts in order.
-const ORDERED_ITEMS_OF_THREAD: u32 = 4;
+/// The most items for each thread that a block sorts.
+const SORTED_ITEMS_OF_THREAD: u32 = 4;
 /// The step of the sample that a block must have room for.
 const ROOMY_STEP: u32 = 12;
 /// The buckets of a block that streams.
@@ -22,6 +22,8 @@ const STREAMING_BUCKETS: u32 = 1024;
 const LEAST_READERS: u32 = 24;
 /// The slots of a turn, which is what a warp reads at a time.
 const SLOTS_OF_TURN: u32 = ServingPlan::TURN_BYTES / 4;
+/// The capacity is a multiple of this, so that the rings at the end of both halves of the slots are aligned.
+const CAPACITY_STEP: u32 = ServingMemory::SLOTS_ALIGN / 4;
 
 /// What a layout depends on.
 pub(super) struct Layout<'a> {
@@ -47,8 +49,8 @@ impl Layout<'_> {
     /// sort so many items.
     pub(super) fn plan(&self) -> Option<(LaunchShape, ServingPlan)> {
         let Self { threads, width, is_divided, demand, limits, .. } = *self;
-        let orders_too_many = self.is_ordered() && demand.items() > ORDERED_ITEMS_OF_THREAD * threads;
-        if !demand.can_be_listed() || orders_too_many {
+        let sorts_too_many = demand.sorts && demand.items() > SORTED_ITEMS_OF_THREAD * threads;
+        if !demand.can_be_listed() || sorts_too_many {
             return None;
         }
         let blocks = demand.blocks(width)?;
@@ -99,7 +101,7 @@ impl Layout<'_> {
         let sharing = self.most_sharing(blocks);
         let slots = self.slots_to_hold(sharing).unwrap_or_else(|| self.slots_to_stream(sharing));
         // The usual path keeps a page entry for each thread there.
-        let capacity = slots.capacity.max(self.threads / 2).next_multiple_of(4);
+        let capacity = slots.capacity.max(self.threads / 2).next_multiple_of(CAPACITY_STEP);
         Slots { capacity, ..slots }
     }
 
@@ -151,18 +153,24 @@ impl Layout<'_> {
         Slots { buckets: STREAMING_BUCKETS, capacity: useful.min(room).max(needed), readers }
     }
 
-    /// The most slots of a block if `sharing` blocks share a multiprocessor: a multiple of 4.
+    /// The most slots of a block if `sharing` blocks share a multiprocessor.
     fn room(&self, buckets: u32, sharing: u32) -> u32 {
         const SLOT_BYTES: u32 = 8;
         let of_multiprocessor = self.limits.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;
         let of_block = (of_multiprocessor / sharing).saturating_sub(SMEM_RESERVED_PER_BLOCK);
         let before_slots = self.memory(buckets, 0).slots;
-        of_block.saturating_sub(before_slots) / (4 * SLOT_BYTES) * 4
+        of_block.saturating_sub(before_slots) / (CAPACITY_STEP * SLOT_BYTES) * CAPACITY_STEP
     }
 
     fn memory(&self, buckets: u32, capacity: u32) -> ServingMemory {
-        let ordering_threads = if self.is_ordered() { Some(self.threads) } else { None };
-        ServingMemory::of(buckets, self.demand.items(), capacity, ordering_threads)
+        let order = if self.demand.by_index {
+            ServingOrder::Ascending(self.threads)
+        } else if self.demand.sorts {
+            ServingOrder::Sorted(self.threads)
+        } else {
+            ServingOrder::Any
+        };
+        ServingMemory::of(buckets, self.demand.items(), capacity, order)
     }
 
     /// Whether the kernel tries the usual path, and when that loads its keys.
@@ -228,10 +236,6 @@ impl Layout<'_> {
     /// Whether the place of a key tells its index: there is no stride, and no key is left out.
     fn are_keys_adjacent(&self) -> bool {
         self.demand.loads == Loads::Bulk && !self.demand.has_absent_keys
-    }
-
-    const fn is_ordered(&self) -> bool {
-        self.demand.sorts || self.demand.by_index
     }
 }
 

@@ -6,7 +6,6 @@ mod layout;
 mod sample;
 
 use super::{Demand, DeviceLimits, Form, KernelName, Launch, LaunchShape, Planner, Variant, warp};
-use crate::key_order::KeyWidth;
 use crate::params::{Assignment, LaunchParams, ServingPlan};
 use crate::policy::ServingMemory;
 use estimate::Estimate;
@@ -79,7 +78,7 @@ pub(super) fn launch(
         return None;
     }
 
-    let kernel = kernel(demand.key_width, size, width);
+    let kernel = kernel(demand, size, width);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
     let estimate = Estimate { shape, plan: &plan, demand, limits };
     let mut launch = Launch {
@@ -98,14 +97,21 @@ pub(super) fn launch(
     Some(launch)
 }
 
-const fn kernel(key_width: KeyWidth, size: BlockSize, width: u32) -> KernelName {
-    match (size, width) {
-        (BlockSize::T256, 1) => kernel_for!(key_width, "serving", "_t256"),
-        (BlockSize::T512, 1) => kernel_for!(key_width, "serving", "_t512"),
-        (BlockSize::T1024, 1) => kernel_for!(key_width, "serving", "_t1024"),
-        (BlockSize::T256, _) => kernel_for!(key_width, "serving_cluster", "_t256"),
-        (BlockSize::T512, _) => kernel_for!(key_width, "serving_cluster", "_t512"),
-        (BlockSize::T1024, _) => kernel_for!(key_width, "serving_cluster", "_t1024"),
+const fn kernel(demand: &Demand, size: BlockSize, width: u32) -> KernelName {
+    macro_rules! of_size {
+        ($family:literal) => {
+            match size {
+                BlockSize::T256 => kernel_for!(demand.key_width, $family, "_t256"),
+                BlockSize::T512 => kernel_for!(demand.key_width, $family, "_t512"),
+                BlockSize::T1024 => kernel_for!(demand.key_width, $family, "_t1024"),
+            }
+        };
+    }
+    match (width, demand.by_index) {
+        (1, false) => of_size!("serving"),
+        (1, true) => of_size!("serving_ascending"),
+        (_, false) => of_size!("serving_cluster"),
+        (_, true) => of_size!("serving_cluster_ascending"),
     }
 }
 

@@ -13,15 +13,16 @@
 //! their range is an estimate, and a key's bucket takes two multiplications. A row with a NaN, or with too
 //! many different keys in its splitter, is left to the general path, and nothing is written.
 
+mod ascending;
 mod output;
 mod plateau;
 mod splitter;
 mod tile;
 
-use super::Memory;
 use super::group::Group;
 use super::list::rank_undecided;
 use super::marks::each_bit;
+use super::{IS_ASCENDING, Memory};
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
 use crate::arch::shared::Shared;
@@ -111,6 +112,17 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         group.sync();
         return false;
     };
+
+    if IS_ASCENDING {
+        let preference = Preference::of(Flags::from_bits_retain(rows.has.bits()), len);
+        let (winners, won_ahead) = ascending::winners(group, &tile, first, preference, splitter, within);
+        let list = Shared::<u32>::carve(rows.memory[0], k);
+        ascending::write(&output, list, first, better | winners, splitter.better_ahead + won_ahead);
+        if group.rank == 0 {
+            output.finish(k);
+        }
+        return true;
+    }
 
     begin_stage!("list");
     let counter = |nth| Shared::<u32>::carve(Memory::COUNTERS, 4).slice(nth, 1);

@@ -4,7 +4,7 @@
 
 use super::super::fill::Extremes;
 use super::super::group::Group;
-use super::super::{Memory, lane, shared, thread_index};
+use super::super::{IS_ASCENDING, Memory, lane, shared, thread_index};
 use super::splitter::Splitter;
 use super::tile::Tile;
 use crate::arch::thread::WARP;
@@ -91,7 +91,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
             ties & (Tile::<K>::before(place) ^ if is_reversed { u32::MAX } else { 0 })
         }
     };
-    let better_ahead = better_ahead + wanted.min(ties_ahead);
+    let mut better_ahead = better_ahead + wanted.min(ties_ahead);
+    if IS_ASCENDING && IN_CLUSTER && is_reversed {
+        // The preferred blocks come behind this one in the output.
+        let own = (of_block >> 16) + wanted.saturating_sub(ties_ahead).min(of_block & 0xffff);
+        better_ahead = k - better_ahead - own;
+    }
     let splitter = Splitter { bucket: 0, count: 0, rank: 0, better_ahead, ahead: 0 };
     Some((splitter, better | taken))
 }

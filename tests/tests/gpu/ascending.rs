@@ -1,0 +1,167 @@
+//! The ascending form of the serving kernel: its results, and what it costs beside any order.
+
+use super::device::Device;
+use super::eligible::run_case;
+use super::harness::{Outcome, Tests};
+use super::kernels::calls;
+use super::work::indexer::Indexer;
+use cluster_topk::requirement::OutputOrdering;
+use cluster_topk_abi::plan::BlockSize::{T256, T1024};
+use cluster_topk_abi::plan::{Family, ServingMode};
+use cluster_topk_device::KERNELS;
+use cluster_topk_tests::generators::{Case, Shape};
+use cluster_topk_tests::key::TestKey;
+use cluster_topk_tests::request::{Direction, Order, Pair, Requirement};
+use half::bf16;
+use std::collections::BTreeSet;
+
+pub(crate) fn add(tests: &mut Tests) {
+    tests.add_skippable("few::ascending_in_every_kernel", |device| every_kernel(device, 1));
+    tests.add_skippable("ascending::in_every_kernel", |device| every_kernel(device, 48));
+    tests.add("few::ascending_ties", ties);
+    tests.add("few::ascending_runs", runs);
+    macro_rules! add_counting {
+        ($test:ident) => {
+            let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/ascending/", stringify!($test));
+            let settings = [("EMULATED_PROFILE", folder), ("EMULATED_GPU", "H200")];
+            tests.add_on_emulated(concat!("work::ascending_", stringify!($test)), &settings, $test);
+        };
+    }
+    add_counting!(instructions);
+    add_counting!(instructions_of_other_keys);
+}
+
+/// Each way through each kernel, with so many seeds.
+fn every_kernel(device: &'static Device, seeds: u64) -> Outcome {
+    fn launched<K: TestKey>(device: &Device, seeds: u64) -> BTreeSet<&'static str> {
+        let mut launched = BTreeSet::new();
+        let ascending = calls::<K>(device.runner.gpu()).into_iter().filter(|call| call.is_ascending);
+        for (first, call) in (0..).zip(ascending) {
+            launched.extend((first..first + seeds).map(|seed| run_case(&call.gpu, &call.case::<K>(seed))));
+        }
+        launched
+    }
+    device.has_clusters()?;
+    let launched = &launched::<f32>(device, seeds) | &launched::<bf16>(device, seeds);
+    let all = KERNELS.iter().filter(|kernel| kernel.is_ascending).map(|kernel| kernel.entry);
+    assert_eq!(Vec::from_iter(all.filter(|entry| !launched.contains(entry))), [""; 0]);
+    Ok(())
+}
+
+/// Selects the largest of one row in ascending order.
+fn select(device: &Device, (family, mode): (Family, ServingMode), pair: Pair, keys: Vec<f32>, k: usize) {
+    let gpu = device.runner.gpu().clone().with_variant(family).with_variant(mode);
+    let mut case = Case::<f32>::of_full_rows(1, Shape { segments: 1, row: keys.len(), k });
+    case.keys = keys;
+    case.request.direction = Direction::Largest;
+    case.request.requirement = Requirement::of(pair, Order::SortedByIndex);
+    assert!(run_case(&gpu, &case).contains("_ascending_"));
+}
+
+/// The k-th key has few ties, which are ranked, or is a plateau. Its selected ties lie in several blocks.
+fn ties(device: &Device) {
+    for (family, row) in [(Family::Serving(T256), 4096), (Family::ServingCluster(T256), 16_000)] {
+        for mode in [ServingMode::Usual, ServingMode::General] {
+            for pair in [Pair::Smaller, Pair::Larger] {
+                // One key in 100 is better than the ties.
+                for (period_of_ties, k) in [(80, row / 100 + row / 140), (4, row / 6)] {
+                    let key = |index: usize| match index {
+                        _ if index % 100 == 1 => 2.0 + index as f32 / 4096.0,
+                        _ if index.is_multiple_of(period_of_ties) => 1.0,
+                        _ => -(index as f32) / 4096.0,
+                    };
+                    select(device, (family, mode), pair, (0..row).map(key).collect(), k);
+                }
+            }
+        }
+    }
+}
+
+/// A row of 140,000 keys has buckets of 256 here. Runs of up to 7 items compare their indices, and longer
+/// ones have a bitmap.
+fn runs(device: &Device) {
+    for lengths in [&[1, 7, 8, 9, 255, 256, 257][..], &[4096]] {
+        let mut keys = Vec::from_iter((0..140_000).map(|index| -1.0 - (index * 7919 % 1000) as f32));
+        for (nth, &len) in lengths.iter().enumerate() {
+            // The first run ends the row.
+            let end = keys.len() - nth * 17_000;
+            keys[end - len..end].fill(1.0);
+        }
+        select(
+            device,
+            (Family::Serving(T256), ServingMode::Usual),
+            Pair::Smaller,
+            keys,
+            lengths.iter().sum(),
+        );
+    }
+}
+
+/// From two to six times 2,048 keys, as `gpu-bench --lengths short` has them.
+fn short_lengths(rows: usize) -> Vec<usize> {
+    Vec::from_iter((0..rows).map(|row| 6 * 2048 - row * 2731 % (4 * 2048)))
+}
+
+/// The busiest block in the planner's launch, on normally distributed scores.
+fn instructions() {
+    // The most instructions, and the most barriers of the block and of the cluster.
+    for (lengths, pitch, k, most, barriers) in [
+        (vec![4096], 4096, 512, 10_000.0, [7, 0]),
+        (vec![131_072], 131_072, 2048, 15_300.0, [9, 3]),
+        (short_lengths(32), 131_072, 2048, 27_800.0, [7, 0]),
+        (vec![32_768; 128], 32_768, 2048, 56_000.0, [11, 0]),
+        (vec![1 << 20], 1 << 20, 2048, 58_000.0, [10, 2]),
+    ] {
+        let call = Indexer { ordering: OutputOrdering::SortedByIndex, ..Indexer::of(&lengths, pitch, k) };
+        let work = call.work(|_, score| score);
+        println!("{} x {pitch}: {work:?}", lengths.len());
+        let has_few_barriers = work.path[0] <= barriers[0] && work.path[1] <= barriers[1];
+        assert!(
+            work.steps.len() == 1 && work.busiest <= most && has_few_barriers,
+            "{} x {pitch}: {work:?}",
+            lengths.len()
+        );
+    }
+}
+
+/// No keys make the order cost much more. One row stands for a batch whose rows have a block each.
+fn instructions_of_other_keys() {
+    let one_block = Some(Family::Serving(T1024));
+    for (len, pitch, k, forced) in [
+        (4096, 4096, 512, None),
+        (131_072, 131_072, 2048, None),
+        (12_000, 131_072, 2048, one_block),
+        (32_768, 32_768, 2048, one_block),
+        (1 << 20, 1 << 20, 2048, None),
+    ] {
+        let lengths = [len];
+        let call = Indexer { forced, ..Indexer::of(&lengths, pitch, k) };
+        let in_both_orders = [call, Indexer { ordering: OutputOrdering::SortedByIndex, ..call }];
+        let of_f32 = |key: &dyn Fn(usize, f32) -> f32| in_both_orders.map(|call| call.work(key));
+        let in_runs = |run: usize| {
+            of_f32(&|index, score| if index % (len / (k / run)) < run { score + 20.0 } else { score })
+        };
+        for (name, [any, ascending]) in [
+            ("bf16", in_both_orders.map(|call| call.work(|_, score| bf16::from_f32(score)))),
+            ("a plateau", of_f32(&|_, score| if score > 3.0 { score } else { 0.0 })),
+            ("one run", in_runs(k)),
+            // The most items that compare their indices in the longest row.
+            ("runs of 7", in_runs(7)),
+        ] {
+            println!(
+                "{len} keys, {name}: {:.3} {} {:?} {:?}",
+                ascending.busiest / any.busiest,
+                ascending.busiest,
+                any.path,
+                ascending.path
+            );
+            assert!(
+                ascending.steps
+                    == [any.steps[0].replacen("_32", "_ascending_32", 1).replacen("_16", "_ascending_16", 1)]
+                    && ascending.busiest <= 13.0 * any.busiest
+                    && ascending.path[1] <= any.path[1] + 1,
+                "{len} keys, {name}: {ascending:?}, {any:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! An indexer's call whose work is counted, and whose result is checked.
+
+use super::counts::{Work, counted, counting, stream};
+use cluster_topk::cudarc::driver::DeviceRepr;
+use cluster_topk::prelude::*;
+use cluster_topk::requirement::{Contract, OutputOrdering};
+use cluster_topk::{Gpu, Key, NanOrder, PageTable};
+use cluster_topk_abi::plan::Family;
+use cluster_topk_tests::generators::rng;
+use rand::RngExt;
+
+const PAGE: usize = 64;
+
+/// A call for the indices of the `k` largest keys, with a page table that changes no index.
+#[derive(Clone, Copy)]
+pub(crate) struct Indexer<'a> {
+    pub(crate) lengths: &'a [usize],
+    pub(crate) pitch: usize,
+    pub(crate) k: usize,
+    pub(crate) nans: NanOrder,
+    pub(crate) ordering: OutputOrdering,
+    /// None for the planner's launch.
+    pub(crate) forced: Option<Family>,
+}
+
+impl<'a> Indexer<'a> {
+    pub(crate) const fn of(lengths: &'a [usize], pitch: usize, k: usize) -> Self {
+        Self {
+            lengths,
+            pitch,
+            k,
+            nans: NanOrder::BySignAndPayload,
+            ordering: OutputOrdering::Unsorted,
+            forced: None,
+        }
+    }
+
+    /// Runs it on the keys that `key_of` gives for each index and a standard normal number.
+    pub(crate) fn work<T: Key + DeviceRepr + Into<f32>>(self, key_of: impl Fn(usize, f32) -> T) -> Work {
+        let Self { lengths, pitch, k, nans, ordering, forced } = self;
+        let stream = &stream();
+        let rng = &mut rng(3);
+        let rows = lengths.len();
+        let mut normal = || {
+            (-2.0 * (1.0 - rng.random::<f32>()).ln()).sqrt()
+                * rng.random_range(0.0..std::f32::consts::TAU).cos()
+        };
+        let mut scores = vec![key_of(0, 0.0); rows * pitch];
+        for (row, &len) in scores.chunks_mut(pitch).zip(lengths) {
+            (0..len).for_each(|index| row[index] = key_of(index, normal()));
+        }
+        let pages = pitch / PAGE;
+        let keys = stream.clone_htod(&scores).unwrap();
+        let sizes = stream.clone_htod(&Vec::from_iter(lengths.iter().map(|&len| len as i32))).unwrap();
+        let table =
+            stream.clone_htod(&Vec::from_iter((0..rows * pages).map(|at| (at % pages) as u32))).unwrap();
+        let mut out = stream.alloc_zeros::<u32>(rows * k).unwrap();
+
+        let gpu = forced.into_iter().fold(counting(stream), Gpu::with_variant);
+        let env = Env::gpu(gpu).require_contract(Contract { ordering, ..Contract::WEAKEST }).unwrap();
+        let segments =
+            Segments::rows(&keys, rows, DeferredSequence::new(&sizes).bounds(0..=pitch)).pitch(pitch);
+        let request = max_indices(segments, k, &mut out).paged(PageTable::rows(&table, pages), PAGE);
+        let request = request.fill_with(u32::MAX).nan_order(nans);
+        let mut workspace = stream.alloc_zeros::<u8>(request.workspace_bytes(&env).unwrap().max(16)).unwrap();
+        let work = counted(stream, &keys, || request.workspace(&mut workspace).run(&env).unwrap());
+
+        let out = stream.clone_dtoh(&out).unwrap();
+        for ((row, &len), indices) in scores.chunks(pitch).zip(lengths).zip(out.chunks(k)) {
+            let indices = &indices[..k.min(len)];
+            assert_are_best(&Vec::from_iter(row[..len].iter().map(|&key| key.into())), indices);
+            assert!(ordering != OutputOrdering::SortedByIndex || indices.is_sorted(), "{indices:?}");
+        }
+        work
+    }
+}
+
+pub(crate) fn assert_are_best(row: &[f32], indices: &[u32]) {
+    let mut is_selected = vec![false; row.len()];
+    for &index in indices {
+        assert!(!std::mem::replace(&mut is_selected[index as usize], true), "{index} is there twice");
+    }
+    let worst = indices.iter().map(|&index| row[index as usize]).min_by(f32::total_cmp).unwrap();
+    assert!(row.iter().zip(is_selected).all(|(&key, is_selected)| is_selected || key <= worst));
+}
