@@ -15,6 +15,7 @@ ROOT = Path(cluster_topk.__file__).parent
 LAYERS = [
     ("__main__", "integrations"),
     ("_commands",),
+    ("_indexer_orders",),
     ("__init__", "ops"),
     ("_pickles",),
     ("_functions", "_tuning"),
