@@ -3,7 +3,7 @@
 # Needs stable Rust, python3, and the network for crates and PyPI. All options but the first need micromamba and conda-forge.
 #   --torch          adds torch's tests, for which pip fetches gigabytes
 #   --oldest         also tests the wheel with the oldest Python, torch and NumPy
-#   --newest         also runs torch's tests with the newest torch that conda-forge has for the CPU
+#   --newest         also runs torch's tests with the CUDA build that SGLang pins, on the emulated driver
 #   --transformers   also tests that adapter, which downloads distilgpt2
 #   --integrations   tests the adapters for transformers, SGLang (with a whole server) and vLLM, in place of the first tests
 #   --all            the first tests, --oldest, --newest and the adapters, with one build
@@ -22,7 +22,6 @@ for option; do
     esac
 done
 cd "$(dirname "$0")"
-newest_torch='pytorch=2.13.*=cpu_generic*'
 package=$PWD work=$(mktemp -d)
 trap 'wait; rm -rf "$work"' EXIT
 # A cargo that runs this script sets the first two; rust-toolchain.toml is to decide.
@@ -65,39 +64,41 @@ environment() { # environment NAME PACKAGE...
 environments() {
     # The versions of `_versions.py` and `pyproject.toml`.
     [[ -z $with_oldest ]] || step environment oldest python=3.10 'pytorch=2.5.*=cpu_generic*' numpy=1.26
-    [[ -z $with_newest ]] || step environment newest python=3.12 "$newest_torch" numpy
-    ((${#adapters[@]} == 0)) || step projects
+    [[ -z $with_newest && ${#adapters[@]} == 0 ]] || step projects
 }
 
-# torch for the CPU, and no more of the servers' requirements than their modules import.
-# SGLang pins torch 2.15.0 and vLLM 2.14.0. conda-forge has neither for the CPU, and PyPI's builds bring gigabytes of CUDA.
+# torch's CUDA build, and no more of the servers' requirements than their modules import. SGLang pins this version, and vLLM 2.14.0.
 projects() {
-    local vision=() install=("$work/projects/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile)
-    ((${#adapters[@]} == 1)) || vision=('torchvision=*=cpu*')
-    environment projects python=3.12 "$newest_torch" "${vision[@]}" numpy pip
-    "${install[@]}" 'transformers==5.27.*'
-    if ((${#adapters[@]} > 1)); then
-        "${install[@]}" --requirement tests/servers.txt
-        "${install[@]}" --no-deps 'sglang==1.0.*' 'vllm==0.36.*' 'xgrammar==0.2.*'
-    fi
+    local wanted=('torch==2.15.0' numpy) install=("$work/projects/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile --no-cache-dir)
+    ((${#adapters[@]} == 0)) || wanted+=('transformers==5.27.*')
+    ((${#adapters[@]} < 2)) || wanted+=(torchvision --requirement tests/servers.txt)
+    environment projects python=3.12 pip
+    "${install[@]}" "${wanted[@]}"
+    ((${#adapters[@]} < 2)) || "${install[@]}" --no-deps 'sglang==1.0.*' 'vllm==0.36.*' 'xgrammar==0.2.*'
 }
 
-# A process for each, since a plugin stays loaded. SGLang's tests start a whole server, whose three processes need the bytecode.
+# Several processes import torch, and SGLang's tests start a whole server. All but the first find the bytecode.
+in_projects() {
+    PATH=$work/projects/bin:$PATH PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor-newest OMP_NUM_THREADS=1 PYTHONDONTWRITEBYTECODE='' "$@"
+}
+tested=(python3 -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider)
+
+# A process for each, since a plugin stays loaded. torch finds no GPU here: with one, the servers would call their own kernels.
 adapter() {
     mkdir "$work/$1"
-    PYTHONPATH=$work/site LD_LIBRARY_PATH=$work/driver EMULATED_PROFILE=$work/$1 EMULATED_MULTIPROCESSORS=132 OMP_NUM_THREADS=1 PYTHONDONTWRITEBYTECODE='' \
-        "$work/projects/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays torch --adapter "$1" tests
+    LD_LIBRARY_PATH=$work/driver EMULATED_PROFILE=$work/$1 EMULATED_MULTIPROCESSORS=132 in_projects "${tested[@]}" --arrays torch --adapter "$1" tests
 }
 
-# Only what depends on the version of torch. Some of these assertions do not hold for the oldest.
+# What depends on the version of torch, and the adapters' functions with CUDA tensors. `tests/run.sh` has the rest.
 newest() {
-    CONDA_PREFIX=$work/newest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor-newest OMP_NUM_THREADS=1 \
-        "$work/newest/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays torch tests/test_torch*.py
+    EMULATED_DEVICES=2 in_projects tests/emulated_cuda/run.sh "$work/driver/libcuda.so" "${tested[@]}" --arrays torch-cuda tests/test_torch*.py
+    # What cannot run there.
+    in_projects "${tested[@]}" --arrays torch -k 'compile_with_gradient or first_call or an_exported_program' tests/test_{torch,stored}.py
 }
 
 oldest() {
     # That build of torch finds its headers by the prefix.
-    CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 \
+    CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 PYTHONDONTWRITEBYTECODE='' \
         "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays numpy,torch tests
     PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/oldest/bin/python" "$package/examples/autoencoder.py"
 }

@@ -7,7 +7,18 @@ import pytest
 from conftest import ADAPTERS
 
 TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules")
-NOT_FOR_A_GPU = ("emulated", "main", "numpy", "layers", "released", "run_script", "stored", *TUNING, *ADAPTERS)
+NOT_FOR_A_GPU = (
+    "emulated",
+    "main",
+    "numpy",
+    "layers",
+    "released",
+    "run_script",
+    "stored",
+    "torch_cuda_adapters",
+    *TUNING,
+    *ADAPTERS,
+)
 
 
 @pytest.mark.only("numpy")

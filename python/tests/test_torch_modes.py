@@ -294,7 +294,7 @@ def test_every_transform_of_every_program(kind, composition):
 @pytest.mark.parametrize(
     "composition", ["jacfwd within compiled", "jacfwd around exported", "jacrev around exported", "forward around vmap"]
 )
-@pytest.mark.parametrize("name", ["kth_values", "probabilities", "merge"])
+@pytest.mark.parametrize("name", ["kth_values", "probabilities", "merge of results"])
 def test_no_transform_loses_a_refusal(kind, name, composition):
     x = distinct(kind, 3, 8)
     skip_unless_torch_has(composition, x)
@@ -466,7 +466,7 @@ def test_jit_trace_warns_of_a_size_that_it_freezes(kind, call):
 
 
 def test_an_exported_k_that_varies_is_raised_to_min_tokens(kind):
-    module = Calling(lambda x: filter_logits(x, x.shape[0] - 2, min_tokens_to_keep=2, keep_ties=True))
+    module = Calling(lambda x: filter_logits(x, x.shape[0] - 2, min_tokens_to_keep=3, keep_ties=True))
     lengths = ({0: torch.export.Dim.AUTO},)
     program = torch.export.export(module, (distinct(kind, 8),), dynamic_shapes=lengths).module()
-    assert program(kind.put([9, 2, 2], "float32")).tolist() == [9, 2, 2]
+    assert program(kind.put([9, 5, 2, 2], "float32")).tolist() == [9, 5, 2, 2]

@@ -1,0 +1,85 @@
+"""The adapters' functions with CUDA tensors, against torch on the CPU.
+
+The servers' own code would need its kernels for these, so their tests pass tensors on the CPU.
+"""
+
+from types import SimpleNamespace
+
+import pytest
+import torch
+from adapters import as_sets, by_expert, complaints, ints, logged, scores
+from torch.testing import assert_close
+
+from cluster_topk.integrations import _draw, _filter, _replacement, sglang, vllm
+
+pytestmark = pytest.mark.only("torch-cuda")
+K = 16
+SELECTOR = SimpleNamespace(_backend="auto")
+
+
+def best_places(x, lengths):
+    """Ascending, with the padding in front."""
+    values, places = x.masked_fill(torch.arange(x.shape[1]) >= lengths[:, None], -torch.inf).topk(K)
+    return places.where(values > -torch.inf, -1).sort().values
+
+
+def test_a_graph_of_vllms_decode_serves_longer_rows(kind):
+    x, lengths, longer = scores(3, 256), ints(40, 0, 9), ints(256, 130, 17)
+    on_gpu, out = (x.cuda(), lengths.cuda()), torch.empty(3, K, dtype=torch.int32, device="cuda")
+    with logged() as lines:
+        vllm.forward(SELECTOR, *on_gpu, 1, out, K, 40)
+    assert as_sets(out.cpu()) == best_places(x, lengths).tolist()
+    assert any(line.startswith("compiling the kernels of the indexer") and "cuda:0" in line for line in lines)
+    graph = torch.cuda.CUDAGraph()
+    with torch.cuda.graph(graph):
+        vllm.forward(SELECTOR, *on_gpu, 1, out, K, 40)
+    on_gpu[1].copy_(longer)
+    graph.replay()
+    assert as_sets(out.cpu()) == best_places(x, longer).tolist()
+
+
+def test_sglangs_pages_on_another_stream(kind):
+    x, lengths, table = scores(2, 256), ints(250, 9), ints([7, 2, 5, 0], [1, 3, 4, 6])
+    with torch.cuda.stream(torch.cuda.Stream()):
+        out = torch.empty(2, K, dtype=torch.int32, device="cuda")
+        sglang.topk_transform_paged_v2(x.cuda()[:, :250], lengths.cuda(), table.cuda(), out, 64, None)
+        found = out.cpu()
+    places = best_places(x, lengths)
+    slots = table.gather(1, places.clamp(min=0) // 64) * 64 + places % 64
+    assert as_sets(found) == slots.where(places >= 0, -1).sort().values.tolist()
+
+
+def test_routers(kind):
+    x = scores(4, 32)
+    best, their_experts = x.softmax(-1).topk(2)
+    wanted = by_expert(best / best.sum(-1, keepdim=True), their_experts)
+    weights, experts = torch.empty(4, 2, device="cuda"), torch.empty(4, 2, dtype=torch.int32, device="cuda")
+    vllm.topk_softmax(weights, experts, None, x.cuda(), renormalize=True)
+    for found in ((weights, experts), sglang.moe_fused_gate(x.cuda(), None, 2, "softmax").result):
+        assert_close(by_expert(*(each.cpu() for each in found)), wanted)
+
+
+def test_a_filter_and_a_draw(kind):
+    x = scores(2, 100)
+    kept = _filter.filtered(x.cuda(), ks=ints(1, 3).cuda())
+    assert_close(kept.cpu(), x.where(x >= x.topk(3).values[[0, 1], [0, 2]][:, None], -torch.inf))
+    tokens = _draw.drawn(x.cuda(), 3, ks=ints(1, 1).cuda())
+    assert tokens.tolist() == x.argmax(-1).tolist()
+
+
+def test_a_check_compares_on_the_gpu_but_not_in_a_graph(kind, monkeypatch):
+    def original(*arguments):
+        return weights, experts
+
+    x = scores(4, 32)
+    best, their_experts = x.sigmoid().topk(2)
+    x, weights, experts = x.cuda(), (best / best.sum(-1, keepdim=True)).cuda(), their_experts.int().cuda()
+    gate = _replacement.replaced("the gate", sglang.moe_fused_gate, original)
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+    with logged() as lines:
+        gate(x, None, 2)
+        assert "the gate: 0 of 1 checked calls have differed" in lines
+        with torch.cuda.graph(torch.cuda.CUDAGraph()):
+            gate(x, None, 2)
+    (complaint,) = complaints(lines)
+    assert "cannot compare in a CUDA graph" in complaint
