@@ -19,7 +19,7 @@ use super::{Memory, Row, lane, shared, thread_index};
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP;
-use crate::arch::{Vec16, begin_stage, block, warp};
+use crate::arch::{Vec16, begin_stage, block, opaque, warp};
 use crate::output::index_map::NarrowMap;
 use crate::output::row::Part;
 use crate::primitives::ordered_key::Key;
@@ -72,6 +72,8 @@ struct Buckets<const THREADS: u32> {
     grouped: Shared<u32>,
     /// A bucket has two to this power of keys, and at least 32.
     shift: u32,
+    /// The words of its bitmap, less one.
+    last_word: u32,
 }
 
 impl<const THREADS: u32> Buckets<THREADS> {
@@ -89,7 +91,9 @@ impl<const THREADS: u32> Buckets<THREADS> {
         let bitmaps = buckets.slice(Self::COUNT, items.next_multiple_of(4));
         let grouped = bitmaps.slice(bitmaps.len(), items);
         let shift = (32 - Self::COUNT.ilog2()).saturating_sub(last.leading_zeros()).max(5);
-        Self { of_warps, buckets, bitmaps, grouped, shift }
+        // Opaque, so that it is computed once.
+        let last_word = opaque(!u32::MAX.wrapping_shl(shift - 5));
+        Self { of_warps, buckets, bitmaps, grouped, shift, last_word }
     }
 
     /// Clears the counts and the bitmaps. A barrier follows.
@@ -109,16 +113,10 @@ impl<const THREADS: u32> Buckets<THREADS> {
         index.wrapping_shr(self.shift)
     }
 
-    /// The words of a bucket's bitmap.
-    #[inline(always)]
-    fn words(self) -> u32 {
-        1u32.wrapping_shl(self.shift - 5)
-    }
-
     /// The word with the bit of `index`, which lies in that dense `bucket`.
     #[inline(always)]
     fn word_of(self, bucket: Bucket, index: u32) -> u32 {
-        bucket.first() + (index / 32 & (self.words() - 1))
+        bucket.first() + (index / 32 & self.last_word)
     }
 
     /// Groups the items, whose indices `index_of` gives.
@@ -128,15 +126,17 @@ impl<const THREADS: u32> Buckets<THREADS> {
     /// All threads of the block call it together, behind the barrier that follows [`clear`](Self::clear).
     #[inline(always)]
     unsafe fn group(self, index_of: impl Fn(u32) -> u32) {
-        let own_indices = || strided(thread_index(), self.grouped.len(), THREADS).map(&index_of);
-        for bucket in own_indices().map(|index| self.bucket_of(index)) {
+        let own_items = || strided(thread_index(), self.grouped.len(), THREADS);
+        for at in own_items() {
+            let bucket = self.bucket_of(index_of(at));
             self.buckets.add(bucket, 1);
             self.of_warps.add(bucket / (4 * WARP), 1);
         }
         block::sync();
         self.sum_counts();
         block::sync();
-        for index in own_indices() {
+        for at in own_items() {
+            let index = index_of(at);
             let bucket = Bucket(self.buckets.fetch_add(self.bucket_of(index), 1));
             self.grouped.store(bucket.first() + bucket.len(), index);
             if bucket.is_dense() {
@@ -160,7 +160,7 @@ impl<const THREADS: u32> Buckets<THREADS> {
         let mut first =
             warp::reduce_add(warp::ALL, of_earlier_warp) + warp_exclusive_sum(counts.iter().sum());
         let buckets = counts.map(|count| {
-            let bucket = Bucket::new(first, count >= self.words());
+            let bucket = Bucket::new(first, count > self.last_word);
             first += count;
             bucket.0
         });
@@ -195,17 +195,17 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     pub(super) unsafe fn write_ascending(&self, Listed { part, undecided, wanted }: Listed) {
         let all = part.all;
         let list = self.listed();
+        let preference = self.preference();
         let is_in_order = place::method_and_reader(self.nth).0 == Method::FIRST_KEYS;
-        let buckets =
-            Buckets::<THREADS>::carve(self.params.plan.memory.slots, all, self.preference().greatest());
+        let buckets = Buckets::<THREADS>::carve(self.params.plan.memory.slots, all, preference.greatest());
         if !is_in_order {
-            rank_undecided::<THREADS>(self.undecided(), undecided, wanted, |rank, _, preference| {
-                list.store(part.len + rank, preference);
+            rank_undecided::<THREADS>(self.undecided(), undecided, wanted, |rank, _, listed| {
+                list.store(part.len + rank, listed);
             });
             begin_stage!("order");
             buckets.clear();
             block::sync();
-            buckets.group(|at| self.listed_index(at));
+            buckets.group(|at| preference.index_of(list.load(at).min(preference.greatest())));
         }
         // Items are taken bucket by bucket, so that the lanes of a warp write near each other.
         let index_at = |at| if is_in_order { at } else { buckets.grouped.load(at) };
@@ -221,14 +221,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 row.write_ranked::<2>(map, indices, index_at, rank);
             }
         } else {
-            let preference = row.preference();
             for index in strided(thread_index(), all, THREADS).map(index_at) {
                 list.store(rank(index), preference.of_index(index));
             }
             block::sync();
             row.afresh().write_any(Part::whole(all));
+            self.afresh().write_kth(all);
         }
-        self.afresh().write_kth(all);
         if all < finished_from {
             self.afresh().finish(all);
         }

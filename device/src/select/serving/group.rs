@@ -128,7 +128,13 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> Group<THREADS, IN_CLUSTER> {
     pub(super) unsafe fn send_to_all<T: Scalar>(self, array: Shared<T>, at: u32, value: T) {
         #[cfg(feature = "cluster")]
         if self.has_peers() {
-            return (0..self.size).for_each(|rank| array.at(rank).store(at, value));
+            let element = array.slice(at, 1);
+            // Two at a time, which halves the loop's own instructions.
+            for rank in strided(0, self.size, 2) {
+                element.at(rank).store(0, value);
+                element.at(rank + 1).store(0, value);
+            }
+            return;
         }
         array.store(at, value);
     }

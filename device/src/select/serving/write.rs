@@ -1,4 +1,8 @@
 //! From a block's list to the output row.
+//!
+//! The ascending form calls three steps that [`Row::write`] spells out itself: `write_any`, `write_kth` and
+//! `finish`. If `write` called them too, LLVM would number its registers otherwise, and its modules must stay
+//! byte for byte.
 
 use super::fill::load_key;
 use super::list::{Listed, rank_undecided};
@@ -41,7 +45,7 @@ impl Ranked {
 
 /// Where the indices of a row go, as [`Row::prepare_write`] has found.
 pub(super) struct Destination<'p> {
-    /// None unless the indices have 32 bits, and become what servers ask for.
+    /// None unless the call asks only for what servers do: indices of 32 bits, with or without keys.
     pub(super) map: Option<NarrowMap<'p>>,
     /// The output row, if there is such a map.
     pub(super) indices: Global<u32>,
@@ -91,7 +95,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let finished_from =
             if options.item_counts == 0 { filled.min(u32::MAX.into()) as u32 } else { u32::MAX };
         let indices = call.values_out.wrapping_add(whole.row().wrapping_mul(4));
-        let is_direct = NarrowMap::are_words(map) && !self.is_gathered();
+        let needs_list = if IS_ASCENDING { self.tells_kth() } else { self.is_gathered() };
+        let is_direct = NarrowMap::are_words(map) && !needs_list;
         if lane() == 0 {
             let words = self.output_words();
             words.store16(MAP, Vec16(map));
@@ -110,8 +115,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     #[inline(always)]
     pub(super) unsafe fn destination(&self, all: u32) -> Destination<'_> {
         let words = self.output_words();
-        let Vec16([low, high, finished_from, _]) = words.load16(OUTPUT);
+        let Vec16([low, high, finished_from, is_direct]) = words.load16(OUTPUT);
         let map = NarrowMap::of_words(&self.params.call.options.map.pages, words.load16(MAP).0);
+        let map = map.filter(|_| is_direct != 0);
         Destination {
             map,
             indices: Global::new(u64::from(high) << 32 | u64::from(low), all.into()),
@@ -150,10 +156,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
                 self.write_narrow::<2>(part, ranked, map, indices);
             }
         } else {
-            self.afresh().write_any(part);
+            let row = self.afresh();
+            let always_first = row.params.call.options.eligible.first;
+            let index = |at| row.listed_index(at).wrapping_add(always_first);
+            row.whole().write_row::<1>(row.output_row(), thread_index(), THREADS, part, index);
         }
         if part.first == 0 && part.all < finished_from {
-            self.afresh().finish(part.all);
+            let row = self.afresh();
+            row.whole().finish_row(row.output_row(), thread_index(), THREADS, part.all);
         }
     }
 
@@ -178,15 +188,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
 
     /// The index in the window of item `at` of the list.
     #[inline(always)]
-    pub(super) fn listed_index(&self, at: u32) -> u32 {
+    fn listed_index(&self, at: u32) -> u32 {
         let preference = self.preference();
         preference.index_of(self.listed().load(at).min(preference.greatest()))
-    }
-
-    /// The ordered key of an index in the window.
-    #[inline(always)]
-    fn ordered_at(&self, index: u32) -> u32 {
-        self.params.order.ordered(load_key(&self.window(), index))
     }
 
     /// Writes the k-th key of the `all` items in the list, if the call asks for it.
@@ -198,8 +202,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
     pub(super) unsafe fn write_kth(&self, all: u32) {
         if self.tells_kth() && all > 0 {
             let index = |at| self.listed_index(at);
-            Team::<THREADS, false>::new()
-                .write_kth(&self.window(), all, index, |index| self.ordered_at(index));
+            let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
+            Team::<THREADS, false>::new().write_kth(&self.window(), all, index, ordered);
         }
     }
 
@@ -213,8 +217,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> Row<K, THREADS, IN_CLUS
         let list = self.listed();
         let preference = self.preference();
         let index = |at| self.listed_index(at);
-        let ordered = |index| self.ordered_at(index);
-        self.write_kth(all);
+        let ordered = |index| self.params.order.ordered(load_key(&self.window(), index));
+        if self.tells_kth() && all > 0 {
+            Team::<THREADS, false>::new().write_kth(&self.window(), all, index, ordered);
+        }
         if self.is_ordered() && all > 1 {
             let buffer = SortBuffer::<u32, THREADS, ITEMS>::carve(self.params.plan.memory.slots, all);
             // Equal keys are sorted by index.

@@ -3,18 +3,18 @@
 
 use super::super::Memory;
 use super::super::group::Group;
-use super::super::list::rank_undecided;
 use super::super::marks::each_bit;
 use super::output::Output;
 use super::splitter::Splitter;
 use super::tile::Tile;
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP};
-use crate::arch::{begin_stage, block, warp};
+use crate::arch::{begin_stage, block, opaque, warp};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::Preference;
 use crate::primitives::{strided, warp_inclusive_sum};
 use cluster_topk_abi::params::UsualRows;
+use core::ops::Range;
 
 /// # Safety
 ///
@@ -56,10 +56,20 @@ pub(super) unsafe fn winners<K: Key, const THREADS: u32, const IN_CLUSTER: bool>
         });
     }
     group.sync();
-    rank_undecided::<THREADS>(undecided, splitter.count, splitter.count, |rank, at, _| {
+
+    begin_stage!("rank");
+    // The splitter's items lie in the order of the blocks. Besides its own, a block ranks only those on the
+    // shorter side: if that is behind it, the other winners are ahead.
+    let looks_behind = IN_CLUSTER && 2 * splitter.ahead > splitter.count;
+    let (from, to) = if looks_behind {
+        (splitter.ahead, splitter.count)
+    } else {
+        (0, splitter.ahead + counter(Memory::SENT).load(0))
+    };
+    each_rank::<THREADS>(undecided.slice(0, splitter.count), from..to, |at, rank| {
         let wins = rank < splitter.rank;
         has_won.store(at, wins.into());
-        if IN_CLUSTER && wins && at < splitter.ahead {
+        if IN_CLUSTER && wins && (looks_behind || at < splitter.ahead) {
             counter(Memory::LISTED).add(0, 1);
         }
     });
@@ -70,7 +80,33 @@ pub(super) unsafe fn winners<K: Key, const THREADS: u32, const IN_CLUSTER: bool>
         winners |= has_won.load(place) << bit;
         place += 1;
     });
-    (winners, if IN_CLUSTER { counter(Memory::LISTED).load(0) } else { 0 })
+    let counted = if IN_CLUSTER { counter(Memory::LISTED).load(0) } else { 0 };
+    (winners, if looks_behind { splitter.rank - counted } else { counted })
+}
+
+/// Calls `each` with the place and the rank of the `items` at some `places`.
+///
+/// # Safety
+///
+/// All threads of the block call it together, and the places are those of items.
+#[inline(always)]
+unsafe fn each_rank<const THREADS: u32>(items: Shared<u64>, places: Range<u32>, each: impl Fn(u32, u32)) {
+    const LANES_OF_ITEM: u32 = 8;
+    let lane = thread::index() % WARP;
+    let of_warp = places.start + thread::index() / WARP * (WARP / LANES_OF_ITEM);
+    for first in strided(of_warp, places.end, THREADS / LANES_OF_ITEM) {
+        let at = first + lane / LANES_OF_ITEM;
+        let helper = lane % LANES_OF_ITEM;
+        let item = items.load(at.min(places.end - 1));
+        let others = strided(helper, items.len(), LANES_OF_ITEM);
+        let before = others.map(|other| u32::from(items.load(other) < item)).sum();
+        let rank = [1, 2, 4]
+            .into_iter()
+            .fold(before, |sum: u32, lanes| sum + warp::shuffle_xor(warp::ALL, sum, lanes));
+        if helper == 0 && at < places.end {
+            each(at, rank);
+        }
+    }
 }
 
 /// Writes the block's `selected` keys behind the items `ahead`. A selected key has one of its two bits of the
@@ -96,7 +132,8 @@ pub(super) unsafe fn write<K: Key, const THREADS: u32>(
     let vectors = || (0..32 / bits).map(|nth| nth * bits);
     let field = |word: u32, shift: u32| word >> shift & !(u32::MAX << bits);
     let own = vectors().map(|shift| field(selected, shift).count_ones() << shift).sum();
-    let through = warp_inclusive_sum(own);
+    // Opaque, or the compiler would add it up again for each vector.
+    let through = opaque(warp_inclusive_sum(own));
     let totals = warp::shuffle(warp::ALL, through, WARP - 1);
     let of_warp: u32 = vectors().map(|shift| field(totals, shift)).sum();
 
@@ -109,20 +146,21 @@ pub(super) unsafe fn write<K: Key, const THREADS: u32>(
 
     // Each warp lists its items in their order, and writes them side by side.
     let list = list.slice(in_front, of_warp);
+    // The list has twice the place of each key in the block, plus whichever of its two bits is set.
     let mut start = 0;
     for shift in vectors() {
         let mut end = start + field(through, shift);
-        each_bit(field(selected, shift) << shift, |bit| {
+        let of_vector = 2 * Tile::<K>::place(thread::index(), shift);
+        each_bit(field(selected, shift), |bit| {
             end -= 1;
-            list.store(end, lane << 5 | bit);
+            list.store(end, of_vector + bit);
         });
         start += field(totals, shift);
     }
     warp::sync(warp::ALL);
     begin_stage!("write");
     for nth in strided(lane, of_warp, WARP) {
-        let mark = list.load(nth);
-        let at = Tile::<K>::place(warp_index * WARP + (mark >> 5), mark & 31);
+        let at = list.load(nth) / 2;
         output.write(ahead + in_front + nth, first + at, output.translated(at));
     }
 }
