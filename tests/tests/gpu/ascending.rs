@@ -114,7 +114,6 @@ fn instructions() {
     ] {
         let call = Indexer { ordering: OutputOrdering::SortedByIndex, ..Indexer::of(&lengths, pitch, k) };
         let work = call.work(|_, score| score);
-        println!("{} x {pitch}: {work:?}", lengths.len());
         let has_few_barriers = work.path[0] <= barriers[0] && work.path[1] <= barriers[1];
         assert!(
             work.steps.len() == 1 && work.busiest <= most && has_few_barriers,
@@ -148,17 +147,10 @@ fn instructions_of_other_keys() {
             // The most items that compare their indices in the longest row.
             ("runs of 7", in_runs(7)),
         ] {
-            println!(
-                "{len} keys, {name}: {:.3} {} {:?} {:?}",
-                ascending.busiest / any.busiest,
-                ascending.busiest,
-                any.path,
-                ascending.path
-            );
             assert!(
                 ascending.steps
                     == [any.steps[0].replacen("_32", "_ascending_32", 1).replacen("_16", "_ascending_16", 1)]
-                    && ascending.busiest <= 13.0 * any.busiest
+                    && ascending.busiest <= 1.3 * any.busiest
                     && ascending.path[1] <= any.path[1] + 1,
                 "{len} keys, {name}: {ascending:?}, {any:?}"
             );

@@ -169,7 +169,7 @@ part_tune() {
     rm -f "$work/tuning.json"
     left=$((left < seconds[tune] ? left : seconds[tune]))
     # shellcheck disable=SC2086 # these are several words
-    limited ./gpu-bench --tune "$work/tuning.json" --tune-milliseconds 100 ${paged/indexer/indexer-classes} "${extra[@]}"
+    limited ./gpu-bench --tune "$work/tuning.json" --tune-milliseconds 100 ${paged/indexer/indexer-classes} --lengths short "${extra[@]}"
 }
 
 # Each tool watches its own process and context, and the reduced set needs little memory, so they do not disturb each other.
