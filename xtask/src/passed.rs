@@ -17,50 +17,103 @@ pub(crate) struct Record {
     pub(crate) reached: String,
 }
 
+type Modules<'a> = BTreeSet<&'a str>;
+
+/// What a run says about the modules.
+#[derive(Default)]
+struct Verdicts<'a> {
+    /// Those of the groups that have ended.
+    loaded: Modules<'a>,
+    /// Those that a failed test reaches.
+    failed: Modules<'a>,
+    /// Those that a group reaches which has not ended.
+    open: Modules<'a>,
+    /// Whether such a group has never ended, and so may reach any.
+    are_all_open: bool,
+}
+
+impl<'a> Verdicts<'a> {
+    /// Reads the lines of a run, and renews what each group that has ended has `reached`.
+    fn read(lines: &'a str, reached: &mut BTreeMap<&'a str, Modules<'a>>) -> Self {
+        let mut verdicts = Self::default();
+        for line in lines.lines() {
+            let mut words = line.split_whitespace();
+            let verdict = words.next();
+            let group = words.next().unwrap_or_default();
+            let modules = Modules::from_iter(words);
+            match verdict {
+                Some("ended") => {
+                    verdicts.loaded.extend(&modules);
+                    reached.insert(group, modules);
+                }
+                Some("failed") => verdicts.failed.extend(modules),
+                _ => {
+                    verdicts.open.extend(modules);
+                    match reached.get(group) {
+                        Some(earlier) => verdicts.open.extend(earlier),
+                        None => verdicts.are_all_open = true,
+                    }
+                }
+            }
+        }
+        verdicts
+    }
+
+    fn has_passed(&self, module: &str) -> bool {
+        let is_open = self.are_all_open || self.open.contains(module);
+        self.loaded.contains(module) && !self.failed.contains(module) && !is_open
+    }
+}
+
+fn is_comment(line: &str) -> bool {
+    line.starts_with('#')
+}
+
+/// The module in a line of `sha256sum`.
+fn module_of(line: &str) -> &str {
+    line.split_whitespace().last().unwrap_or_default().trim_end_matches(".zst")
+}
+
+/// The text of these lines, without the comments of runs that have no module.
+fn without_empty_runs(lines: &[&str]) -> String {
+    let mut text = String::new();
+    for (nth, line) in lines.iter().enumerate() {
+        let module_follows = lines.get(nth + 1).is_some_and(|next| !is_comment(next));
+        if !is_comment(line) || module_follows {
+            text += line;
+            text += "\n";
+        }
+    }
+    text
+}
+
 impl Record {
     /// The record after a run. `tested` has a comment that names it and the lines of `sha256sum` for all its
     /// modules, and `verdicts` its lines.
     pub(crate) fn after(&self, tested: &str, verdicts: &str) -> Self {
-        let lines = self.reached.lines().map(|line| line.split_once(' ').unwrap_or((line, "")));
-        let mut reached: BTreeMap<&str, BTreeSet<&str>> =
-            lines.map(|(group, modules)| (group, modules.split_whitespace().collect())).collect();
-        let ([mut loaded, mut failed, mut open], mut are_all_open) = ([const { BTreeSet::new() }; 3], false);
-        for mut words in verdicts.lines().map(str::split_whitespace) {
-            match (words.next(), words.next().unwrap_or_default()) {
-                (Some("ended"), group) => {
-                    loaded.extend(words.clone());
-                    reached.insert(group, words.collect());
-                }
-                (Some("failed"), _) => failed.extend(words),
-                (_, group) => {
-                    are_all_open |= !reached.contains_key(group);
-                    open.extend(words.chain(reached.get(group).into_iter().flatten().copied()));
-                }
-            }
-        }
-        let is_in = |set: &BTreeSet<&str>, line: &str| line.split([' ', '.']).any(|word| set.contains(word));
-        let (run, modules): (Vec<_>, Vec<_>) = tested.lines().partition(|line| line.starts_with('#'));
-        let has_passed = |line: &&str| {
-            is_in(&loaded, line) && !is_in(&failed, line) && !is_in(&open, line) && !are_all_open
+        let mut reached = self.reached_by_group();
+        let verdicts = Verdicts::read(verdicts, &mut reached);
+
+        let of_this_run =
+            tested.lines().filter(|line| is_comment(line) || verdicts.has_passed(module_of(line)));
+        // An earlier pass stands if the module is the same, and this run has no verdict on it.
+        let still_stands = |line: &str| {
+            let module = module_of(line);
+            let is_unchanged = tested.lines().any(|now| now == line);
+            is_unchanged && !verdicts.has_passed(module) && !verdicts.failed.contains(module)
         };
-        let new = run.into_iter().chain(modules.iter().copied().filter(has_passed));
-        let stays = |line: &&str| {
-            line.starts_with('#') || modules.contains(line) && !has_passed(line) && !is_in(&failed, line)
-        };
-        let mut all = Vec::from_iter(new.chain(self.passed.lines().filter(stays)).chain(["#"]));
-        // A run without modules is left out.
-        all = all
-            .windows(2)
-            .filter(|pair| !pair.iter().all(|line| line.starts_with('#')))
-            .map(|pair| pair[0])
-            .collect();
-        let line = |(group, modules): (&str, BTreeSet<&str>)| {
+        let of_earlier_runs = self.passed.lines().filter(|line| is_comment(line) || still_stands(line));
+        let passed = without_empty_runs(&Vec::from_iter(of_this_run.chain(of_earlier_runs)));
+
+        let line = |(group, modules): (&str, Modules<'_>)| {
             Vec::from_iter([group].into_iter().chain(modules)).join(" ") + "\n"
         };
-        Self {
-            passed: all.into_iter().flat_map(|line| [line, "\n"]).collect(),
-            reached: reached.into_iter().map(line).collect(),
-        }
+        Self { passed, reached: reached.into_iter().map(line).collect() }
+    }
+
+    fn reached_by_group(&self) -> BTreeMap<&str, Modules<'_>> {
+        let lines = self.reached.lines().map(|line| line.split_once(' ').unwrap_or((line, "")));
+        lines.map(|(group, modules)| (group, modules.split_whitespace().collect())).collect()
     }
 }
 

@@ -26,7 +26,40 @@ use core::array::from_fn;
 /// The key of no expert. Any other is [`descending`] of a biased score.
 const NONE: u32 = u32::MAX;
 
+/// The shared memory of a warp.
+#[derive(Clone, Copy)]
+struct Memory {
+    /// The keys of all lanes' items, then their scores.
+    slots: Shared<u32>,
+    /// The key of each above its slot.
+    candidates: Shared<u64>,
+    /// The slot of each rank, then the number of candidates.
+    ranked: Shared<u32>,
+}
+
+impl Memory {
+    /// Lists the candidates: of each lane, its `own` among its `items`.
+    ///
+    /// # Safety
+    ///
+    /// All 32 lanes call it together, with at most 32 candidates, once the slots are filled.
+    #[inline(always)]
+    unsafe fn list(self, lane: u32, items: u32, own: Set) {
+        let mut at = self.ranked.fetch_add(WARP, own.count());
+        own.each(|item| {
+            let slot = lane * items + item;
+            let halves = self.candidates.cast::<u32>();
+            halves.store(2 * at, slot);
+            halves.store(2 * at + 1, self.slots.load(slot));
+            at += 1;
+        });
+        warp::sync(ALL);
+    }
+}
+
 /// Routes a token by each warp.
+///
+/// Its other steps have no function of their own, since each would change the module's PTX.
 ///
 /// # Safety
 ///
@@ -47,13 +80,11 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
             Global::new(params.weights + to, 1).store(0, weight.to_bits());
         }
     };
-    let is_flagged =
-        params.padding != 0 && Global::<u8>::new(params.padding + u64::from(token), 1).load(0) != 0;
-    // By a vote the warp stays together even if the numbers change while its lanes read them. All later
-    // branches around collectives are uniform.
-    if warp::all(ALL, is_flagged || i64::from(token) >= read(&params.unpadded, 0)) {
+    if is_padding(params, token) {
         return write(RouteParams::NO_EXPERT, 0.0);
     }
+
+    // Load: this lane has `count` experts of one group, from `first` on.
     let group = lane.wrapping_shr(params.lanes_log2);
     let within = (lane - group.wrapping_shl(params.lanes_log2)) * items;
     let count = if group < shape.groups { params.group_size.saturating_sub(within).min(items) } else { 0 };
@@ -79,21 +110,21 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     };
 
     let front = thread::warp_index() * RouteParams::warp_bytes(items);
-    // The keys of all lanes' items, then their scores.
     let slots = Shared::<u32>::carve(front, 2 * WARP * items);
-    // The key of each above its slot.
     let candidates = Shared::<u64>::carve(front + 8 * WARP * items, WARP);
-    // The slot of each rank, then the number of candidates.
     let ranked = Shared::<u32>::carve(front + 8 * WARP * (items + 1), WARP + 1);
     candidates.store(lane, u64::MAX);
     if lane == 0 {
         ranked.store(WARP, 0);
     }
+    let memory = Memory { slots, candidates, ranked };
+
+    // Logits become scores, and biased scores become keys.
     let mut takes_all = false;
     if !rule.is_by_logits {
         let has_no_bias = || warp::all(ALL, bias.iter().fold(0, |all, bits| all | bits) << 1 == 0);
         (scores, takes_all) =
-            activated(rule.scoring, scores, [first, count, shape.experts], slots, has_no_bias);
+            activated(rule.scoring, scores, [first, count, shape.experts], memory.slots, has_no_bias);
     }
     let mut keys: [u32; ITEMS] =
         from_fn(|item| descending(RouterShape::sum(scores[item], f32::from_bits(bias[item]))));
@@ -104,27 +135,21 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     }
     for item in (0..ITEMS).step_by(4) {
         let slot = lane * items + item as u32;
-        slots.store16(slot, Vec16(from_fn(|nth| keys[item + nth])));
-        slots.store16(WARP * items + slot, Vec16(from_fn(|nth| scores[item + nth].to_bits())));
+        memory.slots.store16(slot, Vec16(from_fn(|nth| keys[item + nth])));
+        memory.slots.store16(WARP * items + slot, Vec16(from_fn(|nth| scores[item + nth].to_bits())));
     }
     warp::sync(ALL);
 
+    // Groups and candidates.
     let is_eligible = shape.groups == 1 || is_of_best_groups(params, group, &keys);
-    let own = select(&keys, is_eligible, shape.k);
-    let mut at = ranked.fetch_add(WARP, own.count());
-    own.each(|item| {
-        let slot = lane * items + item;
-        let halves = candidates.cast::<u32>();
-        halves.store(2 * at, slot);
-        halves.store(2 * at + 1, slots.load(slot));
-        at += 1;
-    });
-    warp::sync(ALL);
-    let listed = ranked.load(WARP);
-    let (own, mut others, mut rank) = (candidates.load(lane), 0, 0);
+    memory.list(lane, items, select(&keys, is_eligible, shape.k));
+
+    // Each lane takes a candidate, and counts the better ones.
+    let listed = memory.ranked.load(WARP);
+    let (own, mut others, mut rank) = (memory.candidates.load(lane), 0, 0);
     loop {
         for nth in 0..4 {
-            rank += u32::from(candidates.load(others + nth) < own);
+            rank += u32::from(memory.candidates.load(others + nth) < own);
         }
         others += 4;
         if others >= listed {
@@ -132,28 +157,24 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
         }
     }
     if lane < listed {
-        ranked.store(rank, own as u32);
+        memory.ranked.store(rank, own as u32);
     }
     warp::sync(ALL);
 
-    let slot = ranked.load(lane.min(shape.k - 1));
+    // Write: each of the first k lanes takes the expert of its rank.
+    let slot = memory.ranked.load(lane.min(shape.k - 1));
     let expert = warp::shuffle(ALL, first, slot / items) + slot % items;
-    let mut score = f32::from_bits(slots.load(WARP * items + slot));
+    let mut score = f32::from_bits(memory.slots.load(WARP * items + slot));
     // One vote lets the usual token skip all of this.
     if warp::all(ALL, rule.is_by_logits || score < RouterRule::FAINT) {
         let is_faint = !rule.is_by_logits && rule.remakes_faint(takes_all);
         if is_faint {
-            let at = u64::from(token) * u64::from(shape.experts) + u64::from(expert);
-            let [bits] = match params.bytes {
-                4 => load::<u32, 1>(params.scores + 4 * at, 1, false),
-                _ => load::<u16, 1>(params.scores + 2 * at, 1, false),
-            };
-            score = widened(bits, params.bytes, params.is_bf16 != 0);
+            score = load_logit(params, u64::from(token) * u64::from(shape.experts) + u64::from(expert));
         }
         if rule.is_by_logits || is_faint {
-            let (place, may_lift) =
-                ([lane, u32::from(lane < shape.k), shape.k], || rule.scaling == Scaling::Sum);
-            ([score], _) = activated(rule.scoring, [score], place, slots, may_lift);
+            let place = [lane, u32::from(lane < shape.k), shape.k];
+            ([score], _) =
+                activated(rule.scoring, [score], place, memory.slots, || rule.scaling == Scaling::Sum);
         }
     }
     let mut sum = 0.0;
@@ -170,6 +191,35 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
         }
     }
     write(expert, rule.weight(score, sum));
+}
+
+/// Whether a token only pads the batch.
+///
+/// By a vote the warp stays together even if the numbers change while its lanes read them. All later branches
+/// around collectives are uniform.
+///
+/// # Safety
+///
+/// All 32 lanes call it together, with one of the call's tokens.
+#[inline(always)]
+unsafe fn is_padding(params: &RouteParams, token: u32) -> bool {
+    let is_flagged =
+        params.padding != 0 && Global::<u8>::new(params.padding + u64::from(token), 1).load(0) != 0;
+    warp::all(ALL, is_flagged || i64::from(token) >= read(&params.unpadded, 0))
+}
+
+/// The call's logit at element `at`.
+///
+/// # Safety
+///
+/// There is such an element.
+#[inline(always)]
+unsafe fn load_logit(params: &RouteParams, at: u64) -> f32 {
+    let [bits] = match params.bytes {
+        4 => load::<u32, 1>(params.scores + 4 * at, 1, false),
+        _ => load::<u16, 1>(params.scores + 2 * at, 1, false),
+    };
+    widened(bits, params.bytes, params.is_bf16 != 0)
 }
 
 /// The bits of `count` elements, then some of these again; for none, those of the first. Aligned elements are

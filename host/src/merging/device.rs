@@ -41,15 +41,43 @@ struct Join<'g, 'i, K: Key> {
     new: New<'i, K>,
 }
 
+/// The mask that is made of a chunk's ids.
+#[derive(Clone, Copy)]
+struct Marks {
+    address: u64,
+    rows: usize,
+}
+
+/// The addresses of the rows into which the items are joined.
+#[derive(Clone, Copy)]
+struct JoinedRows {
+    keys: u64,
+    ids: u64,
+    lengths: u64,
+}
+
+/// The ids of a chunk, in which the columns of its selected items are looked up.
+#[derive(Clone, Copy)]
+struct IdTable {
+    address: u64,
+    /// Elements from those of a query to the next one's.
+    pitch: u64,
+    /// The ids of a query.
+    columns: usize,
+}
+
+impl IdTable {
+    /// How the kernel is told that there is none.
+    const ABSENT: Self = Self { address: 0, pitch: 0, columns: 0 };
+}
+
 /// Its steps, on parts of the workspace.
 struct Steps<'i, K: Key> {
-    /// The address and the number of rows of the mask that is made of a chunk's ids.
-    marks: Option<(u64, usize)>,
+    marks: Option<Marks>,
     /// The selection that makes the lists of a chunk.
     first: Option<Call<'i, 'static, K, DeviceMemory>>,
     lists: Lists<'i, K, DeviceMemory>,
-    /// The addresses of the joined keys, ids and lengths.
-    rows: [u64; 3],
+    rows: JoinedRows,
     last: Call<'i, 'static, K, DeviceMemory>,
 }
 
@@ -68,7 +96,7 @@ impl<'i, K: Key> Join<'_, 'i, K> {
                     let rows = if chunk.shares_items() { 1 } else { goal.queries };
                     let words = scratch.take::<u32>(rows * length.div_ceil(32));
                     chunk.mask = Some(chunk.items(words.view(), length));
-                    marks = Some((words.address, rows));
+                    marks = Some(Marks { address: words.address, rows });
                 }
                 let (keys, columns) = (scratch.take(goal.queries * k), scratch.take(goal.queries * k));
                 let first = chunk.selection(goal, k, keys.view_mut(), columns.view_mut());
@@ -88,11 +116,14 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
         let last = goal.ranking(last.fill_with(goal.worst(), NO_ID).call);
         let last = scratch.serve(gpu, last, &spec)?;
-        Ok(Steps { marks, first, lists, rows: [keys.address, ids.address, lengths.address], last })
+        let rows = JoinedRows { keys: keys.address, ids: ids.address, lengths: lengths.address };
+        Ok(Steps { marks, first, lists, rows, last })
     }
 
     fn outline(self) -> Result<Outline<'i, K>, Error> {
-        let (all, mut outputs, mut scratch) = (self.goal.queries * self.goal.k, Scratch::NONE, Scratch::NONE);
+        let all = self.goal.queries * self.goal.k;
+        let mut outputs = Scratch::NONE;
+        let mut scratch = Scratch::NONE;
         let Steps { marks, first, last, .. } =
             self.steps(&mut scratch, (outputs.take(all), outputs.take(all)))?;
         let (first, later) = match first {
@@ -131,33 +162,40 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             self.steps(&mut scratch, (keys_out, ids_out))?;
         lists = planned;
         let [parts, queries, length] = lists.shape;
-        // The lists of a chunk lie in the workspace, so nothing of them counts as an input that it must not
-        // overlap.
-        let (listed, columns) = match new {
-            New::Lists(_) => (parts * length * queries, 0),
-            New::Chunk(_, columns) => (0, columns),
+        // The launch checks only the elements that the caller has given. The lists of a chunk lie in the
+        // workspace, and must not count as an input that overlaps it.
+        let given_items = match new {
+            New::Lists(_) => parts * length * queries,
+            New::Chunk(..) => 0,
         };
-        let (ids, id_type) = launch.integers(BufferName::Ids, &lists.ids, listed)?;
-        let (offsets, table, table_pitch) = match &lists.map {
-            IdMap::Offsets(offsets) => (launch.number(BufferName::IdOffsets, offsets, parts)?, 0, 0),
-            &IdMap::Table(ref table, pitch) => {
+        let (ids, id_type) = launch.integers(BufferName::Ids, &lists.ids, given_items)?;
+        let offsets = match &lists.map {
+            IdMap::Offsets(offsets) => Some(launch.number(BufferName::IdOffsets, offsets, parts)?),
+            IdMap::Table(..) => None,
+        };
+        // Only a chunk has a table.
+        let table = match (&lists.map, new) {
+            (&IdMap::Table(ref ids, pitch), New::Chunk(_, columns)) => {
                 let reached = row_elements(queries as u64, pitch as u64, columns as u64, 1) as usize;
-                (ScalarSource::immediate(0), launch.read(BufferName::Ids, table, reached)?, pitch as u64)
+                let address = launch.read(BufferName::Ids, ids, reached)?;
+                Some(IdTable { address, pitch: pitch as u64, columns })
             }
+            _ => None,
         };
+        let table_or_absent = table.unwrap_or(IdTable::ABSENT);
         let params = JoinParams {
             held_keys: keys_out.address,
             held_ids: ids_out.address,
-            keys: launch.read(BufferName::Keys, &lists.keys, listed)?,
+            keys: launch.read(BufferName::Keys, &lists.keys, given_items)?,
             ids,
             no_id: lists.no_id as i64,
-            table,
-            table_len: columns as u64,
-            table_pitch,
-            offsets,
-            row_keys: rows[0],
-            row_ids: rows[1],
-            row_lengths: rows[2],
+            table: table_or_absent.address,
+            table_len: table_or_absent.columns as u64,
+            table_pitch: table_or_absent.pitch,
+            offsets: offsets.unwrap_or(ScalarSource::immediate(0)),
+            row_keys: rows.keys,
+            row_ids: rows.ids,
+            row_lengths: rows.lengths,
             held: held as u32,
             parts: parts as u32,
             queries: queries as u32,
@@ -166,14 +204,15 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             id_type: if id_type == ScalarType::U64 { ScalarType::I64 } else { id_type },
             reserved: [0; 7],
         };
-        let marking = match (&new, marks) {
-            (New::Chunk(chunk, _), Some((words, rows))) => Some(MarkParams {
-                ids: table,
-                id_pitch: table_pitch,
-                given: launch.mask(&chunk.mask, [queries, columns])?,
-                words,
-                rows: rows as u32,
-                length: columns as u32,
+        let marking = match (&new, marks, table) {
+            (New::Chunk(chunk, _), Some(marks), Some(table)) => Some(MarkParams {
+                ids: table.address,
+                id_pitch: table.pitch,
+                given: launch.mask(&chunk.mask, [queries, table.columns])?,
+                words: marks.address,
+                rows: marks.rows as u32,
+                length: table.columns as u32,
+                // The launch chooses it.
                 threads_log2: 0,
                 reserved: 0,
             }),
@@ -183,9 +222,10 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         if let Some(marking) = marking {
             launch.turn_to(Self::MARK)?;
             let of_threads = |threads_log2| MarkParams { threads_log2, ..marking };
+            let words = [marking.rows as usize, marking.length.div_ceil(32) as usize];
             // SAFETY: `checked` has found the ids and the given mask long enough, and the words were taken
             // for these rows.
-            unsafe { launch.launch_for_items([marking.rows as usize, columns.div_ceil(32)], of_threads) }?;
+            unsafe { launch.launch_for_items(words, of_threads) }?;
             launch.turn_to(Self::KERNEL)?;
         }
         if let Some(first) = first {
